@@ -25,6 +25,7 @@
 //! [`Settings::visit`] shows every flag with the field that it sets. So the command line,
 //! environment variables, configuration files and `--help` need no list of settings.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -209,6 +210,20 @@ pub fn list() -> Form<Vec<String>> {
         read: |text| Ok(text.split(',').map(str::to_string).collect()),
         show: |values| values.join(","),
     }
+}
+
+/// Texts between commas, without the spaces around them. Empty and repeated ones are left out.
+pub fn names() -> Form<Vec<String>> {
+    let read = |text: &str| {
+        let mut seen = BTreeSet::new();
+        Ok(text
+            .split(',')
+            .map(str::trim)
+            .filter(|name| !name.is_empty() && seen.insert(*name))
+            .map(Into::into)
+            .collect())
+    };
+    Form { read, ..list() }
 }
 
 /// The value of the choice that the text names.

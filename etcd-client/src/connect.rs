@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tenure_x509::{Roots, certified_key, files};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -89,40 +89,27 @@ pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls) -> Result<Channel, Et
 
 fn client_config(tls: &EtcdTls) -> Result<ClientConfig, EtcdError> {
     let pem = |file: &Path, error| EtcdError::File { file: file.to_path_buf(), error };
-    let certificates = |file: &Path| -> Result<Vec<CertificateDer<'static>>, EtcdError> {
-        let all = CertificateDer::pem_file_iter(file).map_err(|error| pem(file, error))?;
-        let all: Vec<_> = all.collect::<Result<_, _>>().map_err(|error| pem(file, error))?;
-        if all.is_empty() { Err(EtcdError::NoCertificate(file.to_path_buf())) } else { Ok(all) }
-    };
+    let certificates = |file: &Path| files::certificates(file).map_err(|error| pem(file, error));
     let bad = |file: &Path| {
         let file = file.to_path_buf();
         move |error| EtcdError::Certificate { file, error }
     };
-    let mut roots = RootCertStore::empty();
-    match &tls.cacert {
-        Some(cacert) => {
-            for certificate in certificates(cacert)? {
-                roots.add(certificate).map_err(bad(cacert))?;
-            }
-        }
-        None => {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            if roots.is_empty() {
-                return Err(EtcdError::NoRoots);
-            }
-        }
+    let roots = match &tls.cacert {
+        Some(cacert) => Roots::new(certificates(cacert)?).map_err(bad(cacert))?,
+        None => Roots::of_system(),
+    };
+    if roots.is_empty() {
+        return Err(EtcdError::NoRoots);
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.expect("the provider has suites for both versions").with_root_certificates(roots);
-    let mut config = match (&tls.cert, &tls.key) {
-        (None, None) => builder.with_no_client_auth(),
+    let own = match (&tls.cert, &tls.key) {
+        (None, None) => None,
         (Some(cert), Some(key)) => {
-            let private_key = PrivateKeyDer::from_pem_file(key).map_err(|error| pem(key, error))?;
-            builder.with_client_auth_cert(certificates(cert)?, private_key).map_err(bad(cert))?
+            let private_key = files::private_key(key).map_err(|error| pem(key, error))?;
+            Some(certified_key(certificates(cert)?, &private_key).map_err(bad(cert))?)
         }
         _ => return Err(EtcdError::HalfCertificate),
     };
+    let mut config = tenure_x509::client_config(roots, own);
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(config)
 }

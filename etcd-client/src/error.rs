@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 pub enum EtcdError {
     #[error("endpoint {0:?}: want https://HOST:PORT or http://HOST:PORT")]
     Endpoint(String),
-    #[error("read {}: {error}: name a PEM file", .file.display())]
+    #[error("read {}: {}: name a PEM file", .file.display(), tenure_x509::files::explain(.error))]
     File { file: PathBuf, error: rustls::pki_types::pem::Error },
     #[error("{} has no certificate: name a PEM file", .0.display())]
     NoCertificate(PathBuf),

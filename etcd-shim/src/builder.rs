@@ -48,12 +48,13 @@ use crate::net::terms::ListenerServices;
 use crate::service::router::Router;
 use crate::service::watch::{PROGRESS_PERIOD_DEFAULT, PROGRESS_PERIOD_MIN};
 use crate::service::{Context, Limits};
-use crate::tls::authorities::Authorities;
-use crate::tls::certificates::{CertificateFiles, TlsError};
+use crate::tls::certificates::TlsError;
 use crate::tls::files::TlsFiles;
+use crate::tls::filter::CertificateFilter;
 use crate::tls::listener::Tls;
 use crate::tls::members::{MemberTls, PeerTlsFiles};
 use crate::tls::protocol::TlsProtocol;
+use crate::tls::reload::CertificateFiles;
 use tenure_cell::archive::{BackupSettings, BackupSettingsError};
 use tenure_cell::background::auto_compaction::AutoCompaction;
 use tenure_cell::client::Client;
@@ -94,6 +95,8 @@ settings! {
         pub(crate) tls: Option<TlsFiles> = None,
         pub(crate) tls_protocol: TlsProtocol = TlsProtocol::default(),
         pub(crate) peer_tls: Option<PeerTlsFiles> = None,
+        pub(crate) client_filter: CertificateFilter,
+        pub(crate) peer_filter: CertificateFilter,
         pub(crate) issuer: Option<IssuerFiles> = None,
         pub(crate) admin_socket: bool = false,
     }
@@ -298,6 +301,18 @@ impl Builder {
         self
     }
 
+    /// Narrows which certificates count, of those that the CA of [`Builder::tls`] has signed.
+    pub fn client_filter(mut self, filter: CertificateFilter) -> Self {
+        self.client_filter = filter;
+        self
+    }
+
+    /// Narrows which certificates count, of those that the CA of [`Builder::peer_tls`] has signed.
+    pub fn peer_filter(mut self, filter: CertificateFilter) -> Self {
+        self.peer_filter = filter;
+        self
+    }
+
     /// Sets the versions and cipher suites of TLS with clients and members. Default: TLS 1.2 and
     /// 1.3 with every suite that rustls has.
     pub fn tls_protocol(mut self, protocol: TlsProtocol) -> Self {
@@ -436,16 +451,15 @@ impl Builder {
             trusted_ca_file.get_or_insert_with(|| issuer.cert_file.clone());
         }
         let backup = self.backup.open()?;
-        let authorities = Arc::new(Authorities::default());
         let metrics = Sources::default();
-        let listeners = self.bind(&authorities, &metrics.certificate_files).await?;
+        let listeners = self.bind(&metrics.certificate_files).await?;
         let addresses = listeners.iter().filter_map(Listener::local_addr).collect();
         let peer_hosts = self.cell.names.peer_urls.iter().filter_map(|url| host_of(url));
         let peer_tls = match self.peer_tls.take() {
             Some(files) => {
                 let hosts: Vec<_> = peer_hosts.collect();
-                let certificate_files = &metrics.certificate_files;
-                Some(MemberTls::with_metrics(files, self.tls_protocol.clone(), &hosts, certificate_files)?)
+                let (protocol, filter) = (self.tls_protocol.clone(), self.peer_filter.open()?);
+                Some(MemberTls::with_filter(files, protocol, &hosts, filter, &metrics.certificate_files)?)
             }
             None => None,
         };
@@ -462,7 +476,6 @@ impl Builder {
             peer_serving.spawn(peers::serve(peer_listeners, server_tls, peers, std::future::pending()));
         }
         let cell = opening.cell().clone();
-        authorities.open(cell.clone());
         let open_requests = cell.open_requests();
         let in_flight = InFlight::new(Budget::default(), open_requests.clone());
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
@@ -519,22 +532,10 @@ impl Builder {
         }
     }
 
-    async fn bind(
-        &self,
-        authorities: &Arc<Authorities>,
-        certificate_files: &CertificateFiles,
-    ) -> Result<Vec<Listener>, StartError> {
+    async fn bind(&self, certificate_files: &CertificateFiles) -> Result<Vec<Listener>, StartError> {
         let hosts: Vec<String> = self.listen.iter().filter_map(|listen| host_of(&listen.url)).collect();
-        let with = |authorities: Option<Arc<Authorities>>| {
-            let tls = self
-                .tls
-                .clone()
-                .map(|files| Tls::new(files, self.tls_protocol.clone(), &hosts, authorities, certificate_files));
-            tls.transpose().map(|tls| tls.map(Arc::new))
-        };
-        // Certificates of administrators, and of clients that read metrics, are checked against the
-        // cell's CA alone, whatever CAs the tenants trust.
-        let (tls, of_admins) = (with(Some(Arc::clone(authorities)))?, with(None)?);
+        let open = |files| Tls::new(files, &self.tls_protocol, hosts, self.client_filter.open()?, certificate_files);
+        let tls = self.tls.clone().map(open).transpose()?;
         let client_cert_auth = self.tls.as_ref().is_some_and(TlsFiles::client_cert_auth);
         let mut listeners = Vec::with_capacity(self.listen.len());
         for Listen { url: text, tenant, serves } in &self.listen {
@@ -543,8 +544,7 @@ impl Builder {
                 return Err(StartError::NoCertificate(text.clone()));
             }
             let (tenant, domain) = (tenant.clone(), self.cell_domain.clone());
-            let of_cell = matches!(serves, Serves::Admin | Serves::Metrics);
-            let tls = if of_cell { of_admins.clone() } else { tls.clone() };
+            let tls = if *serves == Serves::Admin { tls.as_ref().map(Tls::for_administrators) } else { tls.clone() };
             listeners.push(Listener::bind(&url, tenant, *serves, tls, client_cert_auth, domain).await?);
         }
         Ok(listeners)

@@ -8,7 +8,7 @@
 //!
 //! Life of a request:
 //!
-//! 1. `net/listener.rs` accepts the connection. `net/connection.rs` does the TLS handshake, and
+//! 1. `net/listener.rs` accepts the connection. `net/secure.rs` does the TLS handshake, and
 //!    `net/admission.rs` decides which tenant the connection belongs to, once and for all its
 //!    requests (`identity.rs`).
 //! 2. The HTTP library reads a request from the connection. A short one runs on the connection's

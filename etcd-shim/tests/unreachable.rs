@@ -211,7 +211,7 @@ async fn both_sides_say_once_what_is_wrong_with_a_certificate() {
     let unknown = "the CA that signed it is not trusted there";
     let foreign = "is signed by CN=foreign, a CA that --peer-trusted-ca-file does not have";
     let of_tenant = "it is a tenant's or an administrator's, not a member's";
-    let misnamed = "it does not have the name or address that was dialled, or cannot be read";
+    let misnamed = "it does not have the name or address that was dialled, or none that is allowed there";
     // The certificates of m1, which connects, and of m2, which accepts. Then what each of them must
     // say about the wrong one.
     let cases = [

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tenure_admin_api::v1::admin_client::AdminClient;
+use tenure_x509::{Roots, certified_key, files};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -40,7 +40,7 @@ pub enum ConnectError {
         "{0} needs --cacert, --cert and --key: the CA of the cell, and an administrator's certificate (tenure://admin)"
     )]
     NoCertificate(String),
-    #[error("read {file}: {error}")]
+    #[error("read {file}: {}", files::explain(.error))]
     File { file: String, error: rustls::pki_types::pem::Error },
     #[error("use {file}: {error}")]
     Tls { file: String, error: rustls::Error },
@@ -99,23 +99,15 @@ fn client_config(endpoint: &str, tls: &TlsFiles) -> Result<ClientConfig, Connect
         return Err(ConnectError::NoCertificate(endpoint.to_string()));
     };
     let pem = |path: &Path, error| ConnectError::File { file: path.display().to_string(), error };
-    let certificates = |path: &Path| -> Result<Vec<CertificateDer<'static>>, ConnectError> {
-        let all = CertificateDer::pem_file_iter(path).map_err(|error| pem(path, error))?;
-        all.collect::<Result<_, _>>().map_err(|error| pem(path, error))
-    };
+    let certificates = |path: &Path| files::certificates(path).map_err(|error| pem(path, error));
     let bad = |path: &Path| {
         let file = path.display().to_string();
         move |error| ConnectError::Tls { file, error }
     };
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(cacert)? {
-        roots.add(certificate).map_err(bad(cacert))?;
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(bad(cacert))?.with_root_certificates(roots);
-    let private_key = PrivateKeyDer::from_pem_file(key).map_err(|error| pem(key, error))?;
-    let mut config = builder.with_client_auth_cert(certificates(cert)?, private_key).map_err(bad(cert))?;
+    let roots = Roots::new(certificates(cacert)?).map_err(bad(cacert))?;
+    let private_key = files::private_key(key).map_err(|error| pem(key, error))?;
+    let own = certified_key(certificates(cert)?, &private_key).map_err(bad(cert))?;
+    let mut config = tenure_x509::client_config(roots, Some(own));
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(config)
 }

@@ -12,11 +12,13 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use openssl::pkey::PKey;
 use rand::Rng as _;
 use rcgen::{
     CertificateSigningRequestParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer as Signer,
     KeyPair, KeyUsagePurpose, SanType, SerialNumber,
 };
+use tenure_x509::files;
 
 use crate::identity::{ADMIN_URI, PASSES_ON_URI_PREFIX, TENANT_URI_PREFIX};
 use crate::tls::files::certificate_and_key;
@@ -107,6 +109,14 @@ impl IssuerFiles {
         read(&self.cert_file)
     }
 
+    /// Returns the CA's key in PKCS #8. kubeadm and cfssl write other forms.
+    fn key_pkcs8(&self) -> Result<Vec<u8>, IssueError> {
+        let failed = |why: String| IssueError::File(self.key_file.display().to_string(), std::io::Error::other(why));
+        let key = files::private_key(&self.key_file).map_err(|error| failed(files::explain(&error)))?;
+        let pkcs8 = PKey::private_key_from_der(key.secret_der()).and_then(|key| key.private_key_to_pkcs8());
+        pkcs8.map_err(|_| failed("the key is damaged".to_string()))
+    }
+
     /// Signs a certificate that is valid from now on. This reads files, so it must not run on an
     /// async thread.
     ///
@@ -114,7 +124,7 @@ impl IssuerFiles {
     /// [`IssueError`].
     pub fn issue(&self, csr_der: &[u8], subject: Subject<'_>, ttl: Duration) -> Result<Issued, IssueError> {
         let of_ca = |error| IssueError::Authority(self.cert_file.display().to_string(), error);
-        let key = KeyPair::from_pem(&read(&self.key_file)?).map_err(of_ca)?;
+        let key = KeyPair::try_from(self.key_pkcs8()?).map_err(of_ca)?;
         let signer = Signer::from_ca_cert_pem(&self.ca_pem()?, key).map_err(of_ca)?;
         let mut request = CertificateSigningRequestParams::from_der(&csr_der.into()).map_err(IssueError::Request)?;
         let (uri, user) = match subject {
@@ -154,7 +164,7 @@ impl IssuerFiles {
 }
 
 fn read(path: &std::path::Path) -> Result<String, IssueError> {
-    std::fs::read_to_string(path).map_err(|error| IssueError::File(path.display().to_string(), error))
+    files::read_pem(path).map_err(|error| IssueError::File(path.display().to_string(), error))
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ use crate::admin::issuer::{IssueError, IssuerFiles, Subject, TTL_DEFAULT, TTL_MA
 use crate::metrics::Sources;
 use crate::metrics::rpc::{RpcMetrics, TenantTraffic};
 use crate::tls::authorities::check_usable;
-use crate::tls::certificates::{InUse, certificates_of};
+use crate::tls::certificates::certificates_of;
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
@@ -85,7 +85,6 @@ pub(super) struct AdminCalls {
     issuer: Option<IssuerFiles>,
     started_at_ms: i64,
     pub(super) clones: Clones,
-    _in_use: InUse,
 }
 
 /// Error for administrators while the member has not found a majority since it started.
@@ -94,7 +93,9 @@ const WAITS: &str = "the member waits for a majority of the cell: tenurectl cell
 impl AdminService {
     /// Creates the service. Without an issuer it signs no certificates.
     pub(crate) fn new(cell: Cell, metrics: &Sources, issuer: Option<IssuerFiles>) -> Self {
-        let in_use = metrics.certificate_files.use_files(issuer.iter().map(|issuer| &issuer.cert_file));
+        if let Some(issuer) = &issuer {
+            metrics.certificate_files.follow_file(issuer.cert_file.clone());
+        }
         AdminService(Arc::new(AdminCalls {
             cell,
             rpc_metrics: metrics.rpc.clone(),
@@ -102,7 +103,6 @@ impl AdminService {
             issuer,
             started_at_ms: now_ms(),
             clones: Clones::default(),
-            _in_use: in_use,
         }))
     }
 

@@ -22,7 +22,7 @@ use tenure_cell::{AutoCompactionFlags, CellConfig};
 use crate::admin::issuer::IssuerFlags;
 use crate::builder::Builder;
 pub use crate::config::error::FlagError;
-use crate::config::etcd_flags::{NOT_BUILT, WITHOUT_EFFECT};
+use crate::config::etcd_flags::{NOT_BUILT, OTHER_NAMES, WITHOUT_EFFECT};
 use crate::config::file;
 use crate::config::listeners::{ListenFlags, listen_url};
 use crate::process::logging::LogSettings;
@@ -151,6 +151,7 @@ impl Known {
 
     /// Returns the name under which a flag is kept, and its kind.
     fn flag(&self, name: &str) -> Option<(&'static str, FlagKind)> {
+        let name = OTHER_NAMES.iter().find(|(other, _)| *other == name).map_or(name, |(_, flag)| flag);
         let exactly = |name: &str| self.0.iter().find(|(known, _)| *known == name).copied();
         exactly(name).or_else(|| exactly(name.strip_prefix(TRIED_OUT)?))
     }
@@ -285,6 +286,8 @@ impl Given {
         }
         builder.tls = flags.tls.files().map_err(FlagError)?;
         builder.peer_tls = flags.peer_tls.files().map_err(FlagError)?;
+        builder.client_filter = flags.tls.filter().map_err(FlagError)?;
+        builder.peer_filter = flags.peer_tls.filter().map_err(FlagError)?;
         builder.issuer = flags.issuer.files().map_err(FlagError)?;
         let (protocol, suites_without_effect) =
             flags.tls_protocol.protocol().map_err(|error| FlagError(error.to_string()))?;

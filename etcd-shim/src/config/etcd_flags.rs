@@ -56,19 +56,14 @@ pub(crate) const WITHOUT_EFFECT: &[(&str, FlagKind)] = &[
 
 /// Flags that the server refuses unless their value is empty: whoever sets one relies on its
 /// effect.
-pub(crate) const NOT_BUILT: &[&str] = &[
-    "wal-dir",
-    "peer-cert-allowed-cn",
-    "peer-cert-allowed-hostname",
-    "peer-crl-file",
-    "allowed-cn",
-    "allowed-hostname",
-    "peer-allowed-cn",
-    "peer-allowed-hostname",
-    "client-crl-file",
-    "client-cert-allowed-hostname",
-    "discovery",
-    "discovery-token",
-    "discovery-endpoints",
-    "discovery-srv",
+pub(crate) const NOT_BUILT: &[&str] =
+    &["wal-dir", "discovery", "discovery-token", "discovery-endpoints", "discovery-srv"];
+
+/// Keys of etcd's configuration file that differ from their flags.
+pub(crate) const OTHER_NAMES: &[(&str, &str)] = &[
+    ("allowed-cn", "client-cert-allowed-cn"),
+    ("allowed-hostname", "client-cert-allowed-hostname"),
+    ("crl-file", "client-crl-file"),
+    ("peer-allowed-cn", "peer-cert-allowed-cn"),
+    ("peer-allowed-hostname", "peer-cert-allowed-hostname"),
 ];

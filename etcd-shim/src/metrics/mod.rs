@@ -26,7 +26,7 @@ use tenure_raft_server::transport::peers::{PeerStats, SnapshotStats};
 use self::text::{buckets, family, histogram, metric};
 use crate::metrics::rpc::RpcMetrics;
 use crate::service::ETCD_VERSION;
-use crate::tls::certificates::CertificateFiles;
+use crate::tls::reload::CertificateFiles;
 use tenure_cell::archive::Archiving;
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 
@@ -424,7 +424,7 @@ fn snapshots(
 /// that need it fail.
 fn of_certificates(out: &mut String, files: &CertificateFiles) {
     const NAME: &str = "tenure_certificate_not_after_seconds";
-    let help = "When the first certificate in a file that this process uses ends, in seconds since 1970; 0 if it cannot be read";
+    let help = "When the first certificate ends that this process uses from a file, in seconds since 1970; 0 if it can use none";
     family(out, NAME, "gauge", help);
     for (path, not_after) in files.not_after_seconds() {
         let file = path.display().to_string().replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");

@@ -22,7 +22,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
 use tenure_cell::fairness::usage::{OpenCount, TenantUse};
-use tenure_cell::{DEFAULT_TENANT, Tenant};
+use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 use tenure_storage::{OtherCell, Profile, TenantPhase, Transit};
 use tokio::sync::watch;
 use tonic::Code;
@@ -97,13 +97,13 @@ pub(crate) fn identify(terms: &Terms, shown: &Shown) -> Result<ConnectionIdentit
 
 /// Checks that a client may use the admin API. Over TLS it needs an administrator's certificate
 /// that is not revoked. On a socket file, the mode of the file has decided already.
-pub(crate) fn check_administrator(services: &ListenerServices, shown: &Shown) -> Result<(), NoTenant> {
+pub(crate) fn check_administrator(cell: &Cell, shown: &Shown) -> Result<(), NoTenant> {
     match (&shown.certificate, shown.end.user) {
         (Some(certificate), _) => {
             check_admin(certificate)?;
             // Administrators belong to the operator, whose tenant is `default`. So that tenant's
             // profile has the serial numbers of their revoked certificates.
-            let operators = services.http.cell.tenant(DEFAULT_TENANT).map(|tenant| tenant.profile());
+            let operators = cell.tenant(DEFAULT_TENANT).map(|tenant| tenant.profile());
             match operators.is_some_and(|profile| profile.revoked.contains_key(&certificate.serial[..])) {
                 true => Err(NoTenant::Revoked),
                 false => Ok(()),
@@ -125,7 +125,7 @@ pub(crate) async fn administrator_revoked(
             // The cell has stopped, and the connection ends with it.
             std::future::pending::<()>().await;
         }
-        if let Err(reason) = check_administrator(services, shown) {
+        if let Err(reason) = check_administrator(&services.http.cell, shown) {
             return reason;
         }
     }

@@ -2,9 +2,9 @@
 //!
 //! Life of a connection:
 //!
-//! 1. TLS, if the listener's URL says so ([`secured`]).
+//! 1. TLS, if the listener's URL says so (`secure.rs`).
 //! 2. Its client is identified and admitted ([`identified`], `admission.rs`). A refused connection
-//!    is closed without a response, and a log line says why.
+//!    is closed, and a log line says why.
 //! 3. [`served`] runs the HTTP library on it. From the socket upwards, the bytes pass through
 //!    `io/`: the tenant's send rate, the budget of a turn, the cork that joins small writes, and
 //!    the guard against pings.
@@ -39,7 +39,6 @@ use tenure_storage::{Profile, Transit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio_rustls::LazyConfigAcceptor;
 use tonic::Code;
 
 use crate::admin::audit::{AuditedCaller, Line};
@@ -55,12 +54,8 @@ use crate::net::io::ping_guard::PingGuard;
 use crate::net::io::send_rate::{Receiver, SendRate};
 use crate::net::pass_on::{let_in, pass_on};
 use crate::net::refused_stream::{OfOtherCell, is_of_other_cell};
+use crate::net::secure::{HANDSHAKE_TIMEOUT, secure};
 use crate::net::terms::{ListenerServices, Terms};
-use crate::tls::certificates::read_certificate;
-use crate::tls::listener::Tls;
-
-/// Time that a client gets to finish its TLS handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time that an HTTP/1 client gets to send its headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -164,7 +159,7 @@ pub(crate) async fn until_left<C: GracefulConnection>(
 }
 
 pub(crate) async fn connection(
-    terms: &Terms,
+    terms: &Arc<Terms>,
     services: &ListenerServices,
     stream: ClientStream,
     draining: Draining,
@@ -183,7 +178,7 @@ pub(crate) async fn connection(
 }
 
 async fn secured<S>(
-    terms: &Terms,
+    terms: &Arc<Terms>,
     services: &ListenerServices,
     stream: S,
     end: OtherEnd,
@@ -196,42 +191,9 @@ async fn secured<S>(
         let shown = Shown { end, ..Shown::default() };
         return identified(terms, services, stream, shown, draining, alive).await;
     };
-    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(tls, stream));
-    match terms.handshakes.run(handshake).await {
-        Some(Ok(Ok((stream, shown)))) => {
-            let shown = Shown { end, ..shown };
-            identified(terms, services, stream, shown, draining, alive).await;
-        }
-        // Other errors are not logged as refusals: a client that connects and leaves, as a port
-        // scan does, was not refused.
-        Some(Ok(Err(error))) if terms.serves == Serves::Admin && error.kind() == io::ErrorKind::InvalidData => {
-            let caller = AuditedCaller::new(None, end.user, end.address);
-            services.refuse_administrator(&caller, Code::Unauthenticated, format_args!("TLS handshake: {error}"));
-        }
-        // Operators look here for a client whose own message says only that it cannot connect.
-        Some(Ok(Err(error))) if error.kind() == io::ErrorKind::InvalidData => {
-            let shown = Shown { end, ..Shown::default() };
-            services.refuse_connection(&shown, format_args!("TLS handshake: {error}"));
-        }
-        Some(Ok(Err(error))) => tracing::debug!(%error, "TLS handshake"),
-        Some(Err(_)) => tracing::debug!("TLS handshake took too long"),
-        None => tracing::debug!("TLS handshake made room for others"),
+    if let Some((stream, shown)) = secure(terms, services, tls, stream, end).await {
+        identified(terms, services, stream, shown, draining, alive).await;
     }
-}
-
-type Secured<S> = (tokio_rustls::server::TlsStream<S>, Shown);
-
-async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(tls: &Tls, stream: S) -> io::Result<Secured<S>> {
-    let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
-    let (config, server_name) = {
-        let hello = start.client_hello();
-        (tls.choose(&hello), hello.server_name().map(str::to_ascii_lowercase))
-    };
-    let stream = start.into_stream(config).await?;
-    let chain: Vec<_> = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    let unreadable = || io::Error::new(io::ErrorKind::InvalidData, "the client certificate cannot be read");
-    let certificate = chain.first().map(|der| read_certificate(der).ok_or_else(unreadable)).transpose()?;
-    Ok((stream, Shown { certificate, chain, server_name, ..Shown::default() }))
 }
 
 async fn identified<S>(
@@ -249,7 +211,7 @@ async fn identified<S>(
         let caller = AuditedCaller::new(shown.certificate.as_ref(), user, address);
         // Subscribed before the certificate is checked, so that no change is missed.
         let changes = services.http.cell.tenants_changed();
-        match check_administrator(services, &shown) {
+        match check_administrator(&services.http.cell, &shown) {
             Ok(()) => {
                 let revoked = administrator_revoked(services, &shown, changes);
                 tokio::select! {

@@ -97,7 +97,7 @@ impl Listener {
         url: &Url,
         tenant: Option<String>,
         serves: Serves,
-        tls: Option<Arc<Tls>>,
+        tls: Option<Tls>,
         client_cert_auth: bool,
         cell_domain: Option<String>,
     ) -> Result<Self, ListenError> {
@@ -214,7 +214,7 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
     let (sender, mut ended) = mpsc::channel(1);
     let alive = Alive { _sender: sender, share: None, own: None };
     let Listener { socket, terms } = listener;
-    let shared = Arc::new((terms, services));
+    let shared = Arc::new((Arc::new(terms), services));
     loop {
         let accepted = tokio::select! {
             _ = stop.wait_for(|stop| *stop > Stop::NotYet) => break,

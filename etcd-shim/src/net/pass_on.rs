@@ -18,10 +18,11 @@ use std::time::Duration;
 
 use prost::Message;
 use rand::seq::SliceRandom as _;
+use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{PrivateKeyDer, ServerName};
 use tenure_storage::OtherCell;
+use tenure_x509::{Roots, certified_key};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,6 +31,7 @@ use tokio_rustls::client::TlsStream;
 use url::Url;
 
 use crate::identity::{PeerCertificate, TENANT_URI_PREFIX};
+use crate::tls::certificates::certificates_of;
 
 /// Time for one member of the other cell to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -130,13 +132,7 @@ async fn connect(endpoint: &str, config: &Arc<ClientConfig>) -> io::Result<TlsSt
 }
 
 fn client_config(to: &OtherCell) -> Result<ClientConfig, Box<dyn std::error::Error + Send + Sync>> {
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(to.trusted_ca.as_bytes()) {
-        roots.add(certificate?)?;
-    }
-    let chain: Vec<_> = CertificateDer::pem_slice_iter(to.certificate.as_bytes()).collect::<Result<_, _>>()?;
-    let key = PrivateKeyDer::from_pem_slice(to.key.as_bytes())?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    Ok(config.with_root_certificates(roots).with_client_auth_cert(chain, key)?)
+    let roots = Roots::new(certificates_of(&to.trusted_ca)?)?;
+    let own = certified_key(certificates_of(&to.certificate)?, &PrivateKeyDer::from_pem_slice(to.key.as_bytes())?)?;
+    Ok(tenure_x509::client_config(roots, Some(own)))
 }

@@ -21,7 +21,7 @@ pub(crate) struct Terms {
     /// The tenant of all its connections, if the listener is a tenant's own.
     pub(crate) tenant: Option<String>,
     pub(crate) serves: Serves,
-    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) tls: Option<Tls>,
     /// Whether the certificates of clients count. On a listener that is no tenant's own, they name
     /// the tenant.
     pub(crate) client_cert_auth: bool,

@@ -13,7 +13,7 @@
 //!
 //! Life of a connection:
 //!
-//! 1. During its handshake, [`ByTenant`] chooses the CAs by the certificate.
+//! 1. During its handshake, [`own_roots`] chooses the CAs by the certificate.
 //! 2. The listener or the server name can name the tenant too, and the trusted CAs can change
 //!    meanwhile. So the certificate is verified once more when the connection's tenant is known
 //!    (`net/admission.rs`).
@@ -22,55 +22,24 @@
 //! TLS sessions are not resumed where certificates are asked for. A resumed session would rely on
 //! what was trusted when it began.
 
-use std::fmt;
-use std::sync::{Arc, OnceLock};
-
 use bytes::Bytes;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DistinguishedName};
-
-use crate::identity::sole_tenant_of;
-use crate::tls::certificates::{TlsError, read_certificate};
-use crate::tls::roots::{Judge, Roots};
 use tenure_cell::Cell;
+use tenure_x509::{Purpose, Roots};
 
-/// Finds the CAs of tenants, once the cell is open. Until then no tenant has any, and no client is
-/// served.
-#[derive(Default)]
-pub(crate) struct Authorities(OnceLock<Cell>);
+use crate::identity::{PeerCertificate, sole_tenant_of};
 
-impl Authorities {
-    /// Looks the CAs up in `cell` from now on. Called once.
-    pub(crate) fn open(&self, cell: Cell) {
-        let _ = self.0.set(cell);
-    }
-
-    /// Returns the tenant's own CAs as DER. If there are none, the cell's CA counts.
-    fn of(&self, tenant: &str) -> Vec<Bytes> {
-        let tenant = self.0.get().and_then(|cell| cell.tenant(tenant));
-        tenant.map(|tenant| tenant.profile().trusted_ca.clone()).unwrap_or_default()
-    }
-}
-
-impl fmt::Debug for Authorities {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Authorities")
-    }
-}
-
-fn roots_of(authorities: &[Bytes]) -> Result<Roots, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    // These CAs live as long as one handshake, whose error gives the reason. So the log need not.
-    Ok(Roots::new(authorities.iter().map(|der| CertificateDer::from(der.to_vec())), provider)?.silent())
-}
-
-/// Returns a verifier for certificates that these CAs signed.
+/// Returns the own CAs of the tenant that a certificate names. `None`: the cell's CA counts.
 ///
 /// # Errors
-/// [`TlsError`], if one of the CAs cannot be read.
-fn verifier_of(authorities: &[Bytes]) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    Arc::new(roots_of(authorities)?).verifier_of_clients()
+/// One of them cannot be read.
+pub(crate) fn own_roots(cell: &Cell, certificate: &PeerCertificate) -> Result<Option<Roots>, rustls::Error> {
+    let profile = sole_tenant_of(certificate).and_then(|name| cell.tenant(name)).map(|tenant| tenant.profile());
+    profile.filter(|profile| !profile.trusted_ca.is_empty()).map(|profile| roots_of(&profile.trusted_ca)).transpose()
+}
+
+fn roots_of(authorities: &[Bytes]) -> Result<Roots, rustls::Error> {
+    Roots::new(authorities.iter().map(|der| CertificateDer::from(der.to_vec())))
 }
 
 /// Checks that a tenant may get these CAs.
@@ -83,41 +52,11 @@ pub(crate) fn check_usable(authorities: &[Bytes]) -> Result<(), String> {
 
 /// Returns whether one of these CAs signed the first certificate of a chain.
 pub(crate) fn vouch_for(authorities: &[Bytes], chain: &[CertificateDer<'_>]) -> bool {
-    verifier_of(authorities).is_ok_and(|verifier| verifies(&*verifier, chain))
+    roots_of(authorities).is_ok_and(|roots| verifies(&roots, chain))
 }
 
-pub(crate) fn verifies(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> bool {
-    let now = UnixTime::now();
-    chain.split_first().is_some_and(|(first, rest)| verifier.verify_client_cert(first, rest, now).is_ok())
-}
-
-/// Chooses the CAs by the tenant that a certificate names; see the essay of this file. The base
-/// verifier is that of the cell's CA.
-#[derive(Debug)]
-pub(crate) struct ByTenant(pub(crate) Arc<Authorities>);
-
-impl Judge for ByTenant {
-    // A client sends only certificates of listed CAs, and strangers must not see the tenants' CAs.
-    // An empty list allows every certificate.
-    fn hints<'a>(&self, _: &'a dyn ClientCertVerifier) -> &'a [DistinguishedName] {
-        &[]
-    }
-
-    fn judge(
-        &self,
-        of_cell: &dyn ClientCertVerifier,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        let certificate = read_certificate(end_entity).ok_or(CertificateError::BadEncoding)?;
-        let own = sole_tenant_of(&certificate).map(|tenant| self.0.of(tenant)).unwrap_or_default();
-        if own.is_empty() {
-            return of_cell.verify_client_cert(end_entity, intermediates, now);
-        }
-        let verifier = verifier_of(&own).map_err(|error| rustls::Error::General(error.to_string()))?;
-        verifier.verify_client_cert(end_entity, intermediates, now)
-    }
+pub(crate) fn verifies(roots: &Roots, chain: &[CertificateDer<'_>]) -> bool {
+    chain.split_first().is_some_and(|(first, rest)| roots.verify(first, rest, Purpose::Client, UnixTime::now()).is_ok())
 }
 
 #[cfg(test)]

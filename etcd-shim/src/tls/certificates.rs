@@ -1,22 +1,21 @@
-//! Files with certificates and keys: reading them, noticing their changes, and creating a
-//! certificate where no file is given.
+//! Files with certificates and keys: reading them, and creating a certificate where no file is
+//! given.
 
-use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt as _;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use parking_lot::Mutex;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::SingleCertAndKey;
+use tenure_x509::{Roots, certified_key, files};
 
 use crate::identity::PeerCertificate;
 
 /// Reason why the files or the settings make no TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    #[error("read {file}: {error}")]
+    #[error("read {file}: {}", files::explain(.error))]
     Pem { file: String, error: rustls::pki_types::pem::Error },
     #[error("use certificate: {0}")]
     Rustls(#[from] rustls::Error),
@@ -34,15 +33,65 @@ pub(crate) fn certificates_of(pem: &str) -> Result<Vec<CertificateDer<'static>>,
     CertificateDer::pem_slice_iter(pem.as_bytes()).collect()
 }
 
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let error = |error| TlsError::Pem { file: path.display().to_string(), error };
-    CertificateDer::pem_file_iter(path).map_err(error)?.collect::<Result<_, _>>().map_err(error)
+impl TlsError {
+    pub(crate) fn of_file(path: &Path, error: pem::Error) -> Self {
+        TlsError::Pem { file: path.display().to_string(), error }
+    }
+
+    /// Returns the error of a file that was read and is of no use.
+    pub(crate) fn unusable(path: &Path, why: impl ToString) -> Self {
+        TlsError::of_file(path, pem::Error::Io(io::Error::other(why.to_string())))
+    }
 }
 
-pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let error = |error| TlsError::Pem { file: path.display().to_string(), error };
-    PrivateKeyDer::from_pem_file(path).map_err(error)
+/// A certificate of this member, with its key.
+pub(crate) struct OwnCertificate {
+    pub(crate) der: CertificateDer<'static>,
+    pub(crate) with_key: Arc<SingleCertAndKey>,
 }
+
+/// Reads files of certificates, and notes for each when the first of them expires, in seconds since
+/// 1970.
+#[derive(Clone, Default)]
+pub(crate) struct Expiries(pub(crate) Vec<(PathBuf, Option<i64>)>);
+
+impl Expiries {
+    pub(crate) fn read(&mut self, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        let all = files::certificates(path).map_err(|error| TlsError::of_file(path, error))?;
+        let end = |certificate: &CertificateDer<'_>| {
+            let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+            Some(certificate.validity().not_after.timestamp())
+        };
+        self.0.push((path.to_path_buf(), all.iter().map(end).min().flatten()));
+        Ok(all)
+    }
+
+    /// Reads trusted CAs. An expired one may stand beside its successor.
+    pub(crate) fn read_roots(&mut self, path: &Path) -> Result<Roots, TlsError> {
+        let roots = Roots::new(self.read(path)?).map_err(|_| TlsError::unusable(path, DAMAGED))?;
+        if let Err(error) = roots.check_not_all_expired() {
+            tracing::warn!(file = %path.display(), %error, "nobody gets in by this file");
+        }
+        Ok(roots)
+    }
+
+    pub(crate) fn read_own(&mut self, cert_file: &Path, key_file: &Path) -> Result<OwnCertificate, TlsError> {
+        let chain = self.read(cert_file)?;
+        let der = chain.first().cloned().ok_or(rustls::Error::NoCertificatesPresented)?;
+        let key = files::private_key(key_file).map_err(|error| TlsError::of_file(key_file, error))?;
+        match certified_key(chain, &key) {
+            Ok(with_key) => Ok(OwnCertificate { der, with_key }),
+            Err(rustls::Error::InconsistentKeys(_)) => {
+                let why = format!("private key does not match public key of {}", cert_file.display());
+                Err(TlsError::unusable(key_file, why))
+            }
+            Err(rustls::Error::General(why)) => Err(TlsError::unusable(key_file, why)),
+            Err(_) => Err(TlsError::unusable(cert_file, DAMAGED)),
+        }
+    }
+}
+
+const DAMAGED: &str = "a certificate in it is damaged";
 
 /// Reads the identity in a certificate. `None`: the certificate cannot be read. Its holder must
 /// then be refused, not admitted as a client without a name.
@@ -61,66 +110,9 @@ pub fn read_certificate(der: &CertificateDer<'_>) -> Option<PeerCertificate> {
     Some(PeerCertificate { uris: uris.collect(), common_name, serial, not_before_ms })
 }
 
-/// What tells a file from another one of the same name, whichever is older: the time of its last
-/// change and its inode number. `None`: there is no such file.
-pub(crate) type FileStates = Vec<Option<(SystemTime, u64)>>;
-
-pub(crate) fn states_of<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> FileStates {
-    let state = |path: &PathBuf| {
-        let metadata = path.metadata().ok()?;
-        Some((metadata.modified().ok()?, metadata.ino()))
-    };
-    paths.map(state).collect()
-}
-
 /// Creates a certificate that is signed by its own key.
-pub(crate) fn self_signed(hosts: &[String]) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), TlsError> {
+pub(crate) fn self_signed(hosts: &[String]) -> Result<OwnCertificate, TlsError> {
     let made = rcgen::generate_simple_self_signed(hosts.to_vec())?;
-    Ok((made.cert.der().clone(), PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into())))
-}
-
-/// The certificate files that a member uses, each with the number of its users. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct CertificateFiles(Arc<Mutex<BTreeMap<PathBuf, usize>>>);
-
-/// Marks files as in use until it is dropped.
-#[derive(Debug)]
-pub(crate) struct InUse {
-    of: CertificateFiles,
-    paths: Vec<PathBuf>,
-}
-
-impl CertificateFiles {
-    pub(crate) fn use_files<'a>(&self, paths: impl IntoIterator<Item = &'a PathBuf>) -> InUse {
-        let paths: Vec<PathBuf> = paths.into_iter().cloned().collect();
-        let mut in_use = self.0.lock();
-        for path in &paths {
-            *in_use.entry(path.clone()).or_default() += 1;
-        }
-        InUse { of: self.clone(), paths }
-    }
-
-    /// Returns the files in use, each with the time at which the first of its certificates expires,
-    /// in seconds since 1970. `None`: the file cannot be read. This reads a few small files.
-    pub(crate) fn not_after_seconds(&self) -> Vec<(PathBuf, Option<i64>)> {
-        let paths: Vec<PathBuf> = self.0.lock().keys().cloned().collect();
-        let ends = |certificate: &CertificateDer<'_>| {
-            let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
-            Some(certificate.validity().not_after.timestamp())
-        };
-        let first = |path: &Path| certificates(path).ok()?.iter().map(ends).min()?;
-        paths.into_iter().map(|path| (first(&path), path)).map(|(first, path)| (path, first)).collect()
-    }
-}
-
-impl Drop for InUse {
-    fn drop(&mut self) {
-        let mut in_use = self.of.0.lock();
-        for path in &self.paths {
-            if let Some(users) = in_use.get_mut(path) {
-                *users -= 1;
-            }
-        }
-        in_use.retain(|_, users| *users > 0);
-    }
+    let (der, key) = (made.cert.der().clone(), PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into()));
+    Ok(OwnCertificate { with_key: certified_key(vec![der.clone()], &key)?, der })
 }

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use tenure_cell::settings;
-use tenure_cell::settings::{file, switch};
+use tenure_cell::settings::{file, names, switch};
+
+use crate::tls::filter::CertificateFilter;
 
 /// Certificate of the `https://` and `unixs://` URLs for clients.
 #[derive(Clone, Debug)]
@@ -19,6 +21,11 @@ pub enum TlsFiles {
 }
 
 impl TlsFiles {
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        let TlsFiles::Files { cert_file, key_file, trusted_ca_file } = self else { return Vec::new() };
+        [cert_file, key_file].into_iter().chain(trusted_ca_file).cloned().collect()
+    }
+
     /// Returns whether clients must show a certificate.
     pub fn client_cert_auth(&self) -> bool {
         match self {
@@ -45,6 +52,14 @@ pub enum PeerTlsFiles {
     Auto,
 }
 
+impl PeerTlsFiles {
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        let PeerTlsFiles::Files { cert_file, key_file, trusted_ca_file, client } = self else { return Vec::new() };
+        let client = client.iter().flat_map(|(cert_file, key_file)| [cert_file, key_file]);
+        [cert_file, key_file].into_iter().chain(trusted_ca_file).chain(client).cloned().collect()
+    }
+}
+
 settings! {
     /// The flags that make [`TlsFiles`].
     #[derive(Clone, Debug)]
@@ -64,10 +79,30 @@ settings! {
         /// Serves TLS with a certificate made at start. Clients cannot check it.
         #[flag(Tls, "auto-tls", switch())]
         auto_tls: bool = false,
+        /// Revocation list of --trusted-ca-file, DER or PEM. New connections with a listed
+        /// certificate are refused.
+        #[flag(Tls, "client-crl-file", file())]
+        crl_file: Option<PathBuf> = None,
+        /// Host names, separated by commas. A client's certificate of --trusted-ca-file must be
+        /// valid for one of them.
+        #[flag(Tls, "client-cert-allowed-hostname", names())]
+        hostnames: Vec<String> = Vec::new(),
+        /// Common names, separated by commas. A client's certificate of --trusted-ca-file must have
+        /// one of them.
+        #[flag(Tls, "client-cert-allowed-cn", names())]
+        common_names: Vec<String> = Vec::new(),
     }
 }
 
 impl TlsFlags {
+    /// # Errors
+    /// One line that names the flags which do not go together.
+    pub(crate) fn filter(&self) -> Result<CertificateFilter, String> {
+        let TlsFlags { crl_file, common_names, hostnames, trusted_ca_file, .. } = self.clone();
+        let missing = trusted_ca_file.is_none().then_some("trusted-ca-file");
+        checked("client", CertificateFilter { crl_file, common_names, hostnames }, missing)
+    }
+
     /// # Errors
     /// One line that names the missing flag.
     pub(crate) fn files(&self) -> Result<Option<TlsFiles>, String> {
@@ -117,10 +152,28 @@ settings! {
         /// Encrypts traffic between members with certificates made at start. Nobody checks them.
         #[flag(Cluster, "peer-auto-tls", switch())]
         auto_tls: bool = false,
+        /// Revocation list of --peer-trusted-ca-file, DER or PEM. New connections with a listed
+        /// certificate are refused.
+        #[flag(Cluster, "peer-crl-file", file())]
+        crl_file: Option<PathBuf> = None,
+        /// Host names, separated by commas. A member's certificate must be valid for one of them.
+        #[flag(Cluster, "peer-cert-allowed-hostname", names())]
+        hostnames: Vec<String> = Vec::new(),
+        /// Common names, separated by commas. A member's certificate must have one of them.
+        #[flag(Cluster, "peer-cert-allowed-cn", names())]
+        common_names: Vec<String> = Vec::new(),
     }
 }
 
 impl PeerTlsFlags {
+    /// # Errors
+    /// One line that names the flags which do not go together.
+    pub(crate) fn filter(&self) -> Result<CertificateFilter, String> {
+        let PeerTlsFlags { crl_file, common_names, hostnames, trusted_ca_file, .. } = self.clone();
+        let missing = trusted_ca_file.is_none().then_some("peer-trusted-ca-file");
+        checked("peer", CertificateFilter { crl_file, common_names, hostnames }, missing)
+    }
+
     /// # Errors
     /// One line that names the missing flag.
     pub(crate) fn files(&self) -> Result<Option<PeerTlsFiles>, String> {
@@ -140,6 +193,21 @@ impl PeerTlsFlags {
             None => Ok(self.auto_tls.then_some(PeerTlsFiles::Auto)),
         }
     }
+}
+
+/// Checks the flags of a filter. `missing_ca` is the flag of its CA, if that is not given. Nobody is
+/// asked for a certificate then, and the filter would let all in.
+fn checked(side: &str, filter: CertificateFilter, missing_ca: Option<&str>) -> Result<CertificateFilter, String> {
+    let flag = match (filter.common_names.is_empty(), filter.hostnames.is_empty(), &filter.crl_file) {
+        (false, false, _) => {
+            return Err(format!("--{side}-cert-allowed-cn and --{side}-cert-allowed-hostname are mutually exclusive"));
+        }
+        (false, true, _) => "cert-allowed-cn",
+        (true, false, _) => "cert-allowed-hostname",
+        (true, true, Some(_)) => "crl-file",
+        (true, true, None) => return Ok(filter),
+    };
+    missing_ca.map_or(Ok(filter), |ca| Err(format!("--{side}-{flag} needs --{ca}")))
 }
 
 /// Both files of a certificate, or none.

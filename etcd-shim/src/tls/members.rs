@@ -12,30 +12,23 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use rustls::client::Resumption;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, ServerConfig,
-    SignatureScheme, WantsVerifier,
-};
+use rustls::sign::SingleCertAndKey;
+use rustls::{CertificateError, ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier};
 use tenure_raft_server::transport::peers::{CertificateNotes, PeerTls};
+use tenure_x509::{Purpose, Roots, date, unix_time, verifier_of_clients, verifier_of_servers};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::time::ASN1Time;
 
 use crate::identity::is_served;
-use crate::tls::certificates::{
-    CertificateFiles, FileStates, InUse, TlsError, certificates, private_key, read_certificate, self_signed, states_of,
-};
+use crate::tls::certificates::{Expiries, OwnCertificate, TlsError, read_certificate, self_signed};
 pub use crate::tls::files::PeerTlsFiles;
+use crate::tls::filter::OpenFilter;
 use crate::tls::protocol::TlsProtocol;
-use crate::tls::roots::{Judge, Judged, Roots, date, unix_time};
+use crate::tls::reload::{CertificateFiles, Reloaded};
 
 /// Names, for the log, of the CAs that members' certificates are checked against.
 const PEER_CA: &str = "--peer-trusted-ca-file";
@@ -44,14 +37,11 @@ const SYSTEM_CA: &str = "this system (no --peer-trusted-ca-file is given)";
 /// The current configurations of both sides of the connections between members.
 #[derive(Debug)]
 pub struct MemberTls {
-    files: PeerTlsFiles,
-    protocol: TlsProtocol,
-    current: Mutex<(FileStates, MemberConfigs)>,
-    _in_use: InUse,
+    configs: Arc<Reloaded<MemberConfigs>>,
+    filter: OpenFilter,
 }
 
 /// The parts from which the configuration of each handshake is built.
-#[derive(Clone, Debug)]
 struct MemberConfigs {
     server: ConfigBuilder<ServerConfig, WantsVerifier>,
     client: ConfigBuilder<ClientConfig, WantsVerifier>,
@@ -59,13 +49,12 @@ struct MemberConfigs {
     accepting: Shown,
     /// Certificate for connections that this member makes.
     connecting: Option<Shown>,
-    /// Verifies members that connect. `None`: they need no certificate.
-    members: Option<Arc<dyn ClientCertVerifier>>,
+    /// CAs of members that connect. `None`: they need no certificate.
+    members: Option<Arc<Roots>>,
     /// CAs that must have signed the certificates of members to which this one connects, with their
     /// name for the log. `None`: any certificate counts whose holder has its key. `--peer-auto-tls`
     /// promises no more.
     roots: Option<(Arc<Roots>, &'static str)>,
-    provider: Arc<CryptoProvider>,
 }
 
 /// A certificate of this member, with its key.
@@ -76,15 +65,9 @@ struct Shown {
 }
 
 impl Shown {
-    fn new(
-        chain: Vec<CertificateDer<'static>>,
-        key: PrivateKeyDer<'static>,
-        provider: &CryptoProvider,
-    ) -> Result<Self, rustls::Error> {
-        let certificate = chain.first().and_then(|first| x509_parser::parse_x509_certificate(first).ok());
-        let subject = certificate.map(|(_, certificate)| subject_of(&certificate)).unwrap_or_default().into();
-        let certificate = Arc::new(SingleCertAndKey::from(CertifiedKey::from_der(chain, key, provider)?));
-        Ok(Shown { certificate, subject })
+    fn new(own: OwnCertificate) -> Self {
+        let subject = x509_parser::parse_x509_certificate(&own.der).map(|(_, certificate)| subject_of(&certificate));
+        Shown { certificate: own.with_key, subject: subject.unwrap_or_default().into() }
     }
 }
 
@@ -95,44 +78,25 @@ impl MemberTls {
     /// # Errors
     /// [`TlsError`].
     pub fn new(files: PeerTlsFiles, protocol: TlsProtocol, hosts: &[String]) -> Result<Self, TlsError> {
-        MemberTls::with_metrics(files, protocol, hosts, &CertificateFiles::default())
+        MemberTls::with_filter(files, protocol, hosts, OpenFilter::default(), &CertificateFiles::default())
     }
 
-    /// Like [`MemberTls::new`]. The member's metrics then have the dates on which the certificates
-    /// expire.
+    /// Like [`MemberTls::new`]. The filter applies in both directions, and the member's metrics
+    /// have the dates on which the certificates expire.
     ///
     /// # Errors
     /// [`TlsError`].
-    pub(crate) fn with_metrics(
+    pub(crate) fn with_filter(
         files: PeerTlsFiles,
         protocol: TlsProtocol,
         hosts: &[String],
+        filter: OpenFilter,
         certificate_files: &CertificateFiles,
     ) -> Result<Self, TlsError> {
-        let states = files.states();
-        let configs = MemberConfigs::load(&files, &protocol, hosts)?;
-        let in_use = match &files {
-            PeerTlsFiles::Files { cert_file, trusted_ca_file, client, .. } => {
-                let of_client = client.as_ref().map(|(cert_file, _)| cert_file);
-                certificate_files.use_files(std::iter::once(cert_file).chain(trusted_ca_file).chain(of_client))
-            }
-            PeerTlsFiles::Auto => certificate_files.use_files([]),
-        };
-        Ok(MemberTls { current: Mutex::new((states, configs)), files, protocol, _in_use: in_use })
-    }
-
-    /// Returns the current configuration. Changed files are read first. If they cannot be read, the
-    /// old certificates stay in use.
-    fn current(&self) -> MemberConfigs {
-        let mut current = self.current.lock();
-        let states = self.files.states();
-        if states != current.0 {
-            match MemberConfigs::load(&self.files, &self.protocol, &[]) {
-                Ok(configs) => *current = (states, configs),
-                Err(error) => tracing::warn!(%error, "keep the old certificate of this member"),
-            }
-        }
-        current.1.clone()
+        let hosts = hosts.to_vec();
+        let configs = Reloaded::new(files.paths(), move |read| MemberConfigs::load(read, &files, &protocol, &hosts))?;
+        certificate_files.follow(&configs);
+        Ok(MemberTls { configs, filter })
     }
 }
 
@@ -146,63 +110,52 @@ impl PeerTls for MemberTls {
     }
 
     fn server_noting(&self, notes: &CertificateNotes) -> Arc<ServerConfig> {
-        Arc::new(self.current().server(notes))
+        Arc::new(self.configs.current().server(self.filter.clone(), notes))
     }
 
     fn client_noting(&self, notes: &CertificateNotes) -> Arc<ClientConfig> {
-        Arc::new(self.current().client(notes))
-    }
-}
-
-impl PeerTlsFiles {
-    fn states(&self) -> FileStates {
-        let PeerTlsFiles::Files { cert_file, key_file, trusted_ca_file, client } = self else {
-            return FileStates::new();
-        };
-        let client = client.iter().flat_map(|(cert_file, key_file)| [cert_file, key_file]);
-        states_of([cert_file, key_file].into_iter().chain(trusted_ca_file).chain(client))
+        Arc::new(self.configs.current().client(self.filter.clone(), notes))
     }
 }
 
 impl MemberConfigs {
-    fn load(files: &PeerTlsFiles, protocol: &TlsProtocol, hosts: &[String]) -> Result<Self, TlsError> {
-        let provider = Arc::clone(protocol.provider());
+    fn load(
+        expiries: &mut Expiries,
+        files: &PeerTlsFiles,
+        protocol: &TlsProtocol,
+        hosts: &[String],
+    ) -> Result<Self, TlsError> {
         let (accepting, connecting, members, roots) = match files {
             PeerTlsFiles::Files { cert_file, key_file, trusted_ca_file, client } => {
-                let shown = |cert_file, key_file| -> Result<Shown, TlsError> {
-                    Ok(Shown::new(certificates(cert_file)?, private_key(key_file)?, &provider)?)
-                };
-                let accepting = shown(cert_file, key_file)?;
+                let accepting = Shown::new(expiries.read_own(cert_file, key_file)?);
                 let connecting = match client {
-                    Some((cert_file, key_file)) => shown(cert_file, key_file)?,
+                    Some((cert_file, key_file)) => Shown::new(expiries.read_own(cert_file, key_file)?),
                     None => accepting.clone(),
                 };
-                let (members, roots) = match trusted_ca_file {
-                    Some(ca) => {
-                        // The log names each member that is refused, with the reason.
-                        let roots = Arc::new(Roots::in_file(ca, Arc::clone(&provider))?.silent());
-                        (Some(Arc::clone(&roots).verifier_of_clients()?), (roots, PEER_CA))
-                    }
-                    None => (None, (Arc::new(Roots::of_system(Arc::clone(&provider)).silent()), SYSTEM_CA)),
+                let members = trusted_ca_file.as_ref().map(|ca| expiries.read_roots(ca).map(Arc::new)).transpose()?;
+                let roots = match &members {
+                    Some(roots) => (Arc::clone(roots), PEER_CA),
+                    None => (Arc::new(Roots::of_system()), SYSTEM_CA),
                 };
                 (accepting, Some(connecting), members, Some(roots))
             }
-            PeerTlsFiles::Auto => {
-                let (certificate, key) = self_signed(hosts)?;
-                (Shown::new(vec![certificate], key, &provider)?, None, None, None)
-            }
+            PeerTlsFiles::Auto => (Shown::new(self_signed(hosts)?), None, None, None),
         };
         let (server, client) = (protocol.server()?, protocol.client()?);
-        Ok(MemberConfigs { server, client, accepting, connecting, members, roots, provider })
+        Ok(MemberConfigs { server, client, accepting, connecting, members, roots })
     }
 
-    fn server(&self, notes: &CertificateNotes) -> ServerConfig {
+    fn server(&self, filter: OpenFilter, notes: &CertificateNotes) -> ServerConfig {
         notes.show(&self.accepting.subject);
-        let server = self.server.clone();
-        let server = match &self.members {
-            Some(members) => {
-                let judge = MembersAlone(notes.clone());
-                server.with_client_cert_verifier(Arc::new(Judged { base: Arc::clone(members), judge }))
+        let (server, notes) = (self.server.clone(), notes.clone());
+        let server = match self.members.clone() {
+            Some(roots) => {
+                server.with_client_cert_verifier(verifier_of_clients(roots.subjects(), move |leaf, between, now| {
+                    let verified = roots.verify(leaf, between, Purpose::Client, now);
+                    let verified =
+                        verified.and_then(|()| check_member(leaf)).and_then(|()| filter.check(leaf, between));
+                    verified.inspect_err(|error| notes.refuse(&what_is_wrong(leaf, error, PEER_CA)))
+                }))
             }
             None => server.with_no_client_auth(),
         };
@@ -214,10 +167,14 @@ impl MemberConfigs {
         server
     }
 
-    fn client(&self, notes: &CertificateNotes) -> ClientConfig {
-        let verifier =
-            OfServers { roots: self.roots.clone(), provider: Arc::clone(&self.provider), notes: notes.clone() };
-        let client = self.client.clone().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    fn client(&self, filter: OpenFilter, notes: &CertificateNotes) -> ClientConfig {
+        let (roots, noted) = (self.roots.clone(), notes.clone());
+        let verifier = verifier_of_servers(move |leaf, between, name, now| {
+            let Some((roots, called)) = &roots else { return Ok(()) };
+            let verified = roots.verify_server(leaf, between, name, now).and_then(|()| filter.check(leaf, between));
+            verified.inspect_err(|error| noted.refuse(&what_is_wrong(leaf, error, called)))
+        });
+        let client = self.client.clone().dangerous().with_custom_certificate_verifier(verifier);
         let mut client = match &self.connecting {
             Some(shown) => {
                 notes.show(&shown.subject);
@@ -233,76 +190,9 @@ impl MemberConfigs {
 
 /// Refuses the certificates of the cell's clients, tenants and administrators. See the essay of
 /// this file.
-#[derive(Debug)]
-struct MembersAlone(CertificateNotes);
-
-impl Judge for MembersAlone {
-    fn hints<'a>(&self, base: &'a dyn ClientCertVerifier) -> &'a [DistinguishedName] {
-        base.root_hint_subjects()
-    }
-
-    fn judge(
-        &self,
-        base: &dyn ClientCertVerifier,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        let verified = base.verify_client_cert(end_entity, intermediates, now).and_then(|verified| {
-            let is_members = read_certificate(end_entity).is_some_and(|certificate| !is_served(&certificate));
-            let other = CertificateError::ApplicationVerificationFailure.into();
-            if is_members { Ok(verified) } else { Err(other) }
-        });
-        verified.inspect_err(|error| self.0.refuse(&what_is_wrong(end_entity, error, PEER_CA)))
-    }
-}
-
-/// Verifies the certificates of members to which this one connects.
-#[derive(Debug)]
-struct OfServers {
-    /// See [`MemberConfigs`].
-    roots: Option<(Arc<Roots>, &'static str)>,
-    provider: Arc<CryptoProvider>,
-    notes: CertificateNotes,
-}
-
-impl ServerCertVerifier for OfServers {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        if let Some((roots, called)) = &self.roots {
-            let verified = roots.verify_server(end_entity, intermediates, name, now);
-            verified.inspect_err(|error| self.notes.refuse(&what_is_wrong(end_entity, error, called)))?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+fn check_member(certificate: &CertificateDer<'_>) -> Result<(), rustls::Error> {
+    let is_members = read_certificate(certificate).is_some_and(|certificate| !is_served(&certificate));
+    if is_members { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
 }
 
 /// Describes, for the log, why another member's certificate is refused. `roots` is the name of the
@@ -337,6 +227,10 @@ fn what_is_wrong(der: &CertificateDer<'_>, error: &rustls::Error, roots: &str) -
             }
             CertificateError::InvalidPurposeContext { required, .. } => {
                 format!("is not for {required} (extended key usage)")
+            }
+            CertificateError::Revoked => "is revoked by --peer-crl-file".to_string(),
+            CertificateError::NotValidForName => {
+                "has no name that is allowed (--peer-cert-allowed-cn, --peer-cert-allowed-hostname)".to_string()
             }
             CertificateError::ApplicationVerificationFailure => {
                 "is a tenant's or an administrator's, not a member's".to_string()

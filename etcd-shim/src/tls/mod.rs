@@ -6,9 +6,10 @@
 //! | `listener.rs` | TLS of a listener for clients or administrators |
 //! | `authorities.rs` | chooses between the cell's CA and a tenant's own |
 //! | `members.rs` | TLS between members |
-//! | `roots.rs` | trusted CAs, each only while it is valid |
+//! | `filter.rs` | revocation lists and allowed names |
 //! | [`files`] | settings for the certificates of listeners |
-//! | `certificates.rs` | reads and watches certificate files |
+//! | `certificates.rs` | reads certificate files |
+//! | `reload.rs` | reads files again when they have changed |
 //! | [`protocol`] | TLS versions and cipher suites |
 //!
 //! What must hold:
@@ -23,10 +24,12 @@
 pub(crate) mod authorities;
 pub(crate) mod certificates;
 pub mod files;
+pub(crate) mod filter;
 pub(crate) mod listener;
 pub(crate) mod members;
 pub mod protocol;
-mod roots;
+pub(crate) mod reload;
 
 pub use self::certificates::{TlsError, read_certificate};
+pub use self::filter::CertificateFilter;
 pub use self::members::{MemberTls, PeerTlsFiles};

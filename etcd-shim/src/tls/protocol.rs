@@ -117,10 +117,6 @@ impl TlsProtocol {
         Ok((protocol, without_effect))
     }
 
-    pub(crate) fn provider(&self) -> &Arc<CryptoProvider> {
-        &self.provider
-    }
-
     /// Begins the configuration of a server.
     ///
     /// # Errors

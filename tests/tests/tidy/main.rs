@@ -25,16 +25,17 @@ use crate::modules::Sources;
 
 /// The product's crates, each with those that it may import. Tests and benches may import all of
 /// them; no crate of the product imports tests or benches.
-const CRATES: [(&str, &[&str]); 9] = [
+const CRATES: [(&str, &[&str]); 10] = [
+    ("x509", &[]),
     ("etcd-file", &[]),
-    ("etcd-client", &[]),
+    ("etcd-client", &["x509"]),
     ("storage", &[]),
     ("raft-server", &["storage"]),
     ("archive", &["storage"]),
     ("cell", &["storage", "archive", "raft-server"]),
-    ("etcd-shim", &["etcd-file", "storage", "archive", "raft-server", "cell", "admin-api"]),
+    ("etcd-shim", &["x509", "etcd-file", "storage", "archive", "raft-server", "cell", "admin-api"]),
     ("admin-api", &[]),
-    ("provisioner", &["admin-api", "storage", "archive", "etcd-file", "etcd-client"]),
+    ("provisioner", &["x509", "admin-api", "storage", "archive", "etcd-file", "etcd-client"]),
 ];
 
 /// The order of folders and files in a crate's `src`. Each may import those further right. Those in

@@ -53,14 +53,15 @@ impl CertificateNotes {
             AlertDescription::UnknownCA => "the CA that signed it is not trusted there",
             AlertDescription::DecryptError => "the CA that is trusted there has the same name but did not sign it",
             AlertDescription::BadCertificate => {
-                "it does not have the name or address that was dialled, or cannot be read"
+                "it does not have the name or address that was dialled, or none that is allowed there, or cannot be read"
             }
             AlertDescription::UnsupportedCertificate => "its extended key usage does not allow this",
             AlertDescription::AccessDenied => "it is a tenant's or an administrator's, not a member's",
             AlertDescription::CertificateRequired => {
                 return "it wants a certificate, and this member has none".to_owned();
             }
-            AlertDescription::CertificateUnknown | AlertDescription::CertificateRevoked => "it does not say why",
+            AlertDescription::CertificateRevoked => "it is on the revocation list there",
+            AlertDescription::CertificateUnknown => "it does not say why",
             alert => return format!("it gave up the TLS handshake: {alert:?}"),
         };
         match self.0.own.get() {

@@ -1,0 +1,125 @@
+//! The TLS handshake of one client, and what a refused client is told.
+//!
+//! After the handshake a server can only close a connection. So the checks of `admission.rs` that
+//! concern the certificate run during the handshake too, where a refusal is an alert:
+//! `certificate revoked`, or `access denied`. They admit nobody: admission follows as usual.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rustls::CertificateError;
+use rustls::server::Acceptor;
+use tenure_cell::Cell;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+use tonic::Code;
+
+use crate::admin::audit::AuditedCaller;
+use crate::http::services::Serves;
+use crate::identity::{NoTenant, passed_on_tenant};
+use crate::net::admission::{OtherEnd, Shown, check_administrator, check_welcome, identify};
+use crate::net::terms::{ListenerServices, Terms};
+use crate::tls::certificates::read_certificate;
+use crate::tls::listener::Tls;
+
+/// Time that a client gets to finish its TLS handshake.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time and bytes for which a refused client may go on sending. The system resets a connection that
+/// is closed with unread bytes, and the client would see that in place of the alert.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES: u64 = 256 << 10;
+
+/// Does the handshake. `None`: it has failed, and the log says why.
+pub(super) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
+    terms: &Arc<Terms>,
+    services: &ListenerServices,
+    tls: &Tls,
+    stream: S,
+    end: OtherEnd,
+) -> Option<(TlsStream<S>, Shown)> {
+    let handshake = timeout(HANDSHAKE_TIMEOUT, handshake(terms, services, tls, stream, end));
+    match terms.handshakes.run(handshake).await {
+        Some(Ok(secured)) => return secured,
+        Some(Err(_)) => tracing::debug!("TLS handshake took too long"),
+        None => tracing::debug!("TLS handshake made room for others"),
+    }
+    None
+}
+
+async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    terms: &Arc<Terms>,
+    services: &ListenerServices,
+    tls: &Tls,
+    stream: S,
+    end: OtherEnd,
+) -> Option<(TlsStream<S>, Shown)> {
+    let refuse = |shown: &Shown, code, reason: &dyn std::fmt::Display| {
+        if terms.serves == Serves::Admin {
+            let caller = AuditedCaller::new(shown.certificate.as_ref(), end.user, end.address);
+            services.refuse_administrator(&caller, code, reason);
+        } else {
+            services.refuse_connection(shown, reason);
+        }
+    };
+    let failed = |error: io::Error| {
+        if error.kind() == io::ErrorKind::InvalidData {
+            refuse(&Shown { end, ..Shown::default() }, Code::Unauthenticated, &format!("TLS handshake: {error}"));
+        } else {
+            // A client that connects and leaves, as a port scan does, was not refused.
+            tracing::debug!(%error, "TLS handshake");
+        }
+    };
+    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(failed).ok()?;
+    let server_name = start.client_hello().server_name().map(str::to_ascii_lowercase);
+    let refusal = Arc::new(OnceLock::new());
+    let cell = services.http.cell.clone();
+    // Administrators and readers of metrics need the cell's CA, whatever CAs the tenants trust.
+    let tenants = (!matches!(terms.serves, Serves::Admin | Serves::Metrics)).then(|| cell.clone());
+    let (of_listener, called, noted) = (Arc::clone(terms), server_name.clone(), Arc::clone(&refusal));
+    let config = tls.choose(&start.client_hello(), tenants, move |certificate| {
+        let shown = Shown { certificate: Some(certificate), server_name: called.clone(), end, ..Shown::default() };
+        let Err(reason) = check_early(&of_listener, &cell, &shown) else { return Ok(()) };
+        let is_revoked = reason == NoTenant::Revoked;
+        noted.get_or_init(|| (shown, reason));
+        Err(if is_revoked { CertificateError::Revoked } else { CertificateError::ApplicationVerificationFailure })
+    });
+    let (error, mut stream) = match start.into_stream(config).into_fallible().await {
+        Ok(stream) => {
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+            let certificate = match chain.first() {
+                Some(first) => Some(read_certificate(first)?),
+                None => None,
+            };
+            return Some((stream, Shown { certificate, chain, server_name, end, ..Shown::default() }));
+        }
+        Err(failure) => failure,
+    };
+    match refusal.get() {
+        Some((shown, reason)) => refuse(shown, Code::PermissionDenied, reason),
+        None => failed(error),
+    }
+    let lingered = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream.take(LINGER_BYTES), &mut tokio::io::sink()).await
+    };
+    let _ = timeout(LINGER, lingered).await;
+    None
+}
+
+/// Checks what admission will check of the certificate.
+fn check_early(terms: &Terms, cell: &Cell, shown: &Shown) -> Result<(), NoTenant> {
+    match terms.serves {
+        Serves::Admin => check_administrator(cell, shown),
+        Serves::Metrics => identify(terms, shown).map(drop),
+        // The other cell says only after the handshake who the client is.
+        _ if shown.certificate.as_ref().and_then(passed_on_tenant).is_some() => Ok(()),
+        Serves::Everything | Serves::Grpc | Serves::Http => match identify(terms, shown)?.tenant_in(cell) {
+            Some(tenant) => check_welcome(&tenant, shown.certificate.as_ref(), &tenant.profile().trusted_ca),
+            None => Ok(()),
+        },
+    }
+}
