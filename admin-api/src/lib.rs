@@ -18,3 +18,6 @@ pub const TENANT_URI_PREFIX: &str = "tenure://tenant/";
 
 /// URI SAN of an administrator's certificate.
 pub const ADMIN_URI: &str = "tenure://admin";
+
+/// URI SAN of an administrator who may change nothing, and read no values of keys.
+pub const READ_ONLY_ADMIN_URI: &str = "tenure://admin/read-only";

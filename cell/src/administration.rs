@@ -29,7 +29,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tenure_storage::{
-    Command, Labels, Limit, Outcome, Reply, TenantCommand, TenantId, TenantLimits, TenantPhase, next_second_ms,
+    AccessCommand, Command, Labels, Limit, Outcome, Refusal, Reply, Rules, TenantCommand, TenantId, TenantLimits,
+    TenantPhase, next_second_ms,
 };
 use tokio::sync::watch;
 
@@ -109,6 +110,21 @@ impl Cell {
     pub async fn update_defaults(&self, limits: Vec<(Limit, Option<u64>)>) -> Result<(), CellError> {
         let Outcome { result, .. } = self.0.propose(TenantId(0), Command::SetDefaults { limits }).await?;
         Ok(result.map(drop)?)
+    }
+
+    /// Changes how clients reach the cell. `tenant` is that of a certificate to be recorded. Returns
+    /// false, and changes nothing, while a member runs a release that does not know such changes.
+    ///
+    /// # Errors
+    /// `Refusal::TenantNotFound`, or if it is not known whether the change was applied.
+    pub async fn change_access(&self, tenant: Option<&Tenant>, command: AccessCommand) -> Result<bool, CellError> {
+        // The members of a new cell are about to agree on their rules.
+        let agreed = self.know_rules(|rules| rules != Rules::FIRST, Refusal::MembersChanged).await;
+        if agreed.is_err() || !self.0.store.rules().have_access() {
+            return Ok(false);
+        }
+        self.0.propose(tenant.map_or(TenantId(0), Tenant::id), Command::Access(command)).await?.result?;
+        Ok(true)
     }
 
     /// Suspends a tenant, resumes it or makes it read-only. On return this holds on this member,

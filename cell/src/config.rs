@@ -201,8 +201,9 @@ fn cluster_state() -> Form<ClusterState> {
 
 fn member_urls() -> Form<Vec<String>> {
     let read = |text: &str| {
-        let urls = text.split(',').map(|url| {
-            let url = url.trim().to_string();
+        let mut seen = std::collections::BTreeSet::new();
+        let urls = text.split(',').map(str::trim).filter(|url| seen.insert(*url)).map(|url| {
+            let url = url.to_string();
             check_member_url(&url).map(|()| url).map_err(|error| Invalid::new(text, error))
         });
         urls.collect()
@@ -218,6 +219,7 @@ fn initial_cluster() -> Form<InitialCluster> {
             let (name, url) = pair.split_once('=').ok_or_else(|| Invalid::new(text, "want NAME=URL"))?;
             check_member_url(url).map_err(|error| Invalid::new(text, error))?;
             match members.iter_mut().find(|(known, _)| known == name) {
+                Some((_, urls)) if urls.iter().any(|known| known == url) => {}
                 Some((_, urls)) => urls.push(url.to_string()),
                 None => members.push((name.to_string(), vec![url.to_string()])),
             }

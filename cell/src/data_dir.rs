@@ -5,7 +5,7 @@
 //! | `LOCK` | empty; the process that serves the directory holds an exclusive `flock` on it |
 //! | `MEMBERS` | the cell's members when this one began, and how it began; written first, once |
 //! | `IDENTITY` | the ids of this member and cell, which never change; written after `MEMBERS` |
-//! | `log/` | the raft log, in raft-server's format |
+//! | `log/` | the raft log, in raft-server's format; with `--wal-dir` a link to it |
 //! | `state/` | the replicated state of all tenants, in storage's format |
 //! | `snapshot/` | snapshots on their way to or from other members; emptied at start |
 //!
@@ -49,10 +49,11 @@
 //! check 5f3a9c01
 //! ```
 //!
-//! A directory without `IDENTITY` must be empty, except for `LOCK` and `MEMBERS`. So a mistyped
-//! `--data-dir` is not filled with files, and a directory of etcd's is not taken for one of
-//! Tenure's.
+//! A directory without `IDENTITY` must be empty, except for `LOCK`, `MEMBERS`, hidden files and an
+//! empty log. So a mistyped `--data-dir` is not filled with files, and a directory of etcd's is not
+//! taken for one of Tenure's.
 
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -63,6 +64,7 @@ use rustix::fs::{FlockOperation, flock};
 use crate::ids::CLUSTER_TOKEN_DEFAULT;
 
 const LOCK: &str = "LOCK";
+const LOG: &str = "log";
 const IDENTITY: &str = "IDENTITY";
 const IDENTITY_NEW: &str = "IDENTITY.new";
 const MEMBERS: &str = "MEMBERS";
@@ -80,7 +82,7 @@ pub enum DataDirError {
     InUse(PathBuf),
     #[error("{} is a data directory of etcd, not of tenured", .0.display())]
     OfEtcd(PathBuf),
-    #[error("{} is not empty and is not a data directory of tenured", .0.display())]
+    #[error("{} is not empty and is not a data directory of tenured: remove {:?}, or name another --data-dir", .0.display(), stray_in(.0, &linked_log(.0)).ok().flatten().unwrap_or_default())]
     NotOurs(PathBuf),
     #[error("{} has layout version {version}, which this release does not know", path.display())]
     UnknownVersion { path: PathBuf, version: String },
@@ -147,6 +149,37 @@ impl DataDir {
         Ok(this)
     }
 
+    /// Makes `log/` a link to a directory in `wal_dir`, unless it is that link already. Call it
+    /// before [`DataDir::open`]. It moves nothing.
+    ///
+    /// # Errors
+    /// [`DataDirError::Io`], also where a log and a state would meet that do not belong together.
+    pub fn link_log(path: &Path, wal_dir: &Path) -> Result<(), DataDirError> {
+        let (link, target) = (path.join(LOG), std::path::absolute(wal_dir).map_err(io("use", wal_dir))?.join(LOG));
+        let refuse = |why: &str| Err(io("keep the log in", &target)(io::Error::other(why)));
+        match (path.join(IDENTITY).exists(), is_empty(&target), link.symlink_metadata().is_ok()) {
+            (_, _, true) if link.canonicalize().ok() != target.canonicalize().ok() => {
+                return refuse(&format!("it is in {}: move it there, or leave --wal-dir out", link.display()));
+            }
+            (true, true, _) if !is_empty(&path.join("state")) => {
+                return refuse("this member's log is not there: is the disk of --wal-dir mounted?");
+            }
+            (false, false, _) => {
+                return refuse("it has the log of another data directory: empty it, or name another --wal-dir");
+            }
+            (_, _, true) => return Ok(()),
+            (false, true, false) if path.exists() => check_unused_beside(path, &target)?,
+            (_, _, false) => {}
+        }
+        for directory in [path, &target] {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(io("create", directory))?;
+        }
+        std::os::unix::fs::symlink(&target, &link).map_err(io("create", &link))?;
+        [wal_dir, path]
+            .into_iter()
+            .try_for_each(|of| File::open(of).and_then(|opened| opened.sync_all()).map_err(io("sync", of)))
+    }
+
     /// Gives the directory this release's layout, which earlier releases then refuse. Call it when
     /// nothing keeps this member from going on with the data, and before anything is written.
     ///
@@ -203,7 +236,7 @@ impl DataDir {
 
     /// Returns the path of the raft log.
     pub fn log(&self) -> PathBuf {
-        self.path.join("log")
+        self.path.join(LOG)
     }
 
     /// Returns the path for snapshots that are sent or received.
@@ -235,17 +268,41 @@ fn take_lock(directory: &Path) -> Result<File, DataDirError> {
 
 /// Checks that a directory without an identity holds nothing else.
 fn check_unused(directory: &Path) -> Result<(), DataDirError> {
-    if directory.join("member").is_dir() {
+    check_unused_beside(directory, &linked_log(directory))
+}
+
+/// Checks the same. The directories on the way to `log` may be there too.
+fn check_unused_beside(directory: &Path, log: &Path) -> Result<(), DataDirError> {
+    let stray = stray_in(directory, log).map_err(io("list", directory))?;
+    if directory.join(if stray.is_some() { "member" } else { "member/snap" }).is_dir() {
         return Err(DataDirError::OfEtcd(directory.to_path_buf()));
     }
-    for entry in fs::read_dir(directory).map_err(io("list", directory))? {
-        let name = entry.map_err(io("list", directory))?.file_name();
+    stray.map_or(Ok(()), |_| Err(DataDirError::NotOurs(directory.to_path_buf())))
+}
+
+fn linked_log(directory: &Path) -> PathBuf {
+    directory.join(LOG).read_link().unwrap_or_default()
+}
+
+/// Returns the name of something in a new data directory that does not belong there.
+fn stray_in(directory: &Path, log: &Path) -> io::Result<Option<OsString>> {
+    for entry in fs::read_dir(std::path::absolute(directory)?)? {
+        let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
         // A crash may have left a new file half written. An empty volume has `lost+found`.
-        if ![LOCK, IDENTITY_NEW, MEMBERS, MEMBERS_NEW, "lost+found"].iter().any(|known| name == *known) {
-            return Err(DataDirError::NotOurs(directory.to_path_buf()));
+        let belongs = [LOCK, IDENTITY_NEW, MEMBERS, MEMBERS_NEW, "lost+found"].iter().any(|known| name == *known)
+            || name.as_encoded_bytes().starts_with(b".")
+            || (name == LOG && path.is_dir() && is_empty(&path))
+            || log.starts_with(&path);
+        if !belongs {
+            return Ok(Some(name));
         }
     }
-    Ok(())
+    Ok(None)
+}
+
+/// Returns whether a directory is missing, or as empty as a new volume.
+fn is_empty(directory: &Path) -> bool {
+    fs::read_dir(directory).into_iter().flatten().flatten().all(|entry| entry.file_name() == "lost+found")
 }
 
 impl First {

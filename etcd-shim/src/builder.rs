@@ -29,22 +29,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_admin_api::v1::admin_server::AdminServer;
-use tenure_raft_server::transport::peers::{self, PeerTls};
-use tokio::net::TcpListener;
+use tenure_raft_server::transport::peers::{self, PeerListener, PeerTls};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use url::Url;
 
+use crate::admin::access::share;
 use crate::admin::issuer::IssuerFiles;
 use crate::admin::restore;
 use crate::admin::service::AdminService;
 use crate::http;
 use crate::http::access::HttpAccess;
 use crate::http::services::Serves;
+use crate::identity::Sharing;
 use crate::metrics::Sources;
 use crate::net::limits::ConnectionLimits;
 use crate::net::listener::{ListenError, Listener, Stop, bind_peer, serve};
+use crate::net::slots::ConnectionSlots;
 use crate::net::terms::ListenerServices;
+use crate::service::auth::jwt::Jwt;
 use crate::service::router::Router;
 use crate::service::watch::{PROGRESS_PERIOD_DEFAULT, PROGRESS_PERIOD_MIN};
 use crate::service::{Context, Limits};
@@ -58,9 +61,11 @@ use crate::tls::reload::CertificateFiles;
 use tenure_cell::archive::{BackupSettings, BackupSettingsError};
 use tenure_cell::background::auto_compaction::AutoCompaction;
 use tenure_cell::client::Client;
+use tenure_cell::data_dir::DataDir;
 use tenure_cell::fairness::answer_bytes::{Budget, InFlight};
 use tenure_cell::member::logins::Users;
-use tenure_cell::settings::{FlagKind, Form, Invalid, duration, list, parse_duration};
+use tenure_cell::settings::{FlagKind, Form, Invalid, duration, file, names, parse_duration, switch};
+use tenure_cell::urls::is_unspecified;
 use tenure_cell::{Cell, CellConfig, ClusterState, DEFAULT_TENANT, InitialCluster, MemberNames, OpenError, settings};
 
 /// Name of the socket file in the data directory that serves administrators on this machine.
@@ -71,7 +76,7 @@ settings! {
     #[derive(Clone, Debug)]
     pub struct Builder {
         /// URLs that serve other members. Without this flag no other member can join.
-        #[flag(Cluster, "listen-peer-urls", urls())]
+        #[flag(Cluster, "listen-peer-urls", names())]
         pub(crate) peer_listen: Vec<String> = Vec::new(),
         #[flags(visit)]
         pub(crate) connections: ConnectionLimits,
@@ -79,8 +84,16 @@ settings! {
         /// unless its certificate names a tenant.
         #[flag(Clients, "cell-domain", domain())]
         pub(crate) cell_domain: Option<String> = None,
+        /// Makes the cell a shared one before it has a second tenant: client certificates that name
+        /// no tenant are refused, and do not count as "default". The cell remembers it.
+        #[flag(Clients, "shared-cell", switch())]
+        pub(crate) shared_cell: bool = false,
         #[flags(visit)]
         pub(crate) cell: CellConfig,
+        /// Directory for the raft log, on a disk of its own. It needs 1 GiB. Default: in
+        /// --data-dir.
+        #[flag(Member, "wal-dir", file())]
+        pub(crate) wal_dir: Option<PathBuf> = None,
         #[flags(visit)]
         pub(crate) access: HttpAccess,
         #[flags(visit)]
@@ -98,6 +111,8 @@ settings! {
         pub(crate) client_filter: CertificateFilter,
         pub(crate) peer_filter: CertificateFilter,
         pub(crate) issuer: Option<IssuerFiles> = None,
+        pub(crate) jwt: Option<Arc<Jwt>> = None,
+        pub(crate) extensive_metrics: bool = false,
         pub(crate) admin_socket: bool = false,
     }
 }
@@ -109,11 +124,6 @@ pub(crate) struct Listen {
     /// The tenant that all its clients get.
     pub(crate) tenant: Option<String>,
     pub(crate) serves: Serves,
-}
-
-fn urls() -> Form<Vec<String>> {
-    let read = |text: &str| Ok(text.split(',').filter(|url| !url.is_empty()).map(str::to_string).collect());
-    Form { read, ..list() }
 }
 
 fn domain() -> Form<Option<String>> {
@@ -288,6 +298,13 @@ impl Builder {
         self
     }
 
+    /// Refuses client certificates that name no tenant, even while `default` is the only one. The
+    /// cell remembers it.
+    pub fn shared_cell(mut self) -> Self {
+        self.shared_cell = true;
+        self
+    }
+
     /// Adds a URL that clients are told to connect to. Default: the URLs of [`Builder::listen`], as
     /// they were given.
     pub fn advertise_client_url(mut self, url: impl Into<String>) -> Self {
@@ -329,6 +346,18 @@ impl Builder {
     /// Sets how clients log in to tenants that have users.
     pub fn users(mut self, users: Users) -> Self {
         self.cell.users = users;
+        self
+    }
+
+    /// Makes logins signed tokens, which outlive a restart of the members.
+    pub fn jwt(mut self, jwt: Jwt) -> Self {
+        self.jwt = Some(Arc::new(jwt));
+        self
+    }
+
+    /// Keeps the raft log in this directory, and not in the data directory.
+    pub fn wal_dir(mut self, path: impl Into<PathBuf>) -> Self {
+        self.wal_dir = Some(path.into());
         self
     }
 
@@ -389,8 +418,8 @@ impl Builder {
         self
     }
 
-    /// Serves other members on `http://` or `https://`. Without such a URL the member is alone and
-    /// refuses to add others.
+    /// Serves other members on `http://`, `https://`, `unix:` or `unixs:`. Without such a URL the
+    /// member is alone and refuses to add others.
     pub fn peer_listen(mut self, url: impl Into<String>) -> Self {
         self.peer_listen.push(url.into());
         self
@@ -451,7 +480,8 @@ impl Builder {
             trusted_ca_file.get_or_insert_with(|| issuer.cert_file.clone());
         }
         let backup = self.backup.open()?;
-        let metrics = Sources::default();
+        let mut metrics = Sources::default();
+        metrics.rpc.is_extensive = self.extensive_metrics;
         let listeners = self.bind(&metrics.certificate_files).await?;
         let addresses = listeners.iter().filter_map(Listener::local_addr).collect();
         let peer_hosts = self.cell.names.peer_urls.iter().filter_map(|url| host_of(url));
@@ -468,19 +498,32 @@ impl Builder {
         self.cell.peer_tls.clone_from(&peer_tls);
         self.cell.names = self.member_names();
         self.cell.listens_for_peers = !peer_listeners.is_empty();
+        if let Some(url) = self.cell.names.client_urls.iter().find(|url| is_unspecified(url)) {
+            tracing::warn!(url, "clients are told a URL that no other machine reaches: set --advertise-client-urls");
+        }
+        if let Some(wal_dir) = &self.wal_dir {
+            DataDir::link_log(&self.cell.data_dir, wal_dir).map_err(OpenError::from)?;
+        }
         let opening = Cell::begin(self.cell.clone()).await?;
         let mut peer_serving = JoinSet::new();
         if !peer_listeners.is_empty() {
             let server_tls = peer_tls.filter(|_| peer_secure);
             let peers = opening.peers().clone();
-            peer_serving.spawn(peers::serve(peer_listeners, server_tls, peers, std::future::pending()));
+            peer_serving.spawn(peers::serve_on(peer_listeners, server_tls, peers, std::future::pending()));
         }
         let cell = opening.cell().clone();
+        if let Some(jwt) = self.jwt.clone() {
+            cell.logins().sign_with(jwt);
+        }
+        let (mut for_operators, for_clients): (Vec<_>, Vec<_>) =
+            listeners.into_iter().partition(|listener| listener.serves().is_for_operators());
+        for_operators.extend(self.bind_admin_socket());
         let open_requests = cell.open_requests();
         let in_flight = InFlight::new(Budget::default(), open_requests.clone());
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
         let archiving = Arc::clone(&metrics.archiving);
-        let admin = AdminService::new(cell.clone(), &metrics, self.issuer.clone());
+        let sharing = if self.shared_cell { Sharing::Always } else { Sharing::AsRecorded };
+        let admin = AdminService::new(cell.clone(), &metrics, self.issuer.clone(), sharing);
         let services = ListenerServices {
             http: http::services::Services {
                 cell: cell.clone(),
@@ -490,6 +533,8 @@ impl Builder {
                 access: Arc::new(self.access.clone()),
             },
             admin: AdminServer::new(admin).max_decoding_message_size(restore::MESSAGE_BYTES_MAX),
+            sharing,
+            slots: ConnectionSlots::new(for_clients.len(), for_operators.len()),
             turns: cell.turns(),
             limits: self.connections,
             refused: Arc::default(),
@@ -498,14 +543,21 @@ impl Builder {
         let (stop, stopping) = watch::channel(Stop::NotYet);
         let mut serving = JoinSet::new();
         // Operators see this member while it waits for the others. Clients wait until it serves.
-        let (for_operators, for_clients): (Vec<_>, Vec<_>) =
-            listeners.into_iter().partition(|listener| matches!(listener.serves(), Serves::Metrics | Serves::Admin));
-        for listener in for_operators.into_iter().chain(self.bind_admin_socket()) {
+        for listener in for_operators {
             serving.spawn(serve(listener, services.clone(), stopping.clone()));
         }
         let opened = opening.complete().await?;
         if let Some((archive, keep)) = backup {
             archiving.get_or_init(|| opened.keep_archive(&archive, keep));
+        }
+        if self.shared_cell {
+            let (cell, mut stopping) = (cell.clone(), stopping.clone());
+            serving.spawn(async move {
+                tokio::select! {
+                    () = share(&cell) => {}
+                    _ = stopping.changed() => {}
+                }
+            });
         }
         for listener in for_clients {
             serving.spawn(serve(listener, services.clone(), stopping.clone()));
@@ -552,12 +604,12 @@ impl Builder {
 
     /// Binds the listeners for other members. Returns whether they use TLS: all of them do, or
     /// none.
-    async fn bind_peers(&self, has_tls: bool) -> Result<(Vec<TcpListener>, bool), StartError> {
+    async fn bind_peers(&self, has_tls: bool) -> Result<(Vec<PeerListener>, bool), StartError> {
         let mut listeners = Vec::new();
         let mut secure = None;
         for text in &self.peer_listen {
             let url = Url::parse(text).map_err(|error| StartError::Url { url: text.clone(), error })?;
-            let is_secure = url.scheme() == "https";
+            let is_secure = matches!(url.scheme(), "https" | "unixs");
             if is_secure && !has_tls {
                 return Err(StartError::NoCertificate(text.clone()));
             }

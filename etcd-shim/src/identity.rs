@@ -14,6 +14,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use tenure_admin_api::READ_ONLY_ADMIN_URI;
 pub(crate) use tenure_admin_api::{ADMIN_URI, TENANT_URI_PREFIX};
 use tenure_storage::TenantId;
 
@@ -25,6 +26,22 @@ pub(crate) const PASSES_ON_URI_PREFIX: &str = "tenure://passes-on/";
 
 /// Beginning of every URI that has a meaning here.
 const OUR_URIS: &str = "tenure:";
+
+/// When a cell counts as shared (docs/decisions/0016-shared-cells.md). In one that does not, a
+/// certificate of the cell's CA that names nobody is `default`, as an etcd would let it in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sharing {
+    /// When its replicated state says so.
+    AsRecorded,
+    /// Before that too: `--shared-cell`.
+    Always,
+}
+
+impl Sharing {
+    pub(crate) fn is_on(self, cell: &Cell) -> bool {
+        self == Sharing::Always || cell.store().is_shared()
+    }
+}
 
 /// The client at the other end of a connection.
 #[derive(Clone, Debug)]
@@ -101,6 +118,8 @@ pub struct PeerCertificate {
 pub(crate) enum NoTenant {
     #[error("the client certificate names no tenant (URI SAN {TENANT_URI_PREFIX}<name>)")]
     CertificateWithout,
+    #[error("the client certificate names no tenant (URI SAN {TENANT_URI_PREFIX}<name>), and the cell is shared")]
+    Shared,
     #[error("the client certificate names several tenants")]
     Several,
     #[error("the client certificate is tenant {certificate:?}, the listener is tenant {listener:?}")]
@@ -121,7 +140,7 @@ pub(crate) enum NoTenant {
     Revoked,
     #[error("the client certificate is not signed by a CA of the tenant's")]
     OtherAuthority,
-    #[error("the tenant has as many connections as it may")]
+    #[error("the tenant has as many connections as it may, by its own limit or by that of open files (ulimit -Hn)")]
     TooManyConnections,
     #[error("the client certificate is no administrator's (URI SAN {ADMIN_URI})")]
     NotAdmin,
@@ -151,7 +170,14 @@ pub(crate) fn passed_on_tenant(certificate: &PeerCertificate) -> Option<&str> {
 /// Returns whether a certificate names a tenant or an administrator. The certificates of members
 /// name neither.
 pub(crate) fn is_served(certificate: &PeerCertificate) -> bool {
-    certificate.uris.iter().any(|uri| uri.starts_with(OUR_URIS))
+    // The case of a scheme means nothing. A misspelled tenant must not pass for nobody.
+    let is_ours = |uri: &String| uri.get(..OUR_URIS.len()).is_some_and(|scheme| scheme.eq_ignore_ascii_case(OUR_URIS));
+    certificate.uris.iter().any(is_ours)
+}
+
+/// Returns whether a certificate is a read-only administrator's, whatever else it names.
+pub(crate) fn is_read_only(certificate: &PeerCertificate) -> bool {
+    certificate.uris.iter().any(|uri| uri == READ_ONLY_ADMIN_URI)
 }
 
 /// Checks that a certificate is an administrator's.
@@ -159,7 +185,8 @@ pub(crate) fn is_served(certificate: &PeerCertificate) -> bool {
 /// # Errors
 /// [`NoTenant::NotAdmin`].
 pub(crate) fn check_admin(certificate: &PeerCertificate) -> Result<(), NoTenant> {
-    if certificate.uris.iter().any(|uri| uri == ADMIN_URI) { Ok(()) } else { Err(NoTenant::NotAdmin) }
+    let is_admin = is_read_only(certificate) || certificate.uris.iter().any(|uri| uri == ADMIN_URI);
+    if is_admin { Ok(()) } else { Err(NoTenant::NotAdmin) }
 }
 
 /// Returns the tenant of a connection.

@@ -71,6 +71,7 @@ pub use tenure_storage as storage;
 pub use crate::admin::issuer;
 pub use crate::builder::Tenure;
 pub use crate::config::{command_line, flags, help};
+pub use crate::service::auth::jwt::Jwt;
 /// Limits of one connection.
 pub mod listen {
     pub use crate::net::limits::ConnectionLimits;
@@ -88,6 +89,7 @@ pub use crate::tls::protocol as tls_protocol;
 #[doc(hidden)]
 pub use crate::{
     http::json_gateway as gateway,
+    net::io::authority::AnyAuthority,
     service::router as server,
     wire::{check, codec},
 };

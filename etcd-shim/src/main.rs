@@ -1,6 +1,7 @@
 //! The program `tenured`: reads its command line and runs a member until a signal stops it. The
 //! library does the work.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -45,7 +46,13 @@ const EVENT_INTERVAL: u32 = 16;
 const REMOVED: u8 = 3;
 
 fn main() -> ExitCode {
-    match parse(std::env::args().skip(1), std::env::vars()) {
+    let arguments = match std::env::args_os().skip(1).map(OsString::into_string).collect::<Result<Vec<_>, _>>() {
+        Ok(arguments) => arguments,
+        Err(other) => return fail(&format!("{other:?} is not UTF-8")),
+    };
+    // Variables of other programs may have any encoding.
+    let text = |text: OsString| text.to_string_lossy().into_owned();
+    match parse(arguments, std::env::vars_os().map(|(name, value)| (text(name), text(value)))) {
         Ok(Invocation::Help) => print(&usage()),
         Ok(Invocation::Version) => print(&version()),
         Ok(Invocation::Run(command_line)) => start(*command_line),
@@ -91,7 +98,10 @@ fn start(command_line: CommandLine) -> ExitCode {
     match runtime.block_on(run(command_line)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let failed = fail(&format!("{error:#}"));
+            // Some errors have the text of their cause in their own.
+            let join =
+                |line: String, cause: String| if line.contains(&cause) { line } else { format!("{line}: {cause}") };
+            let failed = fail(&error.chain().map(ToString::to_string).reduce(join).unwrap_or_default());
             let is_removed = matches!(error.downcast_ref(), Some(StartError::Open(OpenError::Removed)));
             if is_removed { ExitCode::from(REMOVED) } else { failed }
         }

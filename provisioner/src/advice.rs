@@ -153,7 +153,7 @@ pub fn of_connecting(kind: Option<ErrorKind>) -> &'static str {
         ) => HUNG_UP,
         Some(ErrorKind::InvalidData) => {
             "TLS: --cacert must be the CA that signed the member's certificate, which must name this host, and --cert an \
-             administrator's of the cell"
+             administrator's certificate (URI tenure://admin) of the cell"
         }
         _ => "is the host right, and can it be reached from here? --endpoint takes another member",
     }

@@ -13,12 +13,13 @@ use tenure_provisioner::limits::{self, Setting};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::selection::KeySelection;
 
+use crate::exit::Mistake;
 use crate::target::Target;
 
 /// Administers the tenants of Tenure cells. Each tenant is an etcd of its own, for one control
 /// plane.
 #[derive(Parser)]
-#[command(name = "tenurectl", version, max_term_width = 100)]
+#[command(name = "tenurectl", version, max_term_width = 100, after_help = crate::exit::HELP)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) target: Target,
@@ -75,6 +76,16 @@ pub(crate) enum CellCommands {
     /// Changes the limits of all tenants of a cell that have none of their own; shows them if no
     /// limit is given.
     Limits(LimitArgs),
+    /// Changes how clients reach a cell: whether it is shared, and its stable address. Shows both if
+    /// no flag is given.
+    Access(AccessArgs),
+    /// Lists the certificates that a cell has signed for tenants and administrators, those that end
+    /// first at the top.
+    Certificates {
+        /// Lists only those of this tenant. Administrators belong to `default`.
+        #[arg(long, value_name = "NAME")]
+        tenant: Option<String>,
+    },
     /// Moves all tenants of a cell to other cells while they serve, and shows which clients still
     /// come here. An interrupted command goes on when it is given again.
     Drain {
@@ -94,6 +105,25 @@ fn moment(text: &str) -> Result<i64, String> {
     let milliseconds = output::milliseconds(&text.trim().to_ascii_uppercase().replacen(' ', "T", 1));
     let wanted = || "want a moment such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00".to_string();
     milliseconds.map(|milliseconds| milliseconds.div_euclid(1_000)).ok_or_else(wanted)
+}
+
+fn days(text: &str) -> Result<u64, &'static str> {
+    text.trim().parse().ok().filter(|days| *days > 0).ok_or("want a number of days from 1 to 3650")
+}
+
+#[derive(Args)]
+pub(crate) struct AccessArgs {
+    /// true refuses client certificates that name no tenant. false lets them in as `default`, which
+    /// must be the only tenant.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub(crate) shared: Option<bool>,
+    /// A DNS name or virtual IP that new credentials name in place of the members: HOST, HOST:PORT
+    /// or a URL; may be repeated. The members' certificates must name it. Default port: 2379.
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    pub(crate) address: Vec<String>,
+    /// Lets new credentials name the members again.
+    #[arg(long, conflicts_with = "address")]
+    pub(crate) no_address: bool,
 }
 
 /// Where a backup is, if not where the cell keeps it.
@@ -173,9 +203,13 @@ pub(crate) struct AdminCredentialsArgs {
     /// The administrator's name, as the audit log shows it. Default: admin.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) user: String,
-    /// Days until the certificate expires, at most 3650.
-    #[arg(long, default_value_t = 365)]
+    /// Days until the certificate expires, from 1 to 3650.
+    #[arg(long, default_value_t = 365, value_parser = days)]
     pub(crate) days: u64,
+    /// Lets the administrator see tenants, their usage and the cell, but change nothing and read no
+    /// values.
+    #[arg(long)]
+    pub(crate) read_only: bool,
     /// Replaces files that exist.
     #[arg(long)]
     pub(crate) force: bool,
@@ -201,7 +235,7 @@ impl LimitArgs {
     pub(crate) fn read(&self) -> anyhow::Result<(api::Limits, Vec<String>)> {
         let (mut set, mut reset) = (api::Limits::default(), Vec::new());
         for (limit, text) in &self.0 {
-            let wrong = |error| anyhow::anyhow!("--{}: {error}", Self::flag(limit));
+            let wrong = |error| Mistake(format!("--{}: {error}", Self::flag(limit)));
             match limits::parse(text).map_err(wrong)? {
                 Setting::To(value) => (limit.set)(&mut set, Some(value)),
                 Setting::Default => reset.push(limit.name.to_string()),
@@ -260,8 +294,8 @@ pub(crate) struct CredentialsArgs {
     /// User inside the tenant. Default: the tenant's name, or when renewed the same user as before.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) user: String,
-    /// Days until the certificate expires, at most 3650.
-    #[arg(long, default_value_t = 365)]
+    /// Days until the certificate expires, from 1 to 3650.
+    #[arg(long, default_value_t = 365, value_parser = days)]
     pub(crate) days: u64,
 }
 
@@ -485,6 +519,19 @@ pub(crate) enum TenantCommands {
         /// Name of the tenant.
         name: String,
     },
+    /// Discards a tenant's history and frees its space. Watchers that lag read everything again.
+    Compact {
+        /// Name of the tenant.
+        name: String,
+        /// Keeps the history from this revision on. Default: the present one.
+        #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
+        revision: Option<i64>,
+    },
+    /// Clears a tenant's alarms, so that it can write again. Compact it or raise its limit first.
+    Disarm {
+        /// Name of the tenant.
+        name: String,
+    },
     /// Deletes a tenant with all its data.
     Delete {
         /// Name of the tenant.
@@ -579,4 +626,21 @@ pub(crate) struct TopArgs {
     /// their keys, once a minute.
     #[arg(long)]
     pub(crate) resources: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    #[test]
+    fn every_command_and_flag_has_help() {
+        let mut commands = vec![super::Cli::command()];
+        while let Some(command) = commands.pop() {
+            assert!(command.get_about().is_some(), "{command}");
+            for argument in command.get_arguments() {
+                assert!(argument.get_help().is_some(), "{command} {}", argument.get_id());
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
 }

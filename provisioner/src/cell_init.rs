@@ -5,17 +5,20 @@
 //! cell may also have several CAs that were made by other means. Nothing else in this crate depends
 //! on there being one.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     SanType,
 };
+use rustls::pki_types::DnsName;
 use tenure_admin_api::ADMIN_URI;
 use time::{Duration, OffsetDateTime};
+use x509_parser::extensions::GeneralName;
 
 use crate::files::{self, Mode};
+use crate::output::shell_word;
 
 /// Days until the CA expires.
 const CA_DAYS: i64 = 3650;
@@ -23,10 +26,12 @@ const CA_DAYS: i64 = 3650;
 /// Days until the certificates that it signs here expire.
 const LEAF_DAYS: i64 = 825;
 
+const GIVEN_TWICE: &str = "its name is given twice: put all hosts of a member into one NAME=HOST,HOST";
+
 /// Why certificates were not made, and what to do next.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    #[error("--member {0:?}: want NAME=HOST[,HOST]…, hosts by name or address")]
+    #[error("--member {:?}: {}", .0, Member::read(.0).err().unwrap_or(GIVEN_TWICE))]
     Member(String),
     #[error(
         "{0} is there already: --add-members signs for further members with the CA there is, --force makes everything anew"
@@ -54,23 +59,67 @@ impl Member {
     /// # Errors
     /// [`InitError::Member`].
     pub fn parse(text: &str) -> Result<Self, InitError> {
-        let wrong = || InitError::Member(text.to_string());
-        let (name, hosts) = text.split_once('=').ok_or_else(wrong)?;
-        let hosts: Vec<String> = hosts.split(',').map(|host| host.trim().to_string()).collect();
-        let is_word = |word: &str| {
-            !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | ':' | '_'))
-        };
-        if !is_word(name) || hosts.iter().any(|host| !is_word(host)) {
-            return Err(wrong());
+        Member::read(text).map_err(|_| InitError::Member(text.to_string()))
+    }
+
+    fn read(text: &str) -> Result<Self, &'static str> {
+        let (name, hosts) = text.split_once('=').ok_or("want NAME=HOST[,HOST]…, hosts by name or address")?;
+        let name = name.trim();
+        // The name is that of a directory too.
+        let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || "-.:_".contains(c));
+        if !is_word || name.trim_matches('.').is_empty() || name.ends_with(".crt") || name.ends_with(".key") {
+            return Err("want NAME=HOST[,HOST]…, with a name of letters, digits and hyphens");
         }
-        Ok(Member { name: name.to_string(), hosts })
+        if hosts.contains('=') {
+            return Err("want one member: repeat --member for each");
+        }
+        Ok(Member { name: name.to_string(), hosts: hosts.split(',').map(read_host).collect::<Result<_, _>>()? })
     }
 
     /// Returns the first host as it is written in a URL.
-    fn host(&self) -> String {
+    pub fn host(&self) -> String {
         let host = self.hosts.first().map_or("", String::as_str);
         if host.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_string() }
     }
+}
+
+/// Returns whether text is a DNS name.
+pub fn is_host_name(text: &str) -> bool {
+    DnsName::try_from(text).is_ok()
+}
+
+/// Reads a host, and returns it as a certificate names it.
+fn read_host(text: &str) -> Result<String, &'static str> {
+    let host = text.trim();
+    let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+    match host.parse::<IpAddr>() {
+        Ok(address) if address.is_unspecified() || address.is_multicast() || address == Ipv4Addr::BROADCAST => {
+            Err("no machine has that address: want the one at which others reach the member")
+        }
+        Ok(_) => Ok(host.to_string()),
+        Err(_) if is_host_name(host) => Ok(host.trim_end_matches('.').to_string()),
+        Err(_) if host.contains(':') => Err("want hosts without scheme and port: members use 2379, 2380 and 2382"),
+        Err(_) => Err("want NAME=HOST[,HOST]…, each host a DNS name or an IP address"),
+    }
+}
+
+/// Returns the members that have certificates in `dir`, by name, each with its first host.
+pub fn members_in(dir: &Path) -> Vec<Member> {
+    let member = |entry: std::fs::DirEntry| {
+        let chain = tenure_x509::files::certificates(&entry.path().join("peer.crt")).ok()?;
+        let (_, certificate) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
+        #[expect(clippy::wildcard_enum_match_arm, reason = "`init` writes no others")]
+        let host = match *certificate.subject_alternative_name().ok()??.value.general_names.first()? {
+            GeneralName::DNSName(name) => name.to_string(),
+            GeneralName::IPAddress(&[a, b, c, d]) => Ipv4Addr::new(a, b, c, d).to_string(),
+            GeneralName::IPAddress(bytes) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string(),
+            _ => return None,
+        };
+        Member::read(&format!("{}={host}", entry.file_name().to_str()?)).ok()
+    };
+    let mut members: Vec<_> = std::fs::read_dir(dir).into_iter().flatten().flatten().filter_map(member).collect();
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    members
 }
 
 /// What to do with files that exist.
@@ -91,6 +140,11 @@ pub enum Start {
 /// # Errors
 /// [`InitError`].
 pub fn init(dir: &Path, domain: Option<&str>, members: &[Member], start: Start) -> Result<(), InitError> {
+    for (at, member) in members.iter().enumerate() {
+        if members[..at].iter().any(|earlier| earlier.name == member.name) {
+            return Err(InitError::Member(format!("{}={}", member.name, member.hosts.join(","))));
+        }
+    }
     let (ca_cert, ca_key) = (dir.join("ca.crt"), dir.join("ca.key"));
     if start == Start::New && ca_cert.exists() {
         return Err(InitError::Exists(ca_cert.display().to_string()));
@@ -100,7 +154,7 @@ pub fn init(dir: &Path, domain: Option<&str>, members: &[Member], start: Start) 
         let read = |path: &PathBuf| {
             let failed =
                 |error: std::io::Error| InitError::Read { path: path.display().to_string(), what: error.to_string() };
-            std::fs::read_to_string(path).map_err(failed)
+            tenure_x509::files::read_pem(path).map_err(failed)
         };
         Issuer::from_ca_cert_pem(&read(&ca_cert)?, KeyPair::from_pem(&read(&ca_key)?)?)?
     } else {
@@ -142,8 +196,8 @@ pub fn init(dir: &Path, domain: Option<&str>, members: &[Member], start: Start) 
 /// Returns the command that starts `member`, one of the `members` of a new cell.
 pub fn command(dir: &Path, domain: Option<&str>, members: &[Member], member: &Member) -> String {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
-    let (all, own, host) = (dir.display(), dir.join(&member.name), member.host());
-    let own = own.display();
+    let (all, host) = (shell_word(&dir.display().to_string()), member.host());
+    let own = format!("{all}/{}", member.name);
     let cluster: Vec<String> =
         members.iter().map(|other| format!("{}=https://{}:2380", other.name, other.host())).collect();
     let mut words = vec![
@@ -157,6 +211,7 @@ pub fn command(dir: &Path, domain: Option<&str>, members: &[Member], member: &Me
         format!("--initial-cluster {}", cluster.join(",")),
         format!("--listen-admin-urls https://{host}:2382"),
         format!("--issuer-cert-file {all}/ca.crt --issuer-key-file {all}/ca.key"),
+        "--shared-cell".to_string(),
     ];
     if let Some(domain) = domain {
         words.push(format!("--cell-domain {domain}"));

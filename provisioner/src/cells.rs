@@ -92,7 +92,8 @@ impl Cells {
             Err(error) => return Err(CellsError::Read { path: name, error }),
         };
         let format = |what: String| CellsError::Format { path: name.clone(), what };
-        let value: Value = serde_json::from_slice(&text).map_err(|error| format(error.to_string()))?;
+        let value: Value =
+            serde_json::from_str(&tenure_x509::files::decode(&text)).map_err(|error| format(error.to_string()))?;
         let list =
             value.get("cells").and_then(Value::as_array).ok_or_else(|| format("no \"cells\" in it".to_string()))?;
         let cells = list.iter().map(cell_of).collect::<Option<_>>();
@@ -238,6 +239,38 @@ impl Cell {
     /// Returns the error for a failed call to this cell.
     pub fn call_error(&self, status: tonic::Status) -> CellsError {
         CellsError::Call { cell: self.name.clone(), status }
+    }
+}
+
+impl Reached {
+    /// Returns the tenants of all pages of a list.
+    ///
+    /// # Errors
+    /// [`CellsError::Call`].
+    pub async fn tenants(&mut self, mut request: api::ListTenantsRequest) -> Result<Vec<api::Tenant>, CellsError> {
+        let mut all = Vec::new();
+        loop {
+            let page = self.client.list_tenants(request.clone()).await;
+            let page = page.map_err(|status| self.cell.call_error(status))?.into_inner();
+            all.extend(page.tenants);
+            if page.next_page_token.is_empty() {
+                return Ok(all);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    /// Returns whether two connections lead to one cell. Cells that were made with the same flags
+    /// have the same id, so the millisecond in which they were made is compared too.
+    pub async fn is_same_cell(&self, other: &Reached) -> bool {
+        let made_at_ms = async |cell: &Reached| {
+            let operators = cell.client.clone().get_tenant(api::GetTenantRequest { name: "default".to_string() }).await;
+            Some(operators.ok()?.into_inner().tenant?.created_at_ms)
+        };
+        let urls = |cell: &Reached| cell.status.members.iter().map(|of| of.client_urls.clone()).collect::<Vec<_>>();
+        self.status.cluster_id == other.status.cluster_id
+            && urls(self) == urls(other)
+            && made_at_ms(self).await.zip(made_at_ms(other).await).is_some_and(|(one, other)| one == other)
     }
 }
 

@@ -11,6 +11,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_x509::{Roots, certified_key, files};
+use tokio::io::AsyncBufReadExt as _;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -19,6 +20,9 @@ use crate::advice;
 
 /// Longest time to connect to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Longest wait for a member to accept or refuse the certificate. The call is sent then.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Longest time for a call. Members end calls earlier than that.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -85,7 +89,13 @@ pub async fn connect(endpoint: &str, tls: &TlsFiles) -> Result<AdminClient<Chann
         async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            Ok::<_, std::io::Error>(TokioIo::new(connector.connect(name, stream).await?))
+            let mut stream = connector.connect(name, stream).await?;
+            // In TLS 1.3 the member checks our certificate only now. It sends an alert with the
+            // reason, or its HTTP/2 settings. A proxy may wait for ours instead.
+            if let Ok(Err(refusal)) = tokio::time::timeout(VERDICT_TIMEOUT, stream.fill_buf()).await {
+                return Err(refusal);
+            }
+            Ok(TokioIo::new(stream))
         }
     });
     // The connector adds TLS. With `https` tonic would add it a second time.

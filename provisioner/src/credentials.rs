@@ -16,6 +16,7 @@ use x509_parser::extensions::GeneralName;
 
 use crate::cells::{CellsError, Reached};
 use crate::files::{self, Mode};
+use crate::output::shell_word;
 
 /// Files in a directory of a tenant's credentials.
 pub const CA_CERT: &str = "ca.crt";
@@ -74,7 +75,7 @@ pub async fn issue(
     user: &str,
     ttl_seconds: u64,
 ) -> Result<Credentials, CredentialsError> {
-    let issued = sign(reached, tenant, user, ttl_seconds, false).await?;
+    let issued = sign(reached, tenant, user, ttl_seconds, Holder::Client).await?;
     if issued.endpoints.is_empty() {
         return Err(CredentialsError::NoEndpoints);
     }
@@ -87,7 +88,26 @@ pub async fn issue(
 /// # Errors
 /// [`CredentialsError::Refused`].
 pub async fn issue_admin(reached: &mut Reached, user: &str, ttl_seconds: u64) -> Result<Credentials, CredentialsError> {
-    sign(reached, "", user, ttl_seconds, true).await
+    sign(reached, "", user, ttl_seconds, Holder::Admin).await
+}
+
+/// Does the same as [`issue_admin`], for an administrator who may change nothing.
+///
+/// # Errors
+/// [`CredentialsError::Refused`].
+pub async fn issue_read_only_admin(
+    reached: &mut Reached,
+    user: &str,
+    ttl_seconds: u64,
+) -> Result<Credentials, CredentialsError> {
+    sign(reached, "", user, ttl_seconds, Holder::ReadOnlyAdmin).await
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holder {
+    Client,
+    Admin,
+    ReadOnlyAdmin,
 }
 
 async fn sign(
@@ -95,13 +115,16 @@ async fn sign(
     tenant: &str,
     user: &str,
     ttl_seconds: u64,
-    admin: bool,
+    holder: Holder,
 ) -> Result<Credentials, CredentialsError> {
     let key = KeyPair::generate()?;
     let csr_der = CertificateParams::default().serialize_request(&key)?.der().to_vec();
-    let (tenant, user) = (tenant.to_string(), user.to_string());
+    let (tenant, user, admin) = (tenant.to_string(), user.to_string(), holder != Holder::Client);
     let request = api::IssueCredentialsRequest { tenant: tenant.clone(), csr_der, user, ttl_seconds, admin };
-    let issued = reached.client.issue_credentials(request).await;
+    let issued = match holder {
+        Holder::Client | Holder::Admin => reached.client.issue_credentials(request).await,
+        Holder::ReadOnlyAdmin => reached.client.issue_read_only_credentials(request).await,
+    };
     let issued = issued.map_err(|status| reached.cell.call_error(status))?.into_inner();
     Ok(Credentials {
         cell: reached.cell.name.clone(),
@@ -134,7 +157,7 @@ impl Credentials {
     pub fn write(&self, dir: &Path, replace: bool) -> Result<(), CredentialsError> {
         check_free(dir, &[CLIENT_CERT, CLIENT_KEY], replace)?;
         let absolute = std::path::absolute(dir).map_err(not_written(dir))?;
-        let flags = apiserver_flags(&self.endpoints, &absolute.display().to_string()).join(" ") + "\n";
+        let flags = apiserver_flags(&self.endpoints, &shell_word(&absolute.display().to_string())).join(" ") + "\n";
         write_all(
             dir,
             &[

@@ -5,33 +5,40 @@
 //! calls their admin API and prints the result. What other programs can use too is in the library
 //! (`lib.rs`).
 //!
-//! Exit status: 0 for success, 2 for an invalid command line, 1 for any other error. An error is
-//! one line on standard error that says what to do next. If a cell does not answer, a list of
-//! several cells is printed without its part, and the exit status is 1.
+//! An error is one line on standard error that says what to do next, and `exit.rs` has its exit
+//! status. If a cell does not answer, a list of several cells is printed without its part, and the
+//! exit status is 1.
 
 mod args;
 mod commands;
+mod exit;
 mod target;
 
 use std::process::ExitCode;
 
 use clap::Parser as _;
 
-use crate::args::Cli;
+use crate::args::{BackupCommands, CellCommands, Cli, Commands};
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return fail(&error.into()),
+        Err(error) => return fail(&error.into(), exit::OTHER),
     };
+    // Monitoring relies on their status 1, whatever keeps the cell from being healthy.
+    let is_check =
+        matches!(cli.command, Commands::Cell(CellCommands::Status) | Commands::Backup(BackupCommands::Status));
     match runtime.block_on(commands::run(cli)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&error),
+        Err(error) => fail(&error, if is_check { exit::OTHER } else { exit::status_of(&error) }),
     }
 }
 
-fn fail(error: &anyhow::Error) -> ExitCode {
-    eprintln!("tenurectl: {}", format!("{error:#}").replace('\n', " "));
-    ExitCode::FAILURE
+fn fail(error: &anyhow::Error, status: u8) -> ExitCode {
+    // Some errors have the text of their cause in their own.
+    let join = |line: String, cause: String| if line.contains(&cause) { line } else { format!("{line}: {cause}") };
+    let line = error.chain().map(ToString::to_string).reduce(join).unwrap_or_default();
+    eprintln!("tenurectl: {}", line.replace('\n', " "));
+    ExitCode::from(status)
 }

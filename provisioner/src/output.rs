@@ -48,6 +48,12 @@ fn printable(text: &str) -> String {
     text.chars().map(escaped).collect()
 }
 
+/// Returns text as one word of a shell's command line. It has quotes only if it needs them.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "-_./:,=@%+[]".contains(c));
+    if is_plain { text.to_string() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Returns data as JSON or YAML.
 pub fn data(format: Format, value: &Value) -> String {
     match format {

@@ -9,6 +9,8 @@ use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{Cell, Cells, CellsError, ENDPOINT_DEFAULT, Reached, find};
 use tenure_provisioner::connect::TlsFiles;
 
+use crate::exit::Mistake;
+
 /// Flags that choose cells and say how to reach them.
 #[derive(Args, Clone)]
 #[command(next_help_heading = "Cell")]
@@ -95,7 +97,7 @@ impl Target {
     pub(crate) fn only_chosen(&self) -> anyhow::Result<Cell> {
         match <[Cell; 1]>::try_from(self.chosen()?) {
             Ok([cell]) => Ok(cell),
-            Err(_) => bail!("which one? --cell NAME; tenurectl cell list shows them all"),
+            Err(_) => bail!(Mistake("which one? --cell NAME; tenurectl cell list shows them all".to_string())),
         }
     }
 

@@ -118,6 +118,10 @@ pub const LABELS_MAX: usize = 64;
 /// must be refused together.
 pub const REVOKED_SERIALS_MAX: usize = 1_000;
 
+/// Certificates that are recorded for one tenant. A further one takes the place of one that has
+/// expired or was revoked, or else of the oldest.
+pub const ISSUED_CERTIFICATES_MAX: usize = 256;
+
 /// Bytes of all certificates of a tenant's own CAs, in DER.
 pub const TRUSTED_CA_BYTES_MAX: usize = 32 << 10;
 

@@ -31,6 +31,7 @@ impl Command {
             | Command::Tenant(_)
             | Command::Configure { .. }
             | Command::SetDefaults { .. }
+            | Command::Access(_)
             | Command::RaiseRules { .. }
             | Command::Members(_) => 0,
         }

@@ -45,8 +45,11 @@ impl Rules {
     /// A tenant can move to another cell while it serves ([`Transit`](crate::Transit)).
     const WITH_MOVES: Rules = Rules(5);
 
+    /// The cell records how clients reach it ([`AccessCommand`](crate::AccessCommand)).
+    const WITH_ACCESS: Rules = Rules(6);
+
     /// Newest rules that this release knows.
-    pub const NEWEST: Rules = Rules::WITH_MOVES;
+    pub const NEWEST: Rules = Rules::WITH_ACCESS;
 
     /// Returns the rules with this number, or `None` if they belong to a later release.
     pub fn of_number(number: u32) -> Option<Rules> {
@@ -73,6 +76,12 @@ impl Rules {
     /// proposed, because earlier releases could not read it.
     pub fn have_moves(self) -> bool {
         self >= Rules::WITH_MOVES
+    }
+
+    /// Returns true if the cell records how clients reach it. Until then no such command may be
+    /// proposed, because earlier releases could not read it.
+    pub fn have_access(self) -> bool {
+        self >= Rules::WITH_ACCESS
     }
 
     fn are_bounded(self) -> bool {

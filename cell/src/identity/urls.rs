@@ -2,7 +2,7 @@
 //!
 //! `--initial-cluster`, `--initial-advertise-peer-urls` and `MemberAdd` take them.
 
-use url::Url;
+use url::{Host, Url};
 
 /// Why a text is not the URL of a member, in etcd's words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,6 +39,15 @@ pub fn check_member_url(text: &str) -> Result<(), MemberUrlError> {
 pub fn has_port(text: &str) -> bool {
     let authority = text.split_once("://").map_or("", |(_, rest)| rest.split('/').next().unwrap_or(""));
     authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+}
+
+/// Returns whether the host of a URL is `0.0.0.0` or `[::]`, at which no other machine is reached.
+pub fn is_unspecified(text: &str) -> bool {
+    match Url::parse(text).ok().as_ref().and_then(Url::host) {
+        Some(Host::Ipv4(address)) => address.is_unspecified(),
+        Some(Host::Ipv6(address)) => address.is_unspecified(),
+        Some(Host::Domain(_)) | None => false,
+    }
 }
 
 #[cfg(test)]

@@ -166,6 +166,7 @@ impl Inner {
             Command::Tenant(_)
             | Command::Configure { .. }
             | Command::SetDefaults { .. }
+            | Command::Access(_)
             | Command::RaiseRules { .. }
             | Command::Members(_)
             | Command::Arrival(ArrivalCommand::Begin { .. }) => CELL_LANE,

@@ -13,6 +13,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -69,11 +70,37 @@ const TOKEN_LETTERS: usize = 16;
 
 type Digest = [u8; 32];
 
+/// The tenant that a signed token is for.
+#[derive(Clone, Copy, Debug)]
+pub struct Audience<'a> {
+    pub name: &'a str,
+    /// Tells it from an earlier tenant of that name, and from one in another cell.
+    pub cluster_id: u64,
+}
+
+/// What a valid signed token says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedLogin {
+    pub user: String,
+    pub auth_revision: u64,
+    /// A member has signed it, so the tenant has reached that auth revision.
+    pub is_of_member: bool,
+}
+
+/// Tokens that carry their login under a signature. Members keep nothing of them.
+pub trait SignedTokens: std::fmt::Debug + Send + Sync {
+    /// Returns a token, or `None` if there is no key to sign with.
+    fn sign(&self, tenant: Audience<'_>, user: &str, auth_revision: u64) -> Option<String>;
+    /// Returns `None` for a token that is not valid now for this tenant.
+    fn verify(&self, tenant: Audience<'_>, token: &str) -> Option<SignedLogin>;
+}
+
 /// The logins of all tenants, as this member knows them.
 #[derive(Debug)]
 pub struct Logins {
     ttl: Duration,
     hears: AtomicBool,
+    signed: OnceLock<Arc<dyn SignedTokens>>,
     by_tenant: Mutex<HashMap<TenantId, HashMap<Digest, Login>>>,
 }
 
@@ -100,7 +127,21 @@ pub fn digest_of(token: &str) -> Bytes {
 
 impl Logins {
     pub fn new(ttl: Duration) -> Self {
-        Logins { ttl: ttl.min(TOKEN_TTL_MAX), hears: AtomicBool::new(false), by_tenant: Mutex::default() }
+        Logins {
+            ttl: ttl.min(TOKEN_TTL_MAX),
+            hears: AtomicBool::new(false),
+            signed: OnceLock::new(),
+            by_tenant: Mutex::default(),
+        }
+    }
+
+    /// Makes this member give out and accept signed tokens. Only the first call has an effect.
+    pub fn sign_with(&self, tokens: Arc<dyn SignedTokens>) {
+        self.signed.get_or_init(|| tokens);
+    }
+
+    pub fn signed(&self) -> Option<&dyn SignedTokens> {
+        self.signed.get().map(AsRef::as_ref)
     }
 
     /// Makes logins count from now on. The ones applied before are old, because they were replayed

@@ -103,6 +103,10 @@ impl Observer for CellObserver {
         self.changes.count();
     }
 
+    fn access_changed(&self) {
+        self.changes.count();
+    }
+
     fn members_changed_at(&self, applied_index: u64, membership: &Membership) {
         // An empty state has no members yet.
         if !membership.members.is_empty() {

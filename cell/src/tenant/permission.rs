@@ -15,6 +15,7 @@ use tenure_storage::{Auth, AuthRefusal, Caller, Need, Refusal};
 use tokio::runtime::Handle;
 
 use crate::error::CellError;
+use crate::member::logins::{Audience, SignedLogin};
 use crate::tenant::handle::{Asks, Claim, Tenant};
 
 /// Pause before checking again whether the state is still being replaced.
@@ -60,7 +61,22 @@ impl Tenant {
         caller.ok_or_else(|| Refusal::Auth(AuthRefusal::InvalidToken).into())
     }
 
+    /// Returns the tenant as signed tokens name it.
+    pub fn audience(&self) -> Audience<'_> {
+        Audience { name: self.name(), cluster_id: self.cluster_id() }
+    }
+
     fn logged_in(&self, token: &str, auth: &Auth) -> Option<Caller> {
+        if let Some(login) = self.0.cell.logins.signed().and_then(|tokens| tokens.verify(self.audience(), token)) {
+            let SignedLogin { user: name, auth_revision, is_of_member } = login;
+            return match auth_revision {
+                0 => Some(Caller::Nobody),
+                // This member lags.
+                _ if is_of_member && auth_revision > auth.revision => None,
+                // As in etcd, a client may name a revision of the future, to outlast changes.
+                _ => Some(Caller::User { name, auth_revision: auth_revision.min(auth.revision) }),
+            };
+        }
         let (name, login_revision) = self.0.cell.logins.find(self.id(), token, Instant::now())?;
         let is_valid = auth.is_login_valid(&name, login_revision);
         is_valid.then_some(Caller::User { name, auth_revision: auth.revision })

@@ -381,6 +381,62 @@ impl AuditedRequest for api::SetTrustedCaRequest {
 
 impl AuditedResponse for api::SetTrustedCaResponse {}
 
+impl AuditedRequest for api::GetAccessRequest {
+    fn tenant(&self) -> &str {
+        ""
+    }
+
+    fn asked(&self, _: &mut Words) {}
+}
+
+impl AuditedRequest for api::UpdateAccessRequest {
+    fn tenant(&self) -> &str {
+        ""
+    }
+
+    fn asked(&self, words: &mut Words) {
+        if let Some(is_shared) = self.is_shared {
+            words.add("shared", is_shared);
+        }
+        for url in &self.client_urls {
+            words.add_text("client_url", url);
+        }
+        if self.reset_client_urls {
+            words.add("reset_client_urls", true);
+        }
+    }
+}
+
+impl AuditedResponse for api::GetAccessResponse {}
+
+impl AuditedRequest for api::ListCredentialsRequest {
+    fn tenant(&self) -> &str {
+        &self.tenant
+    }
+
+    fn asked(&self, _: &mut Words) {}
+}
+
+impl AuditedResponse for api::ListCredentialsResponse {}
+
+impl AuditedRequest for api::CompactTenantRequest {
+    fn tenant(&self) -> &str {
+        &self.name
+    }
+
+    fn asked(&self, words: &mut Words) {
+        words.add("revision", self.revision);
+    }
+}
+
+impl AuditedRequest for api::DisarmTenantRequest {
+    fn tenant(&self) -> &str {
+        &self.name
+    }
+
+    fn asked(&self, _: &mut Words) {}
+}
+
 impl AuditedRequest for api::BeginRestoreRequest {
     fn tenant(&self) -> &str {
         &self.name

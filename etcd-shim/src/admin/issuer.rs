@@ -5,9 +5,9 @@
 //! whom the certificate is for. The certificate has a URI ([`TENANT_URI_PREFIX`] with the tenant's
 //! name, or [`ADMIN_URI`]), a common name (the user inside the tenant), and the usage "client".
 //!
-//! The CA's files are read for each certificate, so they can be replaced while the member runs. The
-//! server keeps no list of issued certificates. A certificate is revoked by its serial number or by
-//! its age; see [`Profile`](tenure_storage::Profile).
+//! The CA's files are read for each certificate, so they can be replaced while the member runs. A
+//! certificate is revoked by its serial number or by its age; see
+//! [`Profile`](tenure_storage::Profile).
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -18,6 +18,7 @@ use rcgen::{
     CertificateSigningRequestParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer as Signer,
     KeyPair, KeyUsagePurpose, SanType, SerialNumber,
 };
+use tenure_storage::IssuedCertificate;
 use tenure_x509::files;
 
 use crate::identity::{ADMIN_URI, PASSES_ON_URI_PREFIX, TENANT_URI_PREFIX};
@@ -123,15 +124,27 @@ impl IssuerFiles {
     /// # Errors
     /// [`IssueError`].
     pub fn issue(&self, csr_der: &[u8], subject: Subject<'_>, ttl: Duration) -> Result<Issued, IssueError> {
-        let of_ca = |error| IssueError::Authority(self.cert_file.display().to_string(), error);
-        let key = KeyPair::try_from(self.key_pkcs8()?).map_err(of_ca)?;
-        let signer = Signer::from_ca_cert_pem(&self.ca_pem()?, key).map_err(of_ca)?;
-        let mut request = CertificateSigningRequestParams::from_der(&csr_der.into()).map_err(IssueError::Request)?;
         let (uri, user) = match subject {
             Subject::Tenant { name, user } => (format!("{TENANT_URI_PREFIX}{name}"), user),
             Subject::Admin { user } => (ADMIN_URI.to_string(), user),
             Subject::PassesOn { tenant } => (format!("{PASSES_ON_URI_PREFIX}{tenant}"), tenant),
         };
+        let (certificate_pem, signed) = self.sign(csr_der, uri, user.to_string(), ttl)?;
+        Ok(Issued { certificate_pem, serial: signed.serial.to_vec(), not_after_ms: signed.not_after_ms })
+    }
+
+    /// Signs as [`IssuerFiles::issue`] does. Returns the certificate in PEM, and its record.
+    pub(super) fn sign(
+        &self,
+        csr_der: &[u8],
+        uri: String,
+        user: String,
+        ttl: Duration,
+    ) -> Result<(String, IssuedCertificate), IssueError> {
+        let of_ca = |error| IssueError::Authority(self.cert_file.display().to_string(), error);
+        let key = KeyPair::try_from(self.key_pkcs8()?).map_err(of_ca)?;
+        let signer = Signer::from_ca_cert_pem(&self.ca_pem()?, key).map_err(of_ca)?;
+        let mut request = CertificateSigningRequestParams::from_der(&csr_der.into()).map_err(IssueError::Request)?;
         // The number is positive, and its first byte is never zero. So all serial numbers have the
         // same length, which every tool accepts.
         let mut serial: [u8; 16] = rand::rng().random();
@@ -143,9 +156,9 @@ impl IssuerFiles {
         params.not_before = now.into();
         params.not_after = not_after.into();
         params.serial_number = Some(SerialNumber::from_slice(&serial));
-        params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(IssueError::Sign)?)];
+        params.subject_alt_names = vec![SanType::URI(uri.as_str().try_into().map_err(IssueError::Sign)?)];
         params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, user);
+        params.distinguished_name.push(DnType::CommonName, &user);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -154,12 +167,12 @@ impl IssuerFiles {
         params.custom_extensions = Vec::new();
         params.use_authority_key_identifier_extension = true;
         let certificate = request.signed_by(&signer).map_err(IssueError::Sign)?;
-        let not_after_ms = not_after.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
-        Ok(Issued {
-            certificate_pem: certificate.pem(),
-            serial: serial.to_vec(),
-            not_after_ms: i64::try_from(not_after_ms).unwrap_or(i64::MAX),
-        })
+        let [not_before_ms, not_after_ms] = [now, not_after].map(|time| {
+            i64::try_from(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis())
+                .unwrap_or(i64::MAX)
+        });
+        let serial = serial.to_vec().into();
+        Ok((certificate.pem(), IssuedCertificate { serial, user, uri, not_before_ms, not_after_ms }))
     }
 }
 

@@ -4,6 +4,9 @@
 //! | file | what it does |
 //! |---|---|
 //! | `service.rs` | answers the calls |
+//! | `credentials.rs` | issues, lists and revokes certificates |
+//! | `access.rs` | shared cells, stable addresses, read-only administrators |
+//! | `space.rs` | compacts a tenant and clears its alarms |
 //! | `restore.rs` | writes tenants whose history comes from elsewhere |
 //! | `backups.rs` | reads the cell's backup |
 //! | `moves.rs` | takes the steps by which a tenant changes its cell |
@@ -15,11 +18,14 @@
 //! What must hold: every call leaves exactly one line in the audit log, and no private key ever
 //! reaches the server.
 
+pub(crate) mod access;
 pub(crate) mod audit;
 mod backups;
 pub(crate) mod clones;
 pub(crate) mod convert;
+mod credentials;
 pub mod issuer;
 mod moves;
 pub(crate) mod restore;
 pub(crate) mod service;
+mod space;

@@ -31,19 +31,17 @@ use futures::stream::BoxStream;
 use tenure_admin_api::v1::admin_server::Admin;
 use tenure_admin_api::v1::{self as api, get_cell_response, get_usage_response, top_response};
 use tenure_storage::key_value::KeyValue;
-use tenure_storage::limits::{TENANTS_MAX, TRUSTED_CA_BYTES_MAX};
+use tenure_storage::limits::TENANTS_MAX;
 use tenure_storage::{AlarmKind, KeyRange, Labels, Limit, Profile, RangeRequest, TenantPhase, Transit};
-use tokio::time::sleep;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::admin::audit::{AuditedCall, AuditedRequest, AuditedResponse};
 use crate::admin::clones::Clones;
-use crate::admin::convert::{from_hex, hex, limits_of, tenant_limits, to_limits};
-use crate::admin::issuer::{IssueError, IssuerFiles, Subject, TTL_DEFAULT, TTL_MAX};
+use crate::admin::convert::{hex, limits_of, tenant_limits, to_limits};
+use crate::admin::issuer::IssuerFiles;
+use crate::identity::Sharing;
 use crate::metrics::Sources;
 use crate::metrics::rpc::{RpcMetrics, TenantTraffic};
-use crate::tls::authorities::check_usable;
-use crate::tls::certificates::certificates_of;
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
@@ -65,15 +63,6 @@ const TOP_DEFAULT: usize = 100;
 /// Upper limit on the bytes of a label's name, and on those of its value.
 const LABEL_BYTES_MAX: usize = 253;
 
-/// Upper limit on the bytes of a user's name in a certificate, which is X.509's own.
-const USER_BYTES_MAX: usize = 64;
-
-/// Upper limit on the bytes of a certificate's serial number, which is X.509's own.
-const SERIAL_BYTES_MAX: usize = 20;
-
-/// Half of the longest wait in [`wait_for_second`]. If that is not enough, a clock is wrong.
-const SECOND: Duration = Duration::from_secs(2);
-
 /// The service. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct AdminService(Arc<AdminCalls>);
@@ -82,7 +71,8 @@ pub(super) struct AdminCalls {
     pub(super) cell: Cell,
     rpc_metrics: RpcMetrics,
     pub(super) archiving: Arc<OnceLock<Arc<Archiving>>>,
-    issuer: Option<IssuerFiles>,
+    pub(super) issuer: Option<IssuerFiles>,
+    pub(super) sharing: Sharing,
     started_at_ms: i64,
     pub(super) clones: Clones,
 }
@@ -92,7 +82,7 @@ const WAITS: &str = "the member waits for a majority of the cell: tenurectl cell
 
 impl AdminService {
     /// Creates the service. Without an issuer it signs no certificates.
-    pub(crate) fn new(cell: Cell, metrics: &Sources, issuer: Option<IssuerFiles>) -> Self {
+    pub(crate) fn new(cell: Cell, metrics: &Sources, issuer: Option<IssuerFiles>, sharing: Sharing) -> Self {
         if let Some(issuer) = &issuer {
             metrics.certificate_files.follow_file(issuer.cert_file.clone());
         }
@@ -101,6 +91,7 @@ impl AdminService {
             rpc_metrics: metrics.rpc.clone(),
             archiving: Arc::clone(&metrics.archiving),
             issuer,
+            sharing,
             started_at_ms: now_ms(),
             clones: Clones::default(),
         }))
@@ -135,18 +126,6 @@ async fn audited<Q: AuditedRequest, A: AuditedResponse>(
 
 pub(super) fn no_tenant(name: &str) -> Status {
     Status::not_found(format!("there is no tenant {name:?}: see the list of tenants"))
-}
-
-impl From<IssueError> for Status {
-    fn from(error: IssueError) -> Self {
-        match error {
-            IssueError::Request(_) => Status::invalid_argument(error.to_string()),
-            IssueError::File(..) | IssueError::Authority(..) | IssueError::Sign(_) => {
-                tracing::error!(%error, "issue a certificate");
-                Status::failed_precondition(error.to_string())
-            }
-        }
-    }
 }
 
 fn limit_named(name: &str) -> Result<Limit, Status> {
@@ -419,108 +398,6 @@ impl AdminCalls {
         }
     }
 
-    pub(super) fn issuer(&self) -> Result<IssuerFiles, Status> {
-        let none = || {
-            Status::failed_precondition(
-                "this member has no CA to sign with: start it with --issuer-cert-file and --issuer-key-file, or let \
-                 another CA of --trusted-ca-file sign a certificate with the URI SAN tenure://tenant/<name>",
-            )
-        };
-        self.issuer.clone().ok_or_else(none)
-    }
-
-    async fn issue(&self, request: api::IssueCredentialsRequest) -> Result<api::IssueCredentialsResponse, Status> {
-        let issuer = self.issuer()?;
-        let api::IssueCredentialsRequest { tenant: name, csr_der, user, ttl_seconds, admin } = request;
-        let ttl = if ttl_seconds == 0 { TTL_DEFAULT } else { Duration::from_secs(ttl_seconds) };
-        let or = |user: String, default: &str| if user.is_empty() { default.to_string() } else { user };
-        if user.len() > USER_BYTES_MAX || user.contains(char::is_control) {
-            return Err(Status::invalid_argument(format!(
-                "user: want up to {USER_BYTES_MAX} bytes, no control characters"
-            )));
-        }
-        let (user, endpoints) = match (admin, name.as_str()) {
-            (true, "") => (or(user, "admin"), Vec::new()),
-            (true, _) => {
-                return Err(Status::invalid_argument("tenant: want none for a certificate of an administrator"));
-            }
-            (false, name) => {
-                let tenant = self.tenant(name).await?;
-                if !tenant.profile().trusted_ca.is_empty() {
-                    return Err(Status::failed_precondition(format!(
-                        "tenant {name:?} trusts a CA of its own: let that sign a certificate with the URI SAN \
-                         tenure://tenant/{name}, or set the tenant back to the cell's CA"
-                    )));
-                }
-                wait_for_second(tenant.profile().credentials_valid_from_ms).await?;
-                (or(user, name), self.endpoints(name))
-            }
-        };
-        let signed = tokio::task::spawn_blocking(move || {
-            let subject = match admin {
-                true => Subject::Admin { user: &user },
-                false => Subject::Tenant { name: &name, user: &user },
-            };
-            Ok::<_, IssueError>((issuer.issue(&csr_der, subject, ttl)?, issuer.ca_pem()?))
-        });
-        let (issued, ca_pem) = signed.await.map_err(|_| Status::internal("signing failed"))??;
-        Ok(api::IssueCredentialsResponse {
-            certificate_pem: issued.certificate_pem,
-            ca_pem,
-            serial: hex(&issued.serial),
-            not_after_ms: issued.not_after_ms,
-            endpoints,
-        })
-    }
-
-    /// Returns the URLs at which clients of a tenant connect, on every member.
-    pub(super) fn endpoints(&self, tenant: &str) -> Vec<String> {
-        let membership = self.cell.membership();
-        let of = |member: &tenure_storage::Member| {
-            let own = member.tenant_urls.iter().filter(|(of, _)| of == tenant).map(|(_, url)| url.clone());
-            let own: Vec<String> = own.collect();
-            if own.is_empty() { member.client_urls.clone() } else { own }
-        };
-        let mut urls: Vec<String> =
-            membership.members.iter().filter(|member| !member.is_learner).flat_map(of).collect();
-        urls.sort_unstable();
-        urls.dedup();
-        urls
-    }
-
-    async fn revoke(&self, request: api::RevokeCredentialsRequest) -> Result<api::RevokeCredentialsResponse, Status> {
-        let tenant = self.tenant(&request.tenant).await?;
-        let before_ms = match request.before_ms {
-            0 => now_ms(),
-            moment if moment > 0 && request.all => moment,
-            _ => return Err(Status::invalid_argument("before_ms: want milliseconds since 1970, together with all")),
-        };
-        match (request.serial.as_str(), request.all) {
-            ("", true) => self.cell.revoke_before(&tenant, before_ms).await?,
-            (serial, false) if !serial.is_empty() => {
-                let Some(serial) = from_hex(serial).filter(|serial| serial.len() <= SERIAL_BYTES_MAX) else {
-                    let text = format!("serial: {serial:?}: want the hexadecimal number of a certificate");
-                    return Err(Status::invalid_argument(text));
-                };
-                // The server does not know when this certificate expires. None that the cell signed
-                // lives longer than this.
-                let ends_at_ms = now_ms().saturating_add(i64::try_from(TTL_MAX.as_millis()).unwrap_or(i64::MAX));
-                self.cell.revoke_serial(&tenant, serial.into(), ends_at_ms).await?;
-            }
-            (_, _) => return Err(Status::invalid_argument("want either a serial or all")),
-        }
-        Ok(api::RevokeCredentialsResponse { tenant: Some(self.describe(&tenant)) })
-    }
-
-    async fn trust(&self, request: api::SetTrustedCaRequest) -> Result<api::SetTrustedCaResponse, Status> {
-        let tenant = self.tenant(&request.tenant).await?;
-        let certificates = trusted_ca(&request.ca_pem)?;
-        if tenant.profile().trusted_ca != certificates {
-            self.cell.set_trusted_ca(&tenant, certificates).await?;
-        }
-        Ok(api::SetTrustedCaResponse { tenant: Some(self.describe(&tenant)) })
-    }
-
     async fn update_cell(&self, request: api::UpdateCellRequest) -> Result<api::GetCellResponse, Status> {
         let limits = limit_changes(&request.reset_limits, request.default_limits)?;
         if !limits.is_empty() {
@@ -587,55 +464,9 @@ fn health_of(state: &MemberState) -> get_cell_response::Health {
     }
 }
 
-/// Parses the CAs that a tenant is to trust. Returns them as DER.
-fn trusted_ca(pem: &str) -> Result<Vec<Bytes>, Status> {
-    let wrong = |what: String| Status::invalid_argument(format!("ca_pem: {what}"));
-    let certificates = certificates_of(pem).map_err(|error| wrong(error.to_string()))?;
-    let certificates: Vec<Bytes> = certificates.into_iter().map(|der| Bytes::copy_from_slice(&der)).collect();
-    if certificates.is_empty() && !pem.trim().is_empty() {
-        return Err(wrong("want certificates in PEM, or nothing for the cell's CA".to_string()));
-    }
-    if certificates.iter().map(Bytes::len).sum::<usize>() > TRUSTED_CA_BYTES_MAX {
-        return Err(wrong(format!("want up to {TRUSTED_CA_BYTES_MAX} bytes of certificates")));
-    }
-    let is_ca = |der: &Bytes| {
-        let parsed = x509_parser::parse_x509_certificate(der).ok();
-        let constraints = parsed.and_then(|(_, of)| Some(of.basic_constraints().ok()??.value.ca));
-        constraints == Some(true)
-    };
-    if !certificates.iter().all(is_ca) {
-        return Err(wrong("want certificates of CAs (basic constraints CA:TRUE)".to_string()));
-    }
-    if !certificates.is_empty() {
-        check_usable(&certificates).map_err(wrong)?;
-    }
-    Ok(certificates)
-}
-
 fn certificate_pem(der: &[u8]) -> String {
     let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     pem::encode_config(&pem::Pem::new("CERTIFICATE", der), lines)
-}
-
-/// Waits until a certificate that is signed now is valid. A tenant refuses certificates from before
-/// its creation or its last revocation of all. Certificates have only whole seconds, so one from
-/// the same second counts as older.
-///
-/// # Errors
-/// `FailedPrecondition`: the clock of this member is behind that of the member that revoked.
-async fn wait_for_second(valid_from_ms: i64) -> Result<(), Status> {
-    let left = || u64::try_from(valid_from_ms.saturating_sub(now_ms())).map_or(Duration::ZERO, Duration::from_millis);
-    // The clocks of members may differ by up to a second.
-    let first = left();
-    if !first.is_zero() {
-        sleep(first.min(2 * SECOND) + Duration::from_millis(1)).await;
-    }
-    if left().is_zero() {
-        return Ok(());
-    }
-    let text =
-        "this member's clock is behind: what it signed now would count as revoked; set it, or ask another member";
-    Err(Status::failed_precondition(text))
 }
 
 /// Returns the length of a key's prefix: up to and including the third slash, or the last one if
@@ -708,7 +539,7 @@ impl Admin for AdminService {
         &self,
         request: Request<api::IssueCredentialsRequest>,
     ) -> Result<Response<api::IssueCredentialsResponse>, Status> {
-        self.respond(request, async |request| self.0.issue(request).await).await
+        self.respond(request, async |request| self.0.issue(request, false).await).await
     }
 
     async fn revoke_credentials(
@@ -730,6 +561,48 @@ impl Admin for AdminService {
         request: Request<api::UpdateCellRequest>,
     ) -> Result<Response<api::GetCellResponse>, Status> {
         self.respond(request, async |request| self.0.update_cell(request).await).await
+    }
+
+    async fn get_access(
+        &self,
+        request: Request<api::GetAccessRequest>,
+    ) -> Result<Response<api::GetAccessResponse>, Status> {
+        self.respond(request, async |_| self.0.access().await).await
+    }
+
+    async fn update_access(
+        &self,
+        request: Request<api::UpdateAccessRequest>,
+    ) -> Result<Response<api::GetAccessResponse>, Status> {
+        self.respond(request, async |request| self.0.update_access(request).await).await
+    }
+
+    async fn issue_read_only_credentials(
+        &self,
+        request: Request<api::IssueCredentialsRequest>,
+    ) -> Result<Response<api::IssueCredentialsResponse>, Status> {
+        self.respond(request, async |request| self.0.issue(request, true).await).await
+    }
+
+    async fn list_credentials(
+        &self,
+        request: Request<api::ListCredentialsRequest>,
+    ) -> Result<Response<api::ListCredentialsResponse>, Status> {
+        self.respond(request, async |request| self.0.list_credentials(request).await).await
+    }
+
+    async fn compact_tenant(
+        &self,
+        request: Request<api::CompactTenantRequest>,
+    ) -> Result<Response<api::GetTenantResponse>, Status> {
+        self.respond(request, async |request| self.0.compact(request).await).await
+    }
+
+    async fn disarm_tenant(
+        &self,
+        request: Request<api::DisarmTenantRequest>,
+    ) -> Result<Response<api::GetTenantResponse>, Status> {
+        self.respond(request, async |request| self.0.disarm(request).await).await
     }
 
     async fn begin_restore(

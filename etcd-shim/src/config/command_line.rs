@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenure_cell::settings;
-use tenure_cell::settings::{Flag, FlagKind, Invalid, Settings, one_of, parse_duration, parse_number, switch, text};
+use tenure_cell::settings::{Flag, FlagKind, Settings, one_of, parse_duration, parse_number, switch, text};
 use tenure_cell::{AutoCompactionFlags, CellConfig};
 
 use crate::admin::issuer::IssuerFlags;
@@ -26,6 +26,7 @@ use crate::config::etcd_flags::{NOT_BUILT, OTHER_NAMES, WITHOUT_EFFECT};
 use crate::config::file;
 use crate::config::listeners::{ListenFlags, listen_url};
 use crate::process::logging::LogSettings;
+use crate::service::auth::jwt::Jwt;
 use crate::tls::files::{PeerTlsFlags, TlsFlags};
 use crate::tls::protocol::ProtocolFlags;
 
@@ -33,7 +34,7 @@ use crate::tls::protocol::ProtocolFlags;
 /// `--experimental-watch-progress-notify-interval`.
 const TRIED_OUT: &str = "experimental-";
 
-/// The one kind of `--auth-token`.
+/// The default of `--auth-token`.
 const SIMPLE_TOKEN: &str = "simple";
 
 /// Longest election timeout, as in etcd.
@@ -61,13 +62,14 @@ settings! {
         /// YAML file with flags by their names. It replaces all other flags and variables.
         #[flag(Member, "config-file", text())]
         config_file: String = String::new(),
-        /// Kind of the tokens of tenants' users. Only "simple" is built.
+        /// Kind of the tokens of tenants' users: "simple", or
+        /// "jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m".
         #[flag(Clients, "auth-token", text())]
         auth_token: String = SIMPLE_TOKEN.to_string(),
         /// Writer of the log. Only "zap" exists: the lines look like those of etcd's.
         #[flag(Logs, "logger", text())]
         logger: String = "zap".to_string(),
-        /// Detail of the metrics. Only "basic" has an effect.
+        /// Detail of the metrics: "basic", or "extensive" with a histogram for each method.
         #[flag(Logs, "metrics", text())]
         metrics: String = "basic".to_string(),
         /// Prints the version and exits.
@@ -202,8 +204,9 @@ impl Given {
         for (variable, value) in environment {
             let Some(name) = variable.strip_prefix("ETCD_").filter(|_| !value.is_empty()) else { continue };
             match known.flag(&name.to_ascii_lowercase().replace('_', "-")) {
+                // Images and install scripts set ETCD_VERSION to a release.
+                Some(("version" | "help", _)) | None => unknown.push(variable),
                 Some((name, kind)) => drop(self.0.entry(name).or_insert_with(|| in_one_text(kind, value))),
-                None => unknown.push(variable),
             }
         }
         unknown
@@ -215,7 +218,7 @@ impl Given {
         let mut unknown = Vec::new();
         for (key, value) in file::read(path).map_err(|error| FlagError(format!("configuration file: {error}")))? {
             match known.flag(&key) {
-                Some(("config-file", _)) | None => unknown.push(key),
+                Some(("config-file" | "version" | "help", _)) | None => unknown.push(key),
                 // A duration of Go in JSON.
                 Some((name, FlagKind::Duration)) if value.parse::<u64>().is_ok() => {
                     given.set(name, FlagKind::Duration, format!("{value}ns"));
@@ -266,21 +269,22 @@ impl Given {
     }
 
     /// Makes a command line of the flags, and checks what they say together.
-    fn command_line(&self, unknown_variables: Vec<String>) -> Result<CommandLine, FlagError> {
+    fn command_line(&self, mut unknown_variables: Vec<String>) -> Result<CommandLine, FlagError> {
         let mut flags = AllFlags::default();
         self.fill(&mut flags)?;
-        let mut without_effect = self.check_etcds()?;
+        let without_effect = self.check_etcds()?;
         let one_of =
             |flag, text: &str, choices| one_of(text, choices).map_err(|invalid| FlagError::value(flag, &invalid));
         one_of("logger", &flags.logger, &[("zap", false)])?;
-        if one_of("metrics", &flags.metrics, &[("basic", false), ("extensive", true)])? {
-            without_effect.push("metrics");
-        }
-        if flags.auth_token != SIMPLE_TOKEN {
-            return Err(FlagError(format!("--auth-token={} is not built, only {SIMPLE_TOKEN}", flags.auth_token)));
-        }
 
         let mut builder = flags.builder.admin_socket();
+        builder.extensive_metrics = one_of("metrics", &flags.metrics, &[("basic", false), ("extensive", true)])?;
+        let (kind, options) = flags.auth_token.split_once(',').unwrap_or((&flags.auth_token, ""));
+        if !kind.is_empty() && one_of("auth-token", kind, &[(SIMPLE_TOKEN, false), ("jwt", true)])? {
+            let jwt = Jwt::from_options(options).map_err(|why| FlagError(format!("--auth-token=jwt: {why}")))?;
+            unknown_variables.extend(jwt.unknown_options.iter().map(|name| format!("{name} in --auth-token")));
+            builder = builder.jwt(jwt);
+        }
         if !self.0.contains_key("data-dir") {
             builder.cell.data_dir = format!("{}.tenure", builder.cell.names.name).into();
         }
@@ -326,11 +330,8 @@ fn check_cell(cell: &CellConfig) -> Result<(), FlagError> {
 }
 
 fn check_peer_urls(builder: &Builder) -> Result<(), FlagError> {
-    const FLAG: &str = "listen-peer-urls";
-    let urls = builder.peer_listen.iter().map(|text| listen_url(FLAG, text, builder.peer_tls.is_some()));
-    let urls = urls.collect::<Result<Vec<_>, _>>()?;
-    if let Some(url) = urls.iter().find(|url| matches!(url.scheme(), "unix" | "unixs")) {
-        return Err(FlagError::value(FLAG, &Invalid::new(url.as_str(), "members listen on http or https")));
+    for text in &builder.peer_listen {
+        listen_url("listen-peer-urls", text, builder.peer_tls.is_some())?;
     }
     if builder.cell.initial_cluster.len() > 1 && builder.peer_listen.is_empty() {
         let needed = "--listen-peer-urls is needed where --initial-cluster names several members";

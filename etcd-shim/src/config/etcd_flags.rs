@@ -56,11 +56,11 @@ pub(crate) const WITHOUT_EFFECT: &[(&str, FlagKind)] = &[
 
 /// Flags that the server refuses unless their value is empty: whoever sets one relies on its
 /// effect.
-pub(crate) const NOT_BUILT: &[&str] =
-    &["wal-dir", "discovery", "discovery-token", "discovery-endpoints", "discovery-srv"];
+pub(crate) const NOT_BUILT: &[&str] = &["discovery", "discovery-token", "discovery-endpoints", "discovery-srv"];
 
-/// Keys of etcd's configuration file that differ from their flags.
+/// Other names of flags, most of them keys of etcd's configuration file.
 pub(crate) const OTHER_NAMES: &[(&str, &str)] = &[
+    ("h", "help"),
     ("allowed-cn", "client-cert-allowed-cn"),
     ("allowed-hostname", "client-cert-allowed-hostname"),
     ("crl-file", "client-crl-file"),

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use saphyr::{Yaml, YamlLoader};
 use saphyr_parser::Parser;
+use tenure_x509::files;
 
 /// The sections whose keys are flags behind a prefix.
 const SECTIONS: &[(&str, &str)] = &[("client-transport-security", ""), ("peer-transport-security", "peer-")];
@@ -18,8 +19,8 @@ const SECTIONS: &[(&str, &str)] = &[("client-transport-security", ""), ("peer-tr
 /// # Errors
 /// One line that says what is wrong with the file.
 pub(crate) fn read(path: &Path) -> Result<Vec<(String, String)>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("read {}: {error}", path.display()))?;
-    parse(&text).map_err(|error| format!("{}: {error}", path.display()))
+    let text = files::read(path).map_err(|error| format!("read {}: {error}", path.display()))?;
+    parse(&files::decode(&text)).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 fn parse(text: &str) -> Result<Vec<(String, String)>, String> {

@@ -9,14 +9,18 @@ use std::sync::Arc;
 
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use tenure_storage::TenantId;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Bytes, StdError};
 
 use crate::http::endpoints::{Endpoints, too_many_requests, with_headers_before};
 use crate::http::grpc_call;
 use crate::http::json_gateway;
+use crate::http::json_gateway::websocket::{self, WebSocket};
 use crate::http::open_requests::OpenRequest;
+use crate::http::redirect::to_clean_path;
 use crate::http::request_body::{Arriving, CountedBody};
 use crate::http::running::Running;
 use crate::http::services::{Serves, Services};
@@ -35,12 +39,20 @@ pub(crate) struct Dispatch {
     serves: Serves,
     secure: bool,
     grpc_is: GrpcIs,
+    upgrade: Mutex<Option<Box<Upgrade>>>,
+}
+
+/// The request after which a connection is a WebSocket.
+struct Upgrade {
+    socket: WebSocket,
+    tenant: Option<Tenant>,
+    open: OpenRequest,
 }
 
 impl Dispatch {
     /// Creates the dispatcher of a connection. `secure`: the connection uses TLS.
     pub(crate) fn new(services: Services, used: Option<Arc<TenantUse>>, serves: Serves, secure: bool) -> Self {
-        Dispatch { services, used, serves, secure, grpc_is: GrpcIs::on(serves, secure) }
+        Dispatch { services, used, serves, secure, grpc_is: GrpcIs::on(serves, secure), upgrade: Mutex::default() }
     }
 
     pub(crate) fn services(&self) -> &Services {
@@ -75,6 +87,7 @@ impl Dispatch {
         // are read.
         let id = tenant.as_ref().map_or(NO_TENANT, Tenant::id);
         let call = rpc_metrics.begin(id, request.uri().path());
+        call.iter().for_each(|call| call.count_client(request.headers()));
         let traffic = call.as_ref().map(|call| call.traffic().clone());
         let in_flight = arriving.open_requests().open(id);
         let mut running = Running { open, call, counted: None, in_flight };
@@ -98,12 +111,28 @@ impl Dispatch {
             Ok(headers) => headers,
             Err(refusal) => return *refusal,
         };
+        if let Some(redirect) = to_clean_path(&request) {
+            return with_headers_before(headers, redirect);
+        }
         let has_gateway = access.gateway && self.serves != Serves::Metrics && request.method() != Method::OPTIONS;
         let answer = match json_gateway::below_root(request.uri().path()).filter(|_| has_gateway) {
-            Some(path) => match json_gateway::rpc_of(path, request.method()) {
-                Ok(rpc) => self.translate(rpc, request, tenant, open).await,
-                Err(refused) => json_gateway::refusal(&refused, false),
-            },
+            Some(_) if websocket::is_asked_for(&request) => {
+                // Browsers leave it to the server whether a page may open a WebSocket.
+                let is_foreign = request.headers().contains_key(http::header::ORIGIN)
+                    && !headers.contains_key(http::header::ACCESS_CONTROL_ALLOW_ORIGIN);
+                let accepted = match is_foreign {
+                    true => Err(Status::permission_denied("this origin is not allowed: see --cors")),
+                    false => WebSocket::accept(request),
+                };
+                match accepted {
+                    Ok((socket, response)) => {
+                        *self.upgrade.lock() = Some(Box::new(Upgrade { socket, tenant, open }));
+                        response
+                    }
+                    Err(refused) => json_gateway::refusal(&refused, false),
+                }
+            }
+            Some(_) => self.translate(request, tenant, open).await,
             None => {
                 let profile = tenant.as_ref().map(Tenant::profile).unwrap_or_default();
                 let counted = match &self.used {
@@ -120,17 +149,30 @@ impl Dispatch {
         with_headers_before(headers, answer)
     }
 
-    async fn translate(
-        &self,
-        rpc: &json_gateway::Rpc,
-        request: Request<Incoming>,
-        tenant: Option<Tenant>,
-        open: OpenRequest,
-    ) -> Response<Body> {
+    /// Serves the WebSocket that the connection has become, if it has.
+    pub(crate) async fn serve_websocket(&self) {
+        let Some(upgrade) = self.upgrade.lock().take() else { return };
+        // The box keeps this future out of that of every connection.
+        Box::pin(async {
+            let (Upgrade { socket, tenant, open }, Services { router, arriving, .. }) = (*upgrade, &self.services);
+            let reservation = arriving.reservation(tenant.as_ref().map_or(NO_TENANT, Tenant::id));
+            let text_bytes_max = router.receive_bytes_max().saturating_mul(2);
+            socket.serve(reservation, text_bytes_max, |request| self.translate(request, tenant, open)).await;
+        })
+        .await;
+    }
+
+    async fn translate<B>(&self, request: Request<B>, tenant: Option<Tenant>, open: OpenRequest) -> Response<Body>
+    where
+        B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<StdError>,
+    {
         let Services { router, arriving, .. } = &self.services;
         let id = tenant.as_ref().map_or(NO_TENANT, Tenant::id);
-        match rpc.call(request, arriving.reservation(id), router.receive_bytes_max()) {
-            Ok(call) => rpc.answer(self.call(call, tenant, open).await).await,
+        let rpc =
+            json_gateway::rpc_of(json_gateway::below_root(request.uri().path()).unwrap_or_default(), request.method());
+        match rpc.and_then(|rpc| Ok((rpc, rpc.call(request, arriving.reservation(id), router.receive_bytes_max())?))) {
+            Ok((rpc, call)) => rpc.answer(self.call(call, tenant, open).await).await,
             Err(refused) => json_gateway::refusal(&refused, false),
         }
     }

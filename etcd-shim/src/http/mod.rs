@@ -21,6 +21,7 @@
 //! | `request_body.rs`, `response_body.rs` | bodies, counted until they have arrived or left |
 //! | [`json_gateway`] | etcd's API as JSON, below `/v3/` |
 //! | `endpoints.rs` | health, version and metrics |
+//! | `redirect.rs` | paths with doubled slashes |
 //! | `access.rs`, `services.rs` | settings of the HTTP side; what all connections share |
 //! | `open_requests.rs` | number of open requests of a connection |
 //!
@@ -33,6 +34,7 @@ pub(crate) mod endpoints;
 pub(crate) mod grpc_call;
 pub mod json_gateway;
 pub(crate) mod open_requests;
+mod redirect;
 pub(crate) mod request_body;
 pub(crate) mod response_body;
 pub(crate) mod running;

@@ -32,3 +32,10 @@ pub(crate) struct Services {
     pub(crate) metrics: Sources,
     pub(crate) access: Arc<HttpAccess>,
 }
+
+impl Serves {
+    /// Returns whether the listener serves no clients of tenants.
+    pub(crate) fn is_for_operators(self) -> bool {
+        matches!(self, Serves::Metrics | Serves::Admin)
+    }
+}

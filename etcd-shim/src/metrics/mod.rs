@@ -9,11 +9,13 @@
 //! |---|---|
 //! | `mod.rs` | those of the member, its peers and its process, and of the scraping tenant |
 //! | `backup.rs` | the cell's backup, and restores |
+//! | `operations.rs` | puts, deletes, ranges and leases of the scraping tenant |
 //! | `rpc.rs` | calls, for each tenant |
 //! | `tenants.rs` | `tenure_tenant_*`, which compares all tenants |
 //! | `text.rs` | Prometheus' text format |
 
 mod backup;
+mod operations;
 pub(crate) mod rpc;
 mod tenants;
 pub(crate) mod text;
@@ -48,6 +50,7 @@ pub(crate) fn render(cell: &Cell, tenant: Option<&Tenant>, sources: &Sources) ->
     of_everybody(&mut out, cell);
     if let Some(tenant) = tenant {
         of_tenant(&mut out, tenant);
+        operations::render(&mut out, tenant, rpc_metrics);
         rpc_metrics.render(tenant.id(), &mut out);
     }
     if tenant.is_none_or(|tenant| tenant.name() == DEFAULT_TENANT) {
@@ -304,6 +307,9 @@ fn of_disk(out: &mut String, cell: &Cell) {
         "Seconds that it took to apply a round of entries to the state",
         &metrics.backend_commit_duration.snapshot(),
     );
+    const APPLY: &str = "etcd_server_apply_duration_seconds";
+    family(out, APPLY, "histogram", "Seconds that it took to apply a batch, whatever its commands were");
+    buckets(out, APPLY, r#"op="Batch",success="true",version="v3","#, &metrics.backend_commit_duration.snapshot());
     histogram(
         out,
         "etcd_disk_wal_fsync_duration_seconds",

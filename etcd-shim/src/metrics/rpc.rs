@@ -7,8 +7,8 @@
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use parking_lot::RwLock;
@@ -16,7 +16,7 @@ use tenure_raft_server::{DurationHistogram, HistogramSnapshot};
 use tenure_storage::TenantId;
 use tonic::Code;
 
-use crate::metrics::text::{family, metric};
+use crate::metrics::text::{buckets, family, metric};
 use crate::process::log_limit::LogLimit;
 use tenure_cell::fairness::usage::TenantUse;
 
@@ -48,8 +48,13 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
+/// The values of the header `client-api-version` that are counted apart. Others count as the first.
+const CLIENT_VERSIONS: [&str; 7] = ["unknown", "3.3", "3.4", "3.5", "3.6", "3.7", "3.8"];
+
 #[derive(Debug, Default)]
 struct MethodCounters {
+    /// Duration of the calls of a unary method, from its first one on.
+    latency: OnceLock<Box<DurationHistogram>>,
     started: AtomicU64,
     messages_received: AtomicU64,
     messages_sent: AtomicU64,
@@ -60,6 +65,8 @@ struct MethodCounters {
 #[derive(Debug)]
 struct TenantCounters {
     methods: Vec<MethodCounters>,
+    /// Unary calls and streams, by [`CLIENT_VERSIONS`].
+    clients: [[AtomicU64; CLIENT_VERSIONS.len()]; 2],
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
     /// Duration of unary calls, from the headers of the request to the end of the response.
@@ -71,6 +78,7 @@ impl TenantCounters {
     fn new(tenant: TenantId) -> Self {
         TenantCounters {
             methods: METHODS.iter().map(|_| MethodCounters::default()).collect(),
+            clients: Default::default(),
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
             latency: DurationHistogram::default(),
@@ -125,6 +133,30 @@ impl TenantCounters {
         }
     }
 
+    /// Appends the calls by the release of their client.
+    fn render_clients(&self, out: &mut String) {
+        const NAME: &str = "etcd_server_client_requests_total";
+        family(out, NAME, "counter", "Calls that began, by the version that the client names");
+        for (kind, counts) in [UNARY, "stream"].iter().zip(&self.clients) {
+            for (version, count) in CLIENT_VERSIONS.iter().zip(counts) {
+                let count = count.load(Ordering::Relaxed);
+                let _ = writeln!(out, "{NAME}{{client_api_version=\"{version}\",type=\"{kind}\"}} {count}");
+            }
+        }
+    }
+
+    /// Appends the durations of the unary methods that were called.
+    fn render_latencies(&self, out: &mut String) {
+        const NAME: &str = "grpc_server_handling_seconds";
+        family(out, NAME, "histogram", "Seconds from the headers of a unary call to the end of its response");
+        for ((service, method, kind), counters) in METHODS.iter().zip(&self.methods) {
+            if let Some(latency) = counters.latency.get() {
+                let labels = format!("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\",");
+                buckets(out, NAME, &labels, &latency.snapshot());
+            }
+        }
+    }
+
     /// Appends how often each method ended with each code.
     fn render_handled(&self, out: &mut String) {
         const NAME: &str = "grpc_server_handled_total";
@@ -147,6 +179,8 @@ impl TenantCounters {
 pub(crate) struct RpcMetrics {
     tenants: Arc<RwLock<HashMap<TenantId, Arc<TenantCounters>>>>,
     health: Arc<HealthAnswers>,
+    /// Each method has a histogram: `--metrics=extensive`.
+    pub(crate) is_extensive: bool,
 }
 
 /// Number of responses of `/health`, by result.
@@ -191,7 +225,17 @@ impl RpcMetrics {
         let traffic = Traffic { counters: self.of(tenant), method };
         traffic.method().started.fetch_add(1, Ordering::Relaxed);
         let is_unary = METHODS[method].2 == UNARY;
+        if is_unary && self.is_extensive {
+            traffic.method().latency.get_or_init(Box::default);
+        }
         Some(RunningCall { traffic, handled: false, began: is_unary.then(Instant::now) })
+    }
+
+    /// Returns how many messages the tenant's clients have sent to a method.
+    pub(crate) fn messages_received(&self, tenant: TenantId, method: &str) -> u64 {
+        let tenants = self.tenants.read();
+        let mut all = tenants.get(&tenant).into_iter().flat_map(|counters| METHODS.iter().zip(&counters.methods));
+        all.find(|((_, name, _), _)| *name == method).map_or(0, |(_, of)| of.messages_received.load(Ordering::Relaxed))
     }
 
     /// Returns the tenant's use of this member.
@@ -220,6 +264,10 @@ impl RpcMetrics {
         let sent = "Messages that went out to clients, by method";
         counters.render_methods(out, "grpc_server_msg_sent_total", sent, |method| &method.messages_sent);
         counters.render_handled(out);
+        counters.render_clients(out);
+        if self.is_extensive {
+            counters.render_latencies(out);
+        }
         for (name, help, bytes) in [
             (
                 "etcd_network_client_grpc_received_bytes_total",
@@ -280,6 +328,13 @@ impl RunningCall {
         &self.traffic
     }
 
+    /// Counts the call by the version that its client names.
+    pub(crate) fn count_client(&self, headers: &http::HeaderMap) {
+        let named = headers.get("client-api-version");
+        let version = named.and_then(|named| CLIENT_VERSIONS.iter().position(|known| named == known)).unwrap_or(0);
+        self.traffic.counters.clients[usize::from(self.began.is_none())][version].fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Ends the call with this code.
     pub(crate) fn end(&mut self, code: Code) {
         if !self.handled {
@@ -287,7 +342,11 @@ impl RunningCall {
             let number = usize::try_from(i32::from(code)).unwrap_or(0);
             self.traffic.method().handled[number.min(CODES.len() - 1)].fetch_add(1, Ordering::Relaxed);
             if let Some(began) = self.began {
-                self.traffic.counters.latency.observe(began.elapsed());
+                let took = began.elapsed();
+                self.traffic.counters.latency.observe(took);
+                if let Some(of_method) = self.traffic.method().latency.get() {
+                    of_method.observe(took);
+                }
             }
         }
     }

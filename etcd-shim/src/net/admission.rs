@@ -29,9 +29,10 @@ use tonic::Code;
 
 use crate::admin::audit::AuditedCaller;
 use crate::http::dispatch::NO_TENANT;
-use crate::identity::{ConnectionIdentity, NoTenant, PeerCertificate, check_admin, resolve, tenant_of_server_name};
+use crate::identity::{
+    ConnectionIdentity, NoTenant, PeerCertificate, Sharing, check_admin, is_served, resolve, tenant_of_server_name,
+};
 use crate::net::io::send_rate::Receiver;
-use crate::net::limits::connections_max;
 use crate::net::terms::{ListenerServices, Terms};
 use crate::tls::authorities;
 
@@ -86,11 +87,23 @@ impl ListenerServices {
     }
 }
 
+/// Returns whether a client has nothing but a certificate that names nobody. It counts as `default`
+/// until the cell is shared.
+fn is_nameless(terms: &Terms, shown: &Shown) -> bool {
+    terms.tenant.is_none() && shown.certificate.as_ref().is_some_and(|certificate| !is_served(certificate))
+}
+
+/// Checks that a client whose certificate names nobody is welcome still.
+pub(crate) fn check_named(terms: &Terms, shown: &Shown, sharing: Sharing, cell: &Cell) -> Result<(), NoTenant> {
+    if is_nameless(terms, shown) && sharing.is_on(cell) { Err(NoTenant::Shared) } else { Ok(()) }
+}
+
 pub(crate) fn identify(terms: &Terms, shown: &Shown) -> Result<ConnectionIdentity, NoTenant> {
     let certificate = shown.certificate.as_ref().filter(|_| terms.client_cert_auth);
     let domain = terms.cell_domain.as_deref();
     let named = shown.server_name.as_deref().zip(domain).and_then(|(name, domain)| tenant_of_server_name(name, domain));
-    let tenant = resolve(terms.tenant.as_deref(), certificate, named)?;
+    let of_listener = if is_nameless(terms, shown) { Some(DEFAULT_TENANT) } else { terms.tenant.as_deref() };
+    let tenant = resolve(of_listener, certificate, named)?;
     let common_name = certificate.and_then(|certificate| certificate.common_name.as_deref());
     Ok(ConnectionIdentity::new(&tenant, common_name))
 }
@@ -139,6 +152,8 @@ pub(crate) struct Guest {
     /// `None`: no such tenant exists. Requests are refused one by one.
     tenant: Option<Tenant>,
     changes: watch::Receiver<u64>,
+    /// Creations of tenants, if one would shut this client out; see [`is_nameless`].
+    creations: Option<watch::Receiver<u64>>,
     /// The tenant's own CAs at the time of admission.
     trusted_ca: Vec<Bytes>,
     /// The cell that serves the tenant, at the time of admission. `None`: this one.
@@ -158,6 +173,8 @@ impl Guest {
         let Shown { certificate, chain, .. } = shown;
         let certificate = certificate.clone();
         let (changed, made) = (services.http.cell.tenants_changed(), services.http.cell.tenants_made());
+        check_named(terms, shown, services.sharing, &services.http.cell)?;
+        let creations = is_nameless(terms, shown).then(|| made.clone());
         let tenant = services.http.cell.tenant(identity.tenant());
         // A connection without a tenant waits for the creation of one with its name.
         let changes = if tenant.is_some() { changed } else { made };
@@ -183,20 +200,21 @@ impl Guest {
                 identity.admit(tenant.id());
                 let used = services.http.metrics.rpc.used(tenant.id());
                 // A tenant gets at most three quarters of a shared listener's connections. On its
-                // own listener no other tenant needs a slot.
-                let most = if terms.tenant.is_some() { usize::MAX } else { (connections_max() / 4 * 3).max(1) };
+                // own listener, or as the only tenant, it takes a slot from nobody.
+                let is_alone = terms.tenant.is_some() || !services.sharing.is_on(&services.http.cell);
+                let most = if is_alone { usize::MAX } else { (services.slots.listener_max / 4 * 3).max(1) };
                 let counted = used.connect(&tenant.profile(), most);
                 (used, counted)
             }
             None => {
                 let used = services.http.metrics.rpc.used(NO_TENANT);
-                let counted = used.connect(&Profile::default(), GUESTS_MAX.min(connections_max() / 4).max(1));
+                let counted = used.connect(&Profile::default(), GUESTS_MAX.min(services.slots.listener_max / 4).max(1));
                 (used, counted)
             }
         };
         let counted = counted.ok_or(NoTenant::TooManyConnections)?;
         let served_by = tenant.as_ref().and_then(served_by);
-        Ok(Guest { identity, certificate, tenant, changes, trusted_ca, served_by, used, _counted: counted })
+        Ok(Guest { identity, certificate, tenant, changes, creations, trusted_ca, served_by, used, _counted: counted })
     }
 
     pub(crate) fn receiver(&self) -> Option<Receiver> {
@@ -222,9 +240,20 @@ impl Guest {
         let (certificate, mut changes) = (self.certificate.clone(), self.changes.clone());
         let (admitted, trusted_ca) = (self.tenant.as_ref().map(Tenant::id), self.trusted_ca.clone());
         let was_elsewhere = self.served_by.is_some();
+        let mut creations = self.creations.clone();
         async move {
             loop {
-                if changes.changed().await.is_err() {
+                let changed = match &mut creations {
+                    Some(creations) => tokio::select! {
+                        changed = changes.changed() => changed,
+                        created = creations.changed() => created,
+                    },
+                    None => changes.changed().await,
+                };
+                if creations.is_some() && cell.store().is_shared() {
+                    return NoTenant::Shared;
+                }
+                if changed.is_err() {
                     // The cell has stopped, and the connection ends with it.
                     std::future::pending::<()>().await;
                 }

@@ -41,19 +41,21 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Code;
 
+use crate::admin::access::check_read_only;
 use crate::admin::audit::{AuditedCaller, Line};
 use crate::http::dispatch::Dispatch;
 use crate::http::open_requests::ConnectionRequests;
 use crate::http::services::Serves;
-use crate::identity::{ConnectionIdentity, NoTenant, PeerCertificate, passed_on_tenant};
+use crate::identity::{ConnectionIdentity, NoTenant, PeerCertificate, is_read_only, passed_on_tenant};
 use crate::net::admission::{Guest, OtherEnd, Shown, administrator_revoked, check_administrator, identify};
 use crate::net::inline_requests::{Driver, OwnRequests, may_be_short};
+use crate::net::io::authority::AnyAuthority;
 use crate::net::io::cork::cork;
 use crate::net::io::paced::Paced;
 use crate::net::io::ping_guard::PingGuard;
 use crate::net::io::send_rate::{Receiver, SendRate};
 use crate::net::pass_on::{let_in, pass_on};
-use crate::net::refused_stream::{OfOtherCell, is_of_other_cell};
+use crate::net::refused_stream::{NotProcessed, is_of_other_cell};
 use crate::net::secure::{HANDSHAKE_TIMEOUT, secure};
 use crate::net::terms::{ListenerServices, Terms};
 
@@ -213,9 +215,10 @@ async fn identified<S>(
         let changes = services.http.cell.tenants_changed();
         match check_administrator(&services.http.cell, &shown) {
             Ok(()) => {
+                let is_read_only = shown.certificate.as_ref().is_some_and(is_read_only);
                 let revoked = administrator_revoked(services, &shown, changes);
                 tokio::select! {
-                    () = administered(services, stream, caller.clone(), draining, alive) => {}
+                    () = administered(services, stream, caller.clone(), is_read_only, draining, alive) => {}
                     reason = revoked => services.refuse_administrator(&caller, Code::PermissionDenied, reason),
                 }
             }
@@ -339,6 +342,9 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let Some(to) = &guest.served_by else { return };
+    let Some(_slot) = services.slots.take_common() else {
+        return services.refuse_connection(shown, "too few open files are allowed to pass it on (ulimit -Hn)");
+    };
     tokio::select! {
         passed = pass_on(stream, to, shown.certificate.as_ref()) => {
             if let Err(error) = passed {
@@ -359,6 +365,7 @@ async fn administered<S>(
     services: &ListenerServices,
     stream: S,
     caller: AuditedCaller,
+    is_read_only: bool,
     draining: Draining,
     alive: Alive,
 ) where
@@ -372,7 +379,11 @@ async fn administered<S>(
         request.extensions_mut().insert(line.call());
         let mut admin = admin.clone();
         async move {
-            let Ok(response) = tonic::codegen::Service::call(&mut admin, request).await;
+            let allowed = if is_read_only { check_read_only(request.uri().path()) } else { Ok(()) };
+            let Ok(response) = match allowed {
+                Ok(()) => tonic::codegen::Service::call(&mut admin, request).await,
+                Err(refusal) => Ok(refusal.into_http()),
+            };
             line.end(response.headers());
             Ok::<_, std::convert::Infallible>(response)
         }
@@ -407,16 +418,19 @@ async fn served<S>(
     let used = alive.share.as_ref().map(|(_, used)| Arc::clone(used));
     let open = ConnectionRequests::default();
     let (stream, uncork) = cork(Paced::new(SendRate::new(stream, receiver), Arc::clone(&budget)));
-    let io = TokioIo::new(PingGuard::new(stream, open.clone(), limits.ping_interval_min, HEADER_TIMEOUT));
+    let io =
+        TokioIo::new(AnyAuthority::new(PingGuard::new(stream, open.clone(), limits.ping_interval_min, HEADER_TIMEOUT)));
     let own = Arc::new(OwnRequests::new(budget));
     let driver = own.driver();
     let mut builder = auto::Builder::new(Alive { own: Some(Arc::clone(&own)), ..alive });
-    // A client that speaks the other protocol has its connection closed.
-    match terms.serves {
-        Serves::Everything | Serves::Metrics | Serves::Admin => {}
-        Serves::Grpc => builder = builder.http2_only(),
-        Serves::Http => builder = builder.http1_only(),
-    }
+    // Under TLS a port for HTTP has offered HTTP/2.
+    let only_http2 = match (terms.serves, &terms.tls) {
+        (Serves::Grpc, _) => Some(true),
+        (Serves::Http, None) => Some(false),
+        (Serves::Http | Serves::Everything | Serves::Metrics | Serves::Admin, _) => None,
+    };
+    // A large chunk waits as it is. Otherwise it would be copied to a buffer that never shrinks.
+    builder.http1().writev(true);
     // Bytes of a response in this buffer are no longer counted, so the buffer is small.
     let buffer_bytes = HEADERS_BYTES_MAX as usize;
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(buffer_bytes);
@@ -436,6 +450,7 @@ async fn served<S>(
     // One for each connection. So its requests change no reference count that requests of other
     // connections change too.
     let dispatch = Arc::new(Dispatch::new(services.http.clone(), used, terms.serves, terms.tls.is_some()));
+    let upgraded = Arc::clone(&dispatch);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         let context = own.next_call(&identity, may_be_short(&request));
         let dispatch = Arc::clone(&dispatch);
@@ -443,12 +458,21 @@ async fn served<S>(
         let tenant = identity.tenant_in(&dispatch.services().cell);
         request.extensions_mut().insert(context);
         async move {
+            if only_http2.is_some_and(|wanted| wanted != (request.version() == http::Version::HTTP_2)) {
+                return Err(NotProcessed::new());
+            }
             let response = dispatch.answer(request, tenant, open).await;
-            if is_of_other_cell(&response) { Err(OfOtherCell::new()) } else { Ok(response) }
+            if is_of_other_cell(&response) { Err(NotProcessed::new()) } else { Ok(response) }
         }
     });
-    let connection = builder.serve_connection(io, service).into_owned();
-    match uncork.around(until_left(connection, leaving, driver)).await {
+    let connection = builder.serve_connection_with_upgrades(io, service).into_owned();
+    let connection = async {
+        let ended = until_left(connection, leaving, driver).await;
+        // On this task, so that a WebSocket takes turns and ends like any other connection.
+        upgraded.serve_websocket().await;
+        ended
+    };
+    match uncork.around(connection).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "connection ended"),
         Err(error) => tracing::debug!(%error, "connection broken"),

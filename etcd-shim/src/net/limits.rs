@@ -1,7 +1,7 @@
-//! Limits of one connection, and the number of connections of one listener.
+//! Limits of one connection.
 //!
-//! Clients choose how many connections they open and how many requests they have open on each, so
-//! both have a limit. Beyond it clients wait, and are not refused.
+//! Clients choose how many requests they have open, so that has a limit. Beyond it clients wait, and
+//! are not refused.
 
 use std::time::Duration;
 
@@ -42,19 +42,4 @@ fn streams() -> Form<Option<u32>> {
         read,
         show: |streams| streams.map_or_else(String::new, |streams| streams.to_string()),
     }
-}
-
-/// Most connections open at one listener. At the limit, further ones wait in the system's queue.
-const CONNECTIONS_MAX: usize = 20_000;
-
-/// One listener may have as many connections as the process may have open files, divided by this.
-/// So clients of one tenant leave files for the others, and for the store.
-const FILES_PER_CONNECTION: u64 = 4;
-
-/// Returns how many connections a listener may have open at a time.
-pub(crate) fn connections_max() -> usize {
-    let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    let by_files =
-        files_max.map_or(usize::MAX, |files| usize::try_from(files / FILES_PER_CONNECTION).unwrap_or(usize::MAX));
-    by_files.clamp(1, CONNECTIONS_MAX)
 }

@@ -14,7 +14,7 @@
 //!    [`DRAIN_TIMEOUT`].
 //! 3. What still runs is cut.
 //!
-//! What must hold: a listener has at most [`connections_max`] connections. When [`serve`] returns,
+//! What must hold: each connection has a slot (`slots.rs`). When [`serve`] returns,
 //! no connection and no request is left.
 
 use std::io;
@@ -24,14 +24,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::Mode;
+use tenure_raft_server::transport::peers::PeerListener;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixSocket};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use url::Url;
 
 use crate::http::services::Serves;
 use crate::net::connection::{Alive, ClientStream, connection};
 use crate::net::handshakes::Handshakes;
-use crate::net::limits::connections_max;
+use crate::net::slots::{ConnectionSlot, ListenerSlots};
 use crate::net::terms::{ListenerServices, Terms};
 use crate::tls::listener::Tls;
 
@@ -84,8 +85,19 @@ enum Socket {
 ///
 /// # Errors
 /// [`ListenError`].
-pub(crate) async fn bind_peer(url: &Url) -> Result<TcpListener, ListenError> {
-    bind_tcp(url).await.map_err(|error| ListenError { url: url.clone(), error })
+pub(crate) async fn bind_peer(url: &Url) -> Result<PeerListener, ListenError> {
+    Ok(match bind(url).await? {
+        Socket::Tcp(listener) => PeerListener::Tcp(listener),
+        Socket::Unix(listener, _) => PeerListener::Unix(listener),
+    })
+}
+
+async fn bind(url: &Url) -> Result<Socket, ListenError> {
+    let bound = match url.scheme() {
+        "unix" | "unixs" => bind_unix(url),
+        _ => bind_tcp(url).await.map(Socket::Tcp),
+    };
+    bound.map_err(|error| ListenError { url: url.clone(), error })
 }
 
 impl Listener {
@@ -101,11 +113,7 @@ impl Listener {
         client_cert_auth: bool,
         cell_domain: Option<String>,
     ) -> Result<Self, ListenError> {
-        let failed = |error| ListenError { url: url.clone(), error };
-        let socket = match url.scheme() {
-            "unix" | "unixs" => bind_unix(url).map_err(failed)?,
-            _ => Socket::Tcp(bind_tcp(url).await.map_err(failed)?),
-        };
+        let socket = bind(url).await?;
         let secure = matches!(url.scheme(), "https" | "unixs");
         let tls = tls.filter(|_| secure);
         let terms = Terms {
@@ -208,7 +216,7 @@ pub(crate) enum Stop {
 /// cuts the others. When it returns, no connection and no request is left. If the sender of `stop`
 /// is dropped, everything ends at once.
 pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut stop: watch::Receiver<Stop>) {
-    let slots = Arc::new(Semaphore::new(connections_max()));
+    let mut slots = services.slots.of_listener(listener.serves());
     let (drain, draining) = watch::channel(false);
     let (cut, cutting) = watch::channel(false);
     let (sender, mut ended) = mpsc::channel(1);
@@ -218,7 +226,7 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
     loop {
         let accepted = tokio::select! {
             _ = stop.wait_for(|stop| *stop > Stop::NotYet) => break,
-            accepted = accept(&socket, &slots) => accepted,
+            accepted = accept(&socket, &mut slots) => accepted,
         };
         match accepted {
             Ok((stream, slot)) => {
@@ -258,8 +266,8 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
     }
 }
 
-async fn accept(socket: &Socket, slots: &Arc<Semaphore>) -> io::Result<(ClientStream, OwnedSemaphorePermit)> {
-    let slot = Arc::clone(slots).acquire_owned().await.map_err(io::Error::other)?;
+async fn accept(socket: &Socket, slots: &mut ListenerSlots) -> io::Result<(ClientStream, ConnectionSlot)> {
+    let slot = slots.take().await.map_err(io::Error::other)?;
     let stream = match socket {
         Socket::Tcp(listener) => {
             let (stream, _) = listener.accept().await?;
@@ -302,7 +310,8 @@ mod tests {
         let socket = Socket::Tcp(bind_tcp(&"http://127.0.0.1:0".parse().unwrap()).await.unwrap());
         let Socket::Tcp(listener) = &socket else { unreachable!() };
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (stream, _slot) = accept(&socket, &Arc::new(Semaphore::new(1))).await.unwrap();
+        let mut slots = crate::net::slots::ConnectionSlots::new(1, 0).of_listener(Serves::Everything);
+        let (stream, _slot) = accept(&socket, &mut slots).await.unwrap();
         let ClientStream::Tcp(stream) = stream else { unreachable!() };
         assert!(sockopt::socket_keepalive(&stream).unwrap());
         let probes = [sockopt::tcp_keepidle(&stream).unwrap(), sockopt::tcp_keepintvl(&stream).unwrap()];

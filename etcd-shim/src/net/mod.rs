@@ -2,7 +2,7 @@
 //!
 //! Life of a connection:
 //!
-//! 1. `listener.rs` accepts it when a slot is free (`limits.rs`).
+//! 1. `listener.rs` accepts it when a slot is free (`slots.rs`).
 //! 2. `secure.rs` does the TLS handshake. `handshakes.rs` limits how many go on at a time.
 //! 3. `admission.rs` decides which tenant the connection belongs to, and whether that tenant
 //!    accepts it.
@@ -32,4 +32,5 @@ pub(crate) mod listener;
 mod pass_on;
 mod refused_stream;
 mod secure;
+pub(crate) mod slots;
 pub(crate) mod terms;

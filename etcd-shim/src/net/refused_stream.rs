@@ -11,12 +11,12 @@ use tonic::Status;
 
 /// The error for a request that was not processed. The HTTP library sends the reason in it.
 #[derive(Debug, thiserror::Error)]
-#[error("the tenant's other cell answers it")]
-pub(crate) struct OfOtherCell(#[source] h2::Error);
+#[error("another cell or another port answers it")]
+pub(crate) struct NotProcessed(#[source] h2::Error);
 
-impl OfOtherCell {
+impl NotProcessed {
     pub(crate) fn new() -> Self {
-        OfOtherCell(Reason::REFUSED_STREAM.into())
+        NotProcessed(Reason::REFUSED_STREAM.into())
     }
 }
 

@@ -19,8 +19,8 @@ use tonic::Code;
 
 use crate::admin::audit::AuditedCaller;
 use crate::http::services::Serves;
-use crate::identity::{NoTenant, passed_on_tenant};
-use crate::net::admission::{OtherEnd, Shown, check_administrator, check_welcome, identify};
+use crate::identity::{NoTenant, Sharing, passed_on_tenant};
+use crate::net::admission::{OtherEnd, Shown, check_administrator, check_named, check_welcome, identify};
 use crate::net::terms::{ListenerServices, Terms};
 use crate::tls::certificates::read_certificate;
 use crate::tls::listener::Tls;
@@ -76,13 +76,13 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(failed).ok()?;
     let server_name = start.client_hello().server_name().map(str::to_ascii_lowercase);
     let refusal = Arc::new(OnceLock::new());
-    let cell = services.http.cell.clone();
+    let (cell, sharing) = (services.http.cell.clone(), services.sharing);
     // Administrators and readers of metrics need the cell's CA, whatever CAs the tenants trust.
-    let tenants = (!matches!(terms.serves, Serves::Admin | Serves::Metrics)).then(|| cell.clone());
+    let tenants = (!terms.serves.is_for_operators()).then(|| cell.clone());
     let (of_listener, called, noted) = (Arc::clone(terms), server_name.clone(), Arc::clone(&refusal));
     let config = tls.choose(&start.client_hello(), tenants, move |certificate| {
         let shown = Shown { certificate: Some(certificate), server_name: called.clone(), end, ..Shown::default() };
-        let Err(reason) = check_early(&of_listener, &cell, &shown) else { return Ok(()) };
+        let Err(reason) = check_early(&of_listener, sharing, &cell, &shown) else { return Ok(()) };
         let is_revoked = reason == NoTenant::Revoked;
         noted.get_or_init(|| (shown, reason));
         Err(if is_revoked { CertificateError::Revoked } else { CertificateError::ApplicationVerificationFailure })
@@ -111,15 +111,18 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Checks what admission will check of the certificate.
-fn check_early(terms: &Terms, cell: &Cell, shown: &Shown) -> Result<(), NoTenant> {
+fn check_early(terms: &Terms, sharing: Sharing, cell: &Cell, shown: &Shown) -> Result<(), NoTenant> {
     match terms.serves {
         Serves::Admin => check_administrator(cell, shown),
         Serves::Metrics => identify(terms, shown).map(drop),
         // The other cell says only after the handshake who the client is.
         _ if shown.certificate.as_ref().and_then(passed_on_tenant).is_some() => Ok(()),
-        Serves::Everything | Serves::Grpc | Serves::Http => match identify(terms, shown)?.tenant_in(cell) {
-            Some(tenant) => check_welcome(&tenant, shown.certificate.as_ref(), &tenant.profile().trusted_ca),
-            None => Ok(()),
-        },
+        Serves::Everything | Serves::Grpc | Serves::Http => {
+            check_named(terms, shown, sharing, cell)?;
+            match identify(terms, shown)?.tenant_in(cell) {
+                Some(tenant) => check_welcome(&tenant, shown.certificate.as_ref(), &tenant.profile().trusted_ca),
+                None => Ok(()),
+            }
+        }
     }
 }

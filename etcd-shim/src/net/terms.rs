@@ -11,8 +11,10 @@ use tenure_cell::fairness::task_turns::Turns;
 
 use crate::admin::service::AdminService;
 use crate::http::services::{self, Serves};
+use crate::identity::Sharing;
 use crate::net::handshakes::Handshakes;
 use crate::net::limits::ConnectionLimits;
+use crate::net::slots::ConnectionSlots;
 use crate::process::log_limit::LogLimit;
 use crate::tls::listener::Tls;
 
@@ -37,6 +39,8 @@ pub(crate) struct ListenerServices {
     pub(crate) http: services::Services,
     /// The admin API.
     pub(crate) admin: AdminServer<AdminService>,
+    pub(crate) slots: ConnectionSlots,
+    pub(crate) sharing: Sharing,
     pub(crate) turns: Arc<Turns>,
     pub(crate) limits: ConnectionLimits,
     /// Limits the log lines about refused connections.

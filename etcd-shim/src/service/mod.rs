@@ -22,7 +22,7 @@
 //! | `lease.rs` | leases |
 //! | `cluster.rs` | the members of the cell |
 //! | `maintenance.rs`, `backup/` | status, alarms, hashes; backups |
-//! | `auth.rs` | a tenant's users and roles |
+//! | `auth/` | a tenant's users and roles; signed tokens |
 //! | `locks/` | locks and elections, and the queue under both |
 //! | `health.rs` | `grpc.health.v1` |
 //!

@@ -14,7 +14,9 @@ use tenure_provisioner::connect::TlsFiles;
 use tenure_provisioner::output::{self, Format, limit_text};
 
 use crate::args::{InitArgs, LimitArgs};
+use crate::commands::access::SHUT_OUT;
 use crate::commands::print::{print, print_as};
+use crate::exit::Mistake;
 use crate::target::{Target, complete};
 
 pub(crate) fn init(args: &InitArgs) -> anyhow::Result<()> {
@@ -26,24 +28,55 @@ pub(crate) fn init(args: &InitArgs) -> anyhow::Result<()> {
         (false, false) => Start::New,
     };
     let members = members.iter().map(|text| Member::parse(text)).collect::<Result<Vec<_>, _>>()?;
-    cell_init::init(out, domain, &members, start)?;
-    if start == Start::AddMembers {
-        return Ok(());
+    if let Some(domain) = domain.filter(|domain| !cell_init::is_host_name(domain)) {
+        bail!(Mistake(format!("--domain {domain:?}: want a DNS name such as etcd.example")));
     }
-    let commands = members.iter().map(|member| cell_init::command(out, domain, &members, member));
-    print(&(commands.collect::<Vec<_>>().join("\n") + "\n"))
+    let mut cell = if start == Start::AddMembers { cell_init::members_in(out) } else { members.clone() };
+    cell_init::init(out, domain, &members, start)?;
+    for member in &members {
+        // Members join one at a time, so a line does not name those that come later.
+        match cell.iter_mut().find(|known| known.name == member.name) {
+            Some(known) => known.clone_from(member),
+            None => cell.push(member.clone()),
+        }
+        let (name, host) = (&member.name, member.host());
+        if let Some(first) = cell.iter().find(|other| other.host() == host).filter(|first| first.name != *name) {
+            eprintln!("tenurectl: warning: {} and {name} are both at {host}: give them different ports", first.name);
+        }
+        let state = if start == Start::AddMembers { " --initial-cluster-state existing" } else { "" };
+        print(&format!("{}{state}\n", cell_init::command(out, domain, &cell, member)))?;
+    }
+    if start == Start::AddMembers {
+        eprintln!(
+            "tenurectl: add a new member with `etcdctl member add` before you start it; --initial-cluster names all \
+             that have a directory in {}, so take out those that were removed",
+            out.display()
+        );
+    } else {
+        eprintln!("tenurectl: with --shared-cell, {SHUT_OUT}");
+    }
+    Ok(())
 }
 
 pub(crate) async fn add(target: &Target, name: String) -> anyhow::Result<()> {
     if target.endpoint.is_empty() {
-        bail!("where is it? --endpoint https://HOST:2382, with --cacert, --cert and --key");
+        bail!(Mistake("where is it? --endpoint https://HOST:2382, with --cacert, --cert and --key".to_string()));
     }
     let absolute = |path: &Option<PathBuf>| path.as_deref().map(std::path::absolute).transpose();
     let tls =
         TlsFiles { cacert: absolute(&target.cacert)?, cert: absolute(&target.cert)?, key: absolute(&target.key)? };
     let cell = Cell { name, endpoints: target.endpoint.clone(), tls };
-    cell.reach().await?;
-    Ok(target.known_cells()?.add(cell)?)
+    let (new, mut known) = (cell.reach().await?, target.known_cells()?);
+    let others = known.cells.iter().filter(|other| other.name != cell.name);
+    for other in join_all(others.map(Cell::reach)).await.into_iter().flatten() {
+        if new.is_same_cell(&other).await {
+            let name = other.cell.name;
+            bail!(Mistake(format!(
+                "this cell is known as {name:?} already: use that name, or tenurectl cell remove {name}"
+            )));
+        }
+    }
+    Ok(known.add(cell)?)
 }
 
 pub(crate) fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
@@ -94,9 +127,13 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
 pub(crate) async fn limits(target: &Target, format: Format, limits: &LimitArgs) -> anyhow::Result<()> {
     let mut reached = target.only_cell().await?;
     let (set, reset) = limits.read()?;
-    let request = api::UpdateCellRequest { default_limits: Some(set), reset_limits: reset };
-    let answer = reached.client.update_cell(request).await.map_err(|status| reached.cell.call_error(status))?;
-    let limits = output::limits(&answer.into_inner().default_limits.unwrap_or_default());
+    // A read-only administrator may look.
+    if set != api::Limits::default() || !reset.is_empty() {
+        let request = api::UpdateCellRequest { default_limits: Some(set), reset_limits: reset };
+        let answer = reached.client.update_cell(request).await.map_err(|status| reached.cell.call_error(status))?;
+        reached.status = answer.into_inner();
+    }
+    let limits = output::limits(&reached.status.default_limits.unwrap_or_default());
     let row = |limit: &TenantLimit| vec![limit.name.to_string(), limit_text(&limits, limit)];
     print_as(
         format,

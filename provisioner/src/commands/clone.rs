@@ -8,6 +8,7 @@ use tenure_provisioner::cells::CellsError;
 use tenure_provisioner::output::Format;
 
 use crate::args::LimitArgs;
+use crate::commands::access::warn_of_sharing;
 use crate::commands::history::again;
 use crate::commands::print::print_tenant;
 use crate::commands::restore::bar;
@@ -52,6 +53,7 @@ pub(super) async fn run(target: &Target, format: Format, request: api::CloneTena
 async fn copy(target: &Target, format: Format, request: api::CloneTenantRequest) -> anyhow::Result<()> {
     let name = &request.name;
     let (mut cell, from) = target.tenant(&request.from).await?;
+    warn_of_sharing(&cell, name).await;
     let bar = bar();
     bar.set_message("copy");
     bar.set_length(from.usage.map_or(0, |usage| usage.stored_bytes));

@@ -12,15 +12,20 @@ use tenure_provisioner::output::{self, Format};
 
 use crate::args::{AdminCredentialsArgs, CredentialsArgs};
 use crate::commands::print::{print, print_tenant};
+use crate::exit::Mistake;
 use crate::target::Target;
 
 const DAY_SECONDS: u64 = 24 * 3600;
 
 pub(crate) async fn issue_admin(target: &Target, format: Format, args: &AdminCredentialsArgs) -> anyhow::Result<()> {
-    let AdminCredentialsArgs { out, user, days, force } = args;
+    let AdminCredentialsArgs { out, user, days, read_only, force } = args;
     let mut reached = target.only_cell().await?;
     credentials::check_free(out, &credentials::ADMIN_FILES, *force)?;
-    let issued = credentials::issue_admin(&mut reached, user, days.saturating_mul(DAY_SECONDS)).await?;
+    let ttl_seconds = days.saturating_mul(DAY_SECONDS);
+    let issued = match read_only {
+        true => credentials::issue_read_only_admin(&mut reached, user, ttl_seconds).await?,
+        false => credentials::issue_admin(&mut reached, user, ttl_seconds).await?,
+    };
     issued.write_admin(out)?;
     let (dir, until) = (out.display(), output::moment(issued.not_after_ms));
     eprintln!(
@@ -85,9 +90,16 @@ pub(crate) async fn rotate(
 
 async fn signed(cell: &mut Reached, name: &str, to: &CredentialsArgs) -> anyhow::Result<Credentials> {
     if to.out.is_none() && to.format.is_none() {
-        bail!("where to? --out DIR, or --format kubernetes");
+        bail!(Mistake("where to? --out DIR, or --format kubernetes".to_string()));
     }
-    Ok(credentials::issue(cell, name, &to.user, to.days.saturating_mul(DAY_SECONDS)).await?)
+    let issued = credentials::issue(cell, name, &to.user, to.days.saturating_mul(DAY_SECONDS)).await?;
+    if let Some(url) = issued.endpoints.iter().find(|url| url.contains("//0.0.0.0:") || url.contains("//[::]:")) {
+        eprintln!(
+            "tenurectl: warning: no other machine reaches {url}: start the members with --advertise-client-urls, or \
+             tenurectl cell access --address HOST"
+        );
+    }
+    Ok(issued)
 }
 
 /// What exists before credentials are delivered.
@@ -143,9 +155,18 @@ fn manifest(format: Format, issued: &Credentials, to: &CredentialsArgs, existing
 }
 
 fn report(issued: &Credentials, dir: &Path) {
+    let word = |path: &Path| output::shell_word(&path.display().to_string());
+    let flags = word(&dir.join("apiserver-flags"));
+    // The paths in the file have quotes if they need them, and $(…) would not take these off.
+    let has_quotes = std::path::absolute(dir).is_ok_and(|dir| word(&dir).starts_with('\''));
+    let start = if has_quotes {
+        format!("xargs kube-apiserver … < {flags}")
+    } else {
+        format!("kube-apiserver $(cat {flags}) …")
+    };
     let (dir, until) = (dir.display(), output::moment(issued.not_after_ms));
     eprintln!(
-        "tenurectl: certificate {} of cell {:?} in {dir}, valid until {until}: kube-apiserver $(cat {dir}/apiserver-flags) …",
+        "tenurectl: certificate {} of cell {:?} in {dir}, valid until {until}: {start}",
         issued.serial, issued.cell
     );
 }
@@ -170,8 +191,8 @@ pub(crate) async fn revoke_all(
     name: String,
     before: Option<&str>,
 ) -> anyhow::Result<()> {
-    let wanted = |text: &str| format!("--before {text:?}: want a moment such as 2026-01-31T12:00:00Z");
-    let before = before.map(|text| output::milliseconds(text).with_context(|| wanted(text))).transpose()?;
+    let wanted = |text: &str| Mistake(format!("--before {text:?}: want a moment such as 2026-01-31T12:00:00Z"));
+    let before = before.map(|text| output::milliseconds(text).ok_or_else(|| wanted(text))).transpose()?;
     let (mut cell, _) = target.tenant(&name).await?;
     let before_ms = before.unwrap_or(cell.status.now_ms);
     let request = api::RevokeCredentialsRequest { tenant: name, all: true, before_ms, ..Default::default() };
@@ -183,7 +204,8 @@ pub(crate) async fn revoke_all(
             let moment = Some(output::moment(before_ms)).filter(|moment| !moment.is_empty());
             let again = moment.and_then(|moment| advice::revoke_again(&status, &moment));
             let error = cell.cell.call_error(status);
-            Err(again.map_or_else(|| anyhow::anyhow!("{error}"), |again| anyhow::anyhow!("{error}, {again}")))
+            let line = again.map_or_else(|| error.to_string(), |again| format!("{error}, {again}"));
+            Err(anyhow::Error::new(error).context(line))
         }
     }
 }
@@ -195,7 +217,7 @@ pub(crate) async fn set_trusted_ca(
     file: Option<&Path>,
 ) -> anyhow::Result<()> {
     let ca_pem = match file {
-        Some(file) => std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?,
+        Some(file) => tenure_x509::files::read_pem(file).with_context(|| format!("read {}", file.display()))?,
         None => String::new(),
     };
     if file.is_some() && ca_pem.trim().is_empty() {

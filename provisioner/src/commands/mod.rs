@@ -1,5 +1,6 @@
 //! The commands of `tenurectl`, one function each. A file has the commands for one kind of thing.
 
+mod access;
 mod backup;
 mod cell;
 mod clone;
@@ -33,6 +34,8 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
             CellCommands::Status => cell::status(target, format).await,
             CellCommands::AdminCredentials(args) => credentials::issue_admin(target, format, &args).await,
             CellCommands::Limits(limits) => cell::limits(target, format, &limits).await,
+            CellCommands::Access(args) => access::run(target, format, args).await,
+            CellCommands::Certificates { tenant } => access::certificates(target, format, tenant).await,
             CellCommands::Drain { name, to_cell } => moves::drain(target, format, &name, to_cell.as_deref()).await,
             CellCommands::Restore(args) => backup::restore::cell(target, format, args).await,
         },
@@ -60,6 +63,8 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
             TenantCommands::Suspend { name } => tenant::set_state(target, format, name, State::Suspended).await,
             TenantCommands::Resume { name } => tenant::set_state(target, format, name, State::Active).await,
             TenantCommands::ReadOnly { name } => tenant::set_state(target, format, name, State::ReadOnly).await,
+            TenantCommands::Compact { name, revision } => tenant::compact(target, format, name, revision).await,
+            TenantCommands::Disarm { name } => tenant::disarm(target, format, name).await,
             TenantCommands::Delete { name, yes } => tenant::delete(target, format, name, yes).await,
             TenantCommands::Usage { name } => tenant::usage(target, format, name).await,
             TenantCommands::Credentials { name, to, force } => {

@@ -12,7 +12,9 @@ use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
 
 use crate::args::LimitArgs;
+use crate::commands::access::warn_of_sharing;
 use crate::commands::print::{print_as, print_tenant};
+use crate::exit::Mistake;
 use crate::target::{Answering, Target, complete};
 
 pub(crate) async fn create(
@@ -37,10 +39,12 @@ pub(crate) async fn create(
 /// Returns the cell for a tenant: the one that `--cell` names, or else the one that has the tenant
 /// already, or else the least loaded.
 pub(super) async fn home_of_new(target: &Target, name: &str) -> anyhow::Result<Reached> {
-    match &target.cell {
+    let home = match &target.cell {
         Some(wanted) if target.endpoint.is_empty() => home_in(target, wanted, name).await,
         Some(_) | None => home_in_any(target, name).await,
-    }
+    }?;
+    warn_of_sharing(&home, name).await;
+    Ok(home)
 }
 
 /// A tenant's name is unique among all cells, so all are asked.
@@ -88,19 +92,10 @@ pub(crate) async fn list(target: &Target, format: Format, labels: &[String], del
     let (mut rows, mut all) = (Vec::new(), Vec::new());
     let Answering { reached, missing } = target.reached().await?;
     for mut cell in reached {
-        let mut page_token = String::new();
-        loop {
-            let request = api::ListTenantsRequest { page_size: 0, page_token, labels: labels.clone(), deleting };
-            let answer = cell.client.list_tenants(request).await.map_err(|status| cell.cell.call_error(status))?;
-            let api::ListTenantsResponse { tenants, next_page_token } = answer.into_inner();
-            for tenant in &tenants {
-                rows.push(tenant_row(&cell.cell.name, tenant));
-                all.push(output::tenant(&cell.cell.name, tenant));
-            }
-            if next_page_token.is_empty() {
-                break;
-            }
-            page_token = next_page_token;
+        let request = api::ListTenantsRequest { labels: labels.clone(), deleting, ..Default::default() };
+        for tenant in &cell.tenants(request).await? {
+            rows.push(tenant_row(&cell.cell.name, tenant));
+            all.push(output::tenant(&cell.cell.name, tenant));
         }
         // A cell of an earlier release has none.
         let restores = cell.client.list_restores(api::ListRestoresRequest {}).await;
@@ -149,7 +144,7 @@ pub(crate) async fn labels(target: &Target, format: Format, name: String, labels
 /// Reads `NAME=VALUE` pairs.
 pub(super) fn read_labels(given: &[String]) -> anyhow::Result<HashMap<String, String>> {
     let pair = |text: &String| {
-        let (name, value) = text.split_once('=').with_context(|| format!("label {text:?}: want NAME=VALUE"))?;
+        let (name, value) = text.split_once('=').ok_or_else(|| Mistake(format!("label {text:?}: want NAME=VALUE")))?;
         Ok((name.to_string(), value.to_string()))
     };
     given.iter().map(pair).collect()
@@ -160,6 +155,24 @@ pub(crate) async fn set_state(target: &Target, format: Format, name: String, sta
     let request = api::SetTenantStateRequest { name, state: state.into() };
     let changed = cell.client.set_tenant_state(request).await.map_err(|status| cell.cell.call_error(status))?;
     print_tenant(format, &cell.cell, changed.into_inner().tenant)
+}
+
+pub(crate) async fn compact(
+    target: &Target,
+    format: Format,
+    name: String,
+    revision: Option<i64>,
+) -> anyhow::Result<()> {
+    let (mut cell, tenant) = target.tenant(&name).await?;
+    let revision = revision.unwrap_or_else(|| tenant.usage.unwrap_or_default().revision);
+    let compacted = cell.client.compact_tenant(api::CompactTenantRequest { name, revision }).await;
+    print_tenant(format, &cell.cell, compacted.map_err(|status| cell.cell.call_error(status))?.into_inner().tenant)
+}
+
+pub(crate) async fn disarm(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
+    let (mut cell, _) = target.tenant(&name).await?;
+    let disarmed = cell.client.disarm_tenant(api::DisarmTenantRequest { name }).await;
+    print_tenant(format, &cell.cell, disarmed.map_err(|status| cell.cell.call_error(status))?.into_inner().tenant)
 }
 
 pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: bool) -> anyhow::Result<()> {
@@ -187,7 +200,7 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
 /// If the user types another name, or standard input is no terminal.
 fn confirm(name: &str, cell: &Cell, tenant: &api::Tenant) -> anyhow::Result<()> {
     if !std::io::stdin().is_terminal() {
-        bail!("tenant {name:?} would be deleted with all its data: say --yes");
+        bail!(Mistake(format!("tenant {name:?} would be deleted with all its data: say --yes")));
     }
     let keys = tenant.usage.as_ref().map_or(0, |usage| usage.keys);
     eprint!("Delete tenant {name:?} of cell {:?} with {keys} keys? Type its name: ", cell.name);

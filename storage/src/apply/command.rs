@@ -98,6 +98,7 @@ impl<R: Reader> Execution<'_, R> {
             Command::Tenant(_)
             | Command::Configure { .. }
             | Command::SetDefaults { .. }
+            | Command::Access(_)
             | Command::RaiseRules { .. }
             | Command::Members(_)
             | Command::Auth(_)
@@ -133,6 +134,7 @@ impl<R: Reader> Execution<'_, R> {
             Command::Tenant(_)
             | Command::Configure { .. }
             | Command::SetDefaults { .. }
+            | Command::Access(_)
             | Command::RaiseRules { .. }
             | Command::Members(_)
             | Command::Auth(_)
@@ -204,6 +206,7 @@ impl<R: Reader> Execution<'_, R> {
             | Command::Tenant(_)
             | Command::Configure { .. }
             | Command::SetDefaults { .. }
+            | Command::Access(_)
             | Command::RaiseRules { .. }
             | Command::Members(_) => false,
         };

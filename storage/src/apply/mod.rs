@@ -18,6 +18,7 @@
 //! `tenants` are the commands that change it. `command` runs all other commands, and
 //! `mvcc/write.rs` changes the keys for it. `pending` collects what a batch changes and publishes.
 
+mod access;
 mod arrivals;
 mod cell;
 mod command;
@@ -96,6 +97,7 @@ impl<E: Engine> StateMachine<E> {
     fn show_registry(&self) {
         let shared = &self.store.shared;
         shared.show_cell(&self.registry.cell);
+        self.show_access();
         shared.retain(|id| self.registry.tenants.contains_key(&id));
         for (id, Registered { row, profile, auth }) in &self.registry.tenants {
             match shared.tenant(*id) {
@@ -122,6 +124,11 @@ impl<E: Engine> StateMachine<E> {
         *shared.defaults.write() = Arc::clone(&self.registry.defaults);
         self.show_arrivals();
         self.show_members();
+    }
+
+    fn show_access(&self) {
+        self.store.shared.access.write().clone_from(&self.registry.access);
+        self.observer.access_changed();
     }
 
     fn show_arrivals(&self) {
@@ -286,6 +293,7 @@ impl<E: Engine> StateMachine<E> {
             | Notice::Reclaimed(_)
             | Notice::Arrivals
             | Notice::MembersChanged
+            | Notice::Access
             | Notice::Defaults => None,
         }))?;
         self.store.engine.write(&batch)?;
@@ -324,16 +332,20 @@ impl<E: Engine> StateMachine<E> {
                     self.observer.tenant_changed(tenant, TenantChange::Forgotten);
                 }
                 Notice::Revision { tenant, revision, changes } => {
-                    if let Some(known) = shared.tenant(tenant)
-                        && known.hub.publish(revision, changes)
-                    {
+                    let Some(known) = shared.tenant(tenant) else { continue };
+                    known.count_events(&changes.events);
+                    if known.hub.publish(revision, changes) {
                         self.observer.delivery_pending(tenant);
                     }
                 }
                 Notice::LeaseGranted { tenant, id, ttl_seconds } => {
-                    self.observer.lease_granted(tenant, id, ttl_seconds)
+                    shared.tenant(tenant).inspect(|known| known.applied.lock().leases_granted += 1);
+                    self.observer.lease_granted(tenant, id, ttl_seconds);
                 }
-                Notice::LeaseRevoked { tenant, id } => self.observer.lease_revoked(tenant, id),
+                Notice::LeaseRevoked { tenant, id } => {
+                    shared.tenant(tenant).inspect(|known| known.applied.lock().leases_revoked += 1);
+                    self.observer.lease_revoked(tenant, id);
+                }
                 Notice::LoggedIn { tenant, name, auth_revision, token } => {
                     self.observer.logged_in(tenant, &name, auth_revision, &token);
                 }
@@ -343,6 +355,7 @@ impl<E: Engine> StateMachine<E> {
                 Notice::Reclaimed(tenant) => self.observer.reclaimed(tenant),
                 Notice::Arrivals => self.show_arrivals(),
                 Notice::MembersChanged => self.show_members(),
+                Notice::Access => self.show_access(),
                 Notice::Defaults => self.show_defaults(),
             }
         }
@@ -404,6 +417,10 @@ impl<E: Engine> StateMachine<E> {
             Command::SetDefaults { limits } => {
                 self.registry.set_defaults(pending, limits);
                 Ok(Outcome { revision: 0, result: Ok(Reply::Configure) })
+            }
+            Command::Access(command) => {
+                let result = self.registry.change_access(pending, tenant, command)?;
+                Ok(Outcome { revision: 0, result: result.map(|()| Reply::Configure) })
             }
             Command::RaiseRules { number, members } => {
                 let result = self.registry.raise_rules(number, &members)?;

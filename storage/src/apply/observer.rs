@@ -21,6 +21,8 @@ pub trait Observer: Send + Sync {
     fn logged_in(&self, tenant: TenantId, name: &str, auth_revision: u64, token: &Bytes);
     /// An operator created, changed or deleted this tenant.
     fn tenant_changed(&self, tenant: TenantId, change: TenantChange);
+    /// The cell's [`Access`](crate::Access) has changed.
+    fn access_changed(&self) {}
     /// The members of the cell have changed.
     fn members_changed(&self, _: &Membership) {}
     /// The members of the cell have changed, and were these at this applied index. Calls

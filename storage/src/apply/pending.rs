@@ -57,6 +57,8 @@ pub(super) enum Notice {
     MembersChanged,
     /// The cell's default limits changed.
     Defaults,
+    /// The cell's [`Access`](crate::Access) changed.
+    Access,
 }
 
 impl Notice {
@@ -73,7 +75,7 @@ impl Notice {
             | Notice::Auth(tenant)
             | Notice::ReclaimPending(tenant)
             | Notice::Reclaimed(tenant) => Some(*tenant),
-            Notice::Arrivals | Notice::MembersChanged | Notice::Defaults => None,
+            Notice::Arrivals | Notice::MembersChanged | Notice::Defaults | Notice::Access => None,
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::error::Fault;
 use crate::key::meta::{self, ArrivalRow, CellKey, CellRow, TenantRow};
 use crate::quota::QUOTA_BYTES_DEFAULT;
 use crate::rules::Rules;
+use crate::tenant::access::Access;
 use crate::tenant::auth::Auth;
 use crate::tenant::profile::{Profile, TenantLimits};
 use crate::types::{Membership, TenantId};
@@ -26,6 +27,7 @@ pub(super) struct Registry {
     pub(super) arrivals: BTreeMap<TenantId, ArrivalRow>,
     pub(super) membership: Membership,
     pub(super) defaults: Arc<TenantLimits>,
+    pub(super) access: Access,
 }
 
 /// One tenant's rows.
@@ -57,6 +59,9 @@ impl Registry {
         }
         if let Some(stored) = view.get(Family::Meta, &meta::defaults_key())? {
             registry.defaults = Arc::new(meta::decode_defaults(stored)?);
+        }
+        if let Some(stored) = view.get(Family::Meta, &meta::access_key())? {
+            registry.access = Access::decode(stored)?;
         }
         let bounds = meta::all_bounds();
         let mut cursor = view.cursor(Family::Meta, &bounds.lower, &bounds.upper)?;

@@ -42,7 +42,10 @@ impl Registry {
                 }
                 self.create_tenant(pending, name, profile)
             }
-            TenantCommand::Delete => self.delete_tenant(pending, id),
+            TenantCommand::Delete => {
+                self.end_access(pending, id);
+                self.delete_tenant(pending, id)
+            }
             TenantCommand::Forget => match self.deleted.remove(&id) {
                 None => Err(Refusal::TenantNotFound),
                 Some(_) => {

@@ -51,6 +51,7 @@ impl Command {
             Command::Tenant(_)
             | Command::Configure { .. }
             | Command::SetDefaults { .. }
+            | Command::Access(_)
             | Command::RaiseRules { .. }
             | Command::Members(_)
             | Command::Compact { .. }

@@ -13,6 +13,7 @@ use crate::codec::{Decoder, Encoder};
 use crate::error::Fault;
 use crate::limits::TXN_DEPTH_MAX;
 use crate::piece::{HistoryEnd, Piece};
+use crate::tenant::access::AccessCommand;
 use crate::tenant::auth::{AuthCommand, Caller, PermissionKind};
 use crate::tenant::profile::{self, Limit, Profile, TenantLimits, TenantPhase};
 use crate::tenant::transit::OtherCell;
@@ -140,6 +141,10 @@ fn encode_command(w: &mut Encoder, command: &Command) {
             w.u8(16);
             encode_arrival(w, arrival);
         }
+        Command::Access(access) => {
+            w.u8(17);
+            access.encode(w);
+        }
     }
 }
 
@@ -166,6 +171,7 @@ fn decode_command(r: &mut Decoder) -> Result<Command, Fault> {
         14 => Command::RaiseRules { number: r.varint_u32()?, members: r.list(Decoder::varint)? },
         15 => Command::Auth(decode_auth(r)?),
         16 => Command::Arrival(decode_arrival(r)?),
+        17 => Command::Access(AccessCommand::decode(r)?),
         _ => return Err(r.corrupt("command kind, or one of a later release")),
     })
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::piece::{HistoryEnd, Piece};
+use crate::tenant::access::AccessCommand;
 use crate::tenant::auth::{AuthCommand, Caller};
 use crate::tenant::profile::{Labels, Limit, Profile, TenantLimits, TenantPhase};
 use crate::tenant::transit::OtherCell;
@@ -80,6 +81,8 @@ pub enum Command {
     Auth(AuthCommand),
     /// Brings the history of a tenant from elsewhere.
     Arrival(ArrivalCommand),
+    /// Changes how clients reach the cell.
+    Access(AccessCommand),
 }
 
 /// A step of an arrival: a tenant whose history is written before anybody can use it. The

@@ -122,6 +122,13 @@ const PART_OF_FILE: u64 = 4;
 const CLEARED_IN_MEMORY: u64 = 1000;
 
 impl RocksEngine {
+    /// Returns how many files an engine keeps open: a sixteenth of what the process may, from 64 to
+    /// 512. It opens the others when it needs them.
+    pub fn open_files_max() -> u16 {
+        let of_process = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        of_process.and_then(|files| u16::try_from(files / 16).ok()).unwrap_or(u16::MAX).clamp(64, 512)
+    }
+
     /// Opens or creates the database in `dir`.
     ///
     /// # Errors
@@ -367,7 +374,7 @@ fn database_options(options: &RocksOptions) -> Options {
     db.set_atomic_flush(true);
     db.set_db_write_buffer_size(options.write_buffer_bytes);
     db.set_max_background_jobs(options.background_threads);
-    db.set_max_open_files(512);
+    db.set_max_open_files(RocksEngine::open_files_max().into());
     db.set_keep_log_file_num(2);
     db.set_max_total_wal_size(1 << 20);
     // Writes files to the disk continuously, and not all at once when they are synced, because the

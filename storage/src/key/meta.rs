@@ -20,6 +20,8 @@ const TAG_DEFAULTS: u8 = 8;
 const TAG_AUTH: u8 = 9;
 const TAG_ARRIVAL: u8 = 10;
 const TAG_ARRIVING_PROFILE: u8 = 11;
+const TAG_ACCESS: u8 = 12;
+const TAG_ISSUED: u8 = 13;
 const ROW_VERSION: u8 = 1;
 
 /// A tenant's row: its name and all its counters.
@@ -223,7 +225,21 @@ pub(crate) fn deleted_key(tenant: TenantId) -> Vec<u8> {
 
 /// Key of the row that records that a tenant with this name was deleted. The value is empty.
 pub(crate) fn former_key(name: &str) -> Vec<u8> {
-    let mut key = prefix(CELL, TAG_FORMER, name.len());
+    with_name(TAG_FORMER, name)
+}
+
+/// Key of the certificates that the cell has signed for the tenant with this name.
+pub(crate) fn issued_key(name: &str) -> Vec<u8> {
+    with_name(TAG_ISSUED, name)
+}
+
+/// Key of the cell's [`Access`](crate::Access). There is no such row if nothing was ever set.
+pub(crate) fn access_key() -> Vec<u8> {
+    prefix(CELL, TAG_ACCESS, 0)
+}
+
+fn with_name(tag: u8, name: &str) -> Vec<u8> {
+    let mut key = prefix(CELL, tag, name.len());
     key.extend_from_slice(name.as_bytes());
     key
 }

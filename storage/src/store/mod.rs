@@ -21,12 +21,13 @@ use std::sync::atomic::Ordering;
 pub use self::reader::{HashKv, RangeSummary, TenantReader};
 pub(crate) use self::shared::StoreShared;
 pub(crate) use self::tenant::StoredTenant;
-pub use self::tenant::{Arrival, TenantState};
-use crate::engine::Engine;
+pub use self::tenant::{AppliedCounts, Arrival, TenantState};
+use crate::engine::{Engine, Family};
 use crate::error::Fault;
 use crate::key;
 use crate::mvcc::read;
 use crate::rules::Rules;
+use crate::tenant::access::{Access, IssuedCertificate};
 use crate::tenant::profile::TenantLimits;
 use crate::tenant::transit::Transit;
 use crate::types::{Membership, TenantId};
@@ -140,6 +141,27 @@ impl<E: Engine> Store<E> {
     /// Returns the default limits of tenants, after the last published batch. Reads memory only.
     pub fn defaults(&self) -> Arc<TenantLimits> {
         Arc::clone(&self.shared.defaults.read())
+    }
+
+    /// Returns what operators have set for all clients. Reads memory only.
+    pub fn access(&self) -> Access {
+        self.shared.access.read().clone()
+    }
+
+    /// Returns true if the cell has several tenants, or [stays shared](Access::stays_shared). Reads
+    /// memory only.
+    pub fn is_shared(&self) -> bool {
+        // In this order: a deletion sets the second before it changes the first.
+        let has_several = self.shared.tenants.read().by_name.len() > 1;
+        has_several || self.shared.access.read().stays_shared
+    }
+
+    /// Returns the recorded certificates of a tenant, the oldest first. Reads one row.
+    ///
+    /// # Errors
+    /// Any [`Fault`] stops this member.
+    pub fn issued_certificates(&self, tenant: &str) -> Result<Vec<IssuedCertificate>, Fault> {
+        IssuedCertificate::decode_all(self.engine.latest(Family::Meta, &key::meta::issued_key(tenant))?)
     }
 
     /// Returns the members of the cell, after the last published batch.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::shared::StoreShared;
-use super::tenant::{StoredTenant, TenantState};
+use super::tenant::{AppliedCounts, StoredTenant, TenantState};
 use crate::engine::{Engine, Family, Reader};
 use crate::error::{Fault, ReadError, Refusal};
 use crate::key::head::Head;
@@ -152,6 +152,16 @@ impl<E: Engine> TenantReader<E> {
     /// only.
     pub fn db_size_bytes(&self) -> u64 {
         self.tenant.published.lock().db_size_bytes()
+    }
+
+    /// Returns what this member has applied for the tenant since it started. Reads memory only.
+    pub fn applied_counts(&self) -> AppliedCounts {
+        *self.tenant.applied.lock()
+    }
+
+    /// Returns the number of watchers that read history to catch up. Reads memory only.
+    pub fn lagging_watchers(&self) -> usize {
+        self.tenant.hub.lagging()
     }
 
     /// Returns the numbers of open watch streams and of watchers. Reads memory only.

@@ -9,6 +9,7 @@ use parking_lot::RwLock;
 use super::counts::Counts;
 use super::tenant::{Arrival, StoredTenant};
 use crate::key::meta::CellRow;
+use crate::tenant::access::Access;
 use crate::tenant::profile::TenantLimits;
 use crate::types::{Membership, TenantId};
 
@@ -20,6 +21,7 @@ pub(crate) struct StoreShared {
     pub(crate) rules: AtomicU32,
     pub(crate) membership: RwLock<Arc<Membership>>,
     pub(crate) defaults: RwLock<Arc<TenantLimits>>,
+    pub(crate) access: RwLock<Access>,
     pub(crate) counts: Counts,
     /// Deleted tenants whose space is not reclaimed yet, with their former names.
     pub(crate) deleted: RwLock<BTreeMap<TenantId, String>>,
@@ -47,6 +49,7 @@ impl StoreShared {
             rules: AtomicU32::new(cell.rules.number()),
             membership: RwLock::default(),
             defaults: RwLock::default(),
+            access: RwLock::default(),
             counts: Counts::default(),
             deleted: RwLock::default(),
             arrivals: RwLock::default(),

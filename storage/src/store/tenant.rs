@@ -13,7 +13,7 @@ use crate::quota::db_size_bytes;
 use crate::tenant::auth::Auth;
 use crate::tenant::profile::{Limit, Profile};
 use crate::tenant::transit::Transit;
-use crate::types::{Alarm, Revision, TenantId, Usage};
+use crate::types::{Alarm, Event, EventKind, Revision, TenantId, Usage};
 use crate::watch::Hub;
 
 /// One tenant, as `apply` has published it to all threads.
@@ -32,6 +32,19 @@ pub(crate) struct StoredTenant {
     pub(super) is_deleted: AtomicBool,
     /// The newest revision that a view has shown to a client. It may not be published yet.
     pub(super) shown: AtomicI64,
+    pub(crate) applied: Mutex<AppliedCounts>,
+}
+
+/// What this member has applied for a tenant since it started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AppliedCounts {
+    pub puts: u64,
+    /// Keys that were deleted.
+    pub deletes: u64,
+    pub leases_granted: u64,
+    /// Expired ones included.
+    pub leases_revoked: u64,
 }
 
 /// A tenant's counters after the last published batch.
@@ -108,6 +121,7 @@ impl StoredTenant {
             revision: AtomicI64::new(row.revision),
             is_deleted: AtomicBool::new(false),
             shown: AtomicI64::new(0),
+            applied: Mutex::default(),
         }
     }
 
@@ -115,6 +129,16 @@ impl StoredTenant {
         self.is_elsewhere.store(is_elsewhere(profile), Ordering::Release);
         self.profile.store(Arc::clone(profile));
         self.hub.limit_watchers(watchers_max(profile));
+    }
+
+    pub(crate) fn count_events(&self, events: &[Event]) {
+        let mut applied = self.applied.lock();
+        for event in events {
+            match event.kind {
+                EventKind::Put => applied.puts += 1,
+                EventKind::Delete => applied.deletes += 1,
+            }
+        }
     }
 
     pub(crate) fn show_auth(&self, auth: Option<&Arc<Auth>>) {

@@ -139,6 +139,12 @@ impl Hub {
         self.watchers_max.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of watchers that are not synced.
+    pub(crate) fn lagging(&self) -> usize {
+        let state = self.state.lock();
+        state.watchers.saturating_sub(state.synced.load(Ordering::Relaxed))
+    }
+
     /// Returns the numbers of open streams and of watchers.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let state = self.state.lock();

@@ -6,9 +6,10 @@
 //! What must hold:
 //!
 //! - Of a request, at most one message is kept. It counts for its tenant until it is complete.
-//! - Of a response, only the piece that is being written is kept, however long its fields are. The
-//!   response counts for its tenant, like that of any call, until the connection has taken the last
-//!   of it.
+//! - Of a response, only the piece that is being written is kept. The response counts for its
+//!   tenant, like that of any call, until the connection has taken the last of it.
+//! - Each message of a stream is one piece, and so one chunk of HTTP/1. Clients hand a chunk to
+//!   their JSON parser.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -32,7 +33,7 @@ use tonic::{Code, Status};
 use crate::http::request_body::{Arriving, PREFIX_BYTES};
 use tenure_cell::fairness::answer_bytes::Reservation;
 
-/// Size of a piece of a response, approximately: writing pauses once a piece has so many bytes.
+/// Size of a piece of a response that is no stream, approximately.
 const PIECE_BYTES: usize = 32 << 10;
 
 /// Upper limit on the length of a field's key and the length after it.
@@ -260,6 +261,8 @@ pub(super) struct JsonAnswer {
     writer: Writer,
     /// Bytes that have arrived and are not written yet.
     wire: Bytes,
+    /// Text of the piece that is being written.
+    text: String,
     /// Text that [`JsonAnswer::begin`] has written.
     ahead: Bytes,
     /// Whether the client has been told that its call was accepted.
@@ -276,7 +279,8 @@ impl JsonAnswer {
     pub(super) async fn begin(body: Body, output: MessageDescriptor, is_stream: bool) -> Result<Self, Status> {
         let writer = Writer { output, is_stream, open: Vec::new(), value_left_bytes: 0 };
         let (wire, ahead) = (Bytes::new(), Bytes::new());
-        let mut answer = JsonAnswer { body, writer, wire, ahead, has_begun: false, has_ended: false };
+        let mut answer =
+            JsonAnswer { body, writer, wire, text: String::new(), ahead, has_begun: false, has_ended: false };
         let mut begun = BytesMut::new();
         let enough_bytes = if is_stream { 1 } else { PIECE_BYTES };
         while begun.len() < enough_bytes
@@ -313,14 +317,13 @@ impl http_body::Body for JsonAnswer {
             return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.ahead)))));
         }
         while !self.has_ended {
-            let JsonAnswer { writer, wire, .. } = &mut *self;
-            let mut text = String::new();
-            if let Err(error) = writer.write(wire, &mut text) {
+            let JsonAnswer { writer, wire, text, .. } = &mut *self;
+            if let Err(error) = writer.write(wire, text) {
                 self.has_ended = true;
                 return Poll::Ready(Some(Err(Status::internal(format!("write JSON: {error}")))));
             }
-            if !text.is_empty() {
-                return Poll::Ready(Some(Ok(Frame::data(text.into()))));
+            if !text.is_empty() && (!writer.is_stream || writer.is_between_messages()) {
+                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(text).into()))));
             }
             match ready!(Pin::new(&mut self.body).poll_frame(task)) {
                 Some(Ok(frame)) => match frame.into_data() {
@@ -383,7 +386,12 @@ impl Writer {
     /// Writes as much of the available bytes as is possible without more, and stops after about one
     /// piece.
     fn write(&mut self, wire: &mut Bytes, text: &mut String) -> Result<(), Unwritten> {
-        while text.len() < PIECE_BYTES && self.write_next(wire, text)? {}
+        while self.write_next(wire, text)? {
+            let is_piece = if self.is_stream { self.is_between_messages() } else { text.len() >= PIECE_BYTES };
+            if is_piece {
+                break;
+            }
+        }
         if wire.is_empty() {
             // An empty slice of a message would keep all of the message in memory.
             *wire = Bytes::new();

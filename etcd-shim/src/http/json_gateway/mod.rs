@@ -12,12 +12,13 @@
 //!
 //! What must hold:
 //!
-//! - No response is in memory as JSON as a whole, only the part that is being written.
+//! - Of a response, only the part that is being written is in memory as JSON: some KiB, or one
+//!   message of a stream.
 //! - The common name of a certificate names no user here. Where the tenant has users, the client
 //!   logs in and sends the token as `Authorization`. (etcd refuses clients whose certificate has a
 //!   common name here. Tenure cannot, because all of its certificates have one.)
 //!
-//! Left out: WebSockets, which etcd accepts on these paths too.
+//! A WebSocket on one of these paths carries the same JSON (`websocket.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -33,6 +34,7 @@ use crate::service::call::CallContext;
 use tenure_cell::fairness::answer_bytes::Reservation;
 
 mod json;
+pub(crate) mod websocket;
 
 use json::{JsonAnswer, JsonRequest};
 

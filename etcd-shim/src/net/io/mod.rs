@@ -5,11 +5,13 @@
 //! - [`send_rate`] sends a tenant no more bytes a second than its limit allows;
 //! - [`paced`] ends a write when the turn of the connection's task has written enough;
 //! - [`cork`] joins the small writes of one turn into one system call;
-//! - [`ping_guard`] ends the connections of clients that ping too often or say nothing.
+//! - [`ping_guard`] ends the connections of clients that ping too often or say nothing;
+//! - [`authority`] replaces an `:authority` that the HTTP/2 library would refuse.
 //!
-//! What must hold: no wrapper loses, changes or reorders bytes, and each wakes the task when it can
-//! go on.
+//! What must hold: no other wrapper loses, changes or reorders bytes, and each wakes the task when
+//! it can go on.
 
+pub(crate) mod authority;
 pub(crate) mod cork;
 pub(crate) mod paced;
 pub(crate) mod ping_guard;

@@ -27,11 +27,11 @@ use tokio::time::{Instant, Sleep, sleep};
 use crate::http::open_requests::ConnectionRequests;
 
 /// The first bytes of a client that speaks HTTP/2.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-const FRAME_HEADER_BYTES: usize = 9;
+pub(super) const FRAME_HEADER_BYTES: usize = 9;
 const DATA: u8 = 0;
-const HEADERS: u8 = 1;
+pub(super) const HEADERS: u8 = 1;
 const PING: u8 = 6;
 const ACK: u8 = 1;
 

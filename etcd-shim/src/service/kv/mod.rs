@@ -200,13 +200,21 @@ impl KvService {
         let tenant = self.context.tenant_of(&call)?;
         let CompactionRequest { revision, physical } = request;
         let (header, _) = write(&tenant, Command::Compact { revision }).await?;
-        while physical && tenant.reader().state().reclaimed_revision < revision {
-            let (_, reply) = write(&tenant, Command::Reclaim { rows_max: RECLAIM_ROWS_MAX }).await?;
-            let Reply::Reclaim { more } = reply else { return Err(mismatched_reply("Compact")) };
-            if !more {
-                break;
-            }
+        if physical {
+            reclaim(&tenant, revision).await?;
         }
         Ok(Response::new(CompactionResponse { header: Some(header) }))
     }
+}
+
+/// Frees the space of a compaction at `revision`, step by step.
+pub(crate) async fn reclaim(tenant: &Tenant, revision: i64) -> Result<(), Status> {
+    while tenant.reader().state().reclaimed_revision < revision {
+        let (_, reply) = write(tenant, Command::Reclaim { rows_max: RECLAIM_ROWS_MAX }).await?;
+        let Reply::Reclaim { more } = reply else { return Err(mismatched_reply("Compact")) };
+        if !more {
+            break;
+        }
+    }
+    Ok(())
 }

@@ -53,9 +53,9 @@ impl ChunkStream {
     /// Reads the first piece and starts reading ahead, if there is more.
     pub(super) async fn open(context: Context, tenant: Tenant, request: pb::RangeRequest) -> Result<Self, Status> {
         let in_one_message = request.limit < 0 || request.count_only;
-        let mut request = from_proto::range(request)?;
-        // Order NONE is allowed with any target, and means the order of keys.
-        request.target = SortTarget::Key;
+        let request = from_proto::range(request)?;
+        // Order NONE with another target than the key sorts as in Range, which takes all keys.
+        let in_one_message = in_one_message || request.target != SortTarget::Key;
         let in_one_message = in_one_message || matches!(request.range, KeyRange::Single(_)) || request.range.is_empty();
         let mut chunks = Chunks::new(context, tenant, request, in_one_message);
         let first = chunks.next().await?;

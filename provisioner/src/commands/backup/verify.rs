@@ -12,6 +12,7 @@ use super::restore::{bar, restore};
 use super::source::{BackupReader, existing, in_store};
 use super::time;
 use crate::args::BackupArgs;
+use crate::commands::access::would_shut_out;
 use crate::commands::print::print_as;
 use crate::target::Target;
 
@@ -35,6 +36,12 @@ pub(crate) async fn verify(
     args: &BackupArgs,
 ) -> anyhow::Result<()> {
     let mut cell = target.only_cell().await?;
+    if would_shut_out(&cell).await {
+        bail!(
+            "the copy would make this cell a shared one, which refuses certificates that name no tenant: verify on \
+             another cell with --backup URL, or say tenurectl cell access --shared first"
+        );
+    }
     let archive = in_store(args).await?;
     let mut backup =
         archive.clone().map_or_else(|| BackupReader::OfCell(Box::new(cell.clone())), BackupReader::InStore);

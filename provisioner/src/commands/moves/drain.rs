@@ -89,17 +89,7 @@ pub(crate) async fn drain(target: &Target, format: Format, name: &str, to_cell: 
 }
 
 async fn tenants_of(mut cell: Reached) -> anyhow::Result<Vec<api::Tenant>> {
-    let (mut all, mut page_token) = (Vec::new(), String::new());
-    loop {
-        let request = api::ListTenantsRequest { page_token, ..Default::default() };
-        let answer = cell.client.list_tenants(request).await.map_err(|status| cell.cell.call_error(status))?;
-        let api::ListTenantsResponse { tenants, next_page_token } = answer.into_inner();
-        all.extend(tenants);
-        if next_page_token.is_empty() {
-            return Ok(all);
-        }
-        page_token = next_page_token;
-    }
+    Ok(cell.tenants(api::ListTenantsRequest::default()).await?)
 }
 
 /// Returns the tenants that have left the cell, with their connections at all of its members.

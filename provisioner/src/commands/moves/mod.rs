@@ -26,6 +26,7 @@ use tonic::Code;
 
 pub(super) use self::drain::drain;
 use self::source::{LastRead, LiveHistory};
+use crate::commands::access::warn_of_sharing;
 use crate::commands::history::{FAILURES_MAX, again, write};
 use crate::commands::print::print_tenant;
 use crate::commands::restore::{bar, warn_of_quota};
@@ -78,6 +79,14 @@ pub(super) async fn move_tenant(
     bar: &ProgressBar,
 ) -> anyhow::Result<Moved> {
     let name = &tenant.name;
+    if from.is_same_cell(to).await {
+        anyhow::bail!(
+            "{:?} and {:?} are one cell: tenurectl cell remove takes a name away",
+            from.cell.name,
+            to.cell.name
+        );
+    }
+    warn_of_sharing(to, name).await;
     bar.set_length(tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
     let mut last = None;
     for _ in 0..ATTEMPTS_MAX {

@@ -19,7 +19,7 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tonic::Status;
@@ -63,11 +63,21 @@ impl Link {
     }
 
     async fn open_at_leisure(config: &PeersConfig, url: &str) -> Result<Link, String> {
-        let uri: Uri = url.parse().map_err(|error: http::uri::InvalidUri| error.to_string())?;
-        let authority = uri.authority().ok_or("a URL has a host")?.clone();
+        let (scheme, rest) = url.split_once(':').unwrap_or_default();
+        let secure = ["https", "unixs"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
+        let file = matches!(scheme, "unix" | "unixs").then(|| rest.strip_prefix("//").unwrap_or(rest));
+        let authority = match file {
+            // As in etcd, the certificate must have the name of the file, without a port in it.
+            Some(file) => {
+                let name = file.rsplit('/').next().and_then(|name| name.parse().ok());
+                name.unwrap_or(Authority::from_static("localhost"))
+            }
+            None => {
+                url.parse::<Uri>().map_err(|error| error.to_string())?.authority().ok_or("a URL has a host")?.clone()
+            }
+        };
         let host = authority.host().trim_matches(['[', ']']);
-        let secure = uri.scheme() == Some(&Scheme::HTTPS);
-        let port = uri.port_u16().unwrap_or(if secure { 443 } else { 80 });
+        let port = authority.port_u16().unwrap_or(if secure { 443 } else { 80 });
         let tls = match (secure, &config.tls) {
             (false, _) => None,
             (true, Some(tls)) => Some(&**tls),
@@ -76,7 +86,7 @@ impl Link {
         let (open, closed) = watch::channel(());
         let end = Arc::<OnceLock<String>>::default();
         let socket = Socket {
-            io: dial(host, port, tls).await?,
+            io: dial(file, host, port, tls).await?,
             heard: None,
             timeout: config.timeout,
             end: Arc::clone(&end),
@@ -151,18 +161,24 @@ pub(super) fn with_sources(error: &dyn std::error::Error) -> String {
     text
 }
 
-trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(super) trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 
-/// Opens a TCP connection, with TLS if it is configured.
+/// Opens a connection to a socket file, or else by TCP, with TLS if it is configured.
 ///
 /// # Errors
 /// The reason, in words.
-async fn dial(host: &str, port: u16, tls: Option<&dyn PeerTls>) -> Result<Box<dyn Io>, String> {
-    let stream = TcpStream::connect((host, port)).await.map_err(|error| in_words(&error))?;
-    stream.set_nodelay(true).map_err(|error| in_words(&error))?;
-    let Some(tls) = tls else { return Ok(Box::new(stream)) };
+async fn dial(file: Option<&str>, host: &str, port: u16, tls: Option<&dyn PeerTls>) -> Result<Box<dyn Io>, String> {
+    let stream: Box<dyn Io> = match file {
+        Some(file) => Box::new(UnixStream::connect(file).await.map_err(|error| in_words(&error))?),
+        None => {
+            let stream = TcpStream::connect((host, port)).await.map_err(|error| in_words(&error))?;
+            stream.set_nodelay(true).map_err(|error| in_words(&error))?;
+            Box::new(stream)
+        }
+    };
+    let Some(tls) = tls else { return Ok(stream) };
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
     let notes = CertificateNotes::default();
     let tls = TlsConnector::from(tls.client_noting(&notes));

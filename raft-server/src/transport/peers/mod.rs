@@ -49,5 +49,5 @@ pub use self::config::{CallFuture, Calls, PeerIdentity, PeerTls, PeersConfig};
 pub use self::group::{PeerTransport, Peers};
 pub use self::reason::CertificateNotes;
 pub use self::registry::{QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX};
-pub use self::server::serve;
+pub use self::server::{PeerListener, serve, serve_on};
 pub use self::stats::{PeerStats, SnapshotStats};

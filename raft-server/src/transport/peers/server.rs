@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -12,7 +11,8 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use http::{Request as HttpRequest, Response as HttpResponse};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tonic::body::Body;
@@ -28,7 +28,7 @@ use super::codec::RawCodec;
 use super::config::PeerTls;
 use super::fetch;
 use super::group::Peers;
-use super::link::WINDOW_BYTES;
+use super::link::{Io, WINDOW_BYTES};
 use super::log_once::LoggedLines;
 use super::reason::{CLOSED, CertificateNotes};
 use super::registry::PeerRegistry;
@@ -42,16 +42,47 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// a few connections each.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Accepts and serves peers until `stop` resolves. Then closes their connections.
+/// A socket on which other members connect.
+#[derive(Debug)]
+pub enum PeerListener {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl PeerListener {
+    /// Returns the next connection, and its other end as the log names it.
+    async fn accept(&self) -> io::Result<(Box<dyn Io>, Arc<str>)> {
+        match self {
+            PeerListener::Tcp(listener) => {
+                let (stream, address) = listener.accept().await?;
+                stream.set_nodelay(true)?;
+                Ok((Box::new(stream), address.ip().to_canonical().to_string().into()))
+            }
+            PeerListener::Unix(listener) => Ok((Box::new(listener.accept().await?.0), "unix".into())),
+        }
+    }
+}
+
+/// Does the same as [`serve_on`], on TCP alone.
 pub async fn serve(
     listeners: Vec<TcpListener>,
     tls: Option<Arc<dyn PeerTls>>,
     peers: Peers,
     stop: impl Future<Output = ()> + Send,
 ) {
+    serve_on(listeners.into_iter().map(PeerListener::Tcp).collect(), tls, peers, stop).await;
+}
+
+/// Accepts and serves peers until `stop` resolves. Then closes their connections.
+pub async fn serve_on(
+    listeners: Vec<PeerListener>,
+    tls: Option<Arc<dyn PeerTls>>,
+    peers: Peers,
+    stop: impl Future<Output = ()> + Send,
+) {
     let mut connections = JoinSet::new();
     let mut accepting = JoinSet::new();
-    let (sender, mut accepted) = tokio::sync::mpsc::channel::<(TcpStream, SocketAddr)>(1);
+    let (sender, mut accepted) = tokio::sync::mpsc::channel(1);
     for listener in listeners {
         let sender = sender.clone();
         accepting.spawn(async move {
@@ -83,11 +114,7 @@ pub async fn serve(
             continue;
         }
         let tls = tls.clone();
-        let service = PeerService {
-            registry: Arc::clone(&peers.0),
-            address: address.ip().to_canonical(),
-            logged: Arc::clone(&logged),
-        };
+        let service = PeerService { registry: Arc::clone(&peers.0), address, logged: Arc::clone(&logged) };
         connections.spawn(async move {
             if let Err(error) = connection(stream, tls, service).await {
                 tracing::debug!(%error, "a connection of a peer ended");
@@ -105,11 +132,11 @@ const TLS_HANDSHAKE: u8 = 22;
 /// Far more streams than members ever reset, by giving up or by mistake.
 const RESETS_MAX: usize = 100_000;
 
-async fn connection(stream: TcpStream, tls: Option<Arc<dyn PeerTls>>, service: PeerService) -> io::Result<()> {
-    stream.set_nodelay(true)?;
+async fn connection(stream: Box<dyn Io>, tls: Option<Arc<dyn PeerTls>>, service: PeerService) -> io::Result<()> {
     let Some(tls) = tls else {
-        let mut first = [0];
-        tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await.map_err(io::Error::other)??;
+        // A buffer for the first byte. Longer reads bypass it.
+        let mut stream = BufReader::with_capacity(1, stream);
+        let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.fill_buf()).await.map_err(io::Error::other)??;
         if first == [TLS_HANDSHAKE] {
             service.turn_away("it speaks TLS, this member does not: its URLs have to begin with http");
         }
@@ -159,7 +186,7 @@ where
 struct PeerService {
     registry: Arc<PeerRegistry>,
     /// Address of the other end.
-    address: IpAddr,
+    address: Arc<str>,
     logged: Arc<LoggedLines>,
 }
 

@@ -7,7 +7,9 @@
 //! of one processor, which is charged to the tenant like a long read. The log gets only the hash of
 //! a password, and the digest of a token.
 //!
-//! Left out: tokens that clients make themselves (`--auth-token=jwt`).
+//! With `--auth-token=jwt` a login is a signed token (`jwt.rs`), and the log gets nothing of it.
+
+pub(crate) mod jwt;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -148,6 +150,13 @@ impl AuthService {
             };
             if !tenant.read(is_right).await? {
                 return Err(refused(AuthRefusal::Failed));
+            }
+            if let Some(tokens) = self.context.cell.logins().signed() {
+                let token = tokens.sign(tenant.audience(), &name, auth.revision);
+                let token =
+                    token.ok_or_else(|| Status::unknown("auth: token signing attempted with verify-only key"))?;
+                let header = Some(header(&tenant, tenant.reader().revision()));
+                return Ok(Response::new(pb::AuthenticateResponse { header, token }));
             }
             if self.context.cell.logins().are_full(tenant.id()) {
                 return Err(CellError::TooManyRequests.into());

@@ -1,0 +1,228 @@
+//! The calls that issue, list and revoke certificates, and set the CAs that a tenant trusts.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_admin_api::v1::{self as api, list_credentials_response};
+use tenure_admin_api::{ADMIN_URI, READ_ONLY_ADMIN_URI, TENANT_URI_PREFIX};
+use tenure_cell::{DEFAULT_TENANT, now_ms};
+use tenure_storage::limits::TRUSTED_CA_BYTES_MAX;
+use tenure_storage::{AccessCommand, IssuedCertificate, ReadError};
+use tokio::time::sleep;
+use tonic::Status;
+
+use crate::admin::convert::{from_hex, hex};
+use crate::admin::issuer::{IssueError, IssuerFiles, TTL_DEFAULT, TTL_MAX};
+use crate::admin::service::AdminCalls;
+use crate::tls::authorities::check_usable;
+use crate::tls::certificates::certificates_of;
+
+/// Upper limit on the bytes of a user's name in a certificate, which is X.509's own.
+const USER_BYTES_MAX: usize = 64;
+
+/// Upper limit on the bytes of a certificate's serial number, which is X.509's own.
+const SERIAL_BYTES_MAX: usize = 20;
+
+/// Half of the longest wait in [`wait_for_second`]. If that is not enough, a clock is wrong.
+const SECOND: Duration = Duration::from_secs(2);
+
+impl From<IssueError> for Status {
+    fn from(error: IssueError) -> Self {
+        match error {
+            IssueError::Request(_) => Status::invalid_argument(error.to_string()),
+            IssueError::File(..) | IssueError::Authority(..) | IssueError::Sign(_) => {
+                tracing::error!(%error, "issue a certificate");
+                Status::failed_precondition(error.to_string())
+            }
+        }
+    }
+}
+
+impl AdminCalls {
+    pub(super) fn issuer(&self) -> Result<IssuerFiles, Status> {
+        let none = || {
+            Status::failed_precondition(
+                "this member has no CA to sign with: start it with --issuer-cert-file and --issuer-key-file, or let \
+                 another CA of --trusted-ca-file sign a certificate with the URI SAN tenure://tenant/<name>",
+            )
+        };
+        self.issuer.clone().ok_or_else(none)
+    }
+
+    pub(super) async fn issue(
+        &self,
+        request: api::IssueCredentialsRequest,
+        is_read_only: bool,
+    ) -> Result<api::IssueCredentialsResponse, Status> {
+        let issuer = self.issuer()?;
+        let api::IssueCredentialsRequest { tenant: name, csr_der, user, ttl_seconds, admin } = request;
+        let ttl = if ttl_seconds == 0 { TTL_DEFAULT } else { Duration::from_secs(ttl_seconds) };
+        let or = |user: String, default: &str| if user.is_empty() { default.to_string() } else { user };
+        if user.len() > USER_BYTES_MAX || user.contains(char::is_control) {
+            return Err(Status::invalid_argument(format!(
+                "user: want up to {USER_BYTES_MAX} bytes, no control characters"
+            )));
+        }
+        let (tenant, uri, user, endpoints) = match (admin, name.as_str()) {
+            (true, "") => {
+                let uri = if is_read_only { READ_ONLY_ADMIN_URI } else { ADMIN_URI };
+                (self.cell.tenant(DEFAULT_TENANT), uri.to_string(), or(user, "admin"), Vec::new())
+            }
+            (false, _) if is_read_only => {
+                return Err(Status::invalid_argument("admin: want true, only administrators can be read-only"));
+            }
+            (true, _) => {
+                return Err(Status::invalid_argument("tenant: want none for a certificate of an administrator"));
+            }
+            (false, name) => {
+                let tenant = self.tenant(name).await?;
+                if !tenant.profile().trusted_ca.is_empty() {
+                    return Err(Status::failed_precondition(format!(
+                        "tenant {name:?} trusts a CA of its own: let that sign a certificate with the URI SAN \
+                         tenure://tenant/{name}, or set the tenant back to the cell's CA"
+                    )));
+                }
+                wait_for_second(tenant.profile().credentials_valid_from_ms).await?;
+                (Some(tenant), format!("{TENANT_URI_PREFIX}{name}"), or(user, name), self.stable_endpoints(name))
+            }
+        };
+        let signed = tokio::task::spawn_blocking(move || {
+            Ok::<_, IssueError>((issuer.sign(&csr_der, uri, user, ttl)?, issuer.ca_pem()?))
+        });
+        let ((certificate_pem, issued), ca_pem) = signed.await.map_err(|_| Status::internal("signing failed"))??;
+        match self.cell.change_access(tenant.as_ref(), AccessCommand::Record(issued.clone())).await {
+            // An administrator may need the certificate to repair a cell that has no majority.
+            Err(error) if admin => tracing::warn!(%error, "record an administrator's certificate"),
+            recorded => drop(recorded?),
+        }
+        Ok(api::IssueCredentialsResponse {
+            certificate_pem,
+            ca_pem,
+            serial: hex(&issued.serial),
+            not_after_ms: issued.not_after_ms,
+            endpoints,
+        })
+    }
+
+    pub(super) async fn list_credentials(
+        &self,
+        request: api::ListCredentialsRequest,
+    ) -> Result<api::ListCredentialsResponse, Status> {
+        let (tenant, cell) = (self.tenant(&request.tenant).await?, self.cell.clone());
+        let issued = tenant.read(move |_| cell.store().issued_certificates(&request.tenant)).await?;
+        let profile = tenant.profile();
+        let describe = |IssuedCertificate { serial, user, uri, not_before_ms, not_after_ms }| {
+            // Administrators are revoked one by one alone.
+            let signed_ms = if uri.starts_with(TENANT_URI_PREFIX) { not_before_ms } else { i64::MAX };
+            let (is_revoked, serial) = (profile.is_revoked(&serial, signed_ms), hex(&serial));
+            list_credentials_response::Certificate { serial, user, uri, not_before_ms, not_after_ms, is_revoked }
+        };
+        let issued = tenant.answered(issued.map_err(ReadError::from))?;
+        Ok(api::ListCredentialsResponse { certificates: issued.into_iter().map(describe).collect() })
+    }
+
+    /// Returns the cell's stable address, if it has one and the tenant has no listener of its own.
+    /// Otherwise returns the same as [`AdminCalls::endpoints`].
+    fn stable_endpoints(&self, tenant: &str) -> Vec<String> {
+        let (stable, membership) = (self.cell.store().access().client_urls, self.cell.membership());
+        let has_own = membership.members.iter().flat_map(|member| &member.tenant_urls).any(|(of, _)| of == tenant);
+        if stable.is_empty() || has_own { self.endpoints(tenant) } else { stable }
+    }
+
+    /// Returns the URLs at which clients of a tenant connect, on every member.
+    pub(super) fn endpoints(&self, tenant: &str) -> Vec<String> {
+        let membership = self.cell.membership();
+        let of = |member: &tenure_storage::Member| {
+            let own = member.tenant_urls.iter().filter(|(of, _)| of == tenant).map(|(_, url)| url.clone());
+            let own: Vec<String> = own.collect();
+            if own.is_empty() { member.client_urls.clone() } else { own }
+        };
+        let mut urls: Vec<String> =
+            membership.members.iter().filter(|member| !member.is_learner).flat_map(of).collect();
+        urls.sort_unstable();
+        urls.dedup();
+        urls
+    }
+
+    pub(super) async fn revoke(
+        &self,
+        request: api::RevokeCredentialsRequest,
+    ) -> Result<api::RevokeCredentialsResponse, Status> {
+        let tenant = self.tenant(&request.tenant).await?;
+        let before_ms = match request.before_ms {
+            0 => now_ms(),
+            moment if moment > 0 && request.all => moment,
+            _ => return Err(Status::invalid_argument("before_ms: want milliseconds since 1970, together with all")),
+        };
+        match (request.serial.as_str(), request.all) {
+            ("", true) => self.cell.revoke_before(&tenant, before_ms).await?,
+            (serial, false) if !serial.is_empty() => {
+                let Some(serial) = from_hex(serial).filter(|serial| serial.len() <= SERIAL_BYTES_MAX) else {
+                    let text = format!("serial: {serial:?}: want the hexadecimal number of a certificate");
+                    return Err(Status::invalid_argument(text));
+                };
+                // The server does not know when this certificate expires. None that the cell signed
+                // lives longer than this.
+                let ends_at_ms = now_ms().saturating_add(i64::try_from(TTL_MAX.as_millis()).unwrap_or(i64::MAX));
+                self.cell.revoke_serial(&tenant, serial.into(), ends_at_ms).await?;
+            }
+            (_, _) => return Err(Status::invalid_argument("want either a serial or all")),
+        }
+        Ok(api::RevokeCredentialsResponse { tenant: Some(self.describe(&tenant)) })
+    }
+
+    pub(super) async fn trust(&self, request: api::SetTrustedCaRequest) -> Result<api::SetTrustedCaResponse, Status> {
+        let tenant = self.tenant(&request.tenant).await?;
+        let certificates = trusted_ca(&request.ca_pem)?;
+        if tenant.profile().trusted_ca != certificates {
+            self.cell.set_trusted_ca(&tenant, certificates).await?;
+        }
+        Ok(api::SetTrustedCaResponse { tenant: Some(self.describe(&tenant)) })
+    }
+}
+
+/// Parses the CAs that a tenant is to trust. Returns them as DER.
+fn trusted_ca(pem: &str) -> Result<Vec<Bytes>, Status> {
+    let wrong = |what: String| Status::invalid_argument(format!("ca_pem: {what}"));
+    let certificates = certificates_of(pem).map_err(|error| wrong(error.to_string()))?;
+    let certificates: Vec<Bytes> = certificates.into_iter().map(|der| Bytes::copy_from_slice(&der)).collect();
+    if certificates.is_empty() && !pem.trim().is_empty() {
+        return Err(wrong("want certificates in PEM, or nothing for the cell's CA".to_string()));
+    }
+    if certificates.iter().map(Bytes::len).sum::<usize>() > TRUSTED_CA_BYTES_MAX {
+        return Err(wrong(format!("want up to {TRUSTED_CA_BYTES_MAX} bytes of certificates")));
+    }
+    let is_ca = |der: &Bytes| {
+        let parsed = x509_parser::parse_x509_certificate(der).ok();
+        let constraints = parsed.and_then(|(_, of)| Some(of.basic_constraints().ok()??.value.ca));
+        constraints == Some(true)
+    };
+    if !certificates.iter().all(is_ca) {
+        return Err(wrong("want certificates of CAs (basic constraints CA:TRUE)".to_string()));
+    }
+    if !certificates.is_empty() {
+        check_usable(&certificates).map_err(wrong)?;
+    }
+    Ok(certificates)
+}
+
+/// Waits until a certificate that is signed now is valid. A tenant refuses certificates from before
+/// its creation or its last revocation of all. Certificates have only whole seconds, so one from
+/// the same second counts as older.
+///
+/// # Errors
+/// `FailedPrecondition`: the clock of this member is behind that of the member that revoked.
+async fn wait_for_second(valid_from_ms: i64) -> Result<(), Status> {
+    let left = || u64::try_from(valid_from_ms.saturating_sub(now_ms())).map_or(Duration::ZERO, Duration::from_millis);
+    // The clocks of members may differ by up to a second.
+    let first = left();
+    if !first.is_zero() {
+        sleep(first.min(2 * SECOND) + Duration::from_millis(1)).await;
+    }
+    if left().is_zero() {
+        return Ok(());
+    }
+    let text =
+        "this member's clock is behind: what it signed now would count as revoked; set it, or ask another member";
+    Err(Status::failed_precondition(text))
+}

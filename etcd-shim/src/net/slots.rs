@@ -1,0 +1,107 @@
+//! How many connections the listeners of a member may have open.
+//!
+//! Each connection is an open file. The store and the other members get their files first. Of the
+//! rest each listener has some slots of its own, and all share what is left. So one listener may use
+//! nearly all files, as that of an etcd may, and its clients cannot shut out those of another.
+//! Without a free slot, clients wait in the system's queue.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use rustix::process::{Resource, getrlimit};
+use tenure_storage::RocksEngine;
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+
+use crate::http::services::Serves;
+
+/// Most connections of one listener, however many files there are.
+const CONNECTIONS_MAX: usize = 20_000;
+
+/// Own slots of a listener for administrators or metrics.
+const OPERATOR_SLOTS: usize = 16;
+
+/// Time between two log lines about one listener that is full.
+const SAY_PERIOD: Duration = Duration::from_secs(60);
+
+/// The slots of all listeners. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ConnectionSlots {
+    common: Arc<Semaphore>,
+    /// Own slots of each listener for clients.
+    own: usize,
+    /// Most connections of such a listener.
+    pub(crate) listener_max: usize,
+    files_max: usize,
+}
+
+impl ConnectionSlots {
+    /// Divides the files of this process among these listeners.
+    pub(crate) fn new(for_clients: usize, for_operators: usize) -> Self {
+        let files_max = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
+        let files_max = files_max.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+        // The engine's files, and twice as many for the log, copies of the state, peers and backups.
+        let kept = 3 * usize::from(RocksEngine::open_files_max()) + for_clients + for_operators * OPERATOR_SLOTS;
+        let all = files_max.saturating_sub(kept).max(files_max / 4);
+        let own = (all / 2 / for_clients.max(1)).clamp(1, CONNECTIONS_MAX);
+        let common = all.saturating_sub(own * for_clients);
+        ConnectionSlots {
+            common: Arc::new(Semaphore::new(common)),
+            own,
+            listener_max: CONNECTIONS_MAX.min(own + common),
+            files_max,
+        }
+    }
+
+    /// Takes a slot for the second socket of a connection that is passed on to another cell.
+    pub(crate) fn take_common(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.common).try_acquire_owned().ok()
+    }
+
+    pub(crate) fn of_listener(&self, serves: Serves) -> ListenerSlots {
+        let own = if serves.is_for_operators() { OPERATOR_SLOTS } else { self.own };
+        let [own, places] = [own, CONNECTIONS_MAX].map(|slots| Arc::new(Semaphore::new(slots)));
+        ListenerSlots { of_all: self.clone(), own, places, said: None }
+    }
+}
+
+/// The slots that one listener may take.
+pub(crate) struct ListenerSlots {
+    of_all: ConnectionSlots,
+    own: Arc<Semaphore>,
+    places: Arc<Semaphore>,
+    said: Option<Instant>,
+}
+
+/// Held for as long as a connection is open.
+pub(crate) type ConnectionSlot = [OwnedSemaphorePermit; 2];
+
+impl ListenerSlots {
+    /// Waits for a slot. The log says so if none is free.
+    pub(crate) async fn take(&mut self) -> Result<ConnectionSlot, AcquireError> {
+        // Unconstrained, so that only the lack of a slot makes it wait.
+        if let Some(slot) = tokio::task::unconstrained(self.wait()).now_or_never() {
+            return slot;
+        }
+        if self.said.is_none_or(|said| said.elapsed() >= SAY_PERIOD) {
+            self.said = Some(Instant::now());
+            let connections = CONNECTIONS_MAX - self.places.available_permits();
+            let cause = match connections {
+                CONNECTIONS_MAX => "a listener has as many connections as it may",
+                _ => "too few open files are allowed: raise the hard limit (ulimit -Hn, LimitNOFILE=)",
+            };
+            tracing::warn!(connections, "open-files-limit" = self.of_all.files_max, cause, "new clients wait");
+        }
+        self.wait().await
+    }
+
+    async fn wait(&self) -> Result<ConnectionSlot, AcquireError> {
+        let place = Arc::clone(&self.places).acquire_owned().await?;
+        let file = tokio::select! {
+            biased;
+            own = Arc::clone(&self.own).acquire_owned() => own,
+            common = Arc::clone(&self.of_all.common).acquire_owned() => common,
+        };
+        Ok([place, file?])
+    }
+}

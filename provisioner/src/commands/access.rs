@@ -1,0 +1,114 @@
+//! Commands about how clients reach a cell: whether it is shared, its address, and the certificates
+//! that it has signed.
+
+use std::net::Ipv6Addr;
+
+use serde_json::json;
+use tenure_admin_api::v1::list_credentials_response::Certificate;
+use tenure_admin_api::{ADMIN_URI, READ_ONLY_ADMIN_URI, v1 as api};
+use tenure_provisioner::cells::Reached;
+use tenure_provisioner::output::{self, Format};
+
+use crate::args::AccessArgs;
+use crate::commands::print::print_as;
+use crate::target::Target;
+
+/// Whom a shared cell shuts out, and what they need.
+pub(super) const SHUT_OUT: &str = "client certificates that name no tenant, such as kubeadm's, are refused: give such \
+    clients `tenurectl tenant credentials default`, or a listener with --tenant-listen default=URL";
+
+/// Returns whether a further tenant would shut clients out, by making the cell a shared one.
+pub(super) async fn would_shut_out(cell: &Reached) -> bool {
+    let mut urls = cell.status.members.iter().flat_map(|member| &member.client_urls);
+    // A cell of an earlier release does not know the call, and is shared anyway.
+    urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
+        && cell.status.tenants == 1
+        && cell
+            .client
+            .clone()
+            .get_access(api::GetAccessRequest {})
+            .await
+            .is_ok_and(|access| !access.get_ref().is_shared)
+}
+
+/// Warns if a tenant of this name will make the cell a shared one.
+pub(super) async fn warn_of_sharing(cell: &Reached, tenant: &str) {
+    if tenant != "default" && would_shut_out(cell).await {
+        eprintln!("tenurectl: warning: a second tenant makes cell {:?} a shared one, where {SHUT_OUT}", cell.cell.name);
+    }
+}
+
+/// Completes an address to a URL. The cell checks it.
+fn url_of(address: &str) -> String {
+    let address = address.trim().trim_end_matches('/').to_ascii_lowercase();
+    let (scheme, host) = address.split_once("://").unwrap_or(("https", &address));
+    let host = if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_string() };
+    let port = if host.contains(':') && !host.ends_with(']') { "" } else { ":2379" };
+    format!("{scheme}://{host}{port}")
+}
+
+pub(crate) async fn run(target: &Target, format: Format, args: AccessArgs) -> anyhow::Result<()> {
+    let Reached { cell, mut client, .. } = target.only_cell().await?;
+    let client_urls = args.address.iter().map(|address| url_of(address)).collect();
+    let request = api::UpdateAccessRequest { is_shared: args.shared, client_urls, reset_client_urls: args.no_address };
+    let answer = match request == api::UpdateAccessRequest::default() {
+        true => client.get_access(api::GetAccessRequest {}).await,
+        false => client.update_access(request).await,
+    };
+    let api::GetAccessResponse { is_shared, client_urls } =
+        answer.map_err(|status| cell.call_error(status))?.into_inner();
+    if args.shared == Some(true) {
+        eprintln!("tenurectl: warning: {SHUT_OUT}");
+    }
+    let row = vec![cell.name.clone(), is_shared.to_string(), client_urls.join(",")];
+    print_as(
+        format,
+        || output::table(&["CELL", "SHARED", "ADDRESS"], &[row]),
+        || json!({ "cell": cell.name, "is_shared": is_shared, "client_urls": client_urls }),
+    )
+}
+
+pub(crate) async fn certificates(target: &Target, format: Format, tenant: Option<String>) -> anyhow::Result<()> {
+    let (mut cell, names) = match tenant {
+        Some(name) => (target.tenant(&name).await?.0, vec![name]),
+        None => {
+            let mut cell = target.only_cell().await?;
+            let tenants = cell.tenants(api::ListTenantsRequest::default()).await?;
+            (cell, tenants.into_iter().map(|tenant| tenant.name).collect())
+        }
+    };
+    let mut all = Vec::new();
+    for tenant in &names {
+        match cell.client.list_credentials(api::ListCredentialsRequest { tenant: tenant.clone() }).await {
+            Ok(listed) => all.extend(listed.into_inner().certificates.into_iter().map(|one| (tenant, one))),
+            // It was deleted meanwhile.
+            Err(status) if status.code() == tonic::Code::NotFound => {}
+            Err(status) => return Err(cell.cell.call_error(status).into()),
+        }
+    }
+    all.sort_by_key(|(_, certificate)| certificate.not_after_ms);
+    let row = |(tenant, certificate): (&String, Certificate)| {
+        let role = match certificate.uri.as_str() {
+            ADMIN_URI => "admin",
+            READ_ONLY_ADMIN_URI => "read-only-admin",
+            _ => "client",
+        };
+        let state = match (certificate.is_revoked, certificate.not_after_ms < cell.status.now_ms) {
+            (true, _) => "revoked",
+            (false, true) => "expired",
+            (false, false) => "valid",
+        };
+        let not_after = output::moment(certificate.not_after_ms);
+        [&cell.cell.name, tenant, role, &certificate.user, &certificate.serial, &not_after, state]
+            .map(Into::into)
+            .to_vec()
+    };
+    let rows: Vec<Vec<String>> = all.into_iter().map(row).collect();
+    let fields = ["cell", "tenant", "role", "user", "serial", "not_after", "state"];
+    let object = |row: &Vec<String>| fields.into_iter().zip(row.clone()).collect::<serde_json::Value>();
+    print_as(
+        format,
+        || output::table(&["CELL", "TENANT", "ROLE", "USER", "SERIAL", "NOT AFTER", "STATE"], &rows),
+        || rows.iter().map(object).collect(),
+    )
+}

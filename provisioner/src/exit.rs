@@ -1,0 +1,78 @@
+//! The exit status of a command that failed, by the kind of its error.
+
+use std::io::ErrorKind;
+
+use tenure_etcd_client::EtcdError;
+use tenure_provisioner::cell_init::InitError;
+use tenure_provisioner::cells::CellsError;
+use tenure_provisioner::connect::ConnectError;
+use tenure_provisioner::credentials::CredentialsError;
+use tonic::{Code, Status};
+
+pub(crate) const HELP: &str = "\
+Exit status:
+  0  done
+  1  a check failed, a list is incomplete, or an error of none of these kinds
+  2  the command line is wrong
+  3  the cell is not reached or is busy: give the command again
+  4  there is no such tenant or cell
+  5  a certificate is refused, or may not do this
+  6  something exists already, or has to be done first";
+
+pub(crate) const OTHER: u8 = 1;
+const USAGE: u8 = 2;
+const UNAVAILABLE: u8 = 3;
+const NOT_FOUND: u8 = 4;
+const DENIED: u8 = 5;
+const CONFLICT: u8 = 6;
+
+/// A mistake in the command line that only the command finds.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Mistake(pub(crate) String);
+
+pub(crate) fn status_of(error: &anyhow::Error) -> u8 {
+    let of_cause = |cause: &(dyn std::error::Error + 'static)| {
+        if cause.is::<Mistake>() || matches!(cause.downcast_ref(), Some(InitError::Member(_))) {
+            return Some(USAGE);
+        }
+        if matches!(cause.downcast_ref(), Some(InitError::Exists(_)))
+            || matches!(cause.downcast_ref(), Some(CredentialsError::Exists(..)))
+        {
+            return Some(CONFLICT);
+        }
+        if cause.downcast_ref().is_some_and(EtcdError::may_pass) {
+            return Some(UNAVAILABLE);
+        }
+        cause.downcast_ref().map(of_cells)
+    };
+    error.chain().find_map(of_cause).unwrap_or(OTHER)
+}
+
+fn of_cells(error: &CellsError) -> u8 {
+    match error {
+        CellsError::Read { .. } | CellsError::Write { .. } | CellsError::Format { .. } => OTHER,
+        CellsError::NoCell(_) | CellsError::NoTenant(_) => NOT_FOUND,
+        CellsError::Exists(_) | CellsError::TenantElsewhere { .. } | CellsError::NoRoom => CONFLICT,
+        CellsError::TenantInSeveral { .. } => USAGE,
+        CellsError::NotAsked { error, .. } => of_cells(error),
+        CellsError::Call { status, .. } => of_call(status),
+        CellsError::Unreachable { error: ConnectError::Transport { kind, .. }, .. } => match kind {
+            Some(ErrorKind::PermissionDenied | ErrorKind::InvalidData) => DENIED,
+            _ => UNAVAILABLE,
+        },
+        CellsError::Unreachable { .. } => USAGE,
+    }
+}
+
+fn of_call(status: &Status) -> u8 {
+    match status.code() {
+        Code::InvalidArgument | Code::OutOfRange => USAGE,
+        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted | Code::Unknown => UNAVAILABLE,
+        Code::ResourceExhausted if status.message().contains("too many requests") => UNAVAILABLE,
+        Code::NotFound => NOT_FOUND,
+        Code::PermissionDenied | Code::Unauthenticated => DENIED,
+        Code::AlreadyExists | Code::FailedPrecondition | Code::ResourceExhausted => CONFLICT,
+        Code::Ok | Code::Unimplemented | Code::Internal | Code::DataLoss => OTHER,
+    }
+}
