@@ -20,7 +20,7 @@ FUZZ_SECONDS ?= 600
 KUBERNETES = $(shell sed -n 's|.*k8s.io/kubernetes \(v[0-9.]*\).*|\1|p' tests/apiserver/go.mod)
 KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
-.PHONY: run next build programs test test-rust test-go test-etcd test-faults test-systemd test-moments test-apiserver tools lint fuzz sim bench bench-transfers bench-smoke etcd needs needs-go needs-fuzz
+.PHONY: run next build programs test test-rust test-go test-etcd test-faults test-systemd test-moments test-clients test-sources test-apiserver tools lint fuzz sim bench bench-transfers bench-smoke etcd needs needs-go needs-fuzz
 
 # Builds tenured and serves the tenant `default` on 127.0.0.1:2379, with its data in
 # ./default.tenure. ARGS has flags: make run ARGS="--name m1".
@@ -40,8 +40,8 @@ next:
 build: $(ROCKSDB_LIB_DIR)/librocksdb.a
 	cargo build --release --locked --workspace
 
-# All tests but test-faults, test-moments and test-systemd. Tests of whole servers run real
-# processes.
+# All tests but test-faults, test-moments, test-clients, test-sources and test-systemd. Tests of
+# whole servers run real processes.
 test: test-rust test-go
 
 # Builds tenured as `test-rust` does, with the features that the dependencies of tests turn on. So
@@ -56,7 +56,7 @@ test-rust: $(ROCKSDB_LIB_DIR)/librocksdb.a
 test-go: test-etcd test-apiserver
 
 test-etcd: programs tools
-	cd tests/etcd && go vet ./... && go test -count=1 -v -timeout 30m ./client ./etcdctl ./history ./restore
+	cd tests/etcd && go vet ./... && go test -count=1 -v -timeout 30m ./client ./dropin ./etcdctl ./history ./pages ./restore
 	cd tests/etcd && go test -count=1 -v -timeout 30m -parallel 2 -run 'Test(Auto|Max|Member|Move|NoStrict|Planted|PreVote|Quorum|Readyz)' ./cluster
 
 # Runs cells of real processes under faults, records their histories and checks them. It takes
@@ -75,6 +75,16 @@ test-systemd: build
 test-moments: programs tools
 	cd tests/etcd && TENURE_MOMENTS_SECONDS=$${TENURE_MOMENTS_SECONDS:-3600} \
 	  go test -count=1 -v -timeout 3h -run 'TestMoments$$' ./restore
+
+# Runs gRPC clients in five languages, and Patroni, against cells of three members. It installs
+# their packages.
+test-clients: programs tools
+	tests/clients/build.sh $(abspath $(TENURE_TOOLS))/clients
+	cd tests/etcd && go test -count=1 -v -timeout 30m ./libraries
+
+# Restores and imports from etcd 3.4, 3.5 and 3.6. `test` does so from 3.7.
+test-sources: programs tools
+	tests/etcd/restore/sources.sh
 
 test-apiserver: programs tools
 	cd tests/apiserver && go vet ./... && go test -count=1 -v -timeout 30m ./...
@@ -117,7 +127,7 @@ bench-transfers: build tools
 
 # Runs each fuzz target for FUZZ_SECONDS, on nightly Rust, in a target directory of its own.
 fuzz: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-fuzz
-	@for target in etcd_file key_decoding requests; do \
+	@for target in authority etcd_file key_decoding requests; do \
 	  mkdir -p $(CACHE)/fuzz-corpus/$$target; \
 	  PATH=$(CACHE)/cargo-fuzz/bin:$$PATH CARGO_TARGET_DIR=$(CACHE)/fuzz-target \
 	    cargo +nightly fuzz run --fuzz-dir fuzz $$target $(CACHE)/fuzz-corpus/$$target -- -max_total_time=$(FUZZ_SECONDS) -max_len=4096 \
@@ -144,15 +154,16 @@ lint: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-go
 $(ROCKSDB_LIB_DIR)/librocksdb.a: | needs
 	./storage/rocksdb.sh $(@D)
 
-# Installs what the build needs beside Rust: a C++ compiler for RocksDB, and libclang for its
-# bindings.
+# Installs what the build needs beside Rust: a C++ compiler for RocksDB, libclang for its bindings,
+# and Perl for OpenSSL's build.
 needs:
 	@command -v cargo >/dev/null || { echo "tenure: install Rust (rustup) first: cargo is not on the PATH" >&2; exit 1; }
-	@if ! command -v c++ >/dev/null || ! ls /usr/lib/llvm-*/lib/libclang*.so* 2>/dev/null | grep -qv 'libclang-cpp' \
+	@if ! command -v c++ >/dev/null || ! perl -MFindBin -e 1 2>/dev/null \
+	    || ! ls /usr/lib/llvm-*/lib/libclang*.so* 2>/dev/null | grep -qv 'libclang-cpp' \
 	    || ! ls -d /usr/lib/llvm-*/lib/clang/*/include >/dev/null 2>&1; then \
-	  command -v apt-get >/dev/null || { echo "tenure: install g++, make and libclang-dev" >&2; exit 1; }; \
+	  command -v apt-get >/dev/null || { echo "tenure: install g++, make, perl and libclang-dev" >&2; exit 1; }; \
 	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
-	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq g++ make libclang-dev; \
+	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq g++ make perl libclang-dev; \
 	fi
 
 needs-go:

@@ -3,13 +3,19 @@
 # `make bench-transfers KEYS=1000000` builds the programs that it needs and runs it.
 #
 # KEYS keys of 1 KiB travel, and 50 other tenants of the cell make 1,000 puts a second together. The
-# table has the seconds that it took, the puts' p99 meanwhile, and the cell's memory at most.
+# table has the seconds that it took, the puts' p99 meanwhile and in the ALONE_SECONDS before, and
+# the cell's memory at most.
+#
+# The etcd, its snapshot, tenurectl and the other cell stand for other machines. So their files are
+# in ELSEWHERE, which needs 7 KiB for each key, and they get the processors only while the cell does
+# not want them.
 set -euo pipefail
 keys=${1:-1000000} neighbours=50
-dir=$(mktemp -d)
-trap 'kill -9 $(jobs -p) 2>/dev/null || true; wait; rm -rf "$dir"' EXIT
+disk=$(mktemp -d) dir=$(mktemp -d -p "${ELSEWHERE:-/dev/shm}")
+trap 'kill -9 $(jobs -p) 2>/dev/null || true; wait 2>/dev/null; rm -rf "$dir" "$disk"' EXIT
 cd "$dir"
-export TENURECTL_CONFIG=$dir/cells.json
+export TENURECTL_CONFIG=$dir/cells.json TMPDIR=$dir
+ln -s "$disk" west
 
 tenant_flags=() endpoints=()
 for i in $(seq "$neighbours"); do
@@ -19,7 +25,7 @@ done
 cell() { # NAME PORT FLAGS…
   local name=$1 url=https://127.0.0.1:$2
   shift 2
-  tenurectl cell init --out "$name" --member m1=127.0.0.1 > /dev/null
+  tenurectl cell init --out "$name" --member m1=127.0.0.1 &> /dev/null
   tenured --data-dir "$name/data" --quota-backend-bytes=-1 --listen-client-urls "$url" --advertise-client-urls "$url" \
     --cert-file "$name/m1/server.crt" --key-file "$name/m1/server.key" --trusted-ca-file "$name/ca.crt" \
     --issuer-cert-file "$name/ca.crt" --issuer-key-file "$name/ca.key" "$@" 2> "$name/log" &
@@ -28,16 +34,19 @@ cell() { # NAME PORT FLAGS…
 cell west 24101 "${tenant_flags[@]}"
 west=$!
 cell east 24102
-etcd --data-dir etcd --quota-backend-bytes=8000000000 --listen-client-urls http://127.0.0.1:24103 \
+chrt --all-tasks --idle --pid 0 $!
+chrt --idle 0 etcd --data-dir etcd --quota-backend-bytes=8000000000 --listen-client-urls http://127.0.0.1:24103 \
   --advertise-client-urls http://127.0.0.1:24103 --listen-peer-urls http://127.0.0.1:24104 2> etcd.log &
 until etcdctl --endpoints 127.0.0.1:24103 endpoint health > /dev/null 2>&1; do :; done
 # It creates the keys before it reads one.
 tenure-bench run get --endpoints 127.0.0.1:24103 --clients 16 --keys "$keys" --value-bytes 1024 --duration 0.1 > fill.log
-etcdctl --endpoints 127.0.0.1:24103 snapshot save etcd.db > /dev/null
+etcdctl --endpoints 127.0.0.1:24103 snapshot save etcd.db &> save.log
 
-# Prints how many seconds a command takes, the puts' p99 meanwhile, and the most memory of the cell.
-beside() {
-  local name=$1 began ended memory=0 now p99_us load
+# Sets how many `seconds` a command takes, the puts' `p99_us` meanwhile, and the cell's most
+# `memory`.
+measure() {
+  local name=$1 began ended now load
+  memory=0
   shift
   mkfifo "$name.pipe"
   # The load ends when its input does.
@@ -47,24 +56,31 @@ beside() {
   exec 3> "$name.pipe"
   until [ -s "$name.json" ]; do sleep 0.1; done
   began=$(date +%s%N)
-  "$@" > "$name.log" 2>&1 &
+  chrt --idle 0 "$@" > "$name.log" 2>&1 &
   local command=$!
   while kill -0 "$command" 2> /dev/null; do
     now=$(awk '/^VmRSS/ { print $2 }' "/proc/$west/status")
     memory=$((now > memory ? now : memory))
-    sleep 0.2
+    sleep 0.5
   done
   wait "$command"
   ended=$(date +%s%N)
   exec 3>&-
   wait "$load"
   p99_us=$(sed -n 's/.*"latency":{[^}]*"p99_us":\([0-9]*\).*/\1/p' "$name.json")
-  printf '| %s | %d s | %d.%d ms | %d MiB |\n' "$name" "$(((ended - began) / 1000000000))" \
-    "$((p99_us / 1000))" "$((p99_us / 100 % 10))" "$((memory / 1024))"
+  seconds=$(((ended - began) / 1000000000))
 }
-# The disk has nothing else to write from here on.
-sync
-beside alone sleep 30
+# Prints the row of one command.
+beside() {
+  local before='' now alone_us
+  # The cell first ends what the step before has left it to do.
+  while now=$(du -s "$disk/data/state" 2> /dev/null || true) && [ "$now" != "$before" ]; do before=$now && sleep 3; done
+  sync
+  measure "before-$1" sleep "${ALONE_SECONDS:-30}"
+  alone_us=$p99_us
+  measure "$@"
+  awk "BEGIN { printf \"| $1 | $seconds s | %.1f ms | %.1f ms | %.1f | %d MiB |\\n\", $alone_us / 1000, $p99_us / 1000, $p99_us / $alone_us, $memory / 1024 }"
+}
 beside restore tenurectl tenant restore acme --cell west --from etcd.db
 beside clone tenurectl tenant clone acme copy --cell west
 tenurectl tenant delete copy --yes > /dev/null

@@ -112,8 +112,9 @@ impl Cell {
         Ok(result.map(drop)?)
     }
 
-    /// Changes how clients reach the cell. `tenant` is that of a certificate to be recorded. Returns
-    /// false, and changes nothing, while a member runs a release that does not know such changes.
+    /// Changes how clients reach the cell. `tenant` is that of a certificate to be recorded.
+    /// Returns false, and changes nothing, while a member runs a release that does not know such
+    /// changes.
     ///
     /// # Errors
     /// `Refusal::TenantNotFound`, or if it is not known whether the change was applied.

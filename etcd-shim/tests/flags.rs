@@ -71,14 +71,14 @@ fn what_is_wrong_is_one_line() {
         (&["--initial-cluster=a=ftp://h:1"], "URL scheme must be http, https, unix, or unixs: ftp://h:1"),
         (&["--initial-cluster=a=http://h"], "URL address does not have the form \"host:port\": http://h"),
         (&["--initial-advertise-peer-urls=http://h:1/p"], "URL must not contain a path: http://h:1/p"),
-        (&["--listen-peer-urls=unix://a:1"], "members listen on http or https"),
+        (&["--listen-peer-urls=unixs://a:1"], "TLS needs --peer-cert-file"),
         (
             &["--initial-cluster=a=http://h:1,b=http://h:2", "--name=a", "--initial-advertise-peer-urls=http://h:1"],
             "--listen-peer-urls is needed where --initial-cluster names several members",
         ),
         (&["--cipher-suites=RC5"], "unexpected TLS cipher suite \"RC5\""),
         (&["--tls-min-version=TLS1.1"], "unexpected TLS version \"TLS1.1\" (must be one of: TLS1.2, TLS1.3)"),
-        (&["--peer-cert-allowed-cn=a"], "flag -peer-cert-allowed-cn is not supported yet (value \"a\")"),
+        (&["--peer-cert-allowed-cn=a"], "--peer-cert-allowed-cn needs --peer-trusted-ca-file"),
         (
             &["--peer-cert-file=c", "--peer-key-file=k", "--peer-client-cert-file=c"],
             "--peer-client-cert-file and --peer-client-key-file must both be given, or neither",
@@ -118,7 +118,7 @@ fn what_is_wrong_is_one_line() {
         (&["--pre-vote=maybe"], "invalid value \"maybe\" for flag -pre-vote: want true or false"),
         (&["--snapshot-count=x"], "invalid value \"x\" for flag -snapshot-count: want a number"),
         (&["--warning-apply-duration=5"], "want a duration such as 5s or 10m"),
-        (&["--auth-token=jwt,pub-key=k"], "--auth-token=jwt,pub-key=k is not built, only simple"),
+        (&["--auth-token=jwt,pub-key=k"], "--auth-token=jwt: sign-method: want"),
         (&["--bcrypt-cost=3"], "--bcrypt-cost=3 must be from 4 to 31"),
     ] {
         let error = run(arguments, &[]).unwrap_err();
@@ -143,7 +143,7 @@ fn etcds_other_flags_are_taken_where_nothing_depends_on_them() {
     assert_eq!(access.origins.unwrap(), ["http://a.example:80"]);
     assert_eq!(access.hosts.unwrap(), ["a", "b"]);
     assert!(access.gateway && !run(&["--enable-grpc-gateway=false"], &[]).unwrap().access.gateway);
-    assert_eq!(run(&["--metrics=extensive"], &[]).unwrap().without_effect, ["metrics"]);
+    assert_eq!(run(&["--metrics=extensive"], &[]).unwrap().without_effect, [""; 0]);
     let users = run(&["--auth-token=simple", "--auth-token-ttl=7", "--bcrypt-cost=4"], &[]).unwrap().users;
     assert_eq!(users, Users { token_ttl: Duration::from_secs(7), bcrypt_cost: 4 });
 }
@@ -195,7 +195,7 @@ fn the_help_names_each_flag_with_its_default() {
     for flag in [
         "\nCluster:\n  --listen-peer-urls\n",
         "  --heartbeat-interval\n        Milliseconds between two heartbeats of the leader. (default 100)\n",
-        "(default http://localhost:2379)\n  --listen-client-http-urls\n",
+        "Default: http://localhost:2379, unless",
     ] {
         assert!(text.contains(flag), "{flag:?} is not in {text}");
     }

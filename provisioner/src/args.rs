@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use clap::builder::StyledStr;
+use clap::builder::{FalseyValueParser, StyledStr};
 use clap::{Arg, ArgMatches, Args, FromArgMatches, Parser, Subcommand, ValueEnum};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit, Unit};
 use tenure_admin_api::v1 as api;
@@ -13,19 +13,30 @@ use tenure_provisioner::limits::{self, Setting};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::selection::KeySelection;
 
-use crate::exit::Mistake;
-use crate::target::Target;
+use crate::target::{Mistake, Target};
+
+const EXIT_STATUS: &str = "\
+Exit status: 0 if done, 2 for unknown flags, else 1. With --detailed-exit-codes:
+  1  a check failed, a list is incomplete, or an error of none of these kinds
+  2  the command line is wrong
+  3  the cell is not reached or is busy: give the command again
+  4  there is no such tenant or cell
+  5  a certificate is refused, or may not do this
+  6  something exists already, or has to be done first";
 
 /// Administers the tenants of Tenure cells. Each tenant is an etcd of its own, for one control
 /// plane.
 #[derive(Parser)]
-#[command(name = "tenurectl", version, max_term_width = 100, after_help = crate::exit::HELP)]
+#[command(name = "tenurectl", version, max_term_width = 100, after_help = EXIT_STATUS)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) target: Target,
     /// Format of the output.
     #[arg(short, long, global = true, value_enum, default_value_t, help_heading = None::<&str>)]
     pub(crate) output: Format,
+    /// Tells the kind of a failure by the exit status; tenurectl --help lists them.
+    #[arg(long, global = true, env = "TENURECTL_DETAILED_EXIT_CODES", value_parser = FalseyValueParser::new())]
+    pub(crate) detailed_exit_codes: bool,
     #[command(subcommand)]
     pub(crate) command: Commands,
 }
@@ -76,8 +87,8 @@ pub(crate) enum CellCommands {
     /// Changes the limits of all tenants of a cell that have none of their own; shows them if no
     /// limit is given.
     Limits(LimitArgs),
-    /// Changes how clients reach a cell: whether it is shared, and its stable address. Shows both if
-    /// no flag is given.
+    /// Changes how clients reach a cell: whether it is shared, and its stable address. Shows both
+    /// if no flag is given.
     Access(AccessArgs),
     /// Lists the certificates that a cell has signed for tenants and administrators, those that end
     /// first at the top.

@@ -5,20 +5,21 @@
 //! calls their admin API and prints the result. What other programs can use too is in the library
 //! (`lib.rs`).
 //!
-//! An error is one line on standard error that says what to do next, and `exit.rs` has its exit
-//! status. If a cell does not answer, a list of several cells is printed without its part, and the
-//! exit status is 1.
+//! Exit status: 0 for success, 2 for an invalid command line, 1 for any other error, or with
+//! `--detailed-exit-codes` its kind (`commands/exit.rs`). An error is one line on standard error
+//! that says what to do next. If a cell does not answer, a list of several cells is printed without
+//! its part, and the exit status is 1.
 
 mod args;
 mod commands;
-mod exit;
 mod target;
 
 use std::process::ExitCode;
 
 use clap::Parser as _;
 
-use crate::args::{BackupCommands, CellCommands, Cli, Commands};
+use crate::args::Cli;
+use crate::commands::exit;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
@@ -26,12 +27,10 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(&error.into(), exit::OTHER),
     };
-    // Monitoring relies on their status 1, whatever keeps the cell from being healthy.
-    let is_check =
-        matches!(cli.command, Commands::Cell(CellCommands::Status) | Commands::Backup(BackupCommands::Status));
+    let is_detailed = cli.detailed_exit_codes;
     match runtime.block_on(commands::run(cli)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&error, if is_check { exit::OTHER } else { exit::status_of(&error) }),
+        Err(error) => fail(&error, if is_detailed { exit::status_of(&error) } else { exit::OTHER }),
     }
 }
 

@@ -9,7 +9,10 @@ use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{Cell, Cells, CellsError, ENDPOINT_DEFAULT, Reached, find};
 use tenure_provisioner::connect::TlsFiles;
 
-use crate::exit::Mistake;
+/// A mistake in the command line that only the command finds.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Mistake(pub(crate) String);
 
 /// Flags that choose cells and say how to reach them.
 #[derive(Args, Clone)]

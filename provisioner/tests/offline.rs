@@ -73,3 +73,48 @@ fn shells_complete() {
         assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("credentials"), "{shell}");
     }
 }
+
+#[test]
+fn members_that_could_not_start_get_no_certificates() {
+    let dir = tempfile::tempdir().unwrap();
+    for (members, cause) in [
+        ("m1=10.0.0.1:2379", "without scheme and port"),
+        ("m1=[fd00::1]:2379", "without scheme and port"),
+        ("m1=https://m1.example", "without scheme and port"),
+        ("m1=10.0.0.256", "a DNS name or an IP address"),
+        ("m1=10.0.1", "a DNS name or an IP address"),
+        ("m1=a..example", "a DNS name or an IP address"),
+        ("m1=0.0.0.0", "no machine has that address"),
+        ("m1=::", "no machine has that address"),
+        ("..=a", "with a name of letters"),
+        ("m1=a,m2=b", "repeat --member"),
+        ("m1=a --member m1=b", "given twice"),
+        ("m1=a --domain *.example", "want a DNS name"),
+    ] {
+        let line = format!("cell init --detailed-exit-codes --out cell --member {members}");
+        let said = fails(dir.path(), &line.split(' ').collect::<Vec<_>>(), 2);
+        assert!(said.contains(cause), "{members}: {said}");
+        assert!(!dir.path().join("cell").exists(), "{members}");
+    }
+    for command in [&["tenant", "credentials", "a"][..], &["tenant", "rotate", "a"], &["cell", "admin-credentials"]] {
+        let said = fails(dir.path(), &[command, &["--out", "a", "--days", "0"]].concat(), 2);
+        assert!(said.contains("from 1 to 3650"), "{said}");
+    }
+}
+
+#[test]
+fn a_shell_reads_the_line_of_an_added_member_whatever_its_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let out = "it's my $cell";
+    tenurectl(dir.path(), &["cell", "init", "--out", out, "--member", "m1=10.0.0.1,other", "--member", "m2=[fd00::2]"]);
+    let line = tenurectl(dir.path(), &["cell", "init", "--out", out, "--add-members", "--member", "m3=c"]).stdout;
+    let script = format!("printf '%s|' {}", String::from_utf8(line).unwrap());
+    let words = String::from_utf8(Command::new("sh").args(["-c", &script]).output().unwrap().stdout).unwrap();
+    for wanted in [
+        &format!("|--key-file|{}/{out}/m3/server.key|", dir.path().canonicalize().unwrap().display()),
+        "|--initial-cluster|m1=https://10.0.0.1:2380,m2=https://[fd00::2]:2380,m3=https://c:2380|",
+        "|--shared-cell|--initial-cluster-state|existing|",
+    ] {
+        assert!(words.contains(wanted), "{words}");
+    }
+}

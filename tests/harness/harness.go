@@ -96,6 +96,16 @@ func StartEtcd(t testing.TB, flags ...string) *Server {
 	return s
 }
 
+// Prepare returns a server with these arguments and no others, which does not run yet.
+func Prepare(t testing.TB, path string, args ...string) *Server {
+	s := newServer(t, filepath.Base(path), path)
+	s.args = args
+	return s
+}
+
+// Says tells whether the last lines of the server's log have a text.
+func (s *Server) Says(text string) bool { return s.log.says(text) }
+
 // RestoreEtcd starts a real etcd like StartEtcd, with the data that etcdutl restores from a
 // snapshot.
 func RestoreEtcd(t testing.TB, snapshot string) *Server {

@@ -104,6 +104,16 @@ async fn a_directory_of_rules_that_know_no_moves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_directory_with_tenants_of_rules_that_know_no_sharing_is_shared() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = unpack("with-moves.tar.gz", dir.path());
+    has_everything(&data, &[]).await;
+    let _server = Server::start(&data, &[]);
+    let access = admin::connect(&data.join("admin.sock")).get_access(api::GetAccessRequest {}).await.unwrap();
+    assert!(access.get_ref().is_shared);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_directory_of_a_member_of_three() {
     let dir = tempfile::tempdir().unwrap();
     has_everything(&unpack("member-of-three.tar.gz", dir.path()), &["--force-new-cluster"]).await;

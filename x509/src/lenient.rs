@@ -64,8 +64,9 @@ pub(crate) fn verify(
     verdict().unwrap_or(Err(CertificateError::BadEncoding))
 }
 
-/// Returns whether the CA `root` has signed `leaf`, of version 1, under the CA's own subject. People
-/// make these by accepting all defaults of `openssl req` twice. OpenSSL takes them for self-signed.
+/// Returns whether the CA `root` has signed `leaf`, of version 1, under the CA's own subject.
+/// People make these by accepting all defaults of `openssl req` twice. OpenSSL takes them for
+/// self-signed.
 fn is_namesake(leaf: &X509Ref, root: &X509Ref) -> bool {
     let is_ca = |der: Vec<u8>| x509_parser::parse_x509_certificate(&der).is_ok_and(|(_, root)| root.is_ca());
     let digest = leaf.signature_algorithm().object().nid().signature_algorithms().map(|parts| parts.digest);

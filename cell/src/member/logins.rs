@@ -83,8 +83,6 @@ pub struct Audience<'a> {
 pub struct SignedLogin {
     pub user: String,
     pub auth_revision: u64,
-    /// A member has signed it, so the tenant has reached that auth revision.
-    pub is_of_member: bool,
 }
 
 /// Tokens that carry their login under a signature. Members keep nothing of them.

@@ -68,13 +68,12 @@ impl Tenant {
 
     fn logged_in(&self, token: &str, auth: &Auth) -> Option<Caller> {
         if let Some(login) = self.0.cell.logins.signed().and_then(|tokens| tokens.verify(self.audience(), token)) {
-            let SignedLogin { user: name, auth_revision, is_of_member } = login;
+            let SignedLogin { user: name, auth_revision } = login;
             return match auth_revision {
                 0 => Some(Caller::Nobody),
-                // This member lags.
-                _ if is_of_member && auth_revision > auth.revision => None,
-                // As in etcd, a client may name a revision of the future, to outlast changes.
-                _ => Some(Caller::User { name, auth_revision: auth_revision.min(auth.revision) }),
+                // This member may lag.
+                _ if auth_revision > auth.revision => None,
+                _ => Some(Caller::User { name, auth_revision }),
             };
         }
         let (name, login_revision) = self.0.cell.logins.find(self.id(), token, Instant::now())?;

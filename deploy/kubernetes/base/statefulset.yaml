@@ -57,6 +57,7 @@ spec:
             - --cert-file=/etc/tenure/server/tls.crt
             - --key-file=/etc/tenure/server/tls.key
             - --trusted-ca-file=/etc/tenure/trust/ca.crt
+            - --shared-cell
             - --listen-peer-urls=https://0.0.0.0:2380
             - --initial-advertise-peer-urls=https://$(POD_NAME).tenure-members.$(POD_NAMESPACE).svc:2380
             - --peer-cert-file=/etc/tenure/peer/tls.crt

@@ -1,5 +1,5 @@
-//! Paths with doubled slashes, `.` or `..`. As in etcd, the client is sent to the path without them.
-//! Clients make such paths by joining an endpoint that ends with a slash and `/v3/…`.
+//! Paths with doubled slashes, `.` or `..`. As in etcd, the client is sent to the path without
+//! them. Clients make such paths by joining an endpoint that ends with a slash and `/v3/…`.
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use tonic::body::Body;

@@ -1,7 +1,7 @@
 //! Limits of one connection.
 //!
-//! Clients choose how many requests they have open, so that has a limit. Beyond it clients wait, and
-//! are not refused.
+//! Clients choose how many requests they have open, so that has a limit. Beyond it clients wait,
+//! and are not refused.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! How many connections the listeners of a member may have open.
 //!
 //! Each connection is an open file. The store and the other members get their files first. Of the
-//! rest each listener has some slots of its own, and all share what is left. So one listener may use
-//! nearly all files, as that of an etcd may, and its clients cannot shut out those of another.
+//! rest each listener has some slots of its own, and all share what is left. So one listener may
+//! use nearly all files, as that of an etcd may, and its clients cannot shut out those of another.
 //! Without a free slot, clients wait in the system's queue.
 
 use std::sync::Arc;
@@ -40,7 +40,8 @@ impl ConnectionSlots {
     pub(crate) fn new(for_clients: usize, for_operators: usize) -> Self {
         let files_max = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
         let files_max = files_max.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
-        // The engine's files, and twice as many for the log, copies of the state, peers and backups.
+        // The engine's files, and twice as many for the log, copies of the state, peers and
+        // backups.
         let kept = 3 * usize::from(RocksEngine::open_files_max()) + for_clients + for_operators * OPERATOR_SLOTS;
         let all = files_max.saturating_sub(kept).max(files_max / 4);
         let own = (all / 2 / for_clients.max(1)).clamp(1, CONNECTIONS_MAX);

@@ -195,8 +195,8 @@ impl PeerTlsFlags {
     }
 }
 
-/// Checks the flags of a filter. `missing_ca` is the flag of its CA, if that is not given. Nobody is
-/// asked for a certificate then, and the filter would let all in.
+/// Checks the flags of a filter. `missing_ca` is the flag of its CA, if that is not given. Nobody
+/// is asked for a certificate then, and the filter would let all in.
 fn checked(side: &str, filter: CertificateFilter, missing_ca: Option<&str>) -> Result<CertificateFilter, String> {
     let flag = match (filter.common_names.is_empty(), filter.hostnames.is_empty(), &filter.crl_file) {
         (false, false, _) => {

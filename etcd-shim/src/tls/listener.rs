@@ -81,8 +81,8 @@ impl Tls {
 
     /// Returns the configuration of one handshake.
     ///
-    /// `tenants` has the tenants whose own CAs count; `None`: only the cell's CA does. `welcome` may
-    /// refuse a certificate that a CA vouches for. The client gets the alert of its error.
+    /// `tenants` has the tenants whose own CAs count; `None`: only the cell's CA does. `welcome`
+    /// may refuse a certificate that a CA vouches for. The client gets the alert of its error.
     pub(crate) fn choose(
         &self,
         hello: &ClientHello<'_>,

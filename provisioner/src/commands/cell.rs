@@ -16,8 +16,7 @@ use tenure_provisioner::output::{self, Format, limit_text};
 use crate::args::{InitArgs, LimitArgs};
 use crate::commands::access::SHUT_OUT;
 use crate::commands::print::{print, print_as};
-use crate::exit::Mistake;
-use crate::target::{Target, complete};
+use crate::target::{Mistake, Target, complete};
 
 pub(crate) fn init(args: &InitArgs) -> anyhow::Result<()> {
     let InitArgs { out, domain, members, add_members, force } = args;

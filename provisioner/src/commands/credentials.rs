@@ -12,8 +12,7 @@ use tenure_provisioner::output::{self, Format};
 
 use crate::args::{AdminCredentialsArgs, CredentialsArgs};
 use crate::commands::print::{print, print_tenant};
-use crate::exit::Mistake;
-use crate::target::Target;
+use crate::target::{Mistake, Target};
 
 const DAY_SECONDS: u64 = 24 * 3600;
 

@@ -5,6 +5,7 @@ mod backup;
 mod cell;
 mod clone;
 mod credentials;
+pub(crate) mod exit;
 mod history;
 mod import;
 mod moves;
@@ -23,7 +24,7 @@ use crate::target::Target;
 
 /// Runs the command that the command line names.
 pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
-    let Cli { target, output: format, command } = cli;
+    let Cli { target, output: format, command, .. } = cli;
     let target = &target;
     match command {
         Commands::Cell(command) => match command {

@@ -14,8 +14,7 @@ use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_r
 use crate::args::LimitArgs;
 use crate::commands::access::warn_of_sharing;
 use crate::commands::print::{print_as, print_tenant};
-use crate::exit::Mistake;
-use crate::target::{Answering, Target, complete};
+use crate::target::{Answering, Mistake, Target, complete};
 
 pub(crate) async fn create(
     target: &Target,

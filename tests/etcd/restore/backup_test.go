@@ -244,7 +244,7 @@ func TestMoments(t *testing.T) {
 	source := c.account("acme").client(t)
 	end := startControlPlane(t, source, pause, history)
 	var copied struct{ Tenants []struct{ Copied []string } }
-	await(t, "the first copy", func() bool {
+	harness.Await(t, "the first copy", func() bool {
 		said, _ := c.command("backup", "list", "acme", "-o", "json").Output()
 		return json.Unmarshal(said, &copied) == nil && len(copied.Tenants) == 1 && len(copied.Tenants[0].Copied) > 0
 	})
@@ -296,12 +296,12 @@ func TestMoments(t *testing.T) {
 
 	// In place of the tenant, with its clients.
 	c.run("tenant", "restore", "acme", "--at", first.Format(time.RFC3339))
-	await(t, "the tenant as it was", func() bool {
+	harness.Await(t, "the tenant as it was", func() bool {
 		now, err := source.Get(harness.Context(t), "", clientv3.WithFromKey())
 		return err == nil && now.Header.Revision > changes[len(changes)-1].revision && now.Count > 0
 	})
 	// The backup needs a moment for what is another tenant now.
-	await(t, "a backup that is equal", func() bool {
+	harness.Await(t, "a backup that is equal", func() bool {
 		said, _ := c.command("backup", "verify", "acme").CombinedOutput()
 		return strings.Contains(string(said), "equal to the tenant")
 	})
@@ -317,7 +317,7 @@ func TestMomentsBeforeAMove(t *testing.T) {
 	_, err := client.Put(harness.Context(t), "key", "before")
 	harness.Must(t, err)
 	west.awaitBackup(time.Now())
-	await(t, "the first copy", func() bool { return strings.Contains(west.run("backup", "list", "acme"), "Z") })
+	harness.Await(t, "the first copy", func() bool { return strings.Contains(west.run("backup", "list", "acme"), "Z") })
 	before := time.Now().UTC().Truncate(time.Second).Add(time.Second)
 	west.awaitBackup(before)
 	f.must("tenant", "move", "acme", "--to-cell", "east")
@@ -342,7 +342,7 @@ func TestUnusableBackups(t *testing.T) {
 	_, err := c.account("acme").client(t).Put(harness.Context(t), "key", "value")
 	harness.Must(t, err)
 	c.awaitBackup(time.Now())
-	await(t, "the first copy", func() bool { return strings.Contains(c.run("backup", "list", "acme"), "Z") })
+	harness.Await(t, "the first copy", func() bool { return strings.Contains(c.run("backup", "list", "acme"), "Z") })
 	c.awaitBackup(time.Now())
 	other := startCell(t)
 

@@ -43,7 +43,7 @@ func killMoves(t *testing.T, west, east *cell) {
 		}
 		_ = cmd.Wait()
 		// The old cell gives a move up by itself after some seconds.
-		await(t, "a write", func() bool {
+		harness.Await(t, "a write", func() bool {
 			_, err := client.Put(harness.Context(t), "alive", "yes")
 			return err == nil
 		})

@@ -62,7 +62,7 @@ func TestKills(t *testing.T) {
 			client := account{url: endpoint}.client(t)
 			// A member that was killed may have to catch up. Meanwhile it can still accept
 			// connections to the empty tenant, which it closes then.
-			await(t, "a read of the latest state", func() bool {
+			harness.Await(t, "a read of the latest state", func() bool {
 				now, err := client.Get(harness.Context(t), "now")
 				return err == nil && now.Header.Revision == txns+1
 			})
@@ -77,7 +77,7 @@ func TestKills(t *testing.T) {
 func leader(t testing.TB, cluster *harness.Cluster) *harness.Member {
 	t.Helper()
 	var leader *harness.Member
-	await(t, "a leader", func() bool {
+	harness.Await(t, "a leader", func() bool {
 		for _, member := range cluster.Members {
 			client := account{url: member.Endpoint()}.client(t)
 			status, err := client.Status(harness.Context(t), member.Endpoint())

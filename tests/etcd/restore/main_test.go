@@ -70,16 +70,6 @@ func (o *operator) refused(args ...string) string {
 	return string(said)
 }
 
-// await repeats a check until it holds.
-func await(t testing.TB, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(harness.Hang); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
-
 // output returns the standard output of a command that must succeed.
 func output(t testing.TB, cmd *exec.Cmd) string {
 	t.Helper()
@@ -138,7 +128,7 @@ func (o *operator) start(args ...string) *command {
 func (c *command) awaitMore(tenant string, bytes uint64) {
 	c.t.Helper()
 	before := c.arriving()[tenant]
-	await(c.t, "more of "+tenant, func() bool {
+	harness.Await(c.t, "more of "+tenant, func() bool {
 		select {
 		case err := <-c.ended:
 			c.t.Fatalf("%v ended before it was interrupted: %v", c.cmd.Args, err)

@@ -120,13 +120,13 @@ func (u *user) progress() {
 	u.t.Helper()
 	count := func() int { u.mu.Lock(); defer u.mu.Unlock(); return len(u.written) }
 	before := count()
-	await(u.t, "more writes", func() bool { return count() > before+100 })
+	harness.Await(u.t, "more writes", func() bool { return count() > before+100 })
 }
 
 // check ends the user. Every write was seen once, and in order.
 func (u *user) check() {
 	u.t.Helper()
-	await(u.t, "the last event", func() bool {
+	harness.Await(u.t, "the last event", func() bool {
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		return len(u.seen) >= len(u.written)

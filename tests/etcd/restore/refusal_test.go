@@ -61,7 +61,7 @@ func TestRefusals(t *testing.T) {
 
 	member.Faults.FreeBytes(0)
 	client := account{url: member.Endpoint()}.client(t)
-	await(t, "the member to find its disk full", func() bool {
+	harness.Await(t, "the member to find its disk full", func() bool {
 		_, err := client.Put(harness.Context(t), "any", "")
 		return errors.Is(err, rpctypes.ErrNoSpace)
 	})
@@ -71,7 +71,7 @@ func TestRefusals(t *testing.T) {
 		t.Errorf("a tenant without its data is listed:\n%s", list)
 	}
 	member.Faults.AllBytes()
-	await(t, "a restore after the disk has space again", func() bool { return o.command(restore...).Run() == nil })
+	harness.Await(t, "a restore after the disk has space again", func() bool { return o.command(restore...).Run() == nil })
 }
 
 // refusedWith runs a command that must end with exit status 1 and one line with this text.

@@ -177,7 +177,7 @@ func (n *neighbour) state() (int64, error) {
 func (n *neighbour) awaitMore(t testing.TB, more int64) {
 	t.Helper()
 	before, _ := n.state()
-	await(t, "events of the neighbour", func() bool {
+	harness.Await(t, "events of the neighbour", func() bool {
 		now, err := n.state()
 		return err != nil || now >= before+more
 	})

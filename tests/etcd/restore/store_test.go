@@ -62,7 +62,7 @@ func startStore(t testing.TB) *objectStore {
 	t.Cleanup(func() { _ = server.Process.Kill(); _ = server.Wait() })
 	target, err := url.Parse("http://" + address)
 	harness.Must(t, err)
-	await(t, "the S3 server", func() bool {
+	harness.Await(t, "the S3 server", func() bool {
 		response, err := http.Get(target.String())
 		if err == nil {
 			_ = response.Body.Close()

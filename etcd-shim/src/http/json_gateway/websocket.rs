@@ -4,8 +4,8 @@
 //! response is one text message. Browsers cannot set headers, so a token may also come as the
 //! subprotocol `Bearer, TOKEN`, or as the cookie `token`.
 //!
-//! What must hold: the library's buffer for what arrives counts for the tenant. A client that closes
-//! the WebSocket ends its call.
+//! What must hold: the library's buffer for what arrives counts for the tenant. A client that
+//! closes the WebSocket ends its call.
 
 use std::convert::Infallible;
 use std::io;

@@ -4,8 +4,8 @@
 //! socket file. etcd does not look at it, and nothing here depends on it.
 //!
 //! A client sends the same authority in all requests of a connection. So the first request decides.
-//! If its authority is right, as nearly always, all further bytes pass unread. If not, each block of
-//! headers is decoded, and encoded again without compression.
+//! If its authority is right, as nearly always, all further bytes pass unread. If not, each block
+//! of headers is decoded, and encoded again without compression.
 //!
 //! What must hold: at most one block of [`BLOCK_BYTES_MAX`] waits here. Malformed first bytes pass
 //! unchanged, so that the library refuses them in its own way.

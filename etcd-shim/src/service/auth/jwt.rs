@@ -186,14 +186,13 @@ impl SignedTokens for Jwt {
         let (header, claims) = (read(header)?, read(claims)?);
         let now_seconds = now_ms() as f64 / 1e3;
         let seconds = |name, without| claims.get(name).map_or(Some(without), Value::as_f64);
-        let cluster_id = claims.get("cluster_id");
         let is_valid = *header.get("alg")? == self.method
             && (seconds("nbf", 0.0)?..seconds("exp", f64::INFINITY)?).contains(&now_seconds)
             && claims.get("tenant").map_or(Some(DEFAULT_TENANT), Value::as_str)? == tenant.name
-            && cluster_id.is_none_or(|id| *id == format!("{:x}", tenant.cluster_id));
+            && claims.get("cluster_id").is_none_or(|id| *id == format!("{:x}", tenant.cluster_id));
         #[expect(clippy::cast_possible_truncation, reason = "etcd cuts off a fraction too")]
         let auth_revision = claims.get("revision")?.as_f64()? as u64;
         let user = claims.get("username")?.as_str()?.to_string();
-        is_valid.then_some(SignedLogin { user, auth_revision, is_of_member: cluster_id.is_some() })
+        is_valid.then_some(SignedLogin { user, auth_revision })
     }
 }

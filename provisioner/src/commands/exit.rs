@@ -1,4 +1,4 @@
-//! The exit status of a command that failed, by the kind of its error.
+//! The exit status of a command that failed, by the kind of its error: `--detailed-exit-codes`.
 
 use std::io::ErrorKind;
 
@@ -9,15 +9,7 @@ use tenure_provisioner::connect::ConnectError;
 use tenure_provisioner::credentials::CredentialsError;
 use tonic::{Code, Status};
 
-pub(crate) const HELP: &str = "\
-Exit status:
-  0  done
-  1  a check failed, a list is incomplete, or an error of none of these kinds
-  2  the command line is wrong
-  3  the cell is not reached or is busy: give the command again
-  4  there is no such tenant or cell
-  5  a certificate is refused, or may not do this
-  6  something exists already, or has to be done first";
+use crate::target::Mistake;
 
 pub(crate) const OTHER: u8 = 1;
 const USAGE: u8 = 2;
@@ -25,11 +17,6 @@ const UNAVAILABLE: u8 = 3;
 const NOT_FOUND: u8 = 4;
 const DENIED: u8 = 5;
 const CONFLICT: u8 = 6;
-
-/// A mistake in the command line that only the command finds.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Mistake(pub(crate) String);
 
 pub(crate) fn status_of(error: &anyhow::Error) -> u8 {
     let of_cause = |cause: &(dyn std::error::Error + 'static)| {

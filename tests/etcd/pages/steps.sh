@@ -1,0 +1,182 @@
+#!/usr/bin/env bash
+# Follows one page: steps.sh PAGE BLOCK… See pages_test.go.
+set -euo pipefail
+HERE=$(dirname "$0") PAGE=$1 BLOCKS=("${@:2}") NEXT=0
+. "$HERE/machines.sh"
+
+# Runs the next blocks of the page, one by default.
+next() {
+  local count
+  for ((count = ${1:-1}; count > 0; count--)); do
+    printf '$ %s' "${BLOCKS[NEXT]}"
+    eval "${BLOCKS[NEXT++]}"
+    # `set -e` overlooks a list whose first command fails.
+    [ $? = 0 ]
+  done
+}
+# Runs the next block as in another terminal, with its output in a file.
+beside() {
+  (eval "exec ${BLOCKS[NEXT]}") &> "$1" &
+  NEXT=$((NEXT + 1))
+}
+
+init() { tenurectl cell init --out cell --member "m1=$NET.0.1" --member "m2=$NET.0.2" --member "m3=$NET.0.3" > /dev/null; }
+members() {
+  init
+  for i in 1 2 3; do installed "m$i" "$NET.0.$i" "$@"; launch; done
+  for i in 3 2 1; do on "m$i"; await has_started; done
+}
+# Does what "Get access" says: CELL-NAME ADDRESS…
+access() {
+  local urls
+  urls=$(printf ',https://%s:PORT' "${@:2}") urls=${urls:1}
+  tenurectl cell add "$1" --endpoint "${urls//PORT/2382}" --cacert cell/ca.crt --cert cell/admin.crt --key cell/admin.key
+  tenurectl tenant credentials default --cell "$1" --out operator --force
+  export ETCDCTL_CACERT=$PWD/operator/ca.crt ETCDCTL_CERT=$PWD/operator/client.crt ETCDCTL_KEY=$PWD/operator/client.key
+  export ETCDCTL_ENDPOINTS=${urls//PORT/2379}
+}
+cell() { members "$@"; access west "$NET".0.{1,2,3}; }
+as_acme() { ETCDCTL_CACERT=acme/ca.crt ETCDCTL_CERT=acme/client.crt ETCDCTL_KEY=acme/client.key etcdctl "$@"; }
+acme() { tenurectl tenant create acme; tenurectl tenant credentials acme --out acme; as_acme put k kept; }
+acme_is_whole() { [ "$(as_acme get k --print-value-only)" = kept ]; }
+voters_are() { [ "$(etcdctl member list | grep -c ', false$')" = "$1" ]; }
+# Starts a cell of one member with the same CA.
+another_cell() {
+  tenurectl cell init --out cell --add-members --member "e1=$NET.3.1"
+  installed e1 "$NET.3.1" ETCD_INITIAL_CLUSTER=
+  systemctl start tenured
+  access east "$NET.3.1"
+}
+old_etcd() {
+  tenurectl cell init --out old --member "e=$NET.5.1" > /dev/null
+  cp old/ca.crt etcd-ca.crt && cp old/e/peer.crt etcd.crt && cp old/e/peer.key etcd.key
+  etcd --data-dir "$MACHINE/var/lib/etcd" --{listen,advertise}-client-urls="https://$NET.5.1:2379" \
+    --listen-peer-urls "http://$NET.5.1:2380" --cert-file etcd.crt --key-file etcd.key --trusted-ca-file etcd-ca.crt 2> old.log &
+  await env -i PATH="$PATH" etcdctl --endpoints "https://$NET.5.1:2379" --cacert etcd-ca.crt --cert etcd.crt --key etcd.key put k kept
+}
+BACKUP=("ETCD_BACKUP=file://$HOME/cells" "ETCD_BACKUP_KEY_FILE=$HOME/backup.key")
+# Sets MOMENT to one at which the backup has acme.
+backed_up() {
+  await tenurectl backup verify acme
+  MOMENT=$(date -u +%FT%TZ --date='1 second')
+  await tenurectl tenant restore acme --at "$MOMENT" --as trial
+}
+
+page_operations() { members; next; }
+page_audit-log() { cell; next; }
+page_disk-full() { cell; acme; next; }
+page_limits() { cell; acme; next 3; acme_is_whole; }
+page_tenants() { cell; next 4; as_acme put k kept; }
+page_damaged-log() { init; another_cell; acme; halt; next 2; acme_is_whole; }
+page_upgrade() { cell; acme; ln -s "$(command -v tenured)" "$(command -v tenurectl)" .; next 3; acme_is_whole; }
+
+page_status() {
+  members
+  # The first block needs the access that the third one gives.
+  NEXT=1; next 5
+  NEXT=0; next; NEXT=6
+}
+
+page_start() {
+  next
+  for i in 2 3; do installed "m$i" "$NET.0.$i"; launch; done
+  installed m1 "$NET.0.1"; beside "$MACHINE/journal"; await is_ready
+  next
+  access west "$NET.0.1"; MEMBER=m1; next; voters_are 3
+}
+
+page_members() {
+  cell; next 2
+  installed m4 "$NET.0.4" "$(grep ^ETCD_ changed)"; next 2; voters_are 4
+  halt; MEMBER=m4; next 2
+  MEMBER=m3; next; voters_are 2
+  MEMBER=m1; next 2
+  installed m1 "$NET.0.9"; systemctl restart tenured; await etcdctl put k v
+}
+
+page_lost-majority() {
+  cell; acme
+  for member in m2 m3; do on "$member"; halt; done
+  on m1; next
+  on m2; next
+  on m1; next 3; voters_are 1; acme_is_whole
+}
+
+page_certificates() {
+  cell; acme; next
+  cp -r cell/m1 .; next 5
+  for i in 1 2 3; do cp old-first.crt "machines/m$i/etc/tenure/ca.crt"; done
+  next; acme_is_whole
+  for i in 1 2 3; do CA=next installed "m$i" "$NET.0.$i"; cp new-first.crt "$MACHINE/etc/tenure/ca.crt"; done
+  next
+  for i in 1 2 3; do cp next/ca.crt "machines/m$i/etc/tenure/ca.crt"; done
+  next; acme_is_whole; tenurectl cell status
+  ln -s . "$MACHINE/etc/tenure/trust"; next
+}
+
+page_backup() {
+  cell; acme; next 4
+  ETCD_LISTEN_PEER_URLS=http://$NET.5.1:2380 ETCD_LISTEN_CLIENT_URLS=http://$NET.5.1:2379 ETCD_ADVERTISE_CLIENT_URLS=http://$NET.5.1:2379 next
+  await grep -qs 'ready to serve' etcd.log
+  tenurectl tenant delete acme --yes; next 2
+  tenurectl cell init --out cell --add-members --member "learner=$NET.0.9"
+  installed learner "$NET.0.9" "$(grep ^ETCD_ changed)"; systemctl start tenured; next
+  for member in learner m1 m2 m3; do on "$member"; halt; done
+  next
+  installed r1 "$NET.1.1" "ETCD_INITIAL_CLUSTER=r1=https://$NET.1.1:2380" ETCD_FORCE_NEW_CLUSTER=true
+  mkdir "$MACHINE/backup"; mv machines/learner/backup/* "$MACHINE/backup/2026-01-31-0400"
+  MEMBER=r1; next 4
+  tenurectl cell remove west; access west "$NET.1.1"; tenurectl tenant delete acme --yes
+  next; acme_is_whole
+}
+
+page_continuous-backup() {
+  next; cell "${BACKUP[@]}"; acme; backed_up; next 2
+  await tenurectl backup verify acme
+  # The proof needs the cell that is lost in the block before it.
+  NEXT=4; next
+  for member in m1 m2 m3; do on "$member"; halt; done
+  tenurectl cell remove west; another_cell
+  NEXT=3; next; NEXT=5; acme_is_whole
+}
+
+page_import() {
+  cell; old_etcd; next
+  beside import.log; await grep -qs 'has caught up' import.log; kill $!
+  eval "${BLOCKS[1]%$'\n'} --cut-over --silence 1"; acme_is_whole
+  tenurectl tenant delete acme --yes
+  beside prefix.log; await grep -qs 'has caught up' prefix.log
+}
+
+page_move-in() {
+  cell; old_etcd; next 4; acme_is_whole
+  kill $!; wait $! || true
+  # The etcd of this block gets addresses of this test in place of its default ones.
+  BLOCKS[NEXT]=${BLOCKS[NEXT]//etcdctl/etcdctl --endpoints=$NET.5.1:2379}
+  ETCD_LISTEN_PEER_URLS=http://$NET.5.1:2380 ETCD_LISTEN_CLIENT_URLS=http://$NET.5.1:2379 ETCD_ADVERTISE_CLIENT_URLS=http://$NET.5.1:2379 next
+  next
+}
+
+page_move-tenants() {
+  openssl rand -hex 32 > backup.key
+  cell "${BACKUP[@]}"; acme; backed_up; another_cell; next 4; acme_is_whole
+}
+
+page_kubernetes() {
+  local i flags=() cluster=''
+  for i in 0 1 2 3; do flags+=(--member "tenure-$i=$NET.2.1$i"); done
+  for i in 0 1 2; do cluster+=,tenure-$i=https://$NET.2.1$i:2380; done
+  tenurectl cell init --out cell "${flags[@]}" > /dev/null
+  mkdir -p machines/tenure-0
+  REPLICAS=3 VARIABLES=("ETCD_INITIAL_CLUSTER=${cluster:1}")
+  for i in 0 1 2; do await pod_is_ready "tenure-$i"; done
+  access west "$NET".2.1{0,1,2}; acme; next 2
+  MEMBER=tenure-1; next
+  next; voters_are 4
+  MEMBER=tenure-3; next
+  next
+  MEMBER=tenure-3; next; voters_are 3; acme_is_whole
+}
+
+"page_$PAGE"
+[ "$NEXT" = "${#BLOCKS[@]}" ] || { echo "steps.sh runs $NEXT of the page's ${#BLOCKS[@]} blocks"; exit 1; }
