@@ -100,7 +100,7 @@ impl Piece {
     }
 
     /// Returns the length of all stored bytes.
-    pub(crate) fn stored_bytes(&self) -> usize {
+    pub fn stored_bytes(&self) -> usize {
         self.changes.iter().map(|change| change.stored.len()).sum()
     }
 

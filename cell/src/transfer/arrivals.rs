@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tenure_storage::engine::Pacing;
 use tenure_storage::{
     Arrival, ArrivalCommand, ArrivalRefusal, Command, HistoryEnd, Labels, Outcome, Piece, Refusal, Reply, Revision,
     Rules, TenantId, TenantLimits,
@@ -17,6 +18,11 @@ use crate::tenant_name::{CreateTenantError, check_tenant_name};
 
 /// Pause after a piece, in multiples of the time that it took, while others write too.
 const PAUSES_BESIDE_OTHERS: u32 = 4;
+
+/// Highest rates of one history while clients write: a third of what the engine writes then, and
+/// less while the engine is behind.
+const EVEN_BYTES_PER_SECOND: u32 = 8 << 20;
+const BEHIND_BYTES_PER_SECOND: u32 = 2 << 20;
 
 /// Longest pause between two pieces.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -75,11 +81,17 @@ impl Cell {
         for piece in pieces {
             // Others' writes wait while a piece is written. So there is one at a time, and then a
             // pause, which is short if nobody else writes.
+            let of_bytes = Duration::from_secs(piece.stored_bytes() as u64);
+            let shortest = match self.0.store.pacing() {
+                Pacing::Free => Duration::ZERO,
+                Pacing::Even => of_bytes / EVEN_BYTES_PER_SECOND,
+                Pacing::Behind => of_bytes / BEHIND_BYTES_PER_SECOND,
+            };
             let (began, before) = (Instant::now(), self.0.raft.status().commit_index);
             after = self.arrive(id, ArrivalCommand::Write(piece)).await?.after;
             let others = self.0.raft.status().commit_index.saturating_sub(before + 1);
             let pause = if others > 0 { began.elapsed() * PAUSES_BESIDE_OTHERS } else { began.elapsed() / 4 };
-            sleep(pause.min(PAUSE_MAX)).await;
+            sleep(pause.max(shortest.saturating_sub(began.elapsed())).min(PAUSE_MAX)).await;
         }
         Ok(after)
     }

@@ -42,7 +42,7 @@ use self::registry::{Registered, Registry};
 pub use self::tenants::next_second_ms;
 use crate::command::reply::{Outcome, Reply};
 use crate::command::{Command, Envelope};
-use crate::engine::{Engine, Family, Reader};
+use crate::engine::{Engine, Family, Reader, Writers};
 use crate::error::{Fault, Refusal};
 use crate::key::meta::{self, ArrivalRow, CellRow, TenantRow};
 use crate::mvcc::overlay::Overlay;
@@ -297,6 +297,8 @@ impl<E: Engine> StateMachine<E> {
             | Notice::Defaults => None,
         }))?;
         self.store.engine.write(&batch)?;
+        let arrival = notices.iter().any(|notice| matches!(notice, Notice::Arrivals));
+        self.store.engine.note_writers(Writers { arrival, clients: !dirty.is_empty() });
         counts.written();
         self.publish(&dirty, notices);
         Ok(())

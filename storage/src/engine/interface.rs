@@ -114,6 +114,13 @@ pub trait Engine: Send + Sync + 'static {
     /// work unfinished, which does no harm. For an engine that is flushed and no longer written to.
     fn stop_compacting(&self);
 
+    /// Says whose changes the last batch had. It changes only how fast files are written.
+    fn note_writers(&self, _: Writers) {}
+
+    fn pacing(&self) -> Pacing {
+        Pacing::Free
+    }
+
     /// Returns the bytes of all files on disk. 0 for an engine without files.
     fn disk_bytes(&self) -> u64;
 
@@ -140,3 +147,22 @@ pub type IsRight<'a> = dyn Fn(&GetRow<'_>) -> Result<(), Fault> + 'a;
 
 /// Function that returns the row of a key, in any family.
 pub type GetRow<'a> = dyn Fn(Family, &[u8]) -> Result<Option<Bytes>, Fault> + 'a;
+
+/// Whose changes a batch has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Writers {
+    /// A history that arrives.
+    pub arrival: bool,
+    pub clients: bool,
+}
+
+/// How an engine writes its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pacing {
+    /// As fast as it can.
+    Free,
+    /// Slowly, because a history arrives while clients write.
+    Even,
+    /// It does not keep up with both.
+    Behind,
+}

@@ -23,7 +23,7 @@ mod rocks;
 mod worker;
 
 pub use self::batch::{Batch, Family};
-pub use self::interface::{Cursor, Engine, GetRow, IsRight, Reader};
+pub use self::interface::{Cursor, Engine, GetRow, IsRight, Pacing, Reader, Writers};
 pub use self::memory::MemoryEngine;
 #[cfg(feature = "rocksdb")]
 pub use self::rocks::{RocksEngine, RocksLog, RocksOptions};

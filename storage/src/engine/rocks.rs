@@ -1,4 +1,4 @@
-//! The production engine, on RocksDB. Only this file names rocksdb.
+//! The production engine, on RocksDB. Only this module names rocksdb.
 //!
 //! There is no write-ahead log, because the raft log is replayed instead. So a flush must cover all
 //! families together (`atomic_flush`), or a crash could leave half a batch. Older data is
@@ -7,6 +7,9 @@
 //! A snapshot from another member replaces the whole database. The new database is opened beside
 //! the old one, and then a small file that names the current database is replaced. Open views
 //! continue on the old database until they are dropped.
+
+mod pacing;
+mod rate_limiter;
 
 use std::ffi::CStr;
 use std::io::Write as _;
@@ -25,8 +28,10 @@ use rocksdb::{
 };
 use self_cell::self_cell;
 
+use self::pacing::{Arrears, Pacer};
+use self::rate_limiter::RateLimiter;
 use super::batch::{Batch, Family};
-use super::interface::{Cursor, Engine, IsRight, Reader};
+use super::interface::{Cursor, Engine, IsRight, Pacing, Reader, Writers};
 use super::removal::{self, REMOVED};
 use super::worker::Worker;
 use crate::error::Fault;
@@ -61,6 +66,8 @@ pub struct RocksEngine {
     /// Bytes in cleared ranges that were not worth a rewrite, since the last flush that was started
     /// for them.
     left_bytes: AtomicU64,
+    /// Before `flusher`, so that its limit ends before the last flush is waited for.
+    pacer: Pacer,
     /// Worker that flushes on request.
     flusher: Worker,
     /// Worker that is asked for a round before files are created.
@@ -138,14 +145,17 @@ impl RocksEngine {
         std::fs::create_dir_all(dir)?;
         let name = active_name(dir)?;
         remove_others(dir, Some(&name), None)?;
-        let db = open_database(&dir.join(&name), options)?;
+        let limiter = RateLimiter::new();
+        let db = open_database(&dir.join(&name), options, &limiter)?;
         let mut no_wal = WriteOptions::default();
         no_wal.disable_wal(true);
         let database = Database { db, files: Files { name, superseded_in: OnceLock::new() } };
         let current = Arc::new(ArcSwap::from_pointee(database));
         let kept_free_bytes = Arc::<AtomicU64>::default();
         let remover = Arc::new(removal::start(dir, NAME_PREFIX, Arc::clone(&kept_free_bytes))?);
+        let (paced, buffer_bytes) = (Arc::clone(&current), options.write_buffer_bytes as u64 / 2);
         Ok(RocksEngine {
+            pacer: Pacer::start(limiter, move || paced.load().arrears(buffer_bytes))?,
             flusher: start_flusher(Arc::clone(&current), Arc::clone(&remover))?,
             current,
             base: dir.to_path_buf(),
@@ -269,6 +279,19 @@ impl Database {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
+    /// `buffer_bytes`: the size of one family's write buffer.
+    fn arrears(&self, buffer_bytes: u64) -> Arrears {
+        let of_all = |name: &CStr| {
+            Family::ALL
+                .map(|family| self.db.property_int_value_cf(self.handle(family), name).ok().flatten().unwrap_or(0))
+        };
+        Arrears {
+            level0_files: of_all(c"rocksdb.num-files-at-level0").into_iter().max().unwrap_or(0),
+            is_buffer_short: of_all(c"rocksdb.num-immutable-mem-table").iter().any(|buffers| *buffers > 0)
+                && of_all(c"rocksdb.cur-size-active-mem-table").iter().any(|bytes| *bytes > buffer_bytes / 2),
+        }
+    }
+
     /// Returns the sequence number of the oldest view.
     fn oldest_view(&self) -> Result<Option<u64>, Fault> {
         let oldest = self.db.property_int_value(OLDEST_VIEW).map_err(fault)?;
@@ -294,7 +317,7 @@ fn handle_in(db: &DB, family: Family) -> &ColumnFamily {
 /// one piece, which must fit into a shard.
 const CACHE_SHARD_BITS: i32 = 3;
 
-fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fault> {
+fn open_database(dir: &Path, options: &RocksOptions, limiter: &RateLimiter) -> Result<DB, Fault> {
     let mut of_cache = LruCacheOptions::default();
     of_cache.set_capacity(options.block_cache_bytes);
     of_cache.set_num_shard_bits(CACHE_SHARD_BITS);
@@ -304,7 +327,7 @@ fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fault> {
     // limited.
     env.lower_thread_pool_cpu_priority();
     env.lower_high_priority_thread_pool_cpu_priority();
-    let mut database = database_options(options);
+    let mut database = limiter.govern(database_options(options));
     database.set_env(&env);
     DB::open_cf_descriptors(&database, dir, families(&cache, options)).map_err(fault)
 }
@@ -447,7 +470,7 @@ impl Engine for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), Fault> {
-        self.current().flush(&self.remover)
+        self.pacer.hurry(|| self.current().flush(&self.remover))
     }
 
     fn begin_flush(&self) -> Result<(), Fault> {
@@ -462,7 +485,7 @@ impl Engine for RocksEngine {
     }
 
     fn compact(&self) -> Result<(), Fault> {
-        self.rewrite(None)
+        self.pacer.hurry(|| self.rewrite(None))
     }
 
     fn give_back(&self, lower: &[u8], upper: &[u8]) -> Result<(), Fault> {
@@ -486,6 +509,14 @@ impl Engine for RocksEngine {
         self.current().db.cancel_all_background_work(false);
     }
 
+    fn note_writers(&self, writers: Writers) {
+        self.pacer.note(writers);
+    }
+
+    fn pacing(&self) -> Pacing {
+        self.pacer.pacing()
+    }
+
     fn failed_jobs(&self) -> u64 {
         let errors = self.current().db.property_int_value(rocksdb::properties::BACKGROUND_ERRORS);
         errors.ok().flatten().unwrap_or(0)
@@ -502,7 +533,9 @@ impl Engine for RocksEngine {
     /// The copy's files are hard links. They take no space until the originals are removed.
     fn checkpoint(&self, dir: &Path, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let current = self.current();
-        Checkpoint::new(&current.db).and_then(|checkpoint| checkpoint.create_checkpoint(dir)).map_err(fault)?;
+        Checkpoint::new(&current.db)
+            .and_then(|checkpoint| self.pacer.hurry(|| checkpoint.create_checkpoint(dir)))
+            .map_err(fault)?;
         let cache = Cache::new_lru_cache(1 << 20);
         let options = database_options(&self.options);
         let copy = DB::open_cf_descriptors_read_only(&options, dir, families(&cache, &self.options), false);
@@ -519,7 +552,7 @@ impl Engine for RocksEngine {
         std::fs::rename(dir, self.base.join(&name))?;
         // Opened before it becomes the current database, so that a copy that cannot be opened does
         // not replace the data.
-        let db = open_database(&self.base.join(&name), &self.options)?;
+        let db = open_database(&self.base.join(&name), &self.options, self.pacer.limiter())?;
         is_right(&|family, key| {
             let value = db.get_pinned_cf(handle_in(&db, family), key).map_err(fault)?;
             Ok(value.map(|value| Bytes::copy_from_slice(&value)))
@@ -660,6 +693,19 @@ impl RocksLog {
 mod tests {
     use super::*;
     use crate::engine::MemoryEngine;
+
+    #[test]
+    fn flushed_files_count_as_arrears() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+        for files in 1..3 {
+            let mut batch = Batch::default();
+            batch.put(Family::Kv, vec![1], Bytes::new());
+            engine.write(&batch).and_then(|()| engine.flush()).unwrap();
+            let Arrears { level0_files, is_buffer_short } = engine.current().arrears(0);
+            assert_eq!((level0_files, is_buffer_short), (files, false));
+        }
+    }
 
     /// The files of a cleared range are removed without being read. Data beside the range must
     /// stay, and a view must keep its data. Nothing may come back, whatever an attempt that a crash

@@ -22,7 +22,7 @@ pub use self::reader::{HashKv, RangeSummary, TenantReader};
 pub(crate) use self::shared::StoreShared;
 pub(crate) use self::tenant::StoredTenant;
 pub use self::tenant::{AppliedCounts, Arrival, TenantState};
-use crate::engine::{Engine, Family};
+use crate::engine::{Engine, Family, Pacing};
 use crate::error::Fault;
 use crate::key;
 use crate::mvcc::read;
@@ -185,6 +185,11 @@ impl<E: Engine> Store<E> {
     /// Any [`Fault`] stops this member.
     pub fn compact_engine(&self) -> Result<(), Fault> {
         self.engine.compact()
+    }
+
+    /// Returns how the engine writes its files now. Reads memory only.
+    pub fn pacing(&self) -> Pacing {
+        self.engine.pacing()
     }
 
     /// Returns the result of [`Engine::failed_jobs`].
