@@ -60,6 +60,6 @@ func CellFlags(t testing.TB) []string {
 	server, ca := filepath.Join(dir, "m1", "server"), filepath.Join(dir, "ca")
 	return []string{
 		"--cert-file", server + ".crt", "--key-file", server + ".key", "--trusted-ca-file", ca + ".crt",
-		"--issuer-cert-file", ca + ".crt", "--issuer-key-file", ca + ".key",
+		"--issuer-cert-file", ca + ".crt", "--issuer-key-file", ca + ".key", "--shared-cell",
 	}
 }

@@ -755,6 +755,7 @@ impl Admin for AdminService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::convert::from_hex;
 
     #[test]
     fn keys_are_told_apart_as_kubernetes_does() {

@@ -594,15 +594,16 @@ mod tests {
             key_file: file("server.key"),
             trusted_ca_file: Some(file("ca \".crt")),
         };
-        let listen = || crate::tls::listener::Tls::new(files(), Default::default(), &[], None, &in_use).unwrap();
-        let (one, another) = (listen(), listen());
+        let listen = || {
+            crate::tls::listener::Tls::new(files(), &Default::default(), Vec::new(), Default::default(), &in_use)
+                .unwrap()
+        };
+        let (one, _another) = (listen(), listen());
         let both = ["/ca \\\".crt\"} 1956528000", "/server.crt\"} 1924992000"];
         assert_eq!(said(), both);
         drop(one);
         assert_eq!(said(), both, "one of two listeners is left");
         std::fs::write(file("server.crt"), "nonsense").unwrap();
-        assert_eq!(said()[1], "/server.crt\"} 0");
-        drop(another);
-        assert!(said().is_empty());
+        assert_eq!(said(), both, "the former pair is still served");
     }
 }

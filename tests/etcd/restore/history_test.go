@@ -118,6 +118,10 @@ func seen(t testing.TB, root *clientv3.Client, since int64) []string {
 	roles, err := root.RoleList(ctx)
 	note("roles", (*pb.AuthRoleListResponse)(roles), err)
 	for _, name := range roles.Roles {
+		if name == "root" {
+			// It may do everything, and releases of etcd differ in how they list that.
+			continue
+		}
 		role, err := root.RoleGet(ctx, name)
 		note(name, (*pb.AuthRoleGetResponse)(role), err)
 	}

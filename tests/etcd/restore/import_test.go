@@ -35,6 +35,10 @@ func TestImport(t *testing.T) {
 	first.await("has caught up")
 	load.awaitMore(100)
 	source.Restart()
+	// etcd 3.4 refuses the sign-in of a client that still sends its former token.
+	load.stop()
+	client = etcd.client(t)
+	load = startLoad(t, client)
 	load.awaitMore(100)
 	first.kill()
 
