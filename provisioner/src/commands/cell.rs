@@ -66,8 +66,9 @@ pub(crate) async fn add(target: &Target, name: String) -> anyhow::Result<()> {
         TlsFiles { cacert: absolute(&target.cacert)?, cert: absolute(&target.cert)?, key: absolute(&target.key)? };
     let cell = Cell { name, endpoints: target.endpoint.clone(), tls };
     let (new, mut known) = (cell.reach().await?, target.known_cells()?);
-    let others = known.cells.iter().filter(|other| other.name != cell.name);
-    for other in join_all(others.map(Cell::reach)).await.into_iter().flatten() {
+    // A name that is listed adds nothing: the command is repeated, or refused below.
+    let others = if known.named(&cell.name).is_ok() { &[][..] } else { &known.cells };
+    for other in join_all(others.iter().map(Cell::reach)).await.into_iter().flatten() {
         if new.is_same_cell(&other).await {
             let name = other.cell.name;
             bail!(Mistake(format!(
