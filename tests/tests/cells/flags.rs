@@ -62,7 +62,8 @@ async fn members_that_crash_early_start_without_the_flags_they_began_with() {
     let id = list.members.iter().find(|member| member.peer_ur_ls == [url.as_str()]).unwrap().id;
     let elsewhere = url.replace("127.0.0.1", "127.0.0.3");
     let update = pb::MemberUpdateRequest { id, peer_ur_ls: vec![elsewhere.clone()] };
-    let _: pb::MemberUpdateResponse = ask(&cluster.members[0], "/etcdserverpb.Cluster/MemberUpdate", &update).await;
+    // Another member is asked: the leader may turn to the new address before it has told this one.
+    let _: pb::MemberUpdateResponse = ask(&cluster.members[1], "/etcdserverpb.Cluster/MemberUpdate", &update).await;
     let member = &mut cluster.members[0];
     member.kill();
     member.start_with(&[
