@@ -445,7 +445,8 @@ fn an_operator_decides_who_gets_in() {
         admin.raw_serial().iter().skip_while(|byte| **byte == 0).map(|byte| format!("{byte:02x}")).collect();
     operator.said(&format!("tenant revoke default --serial {serial}"));
     let revoked = operator.refused(&format!("tenant list {}", from("cell/admin", "cell/ca.crt")));
-    assert!(revoked.contains("whom it refused"), "{revoked}");
+    // The end of the connection may be seen before the alert.
+    assert!(revoked.contains("CertificateRevoked") || revoked.contains("whom it refused"), "{revoked}");
     operator.said("tenant list");
 
     // On the machine of a member the operator creates another one. The CA's file stays as it is.

@@ -302,7 +302,7 @@ fn answered(method: &str, answer: &[u8]) -> String {
         "BeginRestore" => format!("began=true id={}", api::BeginRestoreResponse::decode(answer).unwrap().id),
         "CancelRestore" => "cancelled=true".to_string(),
         "CloneTenant" => "created=true complete=true".to_string(),
-        "IssueCredentials" => {
+        "IssueCredentials" | "IssueReadOnlyCredentials" => {
             let answer = api::IssueCredentialsResponse::decode(answer).unwrap();
             format!("serial={} not_after_ms={}", answer.serial, answer.not_after_ms)
         }

@@ -226,6 +226,7 @@ async fn a_stream_is_a_range_in_pieces() {
         ("the past, limit", RangeRequest { revision: 5, limit: 2, ..range() }, vec![(2, 4, true)]),
         ("no such key", prefix("nothing", ""), vec![(0, 0, false)]),
         ("a single key", prefix("s/05", ""), vec![(1, 1, false)]),
+        ("by value, without an order", RangeRequest { sort_target: 4, ..range() }, vec![(25, 25, false)]),
         ("reversed", prefix("s0", "s/"), vec![(0, 0, false)]),
         ("from a key", prefix("s/", "\0"), vec![(10, 0, false), (15, 25, false)]),
     ];
@@ -236,8 +237,6 @@ async fn a_stream_is_a_range_in_pieces() {
         assert!(whole.kvs.iter().eq(at_once.kvs.iter()), "{what}");
         assert_eq!((whole.header, whole.more, whole.count), (at_once.header, at_once.more, at_once.count), "{what}");
     }
-    let by_value = RangeRequest { sort_target: 4, ..range() };
-    assert_eq!(kvs.stream(by_value).await.unwrap().0, vec![(10, 0, false), (15, 25, false)], "in key order");
     let compacted = kvs.stream(RangeRequest { revision: 99, ..range() }).await.unwrap_err();
     assert_eq!(compacted.code(), Code::OutOfRange);
 }
