@@ -68,7 +68,14 @@ impl CellArchive {
                 _ => ArchiveError::NoTenant(name.to_string()),
             });
         };
-        self.past(entry, until, after).await
+        match self.past(entry, until, after).await {
+            // A first copy has the date of the next second, which the archive of a lost cell never
+            // reaches. Whoever asks for the archive's end wants all that there is.
+            Err(ArchiveError::TooOld { seconds, .. }) if seconds == ledger.until_seconds => {
+                self.past(entry, Until::Newest, after).await
+            }
+            found => found,
+        }
     }
 
     /// Finds the tenant as it was. Its pieces begin after the change at `after`.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_archive::{ArchiveError, Copy, Entry, ObjectMoment};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::archiving::Archiving;
 use super::reading::Reading;
@@ -34,12 +35,14 @@ pub(super) struct Copies {
     term: u64,
     number: u32,
     tenants: BTreeSet<u32>,
+    slots: Arc<Semaphore>,
     running: JoinSet<(u32, Result<Option<Copy>, ArchiveError>)>,
 }
 
 impl Copies {
     pub(super) fn new(archiving: Arc<Archiving>, term: u64) -> Self {
-        Copies { archiving, term, number: 0, tenants: BTreeSet::new(), running: JoinSet::new() }
+        let slots = Arc::new(Semaphore::new(COPIES_MAX));
+        Copies { archiving, term, number: 0, tenants: BTreeSet::new(), slots, running: JoinSet::new() }
     }
 
     pub(super) fn is_copying(&self, tenant: u32) -> bool {
@@ -56,12 +59,13 @@ impl Copies {
         is_worth_it && !self.is_copying(entry.id)
     }
 
-    /// Begins to copy a tenant. Returns its revision in the copy, or `None` if the copy has to
-    /// wait.
-    pub(super) async fn begin(&mut self, tenant: &Tenant) -> Option<i64> {
-        if self.running.len() >= COPIES_MAX {
+    /// Begins to copy a tenant. Returns its revision in the copy, or `None` if other copies are
+    /// in its way until `deadline`.
+    pub(super) async fn begin(&mut self, tenant: &Tenant, deadline: Instant) -> Option<i64> {
+        if self.slots.available_permits() == 0 && deadline <= Instant::now() {
             return None;
         }
+        let slot = timeout_at(deadline, Arc::clone(&self.slots).acquire_owned()).await.ok()?.ok()?;
         let (reading, revision) = Reading::whole(tenant).await.ok()?;
         // The tenant may have got this revision at any time of the present second.
         let moment = ObjectMoment { seconds: (self.archiving.clock)() + 1, term: self.term, number: self.number };
@@ -69,7 +73,10 @@ impl Copies {
         let (copy, id) = (Copy::named(moment, revision), tenant.id().0);
         let (archiving, tenant) = (Arc::clone(&self.archiving), tenant.clone());
         self.tenants.insert(id);
-        self.running.spawn(async move { (id, write(&archiving, &tenant, copy, reading).await) });
+        self.running.spawn(async move {
+            let _slot = slot;
+            (id, write(&archiving, &tenant, copy, reading).await)
+        });
         Some(revision)
     }
 

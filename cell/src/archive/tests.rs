@@ -192,3 +192,22 @@ async fn changes_that_were_compacted_before_they_were_written_are_a_gap() {
     assert!(matches!(refused, Err(ArchiveError::Gap(..))), "{refused:?}");
     scene.test.cell().stop().await;
 }
+
+#[tokio::test]
+async fn a_cell_that_is_lost_after_its_first_object_comes_back() {
+    static TIME: AtomicI64 = AtomicI64::new(1_000_000);
+    let mut scene = Scene::new(&TIME, || TIME.load(Ordering::Relaxed)).await;
+    let tenant = scene.test.tenant("other");
+    tenant.propose(put(1, 1, 0)).await.unwrap().result.unwrap();
+    let last = scene.tick();
+    scene.write().await;
+    let archive = &scene.archiving.archive;
+    while archive.copies(tenant.id().0).await.unwrap().is_empty() {}
+
+    let mut past = archive.past_of("other", Until::Seconds(last), Revision::default()).await.unwrap();
+    while past.next_piece().await.unwrap().is_some() {}
+    assert_eq!(past.end().unwrap().end.revision, 2);
+    let before = archive.past_of("other", Until::Seconds(last - 1), Revision::default()).await;
+    assert!(matches!(before, Err(ArchiveError::TooOld { .. })));
+    scene.test.cell().stop().await;
+}

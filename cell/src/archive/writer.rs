@@ -12,10 +12,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_archive::{ArchiveError, Entry, Index, Ledger, ObjectMoment, Sample, Section};
 use tenure_storage::{HistoryEnd, Refusal, RocksEngine, TenantId, TenantReader};
+use tokio::time::Instant;
 
 use super::archiving::Archiving;
 use super::copies::Copies;
@@ -35,6 +37,10 @@ const COMPLETE_SECONDS: i64 = 600;
 /// until when that was so.
 const QUIET_SECONDS: i64 = 10;
 
+/// How long one round waits in all for slots to begin first copies. Most copies take milliseconds.
+/// The tenants that remain have their turn in the next round.
+const FIRST_COPIES_WAIT: Duration = Duration::from_secs(1);
+
 pub(super) struct ArchiveWriter {
     archiving: Arc<Archiving>,
     ledger: Ledger,
@@ -44,6 +50,8 @@ pub(super) struct ArchiveWriter {
     /// The second of the last index with all tenants; 0 = this writer has written none.
     complete_seconds: i64,
     copies: Copies,
+    /// Until when first copies may wait in this round.
+    deadline: Instant,
 }
 
 /// An object in the making.
@@ -87,7 +95,7 @@ impl ArchiveWriter {
         // A writer of the same term that failed may have written these.
         let number = ledger.newest.filter(|newest| newest.term == term).map_or(0, |newest| newest.number + 1);
         let copies = Copies::new(Arc::clone(&archiving), term);
-        Ok(ArchiveWriter { archiving, ledger, term, number, complete_seconds: 0, copies })
+        Ok(ArchiveWriter { archiving, ledger, term, number, complete_seconds: 0, copies, deadline: Instant::now() })
     }
 
     pub(super) fn term(&self) -> u64 {
@@ -100,6 +108,7 @@ impl ArchiveWriter {
         if taken.until_seconds <= self.ledger.until_seconds {
             return Ok(());
         }
+        self.deadline = Instant::now() + FIRST_COPIES_WAIT;
         let mut draft = Draft::default();
         let (copies, copied) = self.copies.ended();
         for (tenant, copy) in copies {
@@ -110,12 +119,14 @@ impl ArchiveWriter {
             }
         }
         let revisions: BTreeMap<TenantId, i64> = taken.revisions.iter().copied().collect();
+        let mut uncopied = 0;
         for (id, state) in cell.store().states() {
             // One that was created since has its turn next time.
             let reader = cell.store().reader(id).filter(|reader| !reader.is_elsewhere());
             let (Some(revision), Some(reader)) = (revisions.get(&id), reader) else { continue };
             let (leases, settings) = (state.usage.leases, settings_of(&reader));
             let known = self.ledger.tenants.get(&id.0);
+            uncopied += u64::from(known.is_none_or(|entry| entry.copy.is_none()));
             let is_due = known.is_none_or(|entry| {
                 let is_same = entry.revision >= *revision && (entry.leases, entry.settings) == (leases, settings);
                 !is_same || self.copies.is_due(entry, taken.until_seconds)
@@ -140,6 +151,7 @@ impl ArchiveWriter {
                 draft.entries.push(Entry { gone_seconds: taken.until_seconds, ..entry.clone() });
             }
         }
+        self.archiving.progress.lock().uncopied_tenants = uncopied;
         let is_quiet = draft.entries.is_empty() && taken.until_seconds < self.ledger.until_seconds + QUIET_SECONDS;
         let is_complete = taken.until_seconds >= self.complete_seconds + COMPLETE_SECONDS;
         if !is_quiet || is_complete {
@@ -180,8 +192,9 @@ impl ArchiveWriter {
                 Err(_) => return Ok(()),
             }
         }
+        let deadline = if entry.copy.is_none() { self.deadline } else { Instant::now() };
         if self.copies.is_due(&entry, taken.until_seconds)
-            && let Some(copied) = self.copies.begin(tenant).await
+            && let Some(copied) = self.copies.begin(tenant, deadline).await
             && entry.copy.is_none()
         {
             entry.revision = entry.revision.max(copied);
@@ -215,10 +228,7 @@ impl ArchiveWriter {
             self.complete_seconds = taken.until_seconds;
         }
         self.archiving.count(bytes);
-        let mut progress = self.archiving.progress.lock();
-        progress.until_seconds = self.ledger.until_seconds;
-        let living = self.ledger.tenants.values().filter(|entry| entry.gone_seconds == 0);
-        progress.uncopied_tenants = living.filter(|entry| entry.copy.is_none()).count() as u64;
+        self.archiving.progress.lock().until_seconds = self.ledger.until_seconds;
         Ok(())
     }
 

@@ -108,6 +108,10 @@ func loseCell(t *testing.T, url string, credentials []string, is func(mood), moo
 	defer writer.Close()
 	end := startWriter(t, writer)
 	o.awaitBackup(time.Now())
+	harness.Await(t, "the first copies", func() bool {
+		said, _ := o.command("backup", "status", "-o", "json").Output()
+		return strings.Contains(string(said), `"uncopied_tenants": 0`)
+	})
 	for _, mood := range moods {
 		is(mood)
 		before := o.backedUp()
@@ -305,6 +309,21 @@ func TestMoments(t *testing.T) {
 		said, _ := c.command("backup", "verify", "acme").CombinedOutput()
 		return strings.Contains(string(said), "equal to the tenant")
 	})
+}
+
+// TestFirstCopies has more new tenants than are copied at a time. Once the status counts none as
+// uncopied, each can be restored.
+func TestFirstCopies(t *testing.T) {
+	c := startCell(t, "--backup", directory(t.TempDir()), "--backup-key-file", keyFile(t, backupKey))
+	for number := range 100 {
+		c.run("tenant", "create", fmt.Sprint("t", number))
+	}
+	c.awaitBackup(time.Now())
+	harness.Await(t, "the first copies", func() bool {
+		said, _ := c.command("backup", "status", "-o", "json").Output()
+		return strings.Contains(string(said), `"uncopied_tenants": 0`)
+	})
+	c.run("backup", "verify", "t0", "t50", "t99")
 }
 
 // TestMomentsBeforeAMove restores what a tenant was before it left: the backup of the cell that had
