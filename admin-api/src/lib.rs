@@ -21,3 +21,7 @@ pub const ADMIN_URI: &str = "tenure://admin";
 
 /// URI SAN of an administrator who may change nothing, and read no values of keys.
 pub const READ_ONLY_ADMIN_URI: &str = "tenure://admin/read-only";
+
+/// Organizational unit of a CA whose common name is a tenant's name. A certificate of such a CA
+/// names that tenant, unless it has a `tenure:` URI. It is for signers that cannot add one.
+pub const TENANT_CA_UNIT: &str = "tenure-tenant";

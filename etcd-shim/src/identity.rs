@@ -104,7 +104,7 @@ impl ConnectionIdentity {
 /// The fields of a client's certificate that matter here. The TLS library has verified it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerCertificate {
-    /// Every URI SAN.
+    /// Every URI SAN, and that of the tenant which the issuer's name stands for.
     pub uris: Vec<String>,
     pub common_name: Option<String>,
     /// The serial number as it stands in the certificate, big endian.

@@ -1,7 +1,8 @@
 //! The CAs that may sign the certificates of a tenant's clients: the cell's CA
 //! (`--trusted-ca-file`), or CAs of the tenant's own.
 //!
-//! A certificate names its tenant in a URI (SAN `tenure://tenant/<name>`). Two rules follow:
+//! A certificate names its tenant in a URI (SAN `tenure://tenant/<name>`), or by its issuer
+//! (`OU=tenure-tenant, CN=<name>`). Two rules follow:
 //!
 //! - If that tenant has CAs of its own, one of them must have signed the certificate. The cell's CA
 //!   does not count then.

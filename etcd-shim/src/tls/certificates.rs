@@ -8,9 +8,10 @@ use std::sync::Arc;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::SingleCertAndKey;
+use tenure_admin_api::TENANT_CA_UNIT;
 use tenure_x509::{Roots, certified_key, files};
 
-use crate::identity::PeerCertificate;
+use crate::identity::{PeerCertificate, TENANT_URI_PREFIX, is_served};
 
 /// Reason why the files or the settings make no TLS configuration.
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +108,14 @@ pub fn read_certificate(der: &CertificateDer<'_>) -> Option<PeerCertificate> {
     let serial = certificate.raw_serial().iter().copied().skip_while(|byte| *byte == 0).collect();
     let common_name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     let common_name = common_name.map(str::to_string);
-    Some(PeerCertificate { uris: uris.collect(), common_name, serial, not_before_ms })
+    let mut read = PeerCertificate { uris: uris.collect(), common_name, serial, not_before_ms };
+    let issuer = certificate.issuer();
+    if !is_served(&read) && issuer.iter_organizational_unit().any(|unit| unit.as_str() == Ok(TENANT_CA_UNIT)) {
+        // This is a claim, as a URI is. `authorities.rs` says who must have signed it.
+        let tenant = issuer.iter_common_name().next()?.as_str().ok()?;
+        read.uris.push(format!("{TENANT_URI_PREFIX}{tenant}"));
+    }
+    Some(read)
 }
 
 /// Creates a certificate that is signed by its own key.
