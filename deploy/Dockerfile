@@ -1,11 +1,11 @@
-# An image with tenured and tenurectl: docker build -f deploy/Dockerfile -t tenure .
+# An image with all three programs: docker build -f deploy/Dockerfile -t tenure .
 FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev cmake make g++ && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/target \
-    CARGO_TARGET_DIR=/target cargo build --release --locked -p tenure-etcd-shim -p tenure-provisioner --bins \
-    && install -D -t /out /target/release/tenured /target/release/tenurectl
+    CARGO_TARGET_DIR=/target cargo build --release --locked -p tenure-etcd-shim -p tenure-provisioner -p tenure-operator --bins \
+    && install -D -t /out /target/release/tenured /target/release/tenurectl /target/release/tenure-operator
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libstdc++6 && rm -rf /var/lib/apt/lists/*

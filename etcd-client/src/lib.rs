@@ -11,15 +11,17 @@
 //! - The types of etcd's protobuf stay in here.
 //! - Each error is one line that ends with the next step.
 //!
-//! Left out: everything that changes an etcd.
+//! Left out: everything that changes an etcd, but for its members ([`EtcdMemberChange`]).
 
 mod connect;
 mod error;
 mod etcd;
+mod members;
 mod proto;
 mod watch;
 
 pub use connect::{EtcdAddress, EtcdTls};
 pub use error::EtcdError;
 pub use etcd::{Etcd, SnapshotParts, UsersState};
+pub use members::EtcdMemberChange;
 pub use watch::{EtcdChange, EtcdEvents, EtcdWatch};

@@ -57,16 +57,7 @@ pub enum ConnectError {
 /// # Errors
 /// [`ConnectError`].
 pub async fn connect(endpoint: &str, tls: &TlsFiles) -> Result<AdminClient<Channel>, ConnectError> {
-    let failed = |error: tonic::transport::Error| {
-        let (mut text, mut kind) = (error.to_string(), None);
-        let mut cause: Option<&dyn std::error::Error> = std::error::Error::source(&error);
-        while let Some(next) = cause {
-            text = next.to_string();
-            kind = next.downcast_ref::<std::io::Error>().map(std::io::Error::kind).or(kind);
-            cause = next.source();
-        }
-        ConnectError::Transport { endpoint: endpoint.to_string(), error: text, kind }
-    };
+    let failed = |error| transport_error(endpoint, &error);
     if let Some(path) = endpoint.strip_prefix("unix:") {
         let path = PathBuf::from(path.strip_prefix("//").unwrap_or(path));
         let connector = tower::service_fn(move |_: Uri| {
@@ -76,13 +67,26 @@ pub async fn connect(endpoint: &str, tls: &TlsFiles) -> Result<AdminClient<Chann
         let to = Endpoint::from_static("http://admin").connect_timeout(CONNECT_TIMEOUT).timeout(CALL_TIMEOUT);
         return Ok(AdminClient::new(to.connect_with_connector(connector).await.map_err(failed)?));
     }
+    Ok(AdminClient::new(tls_channel(endpoint, || client_config(endpoint, tls)).await?))
+}
+
+/// Connects to a gRPC port of one member, `https://HOST:PORT`. `config` is called if the endpoint
+/// has that form.
+///
+/// # Errors
+/// [`ConnectError`].
+pub async fn tls_channel(
+    endpoint: &str,
+    config: impl FnOnce() -> Result<ClientConfig, ConnectError>,
+) -> Result<Channel, ConnectError> {
+    let failed = |error| transport_error(endpoint, &error);
     let Some(address) = endpoint.strip_prefix("https://").map(|rest| rest.trim_end_matches('/').to_string()) else {
         return Err(ConnectError::Endpoint(endpoint.to_string()));
     };
     let host = address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']).to_string());
     let name = host.and_then(|host| ServerName::try_from(host).ok());
     let name = name.ok_or_else(|| ConnectError::Endpoint(endpoint.to_string()))?;
-    let connector = TlsConnector::from(Arc::new(client_config(endpoint, tls)?));
+    let connector = TlsConnector::from(Arc::new(config()?));
     let for_socket = address.clone();
     let connector = tower::service_fn(move |_: Uri| {
         let (address, name, connector) = (for_socket.clone(), name.clone(), connector.clone());
@@ -101,7 +105,18 @@ pub async fn connect(endpoint: &str, tls: &TlsFiles) -> Result<AdminClient<Chann
     // The connector adds TLS. With `https` tonic would add it a second time.
     let to = Endpoint::from_shared(format!("http://{address}"));
     let to = to.map_err(failed)?.connect_timeout(CONNECT_TIMEOUT).timeout(CALL_TIMEOUT);
-    Ok(AdminClient::new(to.connect_with_connector(connector).await.map_err(failed)?))
+    to.connect_with_connector(connector).await.map_err(failed)
+}
+
+fn transport_error(endpoint: &str, error: &tonic::transport::Error) -> ConnectError {
+    let (mut text, mut kind) = (error.to_string(), None);
+    let mut cause: Option<&dyn std::error::Error> = std::error::Error::source(error);
+    while let Some(next) = cause {
+        text = next.to_string();
+        kind = next.downcast_ref::<std::io::Error>().map(std::io::Error::kind).or(kind);
+        cause = next.source();
+    }
+    ConnectError::Transport { endpoint: endpoint.to_string(), error: text, kind }
 }
 
 fn client_config(endpoint: &str, tls: &TlsFiles) -> Result<ClientConfig, ConnectError> {

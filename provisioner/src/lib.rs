@@ -10,7 +10,7 @@
 //! ([`output`]), and an error with what to do about it ([`advice`]). Private keys are made where
 //! they are used ([`credentials`]) and never sent.
 //!
-//! Not here: a Kubernetes controller, and a record of which tenants exist, which the cells keep.
+//! Not here: the Kubernetes operator, and a record of which tenants exist, which the cells keep.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

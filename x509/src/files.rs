@@ -37,7 +37,7 @@ pub fn decode(bytes: &[u8]) -> String {
 }
 
 /// Returns PEM without indentation, and with the line ends of Unix.
-pub(crate) fn plain_pem(bytes: &[u8]) -> String {
+pub fn plain_pem(bytes: &[u8]) -> String {
     let text = decode(bytes).replace("\r\n", "\n");
     text.split_terminator(['\n', '\r']).flat_map(|line| [line.trim(), "\n"]).collect()
 }

@@ -6,6 +6,8 @@
 #
 # The flags stay the same for the life of the cell. --initial-cluster names the members that founded
 # it, even after pods are replaced or added: docs/operations/kubernetes.md.
+#
+# The operator makes its cells of the files in this folder too (operator/src/cell/manifests.rs).
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -107,10 +109,11 @@ spec:
             - {name: peer, mountPath: /etc/tenure/peer, readOnly: true}
             - {name: ca, mountPath: /etc/tenure/ca, readOnly: true}
             - {name: trust, mountPath: /etc/tenure/trust, readOnly: true}
+      # 288 is the mode 0440, which YAML 1.1 and 1.2 read differently.
       volumes:
-        - {name: server, secret: {secretName: tenure-server, defaultMode: 0440}}
-        - {name: peer, secret: {secretName: tenure-peer, defaultMode: 0440}}
-        - {name: ca, secret: {secretName: tenure-ca, defaultMode: 0440}}
+        - {name: server, secret: {secretName: tenure-server, defaultMode: 288}}
+        - {name: peer, secret: {secretName: tenure-peer, defaultMode: 288}}
+        - {name: ca, secret: {secretName: tenure-ca, defaultMode: 288}}
         - {name: trust, configMap: {name: tenure-trust}}
   volumeClaimTemplates:
     - metadata:

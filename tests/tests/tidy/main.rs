@@ -25,7 +25,7 @@ use crate::modules::Sources;
 
 /// The product's crates, each with those that it may import. Tests and benches may import all of
 /// them; no crate of the product imports tests or benches.
-const CRATES: [(&str, &[&str]); 10] = [
+const CRATES: [(&str, &[&str]); 11] = [
     ("x509", &[]),
     ("etcd-file", &[]),
     ("etcd-client", &["x509"]),
@@ -36,6 +36,7 @@ const CRATES: [(&str, &[&str]); 10] = [
     ("etcd-shim", &["x509", "etcd-file", "storage", "archive", "raft-server", "cell", "admin-api"]),
     ("admin-api", &[]),
     ("provisioner", &["x509", "admin-api", "storage", "archive", "etcd-file", "etcd-client"]),
+    ("operator", &["x509", "admin-api", "storage", "etcd-client", "provisioner"]),
 ];
 
 /// The order of folders and files in a crate's `src`. Each may import those further right. Those in

@@ -1,0 +1,1 @@
+../../../kubernetes/operator/crds.yaml

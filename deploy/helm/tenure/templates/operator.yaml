@@ -1,0 +1,54 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: tenure-operator
+  namespace: {{ .Release.Namespace }}
+  labels: {app.kubernetes.io/name: tenure-operator}
+spec:
+  replicas: {{ .Values.operator.replicas }}
+  selector:
+    matchLabels: {app.kubernetes.io/name: tenure-operator}
+  template:
+    metadata:
+      # The second label opens the cells' admin port.
+      labels: {app.kubernetes.io/name: tenure-operator, tenure.dev/admin: "true"}
+    spec:
+      serviceAccountName: tenure-operator
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      nodeSelector: {{ toJson .Values.operator.nodeSelector }}
+      tolerations: {{ toJson .Values.operator.tolerations }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: tenure-operator}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: operator
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          command: [tenure-operator]
+          args:
+            - --listen=0.0.0.0:8080
+            - --resync-seconds={{ .Values.operator.resyncSeconds }}
+          ports:
+            - {name: metrics, containerPort: 8080}
+          livenessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            timeoutSeconds: 10
+          readinessProbe:
+            httpGet: {path: /healthz, port: metrics}
+          resources: {{ toJson .Values.operator.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}

@@ -1,0 +1,38 @@
+# The image of `make dist`, in a registry of yours.
+image:
+  repository: tenure
+  # Empty: the chart's appVersion.
+  tag: ""
+  # Names of Secrets in the release's namespace.
+  pullSecrets: []
+
+operator:
+  # One works, and the others stand by.
+  replicas: 2
+  # Seconds between two looks at an unchanged object.
+  resyncSeconds: 60
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 512Mi}
+  nodeSelector: {}
+  tolerations: []
+
+# A Cell that the operator runs. Helm never deletes it.
+cell:
+  enabled: true
+  name: main
+  # For the cellSelector of Tenants.
+  labels: {}
+  # Any field of `kubectl explain cell.spec.managed`. By default the image is that above.
+  managed:
+    members: 3
+    storage: {size: 100Gi}
+
+monitoring:
+  # These two need the CRDs of the Prometheus operator.
+  serviceMonitor: false
+  prometheusRule: false
+  # A ConfigMap for Grafana's sidecar.
+  dashboard: false
+  # Labels by which your Prometheus selects them.
+  labels: {}

@@ -1,0 +1,884 @@
+# Generated from operator/src/api by `make manifests`.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: cells.tenure.dev
+spec:
+  group: tenure.dev
+  names:
+    categories:
+    - tenure
+    kind: Cell
+    plural: cells
+    singular: cell
+  scope: Cluster
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=='Ready')].status
+      name: Ready
+      type: string
+    - jsonPath: .status.votersUp
+      name: Up
+      type: string
+    - jsonPath: .status.leader
+      name: Leader
+      type: string
+    - jsonPath: .status.capacity.tenants
+      name: Tenants
+      type: integer
+    - jsonPath: .status.conditions[?(@.type=='Progressing')].reason
+      name: Step
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: A cluster of tenured that holds many Tenants.
+        properties:
+          spec:
+            description: Where the cell runs.
+            properties:
+              external:
+                description: The cell exists, and others run it.
+                nullable: true
+                properties:
+                  endpoints:
+                    description: The members' admin API, as https://HOST:PORT.
+                    items:
+                      pattern: ^https://[^/ ]+:[0-9]+/*$
+                      type: string
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                  secretName:
+                    description: >-
+                      Secret in the operator's namespace with an administrator's tls.crt and tls.key,
+                      and ca.crt.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - endpoints
+                - secretName
+                type: object
+              managed:
+                description: The operator runs the cell, in its own namespace.
+                nullable: true
+                properties:
+                  backup:
+                    description: Continuous backup of all tenants.
+                    nullable: true
+                    properties:
+                      credentialsSecretName:
+                        description: >-
+                          Secret in the operator's namespace with variables for the store, such as
+                          AWS_ACCESS_KEY_ID.
+                        nullable: true
+                        type: string
+                      keySecretName:
+                        description: Secret in the operator's namespace whose entry "key" encrypts the backup.
+                        type: string
+                      url:
+                        description: s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH.
+                        pattern: ^(s3|gs|az)://.+
+                        type: string
+                    required:
+                    - keySecretName
+                    - url
+                    type: object
+                  extraArgs:
+                    default: []
+                    description: Further flags of tenured.
+                    items:
+                      type: string
+                    type: array
+                  image:
+                    description: Repository of the image, without a tag.
+                    minLength: 1
+                    type: string
+                  imagePullSecrets:
+                    default: []
+                    description: Secrets in the operator's namespace for pulling the image.
+                    items:
+                      type: string
+                    type: array
+                  members:
+                    default: 3
+                    description: Voting members. Each needs a node of its own.
+                    enum:
+                    - 1
+                    - 3
+                    - 5
+                    format: int32
+                    type: integer
+                  minReadySeconds:
+                    default: 30
+                    description: >-
+                      How long all members must be ready before one is stopped. Clients find a new
+                      pod meanwhile.
+                    format: int32
+                    minimum: 0.0
+                    type: integer
+                  nodeSelector:
+                    additionalProperties:
+                      type: string
+                    description: Labels of the nodes that may run members.
+                    nullable: true
+                    type: object
+                  paused:
+                    default: false
+                    description: The operator only reports, so that a person can repair the cell.
+                    type: boolean
+                  resources:
+                    description: "Resources of each member. Default: requests of 1 CPU and 2Gi, and a limit of 8Gi."
+                    nullable: true
+                    properties:
+                      claims:
+                        description: |-
+                          Claims lists the names of resources, defined in spec.resourceClaims, that are used by this container.
+
+                          This is an alpha field and requires enabling the DynamicResourceAllocation feature gate.
+
+                          This field is immutable. It can only be set for containers.
+                        items:
+                          description: ResourceClaim references one entry in PodSpec.ResourceClaims.
+                          properties:
+                            name:
+                              description: >-
+                                Name must match the name of one entry in pod.spec.resourceClaims of the Pod
+                                where this field is used. It makes that resource available inside a container.
+                              type: string
+                            request:
+                              description: >-
+                                Request is the name chosen for a request in the referenced claim. If empty,
+                                everything from the claim is made available, otherwise only the result of this
+                                request.
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        type: array
+                      limits:
+                        additionalProperties:
+                          description: |-
+                            Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                            The serialization format is:
+
+                            ``` <quantity>        ::= <signedNumber><suffix>
+
+                            	(Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                            <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                            	(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                            <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                            	(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                            <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> ```
+
+                            No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                            When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                            Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                            - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                            The sign will be omitted unless the number is negative.
+
+                            Examples:
+
+                            - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                            Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                            Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                            This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
+                          x-kubernetes-int-or-string: true
+                        description: "Limits describes the maximum amount of compute resources allowed. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/"
+                        type: object
+                      requests:
+                        additionalProperties:
+                          description: |-
+                            Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                            The serialization format is:
+
+                            ``` <quantity>        ::= <signedNumber><suffix>
+
+                            	(Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                            <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                            	(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                            <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                            	(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                            <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> ```
+
+                            No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                            When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                            Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                            - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                            The sign will be omitted unless the number is negative.
+
+                            Examples:
+
+                            - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                            Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                            Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                            This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
+                          x-kubernetes-int-or-string: true
+                        description: "Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/"
+                        type: object
+                    type: object
+                  storage:
+                    description: Each member's volume.
+                    properties:
+                      size:
+                        description: Size, such as 100Gi. It can grow if the StorageClass allows that.
+                        maxLength: 16
+                        pattern: ^[1-9][0-9]*([.][0-9]+)?[MGT]i?$
+                        type: string
+                        x-kubernetes-validations:
+                        - message: a volume cannot shrink
+                          rule: "!quantity(self).isLessThan(quantity(oldSelf))"
+                      storageClassName:
+                        description: "Default: the cluster's default class."
+                        maxLength: 253
+                        nullable: true
+                        type: string
+                    required:
+                    - size
+                    type: object
+                    x-kubernetes-validations:
+                    - message: storageClassName is immutable
+                      rule: self.?storageClassName == oldSelf.?storageClassName
+                  tolerations:
+                    description: Tolerations of the pods.
+                    items:
+                      description: >-
+                        The pod this Toleration is attached to tolerates any taint that matches the
+                        triple <key,value,effect> using the matching operator <operator>.
+                      properties:
+                        effect:
+                          description: >-
+                            Effect indicates the taint effect to match. Empty means match all taint
+                            effects. When specified, allowed values are NoSchedule, PreferNoSchedule and NoExecute.
+                          type: string
+                        key:
+                          description: >-
+                            Key is the taint key that the toleration applies to. Empty means match all
+                            taint keys. If the key is empty, operator must be Exists; this combination means to
+                            match all values and all keys.
+                          type: string
+                        operator:
+                          description: >-
+                            Operator represents a key's relationship to the value. Valid operators are
+                            Exists and Equal. Defaults to Equal. Exists is equivalent to wildcard for value, so
+                            that a pod can tolerate all taints of a particular category.
+                          type: string
+                        tolerationSeconds:
+                          description: >-
+                            TolerationSeconds represents the period of time the toleration (which must be
+                            of effect NoExecute, otherwise this field is ignored) tolerates the taint. By
+                            default, it is not set, which means tolerate the taint forever (do not evict). Zero
+                            and negative values will be treated as 0 (evict immediately) by the system.
+                          format: int64
+                          type: integer
+                        value:
+                          description: >-
+                            Value is the taint value the toleration matches to. If the operator is Exists,
+                            the value should be empty, otherwise just a regular string.
+                          type: string
+                      type: object
+                    nullable: true
+                    type: array
+                  version:
+                    description: Tag of the image, or TAG@DIGEST.
+                    minLength: 1
+                    type: string
+                required:
+                - image
+                - storage
+                - version
+                type: object
+            type: object
+            x-kubernetes-validations:
+            - message: set either managed or external
+              rule: has(self.managed) != has(self.external)
+            - message: a cell stays managed or external
+              rule: has(self.managed) == has(oldSelf.managed)
+          status:
+            description: What the operator saw last.
+            nullable: true
+            properties:
+              capacity:
+                description: How full the cell is.
+                nullable: true
+                properties:
+                  diskFreeBytes:
+                    description: Free space of the member that answered, to within a twentieth.
+                    format: int64
+                    type: integer
+                  storedBytes:
+                    description: Data of all tenants.
+                    format: int64
+                    type: integer
+                  tenants:
+                    description: Tenants of the cell, with default and others that have no object.
+                    format: int64
+                    type: integer
+                  tenantsMax:
+                    description: The most tenants that the cell takes.
+                    format: int64
+                    type: integer
+                required:
+                - diskFreeBytes
+                - storedBytes
+                - tenants
+                - tenantsMax
+                type: object
+              conditions:
+                default: []
+                description: "Ready: the cell serves. Progressing: a managed cell differs from its spec."
+                items:
+                  description: >-
+                    Condition contains details for one aspect of the current state of this API
+                    Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: >-
+                        lastTransitionTime is the last time the condition transitioned from one status
+                        to another. This should be when the underlying condition changed.  If that is not
+                        known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: >-
+                        message is a human readable message indicating details about the transition.
+                        This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: >-
+                        observedGeneration represents the .metadata.generation that the condition was
+                        set based upon. For instance, if .metadata.generation is currently 12, but the
+                        .status.conditions[x].observedGeneration is 9, the condition is out of date with
+                        respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: >-
+                        reason contains a programmatic identifier indicating the reason for the
+                        condition's last transition. Producers of specific condition types may define expected
+                        values and meanings for this field, and whether the values are considered a
+                        guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              leader:
+                description: Name of the leading member.
+                nullable: true
+                type: string
+              members:
+                default: []
+                description: Voters and learners.
+                items:
+                  properties:
+                    id:
+                      description: In hexadecimal, as etcdctl prints it.
+                      type: string
+                    learner:
+                      description: The member has no vote.
+                      type: boolean
+                    name:
+                      description: Empty until the member has started.
+                      type: string
+                    up:
+                      description: The member answers.
+                      type: boolean
+                  required:
+                  - id
+                  - learner
+                  - name
+                  - up
+                  type: object
+                type: array
+              version:
+                description: Release of the member that answered.
+                nullable: true
+                type: string
+              votersUp:
+                description: Voters that answer and all voters, such as 2/3.
+                nullable: true
+                type: string
+            type: object
+        required:
+        - spec
+        title: CellObject
+        type: object
+        x-kubernetes-validations:
+        - message: want a name of up to 40 of a-z, 0-9 and -, other than operator
+          rule: >-
+            self.metadata.name.matches('^[a-z0-9-]{1,40}$') && self.metadata.name !=
+            'operator'
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: tenants.tenure.dev
+spec:
+  group: tenure.dev
+  names:
+    categories:
+    - tenure
+    kind: Tenant
+    plural: tenants
+    singular: tenant
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=='Ready')].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Ready')].reason
+      name: Reason
+      type: string
+    - jsonPath: .status.cell
+      name: Cell
+      type: string
+    - jsonPath: .status.usage.keys
+      name: Keys
+      type: integer
+    - jsonPath: .status.usage.storedBytes
+      name: Bytes
+      type: integer
+    - jsonPath: .status.secretName
+      name: Secret
+      type: string
+    - jsonPath: .status.nameInCell
+      name: In cell
+      priority: 1
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: A virtual etcd in a Cell.
+        properties:
+          spec:
+            description: What the tenant is to be.
+            properties:
+              cell:
+                description: "Name of the Cell. A change does not move the data: tenurectl tenant move does."
+                nullable: true
+                pattern: ^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$
+                type: string
+              cellSelector:
+                description: "A new tenant goes to the matching Cell with the fewest tenants. Default: all Cells match."
+                nullable: true
+                properties:
+                  matchExpressions:
+                    description: >-
+                      matchExpressions is a list of label selector requirements. The requirements are
+                      ANDed.
+                    items:
+                      description: >-
+                        A label selector requirement is a selector that contains values, a key, and an
+                        operator that relates the key and values.
+                      properties:
+                        key:
+                          description: key is the label key that the selector applies to.
+                          type: string
+                        operator:
+                          description: >-
+                            operator represents a key's relationship to a set of values. Valid operators
+                            are In, NotIn, Exists and DoesNotExist.
+                          type: string
+                        values:
+                          description: >-
+                            values is an array of string values. If the operator is In or NotIn, the values
+                            array must be non-empty. If the operator is Exists or DoesNotExist, the values
+                            array must be empty. This array is replaced during a strategic merge patch.
+                          items:
+                            type: string
+                          type: array
+                      required:
+                      - key
+                      - operator
+                      type: object
+                    type: array
+                  matchLabels:
+                    additionalProperties:
+                      type: string
+                    description: >-
+                      matchLabels is a map of {key,value} pairs. A single {key,value} in the
+                      matchLabels map is equivalent to an element of matchExpressions, whose key field is
+                      "key", the operator is "In", and the values array contains only "value". The
+                      requirements are ANDed.
+                    type: object
+                type: object
+              credentials:
+                default: {}
+                description: The Secret for a kube-apiserver.
+                properties:
+                  expirationSeconds:
+                    description: "Life of a certificate. It is renewed after two thirds of that. Default: 90 days."
+                    format: int32
+                    minimum: 15.0
+                    nullable: true
+                    type: integer
+                  mountPath:
+                    description: "Directory that the Secret's apiserver-flags name. Default: /etc/kubernetes/pki/tenure."
+                    maxLength: 1024
+                    nullable: true
+                    pattern: ^/[-A-Za-z0-9_./]*$
+                    type: string
+                  secretName:
+                    description: "Name of the Secret, in this namespace. Default: NAME-etcd."
+                    nullable: true
+                    pattern: ^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$
+                    type: string
+                  user:
+                    description: "The etcd user that the certificate names, if the tenant has users. Default: root."
+                    maxLength: 64
+                    minLength: 1
+                    nullable: true
+                    type: string
+                type: object
+              deletionPolicy:
+                default: Keep
+                description: What happens to the data when this object is deleted.
+                enum:
+                - Keep
+                - Delete
+                type: string
+              kamaji:
+                description: Offers the tenant to Kamaji as a DataStore.
+                nullable: true
+                properties:
+                  dataStoreName:
+                    description: "Name of the DataStore. Default: NAMESPACE-NAME."
+                    maxLength: 253
+                    nullable: true
+                    pattern: ^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$
+                    type: string
+                  historySeconds:
+                    default: 300
+                    description: "The operator compacts older history, because Kamaji's kube-apiservers do not. 0: never."
+                    format: int32
+                    minimum: 0.0
+                    type: integer
+                type: object
+                x-kubernetes-validations:
+                - message: dataStoreName is immutable
+                  rule: self.?dataStoreName == oldSelf.?dataStoreName
+              labels:
+                additionalProperties:
+                  type: string
+                default: {}
+                description: Labels of the tenant in its cell. The operator adds two, which name this object.
+                maxProperties: 62
+                type: object
+              limits:
+                default: {}
+                description: Limits that replace the cell's.
+                properties:
+                  connections:
+                    description: "Open connections, on each member. Further ones are closed. Default: three quarters of what a listener for all tenants accepts, with `none` too."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                  leases:
+                    description: "Leases that exist. Further ones are refused. Default: 1000000, with `none` too."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                  requestBytes:
+                    description: "Size of one write request. Larger ones are refused. Default: --max-request-bytes of tenured, which is also the highest limit."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                  requestBytesPerSecond:
+                    description: "Bytes received per second, on each member. Beyond it connections are read more slowly, and requests wait or are refused. Default: no limit."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                  requestsPerSecond:
+                    description: "Requests and messages on streams per second, on each member. Beyond it a request waits up to a second, then it is refused. Default: no limit."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                  responseBytesInFlight:
+                    description: "Responses in memory that are not sent yet, on each member. Beyond it large reads wait. Default: 256MiB."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                  responseBytesPerSecond:
+                    description: "Bytes of responses and events sent per second, on each member. Beyond it they are sent later, none is refused. Default: no limit."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                  storedBytes:
+                    description: "Stored data, old versions included until they are compacted. Beyond it writes are refused with the NOSPACE alarm. Default: --quota-backend-bytes of tenured."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                  streams:
+                    description: "Requests open at the same time, streams for watches and leases included, on each member. Further ones are refused. Default: 20000."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                  watchers:
+                    description: "Open watches, on each member. Further ones are canceled. A higher limit than the default has no effect. Default: 1000000."
+                    maxLength: 24
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
+                      rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                type: object
+              source:
+                description: "The tenant begins as a copy of another one of the same cell. Default: it begins empty."
+                nullable: true
+                properties:
+                  nameInCell:
+                    description: >-
+                      A tenant without an object. Its label tenure.dev/namespace must name this
+                      namespace.
+                    nullable: true
+                    pattern: ^[a-z0-9-]{1,63}$
+                    type: string
+                  revision:
+                    description: "Clones the source at this revision. Default: its newest."
+                    format: int64
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  tenant:
+                    description: A Tenant of this namespace.
+                    nullable: true
+                    pattern: ^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$
+                    type: string
+                  time:
+                    description: Restores the source from the cell's backup, as it was at this second.
+                    format: date-time
+                    nullable: true
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: set either tenant or nameInCell
+                  rule: has(self.tenant) != has(self.nameInCell)
+                - message: set revision or time, not both
+                  rule: "!has(self.revision) || !has(self.time)"
+              state:
+                default: Active
+                description: ReadOnly refuses writes that add data. Suspended refuses connections.
+                enum:
+                - Active
+                - ReadOnly
+                - Suspended
+                type: string
+            type: object
+            x-kubernetes-validations:
+            - message: set cell or cellSelector, not both
+              rule: "!has(self.cell) || !has(self.cellSelector)"
+            - message: source is immutable
+              rule: self.?source == oldSelf.?source
+            - message: kamaji cannot be added or removed
+              rule: has(self.kamaji) == has(oldSelf.kamaji)
+          status:
+            description: What the operator saw last.
+            nullable: true
+            properties:
+              cell:
+                description: The Cell that has the tenant, or is about to.
+                nullable: true
+                type: string
+              conditions:
+                default: []
+                description: "Ready: the tenant and its Secret are as the spec says, and the tenant has no alarm."
+                items:
+                  description: >-
+                    Condition contains details for one aspect of the current state of this API
+                    Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: >-
+                        lastTransitionTime is the last time the condition transitioned from one status
+                        to another. This should be when the underlying condition changed.  If that is not
+                        known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: >-
+                        message is a human readable message indicating details about the transition.
+                        This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: >-
+                        observedGeneration represents the .metadata.generation that the condition was
+                        set based upon. For instance, if .metadata.generation is currently 12, but the
+                        .status.conditions[x].observedGeneration is 9, the condition is out of date with
+                        respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: >-
+                        reason contains a programmatic identifier indicating the reason for the
+                        condition's last transition. Producers of specific condition types may define expected
+                        values and meanings for this field, and whether the values are considered a
+                        guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              dataStoreName:
+                description: Kamaji's DataStore.
+                nullable: true
+                type: string
+              nameInCell:
+                description: >-
+                  The tenant's name for tenurectl and in metrics. It is set once the tenant
+                  exists.
+                nullable: true
+                type: string
+              nextCompaction:
+                description: Where the operator will compact next.
+                nullable: true
+                properties:
+                  revision:
+                    description: A revision of the tenant.
+                    format: int64
+                    type: integer
+                  seenTime:
+                    description: When it was the newest.
+                    format: date-time
+                    type: string
+                required:
+                - revision
+                - seenTime
+                type: object
+              renewalTime:
+                description: When the certificate in the Secret is replaced.
+                format: date-time
+                nullable: true
+                type: string
+              secretName:
+                description: The Secret with the credentials.
+                nullable: true
+                type: string
+              usage:
+                description: What the tenant holds.
+                nullable: true
+                properties:
+                  keys:
+                    description: Keys that exist.
+                    format: int64
+                    type: integer
+                  leases:
+                    description: Leases that exist.
+                    format: int64
+                    type: integer
+                  revision:
+                    description: The newest revision.
+                    format: int64
+                    type: integer
+                  storedBytes:
+                    description: Bytes that count towards limits.storedBytes.
+                    format: int64
+                    type: integer
+                required:
+                - keys
+                - leases
+                - revision
+                - storedBytes
+                type: object
+            type: object
+        required:
+        - spec
+        title: TenantObject
+        type: object
+    selectableFields:
+    - jsonPath: .status.cell
+    served: true
+    storage: true
+    subresources:
+      status: {}

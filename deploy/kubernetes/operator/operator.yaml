@@ -1,0 +1,105 @@
+# Generated from deploy/helm/tenure by `make manifests`.
+---
+# Source: tenure/templates/roles.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: tenure-operator, namespace: tenure}
+
+---
+# Source: tenure/templates/roles.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: tenure-operator}
+rules:
+  - {apiGroups: [tenure.dev], resources: [cells, tenants], verbs: [get, list, watch, patch]}
+  - {apiGroups: [tenure.dev], resources: [cells/status, tenants/status], verbs: [patch]}
+  - {apiGroups: [tenure.dev], resources: [tenants/finalizers], verbs: [update]}
+  # A Tenant's Secret may be in any namespace.
+  - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, patch]}
+  - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
+  - {apiGroups: [kamaji.clastix.io], resources: [datastores], verbs: [get, create, patch, delete]}
+
+---
+# Source: tenure/templates/roles.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: tenure-operator}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: tenure-operator}
+subjects:
+  - {kind: ServiceAccount, name: tenure-operator, namespace: tenure}
+
+---
+# Source: tenure/templates/roles.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: tenure-operator, namespace: tenure}
+rules:
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
+  - {apiGroups: [""], resources: [configmaps, serviceaccounts, services], verbs: [get, create, patch, delete]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get, create, patch, delete]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, patch, delete]}
+  - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [get, create, patch, delete]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, watch, delete]}
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch, delete]}
+  - {apiGroups: [""], resources: [secrets], verbs: [delete]}
+
+---
+# Source: tenure/templates/roles.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: tenure-operator, namespace: tenure}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: tenure-operator}
+subjects:
+  - {kind: ServiceAccount, name: tenure-operator, namespace: tenure}
+
+---
+# Source: tenure/templates/operator.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: tenure-operator
+  namespace: tenure
+  labels: {app.kubernetes.io/name: tenure-operator}
+spec:
+  replicas: 2
+  selector:
+    matchLabels: {app.kubernetes.io/name: tenure-operator}
+  template:
+    metadata:
+      # The second label opens the cells' admin port.
+      labels: {app.kubernetes.io/name: tenure-operator, tenure.dev/admin: "true"}
+    spec:
+      serviceAccountName: tenure-operator
+      nodeSelector: {}
+      tolerations: []
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: tenure-operator}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: operator
+          image: "tenure:0.1.0"
+          command: [tenure-operator]
+          args:
+            - --listen=0.0.0.0:8080
+            - --resync-seconds=60
+          ports:
+            - {name: metrics, containerPort: 8080}
+          livenessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            timeoutSeconds: 10
+          readinessProbe:
+            httpGet: {path: /healthz, port: metrics}
+          resources: {"limits":{"memory":"512Mi"},"requests":{"cpu":"50m","memory":"64Mi"}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}

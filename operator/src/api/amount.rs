@@ -1,0 +1,87 @@
+//! Numbers with units, and the limits of a tenant as fields of an object.
+
+use std::collections::BTreeMap;
+
+use schemars::{Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, json};
+use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
+use tenure_admin_api::v1::Limits;
+use tenure_provisioner::limits::{self, Setting};
+
+use crate::problem::Problem;
+
+/// A limit as it is written. `IntOrString` has only 32 bits.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Amount {
+    Number(i64),
+    Text(String),
+}
+
+/// Reads `500`, `20M` or `1.5Gi`. `none` is 0.
+pub(crate) fn parse(text: &str) -> Option<u64> {
+    let (whole, rest) = text.split_once('.').unwrap_or((text, ""));
+    let decimals = u32::try_from(rest.bytes().take_while(u8::is_ascii_digit).count()).ok()?;
+    match limits::parse(&format!("{whole}{rest}")).ok()? {
+        Setting::To(value) => Some(value.div_ceil(10_u64.checked_pow(decimals)?)),
+        Setting::Default => None,
+    }
+}
+
+/// Returns `storedBytes` for `stored_bytes`.
+fn field_of(limit: &TenantLimit) -> String {
+    let mut words = limit.name.split('_');
+    let first = words.next().unwrap_or_default().to_string();
+    words.fold(first, |name, word| name + &word[..1].to_uppercase() + &word[1..])
+}
+
+pub(super) fn limits_schema(_: &mut SchemaGenerator) -> Schema {
+    let field = |limit| {
+        let schema = json!({
+            "description": format!("{}.", limits::help(limit)),
+            "x-kubernetes-int-or-string": true,
+            "maxLength": 24,
+            "x-kubernetes-validations": [{
+                "rule": "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')",
+                "message": "want a number above 0, such as 500, 20M or 1.5Gi, or none",
+            }],
+        });
+        (field_of(limit), schema)
+    };
+    json_schema!({ "type": "object", "properties": TENANT_LIMITS.iter().map(field).collect::<Map<_, _>>() })
+}
+
+/// Returns the limits as the admin API has them.
+pub(crate) fn limits_of(fields: &BTreeMap<String, Amount>) -> Result<Limits, Problem> {
+    let invalid = |message| Problem::new("InvalidLimits", message);
+    let mut limits = Limits::default();
+    for limit in TENANT_LIMITS {
+        let field = field_of(limit);
+        let text = match fields.get(&field) {
+            None => continue,
+            Some(Amount::Number(number)) => number.to_string(),
+            Some(Amount::Text(text)) => text.clone(),
+        };
+        let wrong = || invalid(format!("limits.{field} is {text}: want a number above 0 and below 2^64, or none"));
+        (limit.set)(&mut limits, Some(parse(&text).ok_or_else(wrong)?));
+    }
+    match (limits.request_bytes, limits.stored_bytes) {
+        (Some(request), Some(stored @ 1..)) if request > stored => Err(invalid(format!(
+            "limits.requestBytes ({request}) allows a write that limits.storedBytes ({stored}) cannot hold: change one"
+        ))),
+        _ => Ok(limits),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_are_read_as_kubernetes_writes_them() {
+        let good = ["500", "20M", "1.5Gi", "8GiB", "0.001", "none"].map(parse);
+        assert_eq!(good, [500, 20_000_000, 3 << 29, 8 << 30, 1, 0].map(Some));
+        assert_eq!(["0", "0.0Gi", "-1", "1m", "", "99999999999Ti", "1.2.3"].map(parse), [None; 7]);
+    }
+}

@@ -1,0 +1,267 @@
+//! The next step towards a managed cell's spec. It follows docs/operations/members.md.
+//!
+//! What must hold:
+//!
+//! - A voter that is up is stopped or removed only while all voters are sound and none is missing.
+//! - A new member is a learner until it has caught up. There is one at a time.
+//! - A volume is deleted only after the cell has removed the member whose data it has.
+//! - Being down is no reason to replace a member. Its data must be gone, or given up by a person.
+
+/// One ordinal of the StatefulSet.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Seat {
+    pub(super) member: Option<SeatMember>,
+    pub(super) pod: Option<SeatPod>,
+    pub(super) volume: Option<SeatVolume>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SeatMember {
+    pub(super) id: u64,
+    pub(super) is_leader: bool,
+    pub(super) is_learner: bool,
+    pub(super) is_up: bool,
+    pub(super) is_caught_up: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SeatPod {
+    pub(super) is_running: bool,
+    /// It has been ready for `minReadySeconds`.
+    pub(super) is_steady: bool,
+    pub(super) is_outdated: bool,
+    pub(super) is_ending: bool,
+    /// The member refused to start, because its volume is empty.
+    pub(super) has_no_data: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SeatVolume {
+    /// The member that it is marked for.
+    pub(super) member: Option<u64>,
+    pub(super) is_ending: bool,
+    pub(super) is_lost: bool,
+}
+
+/// What is done at one seat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SeatStep {
+    /// Notes on the volume whose it is.
+    MarkVolume,
+    /// Deletes volume and pod of a removed member.
+    Clear,
+    Remove,
+    AddLearner,
+    Promote,
+    /// Deletes an outdated pod that does not serve.
+    Recreate,
+    /// Evicts a pod that serves.
+    Restart,
+    /// Takes the last pod from the StatefulSet.
+    Stop,
+    Wait,
+}
+
+impl Seat {
+    fn is_down(&self) -> bool {
+        self.member.is_some_and(|member| !member.is_up)
+    }
+
+    fn is_learner(&self) -> bool {
+        self.member.is_some_and(|member| member.is_learner)
+    }
+
+    fn is_sound(&self) -> bool {
+        self.member.is_some_and(|member| member.is_caught_up)
+            && self.pod.is_some_and(|pod| pod.is_steady && !pod.is_ending)
+    }
+
+    fn is_outdated(&self) -> bool {
+        self.pod.is_some_and(|pod| pod.is_outdated && !pod.is_ending)
+    }
+
+    fn loses_data(&self) -> bool {
+        self.volume.is_some_and(|volume| volume.is_ending || volume.is_lost)
+            || self.is_down() && self.pod.is_some_and(|pod| pod.has_no_data)
+    }
+
+    fn is_unmarked(&self) -> bool {
+        self.member.zip(self.volume).is_some_and(|(member, volume)| volume.member != Some(member.id))
+    }
+
+    /// Returns whether a removed member's volume is still there.
+    fn has_remains(&self) -> bool {
+        self.member.is_none() && self.volume.is_some_and(|volume| volume.member.is_some() || volume.is_ending)
+    }
+
+    fn is_ending(&self) -> bool {
+        self.volume.is_none_or(|volume| volume.is_ending) && self.pod.is_none_or(|pod| pod.is_ending)
+    }
+}
+
+/// Returns the next step and its ordinal, or `None` if nothing is to be done. No seat has a member
+/// if no majority has answered.
+pub(super) fn next_step(seats: &[Seat], wanted: usize) -> Option<(SeatStep, usize)> {
+    let first =
+        |step, is: &dyn Fn(usize, &Seat) -> bool| (0..seats.len()).find(|at| is(*at, &seats[*at])).map(|at| (step, at));
+    let members = seats.iter().filter(|seat| seat.member.is_some()).count();
+    if members == 0 {
+        // A wrong image or flag must be possible to take back.
+        let is_stopped = |seat: &Seat| seat.pod.is_some_and(|pod| !pod.is_running) && !seat.loses_data();
+        return first(SeatStep::Recreate, &|_, seat| seat.is_outdated() && is_stopped(seat));
+    }
+
+    // These take no vote away that the cell has.
+    let harmless = first(SeatStep::MarkVolume, &|_, seat| seat.is_unmarked())
+        .or(first(SeatStep::Clear, &|_, seat| seat.has_remains() && !seat.is_ending()))
+        .or(first(SeatStep::Remove, &|at, seat| {
+            (seat.is_down() || seat.is_learner()) && (seat.loses_data() || at >= wanted)
+        }))
+        .or(first(SeatStep::Recreate, &|_, seat| seat.is_outdated() && seat.is_down()))
+        .or(first(SeatStep::Promote, &|_, seat| seat.member.is_some_and(|of| of.is_learner && of.is_caught_up)))
+        .or(first(SeatStep::Wait, &|_, seat| seat.is_down() || seat.is_learner()))
+        .or(first(SeatStep::AddLearner, &|at, seat| at < wanted && seat.member.is_none() && !seat.has_remains()))
+        .or(first(SeatStep::Wait, &|at, seat| (at < wanted || seat.member.is_some()) && !seat.is_sound()));
+
+    // A StatefulSet loses its last pod first.
+    let surplus = seats.iter().rposition(|seat| seat.member.is_some()).filter(|at| *at >= wanted);
+    // A member is stopped before it is removed, so that it answers the requests that it has. With
+    // fewer than three that would cost the majority. A volume lasts for as long as its pod runs.
+    let (replace, shrink) =
+        if members >= 3 { (SeatStep::Restart, SeatStep::Stop) } else { (SeatStep::Wait, SeatStep::Remove) };
+    harmless
+        .or(first(replace, &|at, seat| at < wanted && seat.loses_data()))
+        .or(surplus.map(|at| (shrink, at)))
+        // The leader is last, so that leadership changes once.
+        .or(first(SeatStep::Restart, &|_, seat| seat.is_outdated() && seat.member.is_some_and(|of| !of.is_leader)))
+        .or(first(SeatStep::Restart, &|_, seat| seat.is_outdated() && seat.member.is_some()))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    /// A cell whose pods and volumes change some time after they were told to.
+    struct ModelCell {
+        seats: [Seat; 5],
+        wanted: usize,
+        last_id: u64,
+    }
+
+    impl ModelCell {
+        /// Returns how many voters are up, and how many there are.
+        fn votes(&self) -> (usize, usize) {
+            let voters = self.seats.iter().filter(|seat| seat.member.is_some() && !seat.is_learner());
+            let up = voters.clone().filter(|seat| !seat.is_down() && seat.pod.is_some_and(|pod| !pod.is_ending));
+            (up.count(), voters.count())
+        }
+
+        /// Does what Kubernetes and the member do next at a seat.
+        fn pass_time(&mut self, at: usize) {
+            let seat = &mut self.seats[at];
+            match (&mut seat.pod, &mut seat.member) {
+                (Some(pod), member) if pod.is_ending => {
+                    member.iter_mut().for_each(|of| (of.is_up, of.is_caught_up) = (false, false));
+                    seat.pod = None;
+                }
+                (None, member) if seat.volume.is_some_and(|volume| volume.is_ending) => {
+                    seat.volume = member.map(|_| SeatVolume::default());
+                    seat.pod = member.map(|_| SeatPod { has_no_data: true, ..SeatPod::default() });
+                }
+                (None, Some(_)) => {
+                    (seat.pod, seat.volume) = (Some(SeatPod::default()), Some(seat.volume.unwrap_or_default()))
+                }
+                (Some(pod), Some(member)) if !pod.has_no_data => {
+                    pod.is_steady = member.is_caught_up && !member.is_learner;
+                    (member.is_caught_up, member.is_up, pod.is_running) = (member.is_up, true, true);
+                }
+                _ => {}
+            }
+        }
+
+        /// Changes the spec, or breaks something that the cell can survive.
+        fn disturb(&mut self, random: &mut StdRng) {
+            let ((up, voters), at) = (self.votes(), random.random_range(0..5));
+            match (random.random_range(0..4), &mut self.seats[at]) {
+                (0, _) => self.wanted = [1, 3, 5][at % 3],
+                (1, _) => self.seats.iter_mut().flat_map(|seat| &mut seat.pod).for_each(|pod| pod.is_outdated = true),
+                (2, Seat { volume: Some(volume), .. }) if voters >= 3 => volume.is_ending = true,
+                (3, Seat { member: Some(member), pod: Some(pod), .. }) if 2 * up > voters + 2 => {
+                    (member.is_up, member.is_caught_up, pod.is_running, pod.is_steady) = (false, false, false, false);
+                    pod.has_no_data |= random.random::<bool>();
+                }
+                _ => {}
+            }
+        }
+
+        fn take_step(&mut self) {
+            let (up, voters) = self.votes();
+            let Some((step, at)) = next_step(&self.seats, self.wanted).filter(|_| 2 * up > voters) else { return };
+            let seat = &mut self.seats[at];
+            match step {
+                SeatStep::MarkVolume => seat.volume.as_mut().unwrap().member = Some(seat.member.unwrap().id),
+                SeatStep::Clear => {
+                    assert!(seat.member.is_none());
+                    seat.volume.as_mut().unwrap().is_ending = true;
+                    seat.pod.iter_mut().for_each(|pod| pod.is_ending = true);
+                }
+                SeatStep::Remove => {
+                    assert!(at >= self.wanted || seat.loses_data());
+                    seat.member = None;
+                }
+                SeatStep::AddLearner => {
+                    assert!(seat.volume.is_none(), "a new member starts on an old volume");
+                    self.last_id += 1;
+                    seat.member = Some(SeatMember { id: self.last_id, is_learner: true, ..SeatMember::default() });
+                }
+                SeatStep::Promote => seat.member.as_mut().unwrap().is_learner = false,
+                SeatStep::Recreate | SeatStep::Restart | SeatStep::Stop => {
+                    assert!(voters >= 3 || !seat.loses_data(), "the pod holds its volume");
+                    seat.pod.as_mut().unwrap().is_ending = true;
+                }
+                SeatStep::Wait => {}
+            }
+            let (up_after, voters_after) = self.votes();
+            assert!(up_after >= up || up == voters, "{step:?} {at} took a second voter: {:#?}", self.seats);
+            assert!(
+                2 * up_after > voters_after || (voters, step) == (1, SeatStep::Restart),
+                "{step:?} {at}: {:#?}",
+                self.seats
+            );
+            assert!(self.seats.iter().filter(|seat| seat.is_learner()).count() <= 1);
+        }
+    }
+
+    #[test]
+    fn no_step_costs_the_majority_and_every_cell_settles() {
+        for seed in 0..1_000 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let mut cell = ModelCell { seats: [Seat::default(); 5], wanted: 3, last_id: 0 };
+            cell.seats[0].member = Some(SeatMember::default());
+            for round in 0..1_000 {
+                if round < 400 && random.random_ratio(1, 10) {
+                    cell.disturb(&mut random);
+                }
+                // A smaller cell cannot replace a member. Its condition asks for three.
+                if round == 700 && cell.seats[0].loses_data() {
+                    cell.wanted = cell.wanted.max(3);
+                }
+                cell.pass_time(random.random_range(0..5));
+                cell.take_step();
+            }
+            assert_eq!(next_step(&cell.seats, cell.wanted), None, "seed {seed}: {:#?}", cell.seats);
+            assert_eq!(cell.votes(), (cell.wanted, cell.wanted), "seed {seed}");
+            assert!(!cell.seats.iter().any(|seat| seat.is_outdated() || seat.has_remains()), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn no_volume_is_deleted_without_a_majority() {
+        let pod = Some(SeatPod { has_no_data: true, ..SeatPod::default() });
+        let seat = Seat { member: None, pod, volume: Some(SeatVolume { member: Some(7), ..SeatVolume::default() }) };
+        assert_eq!(next_step(&[seat; 3], 3), None);
+    }
+}

@@ -1,0 +1,169 @@
+//! What both controllers share, and how they write the finalizer, status and events of an object.
+
+use std::time::Duration;
+
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams};
+use kube::core::object::HasStatus;
+use kube::runtime::events::{Event, EventType, Recorder};
+use kube::{Api, Client, Resource, ResourceExt as _};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::api::cell::CellObject;
+use crate::link::{CellLink, SharedLinks};
+use crate::objects::{ApiObject, MANAGER, merge, remove_nulls};
+use crate::problem::{OUTDATED, Problem};
+
+const FINALIZER: &str = "tenure.dev/cleanup";
+
+pub(crate) const READY: &str = "Ready";
+
+const CELL_NOT_FOUND: &str = "CellNotFound";
+
+/// Kubernetes refuses an event with a longer message.
+const MESSAGE_BYTES_MAX: usize = 1_024;
+
+pub(crate) struct Operator {
+    pub(crate) client: Client,
+    pub(crate) namespace: String,
+    /// Time between two looks at an unchanged object.
+    pub(crate) resync: Duration,
+    pub(crate) links: SharedLinks,
+}
+
+impl Operator {
+    pub(crate) fn new(client: Client, namespace: String, resync: Duration) -> Self {
+        Operator { client, namespace, resync, links: SharedLinks::default() }
+    }
+
+    /// Returns the objects of a kind in the operator's namespace.
+    pub(crate) fn own_api<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>>(&self) -> Api<K> {
+        Api::namespaced(self.client.clone(), &self.namespace)
+    }
+
+    /// Returns the objects of a kind in the namespace of `object`.
+    pub(crate) fn api_beside<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>>(
+        &self,
+        object: &impl Resource,
+    ) -> Api<K> {
+        Api::namespaced(self.client.clone(), &object.namespace().unwrap_or_default())
+    }
+
+    pub(crate) fn cluster_api<K: Resource<DynamicType = ()>>(&self) -> Api<K> {
+        Api::all(self.client.clone())
+    }
+
+    /// Returns a connection that the tenants of a cell share.
+    pub(crate) async fn link(&self, cell: &str) -> Result<CellLink, Problem> {
+        let open = async {
+            let missing = Problem::new(CELL_NOT_FOUND, format!("there is no Cell {cell}: create it"));
+            let object = self.cluster_api::<CellObject>().get_opt(cell).await?.ok_or(missing)?;
+            CellLink::open(&self.own_api(), &object).await
+        };
+        self.links.get(cell, open).await
+    }
+
+    /// Writes an event and a line of the log. A lost event stops nothing.
+    pub(crate) async fn event(
+        &self,
+        object: &impl Resource<DynamicType = ()>,
+        type_: EventType,
+        reason: &str,
+        message: &str,
+    ) {
+        let reference = object.object_ref(&());
+        tracing::info!(kind = reference.kind, namespace = reference.namespace, name = reference.name, reason, message);
+        let (reason, note) = (reason.to_string(), Some(shortened(message)));
+        let event = Event { type_, reason, note, action: "Reconcile".to_string(), secondary: None };
+        // A recorder that is kept would count events of one reason as one, whatever they say.
+        if let Err(error) = Recorder::new(self.client.clone(), MANAGER.into()).publish(&event, &reference).await {
+            tracing::warn!(%error, "write an event");
+        }
+    }
+
+    /// Sets the condition `Ready`. `Ok` has the reason why it is true. A new reason is an event.
+    pub(crate) async fn set_ready(
+        &self,
+        object: &impl Resource<DynamicType = ()>,
+        conditions: &mut Vec<Condition>,
+        outcome: Result<&str, &Problem>,
+    ) {
+        let (type_, reason, message) = match outcome {
+            Ok(reason) => (EventType::Normal, reason, "ready"),
+            Err(problem) if problem.reason == OUTDATED => return,
+            Err(problem) => (EventType::Warning, problem.reason, problem.message.as_str()),
+        };
+        if !conditions.iter().any(|condition| condition.type_ == READY && condition.reason == reason) {
+            self.event(object, type_, reason, message).await;
+        }
+        set_condition(object, conditions, (READY, outcome.is_ok()), reason, message);
+    }
+}
+
+pub(crate) fn now_seconds() -> i64 {
+    Timestamp::now().as_second()
+}
+
+pub(crate) fn time_of(seconds: i64) -> Time {
+    Time(Timestamp::from_second(seconds).unwrap_or_default())
+}
+
+fn shortened(message: &str) -> String {
+    message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_string()
+}
+
+pub(crate) fn set_condition(
+    object: &impl Resource,
+    conditions: &mut Vec<Condition>,
+    (type_, is_true): (&str, bool),
+    reason: &str,
+    message: &str,
+) {
+    let new = Condition {
+        type_: type_.to_string(),
+        status: if is_true { "True" } else { "False" }.to_string(),
+        reason: reason.to_string(),
+        message: shortened(message),
+        observed_generation: object.meta().generation,
+        last_transition_time: time_of(now_seconds()),
+    };
+    match conditions.iter_mut().find(|old| old.type_ == type_) {
+        Some(old) if old.status == new.status => {
+            *old = Condition { last_transition_time: old.last_transition_time.clone(), ..new };
+        }
+        Some(old) => *old = new,
+        None => conditions.push(new),
+    }
+}
+
+pub(crate) fn has_finalizer(object: &impl Resource) -> bool {
+    object.finalizers().iter().any(|name| name == FINALIZER)
+}
+
+pub(crate) async fn set_finalizer<K: ApiObject>(api: &Api<K>, object: &mut K, is_wanted: bool) -> Result<(), Problem> {
+    if has_finalizer(object) != is_wanted {
+        let others = object.finalizers().iter().map(String::as_str).filter(|name| *name != FINALIZER);
+        let finalizers: Vec<&str> = others.chain(is_wanted.then_some(FINALIZER)).collect();
+        *object = merge(api, object, json!({ "metadata": { "finalizers": finalizers } })).await?;
+    }
+    Ok(())
+}
+
+/// Writes a changed status, if the object is still as it was read.
+pub(crate) async fn write_status<K>(api: &Api<K>, object: &mut K, status: &K::Status) -> Result<(), Problem>
+where
+    K: ApiObject<DynamicType = ()> + HasStatus<Status: PartialEq + Serialize>,
+{
+    if object.status() != Some(status) {
+        let metadata = json!({ "resourceVersion": object.resource_version() });
+        let mut patch =
+            json!({ "apiVersion": K::api_version(&()), "kind": K::kind(&()), "metadata": metadata, "status": status });
+        remove_nulls(&mut patch);
+        *object =
+            api.patch_status(&object.name_any(), &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await?;
+    }
+    Ok(())
+}

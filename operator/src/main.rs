@@ -1,0 +1,105 @@
+//! `tenure-operator`: cells and tenants as Kubernetes objects (docs/decisions/0017-operator.md).
+//!
+//! The process waits until it leads, and then runs two controllers (`process`). Each reads one
+//! object (`api`), asks its cell (`link`), does what is missing (`cell`, `tenant`), and writes the
+//! object's status (`context`).
+//!
+//! What must hold:
+//!
+//! - Every decision follows from Kubernetes' objects and the cell. Memory holds only caches, so the
+//!   process may end between any two calls.
+//! - Nothing is written where nothing has changed, and no object of another owner is written.
+//! - An object that cannot be served gets a condition and an event. It stops no other object.
+//!
+//! Left out: moves between cells and the repair of a lost majority, which a person decides.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod api;
+mod cell;
+mod context;
+mod link;
+mod objects;
+mod pki;
+mod problem;
+mod process;
+mod tenant;
+
+use std::io::Write as _;
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use clap::Parser;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::EnvFilter;
+
+use crate::context::Operator;
+use crate::process::leader::Candidate;
+use crate::process::metrics::OperatorMetrics;
+
+/// Runs the Cells and Tenants of a Kubernetes cluster. It finds the cluster as kubectl does.
+#[derive(Parser)]
+#[command(version)]
+struct OperatorArgs {
+    /// Namespace of the cells' pods and Secrets. Default: that of the pod, or of the kubeconfig.
+    #[arg(long)]
+    namespace: Option<String>,
+    /// Seconds between two looks at an unchanged object. It is also the longest backoff.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    resync_seconds: u64,
+    /// Seconds after which another operator takes over from a leader that is silent.
+    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u16).range(2..))]
+    lease_seconds: u16,
+    /// Address and port of /healthz and /metrics. Default: they are not served.
+    #[arg(long)]
+    listen: Option<SocketAddr>,
+    /// Prints the CustomResourceDefinitions and ends.
+    #[arg(long)]
+    print_crds: bool,
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn main() -> ExitCode {
+    match run(OperatorArgs::parse()).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("tenure-operator: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run(args: OperatorArgs) -> anyhow::Result<()> {
+    if args.print_crds {
+        return Ok(std::io::stdout().write_all(api::definitions().as_bytes())?);
+    }
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+    let log = tracing_subscriber::fmt().json().flatten_event(true).with_span_list(false).with_current_span(false);
+    log.with_env_filter(filter).with_writer(std::io::stderr).init();
+
+    let config = kube::Config::infer().await;
+    let config = config.map_err(|error| anyhow::anyhow!("find the cluster: {error}; set KUBECONFIG"))?;
+    let namespace = args.namespace.unwrap_or_else(|| config.default_namespace.clone());
+    let operator = Arc::new(Operator::new(config.try_into()?, namespace, Duration::from_secs(args.resync_seconds)));
+    let metrics = Arc::new(OperatorMetrics::default());
+    if let Some(address) = args.listen {
+        let listener = TcpListener::bind(address).await.with_context(|| format!("listen on {address}"))?;
+        tokio::spawn(Arc::clone(&metrics).serve(listener));
+    }
+
+    let mut terminated = signal(SignalKind::terminate())?;
+    let mut candidate = Candidate::new(operator.own_api(), args.lease_seconds);
+    tokio::select! {
+        () = candidate.lead(process::controllers::run(operator, metrics)) => {
+            anyhow::bail!("the Lease was not renewed in time, so another operator may lead: start this one again")
+        }
+        _ = terminated.recv() => {}
+        _ = tokio::signal::ctrl_c() => {}
+    }
+    candidate.resign().await;
+    Ok(())
+}

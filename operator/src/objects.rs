@@ -1,0 +1,140 @@
+//! Kubernetes objects that the operator writes for a `Cell` or a `Tenant`.
+//!
+//! Each names its owner in a label. An object without that label is somebody else's, and is neither
+//! changed nor deleted.
+//!
+//! Only a tenant's Secrets have an owner reference too. A cell's objects must not: a deletion in
+//! the foreground would stop the pods at once, whatever finalizers the `Cell` has.
+
+use std::fmt::Debug;
+
+use k8s_openapi::ByteString;
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use kube::{Api, Resource, ResourceExt as _};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+use crate::problem::Problem;
+
+/// The operator's name as a field manager, and in events.
+pub(crate) const MANAGER: &str = "tenure-operator";
+
+pub(crate) const OWNER_LABEL: &str = "tenure.dev/owner";
+
+/// Annotation with a hash of what was applied. It shows that a field is no longer wanted.
+const APPLIED: &str = "tenure.dev/applied";
+
+/// Any object of the Kubernetes API.
+pub(crate) trait ApiObject: Resource + Clone + Debug + DeserializeOwned + Serialize {}
+
+impl<K: Resource + Clone + Debug + DeserializeOwned + Serialize> ApiObject for K {}
+
+/// Returns the UID of a `Tenant`, or the name of a `Cell`: that by which its data is found.
+fn owner_label(owner: &impl Resource) -> String {
+    owner.namespace().and(owner.uid()).unwrap_or_else(|| format!("cell-{}", owner.name_any()))
+}
+
+pub(crate) fn is_owned(object: &impl Resource, owner: &impl Resource) -> bool {
+    object.labels().get(OWNER_LABEL) == Some(&owner_label(owner))
+}
+
+/// Returns the object if it exists, and a problem if it is somebody else's.
+pub(crate) async fn get_own<K: ApiObject>(
+    api: &Api<K>,
+    name: &str,
+    owner: &impl Resource,
+) -> Result<Option<K>, Problem> {
+    match api.get_opt(name).await? {
+        Some(found) if !is_owned(&found, owner) => {
+            let kind = json!(found)["kind"].as_str().unwrap_or_default().to_string();
+            let message = format!("{kind} {name} belongs to somebody else: delete it, or choose another name");
+            Err(Problem::new("NameTaken", message))
+        }
+        found => Ok(found),
+    }
+}
+
+/// Makes an object as `wanted` says, by server-side apply. `found` is the result of [`get_own`].
+pub(crate) async fn apply<K: ApiObject>(
+    api: &Api<K>,
+    found: Option<K>,
+    mut wanted: Value,
+    owner: &impl Resource<DynamicType = ()>,
+) -> Result<K, Problem> {
+    remove_nulls(&mut wanted);
+    let hash = ByteString(openssl::sha::sha256(wanted.to_string().as_bytes()).to_vec());
+    let metadata = &mut wanted["metadata"];
+    let name = metadata["name"].as_str().unwrap_or_default().to_string();
+    metadata["annotations"][APPLIED] = json!(hash);
+    metadata["labels"][OWNER_LABEL] = json!(owner_label(owner));
+    metadata["labels"]["app.kubernetes.io/managed-by"] = json!(MANAGER);
+    if owner.namespace().is_some_and(|own| Some(own.as_str()) == api.namespace()) {
+        metadata["ownerReferences"] = json!([owner.controller_owner_ref(&())]);
+    }
+    // Kubernetes creates an object whatever version is named, but changes none that has another.
+    // So an object that somebody made just now stays as it is.
+    metadata["resourceVersion"] = json!(found.as_ref().and_then(K::resource_version).unwrap_or("1".to_string()));
+    match found {
+        Some(found) if is_within(&wanted, &json!(found)) => Ok(found),
+        _ => Ok(api.patch(&name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(wanted)).await?),
+    }
+}
+
+/// Returns options that delete this object, and no later one of its name.
+pub(crate) fn only(object: &impl Resource) -> DeleteParams {
+    DeleteParams::default().preconditions(Preconditions { uid: object.uid(), resource_version: None })
+}
+
+/// Deletes an object, unless that has begun.
+pub(crate) async fn delete<K: ApiObject>(api: &Api<K>, object: &K) -> Result<(), Problem> {
+    if object.meta().deletion_timestamp.is_some() {
+        return Ok(());
+    }
+    match api.delete(&object.name_any(), &only(object)).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        deleted => Ok(deleted.map(drop)?),
+    }
+}
+
+/// Deletes the object of this name, if it is the owner's.
+pub(crate) async fn delete_own<K: ApiObject>(api: &Api<K>, name: &str, owner: &impl Resource) -> Result<(), Problem> {
+    match api.get_opt(name).await? {
+        Some(found) if is_owned(&found, owner) => delete(api, &found).await,
+        _ => Ok(()),
+    }
+}
+
+/// Changes some fields of an object, if it is still as it was read.
+pub(crate) async fn merge<K: ApiObject>(api: &Api<K>, object: &K, mut patch: Value) -> Result<K, Problem> {
+    patch["metadata"]["resourceVersion"] = json!(object.resource_version());
+    Ok(api.patch(&object.name_any(), &PatchParams::apply(MANAGER), &Patch::Merge(patch)).await?)
+}
+
+pub(crate) fn tls_secret(name: &str, entries: &[(&str, &str)]) -> Value {
+    let entry = |(key, text): &(&str, &str)| (key.to_string(), json!(ByteString(text.as_bytes().to_vec())));
+    let data: Map<_, _> = entries.iter().map(entry).collect();
+    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "type": "kubernetes.io/tls", "data": data })
+}
+
+/// Removes the fields that `None` has left.
+pub(crate) fn remove_nulls(value: &mut Value) {
+    if let Value::Object(fields) = value {
+        fields.retain(|_, field| !field.is_null());
+        fields.values_mut().for_each(remove_nulls);
+    } else if let Value::Array(items) = value {
+        items.iter_mut().for_each(remove_nulls);
+    }
+}
+
+/// Returns whether `found` has all that is wanted. Kubernetes adds defaults and drops empty lists.
+fn is_within(wanted: &Value, found: &Value) -> bool {
+    match (wanted, found) {
+        (Value::Object(wanted), _) => wanted.iter().all(|(name, field)| is_within(field, &found[name])),
+        (Value::Array(wanted), Value::Null) => wanted.is_empty(),
+        (Value::Array(wanted), Value::Array(found)) => {
+            wanted.len() == found.len() && wanted.iter().zip(found).all(|(wanted, found)| is_within(wanted, found))
+        }
+        _ => wanted == found,
+    }
+}

@@ -1,0 +1,131 @@
+//! When an object is looked at: after a change of its spec or of its parts, and by the clock.
+//!
+//! Only metadata is watched, and each look reads its object anew. So no decision rests on a cache,
+//! and an object that cannot be decoded stops no watch.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt as _;
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::ResourceExt as _;
+use kube::core::PartialObjectMeta;
+use kube::runtime::controller::{self, Action, Controller};
+use kube::runtime::reflector::{self, ObjectRef};
+use kube::runtime::{WatchStreamExt as _, predicates, watcher};
+use parking_lot::Mutex;
+
+use super::metrics::OperatorMetrics;
+use crate::api::cell::CellObject;
+use crate::api::tenant::TenantObject;
+use crate::cell::{self, CELL_LABEL};
+use crate::context::Operator;
+use crate::objects::{ApiObject, OWNER_LABEL};
+use crate::problem::{OUTDATED, Problem};
+use crate::tenant;
+
+/// Objects of one kind that are looked at together. The others wait, each at most once.
+const CONCURRENCY: u16 = 16;
+
+/// A look that hangs is ended then. A long restore goes on where it was.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// Pause after the first failure. It doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+
+pub(crate) async fn run(operator: Arc<Operator>, metrics: Arc<OperatorMetrics>) {
+    metrics.is_leader.store(true, Ordering::Relaxed);
+    let labelled = |label| watcher::Config::default().labels(label);
+    let cell_of = |pod: PartialObjectMeta<Pod>| pod.labels().get(CELL_LABEL).map(|cell| ObjectRef::new(cell));
+    let cells = of_kind::<CellObject>(&operator).watches(operator.own_api(), labelled(CELL_LABEL), cell_of);
+    let secrets = operator.cluster_api::<PartialObjectMeta<Secret>>();
+    let tenants = of_kind::<TenantObject>(&operator).owns(secrets, labelled(OWNER_LABEL));
+    tokio::join!(
+        drive(cells, cell::reconcile, &operator, &metrics),
+        drive(tenants, tenant::reconcile, &operator, &metrics)
+    );
+}
+
+fn of_kind<K: ApiObject<DynamicType = ()> + Send + Sync + 'static>(
+    operator: &Operator,
+) -> Controller<PartialObjectMeta<K>> {
+    let (reader, writer) = reflector::store();
+    let changes = watcher(operator.cluster_api::<PartialObjectMeta<K>>(), watcher::Config::default());
+    let changes = changes.modify(|object| object.managed_fields_mut().clear()).reflect(writer).applied_objects();
+    // A new status must not cause another look: usage changes all the time.
+    let changes = changes.predicate_filter(predicates::generation, Default::default());
+    Controller::for_stream(changes, reader).with_config(controller::Config::default().concurrency(CONCURRENCY))
+}
+
+/// Runs a controller. `reconcile` returns the longest time until the next look.
+async fn drive<K, F>(
+    controller: Controller<K>,
+    reconcile: fn(Arc<Operator>, Arc<K>) -> F,
+    operator: &Arc<Operator>,
+    metrics: &Arc<OperatorMetrics>,
+) where
+    K: ApiObject<DynamicType = ()> + Send + Sync + 'static,
+    F: Future<Output = Result<Duration, Problem>> + Send + 'static,
+{
+    let backoffs = Arc::new(Mutex::new(Backoffs { max: operator.resync, failed: HashMap::new() }));
+    let look = |object: Arc<K>, operator| {
+        let (backoffs, metrics) = (Arc::clone(&backoffs), Arc::clone(metrics));
+        async move {
+            let outcome = tokio::time::timeout(LOOK_TIMEOUT, Box::pin(reconcile(operator, Arc::clone(&object)))).await;
+            let outcome = outcome.unwrap_or_else(|_| Err(Problem::new("TimedOut", "the next attempt goes on")));
+            let (kind, name) = (K::kind(&()).to_string(), object.name_any());
+            let reason = outcome.as_ref().map_or_else(|problem| problem.reason, |_| "OK");
+            if let Some(Problem { message, .. }) = outcome.as_ref().err().filter(|_| reason != OUTDATED) {
+                tracing::warn!(kind, namespace = object.namespace(), name, reason, message);
+            }
+            *metrics.reconciles.lock().entry((kind, reason)).or_default() += 1;
+            let pause = backoffs.lock().after(object.uid().unwrap_or_default(), outcome.ok());
+            // Objects that were created together are spread over time.
+            Ok::<_, Infallible>(Action::requeue(pause.mul_f64(rand::random_range(0.8..1.0))))
+        }
+    };
+    let mut results = controller.run(look, |_, never, _| match *never {}, Arc::clone(operator)).boxed_local();
+    while let Some(result) = results.next().await {
+        if let Err(controller::Error::QueueError(error)) = result {
+            tracing::warn!(%error, "watch objects: check that the chart's CRDs and roles are installed");
+        }
+    }
+}
+
+struct Backoffs {
+    max: Duration,
+    /// The last pause of each failing object and its beginning, by UID.
+    failed: HashMap<String, (Duration, Instant)>,
+}
+
+impl Backoffs {
+    /// Returns the pause after a look. `wanted` is `None` after a failure.
+    fn after(&mut self, uid: String, wanted: Option<Duration>) -> Duration {
+        let last = self.failed.remove(&uid);
+        if let Some(wanted) = wanted {
+            return wanted.clamp(BACKOFF_MIN, self.max);
+        }
+        // Objects that are gone get no further look.
+        self.failed.retain(|_, (_, began)| began.elapsed() < self.max * 10);
+        let pause = last.map_or(BACKOFF_MIN, |(pause, _)| self.max.min(pause * 2));
+        self.failed.insert(uid, (pause, Instant::now()));
+        pause
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_until_a_look_succeeds() {
+        let mut backoffs = Backoffs { max: Duration::from_secs(1), failed: HashMap::new() };
+        let looks =
+            [("a", None), ("a", None), ("b", None), ("a", None), ("a", None), ("a", Some(Duration::MAX)), ("a", None)];
+        let pauses = looks.map(|(uid, wanted)| backoffs.after(uid.to_string(), wanted).as_millis());
+        assert_eq!(pauses, [250, 500, 250, 1_000, 1_000, 1_000, 250]);
+    }
+}
