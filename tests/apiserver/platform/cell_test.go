@@ -1,0 +1,180 @@
+package platform
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"tenure.dev/tests/harness"
+)
+
+// managed is the chart's cell with a Tenant named load.
+type managed struct {
+	*kubelet
+	namespace string
+}
+
+func startManaged(k *kubelet, namespace string, members int) managed {
+	k.apply(`{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "fast"}, "provisioner": "test", "allowVolumeExpansion": true}`)
+	k.install(namespace, fmt.Sprint("cell.managed.minReadySeconds=2,cell.managed.storage.storageClassName=fast,cell.managed.members=", members))
+	k.tenant("load", "", "Active")
+	return managed{k, namespace}
+}
+
+func (m managed) set(fields string) {
+	m.t.Helper()
+	m.sh(`kubectl patch cell main --type=merge -p '{"spec": {"managed": {%s}}}'`, fields)
+}
+
+func (m managed) awaitSettled(members int) {
+	m.t.Helper()
+	m.awaitReason("cell/main", "Progressing", "Settled")
+	m.await(fmt.Sprintf("%d/%[1]d", members), "kubectl get cell main -o jsonpath={.status.votersUp}")
+	m.await(fmt.Sprint(2*members), "kubectl -n %s get pods,pvc -l app.kubernetes.io/name=tenure-main -o name | wc -l", m.namespace)
+}
+
+func (m managed) memberID(pod string) string {
+	return m.field("cell/main", `.status.members[?(@.name=="`+pod+`")].id`)
+}
+
+// replaced waits until a pod is another member than before its loss.
+func (m managed) replaced(pod string, lose func()) {
+	m.t.Helper()
+	old := m.memberID(pod)
+	lose()
+	m.eventually(func() error {
+		if id := m.memberID(pod); id == old || id == "" {
+			return fmt.Errorf("%s is not replaced", pod)
+		}
+		return nil
+	})
+	m.awaitSettled(3)
+}
+
+// wipe kills members and empties their volumes, of which Kubernetes knows nothing.
+func (m managed) wipe(pods ...string) {
+	for _, pod := range pods {
+		m.held.Store(pod, true)
+		m.container(pod).stop(syscall.SIGKILL)
+		harness.Must(m.t, os.RemoveAll(m.container(pod).volume))
+	}
+	m.held.Clear()
+}
+
+// underLoad runs a change beside writers that repeat nothing. No write may fail or get lost.
+func (m managed) underLoad(name string, change func()) {
+	m.t.Helper()
+	client := m.etcd("load")
+	writing, stop := context.WithCancel(m.t.Context())
+	var writers sync.WaitGroup
+	var writes atomic.Int64
+	defer writers.Wait()
+	defer stop()
+	for range 4 {
+		writers.Go(func() {
+			wait.Until(func() {
+				ctx, cancel := context.WithTimeout(context.Background(), harness.Hang)
+				defer cancel()
+				if _, err := client.Put(ctx, fmt.Sprint(name, writes.Add(1)), "value"); err != nil {
+					m.t.Errorf("%s: a write failed: %v", name, err)
+				}
+			}, 10*time.Millisecond, writing.Done())
+		})
+	}
+	change()
+	stop()
+	writers.Wait()
+	harness.Equal(m.t, name+": keys", int64(len(strings.Fields(m.keys(client, name)))), writes.Load())
+	m.t.Logf("%s: %d writes", name, writes.Load())
+}
+
+func TestCellUnderLoad(t *testing.T) {
+	k := startCluster(t).startKubelet()
+	// A founder that comes late joins the others.
+	k.held.Store("tenure-main-2", true)
+	m := startManaged(k, "loaded", 3)
+	m.awaitReason("cell/main", "Progressing", "WaitingForMember")
+	k.held.Clear()
+	m.awaitSettled(3)
+
+	m.awaitLooks("loaded", "Tenant", 5)
+	writes := func() int {
+		return total(m.sh("kubectl get --raw /metrics | grep -v 'resource=\"\\(leases\\|endpoint\\)'"), `apiserver_request_total.*verb="(?:APPLY|PATCH|POST|PUT|DELETE)"`)
+	}
+	before := writes()
+	m.awaitLooks("loaded", "Cell", 3)
+	harness.Equal(t, "writes while nothing changes", writes()-before, 0)
+
+	m.underLoad("replace", func() {
+		pod := m.field("cell/main", ".status.leader")
+		m.replaced(pod, func() { m.sh("kubectl -n loaded delete pvc/data-%s --wait=false", pod) })
+	})
+	m.underLoad("roll", func() {
+		// A wrong version costs one member, until it is corrected.
+		m.set(`"version": "missing"`)
+		m.await("2/3", "kubectl get cell main -o jsonpath={.status.votersUp}")
+		m.awaitLooks("loaded", "Cell", 5)
+		harness.Equal(t, "members up", m.field("cell/main", ".status.votersUp"), "2/3")
+		m.set(`"version": "next"`)
+		m.awaitSettled(3)
+		harness.Equal(t, "new images", strings.Count(m.field("-n loaded pods", "..containers[0].image"), ":next"), 3)
+	})
+	m.underLoad("grow", func() {
+		m.set(`"members": 5`)
+		m.await("", "kubectl -n loaded get pod tenure-main-3 >&2")
+		leader := m.leader("loaded")
+		k.held.Store(leader, true)
+		m.container(leader).stop(syscall.SIGKILL)
+		m.awaitSettled(5)
+	})
+	m.await("5", "kubectl get secret load-etcd -o jsonpath={.data.endpoints} | base64 -d | tr , ' ' | wc -w")
+	m.underLoad("shrink", func() {
+		m.set(`"members": 3`)
+		m.awaitSettled(3)
+	})
+}
+
+func TestCellKeepsData(t *testing.T) {
+	m := startManaged(startCluster(t).startKubelet(), "kept", 1)
+	m.put(m.etcd("load"), "a")
+	m.set(`"members": 3, "storage": {"size": "200Gi"}`)
+	m.awaitSettled(3)
+	harness.Equal(t, "sizes", m.field("-n kept pvc", "..requests.storage"), "200Gi 200Gi 200Gi")
+	m.replaced("tenure-main-0", func() { m.wipe("tenure-main-0") })
+
+	// The volumes and the CA outlive the object.
+	m.await("3", "kubectl get secret load-etcd -o jsonpath={.data.endpoints} | base64 -d | tr , ' ' | wc -w")
+	files := must(m.secret("default", "load-etcd"))
+	pods := m.field("-n kept pods", "..uid")
+	m.sh("kubectl get cell main -o yaml > ~/cell.yaml; kubectl delete cell main --cascade=foreground --wait=false")
+	m.await("tenure.dev/cleanup", "kubectl get cell main -o jsonpath='{.metadata.finalizers[*]}'")
+	m.awaitProblem("cell/main", "CellInUse", "default/load")
+	harness.Equal(t, "pods of a cell with a Tenant", m.field("-n kept pods", "..uid"), pods)
+	m.sh("kubectl delete cell/main tenant/load")
+	m.await("secret/tenure-main-ca", "kubectl -n kept get all,cm,sa,pdb,netpol,secrets -o name | grep tenure-main")
+	m.sh("kubectl -n kept get secret tenure-main-ca -o yaml > ~/ca.yaml; kubectl delete -f ~/ca.yaml; kubectl create -f ~/cell.yaml")
+	m.awaitProblem("cell/main", "SecretNotFound", "CA is gone")
+	m.sh("kubectl create -f ~/ca.yaml")
+	m.awaitSettled(3)
+	harness.Equal(t, "keys", m.keys(m.dialWith(files), ""), "a")
+
+	// Two empty members must not found a cell, and the operator must leave the third alone.
+	volumes := m.field("-n kept pvc", "..uid")
+	m.wipe("tenure-main-0", "tenure-main-1")
+	m.awaitProblem("cell/main", "CellUnreachable", "majority")
+	m.awaitLooks("kept", "Cell", 2)
+	m.awaitReason("cell/main", "Ready", "CellUnreachable")
+	harness.Equal(t, "volumes", m.field("-n kept pvc", "..uid"), volumes)
+
+	m.sh("%s", strings.ReplaceAll(blocks("operator.md", "sh majority")[0], "-n tenure ", "-n kept "))
+	m.awaitSettled(3)
+	harness.Equal(t, "keys", m.keys(m.dialWith(files), ""), "a")
+}

@@ -1,0 +1,75 @@
+package platform
+
+import (
+	"strings"
+	"testing"
+
+	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
+	"sigs.k8s.io/yaml"
+
+	"tenure.dev/tests/harness"
+)
+
+const dryRun = "kubectl apply --server-side --force-conflicts --dry-run=server --validate=strict -o name -f -"
+
+func TestChart(t *testing.T) {
+	c := startCluster(t)
+	c.sh(`packaging/manifests.sh ~
+		for file in crds.yaml operator.yaml; do diff ~/$file deploy/kubernetes/operator || ! echo run make manifests || exit; done
+		helm lint deploy/helm/tenure --kube-version 1.33.0
+		kubectl create namespace tenure
+		kubectl apply --warnings-as-errors -k deploy/kubernetes/operator`)
+	// The Prometheus operator's own types judge its kinds.
+	var rules monitoringv1.PrometheusRule
+	foreign := map[string]any{"ServiceMonitor": &monitoringv1.ServiceMonitor{}, "PodMonitor": &monitoringv1.PodMonitor{}, "PrometheusRule": &rules}
+	for kind := range foreign {
+		c.apply(standIn("monitoring.coreos.com", "v1", kind, "Namespaced"))
+	}
+	c.awaitDefinitions()
+
+	const template = "helm template tenure deploy/helm/tenure -n tenure --kube-version 1.33.0 "
+	const everything = template + "--include-crds --set=monitoring.{serviceMonitor,prometheusRule,dashboard}=true "
+	rendered := c.sh("%s", everything+"--set 'image.pullSecrets={pull}' | tee ~/rendered")
+	harness.Equal(t, "accepted objects", c.sh("%s < ~/rendered | wc -l", dryRun), "13")
+	for document := range strings.SplitSeq(rendered, "\n---") {
+		for kind, into := range foreign {
+			if strings.Contains(document, "\nkind: "+kind) {
+				harness.Must(t, yaml.UnmarshalStrict([]byte(document), into))
+				delete(foreign, kind)
+			}
+		}
+	}
+	harness.Equal(t, "missing kinds", len(foreign), 0)
+	harness.Equal(t, "first alert", rules.Spec.Groups[0].Rules[0].Alert, "TenureMemberDown")
+	c.refused("members", template+"--set cell.managed.members=2")
+	c.refused("replica", template+"--set operator.replica=1")
+	c.sh("%s <<'END'\n%s\nEND", dryRun, strings.Join(blocks("operator.md", "yaml"), "---\n"))
+
+	t.Run("Validation", func(t *testing.T) {
+		c := c.on(t)
+		managed := func(more string) string { return `managed: {image: tenure, version: "1", ` + more + `}` }
+		external := `external: {endpoints: ["https://a.example:2382"], secretName: a}`
+		c.apply(object("Tenant", "old", "") + object("Cell", "old", managed("storage: {size: 2Gi}")))
+		for _, bad := range [][4]string{
+			{"Tenant", "new", "cell: a, cellSelector: {}", "not both"},
+			{"Tenant", "new", "limits: {leases: 0}", "above 0"},
+			{"Tenant", "new", "limits: {storedBytes: 8 gigs}", "1.5Gi"},
+			{"Tenant", "new", "limits: {stored: 1}", "unknown field"},
+			{"Tenant", "new", "state: active", `"Active"`},
+			{"Tenant", "new", "source: {}", "either tenant or nameInCell"},
+			{"Tenant", "new", "source: {tenant: a, revision: 2, time: '2026-01-01T00:00:00Z'}", "not both"},
+			{"Tenant", "new", "credentials: {secretName: ../a}", "secretName"},
+			{"Tenant", "new", "credentials: {mountPath: /a --b}", "mountPath"},
+			{"Tenant", "old", "source: {tenant: a}", "immutable"},
+			{"Tenant", "old", "kamaji: {}", "cannot be added"},
+			{"Cell", "new", "", "either managed or external"},
+			{"Cell", "a.b", external, "up to 40"},
+			{"Cell", "new", managed("storage: {size: 1Gi}, members: 4"), "members"},
+			{"Cell", "old", managed("storage: {size: 1Gi}"), "cannot shrink"},
+			{"Cell", "old", managed("storage: {size: 2Gi, storageClassName: a}"), "immutable"},
+			{"Cell", "old", external, "stays managed"},
+		} {
+			c.refused(bad[3], applying(object(bad[0], bad[1], bad[2])))
+		}
+	})
+}

@@ -1,0 +1,135 @@
+package platform
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"tenure.dev/tests/harness"
+)
+
+// stored is a tenant as tenurectl prints it.
+type stored struct {
+	Cell, Name, State string
+	ID                int
+	Labels            map[string]string
+	Limits            map[string]int64
+}
+
+// stored returns the tenants of all cells by the names of their objects.
+func (c *cluster) stored() map[string]stored {
+	c.t.Helper()
+	var list []stored
+	harness.Must(c.t, json.Unmarshal([]byte(c.sh("tenurectl tenant list -o json")), &list))
+	all := map[string]stored{}
+	for _, tenant := range list {
+		name := tenant.Labels["tenure.dev/name"]
+		if other, isTwice := all[name]; isTwice {
+			c.t.Fatalf("%s was made twice: %v and %v", name, tenant, other)
+		}
+		if tenant.Name != "default" && tenant.State != "deleting" {
+			all[name] = tenant
+		}
+	}
+	return all
+}
+
+// TestFiftyTenants has two operators that both lead, because each has a Lease of its own. They are
+// killed at random moments.
+func TestFiftyTenants(t *testing.T) {
+	const tenants = 50
+	c, namespaces := startCluster(t), []string{"one", "two"}
+	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace one; kubectl create namespace two`)
+	c.awaitDefinitions()
+	c.externalCell("east", namespaces...)
+	c.externalCell("west", namespaces...)
+
+	random, kills := rand.New(rand.NewPCG(27, 0)), 0
+	killUntil := func(want, script string) {
+		life := 50 * time.Millisecond
+		c.eventually(func() error {
+			var running []func()
+			for _, namespace := range namespaces {
+				_ = c.core.CoordinationV1().Leases(namespace).Delete(t.Context(), "tenure-operator", metav1.DeleteOptions{})
+				running = append(running, c.start(harness.Built(t, "tenure-operator"), "--namespace", namespace))
+			}
+			// Lives grow, so that the work ends on any machine.
+			life += life / 4
+			for _, kill := range running {
+				<-time.After(time.Duration(random.Int64N(int64(life))))
+				kill()
+				kills++
+			}
+			if said := c.sh("%s", script); said != want {
+				return fmt.Errorf("want %q, got %q", want, said)
+			}
+			return nil
+		})
+	}
+	const reasons = `kubectl get tenants -o jsonpath='{range .items[*]}is {..observedGeneration} {..reason}{"\n"}{end}' | sort -u`
+	applyAll := func(more string) {
+		var documents strings.Builder
+		for number := range tenants {
+			spec := fmt.Sprintf("deletionPolicy: %s, credentials: {mountPath: %s/t%d}, %s", []string{"Keep", "Delete"}[number%2], c.dir, number, more)
+			documents.WriteString(object("Tenant", fmt.Sprint("t", number), spec))
+		}
+		c.apply(documents.String())
+	}
+
+	applyAll("limits: {leases: 500}, labels: {plan: trial}")
+	killUntil("is 1 Active", reasons)
+	created, inEast := c.stored(), 0
+	harness.Equal(t, "tenants", len(created), tenants)
+	hosted := must(strconv.Atoi(cmp.Or(os.Getenv("TENURE_HOSTED"), "2")))
+	for name, tenant := range created {
+		inEast += strings.Count(tenant.Cell, "east")
+		c.put(c.etcd(name), "own/"+name)
+		if hosted--; hosted >= 0 {
+			apiserver := c.startApiserver(c.mount(name)...)
+			c.sh("%s create configmap the-same", apiserver.kubectl())
+			apiserver.kill()
+		}
+	}
+	if inEast == 0 || inEast == tenants {
+		t.Errorf("%d tenants are in one of two cells", inEast)
+	}
+
+	secrets := c.field("secrets", "..resourceVersion")
+	applyAll("limits: {storedBytes: 1.5Gi, watchers: none}, state: ReadOnly")
+	killUntil("is 2 ReadOnly", reasons)
+	harness.Equal(t, "versions of the Secrets", c.field("secrets", "..resourceVersion"), secrets)
+	changed := c.stored()
+	for name, want := range created {
+		want.State, want.Limits = "read-only", map[string]int64{"stored_bytes": 3 << 29, "watchers": 0}
+		delete(want.Labels, "plan")
+		harness.Equal(t, name, fmt.Sprint(changed[name]), fmt.Sprint(want))
+		harness.Equal(t, "keys", c.keys(c.etcd(name), "own/"), "own/"+name)
+	}
+
+	c.sh("kubectl delete tenants --all --wait=false")
+	killUntil("", "kubectl get tenants -o name")
+	left := c.stored()
+	harness.Equal(t, "kept tenants", len(left), tenants/2)
+	for number := 0; number < tenants; number += 2 {
+		name := fmt.Sprint("t", number)
+		harness.Equal(t, name, fmt.Sprint(left[name]), fmt.Sprint(changed[name]))
+	}
+	c.await("", "kubectl get secrets -o name")
+	t.Logf("%d kills; %d tenants in one cell and %d in the other", kills, inEast, tenants-inEast)
+
+	// An object of an earlier one's name gets its data only by asking for it.
+	c.sh("kubectl -n one delete leases --all")
+	c.start(harness.Built(t, "tenure-operator"), "--namespace", "one")
+	c.tenant("t0", "cell: "+left["t0"].Cell, "Active")
+	harness.Equal(t, "keys of the new t0", c.keys(c.etcd("t0"), ""), "")
+	c.tenant("again", fmt.Sprintf("cell: %s, source: {nameInCell: %s}", left["t0"].Cell, left["t0"].Name), "Active")
+	harness.Equal(t, "keys of the copy", c.keys(c.etcd("again"), "own/"), "own/t0")
+}

@@ -1,0 +1,159 @@
+package platform
+
+import (
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"tenure.dev/tests/harness"
+)
+
+// dataStore is what Kamaji reads from a DataStore. What it does with that is in clastix/kamaji:
+// internal/datastore, internal/crypto and internal/builders/controlplane.
+type dataStore struct {
+	endpoints []string
+	caPEM     string
+	ca        *x509.Certificate
+	caKey     *rsa.PrivateKey
+	root      *clientv3.Client
+}
+
+func (c *cluster) dataStore(name string) dataStore {
+	object := "datastore/" + name
+	content := func(path string) string {
+		at := strings.Fields(c.field(object, ".spec.tlsConfig."+path+`.secretReference['\''namespace'\'','\''name'\'','\''keyPath'\'']`))
+		return must(c.secret(at[0], at[1]))[at[2]]
+	}
+	first := func(text string) []byte {
+		block, _ := pem.Decode([]byte(text))
+		return block.Bytes
+	}
+	harness.Equal(c.t, "driver", c.field(object, ".spec.driver"), "etcd")
+	s := dataStore{endpoints: strings.Fields(c.field(object, ".spec.endpoints[*]")), caPEM: content("certificateAuthority.certificate")}
+	s.ca = must(x509.ParseCertificate(first(s.caPEM)))
+	s.caKey = must(x509.ParsePKCS1PrivateKey(first(content("certificateAuthority.privateKey"))))
+	s.root = c.dial(s.endpoints, s.caPEM, content("clientCertificate.certificate"), content("clientCertificate.privateKey"))
+	return s
+}
+
+// sign returns a certificate of Kamaji's kind, which has no URIs, and its key.
+func (s dataStore) sign(user string, uris ...*url.URL) (string, string) {
+	key := must(rsa.GenerateKey(rand.Reader, 2048))
+	der := must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		Subject:   pkix.Name{CommonName: user, Organization: []string{"system:masters"}},
+		NotBefore: time.Now(), NotAfter: time.Now().AddDate(10, 0, 0),
+		KeyUsage: x509.KeyUsageDigitalSignature, SubjectKeyId: []byte{1, 2, 3, 4, 6}, URIs: uris,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageCodeSigning},
+	}, s.ca, key.Public(), s.caKey))
+	text := func(kind string, der []byte) string {
+		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+	}
+	return text("CERTIFICATE", der), text("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(key))
+}
+
+// isLetIn returns whether a port of the first member speaks to a certificate of the DataStore's CA.
+func (s dataStore) isLetIn(port string, uris ...*url.URL) bool {
+	certificate, key := s.sign("root", uris...)
+	config := tlsOf(s.caPEM, certificate, key)
+	config.NextProtos = []string{"h2"}
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &config.Certificates[0], nil }
+	conn, err := tls.Dial("tcp", strings.Replace(s.endpoints[0], ":2379", port, 1), config)
+	if err == nil {
+		defer conn.Close()
+		_, _ = conn.Write([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
+		_, err = conn.Read(make([]byte, 1))
+	}
+	return err == nil || !strings.Contains(err.Error(), "remote error: tls")
+}
+
+// schema is user, role and prefix of both control planes, so only their tenants keep them apart.
+const schema = "default_cluster"
+
+func errorOf[T any](_ T, err error) error { return err }
+
+// startControlPlane does what Kamaji does for a new TenantControlPlane.
+func (c *cluster) startControlPlane(s dataStore, rangeEnd string) *apiserver {
+	ctx, dir := harness.Context(c.t), c.t.TempDir()
+	harness.Must(c.t, errorOf(s.root.AuthStatus(ctx)))
+	harness.Equal(c.t, "user", errorOf(s.root.UserGet(ctx, schema)), rpctypes.ErrUserNotFound)
+	harness.Equal(c.t, "role", errorOf(s.root.RoleGet(ctx, schema)), rpctypes.ErrRoleNotFound)
+	certificate, key := s.sign(schema)
+	harness.Must(c.t, errors.Join(
+		errorOf(s.root.UserAddWithOptions(ctx, schema, "unused", &clientv3.UserAddOptions{NoPassword: true})),
+		errorOf(s.root.RoleAdd(ctx, schema)),
+		errorOf(s.root.RoleGrantPermission(ctx, schema, "/"+schema+"/", rangeEnd, clientv3.PermissionType(clientv3.PermReadWrite))),
+		errorOf(s.root.UserGrantRole(ctx, schema, schema)),
+		writeFiles(dir, map[string]string{"ca.crt": s.caPEM, "server.crt": certificate, "server.key": key}),
+	))
+	harness.Equal(c.t, "roles", fmt.Sprint(must(s.root.UserGet(ctx, schema)).Roles), "["+schema+"]")
+	return c.startApiserver("--etcd-compaction-interval=0", "--etcd-prefix=/"+schema,
+		"--etcd-servers=https://"+strings.Join(s.endpoints, ",https://"),
+		"--etcd-cafile="+dir+"/ca.crt", "--etcd-certfile="+dir+"/server.crt", "--etcd-keyfile="+dir+"/server.key")
+}
+
+func kamaji(c *cluster) {
+	c.apply(standIn("kamaji.clastix.io", "v1alpha1", "DataStore", "Cluster"))
+	c.awaitDefinitions()
+	c.tenant("acme", "kamaji: {}, deletionPolicy: Delete", "Active")
+	c.tenant("globex", "kamaji: {dataStoreName: globex}", "Active")
+	c.tenant("namesake", "kamaji: {dataStoreName: globex}", "NameTaken")
+	c.sh("kubectl delete tenant namesake")
+	acme, globex := c.dataStore("default-acme"), c.dataStore("globex")
+	// Older releases of Kamaji end the permitted range with a backslash and a zero.
+	ofAcme, ofGlobex := c.startControlPlane(acme, clientv3.GetPrefixRangeEnd("/"+schema+"/")), c.startControlPlane(globex, `\0`)
+	c.sh("%s create configmap of-acme; %s create configmap of-globex", ofAcme.kubectl(), ofGlobex.kubectl())
+	const maps = "/" + schema + "/configmaps/kube-system/of-"
+	harness.Equal(c.t, "acme's keys", c.keys(acme.root, maps), maps+"acme")
+	harness.Equal(c.t, "globex's keys", c.keys(globex.root, maps), maps+"globex")
+	c.tenant("acme-copy", "source: {tenant: acme}", "Active")
+	harness.Equal(c.t, "the copy's keys", c.keys(c.etcd("acme-copy"), maps), maps+"acme")
+
+	// The key that Kamaji has opens one tenant, whatever it signs.
+	harness.Equal(c.t, "as itself", acme.isLetIn(":2379"), true)
+	harness.Equal(c.t, "as a member", acme.isLetIn(":2380"), false)
+	harness.Equal(c.t, "as an administrator", acme.isLetIn(":2382", must(url.Parse("tenure://admin"))), false)
+	for _, other := range []string{"default", globex.ca.Subject.CommonName, "nobody"} {
+		harness.Equal(c.t, "by the URI of "+other, acme.isLetIn(":2379", must(url.Parse("tenure://tenant/"+other))), false)
+		renamed := acme
+		renamed.ca = &x509.Certificate{Subject: pkix.Name{CommonName: other, OrganizationalUnit: acme.ca.Subject.OrganizationalUnit}}
+		harness.Equal(c.t, "by the issuer of "+other, renamed.isLetIn(":2379"), false)
+	}
+
+	usedBy := func(names string) {
+		c.sh(`kubectl patch datastore default-acme --type=merge -p '{"status": {"usedBy": [%s]}}'`, names)
+	}
+	c.tenant("acme", "kamaji: {historySeconds: 1}, deletionPolicy: Delete", "Active")
+	usedBy(`"default/a", "default/b"`)
+	c.awaitProblem("tenant/acme", "DataStoreShared", "default/b")
+	usedBy(`"default/a"`)
+	c.sh("kubectl delete tenant acme --wait=false")
+	c.awaitProblem("tenant/acme", "DataStoreInUse", "default/a")
+	old := clientv3.WithRev(c.put(acme.root, "a") - 1)
+	harness.Await(c.t, "a compaction", func() bool { return errorOf(acme.root.Get(c.t.Context(), "a", old)) == rpctypes.ErrCompacted })
+
+	// Kamaji deletes a control plane.
+	ofAcme.kill()
+	ctx := harness.Context(c.t)
+	harness.Must(c.t, errors.Join(
+		errorOf(acme.root.RoleDelete(ctx, schema)),
+		errorOf(acme.root.Delete(ctx, "/"+schema+"/", clientv3.WithPrefix())),
+		errorOf(acme.root.UserDelete(ctx, schema)),
+	))
+	harness.Equal(c.t, "acme's keys", c.keys(acme.root, maps), "")
+	usedBy("")
+	c.await("", "kubectl get tenant/acme datastore/default-acme --ignore-not-found")
+	harness.Equal(c.t, "Secrets for Kamaji", strings.Count(c.field("-n tenants secrets", ".items[*].metadata.name"), "kamaji-"), 2)
+	harness.Must(c.t, errorOf(globex.root.UserGet(ctx, schema)))
+	c.sh("%s delete configmap of-globex", ofGlobex.kubectl())
+}

@@ -1,0 +1,176 @@
+package platform
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"tenure.dev/tests/harness"
+)
+
+// install installs the chart in a namespace that allows only restricted pods.
+func (c *cluster) install(namespace, values string) {
+	c.t.Helper()
+	c.sh(`kubectl create namespace %s
+		kubectl label namespace %[1]s pod-security.kubernetes.io/enforce=restricted
+		helm install tenure deploy/helm/tenure -n %[1]s --set operator.resyncSeconds=2,%s`, namespace, values)
+}
+
+// externalCell starts a cell of one member, and tells tenurectl and the operators in these
+// namespaces of it. The Secret's files have Windows' line ends.
+func (c *cluster) externalCell(name string, namespaces ...string) (kill func()) {
+	c.t.Helper()
+	address := addressOf(name + "." + namespaces[0])
+	kill = c.start("bash", "-c", "exec "+c.sh(`tenurectl cell init --out ~/%s --member %[1]s=%s`, name, address))
+	c.await("", `cd ~/%s; tenurectl cell add %[1]s --endpoint https://%s:2382 --cacert ca.crt --cert admin.crt --key admin.key >&2`, name, address)
+	for _, namespace := range namespaces {
+		c.sh(`cd ~/%s; crlf() { sed 's/$/\r/' $1; }; kubectl -n %s create secret generic %[1]s \
+			--from-file=ca.crt=<(crlf ca.crt) --from-file=tls.crt=<(crlf admin.crt) --from-file=tls.key=<(crlf admin.key)`, name, namespace)
+	}
+	c.apply(object("Cell", name, fmt.Sprintf(`external: {endpoints: ["https://%s:2382/"], secretName: %s}`, address, name)))
+	return kill
+}
+
+// object returns a YAML document.
+func object(kind, name, spec string) string {
+	return fmt.Sprintf("---\napiVersion: tenure.dev/v1alpha1\nkind: %s\nmetadata: {name: %s}\nspec: {%s}\n", kind, name, spec)
+}
+
+func applying(documents string) string { return "kubectl apply -f - <<'END'\n" + documents + "\nEND" }
+
+func (c *cluster) apply(documents string) {
+	c.t.Helper()
+	c.sh("%s", applying(documents))
+}
+
+// tenant applies a Tenant, and waits until Ready has this reason.
+func (c *cluster) tenant(name, spec, reason string) {
+	c.t.Helper()
+	c.apply(object("Tenant", name, spec))
+	c.awaitReason("tenant/"+name, "Ready", reason)
+}
+
+func (c *cluster) field(object, path string) string {
+	c.t.Helper()
+	return c.sh(`kubectl get %s -o jsonpath='{%s}'`, object, path)
+}
+
+// awaitReason waits for a condition that tells of the object's present spec.
+func (c *cluster) awaitReason(object, condition, reason string) {
+	c.t.Helper()
+	c.await(c.field(object, ".metadata.generation")+" "+reason,
+		`kubectl get %s -o jsonpath='{range .status.conditions[?(@.type=="%s")]}{.observedGeneration} {.reason}{end}'`, object, condition)
+}
+
+// awaitProblem waits until the condition Ready and a warning tell of a problem in these words.
+func (c *cluster) awaitProblem(object, reason, words string) {
+	c.t.Helper()
+	c.awaitReason(object, "Ready", reason)
+	c.await("", `kubectl get %s -o jsonpath='{.status.conditions[?(@.status=="False")].message}' | grep -F -- %q >&2`, object, words)
+	c.await("", `kubectl get events -A --field-selector involvedObject.uid=%s,type=Warning | grep %s >&2`, c.field(object, ".metadata.uid"), reason)
+}
+
+// mount writes a Tenant's Secret into a directory of the Tenant's name, and returns its flags.
+func (c *cluster) mount(tenant string) []string {
+	files := must(c.secret("default", tenant+"-etcd"))
+	harness.Must(c.t, writeFiles(c.dir+"/"+tenant, files))
+	return strings.Fields(files["apiserver-flags"])
+}
+
+// etcd returns a client with a Tenant's Secret.
+func (c *cluster) etcd(tenant string) *clientv3.Client {
+	return c.dialWith(must(c.secret("default", tenant+"-etcd")))
+}
+
+func (c *cluster) dialWith(files map[string]string) *clientv3.Client {
+	return c.dial(strings.Split(files["endpoints"], ","), files["ca.crt"], files["tls.crt"], files["tls.key"])
+}
+
+func (c *cluster) dial(endpoints []string, ca, certificate, key string) *clientv3.Client {
+	client := must(clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: tlsOf(ca, certificate, key), Logger: zap.NewNop()}))
+	c.t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+func tlsOf(ca, certificate, key string) *tls.Config {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(ca))
+	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{must(tls.X509KeyPair([]byte(certificate), []byte(key)))}}
+}
+
+// put writes a key, and returns the revision.
+func (c *cluster) put(client *clientv3.Client, key string) int64 {
+	c.t.Helper()
+	answer, err := client.Put(harness.Context(c.t), key, "value")
+	harness.Must(c.t, err)
+	return answer.Header.Revision
+}
+
+// keys returns all keys with a prefix, with spaces between them.
+func (c *cluster) keys(client *clientv3.Client, prefix string) string {
+	c.t.Helper()
+	answer, err := client.Get(harness.Context(c.t), prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	harness.Must(c.t, err)
+	var keys []string
+	for _, kv := range answer.Kvs {
+		keys = append(keys, string(kv.Key))
+	}
+	return strings.Join(keys, " ")
+}
+
+// total sums the metrics whose lines begin with a pattern.
+func total(metrics, pattern string) (sum int) {
+	for _, line := range regexp.MustCompile(`(?m)^`+pattern+`.* (\d+)$`).FindAllStringSubmatch(metrics, -1) {
+		sum += must(strconv.Atoi(line[1]))
+	}
+	return sum
+}
+
+// leader returns the pod of the operator that leads.
+func (c *cluster) leader(namespace string) string {
+	pod, _, _ := strings.Cut(c.field("-n "+namespace+" lease/tenure-operator", ".spec.holderIdentity"), "_")
+	return pod
+}
+
+// awaitLooks waits until the operator has looked at objects of a kind so many more times.
+func (c *cluster) awaitLooks(namespace, kind string, more int) {
+	c.t.Helper()
+	looks := func() int {
+		metrics, _ := fetch("http://" + addressOf(c.leader(namespace)+"."+namespace) + ":8080/metrics")
+		return total(metrics, `tenure_operator_reconciles_total\{kind="`+kind)
+	}
+	want := looks() + more
+	c.eventually(func() error {
+		if now := looks(); now < want {
+			return fmt.Errorf("%d of %d looks", now, want)
+		}
+		return nil
+	})
+}
+
+// standIn returns the CRD of a program that the tests do not run.
+func standIn(group, version, kind, scope string) string {
+	return fmt.Sprintf(`---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: %[5]ss.%[1]s}
+spec:
+  group: %[1]s
+  scope: %[4]s
+  names: {kind: %[3]s, plural: %[5]ss}
+  versions:
+    - {name: %[2]s, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+`, group, version, kind, scope, strings.ToLower(kind))
+}
+
+// awaitDefinitions waits until all CRDs are served.
+func (c *cluster) awaitDefinitions() {
+	c.t.Helper()
+	c.await("", `kubectl wait crd --all --for=condition=Established >&2`)
+}

@@ -1,0 +1,190 @@
+package platform
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"tenure.dev/tests/harness"
+)
+
+// TestTenants runs the chart's operator with its roles. The cell main is managed and has a backup
+// in an S3 server.
+func TestTenants(t *testing.T) {
+	c, store := startCluster(t).startKubelet(), harness.FreeAddress(t)
+	c.sh("mkdir -p ~/buckets/backups")
+	c.start(harness.Tool(t, "versitygw"), "--access", "tenure", "--secret", "secret", "--port", store, "posix", c.dir+"/buckets")
+	c.install("tenants", "cell.managed.members=1 --set=cell.managed.backup.{url=s3://backups/main,keySecretName=key,credentialsSecretName=s3}")
+	c.sh(`kubectl -n tenants create secret generic key --from-literal=key=$(openssl rand -hex 32)
+		kubectl -n tenants create secret generic s3 \
+		  --from-literal=AWS_{ACCESS_KEY_ID=tenure,SECRET_ACCESS_KEY=secret,REGION=us-east-1,ALLOW_HTTP=true,ENDPOINT=http://%s}`, store)
+	c.awaitReason("cell/main", "Ready", "Serving")
+	harness.Must(t, writeFiles(c.dir, must(c.secret("tenants", "tenure-main-admin"))))
+	c.sh(`cd; tenurectl cell add main --endpoint https://tenure-main-0.tenure-main-members.tenants.svc:2382 --cacert ca.crt --cert tls.crt --key tls.key`)
+
+	t.Run("Renewal", func(t *testing.T) { renewal(c.on(t)) })
+	t.Run("Sources", func(t *testing.T) { sources(c.on(t)) })
+	t.Run("BadObjects", func(t *testing.T) { badObjects(c.on(t)) })
+	t.Run("Kamaji", func(t *testing.T) { kamaji(c.on(t)) })
+	t.Run("ChangesByHand", func(t *testing.T) { changesByHand(c.on(t)) })
+	t.Run("OtherCell", func(t *testing.T) { otherCell(c.on(t)) })
+	harness.Equal(t, "restarts of the operators", c.field("-n tenants pods -l tenure.dev/admin", "..restartCount"), "0 0")
+}
+
+// renewal makes a kube-apiserver connect again when only a renewed certificate lets it in.
+func renewal(c *cluster) {
+	spec := "credentials: {mountPath: " + c.dir + "/brief"
+	c.tenant("brief", spec+"}", "Active")
+	hosted := c.startApiserver(c.mount("brief")...)
+	certificate := func() *x509.Certificate {
+		files := must(c.secret("default", "brief-etcd"))
+		return tlsOf("", files["tls.crt"], files["tls.key"]).Certificates[0].Leaf
+	}
+	original := certificate()
+	spec += ", expirationSeconds: 15}"
+	c.tenant("brief", spec, "Active")
+	serials := map[string]bool{}
+	c.eventually(func() error {
+		c.mount("brief")
+		if serials[certificate().SerialNumber.String()] = true; len(serials) < 3 {
+			return errors.New("the certificate is not renewed")
+		}
+		return nil
+	})
+	c.sh("tenurectl tenant revoke %s --serial %x", c.field("tenant/brief", ".status.nameInCell"), original.SerialNumber.Bytes())
+	c.tenant("brief", spec+", state: Suspended", "Suspended")
+	c.tenant("brief", spec, "Active")
+	c.eventually(func() error {
+		c.mount("brief")
+		_, err := c.try("%s --request-timeout=3s create configmap after-$RANDOM", hosted.kubectl())
+		return err
+	})
+}
+
+func sources(c *cluster) {
+	c.tenant("source", "deletionPolicy: Delete", "Active")
+	source, name := c.etcd("source"), c.field("tenant/source", ".status.nameInCell")
+	first := c.put(source, "a")
+	// More than one call of a restore takes.
+	for range 12 {
+		_, err := source.Put(harness.Context(c.t), "b", strings.Repeat("x", 1<<20))
+		harness.Must(c.t, err)
+	}
+	c.await("", "tenurectl backup verify %s >&2", name)
+	moment := time.Now().Add(2 * time.Second).Format(time.RFC3339)
+	copied := func(name, source, want string) {
+		c.tenant(name, "source: {"+source+"}", "Active")
+		harness.Equal(c.t, "keys of "+name, c.keys(c.etcd(name), ""), want)
+	}
+	copied("restored", "tenant: source, time: '"+moment+"'", "a b")
+	c.put(source, "c")
+	copied("clone", "tenant: source", "a b c")
+	copied("early", fmt.Sprint("tenant: source, revision: ", first), "a")
+
+	// Another namespace gets the data in neither way.
+	ofBackup := "nameInCell: " + name + ", time: '" + moment + "'"
+	c.sh("kubectl create namespace other")
+	for thief, source := range map[string]string{"by-clone": "nameInCell: " + name, "by-backup": ofBackup} {
+		c.apply(object("Tenant", thief+", namespace: other", "labels: {tenure.dev/namespace: default}, source: {"+source+"}"))
+		c.awaitProblem("-n other tenant/"+thief, "SourceNotFound", "tenure.dev/namespace=other")
+	}
+	c.sh("kubectl -n other delete tenants --all; kubectl delete tenant source")
+	copied("undeleted", ofBackup, "a b")
+}
+
+func badObjects(c *cluster) {
+	c.sh("kubectl create secret generic theirs --from-literal=a=b")
+	theirs := c.field("secret/theirs", ".metadata.resourceVersion")
+	longest := strings.Repeat("a.", 120) + "a"
+	c.tenant(longest, "credentials: {secretName: first}", "Active")
+	cases := [][3]string{
+		{"limits: {storedBytes: 1Ki, requestBytes: 1Mi}", "InvalidLimits", "cannot hold"},
+		{"limits: {storedBytes: 99999999999Ti}", "InvalidLimits", "limits.storedBytes"},
+		{"cell: nowhere", "CellNotFound", "nowhere"},
+		{"cellSelector: {matchLabels: {zone: moon}}", "NoCell", "no Cell matches"},
+		{"cellSelector: {matchExpressions: [{key: a, operator: Like}]}", "NoCell", "cellSelector"},
+		{`labels: {a: "b\n"}`, "CellRefused", "labels"},
+		{"credentials: {secretName: theirs}", "NameTaken", "Secret theirs"},
+		{"credentials: {secretName: first}", "NameTaken", "Secret first"},
+		{"source: {tenant: nobody}", "SourceNotFound", "nobody"},
+		{"source: {nameInCell: default}", "SourceNotFound", "default"},
+		{"source: {nameInCell: nobody, time: '2020-01-01T00:00:00+01:00'}", "SourceNotFound", "nobody"},
+		{"source: {tenant: " + longest + ", revision: 99}", "CellRefused", "revision"},
+		{"kamaji: {}", "KamajiNotFound", "install Kamaji"},
+	}
+	for number, bad := range cases {
+		c.apply(object("Tenant", fmt.Sprint("bad", number), "deletionPolicy: Delete, "+bad[0]))
+		c.awaitProblem(fmt.Sprint("tenant/bad", number), bad[1], bad[2])
+	}
+	c.tenant("bad0", "limits: {storedBytes: 100}", "Active")
+	if _, err := c.etcd("bad0").Put(harness.Context(c.t), "a", strings.Repeat("x", 500)); err == nil {
+		c.t.Error("the limit does not hold")
+	}
+	c.awaitProblem("tenant/bad0", "Alarm", "NOSPACE")
+	c.sh("kubectl delete tenant bad{0..%d}", len(cases)-1)
+	harness.Equal(c.t, "version of their Secret", c.field("secret/theirs", ".metadata.resourceVersion"), theirs)
+
+	c.apply(object("Cell", "bad", `external: {endpoints: ["https://`+harness.FreeAddress(c.t)+`"], secretName: bad}`))
+	c.awaitProblem("cell/bad", "SecretNotFound", "tenants/bad")
+	c.sh("kubectl -n tenants create secret generic bad --from-literal={ca.crt,tls.crt,tls.key}=text")
+	c.awaitProblem("cell/bad", "InvalidSecret", "tls.key")
+	c.sh("kubectl delete cell bad")
+}
+
+func changesByHand(c *cluster) {
+	c.tenant("handled", "limits: {leases: 7}", "Active")
+	name, want := c.field("tenant/handled", ".status.nameInCell"), fmt.Sprint(c.stored()["handled"])
+	c.sh("tenurectl tenant limits %s --leases 9 --watchers 5; tenurectl tenant suspend %[1]s", name)
+	harness.Await(c.t, "the spec's settings", func() bool { return fmt.Sprint(c.stored()["handled"]) == want })
+	c.await("", "kubectl events --for tenant/handled | grep Reverted >&2")
+
+	for _, damage := range []string{
+		"tenurectl tenant revoke " + name + " --all",
+		"tenurectl tenant revoke " + name + " --serial $(openssl x509 -in ~/handled/tls.crt -noout -serial | cut -d= -f2)",
+		"kubectl delete secret handled-etcd",
+		`kubectl patch secret handled-etcd -p '{"stringData": {"tls.key": "torn"}}'`,
+	} {
+		c.mount("handled")
+		c.sh("%s", damage)
+		c.await("", `now=$(kubectl get secret handled-etcd -o jsonpath='{.data.tls\.crt}'); [ $now != $(base64 -w0 ~/handled/tls.crt) ]`)
+		c.put(c.etcd("handled"), "a")
+	}
+	c.await("1 5", "kubectl get tenant handled -o jsonpath='{.status.usage.keys} {.status.usage.revision}'")
+
+	c.sh("tenurectl tenant trusted-ca %s --file ~/ca.crt", name)
+	c.awaitProblem("tenant/handled", "ForeignCa", "--of-cell")
+	c.sh("tenurectl tenant delete %s --yes", name)
+	c.awaitProblem("tenant/handled", "Lost", name)
+	c.sh("tenurectl tenant create %s", name)
+	c.awaitReason("tenant/handled", "Ready", "Active")
+	c.put(c.etcd("handled"), "a")
+}
+
+// otherCell follows a tenant to a cell that is then lost.
+func otherCell(c *cluster) {
+	kill := c.externalCell("far", "tenants")
+	c.sh("kubectl label cell far zone=far")
+	c.tenant("placed", "cellSelector: {matchLabels: {zone: far}}", "Active")
+	harness.Equal(c.t, "cell", c.field("tenant/placed", ".status.cell"), "far")
+
+	c.tenant("mover", "cell: main", "Active")
+	c.put(c.etcd("mover"), "a")
+	c.tenant("mover", "cell: far", "NotMoved")
+	c.tenant("mover", "cell: main", "Active")
+	c.sh("tenurectl tenant move %s --to-cell far", c.field("tenant/mover", ".status.nameInCell"))
+	c.awaitProblem("tenant/mover", "Moved", "spec.cell")
+	c.tenant("mover", "cell: far, deletionPolicy: Delete", "Active")
+	harness.Equal(c.t, "keys", c.keys(c.etcd("mover"), ""), "a")
+
+	c.sh("kubectl delete cell far --wait=false")
+	c.awaitProblem("cell/far", "CellInUse", "default/mover")
+	kill()
+	c.awaitProblem("tenant/mover", "CellUnreachable", "Cell far")
+	c.sh("kubectl delete tenant placed; kubectl delete tenant mover --wait=false")
+	c.awaitProblem("tenant/mover", "CellUnreachable", "deletionPolicy Keep")
+	c.apply(object("Tenant", "mover", "cell: far, deletionPolicy: Keep"))
+	c.await("", "kubectl get cell/far tenant/mover --ignore-not-found")
+}
