@@ -5,8 +5,8 @@
 
 CACHE ?= $(or $(TENURE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tenure)
 export CARGO_TARGET_DIR ?= $(CACHE)/target
-# The real programs that the Go tests run: etcd, etcdctl, kube-apiserver, kubectl and an S3 server.
-# The modules in tests/ set the versions of the first four.
+# The real programs that the Go tests run: those of etcd and Kubernetes, helm and an S3 server.
+# The modules in tests/ set the versions of etcd and Kubernetes.
 export TENURE_TOOLS = $(CACHE)/bin
 export TENURED = $(CARGO_TARGET_DIR)/release/tenured
 # RocksDB is built once and by itself (storage/rocksdb.sh). Each version of it, and each change of
@@ -20,11 +20,12 @@ FUZZ_SECONDS ?= 600
 KUBERNETES = $(shell sed -n 's|.*k8s.io/kubernetes \(v[0-9.]*\).*|\1|p' tests/apiserver/go.mod)
 KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
-.PHONY: run next build programs test test-rust test-go test-etcd test-faults test-systemd test-moments test-clients test-sources test-apiserver tools lint fuzz sim bench bench-transfers bench-smoke etcd needs needs-go needs-fuzz
+.PHONY: run next build env dist manifests helm test-operator test-packages test-install needs-container needs-linters programs test test-rust test-go test-etcd test-faults test-systemd test-moments test-clients test-sources test-apiserver tools lint fuzz sim bench bench-transfers bench-smoke etcd needs needs-go needs-fuzz
 
-# Builds tenured and serves the tenant `default` on 127.0.0.1:2379, with its data in
+# Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
 # ./default.tenure. ARGS has flags: make run ARGS="--name m1".
-run: build
+run: $(ROCKSDB_LIB_DIR)/librocksdb.a
+	cargo build --release --locked --bins -p tenure-etcd-shim -p tenure-provisioner
 	@$(MAKE) -s --no-print-directory next
 	exec $(TENURED) $(ARGS)
 
@@ -40,8 +41,21 @@ next:
 build: $(ROCKSDB_LIB_DIR)/librocksdb.a
 	cargo build --release --locked --workspace
 
-# All tests but test-faults, test-moments, test-clients, test-sources and test-systemd. Tests of
-# whole servers run real processes.
+# Prints the variables with which plain cargo uses the RocksDB of this Makefile.
+env:
+	@$(MAKE) -s $(ROCKSDB_LIB_DIR)/librocksdb.a >&2
+	@echo "export ROCKSDB_LIB_DIR='$(ROCKSDB_LIB_DIR)' ROCKSDB_STATIC=1"
+
+# Makes a tarball, a Debian package, an OCI image and the chart in DIST.
+DIST ?= dist
+dist: $(ROCKSDB_LIB_DIR)/librocksdb.a
+	CARGO_TARGET_DIR=$(abspath $(CACHE))/dist-target packaging/dist.sh $(DIST)
+
+# Generates the CRDs from the operator's types, and its kustomization from the chart.
+manifests: programs helm
+	PATH=$(dir $(TENURED)):$(TENURE_TOOLS):$$PATH packaging/manifests.sh deploy/kubernetes/operator
+
+# The tests of CI; docs/development.md lists the others. Tests of whole servers run real processes.
 test: test-rust test-go
 
 # Builds tenured as `test-rust` does, with the features that the dependencies of tests turn on. So
@@ -53,7 +67,7 @@ test-rust: $(ROCKSDB_LIB_DIR)/librocksdb.a
 	cargo test --release --locked --workspace
 
 # Tests in Go, with etcd's own clients and with Kubernetes.
-test-go: test-etcd test-apiserver
+test-go: test-etcd test-apiserver test-operator
 
 test-etcd: programs tools
 	cd tests/etcd && go vet ./... && go test -count=1 -v -timeout 30m ./client ./dropin ./etcdctl ./history ./pages ./restore
@@ -66,10 +80,20 @@ test-faults: programs tools
 
 # Tests the unit of deploy/systemd in a container with its own systemd. It needs root, debootstrap
 # and systemd-nspawn, so `test` does not include it.
-test-systemd: build
-	@command -v debootstrap >/dev/null && command -v systemd-nspawn >/dev/null \
-	  || { echo "tenure: install debootstrap and systemd-container first" >&2; exit 1; }
+test-systemd: needs-container build
 	./tests/systemd/run.sh $(TENURED) $(dir $(TENURED))tenurectl
+
+# Installs the packages of the commit BEFORE in such a container, and upgrades them to this one's.
+BEFORE ?= HEAD~1
+test-packages: needs-container dist
+	@for tool in umoci skopeo docker-registry; do command -v $$tool >/dev/null || { echo "tenure: install $$tool first" >&2; exit 1; }; done
+	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $$(git rev-parse $(BEFORE))
+	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE))
+	tests/systemd/packages.sh $(DIST) $(CACHE)/before/dist
+
+# Installs the programs with `cargo install --git`, and builds a program with a git dependency.
+test-install:
+	CARGO_TARGET_DIR=$(abspath $(CACHE))/install-target tests/install.sh
 
 # Restores a tenant as it was at 50 random moments of an hour. TENURE_MOMENTS_SECONDS is that hour.
 test-moments: programs tools
@@ -87,17 +111,24 @@ test-sources: programs tools
 	tests/etcd/restore/sources.sh
 
 test-apiserver: programs tools
-	cd tests/apiserver && go vet ./... && go test -count=1 -v -timeout 30m ./...
+	cd tests/apiserver && go vet ./... && go test -count=1 -v -timeout 30m .
+
+# Runs the operator and the chart in a Kubernetes whose pods are processes. TENURE_HOSTED sets how
+# many of 50 Secrets start a kube-apiserver.
+test-operator: programs tools
+	cd tests/apiserver && go test -count=1 -v -timeout 40m -parallel 2 ./platform
 
 # Builds the programs that the Go tests run, and the library that fault tests load between a member
 # and its operating system.
-tools: etcd
+tools: etcd helm
 	cc -shared -fPIC -O2 -Wall -Wextra -Werror -o $(TENURE_TOOLS)/faults.so tests/harness/faults/faults.c -ldl
 	cd tests/etcd && go build -o $(TENURE_TOOLS)/etcdctl go.etcd.io/etcd/etcdctl/v3
 	cd tests/etcd && go build -o $(TENURE_TOOLS)/etcdutl go.etcd.io/etcd/etcdutl/v3
-	cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/kube-apiserver k8s.io/kubernetes/cmd/kube-apiserver
-	cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/kubectl k8s.io/kubernetes/cmd/kubectl
+	cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool
 	GOBIN=$(abspath $(TENURE_TOOLS)) go install github.com/versity/versitygw/cmd/versitygw@v1.8.0
+
+helm: needs-go
+	GOBIN=$(abspath $(TENURE_TOOLS)) go install -ldflags "-s -w" helm.sh/helm/v4/cmd/helm@v4.3.2
 
 etcd: needs-go
 	mkdir -p $(TENURE_TOOLS)
@@ -142,12 +173,15 @@ sim: $(ROCKSDB_LIB_DIR)/librocksdb.a
 
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
-# Checks the format and the lints of all code in Rust and Go, tests included.
-lint: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-go
+# Checks the format and the lints of all code in Rust and Go, tests included, and the scripts
+# for packages.
+lint: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-go needs-linters
 	@cargo clippy --version >/dev/null 2>&1 && cargo fmt --version >/dev/null 2>&1 || rustup component add clippy rustfmt
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
+	shellcheck -x -P SCRIPTDIR -S warning packaging/*.sh packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
+	mypy --strict --cache-dir=/dev/null packaging
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings
 
@@ -165,6 +199,16 @@ needs:
 	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
 	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq g++ make perl libclang-dev; \
 	fi
+
+needs-linters:
+	@if ! shellcheck --version >/dev/null 2>&1 || ! mypy --version >/dev/null 2>&1; then \
+	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
+	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq shellcheck mypy; \
+	fi
+
+needs-container:
+	@command -v debootstrap >/dev/null && command -v systemd-nspawn >/dev/null \
+	  || { echo "tenure: install debootstrap and systemd-container first" >&2; exit 1; }
 
 needs-go:
 	@command -v go >/dev/null || { echo "tenure: install Go 1.26 or newer first (go.dev/dl): the tests build etcd and kube-apiserver" >&2; exit 1; }

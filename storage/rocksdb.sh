@@ -32,6 +32,8 @@ done
 compile=(
   "${CXX:-c++}" -std=c++20 -O3 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
   -I "$rocksdb/rocksdb/include" -I "$rocksdb/rocksdb" -I "$rocksdb" -I "$lz4/liblz4/lib" -I "$zstd/zstd/lib"
+  # Messages name source files. The result must not depend on where those are.
+  "-ffile-prefix-map=$rocksdb=."
   -DNDEBUG -DLZ4 -DZSTD -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -D_GNU_SOURCE -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX
   -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
 )
@@ -40,5 +42,6 @@ jobs=$(($(sed -n 's/^MemAvailable: *\([0-9]*\).*/\1/p' /proc/meminfo) / group_ki
 jobs=$((jobs < 1 ? 1 : jobs < $(nproc) ? jobs : $(nproc)))
 echo "building RocksDB, once: ${#files[@]} files in $groups groups, $jobs at a time"
 (cd "$work" && printf '%s\0' ./*.cc | xargs -0 -n 1 -P "$jobs" "${compile[@]}" -c)
-ar rcs "$work/librocksdb.a" "$work"/*.o
+LC_ALL=C
+ar rcsD "$work/librocksdb.a" "$work"/*.o
 mv "$work/librocksdb.a" "$into"

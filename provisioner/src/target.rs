@@ -1,6 +1,6 @@
 //! The cells that a command acts on: those that the flags choose, and which of them answer.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
@@ -23,7 +23,7 @@ pub(crate) struct Target {
     pub(crate) cell: Option<String>,
     /// A member's admin API in place of a known cell: unix:PATH or https://HOST:PORT. May be
     /// repeated for more members. Default: TENURECTL_ENDPOINT, unless --cell is given; without
-    /// known cells unix:./default.tenure/admin.sock.
+    /// known cells unix:./default.tenure/admin.sock, or else unix:/var/lib/tenure/data/admin.sock.
     #[arg(long, global = true, value_delimiter = ',')]
     pub(crate) endpoint: Vec<String>,
     /// PEM file with the CA certificate of the cell, for https.
@@ -80,7 +80,7 @@ impl Target {
         Ok(match &self.cell {
             Some(name) => vec![known.named(name)?.clone()],
             None if known.cells.is_empty() => {
-                let (name, endpoints) = ("local".to_string(), vec![ENDPOINT_DEFAULT.to_string()]);
+                let (name, endpoints) = ("local".to_string(), vec![local_endpoint()]);
                 vec![Cell { name, endpoints, tls: TlsFiles::default() }]
             }
             None => known.cells,
@@ -140,6 +140,13 @@ impl Target {
     pub(crate) async fn tenant(&self, name: &str) -> anyhow::Result<(Reached, api::Tenant)> {
         Ok(find(self.reached_for(name).await?, name).await?)
     }
+}
+
+/// Returns the socket of the member that was started in this directory, or else that of the
+/// machine's service.
+fn local_endpoint() -> String {
+    let is_service = !Path::new("default.tenure").exists() && Path::new("/var/lib/tenure").exists();
+    if is_service { "unix:/var/lib/tenure/data/admin.sock" } else { ENDPOINT_DEFAULT }.to_string()
 }
 
 /// The result of asking several cells or members.

@@ -6,12 +6,8 @@ set -euo pipefail
 tenured=$1 tenurectl=$2
 here=$(cd "$(dirname "$0")" && pwd)
 deploy=$here/../../deploy/systemd
-work=$(mktemp -d)
-root=$work/root
-trap 'rm -rf "$work"' EXIT
+. "$here/container.sh"
 
-debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,libstdc++6,curl bookworm "$root" > "$work/debootstrap.log" \
-  || { tail -n 5 "$work/debootstrap.log"; exit 1; }
 install -m 0755 "$tenured" "$root/usr/local/bin/tenured"
 install -m 0755 "$tenurectl" "$root/usr/local/bin/tenurectl"
 
@@ -25,21 +21,4 @@ mkdir -p "$root/etc/tenure"
 cp -r "$work/cell/ca.crt" "$work/cell/ca.key" "$work/cell/m1" "$root/etc/tenure/"
 chroot "$root" chown -R tenure /etc/tenure
 
-install -m 0755 "$here/inside.sh" "$root/root/"
-cat > "$root/etc/systemd/system/inside.service" <<'UNIT'
-[Unit]
-After=multi-user.target
-[Service]
-Type=oneshot
-ExecStart=/root/inside.sh
-ExecStopPost=/bin/systemctl --no-block poweroff
-[Install]
-WantedBy=multi-user.target
-UNIT
-chroot "$root" systemctl enable inside 2> "$work/enable.log"
-
-# The container has process groups under a name of its own, and neither the host's bus nor its
-# network.
-timeout 300 systemd-nspawn -q -D "$root" --register=no --keep-unit --private-network -b > "$work/boot.log" 2>&1 || true
-cat "$root/root/said" 2> /dev/null || { tail -n 20 "$work/boot.log"; exit 1; }
-grep -qx 'all as it should be' "$root/root/said"
+run_inside "$here/inside.sh"

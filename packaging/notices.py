@@ -1,0 +1,105 @@
+"""Writes the licences and the CycloneDX SBOM of the programs: notices.py DIRECTORY VERSION."""
+
+import json
+import re
+import subprocess
+import sys
+import tomllib
+from dataclasses import dataclass
+from pathlib import Path
+
+PROGRAMS = ["-p", "tenure-etcd-shim", "-p", "tenure-provisioner", "-p", "tenure-operator"]
+
+# Crates with the sources of a C library. Its version follows the plus in theirs.
+BUNDLES = {
+    "librocksdb-sys": "rocksdb",
+    "lz4-sys": "lz4",
+    "openssl-src": "openssl",
+    "tikv-jemalloc-sys": "jemalloc",
+    "zstd-sys": "zstd",
+}
+
+LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)(?!.*\.(rs|pm|py|sh)$)", re.IGNORECASE)
+
+HEADER = """The programs of Tenure contain the crates below, Rust's standard library (MIT OR Apache-2.0),
+and libstdc++ and libgcc (GPL-3.0-or-later WITH GCC-exception-3.1).
+Where a crate or RocksDB offers several licences, Tenure takes the most permissive one.
+"""
+
+
+@dataclass(frozen=True, order=True)
+class Crate:
+    name: str
+    version: str
+    licence: str
+    authors: str
+    sha256: str
+    directory: Path
+
+
+def cargo(*arguments: str) -> str:
+    return subprocess.check_output(["cargo", *arguments, "--locked"], encoding="utf-8")
+
+
+def linked_crates() -> list[Crate]:
+    """Returns the crates of others that the programs are made of."""
+    tree = cargo("tree", *PROGRAMS, "--edges=normal", "--prefix=none")
+    linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
+    locked = tomllib.loads(Path("Cargo.lock").read_text())["package"]
+    checksums = {(of["name"], of["version"]): of.get("checksum") for of in locked}
+    crates = []
+    for package in json.loads(cargo("metadata", "--format-version=1"))["packages"]:
+        key = (package["name"], package["version"])
+        if package["source"] and (key in linked or package["name"] in BUNDLES):
+            if not package["license"]:
+                sys.exit(f"tenure: the crate {package['name']} names no licence: replace it")
+            licence, authors = re.sub(" */ *", " OR ", package["license"]), ", ".join(package["authors"])
+            crates.append(Crate(*key, licence, authors, checksums[key], Path(package["manifest_path"]).parent))
+    return sorted(crates)
+
+
+def licences(crates: list[Crate]) -> str:
+    """Returns a list of the crates, and each text once with the files that have it."""
+    lines = [HEADER]
+    texts: dict[str, list[str]] = {}
+    for crate in crates:
+        lines.append(f"{crate.name} {crate.version}: {crate.licence}" + (crate.authors and f"; by {crate.authors}"))
+        for path in sorted(crate.directory.rglob("*")):
+            if LICENCE_FILE.match(path.name) and path.is_file():
+                text = path.read_text(encoding="utf-8", errors="replace").strip()
+                texts.setdefault(text, []).append(str(path.relative_to(crate.directory.parent)))
+    for text, paths in texts.items():
+        lines += ["", "=" * 100, *paths, "", text]
+    return "\n".join(lines) + "\n"
+
+
+def component(crate: Crate) -> dict[str, object]:
+    described: dict[str, object] = {
+        "type": "library",
+        "name": crate.name,
+        "version": crate.version,
+        "purl": f"pkg:cargo/{crate.name}@{crate.version.replace('+', '%2B')}",
+        "licenses": [{"expression": crate.licence}],
+        "hashes": [{"alg": "SHA-256", "content": crate.sha256}],
+    }
+    bundled = re.search(r"\+.*?(\d+\.\d+\.\d+)", crate.version)
+    if crate.name in BUNDLES and bundled:
+        described["components"] = [{"type": "library", "name": BUNDLES[crate.name], "version": bundled[1]}]
+    return described
+
+
+def write_notices(directory: Path, version: str) -> None:
+    crates = linked_crates()
+    (directory / "THIRD-PARTY-LICENSES.txt").write_text(licences(crates), encoding="utf-8")
+    sbom = {
+        "bomFormat": "CycloneDX",
+        "specVersion": "1.5",
+        "version": 1,
+        "metadata": {"component": {"type": "application", "name": "tenure", "version": version}},
+        "components": [component(crate) for crate in crates],
+    }
+    (directory / "sbom.cdx.json").write_text(json.dumps(sbom, indent=1) + "\n")
+
+
+if __name__ == "__main__":
+    write_notices(Path(sys.argv[1]), sys.argv[2])
