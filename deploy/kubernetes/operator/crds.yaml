@@ -268,7 +268,9 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: storageClassName is immutable
-                      rule: self.?storageClassName == oldSelf.?storageClassName
+                      rule: >-
+                        has(self.storageClassName) == has(oldSelf.storageClassName) &&
+                        (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                   tolerations:
                     description: Tolerations of the pods.
                     items:
@@ -608,7 +610,9 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: dataStoreName is immutable
-                  rule: self.?dataStoreName == oldSelf.?dataStoreName
+                  rule: >-
+                    has(self.dataStoreName) == has(oldSelf.dataStoreName) &&
+                    (!has(self.dataStoreName) || self.dataStoreName == oldSelf.dataStoreName)
               labels:
                 additionalProperties:
                   type: string
@@ -747,7 +751,9 @@ spec:
             - message: set cell or cellSelector, not both
               rule: "!has(self.cell) || !has(self.cellSelector)"
             - message: source is immutable
-              rule: self.?source == oldSelf.?source
+              rule: >-
+                has(self.source) == has(oldSelf.source) && (!has(self.source) || self.source ==
+                oldSelf.source)
             - message: kamaji cannot be added or removed
               rule: has(self.kamaji) == has(oldSelf.kamaji)
           status:

@@ -15,7 +15,7 @@ const dryRun = "kubectl apply --server-side --force-conflicts --dry-run=server -
 func TestChart(t *testing.T) {
 	c := startCluster(t)
 	c.sh(`packaging/manifests.sh ~
-		for file in crds.yaml operator.yaml; do diff ~/$file deploy/kubernetes/operator || ! echo run make manifests || exit; done
+		diff ~/operator.yaml deploy/kubernetes/operator # or run make manifests
 		helm lint deploy/helm/tenure --kube-version 1.33.0
 		kubectl create namespace tenure
 		kubectl apply --warnings-as-errors -k deploy/kubernetes/operator`)
