@@ -42,6 +42,7 @@ while_serving() {
   kill $!
   wait $!
 }
+echo '127.0.0.1 localhost' > /etc/hosts
 while_serving put /opt/old/tenured --data-dir /srv/data
 while_serving is_kept /opt/new/tenured --data-dir /srv/data
 [ "$(ldd /opt/new/tenure{d,ctl,-operator} | grep -o 'lib[^ ]* =>' | sort -u | xargs)" = 'libc.so.6 => libm.so.6 =>' ]
@@ -50,7 +51,7 @@ echo "the tarball serves, keeps its data, and needs only glibc"
 in_image() {
   mount -t proc proc "/opt/$1/image/rootfs/proc" --mkdir
   mount --rbind /dev "/opt/$1/image/rootfs/dev" --mkdir
-  echo '127.0.0.1 localhost' > "/opt/$1/image/rootfs/etc/hosts"
+  cp /etc/hosts "/opt/$1/image/rootfs/etc"
   exec chroot --userspec 65532:65532 "/opt/$1/image/rootfs" tenured --data-dir /var/lib/tenure/data
 }
 while_serving put in_image old
