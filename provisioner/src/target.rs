@@ -46,7 +46,7 @@ impl Target {
         let path = match &self.config {
             Some(path) => path.clone(),
             None => {
-                let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".config"));
+                let home = || std::env::home_dir().map(|home| home.join(".config"));
                 let base = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
                 base.context("no home directory: say where the file of cells is with --config")?
                     .join("tenure/cells.json")
