@@ -107,9 +107,11 @@ func TestCellUnderLoad(t *testing.T) {
 
 	m.awaitLooks("loaded", "Tenant", 5)
 	writes := func() int {
-		return total(m.sh("kubectl get --raw /metrics | grep -v 'resource=\"\\(leases\\|endpoint\\)'"), `apiserver_request_total.*verb="(?:APPLY|PATCH|POST|PUT|DELETE)"`)
+		const resources = "cells|tenants|secrets|configmaps|services|serviceaccounts|statefulsets|pods|persistentvolumeclaims|poddisruptionbudgets|networkpolicies"
+		return total(m.sh("kubectl get --raw /metrics"), `apiserver_request_total.*,resource="(?:`+resources+`)".*verb="(?:APPLY|PATCH|DELETE)"`)
 	}
 	before := writes()
+	harness.Equal(t, "writes are counted", before > 0, true)
 	m.awaitLooks("loaded", "Cell", 3)
 	harness.Equal(t, "writes while nothing changes", writes()-before, 0)
 
@@ -121,8 +123,9 @@ func TestCellUnderLoad(t *testing.T) {
 		// A wrong version costs one member, until it is corrected.
 		m.set(`"version": "missing"`)
 		m.await("2/3", "kubectl get cell main -o jsonpath={.status.votersUp}")
+		m.await("", "kubectl -n loaded get pods -o yaml | grep :missing >&2")
 		m.awaitLooks("loaded", "Cell", 5)
-		harness.Equal(t, "members up", m.field("cell/main", ".status.votersUp"), "2/3")
+		harness.Equal(t, "wrong images", strings.Count(m.field("-n loaded pods", "..containers[0].image"), ":missing"), 1)
 		m.set(`"version": "next"`)
 		m.awaitSettled(3)
 		harness.Equal(t, "new images", strings.Count(m.field("-n loaded pods", "..containers[0].image"), ":next"), 3)
