@@ -20,7 +20,7 @@ FUZZ_SECONDS ?= 600
 KUBERNETES = $(shell sed -n 's|.*k8s.io/kubernetes \(v[0-9.]*\).*|\1|p' tests/apiserver/go.mod)
 KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
-.PHONY: run next build env dist manifests helm test-operator test-packages test-install needs-container needs-linters programs test test-rust test-go test-etcd test-faults test-systemd test-moments test-clients test-sources test-apiserver tools lint fuzz sim bench bench-transfers bench-smoke etcd needs needs-go needs-fuzz
+.PHONY: run next build env dist manifests helm test-operator test-packages test-install needs-container needs-linters programs test test-rust test-go test-etcd test-faults test-systemd test-moments test-clients test-sources test-apiserver tools etcd-tools kubernetes-tools lint fuzz sim bench bench-transfers bench-smoke etcd needs needs-go needs-fuzz
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
 # ./default.tenure. ARGS has flags: make run ARGS="--name m1".
@@ -56,7 +56,10 @@ manifests: programs helm
 	PATH=$(dir $(TENURED)):$(TENURE_TOOLS):$$PATH packaging/manifests.sh deploy/kubernetes/operator
 
 # The tests of CI; docs/development.md lists the others. Tests of whole servers run real processes.
-test: test-rust test-go
+# The first ones wait much of their time, so Kubernetes is built beside them.
+test:
+	nice -n 19 $(MAKE) kubernetes-tools & $(MAKE) test-rust test-etcd; status=$$?; wait; exit $$status
+	$(MAKE) test-apiserver test-operator
 
 # Builds tenured as `test-rust` does, with the features that the dependencies of tests turn on. So
 # nothing is built twice.
@@ -69,7 +72,7 @@ test-rust: $(ROCKSDB_LIB_DIR)/librocksdb.a
 # Tests in Go, with etcd's own clients and with Kubernetes.
 test-go: test-etcd test-apiserver test-operator
 
-test-etcd: programs tools
+test-etcd: programs etcd-tools
 	cd tests/etcd && go vet ./... && go test -count=1 -v -timeout 30m ./client ./dropin ./etcdctl ./history ./pages ./restore
 	cd tests/etcd && go test -count=1 -v -timeout 30m -parallel 2 -run 'Test(Auto|Max|Member|Move|NoStrict|Planted|PreVote|Quorum|Readyz)' ./cluster
 
@@ -120,11 +123,15 @@ test-operator: programs tools
 
 # Builds the programs that the Go tests run, and the library that fault tests load between a member
 # and its operating system.
-tools: etcd helm
+tools: etcd-tools kubernetes-tools
+
+kubernetes-tools: helm
+	cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool
+
+etcd-tools: etcd
 	cc -shared -fPIC -O2 -Wall -Wextra -Werror -o $(TENURE_TOOLS)/faults.so tests/harness/faults/faults.c -ldl
 	cd tests/etcd && go build -o $(TENURE_TOOLS)/etcdctl go.etcd.io/etcd/etcdctl/v3
 	cd tests/etcd && go build -o $(TENURE_TOOLS)/etcdutl go.etcd.io/etcd/etcdutl/v3
-	cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool
 	GOBIN=$(abspath $(TENURE_TOOLS)) go install github.com/versity/versitygw/cmd/versitygw@v1.8.0
 
 helm: needs-go
