@@ -62,7 +62,8 @@ pub struct Config {
     pub command_bytes_max: usize,
     /// Upper limit on batches that are proposed and under way: not yet on this disk or, with other
     /// voters, not yet committed. While there is one, the next starts only when it is full; at the
-    /// limit none starts. Default 4, range 1–64.
+    /// limit none starts. While the other voters are far, four times as many may be under way, and
+    /// a batch waits only for this disk. Default 4, range 1–64.
     pub inflight_batches_max: usize,
     /// Upper limit on the bytes of commands that are proposed and not yet applied here. At the
     /// limit no batch starts. Default 64 MiB, range 1 KiB–4 GiB.

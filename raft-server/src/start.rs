@@ -193,6 +193,8 @@ pub(crate) fn assemble<S: StateMachine>(
         events,
         next_tick: Instant::now() + Duration::from_millis(config.tick_ms),
         underway: Default::default(),
+        is_far: false,
+        ticked_last_index: 0,
         outbox: Default::default(),
         unsaved: LogWrite::default(),
         conf: Conf::default(),
@@ -201,7 +203,7 @@ pub(crate) fn assemble<S: StateMachine>(
         sending: Sending::default(),
         intakes: Intakes::default(),
         leads_term: None,
-        told_committed: 0,
+        commits: Default::default(),
         disk: DiskWatch::default(),
         snapshots: Snapshots {
             snapshotter: state_machine.snapshotter(),

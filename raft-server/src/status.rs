@@ -1,7 +1,7 @@
 //! The state that a member publishes. Anybody may read it, without a lock. Callers get it as a
 //! [`Status`](crate::Status) (`handle.rs`).
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The leader, as this member knows it. Sent whenever a field changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,6 +31,9 @@ pub(crate) struct StatusCells {
     pub(crate) leader_id: AtomicU64,
     pub(crate) is_leader: AtomicBool,
     pub(crate) commit_index: AtomicU64,
+    /// Index that covers every acknowledged write, if this member leads: the commit index, or a
+    /// later entry that this member has vouched for (`node/commit.rs`).
+    pub(crate) read_point: AtomicU64,
     pub(crate) applied_index: AtomicU64,
     pub(crate) durable_index: AtomicU64,
     pub(crate) last_index: AtomicU64,
@@ -42,4 +45,11 @@ pub(crate) struct StatusCells {
     /// member is then alone in its group and leads it. It has applied everything that an earlier
     /// life of its own, or a member that is gone, may have acknowledged.
     pub(crate) reads_freely: AtomicBool,
+}
+
+impl StatusCells {
+    pub(crate) fn raise_commit_index(&self, index: u64) {
+        self.read_point.fetch_max(index, Ordering::AcqRel);
+        self.commit_index.fetch_max(index, Ordering::AcqRel);
+    }
 }

@@ -105,6 +105,8 @@ impl<R: Send + 'static> Node<R> {
             self.raw.tick();
         }
         self.remind_transferee();
+        self.measure_distance();
+        self.repeat_unreached_reads();
         let (again, timed_out) = {
             let mut reads = self.shared.reads.rounds.lock();
             (reads.on_tick(self.raw.raft.term), reads.timed_out)
@@ -185,6 +187,8 @@ impl<R: Send + 'static> Node<R> {
         self.notice_new_term();
         self.propose_batches();
         self.tell_commit();
+        self.vouch();
+        self.send_read_answers();
         self.begin_read_round();
         self.finish_joint_change();
         self.on_all_ready()?;
@@ -193,6 +197,7 @@ impl<R: Send + 'static> Node<R> {
             self.on_all_ready()?;
         }
         self.flush();
+        self.forget_vouched();
         self.make_snapshot();
         // A read round of a single voter is confirmed at once.
         self.answer_reads(self.shared.status.applied_index.load(Ordering::Acquire));
@@ -223,6 +228,8 @@ impl<R: Send + 'static> Node<R> {
         let leads_term = self.is_leader().then_some(self.raw.raft.term);
         if self.leads_term.is_some() && self.leads_term != leads_term {
             self.underway.clear();
+            self.commits.awaited.clear();
+            self.commits.read_answers.clear();
             self.shared.reads.rounds.lock().forget_members();
             let mut queue = self.shared.queue.lock();
             queue.lanes.retain(|proposal| matches!(proposal.waiter, Waiter::Local(_)));

@@ -36,7 +36,8 @@ impl<R: Send + 'static> Node<R> {
                 // So that the answer depends on the current state.
                 self.publish_read_role();
                 if self.shared.reads.rounds.lock().answers_in_term(message.from, &name).is_some() {
-                    return self.answer_read_requests([(message.from, name)], self.raw.raft.raft_log.committed);
+                    let read_point = self.shared.status.read_point.load(Ordering::Acquire);
+                    return self.answer_read_requests([(message.from, name)], read_point);
                 }
                 // Like a reader, the member joins the next round.
                 return self.shared.reads.rounds.lock().join_member(message.from, name);
@@ -59,6 +60,7 @@ impl<R: Send + 'static> Node<R> {
                     self.shared.metrics.messages_dropped.fetch_add(1, Ordering::Relaxed);
                     return;
                 }
+                return self.step_append(*message);
             }
             MessageType::MsgTimeoutNow if self.lacks_entries() || self.lags_in_applying() => return,
             MessageType::MsgHup

@@ -14,6 +14,9 @@
 //! disks busy. The same rule holds for commands that are forwarded to a leader; they have arrived
 //! when the leader says so.
 //!
+//! Between members that are far from each other, that wait would add a round trip to a write. There
+//! a batch waits only for the leader's disk, and several travel behind each other.
+//!
 //! # Life of an entry with several voters
 //!
 //! 1. The leader proposes a batch ([`propose`]). Another member sends its batch to the leader,
@@ -23,7 +26,8 @@
 //! 3. A follower receives it ([`messages`]) and has it written in the same way. The acknowledgement
 //!    waits until the disk has the entry ([`state::Outbox`]).
 //! 4. With the acknowledgements of a quorum the leader commits the entry. The others learn that
-//!    with the next batch or from a message of its own ([`propose`]).
+//!    with the next batch or from a message of its own. In a group of three, a follower whose
+//!    clients wait need not wait for that ([`commit`]).
 //! 5. On each member, a later `Ready` has the committed entry, and the apply thread is told to
 //!    apply it.
 //!
@@ -46,6 +50,7 @@
 //!
 //! Left out: more than one raft group in a process.
 
+mod commit;
 mod event_loop;
 mod members;
 mod messages;

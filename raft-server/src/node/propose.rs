@@ -2,6 +2,8 @@
 //! leader, batches that it forwards to the leader, and commands that it accepts from members as the
 //! leader. The essay of [`node`](super) says when a batch is due.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::state::Node;
@@ -13,7 +15,28 @@ use crate::proposals::frame::Origin;
 use crate::proposals::waiting::{Proposal, ProposalBatch, Waiter};
 use crate::transport::PeerMessage;
 
+/// Least round trip of a member that is far. Nearer ones answer so soon that waiting for them makes
+/// larger batches at little cost (decision 0020).
+const FAR: Duration = Duration::from_micros(800);
+
+/// Factor for `inflight_batches_max` while the others are far.
+const FAR_BATCHES_FACTOR: usize = 4;
+
+/// Commands that go to a leader that is far without waiting for its answer to those before.
+const FAR_COMMANDS_MAX: u64 = 16;
+
 impl<R: Send + 'static> Node<R> {
+    /// Notes whether batches travel far: to the leader, or from it to all other voters.
+    pub(super) fn measure_distance(&mut self) {
+        let is_far = |id: &u64| self.transport.round_trip(*id).is_some_and(|round_trip| round_trip >= FAR);
+        self.is_far = match self.is_leader() {
+            true => {
+                !self.is_sole_voter() && self.conf.state.voters.iter().all(|id| *id == self.config.id || is_far(id))
+            }
+            false => is_far(&self.raw.raft.leader_id),
+        };
+    }
+
     pub(super) fn propose_batches(&mut self) {
         if self.is_leader() {
             self.forget_arrived();
@@ -27,11 +50,13 @@ impl<R: Send + 'static> Node<R> {
 
     /// Returns the next batch, if one is due.
     pub(super) fn next_batch(&mut self) -> Option<Vec<Proposal<R>>> {
-        let has_room = self.underway.len() < self.config.inflight_batches_max
+        let batches_max = self.config.inflight_batches_max * if self.is_far { FAR_BATCHES_FACTOR } else { 1 };
+        let has_room = self.underway.len() < batches_max
             && self.shared.waiting.bytes() < self.config.inflight_bytes_max as u64
             // During a transfer of leadership raft would drop the batch.
             && self.raw.raft.lead_transferee.is_none();
-        self.shared.queue.lock().next_batch(has_room, !self.underway.is_empty(), &self.config)
+        let is_awaited = |index: &u64| !self.is_far || *index > self.raw.raft.raft_log.persisted;
+        self.shared.queue.lock().next_batch(has_room, self.underway.back().is_some_and(is_awaited), &self.config)
     }
 
     /// Proposes a batch. Returns whether raft accepts proposals.
@@ -58,20 +83,13 @@ impl<R: Send + 'static> Node<R> {
             return false;
         }
         // The new entries carry the commit index to the others.
-        self.told_committed = self.raw.raft.raft_log.committed;
+        self.commits.told_index = self.raw.raft.raft_log.committed;
+        if !self.commits.forwarders.is_empty() {
+            let forwarders = std::mem::take(&mut self.commits.forwarders);
+            self.commits.awaited.push_back((self.raw.raft.raft_log.last_index(), forwarders));
+        }
         self.register(proposals);
         true
-    }
-
-    /// Sends the commit index to the others, unless the next batch has just carried it. Raft itself
-    /// would send it at once: an additional message to each member, and an answer, in the same turn
-    /// as the batch that waited for the commit.
-    pub(super) fn tell_commit(&mut self) {
-        let committed = self.raw.raft.raft_log.committed;
-        if self.is_leader() && committed > self.told_committed {
-            self.told_committed = committed;
-            self.raw.raft.bcast_append();
-        }
     }
 
     /// Registers the callers that wait for the entry that was just appended.
@@ -90,7 +108,8 @@ impl<R: Send + 'static> Node<R> {
         }
         loop {
             let has_room = leader != 0 && self.shared.waiting.bytes() < self.config.inflight_bytes_max as u64;
-            let is_underway = self.sending.acknowledged < self.sending.next;
+            let unanswered = self.sending.next - self.sending.acknowledged;
+            let is_underway = unanswered >= if self.is_far { FAR_COMMANDS_MAX } else { 1 };
             let batch = self.shared.queue.lock().next_batch(has_room, is_underway, &self.config);
             let Some(mut proposals) = batch else { return };
             let abandoned: Vec<_> = proposals.extract_if(.., |proposal| proposal.is_abandoned()).collect();
@@ -125,6 +144,7 @@ impl<R: Send + 'static> Node<R> {
         if !self.is_leader() || message.term != self.raw.raft.term || self.shared.stopping() {
             return;
         }
+        self.commits.forwarders.insert(message.from);
         let (life, paused) = (message.life, self.append_paused());
         // The sender has it proposed again when it applies an entry of a later term.
         let only_in = Some(message.term);

@@ -58,7 +58,7 @@ impl<R: Send + 'static> Node<R> {
     /// another member could know more: a vote in a later term, or a higher commit index.
     pub(super) fn publish_read_role(&mut self) {
         let raft = &self.raw.raft;
-        self.shared.status.commit_index.fetch_max(raft.raft_log.committed, Ordering::AcqRel);
+        self.shared.status.raise_commit_index(raft.raft_log.committed);
         let is_leader = raft.state == StateRole::Leader;
         let of = ReadRoleSource {
             term: raft.term,
@@ -70,13 +70,10 @@ impl<R: Send + 'static> Node<R> {
         if of == self.read_role {
             return;
         }
-        let (own, members, conf) = (self.config.id, raft.prs(), &self.conf.state);
-        // A learner beside a sole voter is no quorum with it.
-        let is_voter = |id: &u64| conf.voters.contains(id) || conf.voters_outgoing.contains(id);
-        let is_quorum = |id: &u64| *id != own && is_voter(id) && members.has_quorum(&[own, *id].into_iter().collect());
         let role = match of {
             ReadRoleSource { term, has_committed: true, .. } => {
-                ReadRole::Answers { term, members: members.iter().map(|(id, _)| *id).filter(is_quorum).collect() }
+                let members = raft.prs().iter().map(|(id, _)| *id);
+                ReadRole::Answers { term, members: members.filter(|id| self.is_quorum_with(*id)).collect() }
             }
             ReadRoleSource { term, leader_id: leader @ 1.., is_leader: false, .. } => ReadRole::Asks { term, leader },
             ReadRoleSource { .. } => ReadRole::None,

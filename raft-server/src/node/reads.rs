@@ -24,8 +24,8 @@ impl<R: Send + 'static> Node<R> {
         // So that the round depends on the current state.
         self.publish_read_role();
         let reads = &self.shared.reads;
-        let (term, commit_index) = (self.raw.raft.term, &reads.status.commit_index);
-        let action = reads.rounds.lock().step(RoundEvent::RaftBegins { term, commit_index });
+        let (term, read_point) = (self.raw.raft.term, &reads.status.read_point);
+        let action = reads.rounds.lock().step(RoundEvent::RaftBegins { term, read_point });
         if let RoundAction::AskRaft(name) = action {
             self.raw.read_index(name);
             return true;
@@ -34,17 +34,31 @@ impl<R: Send + 'static> Node<R> {
         false
     }
 
-    /// Answers requests of members with an index that was committed, and confirmed, after they were
-    /// made.
+    /// Answers requests of members with a read point that was confirmed after they were made.
     pub(crate) fn answer_read_requests(&mut self, members: impl IntoIterator<Item = (u64, Vec<u8>)>, index: u64) {
         if !self.is_leader() {
             return;
         }
-        let answer = |(to, name): (u64, Vec<u8>)| {
+        for (to, name) in members {
             let answer = read_message(MessageType::MsgReadIndexResp, self.config.id, to, name);
-            Message { index, term: self.raw.raft.term, ..answer }
-        };
-        let answers = members.into_iter().map(answer).collect();
+            let answer = Message { index, term: self.raw.raft.term, ..answer };
+            if index <= self.raw.raft.raft_log.committed {
+                self.send(vec![answer]);
+                continue;
+            }
+            // The newest answer also answers those before. The oldest stays: it is due first.
+            let held = self.commits.read_answers.iter().enumerate().filter(|(_, held)| held.to == to);
+            if let Some((second, _)) = { held }.nth(1) {
+                self.commits.read_answers.remove(second);
+            }
+            self.commits.read_answers.push(answer);
+        }
+    }
+
+    /// Sends the answers whose read point is committed, because the receiver commits it too.
+    pub(super) fn send_read_answers(&mut self) {
+        let committed = self.raw.raft.raft_log.committed;
+        let answers = self.commits.read_answers.extract_if(.., |answer| answer.index <= committed).collect();
         self.send(answers);
     }
 
@@ -52,6 +66,15 @@ impl<R: Send + 'static> Node<R> {
         let ready = self.shared.reads.rounds.lock().take_applied(applied_index);
         if !ready.is_empty() {
             self.shared.allow_reads(ready, applied_index);
+        }
+    }
+
+    /// Has readers ask again whose read point lies beyond a log that stood still for a tick. That
+    /// entry may have been lost with the leader that vouched for it.
+    pub(super) fn repeat_unreached_reads(&mut self) {
+        let last_index = self.raw.raft.raft_log.last_index();
+        if std::mem::replace(&mut self.ticked_last_index, last_index) == last_index {
+            self.shared.reads.rounds.lock().rejoin_beyond(last_index);
         }
     }
 

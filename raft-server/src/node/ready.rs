@@ -45,8 +45,9 @@ impl<R: Send + 'static> Node<R> {
         let number = ready.number();
         self.send(ready.take_messages());
         for state in ready.take_read_states() {
-            let members = self.shared.reads.rounds.lock().confirm(&state.request_ctx, state.index);
-            self.answer_read_requests(members, state.index);
+            let read_point = self.commits.vouched.values().copied().fold(state.index, u64::max);
+            let members = self.shared.reads.rounds.lock().confirm(&state.request_ctx, read_point);
+            self.answer_read_requests(members, read_point);
         }
         if !ready.snapshot().is_empty() {
             return self.begin_install(ready);
@@ -84,7 +85,7 @@ impl<R: Send + 'static> Node<R> {
         if let Some(last) = committed.last() {
             // Before anybody can see the entry applied.
             self.shared.status.last_index.fetch_max(last.index, Ordering::Release);
-            self.shared.status.commit_index.fetch_max(last.index, Ordering::Release);
+            self.shared.status.raise_commit_index(last.index);
             let bytes = committed.iter().map(|entry| entry.data.len() + entry.context.len()).sum();
             self.let_apply(last.index, bytes)?;
         }

@@ -1,6 +1,6 @@
 //! The state that raft's thread owns.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,6 +42,10 @@ pub(crate) struct Node<R> {
     /// Indexes of this member's batches that are under way, oldest first; see
     /// [`Node::forget_arrived`]. While there is one, the next batch waits until it is full.
     pub(crate) underway: VecDeque<u64>,
+    /// True if batches travel over a slow network; see [`Node::measure_distance`].
+    pub(crate) is_far: bool,
+    /// End of the log at the last tick.
+    pub(crate) ticked_last_index: u64,
     pub(crate) outbox: Outbox,
     /// Changes that raft wants saved without a sync. They go with the next write.
     pub(crate) unsaved: LogWrite,
@@ -57,9 +61,7 @@ pub(crate) struct Node<R> {
     pub(crate) intakes: Intakes,
     /// The term that this member led at the last turn.
     pub(crate) leads_term: Option<u64>,
-    /// The commit index that the other members have been sent, if this member leads; see
-    /// [`Node::tell_commit`].
-    pub(crate) told_committed: u64,
+    pub(crate) commits: Commits,
     pub(crate) disk: DiskWatch,
     pub(crate) snapshots: Snapshots,
 }
@@ -73,6 +75,22 @@ pub(crate) struct ReadRoleSource {
     pub(super) is_leader: bool,
     pub(super) has_committed: bool,
     pub(super) conf_index: u64,
+}
+
+/// What a leader has told the others about its commit index; see `commit.rs`.
+#[derive(Default)]
+pub(crate) struct Commits {
+    /// The commit index that all have been sent.
+    pub(super) told_index: u64,
+    /// Members that have forwarded commands since the newest batch.
+    pub(super) forwarders: BTreeSet<u64>,
+    /// Indexes of the batches that are not on this disk yet, with the members whose clients wait
+    /// for them. `inflight_bytes_max` bounds them, because they are not applied either.
+    pub(super) awaited: VecDeque<(u64, BTreeSet<u64>)>,
+    /// The newest entry that this member has vouched for, by receiver.
+    pub(super) vouched: BTreeMap<u64, u64>,
+    /// Answers with a read point that is not committed yet, two for each member at most.
+    pub(super) read_answers: Vec<Message>,
 }
 
 /// Ticks for which the log's disk has accepted nothing.

@@ -89,7 +89,7 @@ impl<R: Send + 'static> Reads<R> {
     }
 
     fn begin_round(self: &Arc<Self>) {
-        let action = self.rounds.lock().step(RoundEvent::TaskRuns { commit_index: &self.status.commit_index });
+        let action = self.rounds.lock().step(RoundEvent::TaskRuns { read_point: &self.status.read_point });
         self.carry_out(action);
     }
 
@@ -150,7 +150,7 @@ impl<R: Send + 'static> Reads<R> {
             let rounds = self.rounds.lock();
             // In this order: the index covers what was acknowledged before the request was made.
             let term = rounds.answers_in_term(request.from, name);
-            term.map(|term| (term, self.status.commit_index.load(Ordering::Acquire)))
+            term.map(|term| (term, self.status.read_point.load(Ordering::Acquire)))
         };
         let Some((term, index)) = answer else { return false };
         let answer = read_message(MessageType::MsgReadIndexResp, self.member_id, request.from, name.to_vec());

@@ -45,6 +45,8 @@
 //!   answers later that it follows *L* in term *t*, so it had not voted in a later term. The read
 //!   point is the commit index of that moment, whatever becomes of *L* until the answer arrives.
 //!
+//! "Commit index" here includes an entry for which *L* has vouched (`node/commit.rs`).
+//!
 //! The readers of the round joined before that moment. The proof holds for any delay of the
 //! messages, for a leader that stood still meanwhile, and for clocks that jump: nothing is
 //! measured.

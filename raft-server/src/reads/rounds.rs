@@ -73,14 +73,14 @@ pub(crate) enum RoundState {
 pub(crate) enum RoundEvent<'a> {
     /// A reader joined, or a round ended while others wait.
     ReadersWait,
-    /// The task runs that was started to begin a round. `commit_index`: the published one.
-    TaskRuns { commit_index: &'a AtomicU64 },
+    /// The task runs that was started to begin a round. `read_point`: the published one.
+    TaskRuns { read_point: &'a AtomicU64 },
     /// No task can be started, because there is no runtime for it.
     NoTask,
     /// Raft's thread polls, as it does after all its events. `can_begin`: a round could succeed.
     RaftPolls { can_begin: bool },
     /// Raft's thread begins a round. It has just published its role. `term`: its current one.
-    RaftBegins { term: u64, commit_index: &'a AtomicU64 },
+    RaftBegins { term: u64, read_point: &'a AtomicU64 },
     /// Raft's thread publishes a role. It has not sent anything yet that tells others more.
     RoleChanges(ReadRole),
     /// Raft's thread ends a round.
@@ -199,13 +199,13 @@ impl ReadRounds {
 
             (_, RoundEvent::ReadersWait) if self.asked().is_some() => (RoundState::TaskStarted, RoundAction::StartTask),
             (_, RoundEvent::ReadersWait | RoundEvent::NoTask) => (RoundState::RaftPolls, RoundAction::NotifyRaft),
-            (_, RoundEvent::TaskRuns { commit_index }) => match self.asked() {
-                Some(asked) => (RoundState::Idle, RoundAction::Ask(self.begin_asking(asked, commit_index))),
+            (_, RoundEvent::TaskRuns { read_point }) => match self.asked() {
+                Some(asked) => (RoundState::Idle, RoundAction::Ask(self.begin_asking(asked, read_point))),
                 None => (RoundState::RaftPolls, RoundAction::NotifyRaft),
             },
             (_, RoundEvent::RaftPolls { .. }) => (RoundState::RaftPolls, RoundAction::PublishRole),
-            (_, RoundEvent::RaftBegins { term, commit_index }) => match self.asked() {
-                Some(asked) => (RoundState::Idle, RoundAction::Ask(self.begin_asking(asked, commit_index))),
+            (_, RoundEvent::RaftBegins { term, read_point }) => match self.asked() {
+                Some(asked) => (RoundState::Idle, RoundAction::Ask(self.begin_asking(asked, read_point))),
                 None => (RoundState::Idle, RoundAction::AskRaft(self.begin(term, None))),
             },
 
@@ -261,12 +261,12 @@ impl ReadRounds {
     }
 
     /// Begins a round with a question to one member.
-    fn begin_asking(&mut self, (term, asked): (u64, Asked), commit_index: &AtomicU64) -> Question {
+    fn begin_asking(&mut self, (term, asked): (u64, Asked), read_point: &AtomicU64) -> Question {
         let follower = match asked {
             Asked::Leader(_) => None,
             // Under the lock under which the readers joined, so that the index covers what was
             // acknowledged before they came.
-            Asked::Follower { id, .. } => Some((id, commit_index.load(Ordering::Acquire))),
+            Asked::Follower { id, .. } => Some((id, read_point.load(Ordering::Acquire))),
         };
         Question { name: self.begin(term, follower), asked }
     }
@@ -345,8 +345,8 @@ impl ReadRounds {
     /// Returns the read point of the round `name`, if the follower `id` was asked for it and has
     /// now answered in `term`, the term in which the round began.
     pub(crate) fn index_followed(&self, id: u64, name: &[u8], term: u64) -> Option<u64> {
-        let (asked, commit_index) = self.underway.get(self.position_of(name)?)?.follower?;
-        (asked == id && term_of(name) == Some(term)).then_some(commit_index)
+        let (asked, read_point) = self.underway.get(self.position_of(name)?)?.follower?;
+        (asked == id && term_of(name) == Some(term)).then_some(read_point)
     }
 
     pub(crate) fn is_underway(&self, name: &[u8]) -> bool {
@@ -405,6 +405,12 @@ impl ReadRounds {
             ready.extend(readers.into_iter().map(|reader| reader.sender));
         }
         ready
+    }
+
+    /// Moves the readers whose confirmed index is greater than this one to the next round.
+    pub(crate) fn rejoin_beyond(&mut self, last_index: u64) {
+        let reached = self.confirmed.partition_point(|(index, _)| *index <= last_index);
+        self.joining.extend(self.confirmed.drain(reached..).flat_map(|(_, readers)| readers));
     }
 
     /// Counts one tick: fails readers that have waited too long, and repeats rounds that have no

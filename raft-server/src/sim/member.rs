@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_storage::{Fault, MemoryEngine, NoObserver, Outcome, StateMachine as Storage, Store, TenantId};
@@ -27,25 +28,33 @@ pub(super) struct Sent {
     pub(super) offer: Option<SnapshotOffer>,
 }
 
-struct SimTransport(Arc<Mutex<Sent>>);
+#[derive(Clone)]
+struct SimTransport {
+    sent: Arc<Mutex<Sent>>,
+    round_trip: Option<Duration>,
+}
 
 impl Transport for SimTransport {
     fn send(&mut self, messages: Vec<PeerMessage>) {
-        self.0.lock().messages.extend(messages);
+        self.sent.lock().messages.extend(messages);
     }
 
     fn sender(&self) -> Option<Arc<dyn SendFromAnywhere>> {
-        Some(Arc::new(SimTransport(Arc::clone(&self.0))))
+        Some(Arc::new(self.clone()))
+    }
+
+    fn round_trip(&self, _: u64) -> Option<Duration> {
+        self.round_trip
     }
 
     fn fetch(&mut self, offer: SnapshotOffer) {
-        self.0.lock().offer = Some(offer);
+        self.sent.lock().offer = Some(offer);
     }
 }
 
 impl SendFromAnywhere for SimTransport {
     fn send(&self, message: PeerMessage) {
-        self.0.lock().messages.push(message);
+        self.sent.lock().messages.push(message);
     }
 }
 
@@ -162,8 +171,15 @@ pub(super) struct Life {
 
 impl Life {
     /// Starts a member on a disk. `members`: the addresses of the others, unless the disk has newer
-    /// ones.
-    pub(super) fn begin(disk: &Disk, config: Config, tenant: TenantId, bug: Bug, members: MemberList) -> Self {
+    /// ones. `round_trip`: what its transport says of all others.
+    pub(super) fn begin(
+        disk: &Disk,
+        config: Config,
+        tenant: TenantId,
+        bug: Bug,
+        members: MemberList,
+        round_trip: Option<Duration>,
+    ) -> Self {
         let sent = Arc::new(Mutex::new(Sent::default()));
         let storage = Storage::open(Arc::clone(&disk.engine), Arc::new(NoObserver)).expect("memory opens");
         let store = storage.store();
@@ -180,7 +196,7 @@ impl Life {
             directory: Arc::clone(&directory),
         };
         machine.publish();
-        let transport = SimTransport(Arc::clone(&sent));
+        let transport = SimTransport { sent: Arc::clone(&sent), round_trip };
         let log = Arc::clone(&disk.log) as Arc<dyn LogStore>;
         let config = Config { snapshot_dir: disk.snapshots.clone(), snapshots_on_raft_thread: true, ..config };
         let mut assembled = assemble(config, machine, log, transport).expect("a member starts on its own disk");

@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::disk::Cut;
 use super::member::Life;
+use super::world::FAR_ROUND_TRIP;
 use super::{Bug, Run, Violation, World, run};
 use crate::event::MembersChange;
 
@@ -105,7 +107,11 @@ fn mistakes_made_on_purpose_are_found() {
 
 /// Returns a group without trouble, and its leader.
 fn led(founders: u64, dir: &Path) -> (World, u64) {
-    let mut world = World::new(StdRng::seed_from_u64(0), founders, Bug::None, dir);
+    led_at_distance(founders, dir, None)
+}
+
+fn led_at_distance(founders: u64, dir: &Path, round_trip: Option<Duration>) -> (World, u64) {
+    let mut world = World::new(StdRng::seed_from_u64(0), founders, Bug::None, dir, round_trip);
     let everybody: Vec<u64> = (1..=founders).collect();
     rounds(&mut world, &everybody, &|world| leader(world, &everybody).is_some());
     let leader = leader(&world, &everybody).expect("one leads");
@@ -198,6 +204,128 @@ fn a_leader_and_a_reader_that_are_a_quorum_ask_nobody_else() {
     world.read(leader);
     for _ in 0..3 {
         world.round(&[]).expect("no promise is broken");
+    }
+    assert!(world.reading.is_empty());
+}
+
+/// Returns a group at rest, its leader and a follower, one round trip after a write at that
+/// follower: the follower has just received the leader's answer.
+fn one_round_trip_after_a_write(founders: u64, dir: &Path) -> (World, u64, u64) {
+    let (mut world, leader) = led(founders, dir);
+    let follower = leader % founders + 1;
+    without_ticks(&mut world, 10);
+    world.write(follower);
+    without_ticks(&mut world, 2);
+    (world, leader, follower)
+}
+
+/// Lets messages travel this many times.
+fn without_ticks(world: &mut World, rounds: usize) {
+    for _ in 0..rounds {
+        world.round(&[]).expect("no promise is broken");
+    }
+}
+
+#[test]
+fn a_write_at_a_follower_takes_one_round_trip_only_if_two_disks_of_three_have_it() {
+    for (founders, disk_hangs, acknowledged) in [(3, false, 1), (3, true, 0), (5, false, 0)] {
+        let dir = tempfile::tempdir().expect("a directory for snapshots");
+        let (mut world, _, follower) = one_round_trip_after_a_write(founders, dir.path());
+        let before = world.acknowledged;
+        world.lives.get_mut(&follower).expect("it lives").disk_hangs = disk_hangs;
+        without_ticks(&mut world, 1);
+        assert_eq!(world.acknowledged - before, acknowledged, "{founders} members, disk hangs: {disk_hangs}");
+    }
+}
+
+#[test]
+fn a_leader_does_not_vouch_for_what_its_disk_lacks() {
+    let dir = tempfile::tempdir().expect("a directory for snapshots");
+    let (mut world, leader) = led(3, dir.path());
+    without_ticks(&mut world, 10);
+    let (follower, before) = (leader % 3 + 1, world.acknowledged);
+    world.cut_off(&BTreeSet::from([leader, follower]));
+    world.lives.get_mut(&leader).expect("it lives").disk_hangs = true;
+    world.write(follower);
+    without_ticks(&mut world, 10);
+    assert_eq!(world.acknowledged, before);
+    world.lives.get_mut(&leader).expect("it lives").disk_hangs = false;
+    without_ticks(&mut world, 10);
+    assert_eq!(world.acknowledged, before + 1);
+}
+
+/// The leader hears of no disk but its own, so its commit index stays behind the write.
+#[test]
+fn reads_see_a_write_that_only_a_follower_knows_to_be_committed() {
+    let dir = tempfile::tempdir().expect("a directory for snapshots");
+    let (mut world, leader, follower) = one_round_trip_after_a_write(3, dir.path());
+    let (third, before) = (follower % 3 + 1, world.acknowledged);
+    world.cut_off(&BTreeSet::from([follower]));
+    world.lives.get_mut(&third).expect("it lives").disk_hangs = true;
+    without_ticks(&mut world, 1);
+    assert_eq!(world.acknowledged, before + 1);
+    world.read(leader);
+    world.read(third);
+    // With ticks, so that raft repeats a round for which the follower was asked.
+    for _ in 0..8 {
+        world.round(&[leader]).expect("no read is stale");
+    }
+    assert_eq!(world.reading.len(), 2);
+    world.lives.get_mut(&third).expect("it lives").disk_hangs = false;
+    without_ticks(&mut world, 10);
+    assert!(world.reading.is_empty());
+}
+
+/// Proposes this many writes at a member, one in each step of the messages.
+fn write_in_a_row(world: &mut World, member: u64, writes: usize) {
+    for _ in 0..writes {
+        world.write(member);
+        without_ticks(world, 1);
+    }
+}
+
+#[test]
+fn batches_follow_each_other_only_between_members_that_are_far() {
+    // Between near members only full batches follow the first.
+    let near = Some(Duration::from_micros(200));
+    for (round_trip, entries) in [(None, 1..=4), (near, 1..=4), (Some(FAR_ROUND_TRIP), 16..=16)] {
+        for is_at_leader in [true, false] {
+            let dir = tempfile::tempdir().expect("a directory for snapshots");
+            let (mut world, leader) = led_at_distance(3, dir.path(), round_trip);
+            without_ticks(&mut world, 10);
+            let last_index = |world: &World| world.lives[&leader].handle().status().last_index;
+            let before = last_index(&world);
+            // Nothing that the leader sends arrives, so no batch is answered.
+            world.cut = (1..=3).map(|to| (leader, to)).collect();
+            write_in_a_row(&mut world, if is_at_leader { leader } else { leader % 3 + 1 }, 20);
+            let made = last_index(&world) - before;
+            assert!(entries.contains(&made), "{made} at {round_trip:?}, at the leader: {is_at_leader}");
+        }
+    }
+}
+
+#[test]
+fn a_reader_does_not_wait_for_entries_that_were_lost_with_their_leader() {
+    let dir = tempfile::tempdir().expect("a directory for snapshots");
+    let (mut world, old) = led_at_distance(3, dir.path(), Some(FAR_ROUND_TRIP));
+    without_ticks(&mut world, 10);
+    let others = [old % 3 + 1, (old + 1) % 3 + 1];
+    others.iter().for_each(|id| world.lives.get_mut(id).expect("it lives").disk_hangs = true);
+    write_in_a_row(&mut world, others[0], 5);
+    without_ticks(&mut world, 2);
+    world.read(old);
+    without_ticks(&mut world, 4);
+    assert_eq!(world.reading.len(), 1, "its read point is the last of those entries");
+    world.cut_off(&BTreeSet::from([old]));
+    for id in others {
+        world.lose(id);
+        world.begin(id);
+    }
+    rounds(&mut world, &others, &|world| leader(world, &others).is_some());
+    world.cut.clear();
+    // Half as many ticks as a reader may wait.
+    for _ in 0..20 {
+        world.round(&[1, 2, 3]).expect("no read is stale");
     }
     assert!(world.reading.is_empty());
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft::eraftpb::ConfState;
@@ -30,6 +31,9 @@ use crate::{ChangeError, Config, ReadError};
 type ChangeProposed = Result<PendingProposal<Outcome>, ChangeError>;
 
 const TENANT: TenantId = TenantId(1);
+
+/// Round trip between members that are far from each other.
+pub(super) const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// Steps of trouble in a run. After them all trouble stops.
 const STEPS: usize = 4_000;
@@ -133,6 +137,8 @@ pub(super) struct World {
     troubles: Vec<Trouble>,
     /// True if clients compact in this run. Then the earlier history cannot be checked in the end.
     compacts: bool,
+    /// What the transports of members that start say of the distance between them.
+    round_trip: Option<Duration>,
     /// The newest revision that was acknowledged to a client.
     pub(super) acknowledged: i64,
     trace: std::collections::hash_map::DefaultHasher,
@@ -145,11 +151,12 @@ impl World {
         let all = rng.random_bool(0.25);
         let troubles = TROUBLES.into_iter().filter(|_| all || rng.random_bool(0.5)).collect();
         let founders = [1, 3, 5][rng.random_range(0..3)];
-        World { quick, troubles, compacts: seed % 2 == 1, ..World::new(rng, founders, bug, dir) }
+        let round_trip = (seed % 4 >= 2).then_some(FAR_ROUND_TRIP);
+        World { quick, troubles, compacts: seed % 2 == 1, ..World::new(rng, founders, bug, dir, round_trip) }
     }
 
     /// Creates a group with this number of members, without trouble.
-    pub(super) fn new(rng: StdRng, founders: u64, bug: Bug, dir: &Path) -> Self {
+    pub(super) fn new(rng: StdRng, founders: u64, bug: Bug, dir: &Path, round_trip: Option<Duration>) -> Self {
         let mut world = World {
             rng,
             bug,
@@ -177,6 +184,7 @@ impl World {
             quick: false,
             troubles: Vec::new(),
             compacts: false,
+            round_trip,
             acknowledged: 1,
             trace: std::collections::hash_map::DefaultHasher::new(),
         };
@@ -226,7 +234,10 @@ impl World {
             event_queue_max: 1 << 16,
             ..Config::new(id, "unused")
         };
-        self.lives.insert(id, Life::begin(&self.disks[&id], config, TENANT, self.bug, self.addresses.first_list(id)));
+        self.lives.insert(
+            id,
+            Life::begin(&self.disks[&id], config, TENANT, self.bug, self.addresses.first_list(id), self.round_trip),
+        );
     }
 
     fn note(&mut self, what: impl Hash) {

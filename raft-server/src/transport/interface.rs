@@ -1,6 +1,7 @@
 //! The interface between a member and its transport.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::position::Position;
 use crate::snapshot::{OutgoingSnapshot, SnapshotOffer};
@@ -44,6 +45,11 @@ pub trait Transport: Send {
     /// Returns a sender for any thread. `None`: raft's thread has to handle all questions and
     /// answers for readers.
     fn sender(&self) -> Option<Arc<dyn SendFromAnywhere>> {
+        None
+    }
+
+    /// Returns the shortest round trip to a member. `None`: it is not known, and counts as short.
+    fn round_trip(&self, _member_id: u64) -> Option<Duration> {
         None
     }
 

@@ -21,7 +21,7 @@ fn join(rounds: &mut ReadRounds) -> (Receiver, RoundAction) {
 
 /// Begins a round on raft's thread, which has to ask everybody. Returns its name.
 fn begin_by_raft(rounds: &mut ReadRounds, term: u64) -> Vec<u8> {
-    name_for_raft(rounds.step(RoundEvent::RaftBegins { term, commit_index: &AtomicU64::new(0) }))
+    name_for_raft(rounds.step(RoundEvent::RaftBegins { term, read_point: &AtomicU64::new(0) }))
 }
 
 fn name_for_raft(action: RoundAction) -> Vec<u8> {
@@ -29,20 +29,20 @@ fn name_for_raft(action: RoundAction) -> Vec<u8> {
     name
 }
 
-fn task_runs(rounds: &mut ReadRounds, commit_index: u64) -> RoundAction {
-    rounds.step(RoundEvent::TaskRuns { commit_index: &AtomicU64::new(commit_index) })
+fn task_runs(rounds: &mut ReadRounds, read_point: u64) -> RoundAction {
+    rounds.step(RoundEvent::TaskRuns { read_point: &AtomicU64::new(read_point) })
 }
 
 /// Begins a round with a question to one member.
-fn ask(rounds: &mut ReadRounds, commit_index: u64) -> Question {
-    let action = task_runs(rounds, commit_index);
+fn ask(rounds: &mut ReadRounds, read_point: u64) -> Question {
+    let action = task_runs(rounds, read_point);
     let RoundAction::Ask(question) = action else { panic!("{action:?}") };
     question
 }
 
 /// Begins a round of a leader of term 3. Returns the follower that it asks, and the round's name.
-fn ask_follower(rounds: &mut ReadRounds, commit_index: u64) -> (u64, Vec<u8>) {
-    let Question { name, asked } = ask(rounds, commit_index);
+fn ask_follower(rounds: &mut ReadRounds, read_point: u64) -> (u64, Vec<u8>) {
+    let Question { name, asked } = ask(rounds, read_point);
     let Asked::Follower { id, term: 3 } = asked else { panic!("{asked:?}") };
     (id, name)
 }
@@ -57,15 +57,15 @@ const STATES: [RoundState; 4] = [RoundState::Idle, RoundState::TaskStarted, Roun
 
 /// Returns every event once, and raft's poll twice, because its effect depends on whether a round
 /// can begin.
-fn events(commit_index: &AtomicU64) -> Vec<(&'static str, RoundEvent<'_>)> {
+fn events(read_point: &AtomicU64) -> Vec<(&'static str, RoundEvent<'_>)> {
     let lost = WaitingReader { sender: oneshot::channel().0, waited_ticks: 0 };
     vec![
         ("readers wait", RoundEvent::ReadersWait),
-        ("task runs", RoundEvent::TaskRuns { commit_index }),
+        ("task runs", RoundEvent::TaskRuns { read_point }),
         ("no task", RoundEvent::NoTask),
         ("raft polls", RoundEvent::RaftPolls { can_begin: true }),
         ("raft polls in vain", RoundEvent::RaftPolls { can_begin: false }),
-        ("raft begins", RoundEvent::RaftBegins { term: 3, commit_index }),
+        ("raft begins", RoundEvent::RaftBegins { term: 3, read_point }),
         ("role changes", RoundEvent::RoleChanges(ReadRole::None)),
         ("raft confirms", RoundEvent::RaftConfirms),
         ("tick", RoundEvent::Tick),
@@ -125,13 +125,13 @@ Closed       closes             | Closed      Wait        | Closed      Wait    
 
 #[test]
 fn every_event_in_every_state() {
-    let commit_index = AtomicU64::new(20);
+    let read_point = AtomicU64::new(20);
     let mut table = String::from("\n");
     for state in STATES {
-        for number in 0..events(&commit_index).len() {
+        for number in 0..events(&read_point).len() {
             let mut line = String::new();
             for (waits, asks) in [(false, true), (true, false), (true, true)] {
-                let (name, event) = events(&commit_index).swap_remove(number);
+                let (name, event) = events(&read_point).swap_remove(number);
                 let mut rounds = rounds_of(2);
                 if asks {
                     rounds.set_role(ReadRole::Asks { term: 3, leader: 1 });

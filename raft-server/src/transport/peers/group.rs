@@ -194,6 +194,10 @@ impl Transport for PeerTransport {
         Some(Arc::new(Sender(Arc::downgrade(&self.0.0))))
     }
 
+    fn round_trip(&self, member_id: u64) -> Option<Duration> {
+        *self.0.0.stats_of(member_id)?.shortest_round_trip.lock()
+    }
+
     fn fetch(&mut self, offer: SnapshotOffer) {
         let registry = Arc::clone(&self.0.0);
         let urls = registry.members.read().get(&offer.from).map(|peer| peer.urls.borrow().clone()).unwrap_or_default();

@@ -29,6 +29,8 @@ pub struct PeerStats {
     pub(super) connected: AtomicBool,
     pub(super) connected_since: Mutex<Option<Instant>>,
     pub(super) round_trip: RoundTripHistogram,
+    /// Since the streams were last connected.
+    pub(super) shortest_round_trip: Mutex<Option<Duration>>,
     /// Reasons why the member cannot be reached, by the URL that was tried.
     pub(super) unreachable: Mutex<BTreeMap<String, String>>,
     pub(super) logged: LoggedLines,
@@ -109,10 +111,17 @@ impl PeerStats {
         &self.round_trip
     }
 
+    /// Keeps a round trip if it is the shortest. Longer ones have waited for a processor too.
+    pub(super) fn note_round_trip(&self, took: Duration) {
+        let mut shortest = self.shortest_round_trip.lock();
+        *shortest = Some(shortest.map_or(took, |before| before.min(took)));
+    }
+
     pub(super) fn set_connected(&self, connected: bool) {
         let mut since = self.connected_since.lock();
         if connected != self.connected.swap(connected, Ordering::Relaxed) {
             *since = connected.then(Instant::now);
+            *self.shortest_round_trip.lock() = None;
             self.disconnections.fetch_add(u64::from(!connected), Ordering::Relaxed);
         }
     }

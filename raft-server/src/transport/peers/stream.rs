@@ -36,6 +36,9 @@ const FRAME_BYTES_MAX: usize = 1 << 20;
 /// Interval between two measurements of the round trip.
 const PROBE_PERIOD: Duration = Duration::from_secs(3);
 
+/// Calls that measure the round trip of a new connection.
+const GREETINGS: usize = 4;
+
 /// One of the two streams to a member.
 pub(super) struct PeerStream {
     registry: Weak<PeerRegistry>,
@@ -137,8 +140,13 @@ impl PeerStream {
         let greeted = async {
             // A stream is answered when it ends. This call is answered at once, if the other end
             // accepts us as a member and is the right one.
-            if unary(&registry.config, link, to, CALL, Bytes::new()).await.is_ok() {
+            for _ in 0..GREETINGS {
+                let began = Instant::now();
+                if unary(&registry.config, link.clone(), to, CALL, Bytes::new()).await.is_err() {
+                    return;
+                }
                 stats.set_reached();
+                stats.note_round_trip(began.elapsed());
             }
         };
         let ended = grpc.client_streaming(request, PathAndQuery::from_static(MESSAGES), RawCodec);
@@ -224,7 +232,10 @@ pub(super) async fn probe(
             grpc.unary(request, PathAndQuery::from_static(CALL), RawCodec).await
         };
         match tokio::time::timeout(registry.config.timeout, asked).await {
-            Ok(Ok(_)) => stats.round_trip.observe(began.elapsed()),
+            Ok(Ok(_)) => {
+                stats.round_trip.observe(began.elapsed());
+                stats.note_round_trip(began.elapsed());
+            }
             Ok(Err(_)) | Err(_) => kept = None,
         }
     }
