@@ -89,21 +89,33 @@ fn on_both_threads(command: &str) -> [(&'static str, Vec<u8>); 2] {
     [("raft", command.into()), ("raft-apply", long)]
 }
 
+/// Returns the one fault of a member in which this thread applied the command. The apply thread
+/// takes a small command too if it has not finished its last batch, so that may need several runs.
+async fn fault_on(thread: &str, command: Vec<u8>) -> MemberFault {
+    patiently(async {
+        loop {
+            let mut faults = faults_after(command.clone(), |_| {}).await;
+            assert_eq!(faults.len(), 1);
+            if faults[0].thread == thread {
+                return faults.remove(0);
+            }
+            assert_eq!(faults[0].thread, "raft-apply");
+        }
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fault_of_the_state_machine_stops_the_member() {
     for (thread, command) in on_both_threads("fault") {
-        let faults = faults_after(command, |_| {}).await;
-        assert_eq!(faults.len(), 1);
-        assert_eq!((faults[0].thread, faults[0].cause.contains("asked for")), (thread, true));
+        assert!(fault_on(thread, command).await.cause.contains("asked for"));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_panic_of_the_state_machine_stops_the_member() {
     for (thread, command) in on_both_threads("panic") {
-        let faults = faults_after(command, |_| {}).await;
-        assert_eq!(faults.len(), 1);
-        assert_eq!((faults[0].thread, &faults[0].cause[..]), (thread, "asked for"));
+        assert_eq!(fault_on(thread, command).await.cause, "asked for");
     }
 }
 

@@ -1,26 +1,33 @@
 //! The event queue of raft's thread, which sleeps when the queue is empty.
 //!
 //! The queue is a crossbeam channel. The sleeping is our own, because several events that come
-//! together shall wake the thread once. Before it sleeps, the thread lets others run and polls
-//! again, [`LOOKS`] times: the events that they send meanwhile make one batch. A thread that sleeps
-//! at once is woken by the first proposal of many, and syncs the disk for that one alone (decision
-//! 0006).
+//! together shall wake the thread once. While events are frequent, the thread lets others run and
+//! polls again before it sleeps, [`LOOKS`] times: the events that they send meanwhile make one
+//! batch. A thread that sleeps at once is woken by the first proposal of many, and syncs the disk
+//! for that one alone (decision 0006).
+//!
+//! While events are rare, it sleeps at once. An event does not wake a thread that has yielded, and
+//! an engine compaction that got its processor may keep that for milliseconds.
 //!
 //! What must hold: no event waits while the thread sleeps. The thread announces that it is about to
 //! sleep, and then polls once more. A sender puts its event in, and then checks whether the thread
 //! sleeps. A fence between the two steps, on both sides, guarantees that at least one of them sees
 //! the other.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::thread::Thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, SendError, Sender, TryRecvError, TrySendError};
 
 /// Number of polls before the thread sleeps.
 const LOOKS: usize = 4;
+
+/// Longest mean time between events that counts as frequent.
+const FREQUENT: Duration = Duration::from_micros(250);
 
 #[derive(Default)]
 struct Sleeper {
@@ -44,7 +51,10 @@ impl Sleeper {
 pub(crate) fn queue<E>(capacity: usize) -> (EventSender<E>, EventReceiver<E>) {
     let (sender, receiver) = crossbeam_channel::bounded(capacity);
     let sleeper = Arc::new(Sleeper::default());
-    (EventSender { sender, sleeper: Arc::clone(&sleeper) }, EventReceiver { receiver, sleeper })
+    (
+        EventSender { sender, sleeper: Arc::clone(&sleeper) },
+        EventReceiver { receiver, sleeper, taken: Cell::new(0), looks: 0 },
+    )
 }
 
 /// The sending end of the queue.
@@ -102,11 +112,19 @@ impl<E> EventSender<E> {
 pub(crate) struct EventReceiver<E> {
     receiver: Receiver<E>,
     sleeper: Arc<Sleeper>,
+    /// Events since the last tick.
+    taken: Cell<u32>,
+    looks: usize,
 }
 
 impl<E> EventReceiver<E> {
     pub(crate) fn try_recv(&self) -> Result<E, TryRecvError> {
-        self.receiver.try_recv()
+        self.receiver.try_recv().inspect(|_| self.taken.set(self.taken.get().saturating_add(1)))
+    }
+
+    /// Decides by the events of the last tick whether to yield during the next.
+    pub(crate) fn on_tick(&mut self, tick: Duration) {
+        self.looks = if FREQUENT * self.taken.take() >= tick { LOOKS } else { 0 };
     }
 
     #[cfg(test)]
@@ -118,11 +136,13 @@ impl<E> EventReceiver<E> {
     pub(crate) fn recv_until(&self, deadline: Instant) -> Option<E> {
         self.sleeper.thread.get_or_init(std::thread::current);
         loop {
-            for _ in 0..LOOKS {
-                if let Ok(event) = self.receiver.try_recv() {
+            for look in 0..=self.looks {
+                if look > 0 {
+                    std::thread::yield_now();
+                }
+                if let Ok(event) = self.try_recv() {
                     return Some(event);
                 }
-                std::thread::yield_now();
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -141,11 +161,23 @@ impl<E> EventReceiver<E> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     const LATER: Duration = Duration::from_secs(300);
+
+    #[test]
+    fn the_thread_yields_only_after_a_tick_with_many_events() {
+        let (sender, mut receiver) = queue(1);
+        let looks = [0, 399, 400, 1].map(|events| {
+            for _ in 0..events {
+                sender.send(()).unwrap();
+                receiver.recv_until(Instant::now() + LATER).unwrap();
+            }
+            receiver.on_tick(Duration::from_millis(100));
+            receiver.looks
+        });
+        assert_eq!(looks, [0, 0, LOOKS, 0]);
+    }
 
     // A lost wake-up would leave the thread asleep until its deadline, and this test with it.
     #[test]
