@@ -57,9 +57,8 @@ pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time that etcd adds to two election timeouts to get the timeout of a request.
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 
-/// Rate at which a snapshot is sent to a member, so that it uses only a part of the disk's and the
-/// link's bandwidth.
-const SNAPSHOT_BYTES_PER_SECOND: u64 = 128 << 20;
+/// Highest rate at which a snapshot is sent to a member. A slow disk or busy processors lower it.
+const SNAPSHOT_BYTES_PER_SECOND: u64 = 512 << 20;
 
 /// Backups made at the same time; others wait. Each has up to a megabyte in memory, and the engine
 /// keeps the data that a backup shows until it has been sent.

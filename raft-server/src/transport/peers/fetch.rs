@@ -14,6 +14,7 @@
 //! snapshot for as long as a transfer uses it. A complete snapshot is synced before raft hears of
 //! it.
 
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -24,6 +25,7 @@ use futures::{Stream, StreamExt as _};
 use http::uri::PathAndQuery;
 use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::client::{CallError, FETCH, connect, named, ready};
@@ -37,6 +39,13 @@ use crate::transport::Local;
 
 /// Bytes of a file in one chunk.
 const CHUNK_BYTES: usize = 256 << 10;
+
+/// A transfer reads for one part in so many of its time at most. So it leaves a slow disk or busy
+/// processors to the clients.
+const READ_SHARE: u32 = 2;
+
+/// Delay that the next chunks make up for. A timer ends up to two milliseconds late.
+const MADE_UP_MAX: Duration = Duration::from_millis(4);
 
 /// Attempts without progress after which a transfer is given up. The leader offers the snapshot
 /// again.
@@ -161,20 +170,32 @@ fn chunks(
     bytes_per_second: u64,
 ) -> impl Stream<Item = Result<Bytes, Status>> + Send {
     let buffer = vec![0; CHUNK_BYTES];
-    futures::stream::unfold((file, snapshot, buffer), move |(mut file, snapshot, mut buffer)| async move {
-        let began = tokio::time::Instant::now();
+    let state = (file, snapshot, buffer, Instant::now());
+    futures::stream::unfold(state, move |(mut file, snapshot, mut buffer, due)| async move {
+        let began = Instant::now();
         let read = match file.read(&mut buffer).await {
             Ok(0) => return None,
             Ok(read) => read,
             Err(error) => {
-                return Some((Err(Status::internal(format!("read a snapshot: {error}"))), (file, snapshot, buffer)));
+                return Some((
+                    Err(Status::internal(format!("read a snapshot: {error}"))),
+                    (file, snapshot, buffer, due),
+                ));
             }
         };
         let chunk = chunk(&buffer[..read]);
-        let pace = Duration::from_secs_f64(read as f64 / bytes_per_second.max(1) as f64);
-        tokio::time::sleep_until(began + pace).await;
-        Some((Ok(chunk), (file, snapshot, buffer)))
+        let now = Instant::now();
+        let due = due.max(began - MADE_UP_MAX) + time_for(read, now - began, bytes_per_second);
+        if due > now {
+            tokio::time::sleep_until(due).await;
+        }
+        Some((Ok(chunk), (file, snapshot, buffer, due)))
     })
+}
+
+/// Returns the least time from one chunk to the next, for one whose reading took this long.
+fn time_for(bytes: usize, read_time: Duration, bytes_per_second: u64) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64).max(READ_SHARE * read_time)
 }
 
 /// Fetches an offered snapshot, and reports the end to the member.
@@ -291,12 +312,22 @@ async fn copy_rest(
     length: u64,
 ) -> Result<(), AttemptError> {
     let mut chunks = source.ask(*have, name).await?;
+    let written = Arc::new(file.try_clone().await.map_err(AttemptError::write)?.into_std().await);
     while *have < length {
         let bytes = next_chunk(&mut chunks).await?;
         file.write_all(&bytes).await.map_err(AttemptError::write)?;
         *have += bytes.len() as u64;
+        let file = Arc::clone(&written);
+        let _ = tokio::task::spawn_blocking(move || begin_writeback(&file)).await;
     }
     Ok(())
+}
+
+/// Has the disk begin to write what the cache holds of a file. Otherwise the file's sync writes all
+/// of it at once, and syncs of the log wait behind that. That sync also reports any error.
+fn begin_writeback(file: &std::fs::File) {
+    // SAFETY: the descriptor is open while `file` is borrowed, and the call takes no pointer.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// Checks that the disk has space for a directory of this size, and for its other uses.
@@ -344,27 +375,41 @@ mod tests {
     use super::*;
     use crate::position::Conf;
 
-    // Clients use the disk and the network of the sender too.
-    #[tokio::test(start_paused = true)]
-    async fn a_snapshot_is_sent_at_its_pace() {
-        const BYTES_PER_SECOND: u64 = 1 << 20;
+    /// Returns how long the clock takes while a file of these bytes is sent.
+    async fn time_to_send(bytes: &[u8], bytes_per_second: u64) -> Duration {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("out");
         std::fs::create_dir(&path).unwrap();
-        let bytes: Vec<u8> = (0..5 * CHUNK_BYTES / 2).map(|at| (at / 1_000) as u8).collect();
-        std::fs::write(path.join("file"), &bytes).unwrap();
+        std::fs::write(path.join("file"), bytes).unwrap();
         let file = File::open(path.join("file")).await.unwrap();
         let snapshot = OutgoingSnapshot { at: Position { index: 7, term: 1 }, conf: Conf::default(), path, bytes: 0 };
 
-        let began = tokio::time::Instant::now();
-        let mut sent = Box::pin(chunks(file, Arc::new(snapshot), BYTES_PER_SECOND));
+        let began = Instant::now();
+        let mut sent = Box::pin(chunks(file, Arc::new(snapshot), bytes_per_second));
         let mut received = Vec::new();
         while let Some(chunk) = sent.next().await {
             received.extend(unchunk(chunk.unwrap()).unwrap());
-            let least = Duration::from_secs_f64(received.len() as f64 / BYTES_PER_SECOND as f64);
+            let least = Duration::from_secs_f64(received.len() as f64 / bytes_per_second as f64);
             assert!(began.elapsed() >= least, "{} bytes after {:?}", received.len(), began.elapsed());
         }
         assert!(received == bytes, "all of it, in order");
-        assert!(began.elapsed() < Duration::from_secs_f64(1.1 * bytes.len() as f64 / BYTES_PER_SECOND as f64));
+        began.elapsed()
+    }
+
+    // Clients use the disk and the network of the sender too. At the higher rate a chunk takes less
+    // than the step of a timer.
+    #[tokio::test(start_paused = true)]
+    async fn a_snapshot_is_sent_at_its_pace() {
+        for (half_chunks, bytes_per_second) in [(5, 1 << 20), (200, 512 << 20)] {
+            let bytes: Vec<u8> = (0..half_chunks * CHUNK_BYTES / 2).map(|at| (at / 1_000) as u8).collect();
+            let most = Duration::from_secs_f64(1.1 * bytes.len() as f64 / bytes_per_second as f64);
+            assert!(time_to_send(&bytes, bytes_per_second).await < most, "{bytes_per_second}");
+        }
+    }
+
+    #[test]
+    fn a_slow_disk_reads_for_half_of_the_time() {
+        let [quick, slow] = [1, 900].map(|ms| time_for(1 << 20, Duration::from_millis(ms), 1 << 20));
+        assert_eq!([quick, slow], [1_000, 1_800].map(Duration::from_millis));
     }
 }

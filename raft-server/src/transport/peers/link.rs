@@ -32,6 +32,9 @@ use super::reason::{CLOSED, CertificateNotes, SPEAKS_TLS, TIMED_OUT, in_words};
 /// Bytes on their way on one stream, enough for a link with some delay.
 pub(super) const WINDOW_BYTES: u32 = 8 << 20;
 
+/// Largest frame of an answer. With HTTP/2's default a chunk of a snapshot takes 17 writes.
+const HTTP2_FRAME_BYTES_MAX: u32 = 512 << 10;
+
 /// First byte of the answer of a TLS server to a client without TLS. HTTP/2 begins with a zero.
 const TLS_ALERT: u8 = 21;
 
@@ -97,6 +100,7 @@ impl Link {
             .keep_alive_interval(config.timeout / 2)
             .keep_alive_timeout(config.timeout)
             .keep_alive_while_idle(true)
+            .max_frame_size(HTTP2_FRAME_BYTES_MAX)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(2 * WINDOW_BYTES)
             .handshake(TokioIo::new(socket))
