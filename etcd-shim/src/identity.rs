@@ -68,8 +68,9 @@ impl ConnectionIdentity {
 
     /// Binds the connection to the tenant that admitted it. Another tenant may get the same name
     /// later, and does not get the connection.
-    pub(crate) fn admit(&mut self, tenant: TenantId) {
-        self.admitted = Some(tenant);
+    pub(crate) fn admit(&mut self, tenant: Tenant) {
+        self.admitted = Some(tenant.id());
+        self.found = Arc::new(tenant.into());
     }
 
     /// Returns the tenant, if it exists. If the connection was admitted by a tenant, it is that one

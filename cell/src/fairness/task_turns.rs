@@ -19,7 +19,8 @@
 //! class. One place in `TO_LONGEST_EVERY` goes to the task that has waited longest, whatever its
 //! class. So no task waits for ever.
 //!
-//! A turn is short: [`TurnBudget`] bounds the work of a connection in one turn.
+//! A turn is short: [`TurnBudget`] bounds the work of a connection in one turn. A loud tenant also
+//! rests between its turns (`pace.rs`).
 //!
 //! What must hold: while a task waits, all places are taken. Each place is passed on when its task
 //! was polled or dropped. Only existing tasks can wait, and the limits on connections and streams
@@ -29,11 +30,14 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 
+use crate::fairness::pace::Allowance;
 use crate::fairness::recent_cpu::{LEVELS, QUIET_SLOTS};
 use crate::fairness::turn_budget::TurnBudget;
 use crate::fairness::usage::TenantUse;
@@ -53,6 +57,7 @@ const TO_LONGEST_EVERY: u64 = 16;
 #[derive(Debug)]
 pub struct Turns {
     places: usize,
+    allowance: Allowance,
     started: Instant,
     /// Last time that a quiet tenant did something, in milliseconds since `started`, plus one.
     /// 0: never.
@@ -89,14 +94,25 @@ impl Held {
 
 impl Default for Turns {
     fn default() -> Self {
-        Turns::with_places(PLACES_PER_THREAD * std::thread::available_parallelism().map_or(1, usize::from))
+        Turns::with_places(PLACES_PER_THREAD * processors())
     }
+}
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 impl Turns {
     fn with_places(places: usize) -> Self {
         let quiet_by_slot = std::array::from_fn(|_| AtomicU64::new(0));
-        Turns { places, started: Instant::now(), quiet_at_ms: AtomicU64::new(0), quiet_by_slot, held: Mutex::default() }
+        Turns {
+            places,
+            allowance: Allowance::of(processors()),
+            started: Instant::now(),
+            quiet_at_ms: AtomicU64::new(0),
+            quiet_by_slot,
+            held: Mutex::default(),
+        }
     }
 
     fn ms(&self, now: Instant) -> u64 {
@@ -116,14 +132,32 @@ impl Turns {
             }
             return true;
         }
-        !lately(quiet_at_ms, now_ms)
+        !lately(quiet_at_ms, now_ms, HELD_FOR)
     }
 
     /// Returns whether a quiet tenant of another slot did something lately.
     pub(crate) fn has_quiet_beside(&self, slot: usize, now: Instant) -> bool {
+        self.had_quiet_within(HELD_FOR, slot, now)
+    }
+
+    fn had_quiet_within(&self, time: Duration, slot: usize, now: Instant) -> bool {
         let now_ms = self.ms(now);
-        let by_slot = self.quiet_by_slot.iter().enumerate();
-        by_slot.filter(|(other, _)| *other != slot).any(|(_, at_ms)| lately(at_ms.load(Ordering::Relaxed), now_ms))
+        let is_recent = |at_ms: &AtomicU64| lately(at_ms.load(Ordering::Relaxed), now_ms, time);
+        let mut by_slot = self.quiet_by_slot.iter().enumerate();
+        is_recent(&self.quiet_at_ms) && by_slot.any(|(other, at_ms)| other != slot && is_recent(at_ms))
+    }
+
+    /// Returns whether a tenant's time counts against its allowance now.
+    fn paces(&self, used: &TenantUse, now: Instant) -> bool {
+        !used.pace.is_exempt() && self.had_quiet_within(self.allowance.active_for, used.slot(), now)
+    }
+
+    /// Charges a tenant for the time of a reading thread.
+    pub(crate) fn charge_read(&self, used: &TenantUse, time: Duration) {
+        let now = Instant::now();
+        if self.paces(used, now) {
+            used.pace.charge(&self.allowance, time, now);
+        }
     }
 
     /// Takes a place for a task that needs nothing else to become ready. If none is free, the task
@@ -169,9 +203,9 @@ impl Turns {
     }
 }
 
-/// Returns whether `quiet_at_ms`, as in [`Turns`], is less than [`HELD_FOR`] ago.
-fn lately(quiet_at_ms: u64, now_ms: u64) -> bool {
-    quiet_at_ms > 0 && u128::from((now_ms + 1).saturating_sub(quiet_at_ms)) <= HELD_FOR.as_millis()
+/// Returns whether `quiet_at_ms`, as in [`Turns`], is at most `time` ago.
+fn lately(quiet_at_ms: u64, now_ms: u64, time: Duration) -> bool {
+    quiet_at_ms > 0 && u128::from((now_ms + 1).saturating_sub(quiet_at_ms)) <= time.as_millis()
 }
 
 /// The result of [`Turns::take`].
@@ -245,6 +279,8 @@ struct Turn {
     /// The runtime's waker of the last poll.
     task: Option<Waker>,
     budget: Option<Arc<TurnBudget>>,
+    /// The task's wait in the line of a loud tenant.
+    in_line: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
 }
 
 impl Drop for Turn {
@@ -268,7 +304,7 @@ impl Turn {
     fn new(turns: &Arc<Turns>, used: &Arc<TenantUse>, budget: Option<Arc<TurnBudget>>) -> Self {
         let (turns, used) = (Arc::clone(turns), Arc::clone(used));
         let woken = Arc::new(Woken { turns, used, state: AtomicU8::new(NEW), task: Mutex::new(None) });
-        Turn { waker: Waker::from(Arc::clone(&woken)), woken, task: None, budget }
+        Turn { waker: Waker::from(Arc::clone(&woken)), woken, task: None, budget, in_line: None }
     }
 
     fn poll<F: Future + ?Sized>(&mut self, task: &Context<'_>, future: Pin<&mut F>) -> Poll<F::Output> {
@@ -293,12 +329,27 @@ impl Turn {
         let change = |state| (state != HELD).then_some(WAITS);
         let before = woken.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, change);
         let place = (before == Ok(PLACED)).then(|| Place(&woken.turns));
+        let (turns, pace, mut own) = (&woken.turns, &woken.used.pace, Context::from_waker(&self.waker));
+        let is_paced = turns.paces(&woken.used, began);
+        if is_paced && self.in_line.is_none() && pace.is_loud(&turns.allowance, began) {
+            let woken = Arc::clone(woken);
+            self.in_line = Some(Box::pin(async move { woken.used.pace.line_up(&woken.turns.allowance).await }));
+        }
+        let _first_in_line = match &mut self.in_line {
+            Some(in_line) if is_paced => Some(ready!(in_line.as_mut().poll(&mut own))),
+            Some(_) | None => None,
+        };
+        self.in_line = None;
         let turn = self.budget.as_deref().map(|budget| budget.begin_turn(began));
-        let polled = future.poll(&mut Context::from_waker(&self.waker));
+        let polled = future.poll(&mut own);
         drop(turn);
         drop(place);
         let now = Instant::now();
-        woken.used.spent(now.saturating_duration_since(began), now);
+        let spent = now.saturating_duration_since(began);
+        woken.used.spent(spent, now);
+        if is_paced {
+            pace.charge_turn(&turns.allowance, spent, now);
+        }
         polled
     }
 }
@@ -321,6 +372,8 @@ pub async fn fairly<F: Future>(
 #[cfg(test)]
 pub mod tests {
     use std::sync::atomic::AtomicUsize;
+
+    use tenure_storage::{Limit, Profile, TenantId};
 
     use super::*;
     use crate::fairness::recent_cpu::QUIET_NS;
@@ -454,6 +507,45 @@ pub mod tests {
         assert_eq!(tasks.each_ref().map(Task::woken), [1, 1]);
         tasks.iter_mut().for_each(Task::poll);
         assert_eq!(turns.held.lock().taken, 0);
+    }
+
+    /// Returns how many of 100 polls become turns for a tenant that has just read much, and for its
+    /// neighbour. The runtime's clock stands still, and the allowance earns next to nothing.
+    async fn turns_of_loud_and_quiet(profile: &Profile, has_neighbour: bool) -> [usize; 2] {
+        let allowance = Allowance { processors: 1e-6, active_for: Duration::MAX, ..Allowance::of(2) };
+        let turns = Arc::new(Turns { allowance, ..Turns::with_places(4) });
+        let [mut loud, mut quiet] = [1, 2].map(|id| Task::of(&turns, &Arc::new(TenantUse::of(TenantId(id)))));
+        drop(loud.turn.woken.used.begin_request(profile).await.unwrap());
+        if has_neighbour {
+            Task::of(&turns, &quiet.turn.woken.used).poll();
+        }
+        turns.charge_read(&loud.turn.woken.used, Duration::from_secs(1));
+        for _ in 0..100 {
+            loud.poll();
+            if has_neighbour {
+                quiet.poll();
+            }
+        }
+        let counted = [loud.polled, quiet.polled];
+        assert_eq!(loud.turn.woken.used.rests(), u64::from(loud.polled == 0));
+        drop(quiet);
+        tokio::time::advance(Duration::from_millis(50)).await;
+        loud.poll();
+        assert_eq!(loud.polled, counted[0] + 1, "every rest ends");
+        counted
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loud_tenant_rests_beside_a_quiet_one_unless_an_operator_has_set_a_rate() {
+        assert_eq!(turns_of_loud_and_quiet(&Profile::default(), true).await, [0, 100]);
+        assert_eq!(turns_of_loud_and_quiet(&Profile::default(), false).await, [100, 0]);
+        for (limit, value, turns) in
+            [(Limit::RequestsPerSecond, 0, 100), (Limit::ResponseBytesPerSecond, 1 << 20, 100), (Limit::Watchers, 5, 0)]
+        {
+            let mut profile = Profile::default();
+            profile.limits.set(limit, Some(value));
+            assert_eq!(turns_of_loud_and_quiet(&profile, true).await, [turns, 100], "{limit:?}");
+        }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use crate::error::CellError;
 use crate::fairness::limits::limit_of;
+use crate::fairness::pace::TenantPace;
 use crate::fairness::recent_cpu::{Recent, slot_of};
 
 /// Longest wait for a rate. After it, the client is told to try again.
@@ -136,6 +137,7 @@ pub struct TenantUse {
     held_back: [AtomicU64; Reason::ALL.len()],
     cpu_ns: AtomicU64,
     recent: Recent,
+    pub(super) pace: TenantPace,
     slot: usize,
 }
 
@@ -156,6 +158,7 @@ impl TenantUse {
     /// # Errors
     /// [`CellError::TooManyRequests`].
     pub async fn begin_request(self: &Arc<Self>, profile: &Profile) -> Result<OpenCount, CellError> {
+        self.pace.follow(profile);
         let most = limit_of(profile, Limit::Streams).and_then(|most| usize::try_from(most).ok());
         let open = match self.open(most.unwrap_or(usize::MAX), |of| &of.open_requests) {
             Some(open) => open,
@@ -279,6 +282,11 @@ impl TenantUse {
 
     pub(crate) fn recent(&self) -> &Recent {
         &self.recent
+    }
+
+    /// Returns how often the tenant was loud and rested for quiet ones.
+    pub fn rests(&self) -> u64 {
+        self.pace.rests.load(Ordering::Relaxed)
     }
 
     /// Returns the time that threads which serve connections have worked for the tenant.

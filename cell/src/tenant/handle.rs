@@ -16,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use crate::error::CellError;
 use crate::fairness::answer_bytes::{InFlight, Reservation};
 use crate::fairness::limits::in_force;
+use crate::fairness::usage::TenantUse;
 use crate::member::inner::{Inner, TenantParts};
 
 /// The credentials that a client presents.
@@ -51,6 +52,8 @@ pub struct Tenant(pub(crate) Arc<Bound>, pub(crate) Asks);
 
 pub(crate) struct Bound {
     parts: Arc<TenantParts>,
+    /// `None`: the work is not that of the tenant's clients.
+    used: Option<Arc<TenantUse>>,
     // Dropped after `parts`, which has files open: the last owner of the cell unlocks the data
     // directory.
     pub(crate) cell: Arc<Inner>,
@@ -64,7 +67,14 @@ impl std::fmt::Debug for Tenant {
 
 impl Tenant {
     pub(crate) fn new(parts: Arc<TenantParts>, cell: Arc<Inner>) -> Self {
-        Tenant(Arc::new(Bound { parts, cell }), Asks::Cell)
+        Tenant(Arc::new(Bound { parts, used: None, cell }), Asks::Cell)
+    }
+
+    /// Returns the same tenant for one of its connections. Its reads count towards the tenant's
+    /// pace. Those of backups and copies do not.
+    pub fn charged_to(&self, used: Arc<TenantUse>) -> Tenant {
+        let (parts, cell) = (Arc::clone(&self.0.parts), Arc::clone(&self.0.cell));
+        Tenant(Arc::new(Bound { parts, used: Some(used), cell }), self.1.clone())
     }
 }
 
@@ -193,11 +203,16 @@ impl Tenant {
         let timed = move || {
             let began = Instant::now();
             let answer = read(&parts.reader);
-            let spent_ns = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            let spent = began.elapsed();
+            let spent_ns = u64::try_from(spent.as_nanos()).unwrap_or(u64::MAX);
             parts.read_ns.fetch_add(spent_ns, Ordering::Relaxed);
-            answer
+            (answer, spent)
         };
-        self.0.cell.read_pool.run(self.id(), timed).await
+        let (answer, spent) = self.0.cell.read_pool.run(self.id(), timed).await?;
+        if let Some(used) = &self.0.used {
+            self.0.cell.turns.charge_read(used, spent);
+        }
+        Ok(answer)
     }
 
     /// Acquires one of this tenant's permits for backups, then waits for one of the permits that

@@ -35,6 +35,7 @@ struct Counters {
     received_bytes: u64,
     sent_bytes: u64,
     held_back: [u64; Reason::ALL.len()],
+    rests: u64,
 }
 
 impl Counters {
@@ -49,12 +50,14 @@ impl Counters {
             received_bytes: traffic.received_bytes,
             sent_bytes: traffic.sent_bytes,
             held_back,
+            rests: traffic.used.rests(),
         }
     }
 
     fn add(&mut self, other: &Counters) {
         self.received_bytes += other.received_bytes;
         self.sent_bytes += other.sent_bytes;
+        self.rests += other.rests;
         for (sum, times) in self.held_back.iter_mut().zip(other.held_back) {
             *sum += times;
         }
@@ -201,12 +204,15 @@ fn is_almost_full(tenant: &Tenant) -> bool {
 /// Appends the metrics that are one number for each tenant.
 fn values(out: &mut String, shown: &[(String, Shown)]) {
     type Value = (&'static str, &'static str, &'static str, fn(&Shown) -> Option<i128>);
-    let values: [Value; 11] = [
+    let values: [Value; 12] = [
         ("received_bytes_total", "counter", "Bytes of messages from clients, at this member", |of| {
             Some(of.counters.received_bytes.into())
         }),
         ("sent_bytes_total", "counter", "Bytes of messages to clients, from this member", |of| {
             Some(of.counters.sent_bytes.into())
+        }),
+        ("rests_total", "counter", "Times that the tenant was loud and rested for quiet ones, at this member", |of| {
+            Some(of.counters.rests.into())
         }),
         ("stored_bytes", "gauge", "Bytes stored, in all versions that are kept", |of| Some(of.stored_bytes.into())),
         ("live_bytes", "gauge", "Bytes stored in the newest versions of keys", |of| Some(of.live_bytes.into())),

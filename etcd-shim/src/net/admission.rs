@@ -197,8 +197,8 @@ impl Guest {
                 if tenant.reader().is_elsewhere() && served_by(tenant).is_none() {
                     return Err(NoTenant::Awaited);
                 }
-                identity.admit(tenant.id());
                 let used = services.http.metrics.rpc.used(tenant.id());
+                identity.admit(tenant.charged_to(Arc::clone(&used)));
                 // A tenant gets at most three quarters of a shared listener's connections. On its
                 // own listener, or as the only tenant, it takes a slot from nobody.
                 let is_alone = terms.tenant.is_some() || !services.sharing.is_on(&services.http.cell);
