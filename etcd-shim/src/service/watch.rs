@@ -52,6 +52,7 @@ use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest};
 use crate::service::call::Call;
 use crate::service::{Context, header, wants_leader};
+use crate::wire::codec::ENCODER_BYTES;
 use crate::wire::from_proto;
 use crate::wire::status::in_etcds_words;
 use crate::wire::stored::{WatchResponse, encode_events, split_events};
@@ -69,9 +70,6 @@ pub(crate) const PROGRESS_PERIOD_MIN: Duration = Duration::from_millis(100);
 /// How much larger than the largest request a response may be. etcd's number: one event of the
 /// largest request fits, together with its frame.
 const FRAGMENT_OVERHEAD_BYTES: usize = 512 << 10;
-
-/// Bytes from which on the encoder passes on what it has collected. tonic's default.
-const ENCODER_BYTES: usize = 32 << 10;
 
 /// Length of gRPC's header before each message.
 const FRAME_HEADER_BYTES: usize = 5;

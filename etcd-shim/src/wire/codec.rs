@@ -1,7 +1,8 @@
 //! The codec between gRPC frames and messages.
 //!
-//! It differs from tonic's codec for prost in three points:
+//! It differs from tonic's codec for prost in four points:
 //!
+//! - Buffers begin small, because an idle stream keeps two of them.
 //! - The buffer of a response is allocated once, at its exact size.
 //! - A range response that is encoded as a whole is emptied while it is written, so that its bytes
 //!   are not held twice (see [`stored`](crate::wire::stored)).
@@ -14,9 +15,16 @@ use std::marker::PhantomData;
 
 use prost::Message;
 use tonic::Status;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use crate::wire::stored::RangeResponse;
+
+/// Bytes from which on the encoder passes on what it has collected. tonic's default.
+pub(crate) const ENCODER_BYTES: usize = 32 << 10;
+
+/// First size of a call's buffer for requests, and of that for responses. tonic's 8 KiB would be
+/// most of the memory of a watch stream, and a control plane has some dozens of those.
+const FIRST_BUFFER_BYTES: usize = 256;
 
 /// Codec of every method. It encodes `T` and decodes `U`.
 #[derive(Debug)]
@@ -64,6 +72,10 @@ impl<T: Message + 'static> Encoder for WireEncoder<T> {
         }
         Ok(())
     }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(FIRST_BUFFER_BYTES, ENCODER_BYTES)
+    }
 }
 
 /// Decodes requests.
@@ -78,5 +90,9 @@ impl<U: Message + Default> Decoder for WireDecoder<U> {
         U::decode(buf)
             .map(Some)
             .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(FIRST_BUFFER_BYTES, ENCODER_BYTES)
     }
 }

@@ -49,6 +49,26 @@ async fn a_hundred_thousand_watches_on_one_connection() {
     scene.close(WATCHES.cast_unsigned() * 3072 + 32 * MIB).await;
 }
 
+// A kube-apiserver has a stream for each resource, so these are most of a control plane's memory.
+#[tokio::test(flavor = "multi_thread")]
+async fn ten_thousand_idle_watch_streams() {
+    let scene = Scene::open().await;
+    let (mut connections, mut calls) = (Vec::new(), Vec::new());
+    for _ in 0..100 {
+        let acme = Connection::open(scene.acme()).await;
+        for number in 0..100 {
+            let mut call = acme.call(WATCH).await.unwrap();
+            let watch = pb::WatchCreateRequest { key: format!("watched/{number}").into(), ..Default::default() };
+            call.requests.send(&create(watch)).await.unwrap();
+            let created: WatchResponse = soon("a watch is created", call.answers.message()).await.unwrap();
+            assert!(created.created);
+            calls.push(call);
+        }
+        connections.push(acme);
+    }
+    scene.close(calls.len() as u64 * (16 << 10)).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_are_created_no_faster_than_their_client_reads() {
     const WATCHES: i64 = 100_000;
