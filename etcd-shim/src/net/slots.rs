@@ -14,9 +14,14 @@ use tenure_storage::RocksEngine;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use crate::http::services::Serves;
+use crate::net::memory::usable_memory_bytes;
 
-/// Most connections of one listener, however many files there are.
-const CONNECTIONS_MAX: usize = 20_000;
+/// A listener may have one connection for this much of the member's memory, however many files
+/// there are. A kube-apiserver opens about 70 to each member.
+const MEMORY_BYTES_PER_CONNECTION: usize = 128 << 10;
+
+/// Connections that a listener may have with any memory.
+const CONNECTIONS_MAX_LEAST: usize = 20_000;
 
 /// Own slots of a listener for administrators or metrics.
 const OPERATOR_SLOTS: usize = 16;
@@ -33,6 +38,8 @@ pub(crate) struct ConnectionSlots {
     /// Most connections of such a listener.
     pub(crate) listener_max: usize,
     files_max: usize,
+    /// Most connections of any listener, by the memory.
+    connections_max: usize,
 }
 
 impl ConnectionSlots {
@@ -40,16 +47,22 @@ impl ConnectionSlots {
     pub(crate) fn new(for_clients: usize, for_operators: usize) -> Self {
         let files_max = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
         let files_max = files_max.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+        ConnectionSlots::within(files_max, usable_memory_bytes().unwrap_or(0), for_clients, for_operators)
+    }
+
+    fn within(files_max: usize, memory_bytes: usize, for_clients: usize, for_operators: usize) -> Self {
+        let connections_max = (memory_bytes / MEMORY_BYTES_PER_CONNECTION).max(CONNECTIONS_MAX_LEAST);
         // The engine's files, and twice as many for the log, copies of the state, peers and
         // backups.
         let kept = 3 * usize::from(RocksEngine::open_files_max()) + for_clients + for_operators * OPERATOR_SLOTS;
         let all = files_max.saturating_sub(kept).max(files_max / 4);
-        let own = (all / 2 / for_clients.max(1)).clamp(1, CONNECTIONS_MAX);
+        let own = (all / 2 / for_clients.max(1)).clamp(1, connections_max);
         let common = all.saturating_sub(own * for_clients);
         ConnectionSlots {
             common: Arc::new(Semaphore::new(common)),
             own,
-            listener_max: CONNECTIONS_MAX.min(own + common),
+            listener_max: connections_max.min(own + common),
+            connections_max,
             files_max,
         }
     }
@@ -61,7 +74,7 @@ impl ConnectionSlots {
 
     pub(crate) fn of_listener(&self, serves: Serves) -> ListenerSlots {
         let own = if serves.is_for_operators() { OPERATOR_SLOTS } else { self.own };
-        let [own, places] = [own, CONNECTIONS_MAX].map(|slots| Arc::new(Semaphore::new(slots)));
+        let [own, places] = [own, self.connections_max].map(|slots| Arc::new(Semaphore::new(slots)));
         ListenerSlots { of_all: self.clone(), own, places, said: None }
     }
 }
@@ -86,9 +99,9 @@ impl ListenerSlots {
         }
         if self.said.is_none_or(|said| said.elapsed() >= SAY_PERIOD) {
             self.said = Some(Instant::now());
-            let connections = CONNECTIONS_MAX - self.places.available_permits();
-            let cause = match connections {
-                CONNECTIONS_MAX => "a listener has as many connections as it may",
+            let connections = self.of_all.connections_max - self.places.available_permits();
+            let cause = match self.places.available_permits() {
+                0 => "a listener has as many connections as it may",
                 _ => "too few open files are allowed: raise the hard limit (ulimit -Hn, LimitNOFILE=)",
             };
             tracing::warn!(connections, "open-files-limit" = self.of_all.files_max, cause, "new clients wait");
@@ -104,5 +117,21 @@ impl ListenerSlots {
             common = Arc::clone(&self.of_all.common).acquire_owned() => common,
         };
         Ok([place, file?])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_takes_the_connections_of_a_thousand_control_planes_if_the_memory_does() {
+        let most = |files, memory_bytes| {
+            let slots = ConnectionSlots::within(files, memory_bytes, 1, 1);
+            slots.listener_max.min(slots.of_listener(Serves::Everything).places.available_permits())
+        };
+        assert!(most(1 << 20, 10 << 30) >= 70_000);
+        assert_eq!(most(1 << 20, 1 << 30), 20_000);
+        assert!(most(10_000, 8 << 30) < 10_000);
     }
 }
