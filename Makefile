@@ -143,7 +143,7 @@ etcd: needs-go
 
 # Compares tenured with a real etcd on this machine. Prints a table, and writes
 # target/bench/report.json, a chart for each workload, and the tables of docs/benchmarks.md.
-# ARGS=--all adds a noisy neighbour and ten thousand tenants, which takes ten minutes more.
+# ARGS=--all adds the sections that take minutes each, and ARGS="--only fleet" runs one of them.
 # Another server can be compared too: make bench ARGS="--endpoint kine=127.0.0.1:2399".
 # `tenure-bench compare --help` lists all options.
 bench: build etcd
@@ -187,7 +187,7 @@ lint: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-go needs-linters
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
-	shellcheck -x -P SCRIPTDIR -S warning packaging/*.sh packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
+	shellcheck -x -P SCRIPTDIR -S warning benches/profiles/record.sh packaging/*.sh packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
 	mypy --strict --cache-dir=/dev/null packaging
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings

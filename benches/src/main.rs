@@ -16,7 +16,7 @@ use tenure_benches::compare::{self, Plan, STANDING};
 use tenure_benches::load::{self, Load, Stage, Target};
 use tenure_benches::report;
 use tenure_benches::servers::floor::Floor;
-use tenure_benches::servers::{idle, tls};
+use tenure_benches::servers::{idle, process, tls};
 
 use args::{Cli, Command, RunArgs};
 
@@ -55,6 +55,9 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
     };
     if !args.json {
         say(&report::head());
+    }
+    if args.rate.is_some() {
+        process::before_servers();
     }
     let cut = args.announce.then(|| {
         let cut = Arc::new(AtomicBool::new(false));
@@ -133,6 +136,7 @@ fn compare(mut plan: Plan) -> anyhow::Result<()> {
         let (document, deviations) = (document.display(), plan.extent.deviations());
         say(&match deviations[..] {
             [] => format!("tables written: {document}"),
+            _ if plan.only_table().is_some() => format!("table written: {document}"),
             _ => format!(
                 "{document} is unchanged: a whole run writes its tables (make bench), and this one had {}",
                 deviations.join(", "),

@@ -37,7 +37,7 @@ async fn revision(member: &str) -> Option<u64> {
 }
 
 /// Waits until all members know the same leader. Returns its position among them.
-async fn leader(members: &[String]) -> anyhow::Result<usize> {
+pub(super) async fn leader(members: &[String]) -> anyhow::Result<usize> {
     let from = Instant::now();
     while from.elapsed() < PATIENCE {
         let mut known = Vec::new();
@@ -120,17 +120,20 @@ pub(super) fn catch_up(
     let from = Instant::now();
     load::block_on(load::fill(&others, missed, progress))?;
     let written_seconds = from.elapsed().as_secs_f64();
-    let goal = load::block_on(revision(&target.members[leading])).context("the leader answers")?;
-    let from = Instant::now();
     servers[stopped].launch_again()?;
-    let caught = load::block_on(async {
-        while from.elapsed() < PATIENCE {
-            if revision(&member).await.is_some_and(|revision| revision >= goal) {
-                return Some(from.elapsed());
-            }
-            tokio::time::sleep(PAUSE).await;
+    let caught = load::block_on(time_to_reach(&member, &target.members[leading]))?;
+    Ok(CaughtUp { written_seconds, seconds: caught.as_secs_f64() })
+}
+
+/// Returns the time until a member has applied what the leader has now.
+pub(super) async fn time_to_reach(member: &str, leader: &str) -> anyhow::Result<Duration> {
+    let from = Instant::now();
+    let goal = revision(leader).await.context("the leader does not answer")?;
+    while from.elapsed() < PATIENCE {
+        if revision(member).await.is_some_and(|revision| revision >= goal) {
+            return Ok(from.elapsed());
         }
-        None
-    });
-    Ok(CaughtUp { written_seconds, seconds: caught.context("the member catches up")?.as_secs_f64() })
+        tokio::time::sleep(PAUSE).await;
+    }
+    bail!("the member does not catch up")
 }

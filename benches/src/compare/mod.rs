@@ -7,6 +7,7 @@
 
 mod cases;
 mod cluster;
+mod fleet;
 mod idle;
 mod large;
 mod medians;
@@ -14,9 +15,11 @@ mod members;
 mod noise;
 mod noisy;
 mod plan;
+mod replication;
 mod rounds;
 mod scale;
 mod tail;
+mod tenfold;
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
@@ -25,7 +28,19 @@ pub use noise::STANDING;
 pub use plan::{Audience, Extent, Plan};
 
 use crate::report::{chart, document, machine};
-use crate::servers::disk;
+use crate::servers::{disk, process};
+
+/// Measures what the plan requests of a section. Returns its entries in the report.
+type Measure = fn(&Plan, &dyn Audience) -> anyhow::Result<Vec<Value>>;
+
+/// Sections with one name in `--only`, in the report and in the document.
+const SECTIONS: [(&str, Measure); 5] = [
+    ("fleet", fleet::run),
+    ("round-trips", replication::round_trips::run),
+    ("catch-up", replication::catching_up::missed),
+    ("join", replication::catching_up::joined),
+    ("tenfold", tenfold::run),
+];
 
 /// Compares the servers. Writes `report.json` after each section, and at the end the charts and the
 /// tables of the document. Returns the report.
@@ -34,7 +49,7 @@ use crate::servers::disk;
 /// If a server cannot be started or driven, or a file cannot be written.
 pub fn compare(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Value> {
     let extent = &plan.extent;
-    let document = plan.document.as_ref().filter(|_| extent.deviations().is_empty());
+    let document = plan.document.as_ref().filter(|_| extent.deviations().is_empty() || plan.only_table().is_some());
     if let Some(page) = document {
         document::check(page)?;
     }
@@ -64,7 +79,8 @@ pub fn compare(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Value> {
     if extent.tail_revisions > 0 {
         comparison.note("tail", json!(tail::run(plan, audience)?))?;
     }
-    if extent.tenants > 1 && extent.requests("noisy") {
+    process::before_servers();
+    if extent.tenants > 1 && noisy::is_requested(plan) {
         comparison.note("noisy_neighbour", json!(noisy::run(plan, audience)?))?;
     }
     if extent.idle_tenants > 0 {
@@ -73,10 +89,17 @@ pub fn compare(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Value> {
     if extent.idle_tenants > 0 && extent.large_keys > 0 && extent.requests("scale") {
         comparison.note("scale", scale::run(plan, audience)?)?;
     }
+    for (name, section) in SECTIONS {
+        let entries = section(plan, audience)?;
+        if !entries.is_empty() {
+            comparison.note(name, json!(entries))?;
+            audience.line(&format!("\n{}", document::table(&comparison.report(), name).unwrap_or_default()));
+        }
+    }
     let report = comparison.report();
     chart::write(&plan.dir, &comparison.medians())?;
     if let Some(page) = document {
-        document::write(page, &report)?;
+        document::write_only(page, &report, plan.only_table())?;
     }
     std::fs::remove_dir_all(&data)?;
     Ok(report)

@@ -64,13 +64,25 @@ fn noises(plan: &Plan) -> Vec<(&'static str, Load)> {
     ]
 }
 
+/// Name, kind, and whether its tenants have limits.
+const SERVERS: [(&str, Kind, bool); 3] =
+    [("tenured", Kind::Tenured, false), ("tenured, limited", Kind::Tenured, true), ("etcd", Kind::Etcd, false)];
+
+fn requested(plan: &Plan) -> impl Iterator<Item = (&'static str, Kind, bool)> {
+    SERVERS.into_iter().filter(|(_, kind, limited)| {
+        plan.extent.requests(&format!("noisy: {}", if *limited { "limited" } else { kind.name() }))
+    })
+}
+
+pub(super) fn is_requested(plan: &Plan) -> bool {
+    requested(plan).next().is_some()
+}
+
 /// Measures. Returns one entry a server.
 pub(super) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Value>> {
     audience.line(&format!("\nnoisy neighbour: p99 of {QUIET_TENANTS} quiet tenants, {QUIET_RATE} kube txns a second"));
     let mut figures = Vec::new();
-    for (name, kind, limited) in
-        [("tenured", Kind::Tenured, false), ("tenured, limited", Kind::Tenured, true), ("etcd", Kind::Etcd, false)]
-    {
+    for (name, kind, limited) in requested(plan) {
         let program = if kind == Kind::Etcd { &plan.etcd } else { &plan.tenured };
         let data_dir = plan.dir.join("data").join(format!("noisy-{}-{limited}", kind.name()));
         let setup = Setup { kind, program: program.clone(), data_dir, tenants: QUIET_TENANTS + 1, tls_dir: None };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, FromArgMatches as _};
 
 use crate::load::{Load, Stage, Workload};
+use crate::servers::server::{Kind, Setup};
 
 /// Settings of a comparison.
 #[derive(Args, Clone, Debug)]
@@ -19,8 +20,8 @@ pub struct Plan {
     /// Directory for data, report and charts. The servers write to its disk.
     #[arg(long, default_value = "target/bench")]
     pub dir: PathBuf,
-    /// Markdown page whose tables a whole run replaces. With `--only`, fewer rounds or other sizes
-    /// it stays unchanged.
+    /// Markdown page whose tables a whole run replaces. `--only` with a section of `--all` replaces
+    /// that one's table. With other cases, fewer rounds or other sizes the page stays unchanged.
     #[arg(long)]
     pub document: Option<PathBuf>,
     #[command(flatten)]
@@ -32,6 +33,24 @@ pub struct Plan {
     #[arg(skip)]
     pub bench: PathBuf,
 }
+
+impl Plan {
+    /// Returns the settings of a section's server, for one tenant in cleartext.
+    pub(super) fn setup(&self, kind: Kind, section: &str) -> Setup {
+        let program = if kind == Kind::Etcd { &self.etcd } else { &self.tenured };
+        let data_dir = self.dir.join("data").join(format!("{section}-{}", kind.name()));
+        Setup { kind, program: program.clone(), data_dir, tenants: 1, tls_dir: None }
+    }
+
+    /// Returns the one table of the document that this run writes: that of a section on request,
+    /// if `--only` names it and nothing else deviates.
+    pub fn only_table(&self) -> Option<&str> {
+        self.extent.only.as_deref().filter(|only| ON_REQUEST.contains(only) && self.extent.deviations() == ["--only"])
+    }
+}
+
+/// Sections that take minutes. Each has one table of the same name.
+const ON_REQUEST: [&str; 7] = ["fleet", "noisy", "scale", "round-trips", "catch-up", "join", "tenfold"];
 
 /// The sections of a comparison and their sizes. The defaults make a whole run.
 #[derive(Args, Clone, Debug)]
@@ -61,11 +80,18 @@ pub struct Extent {
     /// three members.
     #[arg(long, default_value_t = 50_000)]
     pub catch_up_writes: u64,
-    /// Adds the sections `noisy` (eight minutes) and `scale` (two minutes).
+    /// Size of the cell that a member joins in the section `join`.
+    #[arg(long, default_value_t = 10 << 10)]
+    pub joined_mib: u64,
+    /// Connections of each control plane in the section `fleet`; 0: as many as were recorded.
+    #[arg(long, default_value_t = 3)]
+    pub fleet_connections: usize,
+    /// Adds the sections that take minutes: `fleet`, `noisy`, `scale`, `round-trips`, `catch-up`,
+    /// `join` and `tenfold`.
     #[arg(long)]
     pub all: bool,
-    /// Only cases whose name contains this text, such as `plain: put`. Also selects `noisy` and
-    /// `scale`.
+    /// Only cases whose name contains this text, such as `plain: put`. Also selects the sections
+    /// of `--all`.
     #[arg(long)]
     pub only: Option<String>,
 }
@@ -92,6 +118,8 @@ impl Extent {
             ("--tail-revisions", self.tail_revisions != whole.tail_revisions),
             ("--idle-tenants", self.idle_tenants != whole.idle_tenants),
             ("--catch-up-writes", self.catch_up_writes != whole.catch_up_writes),
+            ("--joined-mib", self.joined_mib != whole.joined_mib),
+            ("--fleet-connections", self.fleet_connections != whole.fleet_connections),
             ("--only", self.only.is_some()),
         ];
         deviating.into_iter().filter(|(_, deviates)| *deviates).map(|(option, _)| option).collect()

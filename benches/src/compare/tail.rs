@@ -13,7 +13,7 @@ use crate::load::{self, Load, Measured, Stage, Target, Workload};
 use crate::report;
 use crate::servers::process;
 use crate::servers::server::{Kind, Server, Setup};
-use crate::wire::fields::{integer, submessages};
+use crate::wire::fields::revision_of;
 
 /// Measured kube txns a second: a busy cell, far from its limit.
 const TXNS_RATE: f64 = 2_000.0;
@@ -99,7 +99,7 @@ async fn maintain(target: &Target) -> anyhow::Result<()> {
     let header =
         load::call(target, "/etcdserverpb.KV/Range", &RangeRequest { key: "x".into(), ..RangeRequest::default() })
             .await?;
-    let revision = integer(submessages(&header, 1).next().unwrap_or_default(), 3).cast_signed();
+    let revision = revision_of(&header);
     load::call(target, "/etcdserverpb.KV/Compact", &CompactionRequest { revision, physical: true }).await?;
     load::call(target, "/etcdserverpb.Maintenance/Defragment", &DefragmentRequest::default()).await?;
     Ok(())

@@ -41,6 +41,7 @@ async fn exchange(socket: &mut Pin<Box<dyn Socket>>, http2: &mut Http2, input: &
     let output = http2.output().split();
     socket.write_all(&output).await?;
     socket.flush().await?;
+    input.reserve(64 << 10);
     if socket.read_buf(input).await? == 0 {
         bail!("the server closed the connection");
     }

@@ -172,23 +172,8 @@ impl Client {
         let value = self.space.value(&mut self.random, value_bytes);
         self.current = Current::Txn { tenant, key: number, succeeded: false };
         let mod_revision = self.space.mod_revision(tenant, number);
-        let op = |request| RequestOp { request: Some(request) };
-        Request::Txn(TxnRequest {
-            compare: vec![Compare {
-                result: CompareResult::Equal.into(),
-                target: CompareTarget::Mod.into(),
-                key: key.clone(),
-                target_union: Some(TargetUnion::ModRevision(mod_revision)),
-                ..Compare::default()
-            }],
-            success: vec![op(request_op::Request::RequestPut(PutRequest {
-                key: key.clone(),
-                value,
-                lease,
-                ..PutRequest::default()
-            }))],
-            failure: vec![op(request_op::Request::RequestRange(RangeRequest { key, ..RangeRequest::default() }))],
-        })
+        let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
+        Request::Txn(if_unchanged(key, mod_revision, request_op::Request::RequestPut(put)))
     }
 
     fn get(&mut self, tenant: usize, serializable: bool) -> Request {
@@ -336,6 +321,22 @@ impl Client {
             Current::Txn { succeeded, .. } => Done { units: 1, wrong: !succeeded },
             Current::Other | Current::Revisions { .. } | Current::Grant => Done { units: 1, wrong: false },
         }
+    }
+}
+
+/// Returns a txn that makes a change if the key has this mod revision, and else reads the key.
+pub(crate) fn if_unchanged(key: Bytes, mod_revision: i64, change: request_op::Request) -> TxnRequest {
+    let op = |request| RequestOp { request: Some(request) };
+    TxnRequest {
+        compare: vec![Compare {
+            result: CompareResult::Equal.into(),
+            target: CompareTarget::Mod.into(),
+            key: key.clone(),
+            target_union: Some(TargetUnion::ModRevision(mod_revision)),
+            ..Compare::default()
+        }],
+        success: vec![op(change)],
+        failure: vec![op(request_op::Request::RequestRange(RangeRequest { key, ..RangeRequest::default() }))],
     }
 }
 

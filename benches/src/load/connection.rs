@@ -11,18 +11,18 @@ use tokio::io::ReadBuf;
 use crate::wire::http2::Http2;
 use crate::wire::socket::Socket;
 
-pub(super) struct Connection {
-    pub(super) http2: RefCell<Http2>,
+pub(crate) struct Connection {
+    pub(crate) http2: RefCell<Http2>,
     waker: RefCell<Option<Waker>>,
 }
 
 impl Connection {
-    pub(super) fn new(scheme: &str, address: &str) -> Self {
+    pub(crate) fn new(scheme: &str, address: &str) -> Self {
         Connection { http2: RefCell::new(Http2::new(scheme, address)), waker: RefCell::new(None) }
     }
 
     /// Wakes the connection's task, which writes the requests that were added.
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         if let Some(waker) = self.waker.borrow_mut().take() {
             waker.wake();
         }
@@ -30,7 +30,7 @@ impl Connection {
 
     /// Writes the output that there is, then reads into `input` by way of `scratch`. Returns the
     /// number of bytes read. `flushed`: no written byte waits in the socket's own buffer.
-    pub(super) fn poll(
+    pub(crate) fn poll(
         &self,
         socket: &mut Pin<Box<dyn Socket>>,
         input: &mut BytesMut,

@@ -108,7 +108,7 @@ impl Keyspace {
         }
     }
 
-    pub(super) fn value(&self, random: &mut SmallRng, bytes: usize) -> Bytes {
+    pub(crate) fn value(&self, random: &mut SmallRng, bytes: usize) -> Bytes {
         let from = random.random_range(0..POOL_BYTES);
         self.pool.slice(from..(from + bytes).min(self.pool.len()))
     }

@@ -18,13 +18,13 @@
 
 mod calls;
 pub mod client;
-mod connection;
+pub(crate) mod connection;
 pub mod keyspace;
 mod recorder;
 mod run;
 mod session;
 mod target;
-mod timer;
+pub(crate) mod timer;
 mod watches;
 mod workload;
 

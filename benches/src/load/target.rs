@@ -39,12 +39,7 @@ impl Target {
 
     /// CPU time and written bytes of all processes; `None` without processes.
     pub(super) fn usage(&self) -> anyhow::Result<Option<process::Usage>> {
-        let mut all = process::Usage::default();
-        for pid in &self.pids {
-            let usage = process::usage(*pid)?;
-            all.cpu += usage.cpu;
-            all.written_bytes += usage.written_bytes;
-        }
+        let all = process::usage_of_all(&self.pids)?;
         Ok((!self.pids.is_empty()).then_some(all))
     }
 

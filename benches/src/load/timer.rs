@@ -7,10 +7,10 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
 
-pub(super) struct Timer(tokio::io::unix::AsyncFd<std::os::fd::OwnedFd>);
+pub(crate) struct Timer(tokio::io::unix::AsyncFd<std::os::fd::OwnedFd>);
 
 impl Timer {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let fd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC);
         // SAFETY: the registration owns the descriptor, which stays the same and is closed after
         // it was deregistered.
@@ -18,7 +18,7 @@ impl Timer {
         Timer(registered.expect("a runtime"))
     }
 
-    pub(super) async fn wait_until(&self, due: Instant) {
+    pub(crate) async fn wait_until(&self, due: Instant) {
         let wait = due.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
         let it_value = Timespec { tv_sec: wait.as_secs().cast_signed(), tv_nsec: wait.subsec_nanos().into() };
         let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value };

@@ -25,6 +25,18 @@ pub(crate) fn disk_bytes(path: &Path) -> anyhow::Result<u64> {
     add(path, &mut BTreeSet::new())
 }
 
+pub(crate) fn free_bytes(dir: &Path) -> std::io::Result<u64> {
+    let disk = rustix::fs::statvfs(dir)?;
+    Ok(disk.f_bavail * disk.f_frsize)
+}
+
+/// Removes a directory, and waits for the disk, so that the next run does not.
+pub(crate) fn remove(dir: &Path) -> std::io::Result<()> {
+    let on_disk = std::fs::File::open(dir)?;
+    std::fs::remove_dir_all(dir)?;
+    Ok(rustix::fs::syncfs(on_disk)?)
+}
+
 /// Times in microseconds of repeated overwrites of 4 KiB in an existing file, each with fdatasync.
 /// No server on this disk can acknowledge a durable write faster.
 pub(crate) fn fdatasync_us(dir: &Path) -> anyhow::Result<Vec<f64>> {

@@ -8,6 +8,7 @@ pub(crate) mod admin;
 pub(crate) mod disk;
 pub mod floor;
 pub mod idle;
+pub(crate) mod metrics;
 pub mod process;
 pub mod server;
 pub mod tls;

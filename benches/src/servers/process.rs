@@ -3,6 +3,8 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
+
 /// CPU time and written bytes of a process since its start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
@@ -26,6 +28,52 @@ pub fn usage(pid: u32) -> anyhow::Result<Usage> {
     let ticks_per_second = rustix::param::clock_ticks_per_second();
     let written_bytes = fs::read_to_string(format!("/proc/{pid}/io")).map_or(0, |io| line(&io, "write_bytes:"));
     Ok(Usage { cpu: Duration::from_millis(ticks * 1000 / ticks_per_second), written_bytes })
+}
+
+/// Returns what several processes have used together.
+pub(crate) fn usage_of_all(pids: &[u32]) -> anyhow::Result<Usage> {
+    let mut all = Usage::default();
+    for pid in pids {
+        let usage = usage(*pid)?;
+        all.cpu += usage.cpu;
+        all.written_bytes += usage.written_bytes;
+    }
+    Ok(all)
+}
+
+/// Resident memory in bytes, with shared pages divided among the processes that share them.
+pub(crate) fn pss_bytes(pid: u32) -> u64 {
+    fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).map_or(0, |sums| line(&sums, "Pss:") * 1024)
+}
+
+pub(crate) fn available_memory_bytes() -> u64 {
+    fs::read_to_string("/proc/meminfo").map_or(0, |memory| line(&memory, "MemAvailable:") * 1024)
+}
+
+/// Makes the allocations of a process fail beyond this size of its heap and stacks.
+pub(crate) fn cap_memory(pid: u32, bytes: u64) -> std::io::Result<()> {
+    prlimit(Pid::from_raw(pid.cast_signed()), Resource::Data, Rlimit { current: Some(bytes), maximum: Some(bytes) })?;
+    Ok(())
+}
+
+/// Raises this process's soft limit of open files to the hard one, and returns that.
+pub(crate) fn raise_files_limit() -> std::io::Result<usize> {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
+    Ok(maximum.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX))
+}
+
+/// Waits until the processes write less than 1 MiB in half a second, so that their engines have
+/// stored what they were filled with. Gives up after two minutes.
+pub(crate) fn await_few_writes(pids: &[u32]) -> anyhow::Result<()> {
+    for _ in 0..240 {
+        let before = usage_of_all(pids)?.written_bytes;
+        std::thread::sleep(Duration::from_millis(500));
+        if usage_of_all(pids)?.written_bytes - before < 1 << 20 {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Largest resident memory since [`reset_peak`], in bytes.
@@ -84,6 +132,12 @@ pub fn only_when_idle() -> std::io::Result<()> {
         0 => Ok(()),
         _ => Err(std::io::Error::last_os_error()),
     }
+}
+
+/// Lets the calling thread interrupt a server's threads when it becomes ready. Otherwise the
+/// latency that it measures includes its own wait for a processor.
+pub fn before_servers() {
+    tenure_etcd_shim::priority::step_back(0);
 }
 
 fn line(text: &str, name: &str) -> u64 {

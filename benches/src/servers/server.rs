@@ -3,6 +3,8 @@
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
@@ -47,6 +49,10 @@ struct Seat {
     name: String,
     /// Value of `--initial-cluster`.
     cluster: String,
+    /// Where the others reach this member.
+    peer_url: String,
+    /// Value of `--initial-cluster-state`.
+    state: &'static str,
 }
 
 /// A running server; killed when dropped.
@@ -61,8 +67,10 @@ pub struct Server {
 /// A port that was free a moment ago. It is below 30,000, because outgoing connections take theirs
 /// from above.
 fn free_port() -> anyhow::Result<u16> {
+    // Counted, so that servers which start together get different ports.
+    static NEXT: LazyLock<AtomicU16> = LazyLock::new(|| AtomicU16::new(rand::random()));
     for _ in 0..1000 {
-        let port = rand::random_range(12_000..30_000);
+        let port = 12_000 + NEXT.fetch_add(1, Ordering::Relaxed) % (1 << 14);
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return Ok(port);
         }
@@ -99,16 +107,32 @@ impl Server {
     /// # Errors
     /// Those of [`Server::start`].
     pub fn start_cell(setup: &Setup, members: usize) -> anyhow::Result<Vec<Server>> {
+        Server::start_cell_behind(setup, members, Ok)
+    }
+
+    /// Starts a cell whose members reach each other through proxies. `proxy` returns a port that
+    /// leads to the given one.
+    pub(crate) fn start_cell_behind(
+        setup: &Setup,
+        members: usize,
+        proxy: impl Fn(u16) -> std::io::Result<u16>,
+    ) -> anyhow::Result<Vec<Server>> {
         let mut ports = Vec::new();
         for number in 1..=members {
-            ports.push((format!("m{number}"), free_port()?, free_port()?));
+            let peer_port = free_port()?;
+            ports.push((
+                format!("m{number}"),
+                free_port()?,
+                peer_port,
+                format!("http://127.0.0.1:{}", proxy(peer_port)?),
+            ));
         }
-        let pairs = ports.iter().map(|(name, _, peer_port)| format!("{name}=http://127.0.0.1:{peer_port}"));
+        let pairs = ports.iter().map(|(name, .., peer_url)| format!("{name}={peer_url}"));
         let cluster = pairs.collect::<Vec<_>>().join(",");
         let mut servers = Vec::new();
-        for (name, port, peer_port) in ports {
+        for (name, port, peer_port, peer_url) in ports {
             let setup = Setup { data_dir: setup.data_dir.join(&name), ..setup.clone() };
-            let seat = Some(Seat { name, cluster: cluster.clone() });
+            let seat = Some(Seat { name, cluster: cluster.clone(), peer_url, state: "new" });
             let child = launch(&setup, port, peer_port, seat.as_ref())?;
             servers.push(Server { setup, child, port, peer_port, seat });
         }
@@ -116,6 +140,18 @@ impl Server {
             server.wait()?;
         }
         Ok(servers)
+    }
+
+    /// Launches one more member of this one's cell, after `add` has told the cell its peer URL.
+    /// Does not wait until it serves.
+    pub(crate) fn launch_joiner(&self, add: impl FnOnce(String) -> anyhow::Result<()>) -> anyhow::Result<Server> {
+        let (name, port, peer_port) = ("joiner".to_owned(), free_port()?, free_port()?);
+        let peer_url = format!("http://127.0.0.1:{peer_port}");
+        add(peer_url.clone())?;
+        let cluster = format!("{},{name}={peer_url}", self.seat.as_ref().context("a member of a cell")?.cluster);
+        let setup = Setup { data_dir: self.setup.data_dir.with_file_name(&name), ..self.setup.clone() };
+        let seat = Some(Seat { name, cluster, peer_url, state: "existing" });
+        Ok(Server { child: launch(&setup, port, peer_port, seat.as_ref())?, setup, port, peer_port, seat })
     }
 
     /// Ends the server with SIGKILL. On return the process has exited.
@@ -158,12 +194,22 @@ impl Server {
 
     /// `host:port` of each tenant.
     pub fn addresses(&self) -> Vec<String> {
-        let own_listeners = self.setup.kind == Kind::Tenured && self.setup.tls_dir.is_none() && self.setup.tenants > 1;
-        if own_listeners {
-            (0..self.setup.tenants).map(|tenant| format!("{}:{}", tenant_host(tenant), self.port)).collect()
-        } else {
-            vec![format!("127.0.0.1:{}", self.port)]
-        }
+        let listeners = if self.has_own_listeners() { self.setup.tenants } else { 1 };
+        (0..listeners).map(|tenant| self.address(tenant)).collect()
+    }
+
+    /// `host:port` of one tenant.
+    pub(crate) fn address(&self, tenant: usize) -> String {
+        if self.has_own_listeners() { format!("{}:{}", tenant_host(tenant), self.port) } else { self.common_address() }
+    }
+
+    /// `host:port` of `--listen-client-urls`.
+    pub(crate) fn common_address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    fn has_own_listeners(&self) -> bool {
+        self.setup.kind == Kind::Tenured && self.setup.tls_dir.is_none() && self.setup.tenants > 1
     }
 
     fn wait(&mut self) -> anyhow::Result<()> {
@@ -216,7 +262,7 @@ fn launch(setup: &Setup, port: u16, peer_port: u16, seat: Option<&Seat>) -> anyh
     } else {
         command.arg("--data-dir").arg(&setup.data_dir);
         command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
-        command.args(["--quota-backend-bytes", "17179869184"]);
+        command.args(["--quota-backend-bytes", "34359738368"]);
     }
     if let Some(tls) = &setup.tls_dir {
         command.arg("--cert-file").arg(tls.join("server.crt")).arg("--key-file").arg(tls.join("server.key"));
@@ -224,9 +270,9 @@ fn launch(setup: &Setup, port: u16, peer_port: u16, seat: Option<&Seat>) -> anyh
             command.arg("--client-cert-auth").arg("--trusted-ca-file").arg(tls.join("ca.crt"));
         }
     }
-    if let Some(Seat { name, cluster }) = seat {
-        command.args(["--name", name, "--initial-cluster", cluster]);
-        command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
+    if let Some(Seat { name, cluster, peer_url: advertised, state }) = seat {
+        command.args(["--name", name, "--initial-cluster", cluster, "--initial-cluster-state", state]);
+        command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", advertised]);
     }
     match setup.kind {
         Kind::Etcd if seat.is_none() => {

@@ -50,6 +50,11 @@ pub fn submessages(message: &[u8], number: u64) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// The revision in the header of a response.
+pub(crate) fn revision_of(response: &[u8]) -> i64 {
+    integer(submessages(response, 1).next().unwrap_or_default(), 3).cast_signed()
+}
+
 fn varint(rest: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {

@@ -5,14 +5,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
-use tenure_admin_api::v1::admin_client::AdminClient;
-use tonic::transport::Channel;
 
 use super::active::{self, p99, target};
 use crate::compare::plan::{Audience, Plan, base};
 use crate::load::{self, Load, Measured, Stage, Workload};
 use crate::report;
-use crate::servers::admin::connect_admin;
+use crate::servers::admin::{connect_admin, is_listed};
 use crate::servers::disk::disk_bytes;
 use crate::servers::process;
 use crate::servers::server::{Server, tenant_name};
@@ -34,21 +32,6 @@ const SETTLED_BYTES: u64 = 1 << 20;
 
 /// Longest wait for the engine to settle, and for the deleted tenant's space.
 const PATIENCE: Duration = Duration::from_secs(300);
-
-/// True if a tenant exists or is being deleted. The last page of a list holds those being deleted.
-async fn is_listed(admin: &mut AdminClient<Channel>, name: &str) -> anyhow::Result<bool> {
-    let mut request = api::ListTenantsRequest { deleting: true, ..Default::default() };
-    loop {
-        let page = admin.list_tenants(request.clone()).await?.into_inner();
-        if page.tenants.iter().any(|tenant| tenant.name == name) {
-            return Ok(true);
-        }
-        if page.next_page_token.is_empty() {
-            return Ok(false);
-        }
-        request.page_token = page.next_page_token;
-    }
-}
 
 /// Waits until the engine has flushed and compacted the keys it was filled with. Else the run
 /// without a deletion would have that work beside it.

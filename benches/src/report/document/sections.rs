@@ -31,7 +31,7 @@ pub(super) fn run(figures: Figures<'_>) -> Option<String> {
 }
 
 /// A table with one row for each figure that both servers have.
-fn compared<'a>(rows: impl IntoIterator<Item = (&'a str, Pair)>) -> Option<String> {
+pub(super) fn compared<'a>(rows: impl IntoIterator<Item = (&'a str, Pair)>) -> Option<String> {
     let mut table = Table::new(&["", "Tenure", "etcd", "ratio"]);
     for (what, (ours, theirs)) in rows {
         if ours.is_some() || theirs.is_some() {
@@ -100,10 +100,12 @@ pub(super) fn tail_table(figures: Figures<'_>) -> Option<String> {
     compared(tail(figures))
 }
 
-/// Date, commit and processor, for tables of sections that not every whole run has.
-fn origin(figures: Figures<'_>) -> String {
+/// Date, commit and machine, for tables of sections that not every whole run has.
+pub(super) fn origin(figures: Figures<'_>) -> String {
     let text = |name: &str| figures.0["run"][name].as_str().map_or("-".to_string(), escape);
-    format!("\nMeasured on {}, commit {}, {}.\n", text("date"), text("commit"), text("processor"))
+    let (cores, sync_us) = (&figures.0["run"]["cores"], figure(figures.0["fdatasync_us"].as_f64()));
+    let [date, commit, processor] = ["date", "commit", "processor"].map(text);
+    format!("\nMeasured on {date}, commit {commit}, {processor}, {cores} cores, fdatasync {sync_us} µs.\n")
 }
 
 /// p99 of the quiet tenants under each noise, as ratio to their p99 alone.
