@@ -36,7 +36,7 @@
 //! | [`wire`], [`tls`], `identity.rs` | messages; certificates; the tenant of a connection |
 //! | [`cell`] | the crate below: the store of one member |
 //!
-//! `process/` (log, service manager) and [`proto`] (generated messages) serve all modules.
+//! `process/` (log, memory, service manager) and [`proto`] (generated messages) serve all modules.
 //!
 //! What must hold: no request names its tenant. Every service reaches data only through the tenant
 //! of its connection.

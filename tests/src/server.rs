@@ -39,9 +39,14 @@ impl Server {
 
     /// Starts a server like [`Server::start`], with at most this many open files and connections.
     pub fn start_with_files(files_max: u32, data_dir: &Path, tenants: &[&str]) -> Server {
+        Self::start_within(&format!("-n {files_max}"), data_dir, tenants)
+    }
+
+    /// Starts a server like [`Server::start`], under these arguments of `ulimit`.
+    pub fn start_within(limit: &str, data_dir: &Path, tenants: &[&str]) -> Server {
         let mut command = Command::new("sh");
         command
-            .args(["-c", &format!("ulimit -n {files_max} && exec \"$0\" \"$@\"")])
+            .args(["-c", &format!("ulimit {limit} && exec \"$0\" \"$@\"")])
             .arg(child::program("tenured"))
             .arg(PATIENT);
         Self::spawn(command, data_dir, tenants)

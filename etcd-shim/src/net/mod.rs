@@ -29,7 +29,6 @@ pub(crate) mod inline_requests;
 pub(crate) mod io;
 pub(crate) mod limits;
 pub(crate) mod listener;
-mod memory;
 mod pass_on;
 mod refused_stream;
 mod secure;

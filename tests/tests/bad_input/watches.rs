@@ -66,7 +66,7 @@ async fn ten_thousand_idle_watch_streams() {
         }
         connections.push(acme);
     }
-    scene.close(calls.len() as u64 * (16 << 10)).await;
+    scene.close(calls.len() as u64 * (13 << 10)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

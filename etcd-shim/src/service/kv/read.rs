@@ -2,13 +2,16 @@
 //!
 //! A single key is read on the calling thread, because that costs less than handing the read to
 //! another one. Everything else goes to the reading threads. A result that does not fit the budget
-//! is dropped, and read again when there is space for it.
+//! is dropped, and read again when there is space for it. One that would endanger the member
+//! even alone is refused.
 
 use std::ops::ControlFlow;
 use std::time::Instant;
 
 use tenure_storage::{Engine, KeyRange, RangeRequest, RangeSummary, ReadError, Sink, TenantReader};
+use tonic::Status;
 
+use crate::process::memory::usable_memory_bytes;
 use crate::wire::stored::KvRope;
 use tenure_cell::Tenant;
 use tenure_cell::error::CellError;
@@ -33,8 +36,27 @@ pub(super) struct Read {
 /// hundredths of a millisecond.
 const LOOK_BYTES: usize = 16 << 10;
 
+/// A response of this size is allowed with any memory.
+const ALLOWED_BYTES: usize = 64 << 20;
+
+/// Largest message that etcd sends.
+const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+
+/// One response may take one part in so many of the member's memory.
+const MEMORY_SHARE: usize = 3;
+
+/// Returns the size of the largest response. Reads some files of the system.
+fn response_bytes_max() -> usize {
+    usable_memory_bytes()
+        .map_or(MESSAGE_BYTES_MAX, |bytes| (bytes / MEMORY_SHARE).clamp(ALLOWED_BYTES, MESSAGE_BYTES_MAX))
+}
+
 enum Attempt {
     Done(Read),
+    TooLarge {
+        bytes: usize,
+        bytes_max: usize,
+    },
     /// The response had reached this size when the budget had no more space.
     NoRoom(Reservation, usize),
 }
@@ -43,13 +65,13 @@ enum Attempt {
 ///
 /// # Errors
 /// The refusals of a read, and [`CellError::TimeoutRead`] if there was no space for the response
-/// for too long.
+/// for too long. `ResourceExhausted` if the response is too large for this member.
 pub(super) async fn read_range(
     in_flight: &InFlight,
     tenant: &Tenant,
     request: RangeRequest,
     counting: Counting,
-) -> Result<Read, CellError> {
+) -> Result<Read, Status> {
     let reservation = tenant.reservation(in_flight);
     let mut attempt = match &request.range {
         KeyRange::Single(_) => tenant.answered(try_read(tenant.reader(), &request, counting, reservation))?,
@@ -60,6 +82,11 @@ pub(super) async fn read_range(
     loop {
         match attempt {
             Attempt::Done(read) => return Ok(read),
+            Attempt::TooLarge { bytes, bytes_max } => {
+                return Err(Status::resource_exhausted(format!(
+                    "grpc: trying to send message larger than max ({bytes} vs. {bytes_max}): read the range in pages, with a limit"
+                )));
+            }
             Attempt::NoRoom(mut reservation, bytes) => {
                 reservation.wait_for_room(bytes).await?;
                 attempt = try_read_elsewhere(tenant, request.clone(), counting, reservation).await?;
@@ -88,6 +115,7 @@ fn try_read<E: Engine>(
         reservation,
         collected_bytes: 0,
         fits: true,
+        bytes_max: None,
         gave_way: GaveWay::NEVER,
         look_at_bytes: LOOK_BYTES,
     };
@@ -96,7 +124,10 @@ fn try_read<E: Engine>(
         Counting::Unwanted => reader.range_uncounted(request, &mut sink)?,
     };
     let bytes = sink.bytes();
-    let Reserving { kvs, mut reservation, fits, .. } = sink;
+    let Reserving { kvs, mut reservation, fits, bytes_max, .. } = sink;
+    if let Some(bytes_max) = bytes_max.filter(|bytes_max| bytes > *bytes_max) {
+        return Ok(Attempt::TooLarge { bytes, bytes_max });
+    }
     if !fits {
         return Ok(Attempt::NoRoom(reservation, bytes));
     }
@@ -111,6 +142,8 @@ struct Reserving {
     /// Bytes that the read has collected for sorting. They are in memory too.
     collected_bytes: usize,
     fits: bool,
+    /// Looked up when the response passes [`ALLOWED_BYTES`].
+    bytes_max: Option<usize>,
     gave_way: GaveWay,
     look_at_bytes: usize,
 }
@@ -126,7 +159,8 @@ impl Reserving {
             self.gave_way = self.gave_way.again(Instant::now());
             self.look_at_bytes = bytes + LOOK_BYTES;
         }
-        self.fits = self.reservation.try_reach(bytes);
+        let is_allowed = bytes <= ALLOWED_BYTES || bytes <= *self.bytes_max.get_or_insert_with(response_bytes_max);
+        self.fits = is_allowed && self.reservation.try_reach(bytes);
         if self.fits { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 }

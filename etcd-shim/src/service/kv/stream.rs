@@ -23,7 +23,6 @@ use crate::service::{Context, header};
 use crate::wire::stored::RangeResponse;
 use crate::wire::{from_proto, to_proto};
 use tenure_cell::Tenant;
-use tenure_cell::error::CellError;
 use tenure_cell::fairness::answer_bytes::Reservation;
 
 /// Keys in the first piece. etcd's number.
@@ -132,7 +131,7 @@ impl Chunks {
         if self.keys_left.is_some() || self.request.count_only { Counting::Exact } else { Counting::Unwanted }
     }
 
-    async fn next(&mut self) -> Result<Chunk, CellError> {
+    async fn next(&mut self) -> Result<Chunk, Status> {
         let counting = self.counting();
         self.request.limit = match (self.chunk_keys, self.keys_left) {
             (Some(chunk), Some(left)) => chunk.min(left),
@@ -181,7 +180,7 @@ impl Chunks {
         let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD_MAX);
         tokio::spawn(async move {
             while self.is_unfinished() {
-                let chunk = self.next().await.map_err(Status::from);
+                let chunk = self.next().await;
                 let failed = chunk.is_err();
                 // The client has left, or the stream has failed.
                 if sender.send(chunk).await.is_err() || failed {

@@ -1,10 +1,14 @@
-//! The memory that this process may use, which bounds its connections.
+//! The memory that this process may use, which bounds its connections and its responses.
 
 use std::path::Path;
 
-/// Returns the least of the machine's memory and the limits of the process's control groups.
-pub(super) fn usable_memory_bytes() -> Option<usize> {
-    least_limit(|path| std::fs::read_to_string(path).ok())
+use rustix::process::{Resource, getrlimit};
+
+/// Returns the least of the machine's memory, the limits of the process's control groups, and its
+/// own limit on data.
+pub(crate) fn usable_memory_bytes() -> Option<usize> {
+    let of_process = getrlimit(Resource::Data).current.and_then(|bytes| usize::try_from(bytes).ok());
+    least_limit(|path| std::fs::read_to_string(path).ok()).into_iter().chain(of_process).min()
 }
 
 fn least_limit(read: impl Fn(&Path) -> Option<String>) -> Option<usize> {
