@@ -64,7 +64,7 @@ impl<R: Send + 'static> Node<R> {
         // nothing.
         let tick = Duration::from_millis(self.config.tick_ms);
         self.next_tick = (self.next_tick + tick).max(Instant::now());
-        self.events.on_tick(tick);
+        self.events.on_tick(tick, self.is_sole_voter());
         NodeEvent::Tick
     }
 

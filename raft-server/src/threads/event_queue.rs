@@ -1,13 +1,14 @@
 //! The event queue of raft's thread, which sleeps when the queue is empty.
 //!
 //! The queue is a crossbeam channel. The sleeping is our own, because several events that come
-//! together shall wake the thread once. While events are frequent, the thread lets others run and
-//! polls again before it sleeps, [`LOOKS`] times: the events that they send meanwhile make one
-//! batch. A thread that sleeps at once is woken by the first proposal of many, and syncs the disk
-//! for that one alone (decision 0006).
+//! together shall wake the thread once. Before it sleeps, the thread lets others run and polls
+//! again, [`LOOKS`] times: the events that they send meanwhile make one batch. A thread that sleeps
+//! at once is woken by the first proposal of many, and syncs the disk for that one alone (decision
+//! 0006).
 //!
-//! While events are rare, it sleeps at once. An event does not wake a thread that has yielded, and
-//! an engine compaction that got its processor may keep that for milliseconds.
+//! A sole voter sleeps at once while events are rare. An event does not wake a thread that has
+//! yielded, and an engine compaction that got its processor may keep that for milliseconds. In a
+//! group each batch costs messages too, so larger batches are worth more there.
 //!
 //! What must hold: no event waits while the thread sleeps. The thread announces that it is about to
 //! sleep, and then polls once more. A sender puts its event in, and then checks whether the thread
@@ -123,8 +124,9 @@ impl<E> EventReceiver<E> {
     }
 
     /// Decides by the events of the last tick whether to yield during the next.
-    pub(crate) fn on_tick(&mut self, tick: Duration) {
-        self.looks = if FREQUENT * self.taken.take() >= tick { LOOKS } else { 0 };
+    pub(crate) fn on_tick(&mut self, tick: Duration, is_sole_voter: bool) {
+        let are_frequent = FREQUENT * self.taken.take() >= tick;
+        self.looks = if are_frequent || !is_sole_voter { LOOKS } else { 0 };
     }
 
     #[cfg(test)]
@@ -166,17 +168,19 @@ mod tests {
     const LATER: Duration = Duration::from_secs(300);
 
     #[test]
-    fn the_thread_yields_only_after_a_tick_with_many_events() {
+    fn a_sole_voter_yields_only_after_a_tick_with_many_events() {
         let (sender, mut receiver) = queue(1);
         let looks = [0, 399, 400, 1].map(|events| {
             for _ in 0..events {
                 sender.send(()).unwrap();
                 receiver.recv_until(Instant::now() + LATER).unwrap();
             }
-            receiver.on_tick(Duration::from_millis(100));
+            receiver.on_tick(Duration::from_millis(100), true);
             receiver.looks
         });
         assert_eq!(looks, [0, 0, LOOKS, 0]);
+        receiver.on_tick(Duration::from_millis(100), false);
+        assert_eq!(receiver.looks, LOOKS);
     }
 
     // A lost wake-up would leave the thread asleep until its deadline, and this test with it.
