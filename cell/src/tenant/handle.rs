@@ -71,7 +71,7 @@ impl Tenant {
     }
 
     /// Returns the same tenant for one of its connections. Its reads count towards the tenant's
-    /// pace. Those of backups and copies do not.
+    /// pace. Those of the archive and of copies do not.
     pub fn charged_to(&self, used: Arc<TenantUse>) -> Tenant {
         let (parts, cell) = (Arc::clone(&self.0.parts), Arc::clone(&self.0.cell));
         Tenant(Arc::new(Bound { parts, used: Some(used), cell }), self.1.clone())
