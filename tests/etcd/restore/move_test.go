@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -49,6 +51,9 @@ type user struct {
 	work   sync.WaitGroup
 	lease  clientv3.LeaseID
 
+	writers sync.WaitGroup
+	enough  atomic.Bool
+
 	mu      sync.Mutex
 	written []int64
 	seen    []int64
@@ -87,8 +92,8 @@ func startUser(t testing.TB, client *clientv3.Client) *user {
 		}
 	})
 	for writer := range 3 {
-		u.work.Go(func() {
-			for number := 0; ctx.Err() == nil; number++ {
+		u.writers.Go(func() {
+			for number := 0; !u.enough.Load(); number++ {
 				began := time.Now()
 				put, err := client.Put(ctx, fmt.Sprintf("key/%d/%d", writer, number%50), fmt.Sprint(number))
 				if ctx.Err() != nil {
@@ -111,7 +116,7 @@ func startUser(t testing.TB, client *clientv3.Client) *user {
 			}
 		})
 	}
-	t.Cleanup(func() { end(); u.work.Wait() })
+	t.Cleanup(func() { end(); u.writers.Wait(); u.work.Wait() })
 	return u
 }
 
@@ -126,10 +131,14 @@ func (u *user) progress() {
 // check ends the user. Every write was seen once, and in order.
 func (u *user) check() {
 	u.t.Helper()
+	// The writers end first. The event of a write may come after its response.
+	u.enough.Store(true)
+	u.writers.Wait()
+	last := slices.Max(u.written)
 	harness.Await(u.t, "the last event", func() bool {
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		return len(u.seen) >= len(u.written)
+		return slices.Contains(u.seen, last)
 	})
 	u.end()
 	u.work.Wait()
