@@ -102,6 +102,11 @@ impl TenantPace {
         let _ = self.earned_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
     }
 
+    #[cfg(test)]
+    pub(super) fn was_charged(&self) -> bool {
+        self.earned_at_ns.load(Ordering::Relaxed) > 0
+    }
+
     /// Returns how long the tenant is still ahead of its allowance by more than `free`.
     fn ahead(&self, allowance: &Allowance, free: Duration, now: Instant) -> Duration {
         let free_until_ns = allowance.ns(now) + allowance.earned_in_ns(free);

@@ -374,9 +374,11 @@ pub mod tests {
     use std::sync::atomic::AtomicUsize;
 
     use tenure_storage::{Limit, Profile, TenantId};
+    use tokio::sync::oneshot;
 
     use super::*;
     use crate::fairness::recent_cpu::QUIET_NS;
+    use crate::testing::TestCell;
 
     /// Counts wakes.
     #[derive(Default)]
@@ -546,6 +548,30 @@ pub mod tests {
             profile.limits.set(limit, Some(value));
             assert_eq!(turns_of_loud_and_quiet(&profile, true).await, [turns, 100], "{limit:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_read_is_charged_even_if_its_client_has_gone() {
+        let test = TestCell::open().await;
+        // A quiet tenant counts as active for the whole test.
+        let quiet = TenantUse::of(TenantId(2));
+        test.cell().0.turns.lets_in(&quiet, 0, Instant::now() + Duration::from_secs(3_600));
+        let used = Arc::new(TenantUse::of(TenantId(1)));
+        let tenant = test.tenant("other").charged_to(Arc::clone(&used));
+        let [(begin, begun), (leave, left), (result, dropped)] = [(); 3].map(|()| oneshot::channel::<()>());
+        let read = tenant.read(move |_| {
+            begin.send(()).unwrap();
+            left.blocking_recv().unwrap();
+            result
+        });
+        tokio::select! {
+            _ = read => panic!("the read has not waited"),
+            _ = begun => {}
+        }
+        leave.send(()).unwrap();
+        dropped.await.unwrap_err();
+        assert!(used.pace.was_charged());
+        test.cell().stop().await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -200,19 +200,20 @@ impl Tenant {
         read: impl FnOnce(&TenantReader<RocksEngine>) -> T + Send + 'static,
     ) -> Result<T, CellError> {
         let parts = Arc::clone(&self.0.parts);
+        let charged = self.0.used.clone().map(|used| (used, Arc::clone(&self.0.cell.turns)));
         let timed = move || {
             let began = Instant::now();
             let answer = read(&parts.reader);
             let spent = began.elapsed();
             let spent_ns = u64::try_from(spent.as_nanos()).unwrap_or(u64::MAX);
             parts.read_ns.fetch_add(spent_ns, Ordering::Relaxed);
-            (answer, spent)
+            // On this thread, because the caller may have gone.
+            if let Some((used, turns)) = charged {
+                turns.charge_read(&used, spent);
+            }
+            answer
         };
-        let (answer, spent) = self.0.cell.read_pool.run(self.id(), timed).await?;
-        if let Some(used) = &self.0.used {
-            self.0.cell.turns.charge_read(used, spent);
-        }
-        Ok(answer)
+        self.0.cell.read_pool.run(self.id(), timed).await
     }
 
     /// Acquires one of this tenant's permits for backups, then waits for one of the permits that
