@@ -377,7 +377,7 @@ fn open_member(
         ..raft_config(config, identity, voters, &data_dir, failure.clone(), runtime)?
     };
     let open_requests = OpenRequests::default();
-    let undelivered = InFlight::new(Budget::default(), open_requests.clone());
+    let undelivered = InFlight::new(Budget::of_this_process(), open_requests.clone());
     let applier = CellStateMachine { state_machine: state, undelivered };
     data_dir.adopt_layout()?;
     let (raft, server) = raft::start(raft_config, applier, peers.transport())?;

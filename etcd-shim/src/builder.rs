@@ -519,7 +519,7 @@ impl Builder {
             listeners.into_iter().partition(|listener| listener.serves().is_for_operators());
         for_operators.extend(self.bind_admin_socket());
         let open_requests = cell.open_requests();
-        let in_flight = InFlight::new(Budget::default(), open_requests.clone());
+        let in_flight = InFlight::new(Budget::of_this_process(), open_requests.clone());
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
         let archiving = Arc::clone(&metrics.archiving);
         let sharing = if self.shared_cell { Sharing::Always } else { Sharing::AsRecorded };
@@ -528,7 +528,7 @@ impl Builder {
             http: http::services::Services {
                 cell: cell.clone(),
                 router: Router::new(&context, self.progress_period),
-                arriving: InFlight::new(Budget::default(), open_requests.clone()),
+                arriving: InFlight::new(Budget::of_this_process(), open_requests.clone()),
                 metrics,
                 access: Arc::new(self.access.clone()),
             },

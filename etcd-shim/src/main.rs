@@ -1,12 +1,14 @@
 //! The program `tenured`: reads its command line and runs a member until a signal stops it. The
 //! library does the work.
 
-use std::ffi::OsString;
+use std::ffi::{OsString, c_uint};
 use std::process::ExitCode;
+use std::ptr::null_mut;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tenure_etcd_shim::allocator::on_large_response;
 use tenure_etcd_shim::builder::StartError;
 use tenure_etcd_shim::cell::OpenError;
 use tenure_etcd_shim::command_line::{CommandLine, Invocation, parse};
@@ -91,6 +93,7 @@ fn start(command_line: CommandLine) -> ExitCode {
         return fail(&format!("open the log: {error}"));
     }
     raise_files_limit();
+    on_large_response(use_first_arena);
     let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&format!("start threads: {error}")),
@@ -106,6 +109,16 @@ fn start(command_line: CommandLine) -> ExitCode {
             if is_removed { ExitCode::from(REMOVED) } else { failed }
         }
     }
+}
+
+/// Moves the calling thread to the allocator's first arena, for good. If that fails, the thread
+/// keeps its own.
+fn use_first_arena() {
+    let mut arena: c_uint = 0;
+    let (name, new) = (c"thread.arena", (&raw mut arena).cast());
+    // SAFETY: this control reads one `unsigned` through `new`, during the call. The null pointers
+    // say that the old value is not wanted.
+    unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), null_mut(), null_mut(), new, size_of_val(&arena)) };
 }
 
 /// Runtime whose worker threads step back behind the threads that all writes pass. The first

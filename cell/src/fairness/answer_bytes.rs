@@ -23,9 +23,10 @@
 //! to be sent.
 //!
 //! What must hold: the reservations of one tenant are at most [`TENANT_BYTES_MAX`] together, and
-//! those of all tenants at most [`PROCESS_BYTES_MAX`]. There are three exceptions:
+//! those of all tenants at most [`PROCESS_BYTES_MAX`], or less in a member with little memory.
+//! There are three exceptions:
 //!
-//! - A response that is alone may have any size.
+//! - A response that is alone may have any size. A range ends at [`range_bytes_max`].
 //! - Every tenant may hold [`TENANT_FLOOR_BYTES`], whatever the others hold.
 //! - [`Reservation::charge`] adds bytes without a check.
 
@@ -42,9 +43,23 @@ use tokio::time::Instant;
 
 use crate::error::CellError;
 use crate::fairness::limits::TENANT_BYTES_MAX;
+use crate::fairness::memory::usable_memory_bytes;
 
 /// Bytes of responses that all tenants together may have in flight.
 pub const PROCESS_BYTES_MAX: usize = 1 << 30;
+
+/// One budget may take one part in so many of the member's memory. The three budgets leave one part
+/// to the engine and to connections.
+const BUDGET_SHARE: usize = 4;
+
+/// A range that is alone may take one part in so many of the member's memory.
+const RANGE_SHARE: usize = 3;
+
+/// A range of this size is allowed with any memory.
+pub const RANGE_BYTES_CERTAIN: usize = 64 << 20;
+
+/// Largest message that etcd sends.
+const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Bytes that a tenant may have in flight even if the others have used up the process's budget. So
 /// reads of one tenant cannot stop those of another.
@@ -97,6 +112,24 @@ impl Default for Budget {
             wait_max: WAIT_MAX,
         }
     }
+}
+
+impl Budget {
+    /// Returns the default, with fewer bytes for all tenants if the process has little memory.
+    pub fn of_this_process() -> Self {
+        usable_memory_bytes().map_or_else(Budget::default, Budget::within)
+    }
+
+    fn within(memory_bytes: usize) -> Self {
+        let process_bytes = (memory_bytes / BUDGET_SHARE).clamp(TENANT_BYTES_MAX, PROCESS_BYTES_MAX);
+        Budget { process_bytes, ..Budget::default() }
+    }
+}
+
+/// Returns the size of the largest response to one range. Reads some files of the system.
+pub fn range_bytes_max() -> usize {
+    usable_memory_bytes()
+        .map_or(MESSAGE_BYTES_MAX, |bytes| (bytes / RANGE_SHARE).clamp(RANGE_BYTES_CERTAIN, MESSAGE_BYTES_MAX))
 }
 
 /// The bytes in flight now. Cheap to clone; all clones count together.
@@ -466,6 +499,12 @@ mod tests {
     const MIB: usize = 1 << 20;
     const A: TenantId = TenantId(1);
     const B: TenantId = TenantId(2);
+
+    #[test]
+    fn a_budget_follows_the_memory_between_its_bounds() {
+        let of_mib = |mib: usize| Budget::within(mib * MIB).process_bytes / MIB;
+        assert_eq!([512, 2_048, 65_536].map(of_mib), [256, 512, 1_024]);
+    }
 
     fn small_budget() -> InFlight {
         let budget = Budget {

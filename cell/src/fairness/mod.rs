@@ -6,7 +6,7 @@
 //! | threads for reading | the tenant that had the least time reads next | `read_pool.rs` |
 //! | processors | threads that writes need run before those that read | [`thread_priority`] |
 //! | idle processors | a loud tenant rests while quiet ones are active | `pace.rs` |
-//! | memory for responses | bytes reserved for each tenant, and for all | [`answer_bytes`] |
+//! | memory for responses | a budget for each tenant, and for all | [`answer_bytes`], [`memory`] |
 //! | requests, bytes, connections | the tenant's own limits | [`usage`], [`limits`] |
 //! | tasks in the background | one step for each tenant in turn | `round_robin.rs` |
 //!
@@ -24,6 +24,7 @@
 
 pub mod answer_bytes;
 pub mod limits;
+pub mod memory;
 pub(crate) mod pace;
 pub(crate) mod read_pool;
 pub(crate) mod recent_cpu;

@@ -14,7 +14,7 @@ use tenure_storage::RocksEngine;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use crate::http::services::Serves;
-use crate::process::memory::usable_memory_bytes;
+use tenure_cell::fairness::memory::usable_memory_bytes;
 
 /// A listener may have one connection for this much of the member's memory, however many files
 /// there are. A kube-apiserver opens about 70 to each member.

@@ -3,14 +3,14 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | [`allocator`] | keeps large responses in one arena |
 //! | [`logging`] | writes log lines in etcd's format |
 //! | `log_limit.rs` | limits log lines that clients can cause |
-//! | `memory.rs` | finds how much memory the process may use |
 //! | [`serving`] | names of earlier releases that do nothing |
 //! | [`systemd`] | tells systemd when the member serves and when it stops |
 
+pub mod allocator;
 pub(crate) mod log_limit;
 pub mod logging;
-pub(crate) mod memory;
 pub mod serving;
 pub mod systemd;

@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod connections;
+mod little_memory;
 mod requests;
 mod scene;
 mod unread;

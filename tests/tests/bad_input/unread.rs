@@ -7,7 +7,6 @@ use prost::Message;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::{Call, Connection, DEFAULT_WINDOW_BYTES, framed};
-use tenure_tests::server::Server;
 use tonic::Code;
 
 use crate::scene::{ENGINE_BYTES, MIB, PUT, RANGE, Scene, TXN, WATCH, everything, put, range, soon};
@@ -207,23 +206,4 @@ async fn a_txn_of_many_ranges_is_bounded_in_bytes() {
         scene.neighbour.works().await;
     }
     scene.close(2 * 256 * MIB + ENGINE_BYTES).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_range_too_large_for_the_member_is_refused_and_its_pages_are_served() {
-    const MEMORY_BYTES: u64 = 1_200 * MIB;
-    let limit = format!("-d {}", MEMORY_BYTES >> 10);
-    let by_value = pb::range_request::SortTarget::Value.into();
-    // A server for each, because this limit also counts the addresses that the allocator keeps.
-    for all in [everything(), pb::RangeRequest { sort_target: by_value, ..everything() }] {
-        let scene = Scene::open_on(|data_dir| Server::start_within(&limit, data_dir, &["acme", "globex"])).await;
-        let acme = Connection::open(scene.acme()).await;
-        fill(&acme, 820).await;
-        let refusal = acme.unary::<_, RangeResponse>(RANGE, &all).await.map(drop).unwrap_err();
-        assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
-        assert!(refusal.message().ends_with("vs. 419430400): read the range in pages, with a limit"), "{refusal}");
-        let page: RangeResponse = acme.unary(RANGE, &pb::RangeRequest { limit: 10, ..everything() }).await.unwrap();
-        assert_eq!((page.kvs.iter().count(), page.count), (10, 820));
-        scene.close(MEMORY_BYTES).await;
-    }
 }

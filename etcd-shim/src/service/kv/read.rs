@@ -11,11 +11,11 @@ use std::time::Instant;
 use tenure_storage::{Engine, KeyRange, RangeRequest, RangeSummary, ReadError, Sink, TenantReader};
 use tonic::Status;
 
-use crate::process::memory::usable_memory_bytes;
+use crate::process::allocator::{LARGE_RESPONSE_BYTES, share_arena};
 use crate::wire::stored::KvRope;
 use tenure_cell::Tenant;
 use tenure_cell::error::CellError;
-use tenure_cell::fairness::answer_bytes::{InFlight, Reservation};
+use tenure_cell::fairness::answer_bytes::{InFlight, RANGE_BYTES_CERTAIN, Reservation, range_bytes_max};
 use tenure_cell::fairness::thread_priority::GaveWay;
 
 /// Whether the read must also count the keys in the range.
@@ -35,21 +35,6 @@ pub(super) struct Read {
 /// Bytes read between two checks whether other threads need the processor. Reading them takes some
 /// hundredths of a millisecond.
 const LOOK_BYTES: usize = 16 << 10;
-
-/// A response of this size is allowed with any memory.
-const ALLOWED_BYTES: usize = 64 << 20;
-
-/// Largest message that etcd sends.
-const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
-
-/// One response may take one part in so many of the member's memory.
-const MEMORY_SHARE: usize = 3;
-
-/// Returns the size of the largest response. Reads some files of the system.
-fn response_bytes_max() -> usize {
-    usable_memory_bytes()
-        .map_or(MESSAGE_BYTES_MAX, |bytes| (bytes / MEMORY_SHARE).clamp(ALLOWED_BYTES, MESSAGE_BYTES_MAX))
-}
 
 enum Attempt {
     Done(Read),
@@ -115,6 +100,7 @@ fn try_read<E: Engine>(
         reservation,
         collected_bytes: 0,
         fits: true,
+        is_large: false,
         bytes_max: None,
         gave_way: GaveWay::NEVER,
         look_at_bytes: LOOK_BYTES,
@@ -142,7 +128,8 @@ struct Reserving {
     /// Bytes that the read has collected for sorting. They are in memory too.
     collected_bytes: usize,
     fits: bool,
-    /// Looked up when the response passes [`ALLOWED_BYTES`].
+    is_large: bool,
+    /// Looked up when the response passes [`RANGE_BYTES_CERTAIN`].
     bytes_max: Option<usize>,
     gave_way: GaveWay,
     look_at_bytes: usize,
@@ -159,7 +146,10 @@ impl Reserving {
             self.gave_way = self.gave_way.again(Instant::now());
             self.look_at_bytes = bytes + LOOK_BYTES;
         }
-        let is_allowed = bytes <= ALLOWED_BYTES || bytes <= *self.bytes_max.get_or_insert_with(response_bytes_max);
+        if bytes >= LARGE_RESPONSE_BYTES && !std::mem::replace(&mut self.is_large, true) {
+            share_arena();
+        }
+        let is_allowed = bytes <= RANGE_BYTES_CERTAIN || bytes <= *self.bytes_max.get_or_insert_with(range_bytes_max);
         self.fits = is_allowed && self.reservation.try_reach(bytes);
         if self.fits { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }

@@ -5,8 +5,8 @@ use std::path::Path;
 use rustix::process::{Resource, getrlimit};
 
 /// Returns the least of the machine's memory, the limits of the process's control groups, and its
-/// own limit on data.
-pub(crate) fn usable_memory_bytes() -> Option<usize> {
+/// own limit on data. Reads some files of the system.
+pub fn usable_memory_bytes() -> Option<usize> {
     let of_process = getrlimit(Resource::Data).current.and_then(|bytes| usize::try_from(bytes).ok());
     least_limit(|path| std::fs::read_to_string(path).ok()).into_iter().chain(of_process).min()
 }
