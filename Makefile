@@ -187,7 +187,7 @@ lint: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-go needs-linters
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
-	shellcheck -x -P SCRIPTDIR -S warning benches/profiles/record.sh packaging/*.sh packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
+	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh packaging/*.sh packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
 	mypy --strict --cache-dir=/dev/null packaging
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings

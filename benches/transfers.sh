@@ -3,8 +3,8 @@
 # `make bench-transfers KEYS=1000000` builds the programs that it needs and runs it.
 #
 # KEYS keys of 1 KiB travel, and 50 other tenants of the cell make 1,000 puts a second together. The
-# table has the seconds that it took, the puts' p99 meanwhile and in the ALONE_SECONDS before, and
-# the cell's memory at most.
+# table has the seconds that it took, the puts' p99 meanwhile and in the ALONE_SECONDS before, the
+# cell's memory at most, and the time that a hypervisor withheld the processors in both periods.
 #
 # The etcd, its snapshot, tenurectl and the other cell stand for other machines. So their files are
 # in ELSEWHERE, which needs 7 KiB for each key, and they get the processors only while the cell does
@@ -42,10 +42,13 @@ until etcdctl --endpoints 127.0.0.1:24103 endpoint health > /dev/null 2>&1; do :
 tenure-bench run get --endpoints 127.0.0.1:24103 --clients 16 --keys "$keys" --value-bytes 1024 --duration 0.1 > fill.log
 etcdctl --endpoints 127.0.0.1:24103 snapshot save etcd.db &> save.log
 
-# Sets how many `seconds` a command takes, the puts' `p99_us` meanwhile, and the cell's most
-# `memory`.
+# Prints the ticks for which processors worked, and those for which they waited for the hypervisor.
+ticks() { awk '/^cpu / { print $2 + $3 + $4 + $7 + $8, $9 }' /proc/stat; }
+
+# Sets how many `seconds` a command takes, the puts' `p99_us` meanwhile, the cell's most `memory`,
+# and the `stolen_percent` of the time that processors wanted.
 measure() {
-  local name=$1 began ended now load
+  local name=$1 began ended now load ticks_before
   memory=0
   shift
   mkfifo "$name.pipe"
@@ -55,7 +58,7 @@ measure() {
   load=$!
   exec 3> "$name.pipe"
   until [ -s "$name.json" ]; do sleep 0.1; done
-  began=$(date +%s%N)
+  began=$(date +%s%N) ticks_before=$(ticks)
   chrt --idle 0 "$@" > "$name.log" 2>&1 &
   local command=$!
   while kill -0 "$command" 2> /dev/null; do
@@ -65,6 +68,7 @@ measure() {
   done
   wait "$command"
   ended=$(date +%s%N)
+  stolen_percent=$(echo "$ticks_before $(ticks)" | awk '{ printf "%d", 100 * ($4 - $2) / ($3 - $1 + $4 - $2 + 1) }')
   exec 3>&-
   wait "$load"
   p99_us=$(sed -n 's/.*"latency":{[^}]*"p99_us":\([0-9]*\).*/\1/p' "$name.json")
@@ -72,14 +76,14 @@ measure() {
 }
 # Prints the row of one command.
 beside() {
-  local before='' now alone_us
+  local before='' now alone_us alone_stolen_percent
   # The cell first ends what the step before has left it to do.
   while now=$(du -s "$disk/data/state" 2> /dev/null || true) && [ "$now" != "$before" ]; do before=$now && sleep 3; done
   sync
   measure "before-$1" sleep "${ALONE_SECONDS:-30}"
-  alone_us=$p99_us
+  alone_us=$p99_us alone_stolen_percent=$stolen_percent
   measure "$@"
-  awk "BEGIN { printf \"| $1 | $seconds s | %.1f ms | %.1f ms | %.1f | %d MiB |\\n\", $alone_us / 1000, $p99_us / 1000, $p99_us / $alone_us, $memory / 1024 }"
+  awk "BEGIN { printf \"| $1 | $seconds s | %.1f ms | %.1f ms | %.1f | %d MiB | $alone_stolen_percent %%, $stolen_percent %% |\\n\", $alone_us / 1000, $p99_us / 1000, $p99_us / $alone_us, $memory / 1024 }"
 }
 beside restore tenurectl tenant restore acme --cell west --from etcd.db
 beside clone tenurectl tenant clone acme copy --cell west
