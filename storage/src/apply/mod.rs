@@ -53,8 +53,9 @@ use crate::tenant::profile::Limit;
 use crate::types::TenantId;
 
 /// Bytes that an apply batch may change before it ends, after a whole entry. A few bytes of the log
-/// can copy large values.
-pub const ROUND_BYTES: usize = 64 << 20;
+/// can copy large values. A batch is in memory three times while it is written, and all tenants
+/// wait for it.
+pub const ROUND_BYTES: usize = 8 << 20;
 
 /// The replicated state, with the operations that change it. See the module's essay.
 pub struct StateMachine<E: Engine> {

@@ -164,20 +164,32 @@ async fn txns_that_answer_far_more_than_they_say_are_bounded_in_bytes() {
     scene.close(3 * 256 * MIB + ENGINE_BYTES).await;
 }
 
-/// Txns of few bytes in the log that write a large value again, a thousand times.
+/// Puts of few bytes in the log that write a large value again, a thousand times. Some carry the
+/// value. That hands the work from raft's thread to the apply thread, which then lags, so that its
+/// batches are as large as they can be.
 #[tokio::test(flavor = "multi_thread")]
 async fn puts_that_write_more_than_they_carry_are_bounded_in_bytes() {
     let mut scene = Scene::open().await;
     let acme = Connection::open(scene.acme()).await;
-    acme.unary::<_, pb::PutResponse>(PUT, &put("k", vec![b'v'; 1_500_000])).await.unwrap();
+    let whole = put("k", vec![b'v'; 1_500_000]);
+    acme.unary::<_, pb::PutResponse>(PUT, &whole).await.unwrap();
     scene.measure_from_here();
     let again = pb::PutRequest { key: Bytes::from("k"), ignore_value: true, ..Default::default() };
-    let (unread, refused) = refused_of_many(scene.acme(), PUT, &again, 1_000).await;
-    assert_eq!(refused, 0, "they wait, for as long as it takes");
+    let [whole, again] = [whole, again].map(|put| framed(&put.encode_to_vec()));
+    let mut calls = Vec::new();
+    for number in 0..1_000 {
+        let mut call = acme.call(PUT).await.unwrap();
+        let request = if number % 200 == 0 { &whole } else { &again };
+        call.requests.send_bytes(request.clone(), true).await.unwrap();
+        calls.push(call);
+    }
+    for call in &mut calls {
+        let refusal = soon("an answer", call.answers.started()).await;
+        assert!(refusal.is_none(), "they wait, for as long as it takes: {refusal:?}");
+    }
     scene.neighbour.works().await;
-    drop(unread);
-    // The changes of one apply batch, in the engine's batch and in its write buffers.
-    scene.close(4 * 64 * MIB + ENGINE_BYTES).await;
+    // The second share is for write buffers that are being flushed, and for apply batches.
+    scene.close(ENGINE_BYTES + 128 * MIB).await;
 }
 
 /// A txn is small, but its ranges read much. The limit on operations holds for each level of
