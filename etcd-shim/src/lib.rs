@@ -83,7 +83,7 @@ pub mod http_endpoints {
 
 #[deprecated(note = "does nothing any more: leave it out")]
 pub use crate::process::serving;
-pub use crate::process::{allocator, logging, systemd as service_manager};
+pub use crate::process::{logging, systemd as service_manager};
 pub use crate::tls::protocol as tls_protocol;
 // For this workspace's own tests, benchmarks and fuzz targets.
 #[doc(hidden)]

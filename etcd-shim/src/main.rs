@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tenure_etcd_shim::allocator::on_large_response;
+use tenure_cell::fairness::allocator::on_large_response;
 use tenure_etcd_shim::builder::StartError;
 use tenure_etcd_shim::cell::OpenError;
 use tenure_etcd_shim::command_line::{CommandLine, Invocation, parse};

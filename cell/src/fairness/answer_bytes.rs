@@ -24,8 +24,9 @@
 //!
 //! What must hold: the reservations of one tenant are at most [`TENANT_BYTES_MAX`] together, and
 //! those of all tenants at most [`PROCESS_BYTES_MAX`], or less in a member with little memory.
-//! There are three exceptions:
+//! There are four exceptions:
 //!
+//! - An operator may raise a tenant's limit. That tenant may then use up to [`PROCESS_BYTES_MAX`].
 //! - A response that is alone may have any size. A range ends at [`range_bytes_max`].
 //! - Every tenant may hold [`TENANT_FLOOR_BYTES`], whatever the others hold.
 //! - [`Reservation::charge`] adds bytes without a check.
@@ -42,6 +43,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::error::CellError;
+use crate::fairness::allocator::response_grew;
 use crate::fairness::limits::TENANT_BYTES_MAX;
 use crate::fairness::memory::usable_memory_bytes;
 
@@ -49,7 +51,7 @@ use crate::fairness::memory::usable_memory_bytes;
 pub const PROCESS_BYTES_MAX: usize = 1 << 30;
 
 /// One budget may take one part in so many of the member's memory. The three budgets leave one part
-/// to the engine and to connections.
+/// to the engine and to connections. Below 1 GiB they take more: each keeps one tenant's default.
 const BUDGET_SHARE: usize = 4;
 
 /// A range that is alone may take one part in so many of the member's memory.
@@ -332,6 +334,14 @@ impl Reservation {
         self.short.is_none()
     }
 
+    /// Returns the limit on the bytes of all tenants that holds for this reservation. What an
+    /// operator has granted the tenant wins over what the member derives from its memory.
+    fn process_bytes(&self) -> usize {
+        let budget = &self.shared.budget;
+        let granted_bytes = if self.tenant_bytes > TENANT_BYTES_MAX { self.tenant_bytes } else { 0 };
+        budget.process_bytes.max(granted_bytes.min(PROCESS_BYTES_MAX))
+    }
+
     fn try_hold(&mut self, wanted: usize) -> Result<(), Short> {
         debug_assert!(wanted >= self.bytes, "a reservation only grows");
         let more = wanted - self.bytes;
@@ -339,7 +349,7 @@ impl Reservation {
         let mut held = self.shared.held.lock();
         let tenant = held.tenants.get(&self.tenant).copied().unwrap_or(0);
         let tenant_fits = tenant.saturating_add(more) <= self.tenant_bytes || tenant == self.bytes;
-        let process_fits = held.process + more <= budget.process_bytes
+        let process_fits = held.process + more <= self.process_bytes()
             || held.process == self.bytes
             || tenant + more <= budget.tenant_floor_bytes;
         match (tenant_fits, process_fits) {
@@ -453,10 +463,10 @@ impl Reservation {
 /// compacted.
 impl ReplayRoom for Reservation {
     fn try_reach(&mut self, bytes: usize) -> Reached {
-        let budget = &self.shared.budget;
-        if bytes > self.tenant_bytes.clamp(budget.tenant_bytes, budget.process_bytes) {
+        if bytes > self.tenant_bytes.max(self.shared.budget.tenant_bytes).min(self.process_bytes()) {
             return Reached::Never;
         }
+        response_grew(bytes);
         if self.try_reach(bytes) { Reached::Yes } else { Reached::NotNow }
     }
 
@@ -504,6 +514,17 @@ mod tests {
     fn a_budget_follows_the_memory_between_its_bounds() {
         let of_mib = |mib: usize| Budget::within(mib * MIB).process_bytes / MIB;
         assert_eq!([512, 2_048, 65_536].map(of_mib), [256, 512, 1_024]);
+    }
+
+    #[test]
+    fn a_raised_limit_wins_over_the_budget_of_little_memory() {
+        let in_flight = InFlight::new(Budget::within(1_024 * MIB), OpenRequests::default());
+        let _other = in_flight.hold(B, 200 * MIB).unwrap();
+        assert!(in_flight.hold(A, 100 * MIB).is_none());
+        let replay = |limit, bytes| ReplayRoom::try_reach(&mut in_flight.reservation_within(A, limit), bytes);
+        assert_eq!(replay(800 * MIB, 500 * MIB), Reached::Yes);
+        assert_eq!(replay(800 * MIB, 700 * MIB), Reached::NotNow);
+        assert_eq!(replay(usize::MAX, 1_025 * MIB), Reached::Never);
     }
 
     fn small_budget() -> InFlight {

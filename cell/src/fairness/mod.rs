@@ -6,7 +6,7 @@
 //! | threads for reading | the tenant that had the least time reads next | `read_pool.rs` |
 //! | processors | threads that writes need run before those that read | [`thread_priority`] |
 //! | idle processors | a loud tenant rests while quiet ones are active | `pace.rs` |
-//! | memory for responses | a budget for each tenant, and for all | [`answer_bytes`], [`memory`] |
+//! | memory for responses | a budget for each tenant, and for all | [`answer_bytes`], [`memory`], [`allocator`] |
 //! | requests, bytes, connections | the tenant's own limits | [`usage`], [`limits`] |
 //! | tasks in the background | one step for each tenant in turn | `round_robin.rs` |
 //!
@@ -22,6 +22,7 @@
 //! Left out: the order of commands in the raft log, which raft-server's lanes decide, and the disk,
 //! which is shared through `member/disk.rs`.
 
+pub mod allocator;
 pub mod answer_bytes;
 pub mod limits;
 pub mod memory;

@@ -11,10 +11,10 @@ use std::time::Instant;
 use tenure_storage::{Engine, KeyRange, RangeRequest, RangeSummary, ReadError, Sink, TenantReader};
 use tonic::Status;
 
-use crate::process::allocator::{LARGE_RESPONSE_BYTES, share_arena};
 use crate::wire::stored::KvRope;
 use tenure_cell::Tenant;
 use tenure_cell::error::CellError;
+use tenure_cell::fairness::allocator::response_grew;
 use tenure_cell::fairness::answer_bytes::{InFlight, RANGE_BYTES_CERTAIN, Reservation, range_bytes_max};
 use tenure_cell::fairness::thread_priority::GaveWay;
 
@@ -100,7 +100,6 @@ fn try_read<E: Engine>(
         reservation,
         collected_bytes: 0,
         fits: true,
-        is_large: false,
         bytes_max: None,
         gave_way: GaveWay::NEVER,
         look_at_bytes: LOOK_BYTES,
@@ -128,7 +127,6 @@ struct Reserving {
     /// Bytes that the read has collected for sorting. They are in memory too.
     collected_bytes: usize,
     fits: bool,
-    is_large: bool,
     /// Looked up when the response passes [`RANGE_BYTES_CERTAIN`].
     bytes_max: Option<usize>,
     gave_way: GaveWay,
@@ -146,9 +144,7 @@ impl Reserving {
             self.gave_way = self.gave_way.again(Instant::now());
             self.look_at_bytes = bytes + LOOK_BYTES;
         }
-        if bytes >= LARGE_RESPONSE_BYTES && !std::mem::replace(&mut self.is_large, true) {
-            share_arena();
-        }
+        response_grew(bytes);
         let is_allowed = bytes <= RANGE_BYTES_CERTAIN || bytes <= *self.bytes_max.get_or_insert_with(range_bytes_max);
         self.fits = is_allowed && self.reservation.try_reach(bytes);
         if self.fits { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
