@@ -3,6 +3,8 @@
 //!
 //! A fleet of some size is replayed for a few rounds. It passes if no request fails, and if in most
 //! rounds writes, reads and events are on time. `search.rs` chooses the sizes.
+//!
+//! The machine's speed changes during a search. So the stores take turns with several searches.
 
 mod hosting;
 mod search;
@@ -47,30 +49,49 @@ struct FleetRound {
 pub(super) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Value>> {
     let mut entries = Vec::new();
     for profile in Profile::recorded() {
-        for (members, hosting) in [1, 3].into_iter().flat_map(|members| Hosting::ALL.map(|way| (members, way))) {
-            let name = format!("fleet: {}, {members}, {}", profile.name, hosting.name());
-            if plan.extent.requests(&name) {
-                audience.line(&format!("\n{name}"));
-                audience.progress(&name, Stage::Measuring, 0.0);
-                let largest = load::block_on(largest(plan, audience, &profile, hosting, members))?;
-                entries.push(json!({ "profile": profile.name, "members": members, "server": hosting.name(), "largest": largest }));
+        for members in [1, 3] {
+            let name = |hosting: Hosting| format!("fleet: {}, {members}, {}", profile.name, hosting.name());
+            let selected = Hosting::ALL.into_iter().filter(|hosting| plan.extent.requests(&name(*hosting)));
+            let mut stores: Vec<_> = selected.map(|hosting| (hosting, Vec::new())).collect();
+            for _ in 0..plan.extent.rounds {
+                for (hosting, found) in &mut stores {
+                    audience.line(&format!("\n{}", name(*hosting)));
+                    audience.progress(&name(*hosting), Stage::Measuring, 0.0);
+                    let first = found.last().map(size_of_fleet);
+                    found.push(load::block_on(largest(plan, audience, &profile, *hosting, members, first))?);
+                }
             }
+            entries.extend(stores.into_iter().map(|(hosting, found)| {
+                let sizes: Vec<_> = found.iter().map(size_of_fleet).collect();
+                json!({
+                    "profile": profile.name,
+                    "members": members,
+                    "server": hosting.name(),
+                    "sizes": sizes,
+                    "largest": median_by(found, size_of_fleet),
+                })
+            }));
         }
     }
     Ok(entries)
+}
+
+fn size_of_fleet(figures: &Value) -> u64 {
+    figures["control_planes"].as_u64().unwrap_or(0)
 }
 
 fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Returns the figures of the largest fleet that passes.
+/// Returns the figures of the largest fleet that passes. `first`: the size to try first.
 async fn largest(
     plan: &Plan,
     audience: &dyn Audience,
     profile: &Profile,
     hosting: Hosting,
     members: usize,
+    first: Option<u64>,
 ) -> anyhow::Result<Value> {
     let connections = match plan.extent.fleet_connections {
         0 => profile.connections * members,
@@ -79,7 +100,8 @@ async fn largest(
     let size_max = (process::raise_files_limit()?.saturating_sub(OTHER_FILES) / (connections + 1)).clamp(1, SIZE_MAX);
     let mut hosts = Hosts::new(plan, hosting, members, size_max);
     let (mut fleet, mut search) = (Fleet::new(profile.clone()), Search::new(size_max));
-    let first = scaled(processors(), FIRST_RATE / profile.requests_per_second() / members as f64);
+    let small = scaled(processors(), FIRST_RATE / profile.requests_per_second() / members as f64);
+    let first = first.map_or(Ok(small), usize::try_from)?;
     let (mut next, mut largest) = (Some(first.clamp(1, size_max)), json!({ "control_planes": 0 }));
     while let Some(wanted) = next {
         fleet.shrink(wanted);

@@ -22,14 +22,19 @@ pub(super) fn fleet(figures: Figures<'_>) -> Option<String> {
     ];
     let entries = figures.0["fleet"].as_array()?;
     let planes = |entry: &Value| entry["largest"]["control_planes"].as_f64();
-    let heads = ["size", "members", "store", "control planes", "Tenure's ratio"];
+    let heads = ["size", "members", "store", "control planes", "each search", "Tenure's ratio"];
     let mut table = Table::new(&[&heads[..], &COLUMNS.map(|(head, _)| head)].concat());
     for entry in entries {
         let is_alike = |other: &&Value| ["profile", "members"].iter().all(|name| other[name] == entry[name]);
         let ours = entries.iter().filter(is_alike).find(|other| other["server"] == OURS && *other != entry);
         let bound = if entry["largest"]["is_lower_bound"] == true { "≥ " } else { "" };
         let mut cells = ["profile", "members", "server"].map(|name| text(&entry[name])).to_vec();
-        cells.extend([format!("{bound}{}", figure(planes(entry))), bold_ratio((ours.and_then(planes), planes(entry)))]);
+        let searches: Vec<_> = entry["sizes"].as_array().into_iter().flatten().map(text).collect();
+        cells.extend([
+            format!("{bound}{}", figure(planes(entry))),
+            searches.join("; "),
+            bold_ratio((ours.and_then(planes), planes(entry))),
+        ]);
         cells.extend(COLUMNS.map(|(_, name)| text(&entry["largest"][name])));
         table.row(&cells);
     }
