@@ -87,7 +87,8 @@ impl PeerStats {
         self.other_cluster.load(Ordering::Relaxed)
     }
 
-    /// Returns how long the streams to the member have been connected. `None`: they are not.
+    /// Returns how long the streams to the member have been connected, from its first answer on.
+    /// `None`: they are not.
     pub fn connected_for(&self) -> Option<Duration> {
         self.connected_since.lock().map(|since| since.elapsed())
     }

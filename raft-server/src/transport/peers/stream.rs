@@ -14,6 +14,7 @@ use super::client::{
     CALL, CallError, MEMBERS_HEADER, MESSAGES, OTHER_CLUSTER, REMOVED, connect, connect_any, named, ready, unary,
 };
 use super::codec::RawCodec;
+use super::config::PeersConfig;
 use super::link::Link;
 use super::reason::CLOSED;
 use super::registry::{PeerRegistry, size};
@@ -130,25 +131,12 @@ impl PeerStream {
             Ok(grpc) => grpc,
             Err(error) => return error,
         };
-        self.stats.set_connected(true);
         // The queue stays here: the tasks of a broken connection may hold what they have taken for
         // longer than the next connection waits.
         let (frames, mut body) = mpsc::channel(1);
         let request = announcing(registry, self.to, futures::stream::poll_fn(move |context| body.poll_recv(context)));
         let mut urls = self.urls.clone();
-        let (to, stats) = (self.to, Arc::clone(&self.stats));
-        let greeted = async {
-            // A stream is answered when it ends. This call is answered at once, if the other end
-            // accepts us as a member and is the right one.
-            for _ in 0..GREETINGS {
-                let began = Instant::now();
-                if unary(&registry.config, link.clone(), to, CALL, Bytes::new()).await.is_err() {
-                    return;
-                }
-                stats.set_reached();
-                stats.note_round_trip(began.elapsed());
-            }
-        };
+        let greeted = greet(&registry.config, link, self.to, Arc::clone(&self.stats));
         let ended = grpc.client_streaming(request, PathAndQuery::from_static(MESSAGES), RawCodec);
         let answer = tokio::select! {
             answer = ended => answer,
@@ -184,6 +172,28 @@ impl PeerStream {
             self.queue_bytes.fetch_sub(size(&message), Ordering::Relaxed);
             self.stats.sent_failures.fetch_add(1, Ordering::Relaxed);
         }
+    }
+}
+
+/// Counts a member as connected once it has answered on a new connection, and measures the round
+/// trip. The connection alone shows nothing: a proxy accepts it for a member that is down, and the
+/// system for one that hangs.
+///
+/// A stream is answered only when it ends. These calls are answered at once, if the other end is
+/// the right member and accepts this one.
+async fn greet(config: &PeersConfig, link: Link, to: u64, stats: Arc<PeerStats>) {
+    let mut answered = 0;
+    while answered < GREETINGS {
+        let began = Instant::now();
+        if unary(config, link.clone(), to, CALL, Bytes::new()).await.is_err() {
+            // The same cause usually ends the stream, which reports it.
+            tokio::time::sleep(PAUSE_MAX).await;
+            continue;
+        }
+        answered += 1;
+        stats.set_connected(true);
+        stats.set_reached();
+        stats.note_round_trip(began.elapsed());
     }
 }
 

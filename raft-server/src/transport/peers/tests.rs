@@ -65,14 +65,21 @@ impl Local for Ear {
     fn report_removed(&self) {}
 }
 
-fn peers(member_id: u64) -> Peers {
-    let config = PeersConfig {
+fn config(member_id: u64) -> PeersConfig {
+    PeersConfig {
         identity: PeerIdentity { member_id, cluster_id: 7 },
         tls: None,
         timeout: Duration::from_secs(10),
         snapshot_bytes_per_second: 1 << 20,
-    };
+    }
+}
+
+fn start(config: PeersConfig) -> Peers {
     Peers::new(config, tokio::runtime::Handle::current())
+}
+
+fn peers(member_id: u64) -> Peers {
+    start(config(member_id))
 }
 
 /// Breaks the first connections, at once or after some bytes; then lets all through.
@@ -194,12 +201,12 @@ async fn a_member_that_is_not_reached_costs_a_full_queue() {
 
 #[tokio::test]
 async fn a_member_that_does_not_read_holds_up_nobody() {
-    let (_deaf, url) = deaf().await;
+    let (deaf, url) = deaf().await;
     let sender = peers(1);
     sender.set_members(&[(RECEIVER, vec![url])]);
     let mut transport = sender.transport();
     let (_, stats) = sender.stats().remove(0);
-    until(|| stats.connected_for().is_some()).await;
+    let _streams = [deaf.accept().await.unwrap(), deaf.accept().await.unwrap()];
 
     let megabyte = Bytes::from(vec![0; 1 << 20]);
     let mut sent = 0;
@@ -246,6 +253,38 @@ async fn reaches(sender: &Peers, to: u64, heard: &mut UnboundedReceiver<u64>) {
         }
     };
     assert!(tokio::time::timeout(PATIENCE, sent).await.is_ok(), "{from} never reaches {to}");
+}
+
+// The rules for changes of members count connected voters as healthy.
+#[tokio::test]
+async fn only_the_member_itself_counts_as_connected() {
+    let (_hanging, of_hanging) = deaf().await;
+    let (proxy, of_proxy) = deaf().await;
+    tokio::spawn(async move {
+        loop {
+            let (mut near, _) = proxy.accept().await.unwrap();
+            let _ = near.read(&mut [0]).await;
+        }
+    });
+    let stranger = start(PeersConfig { identity: PeerIdentity { member_id: RECEIVER, cluster_id: 8 }, ..config(0) });
+    let (other, right) = (peers(2), peers(RECEIVER));
+    let wrong = [
+        ("a process that hangs", of_hanging),
+        ("a proxy without a backend", of_proxy),
+        ("a member of another cluster", listening(&stranger).await.0),
+        ("another member", listening(&other).await.0),
+    ];
+    let (of_right, _heard) = listening(&right).await;
+    for (what, url) in wrong {
+        let sender = start(PeersConfig { timeout: Duration::from_millis(200), ..config(1) });
+        sender.set_members(&[(RECEIVER, vec![url])]);
+        let (_, stats) = sender.stats().remove(0);
+        until(|| stats.sent_failures() >= 4).await;
+        assert_eq!((stats.connected_for(), stats.disconnections()), (None, 0), "{what}");
+
+        sender.set_members(&[(RECEIVER, vec![of_right.clone()])]);
+        until(|| stats.connected_for().is_some()).await;
+    }
 }
 
 // The member's acknowledgements went to the addresses that it knew, so it counted for nothing.
