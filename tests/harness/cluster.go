@@ -132,6 +132,9 @@ func (c *Cluster) NewMember() *Member {
 	return m
 }
 
+// Kind returns which server the members are.
+func (c *Cluster) Kind() Kind { return c.kind }
+
 // Tenants returns the names that Endpoints understands.
 func (c *Cluster) Tenants() []string { return append([]string{"default"}, c.tenants...) }
 

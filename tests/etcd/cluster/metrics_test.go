@@ -74,7 +74,7 @@ func TestMemberMetrics(t *testing.T) {
 		// With these flags every apply is a slow one, and some hundred missed writes need a
 		// snapshot.
 		flags := slices.Concat(smallSnapshots, []string{"--warning-apply-duration=1ns"})
-		w := &watched{Cluster: harness.StartCluster(t, kind, 3, nil, flags...), kind: kind, shown: noneShown(), ids: map[*harness.Member]string{}}
+		w := &watched{Cluster: harness.StartCluster(t, kind, 3, nil, flags...), shown: noneShown(), ids: map[*harness.Member]string{}}
 		leaderAmong(t, w.Members)
 		for _, m := range w.Members {
 			w.ids[m] = fmt.Sprintf("%x", idOf(t, m))
@@ -101,7 +101,6 @@ func TestMemberMetrics(t *testing.T) {
 // watched is a cluster, with the families that its metrics have shown.
 type watched struct {
 	*harness.Cluster
-	kind harness.Kind
 	// t is that of the case that runs.
 	t     *testing.T
 	shown map[string]*shownFamily
@@ -244,7 +243,7 @@ func (w *watched) withoutQuorum() {
 	})
 	failedReads := above(left, before.sum("etcd_server_read_indexes_failed_total"), "etcd_server_read_indexes_failed_total")
 	// Tenure answers waiting reads once there is a leader, and counts only those that time out.
-	if w.kind != harness.Etcd {
+	if w.Kind() != harness.Etcd {
 		w.await([]claim{failedReads})
 	}
 	for _, m := range others {
