@@ -1,5 +1,5 @@
 //! The same jobs on one member at two sizes, the second ten times the first, under one cap on
-//! memory. One round, because the larger one writes 20 GiB.
+//! memory. The sizes take turns.
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_etcd_shim::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, RangeRequest, SnapshotRequest};
 
+use super::medians::median_of;
 use super::plan::{Audience, Plan, base};
 use crate::load::{self, Load, Measured, Target, Workload};
 use crate::servers::admin::{connect_admin, is_listed};
@@ -32,29 +33,46 @@ const PATIENCE: Duration = Duration::from_secs(900);
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
-/// Measures. Returns one entry a size, with its named figures in order.
+/// Named figures of one size, in order.
+type Figures = Vec<(&'static str, f64)>;
+
+/// Measures. Returns one entry a size, with the medians of its figures.
 pub(super) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Value>> {
-    let mut entries = Vec::new();
-    for (name, factor) in [("tenfold: smaller", 1), ("tenfold: larger", 10)] {
-        if !plan.extent.requests(name) {
-            continue;
+    let sizes = [("tenfold: smaller", 1), ("tenfold: larger", 10)];
+    let requested = sizes.into_iter().filter(|(name, _)| plan.extent.requests(name));
+    let mut runs: Vec<_> = requested.map(|size| (size, Vec::new())).collect();
+    for _ in 0..plan.extent.rounds {
+        for ((name, factor), runs) in &mut runs {
+            audience.line(&format!("\n{name}"));
+            runs.push(run_size(plan, audience, *factor)?);
         }
-        audience.line(&format!("\n{name}"));
-        process::raise_files_limit()?;
-        let setup = Setup { tenants: factor * TENANTS, ..plan.setup(Kind::Tenured, "tenfold") };
-        let server = Server::start(setup.clone())?;
-        process::cap_memory(server.pid(), MEMORY_CAP_BYTES)?;
-        let large = Target { addresses: vec![server.address(0)], ..Target::of("", &server) };
-        let mut jobs = Jobs { plan, audience, setup: &setup, server, large, figures: Vec::new() };
-        jobs.tenants()?;
-        jobs.watchers(factor as u64 * WATCHERS)?;
-        jobs.keys(factor as u64 * plan.extent.large_keys)?;
-        jobs.delete_tenant()?;
-        entries.push(json!(jobs.figures));
-        drop(jobs);
-        disk::remove(&setup.data_dir)?;
     }
-    Ok(entries)
+    Ok(runs.iter().map(|(_, runs)| json!(medians(runs))).collect())
+}
+
+/// Runs all jobs on a new member, at `factor` times the smaller size.
+fn run_size(plan: &Plan, audience: &dyn Audience, factor: usize) -> anyhow::Result<Figures> {
+    process::raise_files_limit()?;
+    let setup = Setup { tenants: factor * TENANTS, ..plan.setup(Kind::Tenured, "tenfold") };
+    let server = Server::start(setup.clone())?;
+    process::cap_memory(server.pid(), MEMORY_CAP_BYTES)?;
+    let large = Target { addresses: vec![server.address(0)], ..Target::of("", &server) };
+    let mut jobs = Jobs { plan, audience, setup: &setup, server, large, figures: Vec::new() };
+    jobs.tenants()?;
+    jobs.watchers(factor as u64 * WATCHERS)?;
+    jobs.keys(factor as u64 * plan.extent.large_keys)?;
+    jobs.delete_tenant()?;
+    let Jobs { server, figures, .. } = jobs;
+    drop(server);
+    disk::remove(&setup.data_dir)?;
+    Ok(figures)
+}
+
+/// Returns the median of each figure over the runs, which all have the same figures.
+fn medians(runs: &[Figures]) -> Figures {
+    let median = |place: usize| median_of(&mut runs.iter().map(|run| run[place].1).collect::<Vec<_>>());
+    let first = runs.first().into_iter().flatten();
+    first.enumerate().filter_map(|(place, (what, _))| Some((*what, median(place)?))).collect()
 }
 
 struct Jobs<'a> {
@@ -64,7 +82,7 @@ struct Jobs<'a> {
     server: Server,
     /// The first tenant, which gets the watchers and the keys.
     large: Target,
-    figures: Vec<(&'static str, f64)>,
+    figures: Figures,
 }
 
 impl Jobs<'_> {
@@ -176,5 +194,16 @@ impl Jobs<'_> {
             self.note("to delete the tenant and drop its files, s", began.elapsed().as_secs_f64());
             Ok(())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_figure_has_its_own_median() {
+        let runs = [(3.0, 10.0), (1.0, 20.0), (2.0, 90.0)].map(|(start, memory)| vec![("s", start), ("MiB", memory)]);
+        assert_eq!(medians(&runs), [("s", 2.0), ("MiB", 20.0)]);
     }
 }

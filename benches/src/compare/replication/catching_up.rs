@@ -29,7 +29,7 @@ type Scenario = fn(&Plan, &Setup, Progress<'_>) -> anyhow::Result<[f64; FIGURES.
 
 /// Measures a member that has missed writes. Returns one entry a server.
 pub(in crate::compare) fn missed(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Value>> {
-    in_turn(plan, audience, "catch-up", plan.extent.rounds, |plan, setup, progress| {
+    in_turn(plan, audience, "catch-up", |plan, setup, progress| {
         let mut servers = Server::start_cell(setup, 3)?;
         let members: Vec<String> = servers.iter().map(Server::common_address).collect();
         servers.rotate_left(load::block_on(cluster::leader(&members))?);
@@ -40,9 +40,9 @@ pub(in crate::compare) fn missed(plan: &Plan, audience: &dyn Audience) -> anyhow
     })
 }
 
-/// Measures a learner that joins one member. One round, because filling takes minutes.
+/// Measures a learner that joins one member. Returns one entry a server.
 pub(in crate::compare) fn joined(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Value>> {
-    in_turn(plan, audience, "join", 1, |plan, setup, progress| {
+    in_turn(plan, audience, "join", |plan, setup, progress| {
         let servers = Server::start_cell(setup, 1)?;
         let keys = (plan.extent.joined_mib << 20) / JOINED_VALUE_BYTES as u64;
         let stored = Load { keys, value_bytes: JOINED_VALUE_BYTES, connections: 16, ..base(plan, Workload::Fill) };
@@ -55,17 +55,11 @@ pub(in crate::compare) fn joined(plan: &Plan, audience: &dyn Audience) -> anyhow
     })
 }
 
-fn in_turn(
-    plan: &Plan,
-    audience: &dyn Audience,
-    section: &str,
-    rounds: usize,
-    scenario: Scenario,
-) -> anyhow::Result<Vec<Value>> {
+fn in_turn(plan: &Plan, audience: &dyn Audience, section: &str, scenario: Scenario) -> anyhow::Result<Vec<Value>> {
     let name = |kind: Kind| format!("{section}: {}", kind.name());
     let kinds = [Kind::Tenured, Kind::Etcd].into_iter().filter(|kind| plan.extent.requests(&name(*kind)));
     let mut runs: Vec<_> = kinds.map(|kind| (kind, Vec::new())).collect();
-    for _ in 0..rounds {
+    for _ in 0..plan.extent.rounds {
         for (kind, runs) in &mut runs {
             let (name, setup) = (name(*kind), plan.setup(*kind, section));
             let run @ [seconds, alone, meanwhile] =
