@@ -6,7 +6,7 @@ use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::{Cluster, Member, Told};
 
-use crate::requests::{PATIENCE, add_learner, ask, get, id_of, is_learner, members, promote, put};
+use crate::requests::{PATIENCE, add_learner, ask, get, id_of, members, promote, put};
 
 // Flags, variables and a configuration file describe a member equally well.
 #[tokio::test(flavor = "multi_thread")]
@@ -145,9 +145,7 @@ async fn members_are_replaced_and_added_with_the_flags_that_the_cell_began_with(
     for (member, flags) in [(third, &[three.as_str()][..]), (fourth, existing)] {
         add_learner(first, &member.peer_url).await;
         member.start_with(flags);
-        promote(first, id_of(first, &member.peer_url).await).await;
-        // The member learns of its promotion a moment after the leader. A learner serves no reads.
-        while is_learner(member).await {}
+        promote(first, member).await;
         assert_eq!(get(member, "k").await.as_deref(), Some("v"));
         // It starts again with the data that it has now.
         assert!(member.stop());

@@ -6,7 +6,7 @@ use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::{Cluster, Member};
 
-use crate::requests::{add_learner, ask, get, id_of, members, promote, put};
+use crate::requests::{add_learner, ask, get, members, promote, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_majority_is_recovered_by_force() {
@@ -51,7 +51,7 @@ async fn a_lost_majority_is_recovered_by_force() {
     assert!(refusal.contains("has no member with the peer URLs"), "{refusal}");
     add_learner(survivor, &gone.peer_url).await;
     gone.start();
-    promote(survivor, id_of(survivor, &gone.peer_url).await).await;
+    promote(survivor, gone).await;
     assert_eq!(get(gone, "k").await.as_deref(), Some("after"));
     assert_eq!(members(gone).await, ["m0", "m1", "m2"]);
 }
@@ -92,7 +92,7 @@ async fn a_cell_is_restored_from_the_copy_of_a_learner() {
     add_learner(restored, &next.peer_url).await;
     let both = format!("--initial-cluster=m0={},m4={}", next.peer_url, restored.peer_url);
     next.start_with(&[&both, "--initial-cluster-state=existing"]);
-    promote(restored, id_of(restored, &next.peer_url).await).await;
+    promote(restored, next).await;
     assert_eq!(get(next, "k").await.as_deref(), Some("before"));
 }
 

@@ -85,8 +85,10 @@ pub(crate) async fn is_learner(member: &Member) -> bool {
     status.is_learner
 }
 
-pub(crate) async fn promote(asked: &Member, id: u64) {
-    let request = pb::MemberPromoteRequest { id };
+/// Promotes a running learner, and waits until it knows that. As in etcd, the answer of another
+/// member may come first. The learner refuses clients until then.
+pub(crate) async fn promote(asked: &Member, learner: &Member) {
+    let request = pb::MemberPromoteRequest { id: id_of(asked, &learner.peer_url).await };
     let connection = Connection::open(asked.client).await;
     let promoted = async {
         loop {
@@ -94,11 +96,12 @@ pub(crate) async fn promote(asked: &Member, id: u64) {
                 .unary::<_, pb::MemberPromoteResponse>("/etcdserverpb.Cluster/MemberPromote", &request)
                 .await
             {
-                Ok(_) => return,
+                Ok(_) => break,
                 Err(status) => assert!(status.message().contains("in sync with leader"), "{status:?}"),
             }
             tokio::task::yield_now().await;
         }
+        while is_learner(learner).await {}
     };
     tokio::time::timeout(PATIENCE, promoted).await.expect("it is promoted");
 }
