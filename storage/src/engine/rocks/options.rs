@@ -1,0 +1,79 @@
+//! The settings of RocksDB: those that a caller chooses, and those that follow from them.
+
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Options};
+
+use crate::engine::batch::Family;
+
+/// Memory and threads of one engine.
+#[derive(Clone, Debug)]
+pub struct RocksOptions {
+    /// Memory for uncompressed blocks, including indexes and filters. Default 128 MiB.
+    pub block_cache_bytes: usize,
+    /// Memory for writes of all families before they are flushed. Default 64 MiB.
+    pub write_buffer_bytes: usize,
+    /// Threads for flushes and engine compactions. Default 2.
+    pub background_threads: i32,
+}
+
+impl Default for RocksOptions {
+    fn default() -> Self {
+        RocksOptions { block_cache_bytes: 128 << 20, write_buffer_bytes: 64 << 20, background_threads: 2 }
+    }
+}
+
+pub(super) fn open_files_max() -> u16 {
+    let of_process = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    of_process.and_then(|files| u16::try_from(files / 16).ok()).unwrap_or(u16::MAX).clamp(64, 512)
+}
+
+pub(super) fn database_options(options: &RocksOptions) -> Options {
+    // Otherwise each file reserves space for the longest possible file, and releases the rest at
+    // once when it is complete (decision 0007).
+    let no_room_ahead = Options::default().get_options_from_string("allow_fallocate=false");
+    let mut db = no_room_ahead.expect("RocksDB has such an option");
+    db.create_if_missing(true);
+    db.create_missing_column_families(true);
+    db.set_atomic_flush(true);
+    db.set_db_write_buffer_size(options.write_buffer_bytes);
+    db.set_max_background_jobs(options.background_threads);
+    db.set_max_open_files(open_files_max().into());
+    db.set_keep_log_file_num(2);
+    db.set_max_total_wal_size(1 << 20);
+    // Writes files to the disk continuously, and not all at once when they are synced, because the
+    // log's syncs would wait for that.
+    db.set_bytes_per_sync(1 << 20);
+    db
+}
+
+pub(super) fn families(cache: &Cache, options: &RocksOptions) -> [ColumnFamilyDescriptor; Family::ALL.len()] {
+    Family::ALL.map(|family| {
+        ColumnFamilyDescriptor::new(family.name(), family_options(family, cache, options.write_buffer_bytes))
+    })
+}
+
+fn family_options(family: Family, cache: &Cache, write_buffer_bytes: usize) -> Options {
+    let mut table = BlockBasedOptions::default();
+    table.set_block_cache(cache);
+    table.set_cache_index_and_filter_blocks(true);
+    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // The index and the filter of a large file would not fit into a shard of the cache, and every
+    // read would take them from the disk again. So they are cached in parts.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_pin_top_level_index_and_filter(true);
+    table.set_format_version(6);
+    table.set_block_size(16 << 10);
+    // Every family except kv is read by full key. kv is only scanned.
+    if family != Family::Kv {
+        table.set_bloom_filter(10.0, false);
+        table.set_optimize_filters_for_memory(true);
+    }
+    let mut cf = Options::default();
+    cf.set_block_based_table_factory(&table);
+    cf.set_compression_type(DBCompressionType::Lz4);
+    cf.set_bottommost_compression_type(DBCompressionType::Zstd);
+    cf.set_write_buffer_size(write_buffer_bytes / 2);
+    cf.set_target_file_size_base(write_buffer_bytes as u64);
+    cf.set_level_compaction_dynamic_level_bytes(true);
+    cf
+}

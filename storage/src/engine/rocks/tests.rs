@@ -1,0 +1,299 @@
+//! Tests of the engine on a real RocksDB.
+
+use super::*;
+use crate::engine::MemoryEngine;
+
+#[test]
+fn flushed_files_count_as_arrears() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    for files in 1..3 {
+        let mut batch = Batch::default();
+        batch.put(Family::Kv, vec![1], Bytes::new());
+        engine.write(&batch).and_then(|()| engine.flush()).unwrap();
+        let Arrears { level0_files, is_buffer_short } = engine.current().arrears(0);
+        assert_eq!((level0_files, is_buffer_short), (files, false));
+    }
+}
+
+/// The files of a cleared range are removed without being read. Data beside the range must
+/// stay, and a view must keep its data. Nothing may come back, whatever an attempt that a crash
+/// interrupted has left.
+#[test]
+fn a_cleared_range_gives_its_files_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = RocksOptions { write_buffer_bytes: 64 << 10, ..RocksOptions::default() };
+    let engine = RocksEngine::open(dir.path(), &options).unwrap();
+    // Files that are being rewritten are not removed. Here there are none.
+    let current = engine.current();
+    for family in Family::ALL {
+        let alone = [("disable_auto_compactions", "true")];
+        current.db.set_options_cf(current.handle(family), &alone).unwrap();
+    }
+    drop(current);
+    let key = |tenant: u8, number: u32| [&[tenant][..], &number.to_be_bytes()].concat();
+    // The values must not be compressible.
+    let value = |number: u32| {
+        let next = |state: &mut u32| {
+            *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            Some(state.to_be_bytes())
+        };
+        Bytes::from_iter(std::iter::repeat_n((), 128).scan(number, |state, ()| next(state)).flatten())
+    };
+    let fill = |engine: &RocksEngine, tenant: u8| {
+        for number in 0..1_000 {
+            let mut batch = Batch::default();
+            batch.put(Family::Kv, key(tenant, number), value(number));
+            batch.put(Family::Head, key(tenant, number), Bytes::from_static(b"head"));
+            engine.write(&batch).unwrap();
+        }
+        engine.flush().unwrap();
+    };
+    let count = |engine: &RocksEngine, tenant: u8| {
+        let view = engine.view();
+        let mut cursor = view.cursor(Family::Kv, &[tenant], &[tenant + 1]).unwrap();
+        let mut count = 0;
+        while let Some((at, found)) = cursor.entry() {
+            assert_eq!((at, found), (&key(tenant, count)[..], &value(count)[..]));
+            count += 1;
+            cursor.advance().unwrap();
+        }
+        count
+    };
+    let clear = |tenant: u8| {
+        let mut batch = Batch::default();
+        batch.clear_range(vec![tenant], vec![tenant + 1]);
+        engine.write(&batch).unwrap();
+    };
+    let live_bytes = || engine.current().db.live_files().unwrap().iter().map(|file| file.size).sum::<usize>();
+    // There are old files, some of them with keys of two tenants, and newer ones.
+    (1..=3).for_each(|tenant| fill(&engine, tenant));
+    engine.compact().unwrap();
+    fill(&engine, 2);
+    clear(2);
+    let held = live_bytes();
+    engine.drop_files(&[2], &[3], Duration::ZERO).unwrap();
+    assert!(live_bytes() < held - 3 * options.write_buffer_bytes, "{} of {held}", live_bytes());
+    assert_eq!([1, 2, 3].map(|tenant| count(&engine, tenant)), [1_000, 0, 1_000]);
+
+    let before = engine.view();
+    clear(3);
+    engine.flush().unwrap();
+    let held = live_bytes();
+    engine.drop_files(&[3], &[4], Duration::ZERO).unwrap();
+    assert!(live_bytes() >= held, "somebody reads it");
+    assert_eq!(before.get(Family::Kv, &key(3, 7)).unwrap(), Some(value(7)));
+    drop(before);
+
+    let files = || {
+        let live = engine.current().db.live_files().unwrap();
+        live.into_iter().map(|file| file.name).collect::<std::collections::BTreeSet<_>>()
+    };
+    let mut few = Batch::default();
+    few.put(Family::Kv, key(4, 0), value(0));
+    engine.write(&few).unwrap();
+    engine.flush().unwrap();
+    clear(4);
+    let kept = files();
+    engine.give_back(&[4], &[5]).unwrap();
+    assert_eq!((files(), count(&engine, 4)), (kept, 0), "a few keys are worth no rewrite");
+    let before = files();
+    (0..=CLEARED_IN_MEMORY).for_each(|_| engine.give_back(&[4], &[5]).unwrap());
+    while files() == before {
+        std::thread::yield_now();
+    }
+
+    // The state after the record of the cleared range was removed with its file.
+    fill(&engine, 2);
+    engine.give_back(&[2], &[3]).unwrap();
+    drop(engine);
+    let engine = RocksEngine::open(dir.path(), &options).unwrap();
+    assert_eq!([1, 2, 3].map(|tenant| count(&engine, tenant)), [1_000, 0, 0]);
+
+    engine.stop_compacting();
+    (0..=CLEARED_IN_MEMORY).for_each(|_| engine.give_back(&[4], &[5]).unwrap());
+}
+
+/// Otherwise each read of a large file would read megabytes from the disk.
+#[test]
+fn the_index_of_a_large_file_stays_in_the_cache() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = RocksOptions { block_cache_bytes: 8 << 20, ..RocksOptions::default() };
+    let engine = RocksEngine::open(dir.path(), &options).unwrap();
+    // Long keys that differ at their end make an index of two megabytes.
+    let key = |number: u32| [&[b'k'; 2_000][..], &number.to_be_bytes()].concat();
+    for start in (0..4_000).step_by(100) {
+        let mut batch = Batch::default();
+        for number in start..start + 100 {
+            let noise = (0..1_000).scan(number + 1, |state: &mut u32, _| {
+                *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+                Some(state.to_be_bytes())
+            });
+            batch.put(Family::Head, key(number), noise.flatten().collect());
+        }
+        engine.write(&batch).unwrap();
+    }
+    engine.compact().unwrap();
+    let view = engine.view();
+    let blocks_read = || {
+        rocksdb::perf::set_perf_stats(rocksdb::perf::PerfStatsLevel::EnableCount);
+        let mut counts = rocksdb::perf::PerfContext::default();
+        counts.reset();
+        assert!(view.get(Family::Head, &key(1_234)).unwrap().is_some());
+        counts.metric(rocksdb::perf::PerfMetric::BlockReadCount)
+    };
+    assert!(blocks_read() > 0, "the first read needs the disk");
+    assert_eq!(blocks_read(), 0, "the second does not");
+}
+
+/// A member that receives a snapshot switches to it while clients read. They must see either
+/// the old state or the new one. After a restart only the new one exists.
+#[test]
+fn a_copy_takes_the_place_of_the_data() {
+    fn put(engine: &impl Engine, value: &'static [u8]) {
+        let mut batch = Batch::default();
+        batch.put(Family::Meta, b"k".to_vec(), Bytes::from_static(value));
+        engine.write(&batch).unwrap();
+    }
+    fn check(source: &impl Engine, engine: &impl Engine, dir: &Path) {
+        put(source, b"new");
+        put(engine, b"old");
+        let copied = source.checkpoint(&dir.join("copy"), Family::Meta, b"k").unwrap();
+        assert_eq!(copied.as_deref(), Some(&b"new"[..]));
+        put(source, b"newer");
+        let before = engine.view();
+        engine.replace(&dir.join("copy"), &|_| Ok(())).unwrap();
+        assert_eq!(before.get(Family::Meta, b"k").unwrap().as_deref(), Some(&b"old"[..]));
+        assert_eq!(engine.view().get(Family::Meta, b"k").unwrap().as_deref(), Some(&b"new"[..]));
+        assert_eq!(engine.durable_get(Family::Meta, b"k").unwrap().as_deref(), Some(&b"new"[..]));
+        put(engine, b"newest");
+        engine.flush().unwrap();
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (source, own) = (dir.path().join("source"), dir.path().join("own"));
+    let options = RocksOptions::default();
+    let source = RocksEngine::open(&source, &options).unwrap();
+    for _ in 0..2 {
+        let engine = RocksEngine::open(&own, &options).unwrap();
+        check(&source, &engine, dir.path());
+        drop(engine);
+        let names = std::fs::read_dir(&own).unwrap().map(|entry| entry.unwrap().file_name());
+        let names = names.filter(|name| name != REMOVED).collect::<Vec<_>>();
+        assert_eq!(names.len(), 2, "the old one is gone: {names:?}");
+        let engine = RocksEngine::open(&own, &options).unwrap();
+        assert_eq!(engine.view().get(Family::Meta, b"k").unwrap().as_deref(), Some(&b"newest"[..]));
+    }
+    check(&MemoryEngine::default(), &MemoryEngine::default(), dir.path());
+}
+
+/// A crash in the middle of a replacement leaves a directory that is not the current one.
+#[test]
+fn what_is_not_named_is_removed_at_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = RocksOptions::default();
+    drop(RocksEngine::open(dir.path(), &options).unwrap());
+    std::fs::create_dir(dir.path().join("db-1")).unwrap();
+    drop(RocksEngine::open(dir.path(), &options).unwrap());
+    assert!(!dir.path().join("db-1").exists() && dir.path().join("CURRENT").exists());
+    std::fs::write(dir.path().join("ACTIVE"), "db-").unwrap();
+    assert!(matches!(RocksEngine::open(dir.path(), &options), Err(Fault::Corrupt { .. })));
+}
+
+/// Apply continues to write while the state is made durable. If a flush covered only some of
+/// the families, a crash would leave half a batch. So whatever is durable must be whole.
+#[test]
+fn a_flush_in_the_background_becomes_durable_whole() {
+    fn check(engine: &impl Engine) {
+        let mut batch = Batch::default();
+        for family in Family::ALL {
+            batch.put(family, b"k".to_vec(), Bytes::from_static(b"first"));
+        }
+        engine.write(&batch).unwrap();
+        engine.begin_flush().unwrap();
+        let durable = |family| engine.durable_get(family, b"k").unwrap();
+        while durable(Family::Meta).is_none() {
+            std::thread::yield_now();
+        }
+        assert!(Family::ALL.into_iter().all(|family| durable(family).is_some()));
+        engine.begin_flush().unwrap();
+    }
+    let dir = tempfile::tempdir().unwrap();
+    check(&RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap());
+    check(&MemoryEngine::default());
+}
+
+/// RocksDB stops writes under load. A flush requested at that time must still happen, and must
+/// not be a fault.
+#[test]
+fn a_flush_is_begun_while_writes_are_stopped() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = RocksOptions::default();
+    let engine = RocksEngine::open(dir.path(), &options).unwrap();
+    let put = |key: &[u8]| {
+        let mut batch = Batch::default();
+        batch.put(Family::Meta, key.to_vec(), Bytes::from_static(b"value"));
+        engine.write(&batch).unwrap();
+    };
+    // Level 0 has a file, but too few for a compaction.
+    let stop_at_files = |files: &str| {
+        let current = engine.current();
+        let triggers = [("level0_slowdown_writes_trigger", files), ("level0_stop_writes_trigger", files)];
+        current.db.set_options_cf(current.handle(Family::Meta), &triggers).unwrap();
+        current.db.property_int_value("rocksdb.is-write-stopped").unwrap()
+    };
+    put(b"first");
+    engine.flush().unwrap();
+    let begin_flush: &dyn Fn() = &|| engine.begin_flush().unwrap();
+    let leave: &dyn Fn() = &|| engine.leave(options.write_buffer_bytes as u64);
+    for (key, begin) in [(b"apply", begin_flush), (b"clear", leave)] {
+        put(key);
+        assert_eq!(stop_at_files("1"), Some(1));
+        begin();
+        while engine.durable_get(Family::Meta, key).unwrap().is_none() {
+            std::thread::yield_now();
+        }
+        assert_eq!(stop_at_files("20"), Some(0));
+    }
+}
+
+/// RocksDB's own call does not report that a compaction failed.
+#[test]
+fn a_compaction_that_fails_counts() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    let mut batch = Batch::default();
+    batch.put(Family::Kv, b"key".to_vec(), Bytes::from(vec![7; 100_000]));
+    engine.write(&batch).unwrap();
+    engine.compact().unwrap();
+    assert_eq!(engine.failed_jobs(), 0);
+    let database = dir.path().join(&engine.current().files.name);
+    for file in std::fs::read_dir(database).unwrap().map(Result::unwrap) {
+        if file.path().extension().is_some_and(|extension| extension == "sst") {
+            let file = std::fs::OpenOptions::new().write(true).open(file.path()).unwrap();
+            std::os::unix::fs::FileExt::write_all_at(&file, &[0; 1_000], 0).unwrap();
+        }
+    }
+    engine.compact().unwrap();
+    assert!(engine.failed_jobs() > 0);
+}
+
+/// Apply requests flushes, and all writes wait for apply. So it must not wait for the previous
+/// flush.
+#[test]
+fn a_flush_is_begun_while_another_is_under_way() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    let begin_flush_of = |key: &[u8]| {
+        let mut batch = Batch::default();
+        batch.put(Family::Kv, key.to_vec(), Bytes::from(vec![0; 1 << 20]));
+        engine.write(&batch).unwrap();
+        engine.begin_flush().unwrap();
+    };
+    // A flush may be faster than this thread, but not every time.
+    let has_gone_on = (0..100u8).any(|round| {
+        begin_flush_of(&[round, 1]);
+        begin_flush_of(&[round, 2]);
+        engine.durable_get(Family::Kv, &[round, 1]).unwrap().is_none()
+    });
+    assert!(has_gone_on, "each flush waited for the one before");
+}
