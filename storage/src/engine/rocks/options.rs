@@ -73,7 +73,15 @@ fn family_options(family: Family, cache: &Cache, write_buffer_bytes: usize) -> O
     cf.set_compression_type(DBCompressionType::Lz4);
     cf.set_bottommost_compression_type(DBCompressionType::Zstd);
     cf.set_write_buffer_size(write_buffer_bytes / 2);
-    cf.set_target_file_size_base(write_buffer_bytes as u64);
     cf.set_level_compaction_dynamic_level_bytes(true);
+    if family == Family::Kv {
+        cf.set_target_file_size_base(write_buffer_bytes as u64);
+    } else {
+        // A flush brings few rows to these families, and a file of 64 MiB has millions. A
+        // compaction of level 0 rewrites each file that it touches in the level below. So the files
+        // and that level are small.
+        cf.set_target_file_size_base(write_buffer_bytes as u64 / 16);
+        cf.set_max_bytes_for_level_base(write_buffer_bytes as u64 / 4);
+    }
     cf
 }
