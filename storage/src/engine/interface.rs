@@ -62,7 +62,8 @@ pub trait Engine: Send + Sync + 'static {
     /// Same as [`Reader::get`].
     fn latest(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault>;
 
-    /// Writes the batch atomically. It is visible on return, but not durable.
+    /// Writes the batch atomically. It is visible on return, but not durable. The call is slower
+    /// while the engine's compactions are behind.
     ///
     /// # Errors
     /// After any [`Fault`] the caller must stop using the engine, because it cannot know what was

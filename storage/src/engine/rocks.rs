@@ -11,6 +11,7 @@
 mod options;
 mod pacing;
 mod rate_limiter;
+mod throttle;
 
 use std::ffi::CStr;
 use std::io::Write as _;
@@ -32,6 +33,7 @@ pub use self::options::RocksOptions;
 use self::options::{database_options, families};
 use self::pacing::{Arrears, Pacer};
 use self::rate_limiter::RateLimiter;
+use self::throttle::Throttle;
 use super::batch::{Batch, Family};
 use super::interface::{Cursor, Engine, IsRight, Pacing, Reader, Writers};
 use super::removal::{self, REMOVED};
@@ -51,6 +53,7 @@ pub struct RocksEngine {
     /// Bytes in cleared ranges that were not worth a rewrite, since the last flush that was started
     /// for them.
     left_bytes: AtomicU64,
+    throttle: Throttle,
     /// Before `flusher`, so that its limit ends before the last flush is waited for.
     pacer: Pacer,
     /// Worker that flushes on request.
@@ -148,6 +151,7 @@ impl RocksEngine {
             latest: ReadOptions::default(),
             is_stopped: AtomicBool::new(false),
             left_bytes: AtomicU64::new(0),
+            throttle: Throttle::default(),
             remover,
             kept_free_bytes,
         })
@@ -265,15 +269,21 @@ impl Database {
 
     /// `buffer_bytes`: the size of one family's write buffer.
     fn arrears(&self, buffer_bytes: u64) -> Arrears {
-        let of_all = |name: &CStr| {
-            Family::ALL
-                .map(|family| self.db.property_int_value_cf(self.handle(family), name).ok().flatten().unwrap_or(0))
-        };
         Arrears {
-            level0_files: of_all(c"rocksdb.num-files-at-level0").into_iter().max().unwrap_or(0),
-            is_buffer_short: of_all(c"rocksdb.num-immutable-mem-table").iter().any(|buffers| *buffers > 0)
-                && of_all(c"rocksdb.cur-size-active-mem-table").iter().any(|bytes| *bytes > buffer_bytes / 2),
+            level0_files: self.level0_files(),
+            is_buffer_short: self.of_all(c"rocksdb.num-immutable-mem-table").iter().any(|buffers| *buffers > 0)
+                && self.of_all(c"rocksdb.cur-size-active-mem-table").iter().any(|bytes| *bytes > buffer_bytes / 2),
         }
+    }
+
+    /// Returns the files in level 0 of the family that has the most.
+    fn level0_files(&self) -> u64 {
+        self.of_all(c"rocksdb.num-files-at-level0").into_iter().max().unwrap_or(0)
+    }
+
+    /// Returns a property of each family.
+    fn of_all(&self, name: &CStr) -> [u64; Family::ALL.len()] {
+        Family::ALL.map(|family| self.db.property_int_value_cf(self.handle(family), name).ok().flatten().unwrap_or(0))
     }
 
     /// Returns the sequence number of the oldest view.
@@ -398,6 +408,8 @@ impl Engine for RocksEngine {
                 }
             }
         }
+        let pauses = self.throttle.pauses(writes.size_in_bytes() as u64, || current.level0_files());
+        pauses.take_while(|_| !self.is_stopped.load(Ordering::Acquire)).for_each(std::thread::sleep);
         current.db.write_opt(writes, &self.no_wal).map_err(fault)
     }
 

@@ -2,6 +2,7 @@
 
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Options};
 
+use super::throttle::{FILES_DELAYED, FILES_STOPPED};
 use crate::engine::batch::Family;
 
 /// Memory and threads of one engine.
@@ -73,6 +74,8 @@ fn family_options(family: Family, cache: &Cache, write_buffer_bytes: usize) -> O
     cf.set_compression_type(DBCompressionType::Lz4);
     cf.set_bottommost_compression_type(DBCompressionType::Zstd);
     cf.set_write_buffer_size(write_buffer_bytes / 2);
+    cf.set_level_zero_slowdown_writes_trigger(FILES_DELAYED.into());
+    cf.set_level_zero_stop_writes_trigger(FILES_STOPPED.into());
     cf.set_level_compaction_dynamic_level_bytes(true);
     if family == Family::Kv {
         cf.set_target_file_size_base(write_buffer_bytes as u64);

@@ -4,7 +4,7 @@
 //! arrival causes one every few seconds. So the engine then writes at [`EVEN_BYTES_PER_SECOND`],
 //! and tells the arrival when it gets behind (decision 0012).
 //!
-//! What must hold: no client waits for the limit. It is lifted before RocksDB would delay writes,
+//! What must hold: no client waits for the limit. It is lifted before writes would have to pause,
 //! and while a caller waits for the engine's work. Without an arrival the thread sleeps.
 
 use std::io;
@@ -25,8 +25,8 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Looks for which a writer or a near stall counts after it was seen: two seconds.
 const REMEMBERED_LOOKS: u32 = 100;
 
-/// Files of level 0 at which arrivals slow down, and at which the limit is lifted. RocksDB delays
-/// writes at 20.
+/// Files of level 0 at which arrivals slow down, and at which the limit is lifted. Writes pause
+/// from 20 on.
 const FILES_BEHIND: u64 = 10;
 const FILES_NEAR_STALL: u64 = 15;
 

@@ -1,0 +1,77 @@
+//! Slow writes while the engine's compactions are behind.
+//!
+//! Each flush adds a file to level 0 of a family, and reads have to look at all of those. So writes
+//! must wait when compactions do not keep up. RocksDB's own delay grows at each flush, once for each
+//! family that is behind. It soon reaches rates at which requests time out. This delay depends on
+//! the number of files alone, and has a bound (decision 0021).
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Files of level 0 from which writes pause.
+const FILES_THROTTLED: u64 = 20;
+
+/// Files of level 0 at which RocksDB adds its own delay, and at which it stops writes.
+pub(super) const FILES_DELAYED: u16 = 36;
+pub(super) const FILES_STOPPED: u16 = 40;
+
+/// Bytes that are written between two pauses.
+const STEP_BYTES: u64 = 64 << 10;
+
+/// The shortest pause. It allows 16 MiB a second.
+const FIRST_PAUSE: Duration = Duration::from_micros(3_900);
+
+/// The pause doubles with each four files, up to eight times the first. That allows 2 MiB a second.
+const FILES_PER_DOUBLING: u64 = 4;
+const DOUBLINGS_MAX: u64 = 3;
+
+/// Counts the bytes that one engine writes.
+#[derive(Default)]
+pub(super) struct Throttle {
+    written_bytes: AtomicU64,
+}
+
+impl Throttle {
+    /// Returns the pauses that are due before a write of `bytes`. It asks for the number of files
+    /// before each one, so a large write goes on as soon as compactions have caught up.
+    pub(super) fn pauses(&self, bytes: u64, level0_files: impl Fn() -> u64) -> impl Iterator<Item = Duration> {
+        let before = self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let steps = (before % STEP_BYTES + bytes) / STEP_BYTES;
+        (0..steps).map_while(move |_| pause_at(level0_files()))
+    }
+}
+
+fn pause_at(level0_files: u64) -> Option<Duration> {
+    let doublings = level0_files.checked_sub(FILES_THROTTLED)? / FILES_PER_DOUBLING;
+    Some(FIRST_PAUSE * (1 << doublings.min(DOUBLINGS_MAX)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// Returns the MiB a second that writes of this size get.
+    fn rate(level0_files: u64, write_bytes: u64) -> f64 {
+        let throttle = Throttle::default();
+        let writes = 0..(16 << 20) / write_bytes;
+        let paused: Duration = writes.flat_map(|_| throttle.pauses(write_bytes, || level0_files)).sum();
+        (16.0 / paused.as_secs_f64()).round()
+    }
+
+    #[test]
+    fn the_rate_depends_on_the_files_alone_and_has_a_floor() {
+        for write_bytes in [256, 100_000, 16 << 20] {
+            let rates = [19, 20, 23, 24, 28, 32, 1_000].map(|files| rate(files, write_bytes));
+            assert_eq!(rates, [f64::INFINITY, 16.0, 16.0, 8.0, 4.0, 2.0, 2.0], "writes of {write_bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn a_large_write_goes_on_when_compactions_have_caught_up() {
+        let files = Cell::new(FILES_THROTTLED + 2);
+        let throttle = Throttle::default();
+        assert_eq!(throttle.pauses(64 << 20, || files.replace(files.get() - 1)).count(), 3);
+    }
+}
