@@ -121,6 +121,9 @@ func (c *moving) join() *harness.Member {
 func (c *moving) replace(m *harness.Member) *harness.Member {
 	c.t.Helper()
 	next := oneAdded(c)
+	// The member that is asked has to stay. A leader that removes itself may end before it answers,
+	// and before the others know that it no longer counts.
+	lead(c.t, without(c.Members, c.down), next)
 	client, id := c.client(), idOf(c.t, m)
 	c.Forget(m)
 	removed(c.t, client, id)
