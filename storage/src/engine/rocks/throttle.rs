@@ -5,7 +5,7 @@
 //! family that is behind. It soon reaches rates at which requests time out. This delay depends on
 //! the number of files alone, and has a bound (decision 0021).
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Files of level 0 from which writes pause.
@@ -18,17 +18,19 @@ pub(super) const FILES_STOPPED: u16 = 40;
 /// Bytes that are written between two pauses.
 const STEP_BYTES: u64 = 64 << 10;
 
-/// The shortest pause. It allows 16 MiB a second.
-const FIRST_PAUSE: Duration = Duration::from_micros(3_900);
+/// The time of one step at one MiB a second.
+const STEP_AT_ONE_MIB: Duration = Duration::from_micros(1_000_000 * STEP_BYTES / (1 << 20));
 
-/// The pause doubles with each four files, up to eight times the first. That allows 2 MiB a second.
-const FILES_PER_DOUBLING: u64 = 4;
-const DOUBLINGS_MAX: u64 = 3;
+/// The rates of writes from [`FILES_THROTTLED`] on. Each holds for four files, the last for the rest.
+const MIB_PER_SECOND: [u32; 4] = [16, 8, 4, 2];
+const FILES_PER_RATE: u64 = 4;
 
 /// Counts the bytes that one engine writes.
 #[derive(Default)]
 pub(super) struct Throttle {
     written_bytes: AtomicU64,
+    /// The rate at the last step. 0 = there was no limit.
+    mib_per_second: AtomicU32,
 }
 
 impl Throttle {
@@ -37,13 +39,27 @@ impl Throttle {
     pub(super) fn pauses(&self, bytes: u64, level0_files: impl Fn() -> u64) -> impl Iterator<Item = Duration> {
         let before = self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         let steps = (before % STEP_BYTES + bytes) / STEP_BYTES;
-        (0..steps).map_while(move |_| pause_at(level0_files()))
+        (0..steps).map_while(move |_| self.pause_at(level0_files()))
+    }
+
+    /// Returns the pause of one step, and logs each change of the rate.
+    fn pause_at(&self, level0_files: u64) -> Option<Duration> {
+        let rate = rate_at(level0_files);
+        let mib_per_second = rate.unwrap_or(0);
+        if self.mib_per_second.swap(mib_per_second, Ordering::Relaxed) != mib_per_second {
+            if rate.is_some() {
+                tracing::warn!(level0_files, mib_per_second, "writes are slowed: engine compactions are behind");
+            } else {
+                tracing::info!("writes are no longer slowed");
+            }
+        }
+        Some(STEP_AT_ONE_MIB / rate?)
     }
 }
 
-fn pause_at(level0_files: u64) -> Option<Duration> {
-    let doublings = level0_files.checked_sub(FILES_THROTTLED)? / FILES_PER_DOUBLING;
-    Some(FIRST_PAUSE * (1 << doublings.min(DOUBLINGS_MAX)))
+fn rate_at(level0_files: u64) -> Option<u32> {
+    let passed = level0_files.checked_sub(FILES_THROTTLED)? / FILES_PER_RATE;
+    MIB_PER_SECOND.into_iter().zip(0..=passed).map(|(rate, _)| rate).last()
 }
 
 #[cfg(test)]
