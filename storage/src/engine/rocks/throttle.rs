@@ -1,9 +1,9 @@
 //! Slow writes while the engine's compactions are behind.
 //!
 //! Each flush adds a file to level 0 of a family, and reads have to look at all of those. So writes
-//! must wait when compactions do not keep up. RocksDB's own delay grows at each flush, once for each
-//! family that is behind. It soon reaches rates at which requests time out. This delay depends on
-//! the number of files alone, and has a bound (decision 0021).
+//! must wait when compactions do not keep up. RocksDB's own delay grows at each flush, once for
+//! each family that is behind. It soon reaches rates at which requests time out. This delay depends
+//! on the number of files alone, and has a bound (decision 0021).
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,7 +21,8 @@ const STEP_BYTES: u64 = 64 << 10;
 /// The time of one step at one MiB a second.
 const STEP_AT_ONE_MIB: Duration = Duration::from_micros(1_000_000 * STEP_BYTES / (1 << 20));
 
-/// The rates of writes from [`FILES_THROTTLED`] on. Each holds for four files, the last for the rest.
+/// The rates of writes from [`FILES_THROTTLED`] on. Each holds for [`FILES_PER_RATE`] files, and
+/// the last one for the rest.
 const MIB_PER_SECOND: [u32; 4] = [16, 8, 4, 2];
 const FILES_PER_RATE: u64 = 4;
 
