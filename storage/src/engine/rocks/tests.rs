@@ -300,18 +300,18 @@ fn a_flush_is_begun_while_another_is_under_way() {
 
 /// One thread compacts. While it rewrites much for little, the files of all families pile up.
 #[test]
-fn a_few_small_rows_cause_no_large_rewrite() {
+fn a_few_rows_cause_no_large_rewrite() {
     let options = RocksOptions { write_buffer_bytes: 4 << 20, ..RocksOptions::default() };
     // One tenant appends to a family that has a single level. Two tenants write at both ends of a
     // larger one.
     for (rows, touched) in [(20_000, [19_998, 19_999]), (80_000, [0, 79_999])] {
         let dir = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(dir.path(), &options).unwrap();
-        let put = |numbers: &mut dyn Iterator<Item = u32>| {
+        let put = |numbers: &mut dyn Iterator<Item = u32>, value_bytes: usize| {
             let mut batch = Batch::default();
             for number in numbers {
                 // The values must not be compressible.
-                let noise = (0..8).scan(number, |state: &mut u32, _| {
+                let noise = (0..value_bytes / 4).scan(number, |state: &mut u32, _| {
                     *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
                     Some(state.to_be_bytes())
                 });
@@ -319,14 +319,16 @@ fn a_few_small_rows_cause_no_large_rewrite() {
             }
             engine.write(&batch).and_then(|()| engine.flush()).unwrap();
         };
-        put(&mut (0..rows));
+        put(&mut (0..rows), 32);
         engine.compact().unwrap();
         let live = || engine.current().db.live_files().unwrap();
         let before = live();
 
-        // Four files in level 0 start a compaction.
-        (0..4).for_each(|_| put(&mut touched.into_iter()));
+        // Four files in level 0 start a compaction. Tiny ones would only be merged with each other.
+        (0..4).for_each(|_| put(&mut touched.into_iter(), 64 << 10));
+        let began = Instant::now();
         while live().iter().any(|file| file.level == 0) {
+            assert!(began.elapsed() < Duration::from_secs(180), "level 0 stays: {:?}", live());
             std::thread::yield_now();
         }
         let after = live();
