@@ -345,32 +345,25 @@ fn writes_pause_while_compactions_are_behind_but_rocksdb_does_not_delay_them() {
     let dir = tempfile::tempdir().unwrap();
     let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
     let current = engine.current();
-    let set = |name, value| {
-        for family in Family::ALL {
-            current.db.set_options_cf(current.handle(family), &[(name, value)]).unwrap();
-        }
-    };
     let put = |value: Bytes| {
         let mut batch = Batch::default();
         Family::ALL.into_iter().for_each(|family| batch.put(family, b"k".to_vec(), value.clone()));
         engine.write(&batch).unwrap();
     };
-    set("disable_auto_compactions", "true");
+    // RocksDB never delays writes while its compactions are disabled. So they only begin late.
+    for family in Family::ALL {
+        let late = [("level0_file_num_compaction_trigger", "1000")];
+        current.db.set_options_cf(current.handle(family), &late).unwrap();
+    }
     for _ in 0..32 {
         put(Bytes::new());
         engine.flush().unwrap();
     }
     assert_eq!(current.level0_files(), 32);
+    assert_eq!(current.db.property_int_value("rocksdb.actual-delayed-write-rate").unwrap(), Some(0));
 
     // A busy machine only adds to this time.
     let began = Instant::now();
     put(Bytes::from(vec![0; 128 << 10]));
     assert!(began.elapsed() > Duration::from_millis(300), "640 KiB at 2 MiB a second");
-
-    // Without compactions RocksDB never delays. Now they begin, but cannot write their files.
-    engine.pacer.limiter().limit(Some(500));
-    set("disable_auto_compactions", "false");
-    let delayed_rate = current.db.property_int_value("rocksdb.actual-delayed-write-rate").unwrap();
-    engine.pacer.limiter().limit(None);
-    assert_eq!(delayed_rate, Some(0));
 }
