@@ -3,6 +3,15 @@
 use super::*;
 use crate::engine::MemoryEngine;
 
+/// Returns a value that the engine cannot compress. `bytes` is a multiple of four.
+fn incompressible(seed: u32, bytes: usize) -> Bytes {
+    let words = (0..bytes / 4).scan(seed, |state, _| {
+        *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        Some(state.to_be_bytes())
+    });
+    words.flatten().collect()
+}
+
 #[test]
 fn flushed_files_count_as_arrears() {
     let dir = tempfile::tempdir().unwrap();
@@ -32,14 +41,7 @@ fn a_cleared_range_gives_its_files_back() {
     }
     drop(current);
     let key = |tenant: u8, number: u32| [&[tenant][..], &number.to_be_bytes()].concat();
-    // The values must not be compressible.
-    let value = |number: u32| {
-        let next = |state: &mut u32| {
-            *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            Some(state.to_be_bytes())
-        };
-        Bytes::from_iter(std::iter::repeat_n((), 128).scan(number, |state, ()| next(state)).flatten())
-    };
+    let value = |number: u32| incompressible(number, 512);
     let fill = |engine: &RocksEngine, tenant: u8| {
         for number in 0..1_000 {
             let mut batch = Batch::default();
@@ -125,11 +127,7 @@ fn the_index_of_a_large_file_stays_in_the_cache() {
     for start in (0..4_000).step_by(100) {
         let mut batch = Batch::default();
         for number in start..start + 100 {
-            let noise = (0..1_000).scan(number + 1, |state: &mut u32, _| {
-                *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                Some(state.to_be_bytes())
-            });
-            batch.put(Family::Head, key(number), noise.flatten().collect());
+            batch.put(Family::Head, key(number), incompressible(number + 1, 4_000));
         }
         engine.write(&batch).unwrap();
     }
@@ -310,12 +308,7 @@ fn a_few_rows_cause_no_large_rewrite() {
         let put = |numbers: &mut dyn Iterator<Item = u32>, value_bytes: usize| {
             let mut batch = Batch::default();
             for number in numbers {
-                // The values must not be compressible.
-                let noise = (0..value_bytes / 4).scan(number, |state: &mut u32, _| {
-                    *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                    Some(state.to_be_bytes())
-                });
-                batch.put(Family::Rev, number.to_be_bytes().to_vec(), noise.flatten().collect());
+                batch.put(Family::Rev, number.to_be_bytes().to_vec(), incompressible(number, value_bytes));
             }
             engine.write(&batch).and_then(|()| engine.flush()).unwrap();
         };
