@@ -71,6 +71,11 @@ use tenure_cell::{Cell, CellConfig, ClusterState, DEFAULT_TENANT, InitialCluster
 /// Name of the socket file in the data directory that serves administrators on this machine.
 pub const ADMIN_SOCKET: &str = "admin.sock";
 
+/// Time that a removed member has for its last responses. It gets no further entries, so a request
+/// that needs one would wait until its client gives up. A cut request is repeated at another
+/// member.
+const REMOVED_GRACE: Duration = Duration::from_secs(1);
+
 settings! {
     /// Settings of a member, with its listeners. [`Tenure::builder`] has etcd's defaults.
     #[derive(Clone, Debug)]
@@ -193,8 +198,9 @@ impl Tenure {
     }
 
     /// Stops the member. It accepts no more connections, lets running requests end, and flushes all
-    /// that is applied. Open streams are cut after some seconds, as in etcd. The data directory is
-    /// free again when all clients and watchers are dropped too.
+    /// that is applied. As in etcd, open streams are cut after some seconds, and a member that was
+    /// removed cuts all requests after one. The data directory is free again when all clients and
+    /// watchers are dropped too.
     pub async fn stop(self) {
         self.stop_hurried_by(std::future::pending()).await;
     }
@@ -204,6 +210,16 @@ impl Tenure {
         self.stop.send_replace(Stop::Drain);
         let served = async { while self.serving.join_next().await.is_some() {} };
         tokio::pin!(served);
+        let removed = async {
+            self.cell.removed().await;
+            tokio::time::sleep(REMOVED_GRACE).await;
+        };
+        let hurry = async {
+            tokio::select! {
+                () = hurry => {}
+                () = removed => {}
+            }
+        };
         tokio::select! {
             () = &mut served => {}
             () = hurry => {

@@ -1,8 +1,13 @@
 //! Cells that remove a member.
 
+use bytes::Bytes;
+use prost::Message as _;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
-use tenure_tests::client::Connection;
+use tenure_etcd_shim::proto::etcdserverpb::watch_request::RequestUnion::CreateRequest;
+use tenure_etcd_shim::wire::WatchResponse;
+use tenure_tests::client::{Connection, framed};
 use tenure_tests::cluster::{Cluster, Ended};
+use tonic::Code;
 
 use crate::requests::{ask, get, members, put};
 
@@ -58,4 +63,50 @@ async fn a_removed_member_ends_by_itself_and_says_why() {
     assert!(refusal.starts_with("tenured: ") && refusal.contains(LINE), "{refusal}");
     assert!(refusal.ends_with("its data directory must be removed"), "{refusal}");
     assert_eq!(members(second).await, ["m0", "m1"]);
+}
+
+// A removed member gets no further entries, so it would hold reads and writes until they time out.
+// Clients give up before that, and never ask the members that could answer.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_member_cuts_the_requests_that_it_cannot_answer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(3, dir.path(), &["--strict-reconfig-check=false"]);
+    let [first, _, third] = &mut cluster.members[..] else { panic!("three members") };
+    put(third, "k", "v").await;
+    let connection = Connection::open(third.client).await;
+    let own: pb::StatusResponse =
+        connection.unary("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await.unwrap();
+    let key = Bytes::from("k");
+    let create = pb::WatchCreateRequest { key: key.clone(), ..Default::default() };
+    let mut watch = connection.call("/etcdserverpb.Watch/Watch").await.unwrap();
+    watch.requests.send(&pb::WatchRequest { request_union: Some(CreateRequest(create)) }).await.unwrap();
+    assert!(watch.answers.message::<WatchResponse>().await.unwrap().created);
+
+    // The other requests arrive before the member can know of its removal.
+    third.pause(true);
+    let removal = pb::MemberRemoveRequest { id: own.header.unwrap().member_id };
+    let removed = Connection::open(first.client).await;
+    while members(first).await.len() == 3 {
+        // An election may be under way, because the paused member may have led.
+        let _ = removed.unary::<_, pb::MemberRemoveResponse>("/etcdserverpb.Cluster/MemberRemove", &removal).await;
+    }
+    let requests = [
+        ("/etcdserverpb.Cluster/MemberList", pb::MemberListRequest { linearizable: true }.encode_to_vec()),
+        ("/etcdserverpb.KV/Range", pb::RangeRequest { key: key.clone(), ..Default::default() }.encode_to_vec()),
+        ("/etcdserverpb.KV/Put", pb::PutRequest { key, ..Default::default() }.encode_to_vec()),
+    ];
+    let mut calls = vec![("Watch", watch)];
+    for (method, request) in requests {
+        let mut call = connection.call(method).await.unwrap();
+        call.requests.send_bytes(framed(&request), true).await.unwrap();
+        calls.push((method, call));
+    }
+    third.pause(false);
+
+    for (method, call) in calls {
+        let status = call.answers.status().await;
+        assert_eq!(status.code(), Code::Unavailable, "{method}: {status:?}");
+    }
+    let Ended { in_good_order, said } = third.wait_for_end();
+    assert!(in_good_order && said.iter().any(|line| line.contains("cut the requests that still run")), "{said:?}");
 }
