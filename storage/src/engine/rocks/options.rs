@@ -43,6 +43,9 @@ pub(super) fn database_options(options: &RocksOptions) -> Options {
     // Writes files to the disk continuously, and not all at once when they are synced, because the
     // log's syncs would wait for that.
     db.set_bytes_per_sync(1 << 20);
+    // Lets the kernel read ahead. A backup gets each value by its key, and would wait for the disk
+    // once a block. The kernel does not read ahead of reads that do not follow each other.
+    db.set_advise_random_on_open(false);
     db
 }
 

@@ -360,3 +360,41 @@ fn writes_pause_while_compactions_are_behind_but_rocksdb_does_not_delay_them() {
     put(Bytes::from(vec![0; 128 << 10]));
     assert!(began.elapsed() > Duration::from_millis(300), "640 KiB at 2 MiB a second");
 }
+
+/// Returns how many bytes the disk reads for this thread while `read` runs, with none of `file` in
+/// the system's cache. 0 where the system does not count them.
+fn bytes_from_disk(file: &std::fs::File, read: impl FnOnce()) -> usize {
+    let so_far = || {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+        counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")).map_or(0, |bytes| bytes.parse().unwrap())
+    };
+    rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    let before = so_far();
+    read();
+    so_far() - before
+}
+
+/// Plain reads of the same file show how far this system reads ahead, if at all.
+#[test]
+fn gets_of_consecutive_keys_are_read_ahead() {
+    use std::os::unix::fs::FileExt as _;
+    const VALUE_BYTES: usize = 16 << 10;
+    const READ: std::ops::Range<u8> = 100..108;
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    let mut batch = Batch::default();
+    (0..=u8::MAX).for_each(|key| batch.put(Family::Kv, vec![key], incompressible(key.into(), VALUE_BYTES)));
+    engine.write(&batch).and_then(|()| engine.flush()).unwrap();
+    let get = |key: u8| assert!(engine.latest(Family::Kv, &[key]).unwrap().is_some());
+    // Loads the index.
+    get(0);
+    let current = engine.current();
+    let name = current.db.live_files().unwrap().remove(0).name;
+    let file = std::fs::File::open(current.db.path().join(name.trim_start_matches('/'))).unwrap();
+
+    let read = |key: u8| file.read_exact_at(&mut [0; VALUE_BYTES], u64::from(key) * VALUE_BYTES as u64).unwrap();
+    let plain_bytes = bytes_from_disk(&file, || READ.for_each(read));
+    let engine_bytes = bytes_from_disk(&file, || READ.for_each(get));
+    let ahead = |bytes: usize| bytes.saturating_sub(READ.len() * VALUE_BYTES);
+    assert!(ahead(engine_bytes) >= ahead(plain_bytes) / 4, "{engine_bytes} bytes, and {plain_bytes} of plain reads");
+}
