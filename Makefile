@@ -20,7 +20,7 @@ FUZZ_SECONDS ?= 600
 KUBERNETES = $(shell sed -n 's|.*k8s.io/kubernetes \(v[0-9.]*\).*|\1|p' tests/apiserver/go.mod)
 KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
-.PHONY: run next build env dist manifests helm test-operator test-packages test-install needs-container needs-linters programs test test-rust test-go test-etcd test-faults test-systemd test-moments test-clients test-sources test-apiserver tools etcd-tools kubernetes-tools lint fuzz sim bench bench-transfers bench-smoke etcd needs needs-go needs-fuzz
+.PHONY: run next build env dist manifests helm test-operator test-packages test-install needs-container needs-linters programs test test-rust test-go test-etcd test-faults test-systemd test-moments test-clients test-sources test-apiserver tools etcd-tools kubernetes-tools lint fuzz sim bench bench-controls bench-transfers bench-smoke etcd needs needs-go needs-fuzz
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
 # ./default.tenure. ARGS has flags: make run ARGS="--name m1".
@@ -163,6 +163,11 @@ KEYS ?= 1000000
 bench-transfers: build tools
 	PATH=$(CARGO_TARGET_DIR)/release:$(abspath $(TENURE_TOOLS)):$$PATH benches/transfers.sh $(KEYS)
 
+# Measures what other processes do to the p99 of quiet clients on this machine.
+bench-controls: build
+	mkdir -p target/bench
+	PATH=$(CARGO_TARGET_DIR)/release:$$PATH python3 benches/controls.py target/bench
+
 # Runs each fuzz target for FUZZ_SECONDS, on nightly Rust, in a target directory of its own.
 fuzz: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-fuzz
 	@for target in authority etcd_file key_decoding requests; do \
@@ -188,7 +193,7 @@ lint: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-go needs-linters
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
 	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh packaging/*.sh packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
-	mypy --strict --cache-dir=/dev/null packaging
+	mypy --strict --cache-dir=/dev/null packaging benches/controls.py
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings
 
