@@ -72,8 +72,8 @@ use tenure_cell::{Cell, CellConfig, ClusterState, DEFAULT_TENANT, InitialCluster
 pub const ADMIN_SOCKET: &str = "admin.sock";
 
 /// Time that a removed member has for its last responses. It gets no further entries, so a request
-/// that needs one would wait until its client gives up. A cut request is repeated at another
-/// member.
+/// that needs one would wait until its client gives up. A client repeats a cut read at
+/// another member.
 const REMOVED_GRACE: Duration = Duration::from_secs(1);
 
 settings! {
