@@ -3,6 +3,7 @@
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use openssl::x509::X509;
 use rustls::pki_types::pem::{Error, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -55,9 +56,26 @@ pub fn read_pem(path: &Path) -> io::Result<String> {
 /// # Errors
 /// The file cannot be read, or has none. [`explain`] has the words.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let pem = read_pem(path).map_err(Error::Io)?;
+    certificates_in(&read_pem(path).map_err(Error::Io)?)
+}
+
+fn certificates_in(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     let all: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>()?;
-    if all.is_empty() { Err(lacks("a certificate", &pem)) } else { Ok(all) }
+    if all.is_empty() { Err(lacks("a certificate", pem)) } else { Ok(all) }
+}
+
+/// Parses the certificates of a PEM text and encodes them anew. Whatever hands certificates to
+/// others calls this, because the text may also have a private key or comments.
+///
+/// # Errors
+/// The text has no certificate, or a damaged one. [`explain`] has the words.
+pub fn only_certificates(text: &str) -> Result<String, Error> {
+    let encode = |der: &CertificateDer<'_>| {
+        let pem = X509::from_der(der).and_then(|parsed| parsed.to_pem());
+        let pem = pem.map_err(|_| Error::Io(io::Error::other("a certificate in it is damaged")))?;
+        Ok(String::from_utf8_lossy(&pem).into_owned())
+    };
+    certificates_in(&plain_pem(text.as_bytes()))?.iter().map(encode).collect()
 }
 
 /// Reads the first private key of a file: PKCS #1, PKCS #8 or SEC 1.
@@ -120,5 +138,16 @@ mod tests {
             assert_eq!(private_key(file.path()).unwrap().secret_der(), made.signing_key.serialize_der());
         }
         assert_eq!(explain(&certificates(Path::new("/dev/zero")).unwrap_err()), "it has more than 16 MiB");
+    }
+
+    #[test]
+    fn nothing_but_certificates_is_handed_on() {
+        let made = rcgen::generate_simple_self_signed([]).unwrap();
+        let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        let mixed = format!("{key}password: secret\n{certificate}{key}{certificate}");
+        assert_eq!(only_certificates(&mixed).unwrap(), certificate.repeat(2));
+        let refusal = |text: &str| explain(&only_certificates(text).unwrap_err());
+        assert_eq!(refusal(&key), "want a certificate in PEM, the file has PRIVATE KEY");
+        assert_eq!(refusal(&key.replace("PRIVATE KEY", "CERTIFICATE")), "a certificate in it is damaged");
     }
 }

@@ -1,103 +1,24 @@
-//! Trusted CAs, each of which counts only while it is valid.
+//! Trusted certificates, and the verdict on the chain that the other end of a handshake shows.
 //!
-//! rustls knows a root CA by its name and its key alone. It checks the dates of the certificates
-//! below a root, but not those of the root itself. etcd refuses a chain whose root has expired. So
-//! [`Roots`] checks the dates of the roots too, at each handshake.
+//! A trusted certificate is held to its own dates and constraints, at each handshake.
 
-use std::sync::Arc;
-
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::default_provider;
+use openssl::pkey::Id;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DistinguishedName, Error, RootCertStore};
-use x509_parser::certificate::{X509Certificate, X509CertificateParser};
-use x509_parser::nom::Parser as _;
+use rustls::{CertificateError, DistinguishedName, Error};
 use x509_parser::time::ASN1Time;
 
-use crate::lenient::{self, Purpose};
+use crate::certificate::{Certificate, KeyDigest, reason_of};
+use crate::path::{self, Purpose};
 
-/// Trusted CAs with the dates between which they are valid.
+/// Longest key of RSA that the other end may show, as in Go. A longer one makes each check slow.
+const RSA_BITS_MAX: u32 = 8_192;
+
+/// Trusted certificates. They are CAs, or certificates that count for their holder alone.
 #[derive(Debug)]
 pub struct Roots {
-    all: Vec<Root>,
-}
-
-#[derive(Debug)]
-struct Root {
-    der: CertificateDer<'static>,
-    /// A store with this CA alone.
-    store: Arc<RootCertStore>,
-    subject: String,
-    subject_der: Vec<u8>,
-    not_before: UnixTime,
-    not_after: UnixTime,
-}
-
-/// Reads the names and dates of a certificate. The verifiers read its extensions.
-fn outline<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, CertificateError> {
-    let parsed = X509CertificateParser::new().with_deep_parse_extensions(false).parse(der);
-    parsed.map(|(_, parsed)| parsed).map_err(|_| CertificateError::BadEncoding)
-}
-
-impl Root {
-    fn new(der: CertificateDer<'static>) -> Result<Self, Error> {
-        let parsed = outline(&der)?;
-        let mut store = RootCertStore::empty();
-        store.add(der.clone())?;
-        Ok(Root {
-            store: Arc::new(store),
-            subject: parsed.subject().to_string(),
-            subject_der: parsed.subject().as_raw().to_vec(),
-            not_before: unix_time(parsed.validity().not_before),
-            not_after: unix_time(parsed.validity().not_after),
-            der: der.clone(),
-        })
-    }
-
-    /// Checks the dates of this CA.
-    ///
-    /// # Errors
-    /// It has expired, or is not valid yet.
-    fn check(&self, now: UnixTime) -> Result<(), CertificateError> {
-        let Root { not_before, not_after, .. } = *self;
-        if now < not_before {
-            return Err(CertificateError::NotValidYetContext { time: now, not_before });
-        }
-        if now > not_after {
-            return Err(CertificateError::ExpiredContext { time: now, not_after });
-        }
-        Ok(())
-    }
-
-    /// Checks that this CA vouches for a certificate.
-    fn verify(
-        &self,
-        leaf: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
-        purpose: Purpose,
-        now: UnixTime,
-    ) -> Result<(), Error> {
-        let provider = default_provider();
-        let strict = match purpose {
-            Purpose::Client => {
-                let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.store), Arc::new(provider));
-                verifier.build().expect("the store has a CA").verify_client_cert(leaf, between, now).map(drop)
-            }
-            Purpose::Server => ParsedCertificate::try_from(leaf).and_then(|leaf| {
-                let algorithms = provider.signature_verification_algorithms.all;
-                verify_server_cert_signed_by_trust_anchor(&leaf, &self.store, between, now, algorithms)
-            }),
-        };
-        if let Err(strict) = strict
-            && let Err(lenient) = lenient::verify(&self.der, leaf, between, purpose, now)
-        {
-            // With this error rustls has refused the form alone, which is not the reason.
-            let is_of_form = matches!(strict, Error::InvalidCertificate(CertificateError::Other(_)));
-            return Err(if is_of_form { lenient.into() } else { strict });
-        }
-        Ok(self.check(now)?)
-    }
+    all: Vec<Certificate>,
+    /// Reasons why further certificates were left out.
+    left_out: Vec<String>,
 }
 
 /// Checks that a certificate is for a host name or address.
@@ -105,15 +26,11 @@ impl Root {
 /// # Errors
 /// It is not.
 pub fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
-    // A certificate of version 1 has no such names.
-    let parsed = ParsedCertificate::try_from(certificate)
-        .map_err(|_| CertificateError::NotValidForNameContext { expected: name.to_owned(), presented: Vec::new() })?;
-    verify_server_name(&parsed, name)
-}
-
-/// Returns a date of a certificate. One before 1970 becomes the start of 1970.
-pub fn unix_time(time: ASN1Time) -> UnixTime {
-    UnixTime::since_unix_epoch(std::time::Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or(0)))
+    let certificate = Certificate::read(certificate)?;
+    if certificate.is_for(&name.to_str()) {
+        return Ok(());
+    }
+    Err(CertificateError::NotValidForNameContext { expected: name.to_owned(), presented: certificate.hosts() }.into())
 }
 
 /// Returns a date for people to read, in UTC.
@@ -123,12 +40,21 @@ pub fn date(time: UnixTime) -> String {
 }
 
 impl Roots {
-    /// Trusts these CAs.
+    /// Trusts these certificates. One that Go refuses to read is [left out](Roots::left_out), so
+    /// that it does not shut out the clients of the others.
     ///
     /// # Errors
-    /// One of them cannot be read.
+    /// One of them is no certificate at all.
     pub fn new(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Result<Self, Error> {
-        Ok(Roots { all: certificates.into_iter().map(Root::new).collect::<Result<_, _>>()? })
+        let mut roots = Roots { all: Vec::new(), left_out: Vec::new() };
+        for der in certificates {
+            match Certificate::read(&der) {
+                Ok(root) => roots.all.push(root),
+                Err(error @ CertificateError::BadEncoding) => return Err(error.into()),
+                Err(error) => roots.left_out.push(reason_of(&error)),
+            }
+        }
+        Ok(roots)
     }
 
     /// Trusts the CAs that the operating system trusts, except those that cannot be read.
@@ -137,17 +63,27 @@ impl Roots {
         for error in &found.errors {
             tracing::warn!(%error, "read a certificate that the system trusts");
         }
-        Roots { all: found.certs.into_iter().filter_map(|certificate| Root::new(certificate).ok()).collect() }
+        Roots { all: found.certs.iter().flat_map(|der| Certificate::read(der)).collect(), left_out: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
+    /// Returns whether a trusted certificate has this key.
+    pub fn has_key(&self, key: &KeyDigest) -> bool {
+        self.all.iter().any(|root| root.key_digest() == *key)
+    }
+
+    /// Returns why certificates that were given vouch for nobody.
+    pub fn left_out(&self) -> &[String] {
+        &self.left_out
+    }
+
     /// Returns the names that clients are told. They include expired CAs, so that a client of one
     /// sends its certificate and learns the reason.
     pub fn subjects(&self) -> Vec<DistinguishedName> {
-        self.all.iter().map(|root| root.subject_der.clone().into()).collect()
+        self.all.iter().map(|root| root.subject.der.clone().into()).collect()
     }
 
     /// Checks that at least one CA has not expired.
@@ -160,8 +96,18 @@ impl Roots {
         if self.all.is_empty() || self.all.iter().any(|root| now <= root.not_after) {
             return Ok(());
         }
-        let ends = self.all.iter().map(|root| format!("{} on {}", root.subject, date(root.not_after)));
+        let ends = self.all.iter().map(|root| format!("{} on {}", root.subject(), date(root.not_after)));
         Err(format!("use trusted CA: expired: {}", ends.collect::<Vec<_>>().join(", ")))
+    }
+
+    /// Checks that each certificate may sign others, whatever its dates.
+    ///
+    /// # Errors
+    /// The reason why one may not.
+    pub fn check_all_may_sign(&self) -> Result<(), String> {
+        let check = |root: &Certificate| root.check_may_sign(true, 0).and_then(|()| root.check_valid(root.not_after));
+        self.all.iter().try_for_each(check).map_err(|error| reason_of(&error))?;
+        self.left_out.first().cloned().map_or(Ok(()), Err)
     }
 
     /// Checks that a valid CA vouches for a certificate, through any of the CAs `between`.
@@ -175,20 +121,35 @@ impl Roots {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let mut chain = vec![outline(leaf)?];
-        chain.extend(between.iter().flat_map(outline));
-        let is_named =
-            |root: &&Root| root.der == *leaf || chain.iter().any(|of| of.issuer().as_raw() == root.subject_der);
-        let mut reason = CertificateError::UnknownIssuer.into();
-        for root in self.all.iter().filter(is_named) {
-            let Err(error) = root.verify(leaf, between, purpose, now) else { return Ok(()) };
-            // Among CAs of one name, the reason of the one that signed counts.
-            if let Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) = reason
-            {
-                reason = error;
+        self.signers(leaf, between, purpose, now).map(drop)
+    }
+
+    /// Verifies as [`Roots::verify`] does. Returns the keys of the CAs on the path, with the
+    /// trusted one last. The leaf is among them if it is a CA itself.
+    ///
+    /// # Errors
+    /// The reason why the certificate is not accepted.
+    pub fn signers(
+        &self,
+        leaf: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        purpose: Purpose,
+        now: UnixTime,
+    ) -> Result<Vec<KeyDigest>, Error> {
+        let read = |der: &CertificateDer<'_>| {
+            let shown = Certificate::read(der)?;
+            match shown.key.as_ref().is_some_and(|key| key.id() == Id::RSA && key.bits() > RSA_BITS_MAX) {
+                true => Err(shown.refused(format!("has a key of more than {RSA_BITS_MAX} bits"))),
+                false => Ok(shown),
             }
+        };
+        let (leaf, between) = (read(leaf)?, between.iter().map(read).collect::<Result<Vec<_>, _>>()?);
+        if leaf.key.is_none() {
+            return Err(leaf.refused("has a kind of key that is not supported").into());
         }
-        Err(reason)
+        let path = path::find(&leaf, &between, &self.all, purpose, now)?;
+        let signers = path.into_iter().skip(usize::from(leaf.extensions.is_ca != Some(true)));
+        Ok(signers.map(Certificate::key_digest).collect())
     }
 
     /// Verifies a server, and that it has the name by which it was called.
@@ -211,7 +172,9 @@ impl Roots {
 mod tests {
     use std::time::{Duration, SystemTime};
 
-    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+    use rcgen::{
+        BasicConstraints, CertificateParams, DnType, GeneralSubtree, IsCa, Issuer, KeyPair, NameConstraints, SanType,
+    };
 
     use super::*;
 
@@ -258,6 +221,33 @@ mod tests {
         let is_early =
             |error| matches!(error, rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }));
         assert!(early.into_iter().all(|verified| verified.is_err_and(is_early)));
+    }
+
+    // Strangers send these bytes before any check. Each change breaks the signature at least.
+    #[test]
+    fn no_changed_byte_of_a_certificate_passes_or_panics() {
+        let subtrees =
+            vec![GeneralSubtree::DnsName("test".into()), GeneralSubtree::IpAddress("10.0.0.0/8".parse().unwrap())];
+        let mut params = CertificateParams::new(["a.test".to_string(), "10.0.0.1".to_string()]).unwrap();
+        params.subject_alt_names.push(SanType::URI("tenure://tenant/a".try_into().unwrap()));
+        params.subject_alt_names.push(SanType::Rfc822Name("a@a.test".try_into().unwrap()));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+        params.key_usages = vec![rcgen::KeyUsagePurpose::KeyCertSign];
+        params.name_constraints = Some(NameConstraints { permitted_subtrees: subtrees, excluded_subtrees: Vec::new() });
+        let key = KeyPair::generate().unwrap();
+        let roots = roots(&[params.self_signed(&key).unwrap().der()]);
+        let leaf = params.signed_by(&KeyPair::generate().unwrap(), &Issuer::from_params(&params, key)).unwrap();
+        let verify = |der: &[u8]| roots.verify(&der.into(), &[], Purpose::Client, UnixTime::now());
+        assert_eq!(verify(leaf.der()), Ok(()));
+        let (_, parsed) = x509_parser::parse_x509_certificate(leaf.der()).unwrap();
+        // Four bytes of tag and length stand before the part that is signed.
+        for at in 4..4 + parsed.tbs_certificate.as_ref().len() {
+            for change in [0x01, 0x02, 0x20, 0x80, 0xff] {
+                let mut changed = leaf.der().to_vec();
+                changed[at] ^= change;
+                assert!(verify(&changed).is_err() && verify(&changed[..at]).is_err(), "{change:#x} at {at}");
+            }
+        }
     }
 
     // While a CA is replaced, its successor stands beside it.
