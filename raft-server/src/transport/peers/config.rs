@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use rustls::pki_types::CertificateDer;
 
 use super::reason::CertificateNotes;
 
@@ -35,6 +37,12 @@ pub trait PeerTls: std::fmt::Debug + Send + Sync + 'static {
     /// its certificates for the log.
     fn client_noting(&self, _notes: &CertificateNotes) -> Arc<rustls::ClientConfig> {
         self.client()
+    }
+
+    /// Ends when the chain with which another member has connected counts no longer, with the
+    /// reason. Its connection is closed then.
+    fn until_refused(&self, _chain: &[CertificateDer<'static>]) -> BoxFuture<'static, String> {
+        Box::pin(std::future::pending())
     }
 }
 

@@ -61,7 +61,7 @@ impl CertificateNotes {
                 return "it wants a certificate, and this member has none".to_owned();
             }
             AlertDescription::CertificateRevoked => "it is on the revocation list there",
-            AlertDescription::CertificateUnknown => "it does not say why",
+            AlertDescription::CertificateUnknown => "its log says why",
             alert => return format!("it gave up the TLS handshake: {alert:?}"),
         };
         match self.0.own.get() {

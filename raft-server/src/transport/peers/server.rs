@@ -145,7 +145,17 @@ async fn connection(stream: Box<dyn Io>, tls: Option<Arc<dyn PeerTls>>, service:
     let notes = CertificateNotes::default();
     let handshake = TlsAcceptor::from(tls.server_noting(&notes)).accept(stream);
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(stream)) => http2(stream, service).await,
+        Ok(Ok(stream)) => {
+            let refused = tls.until_refused(stream.get_ref().1.peer_certificates().unwrap_or_default());
+            tokio::select! {
+                biased;
+                why = refused => {
+                    service.turn_away(&why);
+                    Err(io::Error::other(why))
+                }
+                ended = http2(stream, service.clone()) => ended,
+            }
+        }
         Ok(Err(error)) => {
             let why = notes.explain(&error);
             // A client that only checks whether the port is open does this.
