@@ -25,3 +25,8 @@ pub const READ_ONLY_ADMIN_URI: &str = "tenure://admin/read-only";
 /// Organizational unit of a CA whose common name is a tenant's name. A certificate of such a CA
 /// names that tenant, unless it has a `tenure:` URI. It is for signers that cannot add one.
 pub const TENANT_CA_UNIT: &str = "tenure-tenant";
+
+/// Metadata of a `SetTrustedCa` that gives a restored tenant the CAs that it had. The cell then
+/// takes CAs that it would refuse as new ones, because without them the cell's CA would open the
+/// tenant.
+pub const RESTORED_METADATA: &str = "tenure-restored";

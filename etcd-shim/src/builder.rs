@@ -43,7 +43,7 @@ use crate::http::access::HttpAccess;
 use crate::http::services::Serves;
 use crate::identity::Sharing;
 use crate::metrics::Sources;
-use crate::net::limits::ConnectionLimits;
+use crate::net::limits::{ConnectionLimits, period};
 use crate::net::listener::{ListenError, Listener, Stop, bind_peer, serve};
 use crate::net::slots::ConnectionSlots;
 use crate::net::terms::ListenerServices;
@@ -56,16 +56,18 @@ use crate::tls::files::TlsFiles;
 use crate::tls::filter::CertificateFilter;
 use crate::tls::listener::Tls;
 use crate::tls::members::{MemberTls, PeerTlsFiles};
+use crate::tls::peer_rules::PeerRules;
 use crate::tls::protocol::TlsProtocol;
 use crate::tls::reload::CertificateFiles;
+use crate::tls::separation::Separation;
 use tenure_cell::archive::{BackupSettings, BackupSettingsError};
 use tenure_cell::background::auto_compaction::AutoCompaction;
 use tenure_cell::client::Client;
 use tenure_cell::data_dir::DataDir;
 use tenure_cell::fairness::answer_bytes::{Budget, InFlight};
-use tenure_cell::member::logins::Users;
-use tenure_cell::settings::{FlagKind, Form, Invalid, duration, file, names, parse_duration, switch};
-use tenure_cell::urls::is_unspecified;
+use tenure_cell::member::logins::{BCRYPT_COST_DEFAULT, Users};
+use tenure_cell::settings::{FlagKind, Form, file, names, switch};
+use tenure_cell::urls::{check_member_url, is_unspecified};
 use tenure_cell::{Cell, CellConfig, ClusterState, DEFAULT_TENANT, InitialCluster, MemberNames, OpenError, settings};
 
 /// Name of the socket file in the data directory that serves administrators on this machine.
@@ -75,6 +77,9 @@ pub const ADMIN_SOCKET: &str = "admin.sock";
 /// that needs one would wait until its client gives up. A client repeats a cut read at
 /// another member.
 const REMOVED_GRACE: Duration = Duration::from_secs(1);
+
+/// Shortest time between two pings of an idle client, as in gRPC for Go.
+const KEEPALIVE_MIN: Duration = Duration::from_secs(1);
 
 settings! {
     /// Settings of a member, with its listeners. [`Tenure::builder`] has etcd's defaults.
@@ -136,14 +141,13 @@ fn domain() -> Form<Option<String>> {
     Form { kind: FlagKind::Text, read, show: |_| String::new() }
 }
 
-/// As in etcd, 0 is the default.
+/// As in etcd, 0 and less are the default.
 fn progress_period() -> Form<Duration> {
-    let read = |text: &str| match parse_duration(text)? {
+    let read = |text: &str| match (period().read)(text)? {
         Duration::ZERO => Ok(PROGRESS_PERIOD_DEFAULT),
-        period if period < PROGRESS_PERIOD_MIN => Err(Invalid::new(text, "want at least 100ms")),
         period => Ok(period),
     };
-    Form { read, ..duration() }
+    Form { read, ..period() }
 }
 
 /// Reason why a member did not start, in one line. Nothing runs then.
@@ -167,7 +171,8 @@ pub enum StartError {
 
 /// A running member: the store and its listeners.
 pub struct Tenure {
-    cell: Cell,
+    /// The listeners' [`Separation`] follows it while this holds it.
+    cell: Arc<Cell>,
     addresses: Vec<SocketAddr>,
     serving: JoinSet<()>,
     stop: watch::Sender<Stop>,
@@ -495,17 +500,28 @@ impl Builder {
         if let (Some(TlsFiles::Files { trusted_ca_file, .. }), Some(issuer)) = (&mut self.tls, &self.issuer) {
             trusted_ca_file.get_or_insert_with(|| issuer.cert_file.clone());
         }
+        self.correct_as_etcd();
         let backup = self.backup.open()?;
+        let issuer_file = self.issuer.as_ref().map(|issuer| issuer.cert_file.clone());
+        let separation = Arc::new(Separation::new(self.tls.as_ref(), self.peer_tls.as_ref(), issuer_file)?);
+        let sharing = if self.shared_cell { Sharing::Always } else { Sharing::AsRecorded };
         let mut metrics = Sources::default();
         metrics.rpc.is_extensive = self.extensive_metrics;
-        let listeners = self.bind(&metrics.certificate_files).await?;
+        let listeners = self.bind(&separation, &metrics.certificate_files).await?;
         let addresses = listeners.iter().filter_map(Listener::local_addr).collect();
         let peer_hosts = self.cell.names.peer_urls.iter().filter_map(|url| host_of(url));
         let peer_tls = match self.peer_tls.take() {
             Some(files) => {
                 let hosts: Vec<_> = peer_hosts.collect();
-                let (protocol, filter) = (self.tls_protocol.clone(), self.peer_filter.open()?);
-                Some(MemberTls::with_filter(files, protocol, &hosts, filter, &metrics.certificate_files)?)
+                let rules =
+                    PeerRules { filter: self.peer_filter.open()?, separation: Arc::clone(&separation), sharing };
+                Some(MemberTls::with_rules(
+                    files,
+                    self.tls_protocol.clone(),
+                    &hosts,
+                    rules,
+                    &metrics.certificate_files,
+                )?)
             }
             None => None,
         };
@@ -521,6 +537,8 @@ impl Builder {
             DataDir::link_log(&self.cell.data_dir, wal_dir).map_err(OpenError::from)?;
         }
         let opening = Cell::begin(self.cell.clone()).await?;
+        let followed = Arc::new(opening.cell().clone());
+        separation.follow(&followed);
         let mut peer_serving = JoinSet::new();
         if !peer_listeners.is_empty() {
             let server_tls = peer_tls.filter(|_| peer_secure);
@@ -538,8 +556,7 @@ impl Builder {
         let in_flight = InFlight::new(Budget::of_this_process(), open_requests.clone());
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
         let archiving = Arc::clone(&metrics.archiving);
-        let sharing = if self.shared_cell { Sharing::Always } else { Sharing::AsRecorded };
-        let admin = AdminService::new(cell.clone(), &metrics, self.issuer.clone(), sharing);
+        let admin = AdminService::new(cell.clone(), &metrics, self.issuer.clone(), sharing, Arc::clone(&separation));
         let services = ListenerServices {
             http: http::services::Services {
                 cell: cell.clone(),
@@ -563,6 +580,7 @@ impl Builder {
             serving.spawn(serve(listener, services.clone(), stopping.clone()));
         }
         let opened = opening.complete().await?;
+        separation.warn_of_tenants(&cell);
         if let Some((archive, keep)) = backup {
             archiving.get_or_init(|| opened.keep_archive(&archive, keep));
         }
@@ -578,7 +596,44 @@ impl Builder {
         for listener in for_clients {
             serving.spawn(serve(listener, services.clone(), stopping.clone()));
         }
-        Ok(Tenure { cell, addresses, serving, stop, peer_serving })
+        Ok(Tenure { cell: followed, addresses, serving, stop, peer_serving })
+    }
+
+    /// Corrects the values that etcd corrects, and logs them. A member that replaces an etcd must
+    /// start with its flags.
+    fn correct_as_etcd(&mut self) {
+        fn correct<T: std::fmt::Debug>(flag: &str, value: &mut T, is_wrong: impl FnOnce(&T) -> bool, used: T) {
+            if is_wrong(value) {
+                tracing::warn!(flag, given = ?value, ?used, "the value is out of range, and another one is used");
+                *value = used;
+            }
+        }
+        let is_short = |period: &Duration| !period.is_zero() && *period < PROGRESS_PERIOD_MIN;
+        correct("watch-progress-notify-interval", &mut self.progress_period, is_short, PROGRESS_PERIOD_MIN);
+        let cost = &mut self.cell.users.bcrypt_cost;
+        correct("bcrypt-cost", cost, |cost| !(4..=31).contains(cost), BCRYPT_COST_DEFAULT);
+        let (kept, usual) = (&mut self.cell.snapshot_catchup_entries, CellConfig::default().snapshot_catchup_entries);
+        correct("snapshot-catchup-entries", kept, |kept| *kept == 0, usual);
+        let (ConnectionLimits { keepalive_interval, keepalive_timeout, .. }, usual) =
+            (&mut self.connections, ConnectionLimits::default());
+        // With 0 in either, etcd leaves both to gRPC's defaults.
+        let is_off = keepalive_interval.is_zero() || keepalive_timeout.is_zero();
+        correct(
+            "grpc-keepalive-interval",
+            keepalive_interval,
+            |it| is_off && *it != usual.keepalive_interval,
+            usual.keepalive_interval,
+        );
+        correct(
+            "grpc-keepalive-timeout",
+            keepalive_timeout,
+            |it| is_off && *it != usual.keepalive_timeout,
+            usual.keepalive_timeout,
+        );
+        correct("grpc-keepalive-interval", keepalive_interval, |it| *it < KEEPALIVE_MIN, KEEPALIVE_MIN);
+        for error in self.advertise_client_urls.iter().filter_map(|url| check_member_url(url).err()) {
+            tracing::warn!(%error, "clients may not reach an advertised URL, which etcd refuses: see --advertise-client-urls");
+        }
     }
 
     /// Binds the socket file for administrators. The member starts without it too: the name of the
@@ -600,22 +655,35 @@ impl Builder {
         }
     }
 
-    async fn bind(&self, certificate_files: &CertificateFiles) -> Result<Vec<Listener>, StartError> {
+    async fn bind(
+        &self,
+        separation: &Arc<Separation>,
+        certificate_files: &CertificateFiles,
+    ) -> Result<Vec<Listener>, StartError> {
         let hosts: Vec<String> = self.listen.iter().filter_map(|listen| host_of(&listen.url)).collect();
-        let open = |files| Tls::new(files, &self.tls_protocol, hosts, self.client_filter.open()?, certificate_files);
+        let open = |files| {
+            Tls::new(
+                files,
+                &self.tls_protocol,
+                hosts,
+                self.client_filter.open()?,
+                Arc::clone(separation),
+                certificate_files,
+            )
+        };
         let tls = self.tls.clone().map(open).transpose()?;
         let client_cert_auth = self.tls.as_ref().is_some_and(TlsFiles::client_cert_auth);
-        let mut listeners = Vec::with_capacity(self.listen.len());
-        for Listen { url: text, tenant, serves } in &self.listen {
+        let mut listeners = BTreeMap::new();
+        for (at, Listen { url: text, tenant, serves }) in in_order_of_binding(&self.listen, |listen| &listen.url) {
             let url = Url::parse(text).map_err(|error| StartError::Url { url: text.clone(), error })?;
             if tls.is_none() && matches!(url.scheme(), "https" | "unixs") {
                 return Err(StartError::NoCertificate(text.clone()));
             }
             let (tenant, domain) = (tenant.clone(), self.cell_domain.clone());
             let tls = if *serves == Serves::Admin { tls.as_ref().map(Tls::for_administrators) } else { tls.clone() };
-            listeners.push(Listener::bind(&url, tenant, *serves, tls, client_cert_auth, domain).await?);
+            listeners.insert(at, Listener::bind(&url, tenant, *serves, tls, client_cert_auth, domain).await?);
         }
-        Ok(listeners)
+        Ok(listeners.into_values().collect())
     }
 
     /// Binds the listeners for other members. Returns whether they use TLS: all of them do, or
@@ -623,7 +691,7 @@ impl Builder {
     async fn bind_peers(&self, has_tls: bool) -> Result<(Vec<PeerListener>, bool), StartError> {
         let mut listeners = Vec::new();
         let mut secure = None;
-        for text in &self.peer_listen {
+        for (_, text) in in_order_of_binding(&self.peer_listen, |text| text) {
             let url = Url::parse(text).map_err(|error| StartError::Url { url: text.clone(), error })?;
             let is_secure = matches!(url.scheme(), "https" | "unixs");
             if is_secure && !has_tls {
@@ -655,6 +723,14 @@ impl Builder {
         let MemberNames { name, peer_urls, .. } = self.cell.names.clone();
         MemberNames { name, peer_urls, client_urls, tenant_client_urls }
     }
+}
+
+/// Returns listeners with their places in the list. Those on 0.0.0.0 come last, because they would
+/// take their port from another one that names an address of IPv6.
+fn in_order_of_binding<T>(listeners: &[T], url_of: impl Fn(&T) -> &String) -> Vec<(usize, &T)> {
+    let mut ordered: Vec<_> = listeners.iter().enumerate().collect();
+    ordered.sort_by_key(|(_, listener)| host_of(url_of(listener)).is_some_and(|host| host == "0.0.0.0"));
+    ordered
 }
 
 fn host_of(url: &str) -> Option<String> {
@@ -708,6 +784,30 @@ mod tests {
         assert!(start("https://127.0.0.1:0").await.contains("TLS needs a certificate"));
         assert!(start("http://256.0.0.1:0").await.starts_with("listen on"));
         assert!(!dir.path().join("d").exists(), "nothing was made");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_unspecified_address_serves_both_families() {
+        let dir = tempfile::tempdir().unwrap();
+        let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
+        let answers = async |port| {
+            for host in ["127.0.0.1"].into_iter().chain(has_ipv6.then_some("[::1]")) {
+                assert!(get(format!("{host}:{port}").parse().unwrap(), "/version").await.contains("etcdserver"));
+            }
+        };
+        let tenure = Tenure::builder().data_dir(dir.path()).listen("http://0.0.0.0:0").start().await.unwrap();
+        let port = tenure.addresses()[0].port();
+        assert_eq!(tenure.addresses()[0].to_string(), format!("0.0.0.0:{port}"));
+        answers(port).await;
+        tenure.stop().await;
+        if has_ipv6 {
+            // Another listener may have the port on an address of IPv6.
+            let dir = tempfile::tempdir().unwrap();
+            let builder = Tenure::builder().data_dir(dir.path()).listen(format!("http://0.0.0.0:{port}"));
+            let tenure = builder.listen(format!("http://[::1]:{port}")).start().await.unwrap();
+            answers(port).await;
+            tenure.stop().await;
+        }
     }
 
     /// A port that belongs to the test, where nobody listens.

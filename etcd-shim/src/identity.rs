@@ -12,11 +12,10 @@
 //! Left out: whether the tenant accepts the connection (`net/admission.rs`), and which CA may sign
 //! for whom (`tls/authorities.rs`).
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use tenure_admin_api::READ_ONLY_ADMIN_URI;
 pub(crate) use tenure_admin_api::{ADMIN_URI, TENANT_URI_PREFIX};
-use tenure_storage::TenantId;
 
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 
@@ -29,9 +28,10 @@ const OUR_URIS: &str = "tenure:";
 
 /// When a cell counts as shared (docs/decisions/0016-shared-cells.md). In one that does not, a
 /// certificate of the cell's CA that names nobody is `default`, as an etcd would let it in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Sharing {
     /// When its replicated state says so.
+    #[default]
     AsRecorded,
     /// Before that too: `--shared-cell`.
     Always,
@@ -47,48 +47,44 @@ impl Sharing {
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionIdentity {
     tenant: Arc<str>,
-    /// The id that the tenant had when the connection was admitted.
-    admitted: Option<TenantId>,
-    /// The tenant as it was first found. It is kept because it hardly ever changes.
-    found: Arc<OnceLock<Tenant>>,
+    admitted: Admitted,
     /// The common name of the client's certificate. It names a user of the tenant, if the tenant
     /// has users.
     pub common_name: Option<Arc<str>>,
+}
+
+/// The tenant that has admitted a connection. Another tenant may get the same name later, and does
+/// not get the connection.
+#[derive(Clone, Debug)]
+enum Admitted {
+    /// No tenant has been asked. That is so during the handshake, and for readers of metrics.
+    NotAsked,
+    By(Tenant),
+    /// There was no tenant of that name.
+    ByNone,
 }
 
 impl ConnectionIdentity {
     pub(crate) fn new(tenant: &str, common_name: Option<&str>) -> Self {
         ConnectionIdentity {
             tenant: tenant.into(),
-            admitted: None,
-            found: Arc::default(),
+            admitted: Admitted::NotAsked,
             common_name: common_name.map(Into::into),
         }
     }
 
-    /// Binds the connection to the tenant that admitted it. Another tenant may get the same name
-    /// later, and does not get the connection.
-    pub(crate) fn admit(&mut self, tenant: Tenant) {
-        self.admitted = Some(tenant.id());
-        self.found = Arc::new(tenant.into());
+    /// Binds the connection for good to the tenant that admitted it, or to none.
+    pub(crate) fn admit(&mut self, tenant: Option<Tenant>) {
+        self.admitted = tenant.map_or(Admitted::ByNone, Admitted::By);
     }
 
-    /// Returns the tenant, if it exists. If the connection was admitted by a tenant, it is that one
-    /// or none.
+    /// Returns the tenant, if it exists. After admission it is the one that admitted, or none.
     pub(crate) fn tenant_in(&self, cell: &Cell) -> Option<Tenant> {
-        if let Some(found) = self.found.get()
-            && !found.is_deleted()
-        {
-            return Some(found.clone());
+        match &self.admitted {
+            Admitted::NotAsked => cell.tenant(&self.tenant),
+            Admitted::By(tenant) if !tenant.is_deleted() => Some(tenant.clone()),
+            Admitted::By(_) | Admitted::ByNone => None,
         }
-        let found = cell.tenant(&self.tenant)?;
-        if self.admitted.is_some_and(|admitted| admitted != found.id()) {
-            return None;
-        }
-        // Set only once. If this tenant is deleted and another gets its name, each call looks the
-        // name up.
-        let _ = self.found.set(found.clone());
-        Some(found)
     }
 
     /// Returns the tenant's name.
@@ -112,6 +108,12 @@ pub struct PeerCertificate {
     pub serial: Vec<u8>,
     /// Start of its validity, in milliseconds since 1970. Certificates have whole seconds.
     pub not_before_ms: i64,
+}
+
+impl PeerCertificate {
+    /// The start of validity of what stands in for a certificate, where another cell passes on a
+    /// client that showed none. Such a client cannot have been revoked.
+    pub(crate) const NONE_MS: i64 = i64::MAX;
 }
 
 /// The reason for which a connection gets no tenant. The connection is closed.
@@ -141,6 +143,8 @@ pub(crate) enum NoTenant {
     Revoked,
     #[error("the client certificate is not signed by a CA of the tenant's")]
     OtherAuthority,
+    #[error("the tenant has a CA of its own, and the client shows no certificate: see --trusted-ca-file")]
+    NoCertificate,
     #[error("the tenant has as many connections as it may, by its own limit or by that of open files (ulimit -Hn)")]
     TooManyConnections,
     #[error("the client certificate is no administrator's (URI SAN {ADMIN_URI})")]

@@ -108,7 +108,6 @@ fn what_is_wrong_is_one_line() {
         (&["--max-txn-ops=x"], "invalid value \"x\" for flag -max-txn-ops: want a number"),
         (&["--client-cert-auth=maybe"], "invalid value \"maybe\" for flag -client-cert-auth: want true or false"),
         (&["--cert-file=c"], "--cert-file and --key-file must both be given, or neither"),
-        (&["--watch-progress-notify-interval=1ms"], "want at least 100ms"),
         (&["--listen-client-urls=https://127.0.0.1:1"], "TLS needs --cert-file and --key-file"),
         (&["--listen-client-urls=http://127.0.0.1"], "want host:port"),
         (&["--log-level=loud"], "want debug, info, warn, error, panic or fatal"),
@@ -119,7 +118,6 @@ fn what_is_wrong_is_one_line() {
         (&["--snapshot-count=x"], "invalid value \"x\" for flag -snapshot-count: want a number"),
         (&["--warning-apply-duration=5"], "want a duration such as 5s or 10m"),
         (&["--auth-token=jwt,pub-key=k"], "--auth-token=jwt: sign-method: want"),
-        (&["--bcrypt-cost=3"], "--bcrypt-cost=3 must be from 4 to 31"),
     ] {
         let error = run(arguments, &[]).unwrap_err();
         assert!(error.contains(text) && !error.contains('\n'), "{arguments:?}: {error}");

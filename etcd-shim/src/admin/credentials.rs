@@ -171,9 +171,18 @@ impl AdminCalls {
         Ok(api::RevokeCredentialsResponse { tenant: Some(self.describe(&tenant)) })
     }
 
-    pub(super) async fn trust(&self, request: api::SetTrustedCaRequest) -> Result<api::SetTrustedCaResponse, Status> {
+    pub(super) async fn trust(
+        &self,
+        request: api::SetTrustedCaRequest,
+        is_restored: bool,
+    ) -> Result<api::SetTrustedCaResponse, Status> {
         let tenant = self.tenant(&request.tenant).await?;
         let certificates = trusted_ca(&request.ca_pem)?;
+        if !is_restored && !certificates.is_empty() {
+            let checked = check_usable(&certificates)
+                .and_then(|()| self.separation.check_for_tenant(&self.cell, tenant.name(), &certificates));
+            checked.map_err(|what| Status::invalid_argument(format!("ca_pem: {what}")))?;
+        }
         if tenant.profile().trusted_ca != certificates {
             self.cell.set_trusted_ca(&tenant, certificates).await?;
         }
@@ -199,9 +208,6 @@ fn trusted_ca(pem: &str) -> Result<Vec<Bytes>, Status> {
     };
     if !certificates.iter().all(is_ca) {
         return Err(wrong("want certificates of CAs (basic constraints CA:TRUE)".to_string()));
-    }
-    if !certificates.is_empty() {
-        check_usable(&certificates).map_err(wrong)?;
     }
     Ok(certificates)
 }

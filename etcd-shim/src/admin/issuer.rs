@@ -9,7 +9,7 @@
 //! certificate is revoked by its serial number or by its age; see
 //! [`Profile`](tenure_storage::Profile).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use openssl::pkey::PKey;
@@ -19,9 +19,10 @@ use rcgen::{
     KeyPair, KeyUsagePurpose, SanType, SerialNumber,
 };
 use tenure_storage::IssuedCertificate;
-use tenure_x509::files;
+use tenure_x509::{Roots, files};
 
 use crate::identity::{ADMIN_URI, PASSES_ON_URI_PREFIX, TENANT_URI_PREFIX};
+use crate::tls::certificates::certificates_of;
 use crate::tls::files::certificate_and_key;
 use tenure_cell::settings;
 use tenure_cell::settings::file;
@@ -102,17 +103,32 @@ pub enum IssueError {
 }
 
 impl IssuerFiles {
-    /// Returns the CA's certificate.
+    /// Returns the certificates of the CA's file, encoded anew, because the file may also have the
+    /// CA's key.
     ///
     /// # Errors
     /// [`IssueError::File`].
     pub fn ca_pem(&self) -> Result<String, IssueError> {
-        read(&self.cert_file)
+        let text = files::read_pem(&self.cert_file)
+            .map_err(|error| IssueError::File(self.cert_file.display().to_string(), error))?;
+        files::only_certificates(&text).map_err(|error| unusable(&self.cert_file, files::explain(&error)))
+    }
+
+    /// Logs a warning if the file of certificates has a key, because releases up to `99702b7`
+    /// handed that file out whole.
+    pub(super) fn warn_of_key(&self) {
+        if files::read_pem(&self.cert_file).is_ok_and(|text| text.contains("PRIVATE KEY-----")) {
+            tracing::warn!(
+                file = %self.cert_file.display(),
+                "--issuer-cert-file has a private key, which earlier releases gave to all tenants: if one ran with \
+                 this file, replace the CA (docs/operations/upgrade.md)"
+            );
+        }
     }
 
     /// Returns the CA's key in PKCS #8. kubeadm and cfssl write other forms.
     fn key_pkcs8(&self) -> Result<Vec<u8>, IssueError> {
-        let failed = |why: String| IssueError::File(self.key_file.display().to_string(), std::io::Error::other(why));
+        let failed = |why: String| unusable(&self.key_file, why);
         let key = files::private_key(&self.key_file).map_err(|error| failed(files::explain(&error)))?;
         let pkcs8 = PKey::private_key_from_der(key.secret_der()).and_then(|key| key.private_key_to_pkcs8());
         pkcs8.map_err(|_| failed("the key is damaged".to_string()))
@@ -143,7 +159,12 @@ impl IssuerFiles {
     ) -> Result<(String, IssuedCertificate), IssueError> {
         let of_ca = |error| IssueError::Authority(self.cert_file.display().to_string(), error);
         let key = KeyPair::try_from(self.key_pkcs8()?).map_err(of_ca)?;
-        let signer = Signer::from_ca_cert_pem(&self.ca_pem()?, key).map_err(of_ca)?;
+        let ca_pem = self.ca_pem()?;
+        // Otherwise the certificate would be issued, and then be refused at every listener.
+        let first =
+            Roots::new(certificates_of(&ca_pem).into_iter().flatten().take(1)).map_err(|error| error.to_string());
+        first.and_then(|first| first.check_all_may_sign()).map_err(|why| unusable(&self.cert_file, why))?;
+        let signer = Signer::from_ca_cert_pem(&ca_pem, key).map_err(of_ca)?;
         let mut request = CertificateSigningRequestParams::from_der(&csr_der.into()).map_err(IssueError::Request)?;
         // The number is positive, and its first byte is never zero. So all serial numbers have the
         // same length, which every tool accepts.
@@ -176,8 +197,8 @@ impl IssuerFiles {
     }
 }
 
-fn read(path: &std::path::Path) -> Result<String, IssueError> {
-    files::read_pem(path).map_err(|error| IssueError::File(path.display().to_string(), error))
+fn unusable(path: &Path, why: impl ToString) -> IssueError {
+    IssueError::File(path.display().to_string(), std::io::Error::other(why.to_string()))
 }
 
 #[cfg(test)]
@@ -228,6 +249,18 @@ mod tests {
     }
 
     #[test]
+    fn the_key_stays_behind_where_one_file_has_both() {
+        let dir = tempfile::tempdir().unwrap();
+        let IssuerFiles { cert_file, key_file } = authority(dir.path());
+        let [certificate, key] = [&cert_file, &key_file].map(|path| std::fs::read_to_string(path).unwrap());
+        std::fs::write(&cert_file, format!("{key}{certificate}")).unwrap();
+        let files = IssuerFiles { key_file: cert_file.clone(), cert_file };
+        assert_eq!(files.ca_pem().unwrap(), certificate);
+        let csr = CertificateParams::default().serialize_request(&KeyPair::generate().unwrap()).unwrap();
+        files.issue(csr.der(), Subject::Admin { user: "me" }, TTL_DEFAULT).unwrap();
+    }
+
+    #[test]
     fn what_is_wrong_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let files = authority(dir.path());
@@ -235,7 +268,9 @@ mod tests {
         let issue = |files: &IssuerFiles| files.issue(b"nonsense", subject, TTL_DEFAULT).unwrap_err().to_string();
         assert!(issue(&files).starts_with("csr_der: want a PKCS #10"));
         std::fs::write(&files.cert_file, "nonsense").unwrap();
-        assert!(issue(&files).starts_with("use the CA "));
+        assert!(issue(&files).ends_with("want a certificate in PEM, the file has no line -----BEGIN"));
+        std::fs::write(&files.cert_file, rcgen::generate_simple_self_signed([]).unwrap().cert.pem()).unwrap();
+        assert!(issue(&files).ends_with("is no CA (basic constraints CA:TRUE), so it may not sign"));
         std::fs::remove_file(&files.key_file).unwrap();
         assert!(issue(&files).starts_with("read "));
     }

@@ -42,6 +42,7 @@ use crate::admin::issuer::IssuerFiles;
 use crate::identity::Sharing;
 use crate::metrics::Sources;
 use crate::metrics::rpc::{RpcMetrics, TenantTraffic};
+use crate::tls::separation::Separation;
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
@@ -73,6 +74,7 @@ pub(super) struct AdminCalls {
     pub(super) archiving: Arc<OnceLock<Arc<Archiving>>>,
     pub(super) issuer: Option<IssuerFiles>,
     pub(super) sharing: Sharing,
+    pub(super) separation: Arc<Separation>,
     started_at_ms: i64,
     pub(super) clones: Clones,
 }
@@ -82,8 +84,15 @@ const WAITS: &str = "the member waits for a majority of the cell: tenurectl cell
 
 impl AdminService {
     /// Creates the service. Without an issuer it signs no certificates.
-    pub(crate) fn new(cell: Cell, metrics: &Sources, issuer: Option<IssuerFiles>, sharing: Sharing) -> Self {
+    pub(crate) fn new(
+        cell: Cell,
+        metrics: &Sources,
+        issuer: Option<IssuerFiles>,
+        sharing: Sharing,
+        separation: Arc<Separation>,
+    ) -> Self {
         if let Some(issuer) = &issuer {
+            issuer.warn_of_key();
             metrics.certificate_files.follow_file(issuer.cert_file.clone());
         }
         AdminService(Arc::new(AdminCalls {
@@ -92,6 +101,7 @@ impl AdminService {
             archiving: Arc::clone(&metrics.archiving),
             issuer,
             sharing,
+            separation,
             started_at_ms: now_ms(),
             clones: Clones::default(),
         }))
@@ -553,7 +563,8 @@ impl Admin for AdminService {
         &self,
         request: Request<api::SetTrustedCaRequest>,
     ) -> Result<Response<api::SetTrustedCaResponse>, Status> {
-        self.respond(request, async |request| self.0.trust(request).await).await
+        let is_restored = request.metadata().contains_key(tenure_admin_api::RESTORED_METADATA);
+        self.respond(request, async |request| self.0.trust(request, is_restored).await).await
     }
 
     async fn update_cell(

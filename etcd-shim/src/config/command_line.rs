@@ -322,10 +322,6 @@ fn check_cell(cell: &CellConfig) -> Result<(), FlagError> {
             heartbeat.as_millis()
         )));
     }
-    let bcrypt_cost = cell.users.bcrypt_cost;
-    if !(4..=31).contains(&bcrypt_cost) {
-        return Err(FlagError(format!("--bcrypt-cost={bcrypt_cost} must be from 4 to 31")));
-    }
     Ok(())
 }
 

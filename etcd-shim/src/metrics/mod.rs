@@ -595,8 +595,15 @@ mod tests {
             trusted_ca_file: Some(file("ca \".crt")),
         };
         let listen = || {
-            crate::tls::listener::Tls::new(files(), &Default::default(), Vec::new(), Default::default(), &in_use)
-                .unwrap()
+            crate::tls::listener::Tls::new(
+                files(),
+                &Default::default(),
+                Vec::new(),
+                Default::default(),
+                Default::default(),
+                &in_use,
+            )
+            .unwrap()
         };
         let (one, _another) = (listen(), listen());
         let both = ["/ca \\\".crt\"} 1956528000", "/server.crt\"} 1924992000"];

@@ -7,11 +7,11 @@
 //! connection no longer, and the connection is closed.
 //!
 //! A connection whose tenant does not exist is admitted too, in small numbers. Its requests are
-//! refused one by one. When a tenant of that name is created, the connection is closed, so that the
-//! client reconnects as that tenant's.
+//! refused one by one. It never reaches a tenant that gets the name later: it is closed then, so
+//! that the client reconnects and that tenant checks it.
 //!
-//! Administrators have no tenant. [`check_administrator`] decides about them, again on every change
-//! ([`administrator_revoked`]).
+//! Administrators and readers of metrics have no tenant. [`check_administrator`] and
+//! [`check_monitor`] decide about them, again on every change of a tenant.
 //!
 //! What must hold: changes are followed from before the first check, so that none is missed.
 
@@ -24,17 +24,18 @@ use rustls::pki_types::CertificateDer;
 use tenure_cell::fairness::usage::{OpenCount, TenantUse};
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 use tenure_storage::{OtherCell, Profile, TenantPhase, Transit};
+use tenure_x509::KeyDigest;
 use tokio::sync::watch;
 use tonic::Code;
 
 use crate::admin::audit::AuditedCaller;
 use crate::http::dispatch::NO_TENANT;
+use crate::http::services::Serves;
 use crate::identity::{
     ConnectionIdentity, NoTenant, PeerCertificate, Sharing, check_admin, is_served, resolve, tenant_of_server_name,
 };
 use crate::net::io::send_rate::Receiver;
 use crate::net::terms::{ListenerServices, Terms};
-use crate::tls::authorities;
 
 /// Most connections open at a time whose tenant does not exist. There are such clients, because
 /// certificates outlive their tenants. They may wait for a tenant of that name, but must not use up
@@ -57,8 +58,10 @@ pub(crate) struct Shown {
     /// The name by which the client calls the server.
     pub(crate) server_name: Option<String>,
     pub(crate) end: OtherEnd,
-    /// Another cell has verified the certificate, and passes the client on.
-    pub(crate) is_passed_on: bool,
+    /// CAs in the chain that may become a tenant's (`tls/separation.rs`).
+    pub(crate) foreign: Vec<KeyDigest>,
+    /// The certificate of another cell that has verified the client's, and passes the client on.
+    pub(crate) passed_on_by: Option<Arc<PeerCertificate>>,
 }
 
 impl ListenerServices {
@@ -90,7 +93,9 @@ impl ListenerServices {
 /// Returns whether a client has nothing but a certificate that names nobody. It counts as `default`
 /// until the cell is shared.
 fn is_nameless(terms: &Terms, shown: &Shown) -> bool {
-    terms.tenant.is_none() && shown.certificate.as_ref().is_some_and(|certificate| !is_served(certificate))
+    // A listener for metrics is `default`'s, but shows all tenants.
+    let is_common = terms.tenant.is_none() || terms.serves == Serves::Metrics;
+    is_common && shown.certificate.as_ref().is_some_and(|certificate| !is_served(certificate))
 }
 
 /// Checks that a client whose certificate names nobody is welcome still.
@@ -127,20 +132,21 @@ pub(crate) fn check_administrator(cell: &Cell, shown: &Shown) -> Result<(), NoTe
     }
 }
 
-/// Ends when an administrator's certificate counts no longer, with the reason.
-pub(crate) async fn administrator_revoked(
-    services: &ListenerServices,
+/// Checks that a client may read the metrics of all tenants. Where it shows a certificate, that
+/// must be one of `default` that is not revoked. Monitoring goes on while `default` is suspended.
+pub(crate) fn check_monitor(
+    terms: &Terms,
     shown: &Shown,
-    mut changes: watch::Receiver<u64>,
-) -> NoTenant {
-    loop {
-        if changes.changed().await.is_err() {
-            // The cell has stopped, and the connection ends with it.
-            std::future::pending::<()>().await;
+    sharing: Sharing,
+    cell: &Cell,
+) -> Result<ConnectionIdentity, NoTenant> {
+    check_named(terms, shown, sharing, cell)?;
+    let identity = identify(terms, shown)?;
+    match shown.certificate.as_ref().zip(identity.tenant_in(cell)) {
+        Some((shown, tenant)) if tenant.profile().is_revoked(&shown.serial, shown.not_before_ms) => {
+            Err(NoTenant::Revoked)
         }
-        if let Err(reason) = check_administrator(&services.http.cell, shown) {
-            return reason;
-        }
+        Some(_) | None => Ok(identity),
     }
 }
 
@@ -149,6 +155,7 @@ pub(crate) async fn administrator_revoked(
 pub(crate) struct Guest {
     pub(crate) identity: ConnectionIdentity,
     certificate: Option<PeerCertificate>,
+    passed_on_by: Option<Arc<PeerCertificate>>,
     /// `None`: no such tenant exists. Requests are refused one by one.
     tenant: Option<Tenant>,
     changes: watch::Receiver<u64>,
@@ -170,7 +177,7 @@ impl Guest {
         mut identity: ConnectionIdentity,
         shown: &Shown,
     ) -> Result<Self, NoTenant> {
-        let Shown { certificate, chain, .. } = shown;
+        let Shown { certificate, chain, passed_on_by, .. } = shown;
         let certificate = certificate.clone();
         let (changed, made) = (services.http.cell.tenants_changed(), services.http.cell.tenants_made());
         check_named(terms, shown, services.sharing, &services.http.cell)?;
@@ -182,23 +189,23 @@ impl Guest {
         // The certificate is verified again, now that the tenant is known and its changes are
         // followed. The tenant may have been found by the listener or by the server name. Or the
         // tenant may have removed the CA that verified the certificate during the handshake.
-        let is_vouched_for = match (&certificate, trusted_ca.is_empty()) {
-            (None, _) => true,
-            (Some(_), _) if shown.is_passed_on => true,
-            (Some(_), false) => authorities::vouch_for(&trusted_ca, chain),
-            (Some(_), true) => terms.tls.as_ref().is_some_and(|tls| tls.vouches_for(chain)),
-        };
+        let is_vouched_for = certificate.is_none()
+            || passed_on_by.is_some()
+            || terms.tls.as_ref().is_some_and(|tls| tls.vouches_for(&trusted_ca, chain));
         if !is_vouched_for {
             return Err(NoTenant::OtherAuthority);
         }
         let (used, counted) = match &tenant {
             Some(tenant) => {
                 check_welcome(tenant, certificate.as_ref(), &trusted_ca)?;
+                if passed_on_by.as_ref().is_some_and(|of_cell| is_cell_revoked(&tenant.profile(), of_cell)) {
+                    return Err(NoTenant::Revoked);
+                }
                 if tenant.reader().is_elsewhere() && served_by(tenant).is_none() {
                     return Err(NoTenant::Awaited);
                 }
                 let used = services.http.metrics.rpc.used(tenant.id());
-                identity.admit(tenant.charged_to(Arc::clone(&used)));
+                identity.admit(Some(tenant.charged_to(Arc::clone(&used))));
                 // A tenant gets at most three quarters of a shared listener's connections. On its
                 // own listener, or as the only tenant, it takes a slot from nobody.
                 let is_alone = terms.tenant.is_some() || !services.sharing.is_on(&services.http.cell);
@@ -207,6 +214,7 @@ impl Guest {
                 (used, counted)
             }
             None => {
+                identity.admit(None);
                 let used = services.http.metrics.rpc.used(NO_TENANT);
                 let counted = used.connect(&Profile::default(), GUESTS_MAX.min(services.slots.listener_max / 4).max(1));
                 (used, counted)
@@ -214,7 +222,19 @@ impl Guest {
         };
         let counted = counted.ok_or(NoTenant::TooManyConnections)?;
         let served_by = tenant.as_ref().and_then(served_by);
-        Ok(Guest { identity, certificate, tenant, changes, creations, trusted_ca, served_by, used, _counted: counted })
+        let passed_on_by = passed_on_by.clone();
+        Ok(Guest {
+            identity,
+            certificate,
+            passed_on_by,
+            tenant,
+            changes,
+            creations,
+            trusted_ca,
+            served_by,
+            used,
+            _counted: counted,
+        })
     }
 
     pub(crate) fn receiver(&self) -> Option<Receiver> {
@@ -239,7 +259,7 @@ impl Guest {
         let (name, cell) = (self.identity.clone(), services.http.cell.clone());
         let (certificate, mut changes) = (self.certificate.clone(), self.changes.clone());
         let (admitted, trusted_ca) = (self.tenant.as_ref().map(Tenant::id), self.trusted_ca.clone());
-        let was_elsewhere = self.served_by.is_some();
+        let (was_elsewhere, passed_on_by) = (self.served_by.is_some(), self.passed_on_by.clone());
         let mut creations = self.creations.clone();
         async move {
             loop {
@@ -264,6 +284,9 @@ impl Guest {
                         if let Err(reason) = check_welcome(tenant, certificate.as_ref(), &trusted_ca) {
                             return reason;
                         }
+                        if passed_on_by.as_ref().is_some_and(|of_cell| is_cell_revoked(&tenant.profile(), of_cell)) {
+                            return NoTenant::Revoked;
+                        }
                         if tenant.reader().is_elsewhere() != was_elsewhere {
                             return NoTenant::Moved;
                         }
@@ -274,6 +297,13 @@ impl Guest {
             }
         }
     }
+}
+
+/// Returns whether the certificate of a cell that passes clients on counts no longer. It may have
+/// been signed in the second in which all others were revoked.
+pub(crate) fn is_cell_revoked(profile: &Profile, of_cell: &PeerCertificate) -> bool {
+    let second_ms = 1_000;
+    profile.is_revoked(&of_cell.serial, of_cell.not_before_ms.saturating_add(second_ms))
 }
 
 /// Returns the cell to which a tenant's clients are passed on.
@@ -292,7 +322,8 @@ pub(crate) fn check_welcome(
     if profile.phase == TenantPhase::Suspended {
         return Err(NoTenant::Suspended);
     }
-    match certificate {
+    match certificate.filter(|certificate| certificate.not_before_ms != PeerCertificate::NONE_MS) {
+        None if !profile.trusted_ca.is_empty() => Err(NoTenant::NoCertificate),
         Some(certificate) if profile.is_revoked(&certificate.serial, certificate.not_before_ms) => {
             Err(NoTenant::Revoked)
         }

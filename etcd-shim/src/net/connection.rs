@@ -27,6 +27,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use http::Request;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -35,7 +36,8 @@ use hyper_util::server::graceful::GracefulConnection;
 use tenure_cell::fairness::task_turns::{Turns, fairly};
 use tenure_cell::fairness::turn_budget::TurnBudget;
 use tenure_cell::fairness::usage::TenantUse;
-use tenure_storage::{Profile, Transit};
+use tenure_storage::Transit;
+use tenure_x509::reason_of;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -46,8 +48,8 @@ use crate::admin::audit::{AuditedCaller, Line};
 use crate::http::dispatch::Dispatch;
 use crate::http::open_requests::ConnectionRequests;
 use crate::http::services::Serves;
-use crate::identity::{ConnectionIdentity, NoTenant, PeerCertificate, is_read_only, passed_on_tenant};
-use crate::net::admission::{Guest, OtherEnd, Shown, administrator_revoked, check_administrator, identify};
+use crate::identity::{ConnectionIdentity, NoTenant, is_read_only, passed_on_tenant};
+use crate::net::admission::{Guest, OtherEnd, Shown, check_administrator, check_monitor, identify, is_cell_revoked};
 use crate::net::inline_requests::{Driver, OwnRequests, may_be_short};
 use crate::net::io::authority::AnyAuthority;
 use crate::net::io::cork::cork;
@@ -56,8 +58,9 @@ use crate::net::io::ping_guard::PingGuard;
 use crate::net::io::send_rate::{Receiver, SendRate};
 use crate::net::pass_on::{let_in, pass_on};
 use crate::net::refused_stream::{NotProcessed, is_of_other_cell};
-use crate::net::secure::{HANDSHAKE_TIMEOUT, secure};
+use crate::net::secure::{HANDSHAKE_TIMEOUT, check_signers, secure};
 use crate::net::terms::{ListenerServices, Terms};
+use crate::tls::separation::until_refused;
 
 /// Time that an HTTP/1 client gets to send its headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -169,7 +172,9 @@ pub(crate) async fn connection(
 ) {
     match stream {
         ClientStream::Tcp(stream) => {
-            let end = OtherEnd { address: stream.peer_addr().ok(), user: None };
+            // On a socket for both families, a client of IPv4 has a mapped address.
+            let address = stream.peer_addr().ok().map(|of| (of.ip().to_canonical(), of.port()).into());
+            let end = OtherEnd { address, user: None };
             secured(terms, services, stream, end, draining, alive).await;
         }
         ClientStream::Unix(stream) => {
@@ -193,8 +198,14 @@ async fn secured<S>(
         let shown = Shown { end, ..Shown::default() };
         return identified(terms, services, stream, shown, draining, alive).await;
     };
-    if let Some((stream, shown)) = secure(terms, services, tls, stream, end).await {
-        identified(terms, services, stream, shown, draining, alive).await;
+    let Some((stream, mut shown)) = secure(terms, services, tls, stream, end).await else { return };
+    // A CA in the chain may become a tenant's. Few chains have such a CA, hence the box.
+    let foreign = std::mem::take(&mut shown.foreign);
+    let watch = || until_refused(&services.http.cell, || check_signers(terms, &foreign));
+    let refused = OptionFuture::from((!foreign.is_empty()).then(|| Box::pin(watch())));
+    tokio::select! {
+        () = identified(terms, services, stream, shown, draining, alive) => {}
+        Some(reason) = refused => tracing::info!(reason = reason_of(&reason), "close a connection"),
     }
 }
 
@@ -211,12 +222,11 @@ async fn identified<S>(
     if terms.serves == Serves::Admin {
         let OtherEnd { address, user } = shown.end;
         let caller = AuditedCaller::new(shown.certificate.as_ref(), user, address);
-        // Subscribed before the certificate is checked, so that no change is missed.
-        let changes = services.http.cell.tenants_changed();
-        match check_administrator(&services.http.cell, &shown) {
+        let check = || check_administrator(&services.http.cell, &shown);
+        match check() {
             Ok(()) => {
                 let is_read_only = shown.certificate.as_ref().is_some_and(is_read_only);
-                let revoked = administrator_revoked(services, &shown, changes);
+                let revoked = until_refused(&services.http.cell, check);
                 tokio::select! {
                     () = administered(services, stream, caller.clone(), is_read_only, draining, alive) => {}
                     reason = revoked => services.refuse_administrator(&caller, Code::PermissionDenied, reason),
@@ -227,12 +237,15 @@ async fn identified<S>(
         return;
     }
     if terms.serves == Serves::Metrics {
-        // Monitoring is no client of a tenant. So its connection stays when a tenant is suspended
-        // or deleted.
-        match identify(terms, &shown) {
+        let check = || check_monitor(terms, &shown, services.sharing, &services.http.cell);
+        match check() {
             Ok(identity) => {
-                let client = Client { identity, receiver: None };
-                served(terms, services, stream, client, Arc::default(), asked_to_drain(draining), alive).await;
+                let (client, leaving) = (Client { identity, receiver: None }, asked_to_drain(draining));
+                let refused = until_refused(&services.http.cell, || check().map(drop));
+                tokio::select! {
+                    () = served(terms, services, stream, client, Arc::default(), leaving, alive) => {}
+                    reason = refused => services.refuse_connection(&shown, reason),
+                }
             }
             Err(reason) => services.refuse_connection(&shown, reason),
         }
@@ -298,29 +311,22 @@ where
         return Ok((stream, shown));
     };
     // A tenant's own CA may sign whatever it likes, but not this.
-    if !terms.tls.as_ref().is_some_and(|tls| tls.vouches_for(&shown.chain)) {
+    if !terms.tls.as_ref().is_some_and(|tls| tls.vouches_for(&[], &shown.chain)) {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the cell's CA has not signed its certificate"));
     }
     let certificate = tokio::time::timeout(HANDSHAKE_TIMEOUT, let_in(&mut stream, &tenant)).await??;
     let cell = &services.http.cell;
     if let Some(tenant) = cell.tenant(&tenant) {
         let profile = tenant.profile();
-        if shown.certificate.as_ref().is_some_and(|of_cell| is_revoked(&profile, of_cell)) {
+        if shown.certificate.as_ref().is_some_and(|of_cell| is_cell_revoked(&profile, of_cell)) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the other cell's certificate was revoked"));
         }
         if matches!(profile.transit, Some(Transit::Awaited { .. })) {
             cell.serve_tenant(&tenant).await.map_err(io::Error::other)?;
         }
     }
-    let shown = Shown { certificate: Some(certificate), end: shown.end, is_passed_on: true, ..Shown::default() };
-    Ok((stream, shown))
-}
-
-/// Returns whether the certificate of a cell that passes clients on counts no longer. It may have
-/// been signed in the second in which all others were revoked.
-fn is_revoked(profile: &Profile, of_cell: &PeerCertificate) -> bool {
-    let second_ms = 1_000;
-    profile.is_revoked(&of_cell.serial, of_cell.not_before_ms.saturating_add(second_ms))
+    let (passed_on_by, end) = (shown.certificate.map(Arc::new), shown.end);
+    Ok((stream, Shown { certificate: Some(certificate), end, passed_on_by, ..Shown::default() }))
 }
 
 /// Waits a moment for a tenant that is about to arrive from another cell, so that its clients need

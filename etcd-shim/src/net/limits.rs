@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use tenure_cell::settings;
-use tenure_cell::settings::{FlagKind, Form, duration, parse_number};
+use tenure_cell::settings::{FlagKind, Form, duration, parse_duration, parse_number};
 
 settings! {
     /// Limits of one connection. The defaults are etcd's, except for the number of requests.
@@ -19,15 +19,24 @@ settings! {
         #[flag(Clients, "max-concurrent-streams", streams())]
         pub streams_max: Option<u32> = Some(2_000),
         /// Time that a client must leave between two pings.
-        #[flag(Clients, "grpc-keepalive-min-time", duration())]
+        #[flag(Clients, "grpc-keepalive-min-time", period())]
         pub ping_interval_min: Duration = Duration::from_secs(5),
         /// Time after which the server pings an idle client.
-        #[flag(Clients, "grpc-keepalive-interval", duration())]
+        #[flag(Clients, "grpc-keepalive-interval", period())]
         pub keepalive_interval: Duration = Duration::from_secs(2 * 3600),
         /// Time that the client then has to respond, before its connection is closed.
-        #[flag(Clients, "grpc-keepalive-timeout", duration())]
+        #[flag(Clients, "grpc-keepalive-timeout", period())]
         pub keepalive_timeout: Duration = Duration::from_secs(20),
     }
+}
+
+/// A duration. As in etcd, a negative one means the same as 0.
+pub(crate) fn period() -> Form<Duration> {
+    let read = |text: &str| match text.strip_prefix('-').map(parse_duration) {
+        Some(Ok(_)) => Ok(Duration::ZERO),
+        Some(Err(_)) | None => parse_duration(text),
+    };
+    Form { read, ..duration() }
 }
 
 /// 0 is the default. The largest number, which is etcd's default, means no limit.

@@ -18,7 +18,7 @@
 //! no connection and no request is left.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,8 @@ pub(crate) struct Listener {
 }
 
 enum Socket {
-    Tcp(TcpListener),
+    /// With the address that was asked for, and the port that it got.
+    Tcp(TcpListener, SocketAddr),
     Unix(UnixListener, PathBuf),
 }
 
@@ -87,7 +88,7 @@ enum Socket {
 /// [`ListenError`].
 pub(crate) async fn bind_peer(url: &Url) -> Result<PeerListener, ListenError> {
     Ok(match bind(url).await? {
-        Socket::Tcp(listener) => PeerListener::Tcp(listener),
+        Socket::Tcp(listener, _) => PeerListener::Tcp(listener),
         Socket::Unix(listener, _) => PeerListener::Unix(listener),
     })
 }
@@ -95,7 +96,7 @@ pub(crate) async fn bind_peer(url: &Url) -> Result<PeerListener, ListenError> {
 async fn bind(url: &Url) -> Result<Socket, ListenError> {
     let bound = match url.scheme() {
         "unix" | "unixs" => bind_unix(url),
-        _ => bind_tcp(url).await.map(Socket::Tcp),
+        _ => bind_tcp(url).await,
     };
     bound.map_err(|error| ListenError { url: url.clone(), error })
 }
@@ -154,20 +155,35 @@ impl Listener {
     /// Returns its address; `None` for a socket file.
     pub(crate) fn local_addr(&self) -> Option<SocketAddr> {
         match &self.socket {
-            Socket::Tcp(listener) => listener.local_addr().ok(),
+            Socket::Tcp(_, address) => Some(*address),
             Socket::Unix(..) => None,
         }
     }
 }
 
-async fn bind_tcp(url: &Url) -> io::Result<TcpListener> {
+async fn bind_tcp(url: &Url) -> io::Result<Socket> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let port = url.port_or_known_default().unwrap_or_default();
     let addresses: Vec<SocketAddr> = tokio::net::lookup_host((host, port)).await?.collect();
     // A name may have addresses of both families. etcd listens on the first one, and prefers IPv4.
     let first = addresses.iter().find(|address| address.is_ipv4()).or(addresses.first());
     let address = *first.ok_or_else(|| io::Error::other("the name has no address"))?;
+    // As in etcd, 0.0.0.0 means both families. The machine may lack IPv6, or another socket may
+    // have the port there. Then IPv4 alone is served, and its error is the one that counts.
+    let listener = match address.ip() == Ipv4Addr::UNSPECIFIED {
+        true => listen((Ipv6Addr::UNSPECIFIED, port).into())
+            .or_else(|error| listen(address).inspect(|_| tracing::warn!(%url, %error, "listen on IPv4 alone"))),
+        false => listen(address),
+    }?;
+    let port = listener.local_addr()?.port();
+    Ok(Socket::Tcp(listener, (address.ip(), port).into()))
+}
+
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if address.ip() == Ipv6Addr::UNSPECIFIED {
+        rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
+    }
     // So a restart does not wait for connections of the process before.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
@@ -269,7 +285,7 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
 async fn accept(socket: &Socket, slots: &mut ListenerSlots) -> io::Result<(ClientStream, ConnectionSlot)> {
     let slot = slots.take().await.map_err(io::Error::other)?;
     let stream = match socket {
-        Socket::Tcp(listener) => {
+        Socket::Tcp(listener, _) => {
             let (stream, _) = listener.accept().await?;
             stream.set_nodelay(true)?;
             if let Err(error) = notice_loss(&stream) {
@@ -307,8 +323,8 @@ mod tests {
     async fn the_system_looks_whether_clients_are_there() {
         use rustix::net::sockopt;
 
-        let socket = Socket::Tcp(bind_tcp(&"http://127.0.0.1:0".parse().unwrap()).await.unwrap());
-        let Socket::Tcp(listener) = &socket else { unreachable!() };
+        let socket = bind_tcp(&"http://127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let Socket::Tcp(listener, _) = &socket else { unreachable!() };
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut slots = crate::net::slots::ConnectionSlots::new(1, 0).of_listener(Serves::Everything);
         let (stream, _slot) = accept(&socket, &mut slots).await.unwrap();

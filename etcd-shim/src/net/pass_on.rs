@@ -93,8 +93,7 @@ pub(crate) async fn let_in<S: AsyncRead + Unpin>(stream: &mut S, tenant: &str) -
     stream.read_exact(&mut said).await?;
     let LetIn { certificate } =
         LetIn::decode(&said[..]).map_err(|_| invalid("the other cell does not say who it is"))?;
-    // A client without a certificate cannot have one that was revoked.
-    let none = LetInCertificate { not_before_ms: i64::MAX, ..Default::default() };
+    let none = LetInCertificate { not_before_ms: PeerCertificate::NONE_MS, ..Default::default() };
     let LetInCertificate { common_name, serial, not_before_ms } = certificate.unwrap_or(none);
     Ok(PeerCertificate { uris: vec![format!("{TENANT_URI_PREFIX}{tenant}")], common_name, serial, not_before_ms })
 }

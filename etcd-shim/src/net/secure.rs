@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustls::CertificateError;
 use rustls::server::Acceptor;
 use tenure_cell::Cell;
+use tenure_x509::{KeyDigest, reason_of};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
@@ -20,7 +21,9 @@ use tonic::Code;
 use crate::admin::audit::AuditedCaller;
 use crate::http::services::Serves;
 use crate::identity::{NoTenant, Sharing, passed_on_tenant};
-use crate::net::admission::{OtherEnd, Shown, check_administrator, check_named, check_welcome, identify};
+use crate::net::admission::{
+    OtherEnd, Shown, check_administrator, check_monitor, check_named, check_welcome, identify,
+};
 use crate::net::terms::{ListenerServices, Terms};
 use crate::tls::certificates::read_certificate;
 use crate::tls::listener::Tls;
@@ -67,6 +70,10 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     };
     let failed = |error: io::Error| {
         if error.kind() == io::ErrorKind::InvalidData {
+            let error = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+                Some(rustls::Error::InvalidCertificate(why)) => format!("invalid peer certificate: {}", reason_of(why)),
+                Some(_) | None => error.to_string(),
+            };
             refuse(&Shown { end, ..Shown::default() }, Code::Unauthenticated, &format!("TLS handshake: {error}"));
         } else {
             // A client that connects and leaves, as a port scan does, was not refused.
@@ -75,12 +82,14 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     };
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(failed).ok()?;
     let server_name = start.client_hello().server_name().map(str::to_ascii_lowercase);
-    let refusal = Arc::new(OnceLock::new());
+    let (refusal, foreign) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
     let (cell, sharing) = (services.http.cell.clone(), services.sharing);
     // Administrators and readers of metrics need the cell's CA, whatever CAs the tenants trust.
     let tenants = (!terms.serves.is_for_operators()).then(|| cell.clone());
     let (of_listener, called, noted) = (Arc::clone(terms), server_name.clone(), Arc::clone(&refusal));
-    let config = tls.choose(&start.client_hello(), tenants, move |certificate| {
+    let signed_by = Arc::clone(&foreign);
+    let config = tls.choose(&start.client_hello(), tenants, move |certificate, foreign| {
+        check_signers(&of_listener, signed_by.get_or_init(|| foreign))?;
         let shown = Shown { certificate: Some(certificate), server_name: called.clone(), end, ..Shown::default() };
         let Err(reason) = check_early(&of_listener, sharing, &cell, &shown) else { return Ok(()) };
         let is_revoked = reason == NoTenant::Revoked;
@@ -94,7 +103,8 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
                 Some(first) => Some(read_certificate(first)?),
                 None => None,
             };
-            return Some((stream, Shown { certificate, chain, server_name, end, ..Shown::default() }));
+            let foreign = foreign.get().cloned().unwrap_or_default();
+            return Some((stream, Shown { certificate, chain, server_name, end, foreign, passed_on_by: None }));
         }
         Err(failure) => failure,
     };
@@ -110,11 +120,17 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     None
 }
 
+/// Checks that a chain does not pass through a tenant's CA, unless the listener is that tenant's.
+pub(super) fn check_signers(terms: &Terms, foreign: &[KeyDigest]) -> Result<(), CertificateError> {
+    let listener = terms.tenant.as_deref().filter(|_| !terms.serves.is_for_operators());
+    terms.tls.as_ref().map_or(Ok(()), |tls| tls.separation.check(foreign, listener))
+}
+
 /// Checks what admission will check of the certificate.
 fn check_early(terms: &Terms, sharing: Sharing, cell: &Cell, shown: &Shown) -> Result<(), NoTenant> {
     match terms.serves {
         Serves::Admin => check_administrator(cell, shown),
-        Serves::Metrics => identify(terms, shown).map(drop),
+        Serves::Metrics => check_monitor(terms, shown, sharing, cell).map(drop),
         // The other cell says only after the handshake who the client is.
         _ if shown.certificate.as_ref().and_then(passed_on_tenant).is_some() => Ok(()),
         Serves::Everything | Serves::Grpc | Serves::Http => {

@@ -210,6 +210,25 @@ async fn a_certificate_says_who_its_client_is() {
     assert_eq!(read(None, "a").await.unwrap_err(), "etcdserver: user name is empty");
 }
 
+/// A connection is closed a moment after a tenant gets its name. Until then its requests go on.
+#[tokio::test]
+async fn a_connection_never_reaches_a_later_tenant_of_its_name() {
+    let opened = TestCell::open().await;
+    let cell = opened.context().cell;
+    let admitted = |tenant| {
+        let mut identity = ConnectionIdentity::for_tests("later");
+        identity.admit(tenant);
+        identity
+    };
+    let first = cell.create_tenant("later").await.unwrap();
+    let of_first = admitted(Some(first.clone()));
+    cell.delete_tenant(&first).await.unwrap();
+    let of_none = admitted(None);
+    let second = cell.create_tenant("later").await.unwrap();
+    assert!(of_first.tenant_in(&cell).is_none() && of_none.tenant_in(&cell).is_none());
+    assert!(admitted(Some(second)).tenant_in(&cell).is_some());
+}
+
 #[tokio::test]
 async fn a_tenant_begins_without_users() {
     let cell = TestCell::open().await;

@@ -10,7 +10,8 @@
 //!   `tenure://` identity beside the tenant, such as an administrator's, and one that names none.
 //!
 //! So a tenant's CA opens that tenant and no other, whatever it signs. Listeners of the admin API
-//! do not use the tenants' CAs at all.
+//! do not use the tenants' CAs at all. `separation.rs` covers a tenant's CA that the cell's has
+//! signed.
 //!
 //! Life of a connection:
 //!
@@ -26,7 +27,7 @@
 use bytes::Bytes;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tenure_cell::Cell;
-use tenure_x509::{Purpose, Roots};
+use tenure_x509::{KeyDigest, Purpose, Roots};
 
 use crate::identity::{PeerCertificate, sole_tenant_of};
 
@@ -39,25 +40,23 @@ pub(crate) fn own_roots(cell: &Cell, certificate: &PeerCertificate) -> Result<Op
     profile.filter(|profile| !profile.trusted_ca.is_empty()).map(|profile| roots_of(&profile.trusted_ca)).transpose()
 }
 
-fn roots_of(authorities: &[Bytes]) -> Result<Roots, rustls::Error> {
+pub(crate) fn roots_of(authorities: &[Bytes]) -> Result<Roots, rustls::Error> {
     Roots::new(authorities.iter().map(|der| CertificateDer::from(der.to_vec())))
 }
 
-/// Checks that a tenant may get these CAs.
+/// Checks that clients can get in by these CAs.
 ///
 /// # Errors
-/// One of them cannot be read, or all have expired.
+/// One of them cannot be read or may not sign, or all have expired.
 pub(crate) fn check_usable(authorities: &[Bytes]) -> Result<(), String> {
-    roots_of(authorities).map_err(|error| error.to_string())?.check_not_all_expired()
+    let roots = roots_of(authorities).map_err(|error| error.to_string())?;
+    roots.check_all_may_sign().and_then(|()| roots.check_not_all_expired())
 }
 
-/// Returns whether one of these CAs signed the first certificate of a chain.
-pub(crate) fn vouch_for(authorities: &[Bytes], chain: &[CertificateDer<'_>]) -> bool {
-    roots_of(authorities).is_ok_and(|roots| verifies(&roots, chain))
-}
-
-pub(crate) fn verifies(roots: &Roots, chain: &[CertificateDer<'_>]) -> bool {
-    chain.split_first().is_some_and(|(first, rest)| roots.verify(first, rest, Purpose::Client, UnixTime::now()).is_ok())
+/// Verifies the chain of a client, and returns the keys of its CAs. `None`: it is refused.
+pub(crate) fn signers_of(roots: &Roots, chain: &[CertificateDer<'_>]) -> Option<Vec<KeyDigest>> {
+    let (leaf, between) = chain.split_first()?;
+    roots.signers(leaf, between, Purpose::Client, UnixTime::now()).ok()
 }
 
 #[cfg(test)]
@@ -80,7 +79,7 @@ mod tests {
             let authority = Bytes::copy_from_slice(params.self_signed(&key).unwrap().der());
             let leaf = CertificateParams::default();
             let leaf = leaf.signed_by(&KeyPair::generate().unwrap(), &Issuer::new(params, key)).unwrap();
-            assert_eq!(vouch_for(&[authority], &[leaf.der().clone()]), vouches);
+            assert_eq!(signers_of(&roots_of(&[authority]).unwrap(), &[leaf.der().clone()]).is_some(), vouches);
         }
     }
 }

@@ -9,7 +9,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::SingleCertAndKey;
 use tenure_admin_api::TENANT_CA_UNIT;
-use tenure_x509::{Roots, certified_key, files};
+use tenure_x509::{Certificate, Roots, certified_key, files};
 
 use crate::identity::{PeerCertificate, TENANT_URI_PREFIX, is_served};
 
@@ -47,7 +47,7 @@ impl TlsError {
 
 /// A certificate of this member, with its key.
 pub(crate) struct OwnCertificate {
-    pub(crate) der: CertificateDer<'static>,
+    pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) with_key: Arc<SingleCertAndKey>,
 }
 
@@ -73,15 +73,17 @@ impl Expiries {
         if let Err(error) = roots.check_not_all_expired() {
             tracing::warn!(file = %path.display(), %error, "nobody gets in by this file");
         }
+        for reason in roots.left_out() {
+            tracing::warn!(file = %path.display(), reason, "nobody gets in by a certificate of this file");
+        }
         Ok(roots)
     }
 
     pub(crate) fn read_own(&mut self, cert_file: &Path, key_file: &Path) -> Result<OwnCertificate, TlsError> {
         let chain = self.read(cert_file)?;
-        let der = chain.first().cloned().ok_or(rustls::Error::NoCertificatesPresented)?;
         let key = files::private_key(key_file).map_err(|error| TlsError::of_file(key_file, error))?;
-        match certified_key(chain, &key) {
-            Ok(with_key) => Ok(OwnCertificate { der, with_key }),
+        match certified_key(chain.clone(), &key) {
+            Ok(with_key) => Ok(OwnCertificate { chain, with_key }),
             Err(rustls::Error::InconsistentKeys(_)) => {
                 let why = format!("private key does not match public key of {}", cert_file.display());
                 Err(TlsError::unusable(key_file, why))
@@ -97,23 +99,19 @@ const DAMAGED: &str = "a certificate in it is damaged";
 /// Reads the identity in a certificate. `None`: the certificate cannot be read. Its holder must
 /// then be refused, not admitted as a client without a name.
 pub fn read_certificate(der: &CertificateDer<'_>) -> Option<PeerCertificate> {
-    use x509_parser::extensions::GeneralName;
+    let named = Certificate::read(der).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-    // Names that cannot be read may be anybody's.
-    let names = certificate.subject_alternative_name().ok()?.map(|san| &san.value.general_names);
-    let uri = |name: &GeneralName<'_>| if let GeneralName::URI(uri) = name { Some(uri.to_string()) } else { None };
-    let uris = names.into_iter().flatten().filter_map(uri);
-    let not_before_ms = certificate.validity().not_before.timestamp().saturating_mul(1_000);
+    // A tenant that has revoked nothing takes certificates from 1970 on. Go writes the year 1 where
+    // a template has no start.
+    let not_before_ms = certificate.validity().not_before.timestamp().max(0).saturating_mul(1_000);
     // DER puts a zero in front of a number whose first bit is set.
     let serial = certificate.raw_serial().iter().copied().skip_while(|byte| *byte == 0).collect();
-    let common_name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
-    let common_name = common_name.map(str::to_string);
-    let mut read = PeerCertificate { uris: uris.collect(), common_name, serial, not_before_ms };
-    let issuer = certificate.issuer();
-    if !is_served(&read) && issuer.iter_organizational_unit().any(|unit| unit.as_str() == Ok(TENANT_CA_UNIT)) {
+    let (uris, common_name) = (named.uris().map(str::to_string).collect(), named.common_name().map(str::to_string));
+    let mut read = PeerCertificate { uris, common_name, serial, not_before_ms };
+    let mut units = certificate.issuer().iter_organizational_unit();
+    if !is_served(&read) && units.any(|unit| unit.as_str() == Ok(TENANT_CA_UNIT)) {
         // This is a claim, as a URI is. `authorities.rs` says who must have signed it.
-        let tenant = issuer.iter_common_name().next()?.as_str().ok()?;
-        read.uris.push(format!("{TENANT_URI_PREFIX}{tenant}"));
+        read.uris.push(format!("{TENANT_URI_PREFIX}{}", named.issuer_common_name()?));
     }
     Some(read)
 }
@@ -122,5 +120,5 @@ pub fn read_certificate(der: &CertificateDer<'_>) -> Option<PeerCertificate> {
 pub(crate) fn self_signed(hosts: &[String]) -> Result<OwnCertificate, TlsError> {
     let made = rcgen::generate_simple_self_signed(hosts.to_vec())?;
     let (der, key) = (made.cert.der().clone(), PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into()));
-    Ok(OwnCertificate { with_key: certified_key(vec![der.clone()], &key)?, der })
+    Ok(OwnCertificate { with_key: certified_key(vec![der.clone()], &key)?, chain: vec![der] })
 }

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::CertificateError;
-use rustls::pki_types::{CertificateDer, ServerName};
-use tenure_x509::{RevokedSerials, check_name};
+use rustls::pki_types::CertificateDer;
+use tenure_x509::{Certificate, RevokedSerials};
 
-use crate::tls::certificates::{TlsError, read_certificate};
+use crate::tls::certificates::TlsError;
 use crate::tls::reload::Reloaded;
 
 /// Narrows which certificates of a trusted CA count. By default all do.
@@ -47,6 +47,11 @@ impl OpenFilter {
         OpenFilter { revoked: self.revoked.clone(), names: Arc::default() }
     }
 
+    /// Returns whether only some names are allowed.
+    pub(crate) fn has_names(&self) -> bool {
+        !(self.names.common_names.is_empty() && self.names.hostnames.is_empty())
+    }
+
     /// Checks a certificate and the CAs that came with it.
     ///
     /// # Errors
@@ -56,20 +61,12 @@ impl OpenFilter {
             revoked.check(leaf)?;
             between.iter().try_for_each(|authority| revoked.check(authority))?;
         }
-        let CertificateFilter { common_names, hostnames, .. } = &*self.names;
-        let is_called = |name: &String| read_certificate(leaf).is_some_and(|of| of.common_name.as_ref() == Some(name));
-        let is_for = |host: &String| {
-            let name = ServerName::try_from(host.trim_matches(['[', ']']));
-            name.map_or_else(|_| has_dns_name(leaf, host), |name| check_name(leaf, &name).is_ok())
-        };
-        let is_allowed = (common_names.is_empty() || common_names.iter().any(is_called))
-            && (hostnames.is_empty() || hostnames.iter().any(is_for));
+        if !self.has_names() {
+            return Ok(());
+        }
+        let (CertificateFilter { common_names, hostnames, .. }, leaf) = (&*self.names, Certificate::read(leaf)?);
+        let is_allowed = (common_names.is_empty() || common_names.iter().any(|name| leaf.common_name() == Some(name)))
+            && (hostnames.is_empty() || hostnames.iter().any(|host| leaf.is_for(host)));
         if is_allowed { Ok(()) } else { Err(CertificateError::NotValidForName.into()) }
     }
-}
-
-/// Compares a text that is no host name, such as `*.example`, letter by letter. Go does the same.
-fn has_dns_name(certificate: &CertificateDer<'_>, wanted: &str) -> bool {
-    let names = openssl::x509::X509::from_der(certificate).ok().and_then(|parsed| parsed.subject_alt_names());
-    names.iter().flatten().filter_map(|name| name.dnsname()).any(|name| name.eq_ignore_ascii_case(wanted))
 }

@@ -10,19 +10,21 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, NoServerSessionStorage};
 use rustls::{CertificateError, ConfigBuilder, ServerConfig, WantsVerifier};
 use tenure_cell::Cell;
-use tenure_x509::{Purpose, Roots, verifier_of_clients};
+use tenure_x509::{Certificate, KeyDigest, Purpose, Roots, verifier_of_clients};
 
 use crate::identity::PeerCertificate;
-use crate::tls::authorities::{own_roots, verifies};
+use crate::tls::authorities::{own_roots, roots_of, signers_of};
 use crate::tls::certificates::{TlsError, read_certificate, self_signed};
 use crate::tls::files::TlsFiles;
 use crate::tls::filter::OpenFilter;
 use crate::tls::protocol::TlsProtocol;
 use crate::tls::reload::{CertificateFiles, Reloaded};
+use crate::tls::separation::Separation;
 
 /// What the files say.
 struct Served {
@@ -39,6 +41,7 @@ pub(crate) struct Tls {
     served: Arc<Reloaded<Served>>,
     /// Applies to what the cell's CA has signed.
     filter: OpenFilter,
+    pub(crate) separation: Arc<Separation>,
 }
 
 impl Tls {
@@ -51,6 +54,7 @@ impl Tls {
         protocol: &TlsProtocol,
         hosts: Vec<String>,
         filter: OpenFilter,
+        separation: Arc<Separation>,
         certificate_files: &CertificateFiles,
     ) -> Result<Self, TlsError> {
         let builder = protocol.server()?;
@@ -66,7 +70,7 @@ impl Tls {
             Ok(Served { plain: plain.clone().with_cert_resolver(own.with_key), of_cell: of_cell.map(Arc::new) })
         })?;
         certificate_files.follow(&served);
-        Ok(Tls { builder, served, filter })
+        Ok(Tls { builder, served, filter, separation })
     }
 
     /// Returns the same for administrators, whose certificates name no host.
@@ -74,20 +78,26 @@ impl Tls {
         Tls { filter: self.filter.with_any_name(), ..self.clone() }
     }
 
-    /// Returns whether the cell's CA signed the first certificate of a chain.
-    pub(crate) fn vouches_for(&self, chain: &[CertificateDer<'_>]) -> bool {
-        self.served.current().of_cell.as_ref().is_some_and(|of_cell| verifies(of_cell, chain))
+    /// Returns whether one of a tenant's `own` CAs vouches for a chain. If it has none, the cell's
+    /// CA must.
+    pub(crate) fn vouches_for(&self, own: &[Bytes], chain: &[CertificateDer<'_>]) -> bool {
+        let signers = match own {
+            [] => self.served.current().of_cell.as_ref().and_then(|of_cell| signers_of(of_cell, chain)),
+            own => roots_of(own).ok().and_then(|own| Some(without(&own, signers_of(&own, chain)?))),
+        };
+        signers.is_some_and(|signers| self.separation.check(&self.separation.foreign(signers), None).is_ok())
     }
 
     /// Returns the configuration of one handshake.
     ///
     /// `tenants` has the tenants whose own CAs count; `None`: only the cell's CA does. `welcome`
-    /// may refuse a certificate that a CA vouches for. The client gets the alert of its error.
+    /// gets a certificate that a CA vouches for, with its [foreign](Separation::foreign) signers,
+    /// and may refuse it. The client gets the alert of its error.
     pub(crate) fn choose(
         &self,
         hello: &ClientHello<'_>,
         tenants: Option<Cell>,
-        welcome: impl Fn(PeerCertificate) -> Result<(), CertificateError> + Send + Sync + 'static,
+        welcome: impl Fn(PeerCertificate, Vec<KeyDigest>) -> Result<(), CertificateError> + Send + Sync + 'static,
     ) -> Arc<ServerConfig> {
         let served = self.served.current();
         let mut config = match served.of_cell.clone() {
@@ -96,15 +106,17 @@ impl Tls {
                 // A client sends only certificates of listed CAs, and strangers must not see the
                 // tenants' CAs. An empty list allows every certificate.
                 let hints = if tenants.is_some() { Vec::new() } else { of_cell.subjects() };
-                let filter = self.filter.clone();
+                let (filter, separation) = (self.filter.clone(), Arc::clone(&self.separation));
                 let verifier = verifier_of_clients(hints, move |leaf, between, now| {
-                    let certificate = read_certificate(leaf).ok_or(CertificateError::BadEncoding)?;
+                    let unreadable = || Certificate::read(leaf).err().unwrap_or(CertificateError::BadEncoding);
+                    let certificate = read_certificate(leaf).ok_or_else(unreadable)?;
                     let own = tenants.as_ref().map_or(Ok(None), |cell| own_roots(cell, &certificate))?;
-                    own.as_ref().unwrap_or(&of_cell).verify(leaf, between, Purpose::Client, now)?;
-                    if own.is_none() {
-                        filter.check(leaf, between)?;
-                    }
-                    Ok(welcome(certificate)?)
+                    let signers = own.as_ref().unwrap_or(&of_cell).signers(leaf, between, Purpose::Client, now)?;
+                    let signers = match own {
+                        Some(own) => without(&own, signers),
+                        None => filter.check(leaf, between).map(|()| signers)?,
+                    };
+                    Ok(welcome(certificate, separation.foreign(signers))?)
                 });
                 let builder = self.builder.clone().with_client_cert_verifier(verifier);
                 let mut config = builder.with_cert_resolver(Arc::clone(&served.plain.cert_resolver));
@@ -119,4 +131,10 @@ impl Tls {
         }
         Arc::new(config)
     }
+}
+
+/// Leaves a tenant's own CAs out of the signers of a chain.
+fn without(own: &Roots, mut signers: Vec<KeyDigest>) -> Vec<KeyDigest> {
+    signers.retain(|key| !own.has_key(key));
+    signers
 }

@@ -1,34 +1,33 @@
 //! TLS between members: which CAs they trust, which certificates they show, and why they refuse
 //! one.
 //!
-//! A certificate of a tenant or an administrator is refused here, even if a trusted CA signed it.
-//! Often one CA signs for members and for clients, and a client that passed for a member would get
-//! the data of all tenants.
+//! `peer_rules.rs` decides which certificates of a trusted CA are those of members.
 //!
 //! Each handshake gets a configuration of its own, whose verifier notes the certificates and the
 //! reason of a refusal. The log of a failed connection needs them, because rustls' errors do not
 //! say whose certificate was refused.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier};
 use tenure_raft_server::transport::peers::{CertificateNotes, PeerTls};
-use tenure_x509::{Purpose, Roots, date, unix_time, verifier_of_clients, verifier_of_servers};
+use tenure_x509::{
+    Certificate, Purpose, Roots, check_name, date, reason_of, unix_time, verifier_of_clients, verifier_of_servers,
+};
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::GeneralName;
 use x509_parser::time::ASN1Time;
 
-use crate::identity::is_served;
-use crate::tls::certificates::{Expiries, OwnCertificate, TlsError, read_certificate, self_signed};
+use crate::tls::certificates::{Expiries, OwnCertificate, TlsError, self_signed};
 pub use crate::tls::files::PeerTlsFiles;
-use crate::tls::filter::OpenFilter;
+use crate::tls::peer_rules::{Doubts, PeerRules};
 use crate::tls::protocol::TlsProtocol;
 use crate::tls::reload::{CertificateFiles, Reloaded};
+use crate::tls::separation::until_refused;
 
 /// Names, for the log, of the CAs that members' certificates are checked against.
 const PEER_CA: &str = "--peer-trusted-ca-file";
@@ -38,7 +37,7 @@ const SYSTEM_CA: &str = "this system (no --peer-trusted-ca-file is given)";
 #[derive(Debug)]
 pub struct MemberTls {
     configs: Arc<Reloaded<MemberConfigs>>,
-    filter: OpenFilter,
+    rules: PeerRules,
 }
 
 /// The parts from which the configuration of each handshake is built.
@@ -61,13 +60,15 @@ struct MemberConfigs {
 #[derive(Clone, Debug)]
 struct Shown {
     certificate: Arc<SingleCertAndKey>,
+    chain: Arc<[CertificateDer<'static>]>,
     subject: Arc<str>,
 }
 
 impl Shown {
     fn new(own: OwnCertificate) -> Self {
-        let subject = x509_parser::parse_x509_certificate(&own.der).map(|(_, certificate)| subject_of(&certificate));
-        Shown { certificate: own.with_key, subject: subject.unwrap_or_default().into() }
+        let first = own.chain.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+        let subject = first.map(|(_, certificate)| subject_of(&certificate)).unwrap_or_default().into();
+        Shown { certificate: own.with_key, chain: own.chain.into(), subject }
     }
 }
 
@@ -78,25 +79,31 @@ impl MemberTls {
     /// # Errors
     /// [`TlsError`].
     pub fn new(files: PeerTlsFiles, protocol: TlsProtocol, hosts: &[String]) -> Result<Self, TlsError> {
-        MemberTls::with_filter(files, protocol, hosts, OpenFilter::default(), &CertificateFiles::default())
+        MemberTls::with_rules(files, protocol, hosts, PeerRules::default(), &CertificateFiles::default())
     }
 
-    /// Like [`MemberTls::new`]. The filter applies in both directions, and the member's metrics
+    /// Like [`MemberTls::new`]. The rules apply in both directions, and the member's metrics
     /// have the dates on which the certificates expire.
     ///
     /// # Errors
     /// [`TlsError`].
-    pub(crate) fn with_filter(
+    pub(crate) fn with_rules(
         files: PeerTlsFiles,
         protocol: TlsProtocol,
         hosts: &[String],
-        filter: OpenFilter,
+        rules: PeerRules,
         certificate_files: &CertificateFiles,
     ) -> Result<Self, TlsError> {
         let hosts = hosts.to_vec();
         let configs = Reloaded::new(files.paths(), move |read| MemberConfigs::load(read, &files, &protocol, &hosts))?;
         certificate_files.follow(&configs);
-        Ok(MemberTls { configs, filter })
+        if rules.may_be_clients(&configs.current().own_chain()) {
+            tracing::warn!(
+                "this member connects with a certificate of the clients' CA that names no host, so such clients pass \
+                 for members: list the members' common names in --peer-cert-allowed-cn"
+            );
+        }
+        Ok(MemberTls { configs, rules })
     }
 }
 
@@ -110,11 +117,28 @@ impl PeerTls for MemberTls {
     }
 
     fn server_noting(&self, notes: &CertificateNotes) -> Arc<ServerConfig> {
-        Arc::new(self.configs.current().server(self.filter.clone(), notes))
+        Arc::new(self.configs.current().server(self.rules.clone(), notes))
     }
 
     fn client_noting(&self, notes: &CertificateNotes) -> Arc<ClientConfig> {
-        Arc::new(self.configs.current().client(self.filter.clone(), notes))
+        Arc::new(self.configs.current().client(self.rules.clone(), notes))
+    }
+
+    fn until_refused(&self, chain: &[CertificateDer<'static>]) -> BoxFuture<'static, String> {
+        let (configs, rules) = (self.configs.current(), self.rules.clone());
+        let verify =
+            |roots: &Arc<Roots>| rules.verify(roots, chain, &configs.own_chain(), Purpose::Client, UnixTime::now());
+        let (verified, leaf) = (configs.members.as_ref().map(verify).transpose(), chain.first().cloned());
+        Box::pin(async move {
+            let error = match (verified, rules.separation.cell()) {
+                (Ok(Some(doubts)), Some(cell)) if doubts != Doubts::default() => {
+                    until_refused(&cell, || rules.check(&doubts)).await.into()
+                }
+                (Ok(_), _) => std::future::pending().await,
+                (Err(error), _) => error,
+            };
+            leaf.map_or_else(|| error.to_string(), |leaf| what_is_wrong(&leaf, &error, PEER_CA))
+        })
     }
 }
 
@@ -145,15 +169,18 @@ impl MemberConfigs {
         Ok(MemberConfigs { server, client, accepting, connecting, members, roots })
     }
 
-    fn server(&self, filter: OpenFilter, notes: &CertificateNotes) -> ServerConfig {
+    /// Returns the chain with which this member connects.
+    fn own_chain(&self) -> Arc<[CertificateDer<'static>]> {
+        self.connecting.as_ref().map(|shown| Arc::clone(&shown.chain)).unwrap_or_default()
+    }
+
+    fn server(&self, rules: PeerRules, notes: &CertificateNotes) -> ServerConfig {
         notes.show(&self.accepting.subject);
-        let (server, notes) = (self.server.clone(), notes.clone());
+        let (server, notes, own) = (self.server.clone(), notes.clone(), self.own_chain());
         let server = match self.members.clone() {
             Some(roots) => {
                 server.with_client_cert_verifier(verifier_of_clients(roots.subjects(), move |leaf, between, now| {
-                    let verified = roots.verify(leaf, between, Purpose::Client, now);
-                    let verified =
-                        verified.and_then(|()| check_member(leaf)).and_then(|()| filter.check(leaf, between));
+                    let verified = rules.verify(&roots, &joined(leaf, between), &own, Purpose::Client, now).map(drop);
                     verified.inspect_err(|error| notes.refuse(&what_is_wrong(leaf, error, PEER_CA)))
                 }))
             }
@@ -167,11 +194,12 @@ impl MemberConfigs {
         server
     }
 
-    fn client(&self, filter: OpenFilter, notes: &CertificateNotes) -> ClientConfig {
+    fn client(&self, rules: PeerRules, notes: &CertificateNotes) -> ClientConfig {
         let (roots, noted) = (self.roots.clone(), notes.clone());
         let verifier = verifier_of_servers(move |leaf, between, name, now| {
             let Some((roots, called)) = &roots else { return Ok(()) };
-            let verified = roots.verify_server(leaf, between, name, now).and_then(|()| filter.check(leaf, between));
+            let verified = rules.verify(roots, &joined(leaf, between), &[], Purpose::Server, now);
+            let verified = verified.and_then(|_| check_name(leaf, name));
             verified.inspect_err(|error| noted.refuse(&what_is_wrong(leaf, error, called)))
         });
         let client = self.client.clone().dangerous().with_custom_certificate_verifier(verifier);
@@ -188,11 +216,8 @@ impl MemberConfigs {
     }
 }
 
-/// Refuses the certificates of the cell's clients, tenants and administrators. See the essay of
-/// this file.
-fn check_member(certificate: &CertificateDer<'_>) -> Result<(), rustls::Error> {
-    let is_members = read_certificate(certificate).is_some_and(|certificate| !is_served(&certificate));
-    if is_members { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
+fn joined<'a>(leaf: &'a CertificateDer<'_>, between: &'a [CertificateDer<'_>]) -> Vec<CertificateDer<'a>> {
+    [leaf].into_iter().chain(between).map(|der| der.as_ref().into()).collect()
 }
 
 /// Describes, for the log, why another member's certificate is refused. `roots` is the name of the
@@ -235,7 +260,7 @@ fn what_is_wrong(der: &CertificateDer<'_>, error: &rustls::Error, roots: &str) -
             CertificateError::ApplicationVerificationFailure => {
                 "is a tenant's or an administrator's, not a member's".to_string()
             }
-            error => format!("is refused: {error}"),
+            error => format!("is refused: {}", reason_of(error)),
         },
         error => format!("is refused: {error}"),
     };
@@ -251,17 +276,6 @@ fn subject_of(certificate: &X509Certificate<'_>) -> String {
 
 /// Returns the DNS names and addresses of a certificate, if it has any.
 fn names_of(certificate: &X509Certificate<'_>) -> Option<String> {
-    let names = &certificate.subject_alternative_name().ok()??.value.general_names;
-    #[expect(clippy::wildcard_enum_match_arm, reason = "nobody is dialled by the others")]
-    let name = |name: &GeneralName<'_>| match name {
-        GeneralName::DNSName(name) => Some(name.to_string()),
-        GeneralName::IPAddress(bytes) => match (<[u8; 4]>::try_from(*bytes), <[u8; 16]>::try_from(*bytes)) {
-            (Ok(v4), _) => Some(IpAddr::from(v4).to_string()),
-            (_, Ok(v6)) => Some(IpAddr::from(v6).to_string()),
-            (Err(_), Err(_)) => None,
-        },
-        _ => None,
-    };
-    let names: Vec<String> = names.iter().filter_map(name).collect();
+    let names = Certificate::read(certificate.as_raw()).ok()?.hosts();
     (!names.is_empty()).then(|| names.join(", "))
 }

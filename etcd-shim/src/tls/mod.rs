@@ -5,7 +5,9 @@
 //! |---|---|
 //! | `listener.rs` | TLS of a listener for clients or administrators |
 //! | `authorities.rs` | chooses between the cell's CA and a tenant's own |
+//! | `separation.rs` | keeps a tenant's CA from opening anything else |
 //! | `members.rs` | TLS between members |
+//! | `peer_rules.rs` | tells members from clients |
 //! | `filter.rs` | revocation lists and allowed names |
 //! | [`files`] | settings for the certificates of listeners |
 //! | `certificates.rs` | reads certificate files |
@@ -15,7 +17,8 @@
 //! What must hold:
 //!
 //! - A tenant's CA opens that tenant and no other.
-//! - On the port between members, a certificate of a tenant or an administrator is refused.
+//! - On the port between members, a certificate of a tenant or an administrator is refused. In a
+//!   shared cell, so is a client's certificate that names no host.
 //! - TLS sessions are not resumed where certificates are asked for. A resumed session would rely on
 //!   what was trusted when it began.
 //! - Files are read again when they have changed. If they cannot be read, the old certificate stays
@@ -27,8 +30,10 @@ pub mod files;
 pub(crate) mod filter;
 pub(crate) mod listener;
 pub(crate) mod members;
+pub(crate) mod peer_rules;
 pub mod protocol;
 pub(crate) mod reload;
+pub(crate) mod separation;
 
 pub use self::certificates::{TlsError, read_certificate};
 pub use self::filter::CertificateFilter;

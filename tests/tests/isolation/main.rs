@@ -13,12 +13,15 @@
 //! The attempts are checked against the definitions. A service, method, field or enum value without
 //! an attempt fails the test.
 //!
+//! `doors.rs` tries every listener with every kind of credential.
+//!
 //! docs/ARCHITECTURE.md lists what a tenant can see of its cell.
 
 #![allow(clippy::unwrap_used)]
 
 mod attempts;
 mod definitions;
+mod doors;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -29,7 +29,8 @@ pub(super) async fn settle(
         if !profile.trusted_ca.is_empty() {
             let ca_pem =
                 profile.trusted_ca.iter().map(|der| pem::encode(&pem::Pem::new("CERTIFICATE", &der[..]))).collect();
-            let trust = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
+            let mut trust = tonic::Request::new(api::SetTrustedCaRequest { tenant: name.clone(), ca_pem });
+            trust.metadata_mut().insert(tenure_admin_api::RESTORED_METADATA, 1.into());
             tenant = client.set_trusted_ca(trust).await.map(Response::into_inner)?.tenant;
         }
         let revoke = api::RevokeCredentialsRequest { tenant: name.clone(), ..Default::default() };

@@ -1,0 +1,243 @@
+//! Keeps each tenant's own CA from opening anything but that tenant.
+//!
+//! A chain may be valid and still pass through a tenant's CA, because a CA of the cell or of
+//! another tenant has signed that CA. Its holder could then sign for any tenant, for an
+//! administrator, or for a member. Two rules prevent that:
+//!
+//! - A tenant is not given such a CA ([`Separation::check_for_tenant`]).
+//! - Every listener refuses a chain through a tenant's CA ([`Separation::check`]). The first rule
+//!   is not enough, because tenants arrive from other cells and backups, and the cell's CAs change.
+//!
+//! CAs are compared by their keys, because one key may have several certificates.
+//!
+//! What must hold: a CA on which the member itself relies is never refused. Otherwise a tenant
+//! that trusts the cell's CA would shut out all administrators and members.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rustls::CertificateError;
+use rustls::pki_types::CertificateDer;
+use tenure_cell::Cell;
+use tenure_x509::{Certificate, KeyDigest, Roots, refusal};
+
+use crate::tls::authorities::signers_of;
+use crate::tls::certificates::{Expiries, TlsError};
+use crate::tls::files::{PeerTlsFiles, TlsFiles};
+use crate::tls::reload::Reloaded;
+
+/// The CAs of all tenants.
+#[derive(Debug, Default)]
+struct OfTenants {
+    /// The counts of changed and of created tenants at which they were collected.
+    counts: Option<[u64; 2]>,
+    /// The key of each certificate, so that a new collection parses only new ones.
+    keys: HashMap<Bytes, Option<KeyDigest>>,
+    /// The tenants that trust each key.
+    owners: BTreeMap<KeyDigest, Vec<String>>,
+}
+
+impl OfTenants {
+    /// Collects them again if a tenant has changed.
+    fn refresh(&mut self, cell: &Cell) {
+        // The counts are read first, so that a change in between causes another collection.
+        let counts = Some([*cell.tenants_changed().borrow(), *cell.tenants_made().borrow()]);
+        if self.counts == counts {
+            return;
+        }
+        let known = std::mem::replace(self, OfTenants { counts, ..OfTenants::default() }).keys;
+        for (tenant, der) in of_tenants(cell) {
+            let key = known.get(&der).copied().unwrap_or_else(|| Some(Certificate::read(&der).ok()?.key_digest()));
+            self.keys.insert(der, key);
+            if let Some(key) = key {
+                self.owners.entry(key).or_default().push(tenant);
+            }
+        }
+    }
+}
+
+/// The CAs of the cell and those of its tenants. By default it knows none.
+#[derive(Debug, Default)]
+pub(crate) struct Separation {
+    of_cell: Option<Arc<Reloaded<OfCell>>>,
+    /// Weak, because the cell holds the TLS between members, which holds this.
+    cell: OnceLock<Weak<Cell>>,
+    /// Collected only where a chain has a CA on which the member does not rely.
+    of_tenants: Mutex<OfTenants>,
+}
+
+/// What the member's files say.
+struct OfCell {
+    /// All certificates that the member trusts, shows, or signs with.
+    all: Vec<Certificate>,
+    /// Keys of those among them on which the member itself relies.
+    relied_on: BTreeSet<KeyDigest>,
+    /// The CAs of clients.
+    of_clients: Option<Roots>,
+}
+
+impl Separation {
+    /// Reads the files of a member. `issuer` has the CA that signs for tenants.
+    pub(crate) fn new(
+        tls: Option<&TlsFiles>,
+        peer_tls: Option<&PeerTlsFiles>,
+        issuer: Option<PathBuf>,
+    ) -> Result<Self, TlsError> {
+        let (mut shown, mut of_clients, mut of_members) = (Vec::new(), None, None);
+        if let Some(TlsFiles::Files { cert_file, trusted_ca_file, .. }) = tls.cloned() {
+            shown.push(cert_file);
+            of_clients = trusted_ca_file;
+        }
+        if let Some(PeerTlsFiles::Files { cert_file, trusted_ca_file, client, .. }) = peer_tls.cloned() {
+            shown.extend([cert_file].into_iter().chain(client.map(|(cert_file, _)| cert_file)));
+            of_members = trusted_ca_file;
+        }
+        let paths = shown.iter().chain(&of_clients).chain(&of_members).chain(&issuer).cloned().collect();
+        let of_cell = Reloaded::new(paths, move |files: &mut Expiries| {
+            // A member starts although it cannot read its issuer.
+            let mut own = vec![parsed(issuer.iter().flat_map(|path| files.read(path)).flatten())];
+            let mut read = |path: &PathBuf| files.read(path).map(parsed);
+            own.extend(shown.iter().map(&mut read).collect::<Result<Vec<_>, _>>()?);
+            let trusted = of_clients.iter().chain(&of_members).map(&mut read).collect::<Result<Vec<_>, _>>()?;
+            let relied_on = relied_on(&own, &trusted);
+            let all = own.into_iter().chain(trusted).flatten().collect();
+            let of_clients = of_clients.as_ref().map(|path| files.read(path)).transpose()?;
+            Ok(OfCell { all, relied_on, of_clients: of_clients.and_then(|all| Roots::new(all).ok()) })
+        })?;
+        Ok(Separation { of_cell: Some(of_cell), ..Separation::default() })
+    }
+
+    /// Follows the tenants of a cell, for as long as the caller keeps it.
+    pub(crate) fn follow(&self, cell: &Arc<Cell>) {
+        self.cell.get_or_init(|| Arc::downgrade(cell));
+    }
+
+    /// Returns the cell. `None`: it is not open yet, or it has stopped.
+    pub(crate) fn cell(&self) -> Option<Arc<Cell>> {
+        self.cell.get()?.upgrade()
+    }
+
+    /// Returns whether a chain is signed by a CA of clients.
+    pub(crate) fn is_of_clients(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let of_cell = self.of_cell.as_ref().map(|of_cell| of_cell.current());
+        of_cell.is_some_and(|of_cell| of_cell.of_clients.as_ref().and_then(|roots| signers_of(roots, chain)).is_some())
+    }
+
+    /// Returns the signers of a chain that may be a tenant's. Most chains have none.
+    pub(crate) fn foreign(&self, mut signers: Vec<KeyDigest>) -> Vec<KeyDigest> {
+        if let Some(of_cell) = self.of_cell.as_ref().filter(|_| !signers.is_empty()).map(|of_cell| of_cell.current()) {
+            signers.retain(|key| !of_cell.relied_on.contains(key));
+        }
+        signers
+    }
+
+    /// Checks that none of the [`foreign`](Separation::foreign) signers is a tenant's CA. On a
+    /// tenant's own listener, the CAs of that tenant pass.
+    pub(crate) fn check(&self, foreign: &[KeyDigest], listener: Option<&str>) -> Result<(), CertificateError> {
+        let Some(cell) = self.cell().filter(|_| !foreign.is_empty()) else { return Ok(()) };
+        let mut of_tenants = self.of_tenants.lock();
+        of_tenants.refresh(&cell);
+        let mut found = foreign.iter().filter_map(|key| of_tenants.owners.get(key));
+        match found.find(|names| !names.iter().any(|name| Some(name.as_str()) == listener)) {
+            Some(names) => Err(refusal(format!(
+                "its chain passes through the CA of tenant {}, which signs for that tenant alone",
+                names.first().map_or("", String::as_str)
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that a tenant may get these CAs.
+    ///
+    /// # Errors
+    /// One of them is the cell's, or is signed by a CA of the cell or of another tenant.
+    pub(crate) fn check_for_tenant(&self, cell: &Cell, tenant: &str, authorities: &[Bytes]) -> Result<(), String> {
+        for ca in parsed(authorities) {
+            let of_other = || {
+                // Only its own key has signed a self-signed CA, so most CAs need no search.
+                let mut others = (!ca.is_signed_by(&ca)).then(|| of_tenants(cell)).into_iter().flatten();
+                let has_signed = |der: &Bytes| Certificate::read(der).is_ok_and(|signer| ca.is_signed_by(&signer));
+                let (other, _) = others.find(|(other, der)| other != tenant && has_signed(der))?;
+                Some(format!("is signed by the CA of tenant {other}"))
+            };
+            if let Some(what) = self.tie_to_cell(&ca).or_else(of_other) {
+                return Err(format!(
+                    "{:?} {what}: give the tenant a self-signed CA that serves it alone",
+                    ca.subject()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how a CA belongs to the cell's, if it does.
+    fn tie_to_cell(&self, ca: &Certificate) -> Option<String> {
+        let of_cell = self.of_cell.as_ref()?.current();
+        if of_cell.all.iter().any(|of| of.key_digest() == ca.key_digest()) {
+            return Some("is a CA of the cell".to_string());
+        }
+        let signer = of_cell.all.iter().find(|of| ca.is_signed_by(of))?;
+        Some(format!("is signed by the cell's CA {:?}", signer.subject()))
+    }
+
+    /// Logs each tenant whose CA belongs to the cell's.
+    pub(crate) fn warn_of_tenants(&self, cell: &Cell) {
+        for (tenant, der) in of_tenants(cell) {
+            if let Some(what) = Certificate::read(&der).ok().and_then(|ca| self.tie_to_cell(&ca)) {
+                tracing::warn!(
+                    tenant,
+                    "the tenant's own CA {what}: shut it out of the cell before you replace it or delete the tenant \
+                     (docs/operations/tenants.md)"
+                );
+            }
+        }
+    }
+}
+
+/// Makes a check now and whenever a tenant changes or is created. Ends when it fails.
+pub(crate) async fn until_refused<E>(cell: &Cell, check: impl Fn() -> Result<(), E>) -> E {
+    let (mut changed, mut made) = (cell.tenants_changed(), cell.tenants_made());
+    loop {
+        if let Err(reason) = check() {
+            return reason;
+        }
+        tokio::select! {
+            // The counters live as long as the cell.
+            _ = changed.changed() => {}
+            _ = made.changed() => {}
+        }
+    }
+}
+
+/// Returns the keys on which a member relies: that of the first certificate in each of its `own`
+/// files, and those of the CAs above. The rest of a file does not count, because the issuer's file
+/// is often the file of trusted CAs.
+fn relied_on(own: &[Vec<Certificate>], trusted: &[Vec<Certificate>]) -> BTreeSet<KeyDigest> {
+    let mut reached: Vec<_> = own.iter().filter_map(|file| file.first()).collect();
+    let mut keys: BTreeSet<_> = reached.iter().map(|first| first.key_digest()).collect();
+    while let Some(below) = reached.pop() {
+        let all = own.iter().chain(trusted).flatten();
+        reached.extend(all.filter(|ca| below.is_signed_by(ca) && keys.insert(ca.key_digest())));
+    }
+    // Where no CA of a file stands out as the member's own, any of them may be.
+    let unclear = trusted.iter().filter(|file| !file.iter().any(|ca| keys.contains(&ca.key_digest())));
+    let unclear: Vec<_> = unclear.flatten().map(Certificate::key_digest).collect();
+    keys.extend(unclear);
+    keys
+}
+
+/// Parses certificates. One that cannot be read vouches for nobody, so it is left out.
+fn parsed(all: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Certificate> {
+    all.into_iter().flat_map(|der| Certificate::read(der.as_ref())).collect()
+}
+
+/// Returns each CA of each tenant, with the tenant's name.
+fn of_tenants(cell: &Cell) -> impl Iterator<Item = (String, Bytes)> {
+    cell.store().tenants().into_iter().flat_map(|(id, name)| {
+        let authorities = cell.store().reader(id).map(|reader| reader.profile().trusted_ca.clone());
+        authorities.into_iter().flatten().map(move |der| (name.clone(), der))
+    })
+}
