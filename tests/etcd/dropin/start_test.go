@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"tenure.dev/tests/harness"
 )
 
@@ -92,4 +94,22 @@ func TestWALDirectory(t *testing.T) {
 		inside := shortDir(t)
 		start(t, program, "http", "--data-dir", inside, "--wal-dir", inside+"/member/wal").Restart()
 	})
+}
+
+func TestValuesOutOfRangeAreCorrected(t *testing.T) {
+	onBoth(t, func(t *testing.T, program string) {
+		s := start(t, program, "http", "--watch-progress-notify-interval=10ms", "--bcrypt-cost=3", "--grpc-keepalive-timeout=0")
+		client := connect(t, s.url, nil)
+		must(client.UserAdd(harness.Context(t), "root", "secret"))
+		progress := <-client.Watch(harness.Context(t), "k", clientv3.WithProgressNotify())
+		harness.Equal(t, "a notification", progress.IsProgressNotify(), true)
+		for _, flag := range []string{"watch-progress-notify-interval", "bcrypt-cost", "grpc-keepalive-timeout"} {
+			harness.Equal(t, "the log warns of "+flag, program != tenured(t) || s.Says(flag), true)
+		}
+	})
+}
+
+func TestAdvertisedURLWithoutPortIsWarnedOf(t *testing.T) {
+	s := start(t, tenured(t), "http", "--advertise-client-urls=http://etcd.example")
+	harness.Equal(t, "the log warns", s.Says(`host:port\": http://etcd.example`), true)
 }
