@@ -33,13 +33,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Parser;
-use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use crate::context::Operator;
 use crate::process::leader::Candidate;
-use crate::process::metrics::OperatorMetrics;
+use crate::process::metrics::{OperatorMetrics, listen};
 
 /// Runs the Cells and Tenants of a Kubernetes cluster. It finds the cluster as kubectl does.
 #[derive(Parser)]
@@ -54,7 +53,8 @@ struct OperatorArgs {
     /// Seconds after which another operator takes over from a leader that is silent.
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u16).range(2..))]
     lease_seconds: u16,
-    /// Address and port of /healthz and /metrics. Default: they are not served.
+    /// Address and port of /healthz and /metrics; 0.0.0.0 and [::] both mean IPv4 and IPv6.
+    /// Default: they are not served.
     #[arg(long)]
     listen: Option<SocketAddr>,
     /// Prints the CustomResourceDefinitions and ends.
@@ -87,7 +87,7 @@ async fn run(args: OperatorArgs) -> anyhow::Result<()> {
     let operator = Arc::new(Operator::new(config.try_into()?, namespace, Duration::from_secs(args.resync_seconds)));
     let metrics = Arc::new(OperatorMetrics::default());
     if let Some(address) = args.listen {
-        let listener = TcpListener::bind(address).await.with_context(|| format!("listen on {address}"))?;
+        let listener = listen(address).await.with_context(|| format!("listen on {address}"))?;
         tokio::spawn(Arc::clone(&metrics).serve(listener));
     }
 

@@ -1,6 +1,8 @@
 //! `/healthz` and `/metrics` of the operator.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,7 +12,8 @@ use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
+use rustix::net::sockopt::set_ipv6_v6only;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -19,6 +22,28 @@ const CONNECTIONS_MAX: usize = 256;
 
 /// A connection is closed after one response, or after this time.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Listens as Go does: a wildcard address means IPv4 and IPv6, or IPv4 alone on a machine without
+/// IPv6.
+pub(crate) async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    if !address.ip().is_unspecified() {
+        return TcpListener::bind(address).await;
+    }
+    let both = TcpSocket::new_v6().and_then(|socket| {
+        set_ipv6_v6only(&socket, false)?;
+        socket.set_reuseaddr(true)?;
+        socket.bind((Ipv6Addr::UNSPECIFIED, address.port()).into())?;
+        socket.listen(1_024)
+    });
+    // Systems refuse IPv6 with many different errors. Any other cause recurs with IPv4, except a
+    // port that is in use for IPv6 alone.
+    match both {
+        Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
+        }
+        both => both,
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct OperatorMetrics {
@@ -67,5 +92,24 @@ impl OperatorMetrics {
             text += &format!("tenure_operator_reconciles_total{{kind=\"{kind}\",result=\"{result}\"}} {count}\n");
         }
         text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_wildcard_address_means_both_families() {
+        let any = |port| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+        let listener = listen(any(0)).await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
+        let Ok(other) = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await else { return };
+        TcpStream::connect((Ipv6Addr::LOCALHOST, port)).unwrap();
+        let taken = listen(any(other.local_addr().unwrap().port())).await;
+        assert_eq!(taken.unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }
 }
