@@ -16,7 +16,7 @@ use openssl::x509::{X509, X509Builder, X509Name, X509NameRef, X509Req};
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tenure_x509::files::plain_pem;
+use tenure_x509::files::{explain, only_certificates, plain_pem};
 use tenure_x509::{Roots, certified_key};
 
 use crate::problem::Problem;
@@ -30,7 +30,8 @@ const CA_SECONDS: i64 = 3_650 * DAY_SECONDS;
 
 /// A certificate with its private key.
 pub(crate) struct Certified {
-    /// The certificate, and others that follow it in its file.
+    /// The certificate, and others that follow it in its file. They are encoded anew, because the
+    /// file may have the key too, and a CA's text is handed to others.
     pub(crate) pem: String,
     certificate: X509,
     key: PKey<Private>,
@@ -70,7 +71,8 @@ fn unusable(secret: &Secret, why: &str) -> Problem {
 }
 
 impl Certified {
-    pub(crate) fn new(pem: String, key: PKey<Private>) -> Result<Self, ErrorStack> {
+    pub(crate) fn new(pem: &str, key: PKey<Private>) -> Result<Self, Problem> {
+        let pem = only_certificates(pem).map_err(|error| Problem::new("SigningFailed", explain(&error)))?;
         Ok(Certified { certificate: X509::from_pem(pem.as_bytes())?, pem, key })
     }
 
@@ -79,25 +81,25 @@ impl Certified {
         // Without a passphrase OpenSSL would ask the terminal for one.
         let key = PKey::private_key_from_pem_passphrase(pem_in(secret, "tls.key")?.as_bytes(), b"");
         let key = key.map_err(|_| unusable(secret, "want an unencrypted private key in PEM in tls.key"))?;
-        let read = Certified::new(pem_in(secret, "tls.crt")?, key);
+        let read = Certified::new(&pem_in(secret, "tls.crt")?, key);
         let read = read.map_err(|_| unusable(secret, "want a certificate in PEM in tls.crt"))?;
         let fits = read.certificate.public_key()?.public_eq(&read.key);
         if fits { Ok(read) } else { Err(unusable(secret, "tls.key is not the key of tls.crt")) }
     }
 
     /// Makes a CA. `subject` has pairs such as `("CN", "tenure")`.
-    pub(crate) fn new_ca(subject: &[(&str, &str)], key: PKey<Private>, now_seconds: i64) -> Result<Self, ErrorStack> {
+    pub(crate) fn new_ca(subject: &[(&str, &str)], key: PKey<Private>, now_seconds: i64) -> Result<Self, Problem> {
         let name = name_of(subject)?;
         let mut draft = draft(&name, &name, &key, now_seconds - SKEW_SECONDS, CA_SECONDS)?;
         draft.append_extension(BasicConstraints::new().critical().ca().pathlen(0).build()?)?;
         draft.append_extension(KeyUsage::new().critical().key_cert_sign().crl_sign().digital_signature().build()?)?;
         draft.append_extension(SubjectKeyIdentifier::new().build(&draft.x509v3_context(None, None))?)?;
         draft.sign(&key, MessageDigest::sha256())?;
-        Certified::new(plain_pem(&draft.build().to_pem()?), key)
+        Certified::new(&plain_pem(&draft.build().to_pem()?), key)
     }
 
     /// Makes a key, and signs a certificate for it with this CA.
-    pub(crate) fn sign(&self, bearer: Bearer<'_>, from_seconds: i64, life_seconds: i64) -> Result<Self, ErrorStack> {
+    pub(crate) fn sign(&self, bearer: Bearer<'_>, from_seconds: i64, life_seconds: i64) -> Result<Self, Problem> {
         let (mut names, mut usage) = (SubjectAlternativeName::new(), ExtendedKeyUsage::new());
         let common_name = match bearer {
             Bearer::Client { uri, user } => {
@@ -124,7 +126,7 @@ impl Certified {
             draft.append_extension(extension)?;
         }
         draft.sign(&self.key, MessageDigest::sha256())?;
-        Certified::new(plain_pem(&draft.build().to_pem()?), key)
+        Certified::new(&plain_pem(&draft.build().to_pem()?), key)
     }
 
     /// Returns the key: in PKCS #1 for RSA, which every release of Kamaji reads, else in PKCS #8.
@@ -213,4 +215,18 @@ fn draft(
 fn seconds_of(time: &Asn1TimeRef) -> i64 {
     let since = Asn1Time::from_unix(0).and_then(|epoch| epoch.diff(time));
     since.map_or(0, |since| i64::from(since.days) * DAY_SECONDS + i64::from(since.secs))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::objects::tls_secret;
+
+    #[test]
+    fn a_key_beside_the_certificate_is_not_handed_on() {
+        let ca = Certified::new_ca(&[("CN", "tenure")], new_key().unwrap(), 0).unwrap();
+        let both = ca.key_pem().unwrap() + &ca.pem;
+        let secret = serde_json::from_value(tls_secret("ca", &[("tls.crt", &both), ("tls.key", &both)])).unwrap();
+        assert_eq!(Certified::read(&secret).unwrap().pem, ca.pem);
+    }
 }

@@ -6,7 +6,7 @@
 //! on there being one.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -14,6 +14,7 @@ use rcgen::{
 };
 use rustls::pki_types::DnsName;
 use tenure_admin_api::ADMIN_URI;
+use tenure_x509::files::{explain, only_certificates, read_pem};
 use time::{Duration, OffsetDateTime};
 use x509_parser::extensions::GeneralName;
 
@@ -146,17 +147,15 @@ pub fn init(dir: &Path, domain: Option<&str>, members: &[Member], start: Start) 
         }
     }
     let (ca_cert, ca_key) = (dir.join("ca.crt"), dir.join("ca.key"));
-    if start == Start::New && ca_cert.exists() {
-        return Err(InitError::Exists(ca_cert.display().to_string()));
+    if let Some(there) = [&ca_cert, &ca_key].into_iter().find(|file| start == Start::New && file.exists()) {
+        return Err(InitError::Exists(there.display().to_string()));
     }
     files::make_dir(dir).map_err(|error| InitError::Write { path: dir.display().to_string(), error })?;
     let issuer = if start == Start::AddMembers {
-        let read = |path: &PathBuf| {
-            let failed =
-                |error: std::io::Error| InitError::Read { path: path.display().to_string(), what: error.to_string() };
-            tenure_x509::files::read_pem(path).map_err(failed)
-        };
-        Issuer::from_ca_cert_pem(&read(&ca_cert)?, KeyPair::from_pem(&read(&ca_key)?)?)?
+        let failed = |path: &Path, what| InitError::Read { path: path.display().to_string(), what };
+        let read = |path| read_pem(path).map_err(|error| failed(path, error.to_string()));
+        let ca_pem = only_certificates(&read(&ca_cert)?).map_err(|error| failed(&ca_cert, explain(&error)))?;
+        Issuer::from_ca_cert_pem(&ca_pem, KeyPair::from_pem(&read(&ca_key)?)?)?
     } else {
         let key = KeyPair::generate()?;
         let mut params = lasting(CA_DAYS);

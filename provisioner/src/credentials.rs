@@ -12,9 +12,10 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 use tenure_admin_api::{TENANT_URI_PREFIX, v1 as api};
+use tenure_x509::files::{explain, only_certificates};
 use x509_parser::extensions::GeneralName;
 
-use crate::cells::{CellsError, Reached};
+use crate::cells::{Cell, CellsError, Reached};
 use crate::files::{self, Mode};
 use crate::output::shell_word;
 
@@ -129,12 +130,24 @@ async fn sign(
     Ok(Credentials {
         cell: reached.cell.name.clone(),
         tenant,
-        ca_pem: issued.ca_pem,
-        certificate_pem: issued.certificate_pem,
+        ca_pem: certificates_from(&reached.cell, &issued.ca_pem)?,
+        certificate_pem: certificates_from(&reached.cell, &issued.certificate_pem)?,
         key_pem: key.serialize_pem(),
         serial: issued.serial,
         not_after_ms: issued.not_after_ms,
         endpoints: issued.endpoints,
+    })
+}
+
+/// Encodes anew the certificates that a cell has sent. A member of an earlier release sends its
+/// CA's file as it is, also if the private key is in it.
+///
+/// # Errors
+/// [`CellsError::Call`] if the text has no certificate, or a damaged one.
+pub fn certificates_from(cell: &Cell, pem: &str) -> Result<String, CellsError> {
+    only_certificates(pem).map_err(|error| {
+        let text = format!("its certificates are unusable: {}: correct its --issuer-cert-file", explain(&error));
+        cell.call_error(tonic::Status::failed_precondition(text))
     })
 }
 
@@ -243,7 +256,7 @@ fn write_all(dir: &Path, all: &[(&str, &String, Mode)]) -> Result<(), Credential
 pub struct Current {
     /// Hexadecimal.
     pub serial: String,
-    /// The user inside the tenant: the common name.
+    /// The user inside the tenant: the last common name, as in etcd.
     pub user: Option<String>,
 }
 
@@ -265,7 +278,7 @@ pub fn of_tenant_in(dir: &Path, tenant: &str) -> Result<Current, CredentialsErro
         return Err(CredentialsError::OtherTenant { path, tenant });
     }
     let bytes = certificate.raw_serial().iter().skip_while(|byte| **byte == 0);
-    let user = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+    let user = certificate.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
     Ok(Current { serial: bytes.map(|byte| format!("{byte:02x}")).collect(), user: user.map(str::to_string) })
 }
 
@@ -280,7 +293,9 @@ mod tests {
         let mut params = CertificateParams::default();
         params.serial_number = Some(vec![0xab, 0xcd].into());
         params.subject_alt_names = vec![SanType::URI("tenure://tenant/acme".try_into().unwrap())];
-        params.distinguished_name.push(DnType::CommonName, "scheduler");
+        params.distinguished_name.push(DnType::CommonName, "root");
+        // A second common name, which `DnType::CommonName` would put in place of the first.
+        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "scheduler");
         Credentials {
             cell: "east".to_string(),
             tenant: "acme".to_string(),

@@ -227,7 +227,7 @@ const COMMANDS: &[&str] = &[
     "tenant revoke acme --serial 4a0b",
     "tenant revoke acme --all",
     "tenant revoke acme --all --before 2026-01-31T12:00:00Z",
-    "tenant trusted-ca acme --file cell/ca.crt",
+    "tenant trusted-ca acme --file own/ca.crt",
     "tenant trusted-ca acme --of-cell",
     "top --once --interval 0.05",
     "tenant delete acme --yes",
@@ -281,6 +281,7 @@ fn every_command_prints_for_people_and_for_programs() {
     let (_server, _) = operator.cell();
     operator.said("cell add east --endpoint unix:default.tenure/admin.sock");
     operator.said("tenant create globex");
+    operator.said("cell init --out own --member m1=127.0.0.1");
     let mut tables = Vec::new();
     for format in ["json", "yaml", "table"] {
         for line in COMMANDS {
@@ -401,7 +402,8 @@ fn an_operator_decides_who_gets_in() {
     assert_eq!(again["credentials_valid_from"], valid_from);
     assert!(operator.refused("tenant revoke acme --all --before yesterday").contains("want a moment such as"));
 
-    let trusted = operator.data("tenant trusted-ca acme --file cell/ca.crt");
+    operator.said("cell init --out own --member m1=127.0.0.1");
+    let trusted = operator.data("tenant trusted-ca acme --file own/ca.crt");
     assert!(trusted["trusted_ca_pem"].as_str().unwrap().starts_with("-----BEGIN CERTIFICATE-----\n"), "{trusted}");
     let refused = operator.refused("tenant credentials acme --out acme --force");
     assert!(refused.contains("trusts a CA of its own: let that sign"), "{refused}");

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt as _};
 use tenure_admin_api::{TENANT_URI_PREFIX, v1 as api};
+use tenure_x509::files::{explain, only_certificates};
 
 use crate::api::tenant::{TenantObject, TenantObjectStatus, WantedCredentials};
 use crate::context::{Operator, now_seconds, time_of};
@@ -69,8 +70,7 @@ impl Destination<'_> {
                 format!("the tenant trusts a CA of its own: run tenurectl tenant trusted-ca {name} --of-cell");
             return Err(Problem::new("ForeignCa", message));
         }
-        // Kamaji signs with the first CA, and verifies the members with any of them.
-        let ca_pem = format!("{}{}", self.own_ca.map_or("", |ca| &ca.pem), link.cell.ca_pem);
+        let ca_pem = trusted_pem(self.own_ca, &link.cell.ca_pem)?;
         let bearer = Bearer::Client { uri: &format!("{TENANT_URI_PREFIX}{name}"), user: self.user() };
         let found = get_own(&self.secrets, &self.name, object).await?;
         let kept = found.as_ref().and_then(|secret| Certified::read(secret).ok()).filter(|old| {
@@ -123,8 +123,19 @@ impl Destination<'_> {
             ttl_seconds: self.life_seconds().unsigned_abs(),
             admin: false,
         };
-        Ok(Certified::new(link.admin.issue_credentials(request).await?.into_inner().certificate_pem, key)?)
+        Certified::new(&link.admin.issue_credentials(request).await?.into_inner().certificate_pem, key)
     }
+}
+
+/// Returns the Secret's `ca.crt`. The cell's part is encoded anew, because a member of an earlier
+/// release sends its CA's file as it is, also if the private key is in it.
+fn trusted_pem(own_ca: Option<&Certified>, of_cell: &str) -> Result<String, Problem> {
+    let of_cell = only_certificates(of_cell).map_err(|error| {
+        let why = explain(&error);
+        Problem::new("CellRefused", format!("the cell's CA is unusable: {why}: correct its --issuer-cert-file"))
+    })?;
+    // Kamaji signs with the first CA, and verifies the members with any of them.
+    Ok(format!("{}{of_cell}", own_ca.map_or("", |ca| &ca.pem)))
 }
 
 /// Returns the present second by the cell's clock. A tenant refuses certificates from the second of
@@ -138,4 +149,18 @@ async fn first_valid_second(link: &mut CellLink, tenant: &api::Tenant) -> Result
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     Err(Problem::new("SigningFailed", "a new certificate would count as revoked: check the members' clocks"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_the_cell_sends_is_not_handed_on() {
+        let [own, cell] =
+            ["acme", "cell"].map(|name| Certified::new_ca(&[("CN", name)], new_key().unwrap(), 0).unwrap());
+        let key = cell.key_pem().unwrap();
+        assert_eq!(trusted_pem(Some(&own), &format!("{}{key}", cell.pem)).unwrap(), own.pem + &cell.pem);
+        assert_eq!(trusted_pem(None, &key).unwrap_err().reason, "CellRefused");
+    }
 }

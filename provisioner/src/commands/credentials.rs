@@ -9,6 +9,7 @@ use tenure_provisioner::advice;
 use tenure_provisioner::cells::Reached;
 use tenure_provisioner::credentials::{self, Credentials};
 use tenure_provisioner::output::{self, Format};
+use tenure_x509::files::{explain, only_certificates, read_pem};
 
 use crate::args::{AdminCredentialsArgs, CredentialsArgs};
 use crate::commands::print::{print, print_tenant};
@@ -209,19 +210,22 @@ pub(crate) async fn revoke_all(
     }
 }
 
+/// Reads the certificates of a file. The CA's key may be in it too, and must stay on this machine.
+fn read_ca(file: &Path) -> anyhow::Result<String> {
+    let text = read_pem(file).with_context(|| format!("read {}", file.display()))?;
+    only_certificates(&text).map_err(|error| {
+        let (file, why) = (file.display(), explain(&error));
+        Mistake(format!("--file {file}: {why}: name a CA's certificate, or say --of-cell for the cell's CA")).into()
+    })
+}
+
 pub(crate) async fn set_trusted_ca(
     target: &Target,
     format: Format,
     name: String,
     file: Option<&Path>,
 ) -> anyhow::Result<()> {
-    let ca_pem = match file {
-        Some(file) => tenure_x509::files::read_pem(file).with_context(|| format!("read {}", file.display()))?,
-        None => String::new(),
-    };
-    if file.is_some() && ca_pem.trim().is_empty() {
-        bail!("no certificate in the file: name one in PEM, or say --of-cell for the cell's CA");
-    }
+    let ca_pem = file.map(read_ca).transpose()?.unwrap_or_default();
     let (mut cell, _) = target.tenant(&name).await?;
     let request = api::SetTrustedCaRequest { tenant: name, ca_pem };
     let answer = cell.client.set_trusted_ca(request).await.map_err(|status| cell.cell.call_error(status))?;

@@ -21,6 +21,7 @@ use indicatif::ProgressBar;
 use rcgen::{CertificateParams, KeyPair};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::Reached;
+use tenure_provisioner::credentials::certificates_from;
 use tenure_provisioner::output::Format;
 use tonic::Code;
 
@@ -64,7 +65,7 @@ pub(super) async fn run(target: &Target, format: Format, name: &str, to_cell: &s
     tenant.iter().for_each(warn_of_quota);
     eprintln!(
         "tenurectl: {name:?} is served by {to_cell:?}; its writes waited {} ms. Cell {:?} passes its clients on until they have \
-         new credentials: tenurectl tenant credentials {name} --out DIR",
+         new credentials: tenurectl tenant credentials {name} --out DIR, with a new DIR, then restart them with its flags",
         pause.as_millis(),
         from.cell.name
     );
@@ -161,6 +162,8 @@ async fn hand_over(
     let prepared = to.client.prepare_move(api::PrepareMoveRequest { name: name.clone(), csr_der }).await;
     let api::PrepareMoveResponse { certificate_pem, ca_pem, endpoints } =
         prepared.map_err(|status| to.cell.call_error(status))?.into_inner();
+    let (ca_pem, certificate_pem) =
+        (certificates_from(&to.cell, &ca_pem)?, certificates_from(&to.cell, &certificate_pem)?);
     let number: u64 = rand::random();
     let pause = api::PauseTenantRequest { name: name.clone(), number, resume: false };
     let began = Instant::now();
