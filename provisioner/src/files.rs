@@ -1,8 +1,8 @@
 //! Files that are written whole or not at all. Only the owner can read private keys.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 
 /// The users that can read a file.
@@ -36,23 +36,18 @@ pub fn make_dir(dir: &Path) -> io::Result<()> {
 /// # Errors
 /// Errors of the operating system. The old file is unchanged then.
 pub fn write(path: &Path, content: &[u8], mode: Mode) -> io::Result<()> {
-    let name = path.file_name().ok_or_else(|| io::Error::other("the path names no file"))?;
-    let mut beside = name.to_os_string();
-    beside.push(".new");
-    let beside = path.with_file_name(beside);
-    let _ = fs::remove_file(&beside);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode.bits()).open(&beside)?;
-    let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&beside, path));
-    if written.is_err() {
-        let _ = fs::remove_file(&beside);
-    }
-    written
+    let dir = path.file_name().and(path.parent()).ok_or_else(|| io::Error::other("the path names no file"))?;
+    // The name is random, because a user's file or another command's may have any fixed one.
+    let permissions = Permissions::from_mode(mode.bits());
+    let mut beside = tempfile::Builder::new().prefix(".tenurectl-").permissions(permissions).tempfile_in(dir)?;
+    beside.write_all(content)?;
+    beside.as_file().sync_all()?;
+    beside.persist(path)?;
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
     #[test]

@@ -43,8 +43,8 @@ async fn delete(operator: &Operator, object: &TenantObject, status: &TenantObjec
     let (mut link, name) = (placement::cell_of(operator, object, status).await?, object.name_in_cell());
     link.admin.cancel_restore(api::CancelRestoreRequest { name: name.clone() }).await?;
     if let Some(tenant) = link.tenant(&name).await? {
-        placement::check_served(tenant)?;
-        link.admin.delete_tenant(api::DeleteTenantRequest { name, id: None }).await?;
+        let id = Some(placement::check_served(tenant)?.id);
+        link.admin.delete_tenant(api::DeleteTenantRequest { name, id }).await?;
     }
     Ok(())
 }

@@ -61,6 +61,20 @@ impl HistorySource for Arc<FileHistory> {
     }
 }
 
+/// Begins a restore, or continues the one of the same source.
+pub(super) async fn begin_or_continue(
+    cell: &mut Reached,
+    begin: &api::BeginRestoreRequest,
+    failures: &mut u32,
+) -> anyhow::Result<api::BeginRestoreResponse> {
+    loop {
+        match cell.client.begin_restore(begin.clone()).await {
+            Ok(begun) => return Ok(begun.into_inner()),
+            Err(status) => again(cell, status, failures).await?,
+        }
+    }
+}
+
 /// Writes the whole history. Returns the id that the tenant will have.
 pub(super) async fn write(
     cell: &mut Reached,
@@ -70,13 +84,7 @@ pub(super) async fn write(
 ) -> anyhow::Result<u32> {
     let (mut failures, mut reached) = (0, None);
     loop {
-        let begun = match cell.client.begin_restore(begin.clone()).await {
-            Ok(begun) => begun.into_inner(),
-            Err(status) => {
-                again(cell, status, &mut failures).await?;
-                continue;
-            }
-        };
+        let begun = begin_or_continue(cell, begin, &mut failures).await?;
         let after = begun.after.unwrap_or_default();
         let mut after = Revision { main: after.revision, sub: after.sub };
         if reached.is_some_and(|reached| reached < after) {
@@ -101,7 +109,7 @@ pub(super) async fn write(
                     Ok(()) => Ok(begun.id),
                     Err(Unread::ForNow(error)) => Err(error.context("the same command goes on from here")),
                     Err(Unread::ForGood(error)) => {
-                        discard(cell, &begin.name).await;
+                        discard(cell, &begin.name, begun.id).await;
                         Err(error)
                     }
                 };
@@ -135,9 +143,19 @@ pub(super) async fn finish(
     }
 }
 
-/// Deletes what was written, and warns if the cell does not do it.
-async fn discard(cell: &mut Reached, name: &str) {
-    if let Err(status) = cell.client.cancel_restore(api::CancelRestoreRequest { name: name.to_string() }).await {
+/// Deletes what the restore with this id has written, if it is still under way. The id is looked up
+/// first, because `CancelRestore` takes a name, which another restore may have by now.
+pub(super) async fn cancel(cell: &mut Reached, id: u32) -> Result<(), tonic::Status> {
+    let restores = cell.client.list_restores(api::ListRestoresRequest {}).await?.into_inner().restores;
+    if let Some(own) = restores.into_iter().find(|restore| restore.id == id) {
+        cell.client.cancel_restore(api::CancelRestoreRequest { name: own.name }).await?;
+    }
+    Ok(())
+}
+
+/// Does the same as [`cancel`], and warns if the cell does not do it.
+pub(super) async fn discard(cell: &mut Reached, name: &str, id: u32) {
+    if let Err(status) = cancel(cell, id).await {
         let error = cell.cell.call_error(status);
         eprintln!("tenurectl: warning: {error}; delete what was written with tenurectl tenant restore {name} --cancel");
     }

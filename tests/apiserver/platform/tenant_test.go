@@ -92,6 +92,8 @@ func sources(c *cluster) {
 		c.awaitProblem("-n other tenant/"+thief, "SourceNotFound", "tenure.dev/namespace=other")
 	}
 	c.sh("kubectl -n other delete tenants --all; kubectl delete tenant source")
+	// The audit log shows that the tenant was deleted by its id.
+	c.sh(`grep -h DeleteTenant ~/*.log | grep %s | grep -E '\bid=[0-9]+'`, name)
 	copied("undeleted", ofBackup, "a b")
 }
 
@@ -154,7 +156,7 @@ func changesByHand(c *cluster) {
 	}
 	c.await("1 5", "kubectl get tenant handled -o jsonpath='{.status.usage.keys} {.status.usage.revision}'")
 
-	c.sh("tenurectl tenant trusted-ca %s --file ~/ca.crt", name)
+	c.sh("tenurectl cell init --out ~/own --member m=127.0.0.1; tenurectl tenant trusted-ca %s --file ~/own/ca.crt", name)
 	c.awaitProblem("tenant/handled", "ForeignCa", "--of-cell")
 	c.sh("tenurectl tenant delete %s --yes", name)
 	c.awaitProblem("tenant/handled", "Lost", name)

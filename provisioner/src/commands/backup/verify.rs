@@ -1,10 +1,13 @@
 //! The proof that a backup can be read: the tenant is restored beside itself and compared.
+//!
+//! The copy takes the first free name of `TENANT-tenure-verify-1`, `-2` and so on, and is deleted
+//! by its id. The names are not random, because a cell keeps each name that a tenant ever had.
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_archive::Until;
-use tenure_provisioner::cells::Reached;
+use tenure_provisioner::cells::{CellsError, Reached};
 use tenure_provisioner::output::{self, Format};
 use tonic::Code;
 
@@ -13,11 +16,18 @@ use super::source::{BackupReader, existing, in_store};
 use super::time;
 use crate::args::BackupArgs;
 use crate::commands::access::would_shut_out;
+use crate::commands::history::{begin_or_continue, cancel};
 use crate::commands::print::print_as;
 use crate::target::Target;
 
-/// Longest name that leaves room for the end that a restored tenant gets.
-const NAME_BYTES_MAX: usize = 56;
+/// Stands between the tenant's name and a number in the name of a copy.
+const COPY_INFIX: &str = "-tenure-verify-";
+
+/// Longest part of a tenant's name that leaves room for [`COPY_INFIX`] and a number.
+const NAME_BYTES_MAX: usize = 43;
+
+/// Label of a copy, with the whole name of its tenant.
+const COPY_LABEL: &str = "tenure.dev/verifies";
 
 struct Verified {
     tenant: String,
@@ -45,7 +55,7 @@ pub(crate) async fn verify(
     let archive = in_store(args).await?;
     let mut backup =
         archive.clone().map_or_else(|| BackupReader::OfCell(Box::new(cell.clone())), BackupReader::InStore);
-    let (source, until_seconds) = backup.reach().await?;
+    let (_, until_seconds) = backup.reach().await?;
     let seconds = at.unwrap_or(until_seconds);
     if names.is_empty() {
         names = match &archive {
@@ -58,26 +68,23 @@ pub(crate) async fn verify(
                 tenants.into_iter().filter(|tenant| tenant.deleted_seconds == 0).map(|tenant| tenant.name).collect()
             }
         };
+        // The backup also has the copies of other verifications.
+        names.retain(|name| name.rsplit_once(COPY_INFIX).is_none_or(|(_, number)| number.parse::<u16>().is_err()));
     }
     let mut all = Vec::new();
     for name in names {
-        let copy = format!("{}-verify", &name[..name.len().min(NAME_BYTES_MAX)]);
+        let (begin, id) = begin_copy(&mut cell, &name).await.with_context(|| format!("verify {name:?}"))?;
+        let copy = &begin.name;
         let past = backup.past(&name, Until::Seconds(seconds));
-        let begin = api::BeginRestoreRequest {
-            name: copy.clone(),
-            source: format!("verify {source} {past}").into_bytes(),
-            ..Default::default()
-        };
         let bar = bar(&name);
         let restored = restore(&mut cell, &begin, &past, &bar).await;
         bar.finish_and_clear();
         let verified = match restored {
-            Ok(_) => compare(&mut cell, &name, &copy).await,
+            Ok(_) => compare(&mut cell, &name, copy).await,
             Err(error) => Err(error),
         };
-        let deleted = cell.client.delete_tenant(api::DeleteTenantRequest { name: copy.clone(), id: None }).await;
-        if let Err(status) = deleted {
-            eprintln!("tenurectl: warning: {}; delete {copy:?} yourself", cell.cell.call_error(status));
+        if let Err(status) = delete_copy(&mut cell, copy, id).await {
+            eprintln!("tenurectl: warning: {}; {}", cell.cell.call_error(status), how_to_delete(copy));
         }
         all.push(verified.with_context(|| format!("verify {name:?}"))?);
     }
@@ -96,6 +103,43 @@ pub(crate) async fn verify(
         None => Ok(()),
         Some(of) => bail!("what is restored of {:?} is not what the tenant had", of.tenant),
     }
+}
+
+/// Begins a copy under a free name. Returns the request that continues it, and its id.
+async fn begin_copy(cell: &mut Reached, name: &str) -> anyhow::Result<(api::BeginRestoreRequest, u32)> {
+    // No other command has this source, so none continues this copy, and this one continues none.
+    let source = format!("verify {:x}", rand::random::<u128>()).into_bytes();
+    let labels = [(COPY_LABEL.to_string(), name.to_string())].into();
+    let mut begin = api::BeginRestoreRequest { source, labels, ..Default::default() };
+    for number in 1..=u16::MAX {
+        begin.name = format!("{name:.NAME_BYTES_MAX$}{COPY_INFIX}{number}");
+        match begin_or_continue(cell, &begin, &mut 0).await {
+            Err(error) if error.downcast_ref().is_some_and(is_taken) => eprintln!(
+                "tenurectl: warning: {:?} exists, and stays; if a verification that was killed has left it, {}",
+                begin.name,
+                how_to_delete(&begin.name)
+            ),
+            begun => return Ok((begin, begun?.id)),
+        }
+    }
+    bail!("no name is free for a copy: delete those that earlier verifications have left")
+}
+
+/// Returns whether a restore was refused because a tenant or another restore has its name.
+fn is_taken(error: &CellsError) -> bool {
+    let CellsError::Call { status, .. } = error else { return false };
+    status.code() == Code::AlreadyExists || status.message().starts_with("another history is arriving")
+}
+
+/// Deletes a copy, open or not. After a lost response it is not known which of the two it is.
+async fn delete_copy(cell: &mut Reached, copy: &str, id: u32) -> Result<(), tonic::Status> {
+    let cancelled = cancel(cell, id).await;
+    cell.client.delete_tenant(api::DeleteTenantRequest { name: copy.to_string(), id: Some(id) }).await?;
+    cancelled
+}
+
+fn how_to_delete(copy: &str) -> String {
+    format!("run tenurectl tenant restore {copy} --cancel, and tenurectl tenant delete {copy}")
 }
 
 async fn compare(cell: &mut Reached, name: &str, copy: &str) -> anyhow::Result<Verified> {

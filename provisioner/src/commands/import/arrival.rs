@@ -9,13 +9,15 @@ use tenure_provisioner::import::pieces_of;
 use tenure_provisioner::restore::FileHistory;
 use tenure_storage::{HistoryEnd, Piece, Revision};
 
-use crate::commands::history::{again, finish, write};
+use crate::commands::history::{again, begin_or_continue, cancel, finish, write};
 
 /// A tenant whose history is being written.
 pub(super) struct ArrivalWriter {
     cell: Reached,
     begin: api::BeginRestoreRequest,
     id: u32,
+    /// The id of the arrival that this command began, as opposed to one that it continues.
+    own_id: Option<u32>,
     /// The last change that the cell has.
     pub(super) after: Revision,
 }
@@ -29,20 +31,20 @@ pub(super) struct Opened {
 impl ArrivalWriter {
     /// Begins one, or continues the one that has begun with the same request.
     pub(super) async fn begin(cell: Reached, begin: api::BeginRestoreRequest) -> anyhow::Result<ArrivalWriter> {
-        let mut arrival = ArrivalWriter { cell, begin, id: 0, after: Revision::default() };
+        let mut arrival = ArrivalWriter { cell, begin, id: 0, own_id: None, after: Revision::default() };
         arrival.locate(&mut 0).await?;
         Ok(arrival)
     }
 
+    pub(super) fn name(&self) -> &str {
+        &self.begin.name
+    }
+
     /// Asks the cell which change is the last one that it has.
     async fn locate(&mut self, failures: &mut u32) -> anyhow::Result<()> {
-        let begun = loop {
-            match self.cell.client.begin_restore(self.begin.clone()).await {
-                Ok(begun) => break begun.into_inner(),
-                Err(status) => again(&mut self.cell, status, failures).await?,
-            }
-        };
+        let begun = begin_or_continue(&mut self.cell, &self.begin, failures).await?;
         self.id = begun.id;
+        self.own_id = begun.began.then_some(begun.id).or(self.own_id);
         self.after = position(begun.after);
         Ok(())
     }
@@ -50,18 +52,18 @@ impl ArrivalWriter {
     /// Deletes what has arrived, and begins from nothing.
     pub(super) async fn begin_again(mut self) -> anyhow::Result<ArrivalWriter> {
         let mut failures = 0;
-        let cancel = api::CancelRestoreRequest { name: self.begin.name.clone() };
-        while let Err(status) = self.cell.client.cancel_restore(cancel.clone()).await {
+        while let Err(status) = cancel(&mut self.cell, self.id).await {
             again(&mut self.cell, status, &mut failures).await?;
         }
         ArrivalWriter::begin(self.cell, self.begin).await
     }
 
-    /// Deletes an arrival that has nothing yet, so that another source can take its place. If the
-    /// cell does not respond, the operator is told so when that is tried.
+    /// Deletes an arrival that this command began, so that another source can take its place. If
+    /// the cell does not respond, the operator is told so when that is tried.
     pub(super) async fn discard(&mut self) {
-        let cancel = api::CancelRestoreRequest { name: self.begin.name.clone() };
-        let _ = self.cell.client.cancel_restore(cancel).await;
+        if let Some(id) = self.own_id {
+            let _ = cancel(&mut self.cell, id).await;
+        }
     }
 
     /// Writes the history of a snapshot.
