@@ -320,6 +320,10 @@ pub(crate) struct SelectionArgs {
     /// Removes --prefix from the keys, but for a slash at its end: /acme/pods/a becomes /pods/a.
     #[arg(long, requires = "prefix")]
     strip_prefix: bool,
+    /// With --strip-prefix: also takes values that kube-apiserver has encrypted with aesgcm or KMS.
+    /// It cannot decrypt them under their new keys.
+    #[arg(long, requires = "strip_prefix")]
+    pub(crate) allow_unreadable_values: bool,
 }
 
 impl SelectionArgs {

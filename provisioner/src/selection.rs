@@ -18,6 +18,25 @@ pub struct KeySelection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unselectable;
 
+/// A value that nobody could decrypt under its stripped key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "kube-apiserver has encrypted \"{}\" (revision {revision}) with aesgcm or KMS, and cannot decrypt it under another \
+     key: leave out --strip-prefix and keep its --etcd-prefix, or go on with --allow-unreadable-values",
+    .key.escape_ascii()
+)]
+pub struct KeyBoundValue {
+    key: Vec<u8>,
+    revision: i64,
+}
+
+/// Returns whether kube-apiserver has encrypted a value with its key as authenticated data.
+/// `aesgcm` and KMS v2 do so, and KMS v1 since Kubernetes 1.25. An unknown provider may do so too.
+fn is_key_bound(value: &[u8]) -> bool {
+    let is_unbound = |provider: &[u8]| provider.starts_with(b"aescbc:v1:") || provider.starts_with(b"secretbox:v1:");
+    value.strip_prefix(b"k8s:enc:").is_some_and(|provider| !is_unbound(provider))
+}
+
 impl KeySelection {
     pub fn is_all(&self) -> bool {
         self.prefix.is_empty()
@@ -32,6 +51,23 @@ impl KeySelection {
         let checksum = crc32c::crc32c(&self.prefix);
         let start = &self.prefix[..self.prefix.len().min(100)];
         [format!(" {} {checksum:08x} ", if self.is_stripped { "without" } else { "with" }).as_bytes(), start].concat()
+    }
+
+    /// Returns what is removed from the start of each key.
+    pub fn stripped(&self) -> &[u8] {
+        if self.is_stripped { self.prefix.strip_suffix(b"/").unwrap_or(&self.prefix) } else { &[] }
+    }
+
+    /// Checks that the values of selected changes can still be read under their new keys.
+    ///
+    /// # Errors
+    /// The first [`KeyBoundValue`].
+    pub fn check_values(&self, selected: &[PastChange]) -> Result<(), KeyBoundValue> {
+        let puts = selected.iter().filter(|change| !change.is_tombstone && !self.stripped().is_empty());
+        match puts.filter_map(|put| KeyValue::decode(&put.stored).ok()).find(|put| is_key_bound(put.value)) {
+            Some(put) => Err(KeyBoundValue { key: [self.stripped(), put.key].concat(), revision: put.mod_revision }),
+            None => Ok(()),
+        }
     }
 
     /// Returns the change as the tenant gets it, or `None` if it gets none.
@@ -53,8 +89,7 @@ impl KeySelection {
         if !self.is_stripped {
             return Ok(Some(change));
         }
-        let cut = self.prefix.strip_suffix(b"/").unwrap_or(&self.prefix);
-        let key = &fields.key[cut.len()..];
+        let key = &fields.key[self.stripped().len()..];
         if key.is_empty() {
             return Err(Unselectable);
         }

@@ -11,6 +11,7 @@ use tenure_provisioner::cells::{CellsError, Reached};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::restore::FileHistory;
 use tenure_provisioner::selection::KeySelection;
+use tenure_storage::Revision;
 use tonic::Code;
 
 use crate::args::RestoreArgs;
@@ -25,9 +26,8 @@ pub(crate) async fn run(target: &Target, format: Format, name: String, args: Res
     }
     let path = args.from.clone().context("say which file with --from")?;
     let bar = bar();
-    let history = Arc::new(
-        open(&path, args.selection.read(), &bar).await.with_context(|| format!("restore from {}", path.display()))?,
-    );
+    let history = open(&path, args.selection.read(), args.selection.allow_unreadable_values, &bar).await;
+    let history = Arc::new(history.with_context(|| format!("restore from {}", path.display()))?);
     let end = history.end(args.bump_revision).with_context(|| format!("restore from {}", path.display()))?;
     let (mut cell, replace) = home(target, &name, args.replace).await?;
     let (limits, _) = args.limits.read()?;
@@ -42,6 +42,7 @@ pub(crate) async fn run(target: &Target, format: Format, name: String, args: Res
     bar.set_length(history.info().bytes);
     let written = write(&mut cell, &begin, &history, &bar).await;
     let id = written.with_context(|| format!("restore from {}", path.display()))?;
+    warn_if_unchecked(&history, &path.display().to_string(), &bar);
     bar.set_message("open");
     let keep_revisions = args.keep_revisions || args.bump_revision.is_some();
     let tenant = finish(&mut cell, &name, id, &end, keep_revisions).await?;
@@ -52,16 +53,40 @@ pub(crate) async fn run(target: &Target, format: Format, name: String, args: Res
     print_tenant(format, &cell.cell, tenant)
 }
 
-pub(super) async fn open(path: &Path, selection: KeySelection, bar: &ProgressBar) -> anyhow::Result<FileHistory> {
+/// Opens a file, and checks all of it that can be checked before anything is written.
+pub(super) async fn open(
+    path: &Path,
+    selection: KeySelection,
+    allow_unreadable_values: bool,
+    bar: &ProgressBar,
+) -> anyhow::Result<FileHistory> {
     let (path, bar) = (path.to_path_buf(), bar.clone());
     bar.set_message("check");
     let opened = tokio::task::spawn_blocking(move || {
-        FileHistory::open(&path, selection, &mut |done, total| {
+        let history = FileHistory::open(&path, selection.clone(), &mut |done, total| {
             bar.set_length(total);
             bar.set_position(done);
-        })
+        })?;
+        if !allow_unreadable_values && !selection.stripped().is_empty() {
+            for piece in history.pieces(Revision::default()) {
+                selection.check_values(&piece?.changes)?;
+            }
+        }
+        Ok(history)
     });
-    Ok(opened.await.context("read the file")??)
+    opened.await.context("read the file")?
+}
+
+/// Warns if a file has no hash. The database of a stopped etcd never has one, so it is not refused.
+pub(super) fn warn_if_unchecked(history: &FileHistory, file: &str, bar: &ProgressBar) {
+    if !history.info().has_hash {
+        bar.suspend(|| {
+            eprintln!(
+                "tenurectl: warning: {file} has no hash, so it was not checked that its keys and values are as the etcd \
+                 wrote them: compare both with etcdctl endpoint hashkv, or restore a file of etcdctl snapshot save"
+            );
+        });
+    }
 }
 
 pub(super) fn bar() -> ProgressBar {

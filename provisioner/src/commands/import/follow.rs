@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use tenure_provisioner::import::{ChangeQueue, FollowError, Follower};
 
 use super::arrival::{ArrivalWriter, Opened};
@@ -103,6 +104,12 @@ impl Following {
         // The snapshot may lack changes that a compaction had removed. They are not added later.
         let base = self.base.as_ref().map_or(0, |base| base.end.revision);
         changes.changes.retain(|change| change.at.main > base);
+        if !self.source.allow_unreadable_values
+            && let Err(error) = self.source.selection.check_values(&changes.changes)
+        {
+            // What has arrived stays, so that the command can go on with the flag.
+            bail!("{error}; tenurectl tenant restore {} --cancel deletes what has arrived", self.arrival.name());
+        }
         self.arrival.write(&changes).await?;
         distance.copied(if are_all { followed.revision } else { changes.last().main }, changes.changes.len());
         Ok(())

@@ -26,6 +26,7 @@ pub(super) struct Source {
     address: EtcdAddress,
     pub(super) etcd: Etcd,
     pub(super) selection: KeySelection,
+    pub(super) allow_unreadable_values: bool,
     pub(super) spool: PathBuf,
 }
 
@@ -49,7 +50,8 @@ impl Source {
         let address = EtcdAddress { endpoints: args.from.clone(), tls, user };
         let etcd = Etcd::connect(&address).await?;
         let spool = args.spool.clone().unwrap_or_else(std::env::temp_dir);
-        Ok(Source { address, etcd, selection: args.selection.read(), spool })
+        let (selection, allow_unreadable_values) = (args.selection.read(), args.selection.allow_unreadable_values);
+        Ok(Source { address, etcd, selection, allow_unreadable_values, spool })
     }
 
     /// Fetches a snapshot and opens it. Begins again where the etcd or the connection was lost.
@@ -69,8 +71,11 @@ impl Source {
                 Err(error) => return Err(error.into()),
             }
         };
-        let history = restore::open(&path_of(&file), self.selection.clone(), report.bar()).await;
-        history.context("read the etcd's snapshot")
+        let history =
+            restore::open(&path_of(&file), self.selection.clone(), self.allow_unreadable_values, report.bar()).await;
+        let history = history.context("read the etcd's snapshot")?;
+        restore::warn_if_unchecked(&history, "the etcd's snapshot", report.bar());
+        Ok(history)
     }
 
     /// Connects to a member that answers. Without one the old connection stays.
