@@ -31,17 +31,27 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     }
     let mut out = String::new();
     for row in all() {
-        let cells = widths.iter().zip(&row).map(|(width, cell)| format!("{cell:<width$}"));
+        // `format!` would panic at a width above 65,535, which a long key can have.
+        let cells =
+            widths.iter().zip(&row).map(|(width, cell)| cell.clone() + &" ".repeat(width - cell.chars().count()));
         out.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
         out.push('\n');
     }
     out
 }
 
+/// Returns whether a terminal acts on a character, or YAML forbids it or takes it for a line's end.
+fn needs_escape(c: char) -> bool {
+    let changes_direction =
+        matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_noncharacter = matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe;
+    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}') || changes_direction || is_noncharacter
+}
+
 /// Escapes control characters. Tenants choose their keys, which must not control the terminal of an
 /// administrator.
 fn printable(text: &str) -> String {
-    let escaped = |c: char| match c.is_control() {
+    let escaped = |c: char| match needs_escape(c) {
         true => c.escape_default().to_string(),
         false => c.to_string(),
     };
@@ -54,16 +64,29 @@ pub fn shell_word(text: &str) -> String {
     if is_plain { text.to_string() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Returns data as JSON or YAML.
+/// Returns data as JSON or YAML, with all control characters in its strings escaped.
 pub fn data(format: Format, value: &Value) -> String {
-    match format {
+    let text = match format {
         Format::Yaml => {
             let mut out = String::new();
             yaml(&mut out, value, 0);
             out
         }
         Format::Json | Format::Table => format!("{value:#}\n"),
+    };
+    // `serde_json` has escaped those below U+0020. The others can only stand inside of strings.
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c == '\n' || !needs_escape(c) {
+            out.push(c);
+        } else if format == Format::Yaml && c.len_utf16() > 1 {
+            // YAML has no surrogate pairs.
+            out.push_str(&format!("\\U{:08x}", u32::from(c)));
+        } else {
+            out.extend(c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+        }
     }
+    out
 }
 
 /// Writes YAML in block style. Scalars are written as in JSON, which is valid YAML.
@@ -189,6 +212,7 @@ pub fn tenant(cell: &str, tenant: &api::Tenant) -> Value {
         "credentials_valid_from": moment(tenant.credentials_valid_from_ms),
         "revoked_serials": tenant.revoked_serials,
         "trusted_ca_pem": tenant.trusted_ca_pem,
+        "served_by": tenant.served_by,
     })
 }
 

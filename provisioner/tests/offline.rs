@@ -4,6 +4,10 @@
 
 use std::process::{Command, Output};
 
+use saphyr::{LoadableYamlNode as _, Yaml};
+use serde_json::{Value, json};
+use tenure_provisioner::output::{self, Format};
+
 fn tenurectl(dir: &std::path::Path, arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_tenurectl"))
         .args(arguments)
@@ -63,6 +67,33 @@ fn a_cell_is_made_once() {
     assert_eq!(std::os::unix::fs::PermissionsExt::mode(&key.permissions()) & 0o777, 0o600);
     let said = fails(dir.path(), &init, 1);
     assert!(said.contains("is there already: --add-members signs for further members"), "{said}");
+}
+
+#[test]
+fn files_of_the_user_stay() {
+    let dir = tempfile::tempdir().unwrap();
+    let init = ["cell", "init", "--out", ".", "--member", "m1=a"];
+    let [key, beside] = ["ca.key", "ca.crt.new"].map(|name| dir.path().join(name));
+    std::fs::write(&key, "mine").unwrap();
+    std::fs::write(&beside, "mine").unwrap();
+    assert!(fails(dir.path(), &init, 1).contains("ca.key is there already"));
+    std::fs::remove_file(key).unwrap();
+    assert!(tenurectl(dir.path(), &init).status.success());
+    assert_eq!(std::fs::read(beside).unwrap(), b"mine");
+}
+
+#[test]
+fn control_characters_are_escaped_and_read_back() {
+    let special = "\u{7f}\u{85}\u{9b}\u{2028}\u{2029}\u{202e}\u{feff}\u{fdd0}\u{fffe}\u{ffff}\u{1fffe}\u{10ffff}";
+    let (name, all) = (format!("\\{special}"), ('\0'..=char::MAX).collect::<String>());
+    let value = json!({ &name: [&all] });
+    let [json, yaml] = [Format::Json, Format::Yaml].map(|format| output::data(format, &value));
+    for text in [&json, &yaml, &output::table(&["KEY"], &[vec![all.clone()]])] {
+        assert_eq!(text.chars().find(|c| special.contains(*c) || c.is_control() && *c != '\n'), None);
+        assert!(text.contains('ä') && text.contains('\u{1f600}'), "other characters stay readable");
+    }
+    assert!(serde_json::from_str::<Value>(&json).unwrap() == value);
+    assert!(Yaml::load_from_str(&yaml).unwrap()[0][name.as_str()][0].as_str() == Some(&all));
 }
 
 #[test]
