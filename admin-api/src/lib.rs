@@ -30,3 +30,7 @@ pub const TENANT_CA_UNIT: &str = "tenure-tenant";
 /// takes CAs that it would refuse as new ones, because without them the cell's CA would open the
 /// tenant.
 pub const RESTORED_METADATA: &str = "tenure-restored";
+
+/// Metadata of a `CancelRestore`: the id of the restore, in decimal. Another restore that has the
+/// name by now stays.
+pub const RESTORE_ID_METADATA: &str = "tenure-restore-id";

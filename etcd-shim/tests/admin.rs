@@ -363,3 +363,15 @@ async fn a_tenant_is_held_to_its_limits() {
     assert!(scene.gets_in(&globex).await, "a neighbour's limits are its own");
     scene.tenure.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_is_cancelled_by_its_id_alone() {
+    let mut scene = Scene::new().await;
+    let begin = api::BeginRestoreRequest { name: "acme".to_string(), ..Default::default() };
+    let id = scene.admin.begin_restore(begin).await.unwrap().into_inner().id;
+    for (named, is_cancelled) in [(id - 1, false), (id, true)] {
+        let mut request = tonic::Request::new(api::CancelRestoreRequest { name: "acme".to_string() });
+        request.metadata_mut().insert(tenure_admin_api::RESTORE_ID_METADATA, named.into());
+        assert_eq!(scene.admin.cancel_restore(request).await.unwrap().into_inner().cancelled, is_cancelled);
+    }
+}

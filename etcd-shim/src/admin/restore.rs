@@ -15,6 +15,7 @@ use tenure_admin_api::v1::{self as api, list_restores_response};
 use tenure_cell::transfer::{BegunArrival, NewArrival};
 use tenure_storage::{Arrival, HistoryEnd, Piece, Revision, TenantId};
 use tokio::time::timeout;
+use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Status, Streaming};
 
 use crate::admin::audit::HistoryWritten;
@@ -96,9 +97,11 @@ impl AdminCalls {
     pub(super) async fn cancel_restore(
         &self,
         request: api::CancelRestoreRequest,
+        id: Option<MetadataValue<Ascii>>,
     ) -> Result<api::CancelRestoreResponse, Status> {
         self.cell.read_barrier().await?;
         let arrival = self.cell.arrivals().into_iter().find(|arrival| arrival.name == request.name);
+        let arrival = arrival.filter(|arrival| id.is_none_or(|id| id == arrival.id.0.to_string()));
         let Some(arrival) = arrival else { return Ok(api::CancelRestoreResponse { cancelled: false }) };
         self.cell.cancel_arrival(arrival.id).await?;
         Ok(api::CancelRestoreResponse { cancelled: true })

@@ -647,7 +647,8 @@ impl Admin for AdminService {
         &self,
         request: Request<api::CancelRestoreRequest>,
     ) -> Result<Response<api::CancelRestoreResponse>, Status> {
-        self.respond(request, async |request| self.0.cancel_restore(request).await).await
+        let id = request.metadata().get(tenure_admin_api::RESTORE_ID_METADATA).cloned();
+        self.respond(request, async |request| self.0.cancel_restore(request, id).await).await
     }
 
     async fn list_restores(

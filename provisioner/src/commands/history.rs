@@ -144,11 +144,13 @@ pub(super) async fn finish(
 }
 
 /// Deletes what the restore with this id has written, if it is still under way. The id is looked up
-/// first, because `CancelRestore` takes a name, which another restore may have by now.
+/// first, because a member of an earlier release cancels by the name alone.
 pub(super) async fn cancel(cell: &mut Reached, id: u32) -> Result<(), tonic::Status> {
     let restores = cell.client.list_restores(api::ListRestoresRequest {}).await?.into_inner().restores;
     if let Some(own) = restores.into_iter().find(|restore| restore.id == id) {
-        cell.client.cancel_restore(api::CancelRestoreRequest { name: own.name }).await?;
+        let mut request = tonic::Request::new(api::CancelRestoreRequest { name: own.name });
+        request.metadata_mut().insert(tenure_admin_api::RESTORE_ID_METADATA, id.into());
+        cell.client.cancel_restore(request).await?;
     }
     Ok(())
 }
