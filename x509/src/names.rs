@@ -113,7 +113,7 @@ pub(crate) struct Constraints {
 }
 
 impl Constraints {
-    /// Reads the extension. The second value says whether all its constraints are of the four kinds.
+    /// Reads the extension. The second value says whether all constraints are of the four kinds.
     pub(crate) fn of_extension(value: &[u8]) -> Option<(Self, bool)> {
         let lists = der::sequence(value)?;
         let read = |tag| {
