@@ -171,17 +171,18 @@ async fn bind_tcp(url: &Url) -> io::Result<Socket> {
     // As in etcd, 0.0.0.0 means both families. The machine may lack IPv6, or another socket may
     // have the port there. Then IPv4 alone is served, and its error is the one that counts.
     let listener = match address.ip() == Ipv4Addr::UNSPECIFIED {
-        true => listen((Ipv6Addr::UNSPECIFIED, port).into())
-            .or_else(|error| listen(address).inspect(|_| tracing::warn!(%url, %error, "listen on IPv4 alone"))),
-        false => listen(address),
+        true => listen((Ipv6Addr::UNSPECIFIED, port).into(), true)
+            .or_else(|error| listen(address, false).inspect(|_| tracing::warn!(%url, %error, "listen on IPv4 alone"))),
+        false => listen(address, false),
     }?;
     let port = listener.local_addr()?.port();
     Ok(Socket::Tcp(listener, (address.ip(), port).into()))
 }
 
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+/// With `takes_ipv4`, a socket of IPv6 takes clients of IPv4 too, whatever the system's default is.
+fn listen(address: SocketAddr, takes_ipv4: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    if address.ip() == Ipv6Addr::UNSPECIFIED {
+    if takes_ipv4 {
         rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
     }
     // So a restart does not wait for connections of the process before.

@@ -99,8 +99,8 @@ impl MemberTls {
         certificate_files.follow(&configs);
         if rules.may_be_clients(&configs.current().own_chain()) {
             tracing::warn!(
-                "this member connects with a certificate of the clients' CA that names no host, so such clients pass \
-                 for members: list the members' common names in --peer-cert-allowed-cn"
+                "this member connects with a certificate of the clients' CA that names no host, so it cannot be \
+                 told from a client: on all members, list the members' common names in --peer-cert-allowed-cn"
             );
         }
         Ok(MemberTls { configs, rules })

@@ -8,8 +8,9 @@
 //! - in a shared cell, one of the clients' CA that names no host, such as a kube-apiserver's.
 //!
 //! Members may connect with certificates like the last (`--peer-client-cert-file`). So that rule
-//! spares a common name that is a member's name. It is off where the operator has listed the
-//! allowed names, or where this member connects with such a certificate itself.
+//! spares the name of a member, and the common name of this member's own certificate. It is off
+//! where the operator has listed the allowed names, or where this member connects with such a
+//! certificate itself.
 
 use std::sync::Arc;
 
@@ -60,7 +61,11 @@ impl PeerRules {
         if purpose == Purpose::Client {
             let named = read_certificate(leaf).filter(|named| !is_served(named));
             let named = named.ok_or(CertificateError::ApplicationVerificationFailure)?;
-            let is_doubtful = self.may_be_clients(chain) && !self.may_be_clients(own);
+            let is_called_as_own = || {
+                let own = own.first().and_then(read_certificate).and_then(|own| own.common_name);
+                own.is_some() && own == named.common_name
+            };
+            let is_doubtful = self.may_be_clients(chain) && !self.may_be_clients(own) && !is_called_as_own();
             doubts.client = is_doubtful.then(|| named.common_name.unwrap_or_default());
         }
         self.filter.check(leaf, between)?;

@@ -135,9 +135,10 @@ page_continuous-backup() {
   await tenurectl backup verify acme
   # The proof needs the cell that is lost in the block before it.
   NEXT=4; next
+  tenurectl tenant create acme-tenure-verify-1; next
   for member in m1 m2 m3; do on "$member"; halt; done
   tenurectl cell remove west; another_cell
-  NEXT=3; next; NEXT=5; acme_is_whole
+  NEXT=3; next; NEXT=6; acme_is_whole
 }
 
 page_import() {

@@ -111,6 +111,13 @@ func (o *operator) stderr(args ...string) string {
 	return said.String()
 }
 
+func (o *operator) awaitFirstCopies() {
+	harness.Await(o.t, "the first copies", func() bool {
+		said, _ := o.command("backup", "status", "-o", "json").Output()
+		return strings.Contains(string(said), `"uncopied_tenants": 0`)
+	})
+}
+
 func put(t testing.TB, of account, key, value string) {
 	t.Helper()
 	_, err := of.client(t).Put(harness.Context(t), key, value)
@@ -132,10 +139,7 @@ func TestCleanUps(t *testing.T) {
 	c.run("tenant", "create", first)
 	before := c.names()
 	c.awaitBackup(time.Now())
-	harness.Await(t, "the first copies", func() bool {
-		said, _ := c.command("backup", "status", "-o", "json").Output()
-		return strings.Contains(string(said), `"uncopied_tenants": 0`)
-	})
+	c.awaitFirstCopies()
 	c.awaitBackup(time.Now())
 	unchanged := func(after string, restores int) {
 		t.Helper()
@@ -145,8 +149,8 @@ func TestCleanUps(t *testing.T) {
 
 	c.leaveRestore(second, file)
 	said := c.stderr("backup", "verify", "acme")
-	harness.Equal(t, "what is in the way is named", strings.Contains(said, "delete "+first) && strings.Contains(said, second+" --cancel"), true)
-	harness.Equal(t, "copies are verified", strings.Contains(c.run("backup", "verify"), first), false)
+	harness.Equal(t, "a copy that is in the way is named, and no tenant", !strings.Contains(said, first) && strings.Contains(said, second+" --cancel"), true)
+	harness.Equal(t, "a tenant with the name of a copy is verified", strings.Contains(c.run("backup", "verify"), first), true)
 	unchanged("names that are taken", 1)
 	c.run("tenant", "restore", second, "--cancel")
 
@@ -232,6 +236,27 @@ func TestOnlyCertificatesAreHandedOn(t *testing.T) {
 
 	newFleet(t, map[string]*cell{"west": {operator: from}, "east": {operator: to}}).must("tenant", "move", "acme", "--to-cell", "east")
 	harness.Equal(t, "served_by names the new cell", strings.Contains(west.run("tenant", "get", "acme", "-o", "json"), east.url), true)
+}
+
+// TestARestoredTenantKeepsItsCA restores a cell that would not give a tenant the CA which it had.
+// Without that CA, the cell's would open the tenant.
+func TestARestoredTenantKeepsItsCA(t *testing.T) {
+	t.Parallel()
+	backup := []string{"--backup", directory(t.TempDir()), "--backup-key-file", keyFile(t, backupKey)}
+	lost := startCell(t, backup...)
+	lost.run("cell", "init", "--out", "own", "--member", "m=127.0.0.1")
+	ca := filepath.Join(lost.dir, "own", "ca")
+	lost.run("tenant", "create", "acme")
+	lost.run("tenant", "trusted-ca", "acme", "--file", ca+".crt")
+	lost.awaitBackup(time.Now())
+	lost.awaitFirstCopies()
+	lost.awaitBackup(time.Now().Add(time.Second))
+	lost.Kill()
+
+	c := startCell(t, "--issuer-cert-file", ca+".crt", "--issuer-key-file", ca+".key")
+	said := c.stderr(append([]string{"cell", "restore"}, backup...)...)
+	harness.Equal(t, "the command warns: "+said, strings.Contains(said, "is a CA of the cell"), true)
+	c.refusedWith("trusts a CA of its own", "tenant", "credentials", "acme", "--out", "acme")
 }
 
 // TestValuesBoundToTheirKeys strips a prefix from keys whose values kube-apiserver has encrypted.

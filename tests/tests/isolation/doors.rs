@@ -231,7 +231,7 @@ async fn each_credential_opens_its_own_doors_alone() {
     let acme = [("common", "acme"), ("of acme", "acme"), ("named acme", "acme")];
     let globex = [("common", "globex"), ("of globex", "globex"), ("named globex", "globex")];
     let (nameless, member) = ([("of globex", "globex")], [("of globex", "globex"), ("peer", "open")]);
-    let mut table: Vec<(Option<Holder>, Vec<(&str, &str)>)> = vec![(None, Vec::new())];
+    let mut table = vec![(None, Vec::new())];
     let mut add = |issuer: &Holder, name: &str, names: &[&str], opens: &[(&'static str, &'static str)]| {
         table.push((Some(sign(Some(issuer), name, names)), opens.to_vec()));
     };
@@ -242,6 +242,7 @@ async fn each_credential_opens_its_own_doors_alone() {
         add(of_cell, "viewer", &["tenure://admin/read-only"], &[("admin", "open")]);
         add(of_cell, "member", &["m2.test"], &member);
         add(of_cell, "m1", &[], &member);
+        add(of_cell, "member", &[], &member);
         add(of_cell, "old client", &[], &nameless);
         add(of_cell, "empty host", &[""], &nameless);
         add(of_cell, "acme", &[ACME], &[]);

@@ -4,7 +4,7 @@ use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::Reached;
 use tenure_storage::{Limit, Profile, TenantPhase};
-use tonic::{Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// Gives the tenant the limits, labels, CAs, revoked certificates and state that it had. Limits and
 /// labels of the request come first.
@@ -29,9 +29,22 @@ pub(super) async fn settle(
         if !profile.trusted_ca.is_empty() {
             let ca_pem =
                 profile.trusted_ca.iter().map(|der| pem::encode(&pem::Pem::new("CERTIFICATE", &der[..]))).collect();
-            let mut trust = tonic::Request::new(api::SetTrustedCaRequest { tenant: name.clone(), ca_pem });
-            trust.metadata_mut().insert(tenure_admin_api::RESTORED_METADATA, 1.into());
-            tenant = client.set_trusted_ca(trust).await.map(Response::into_inner)?.tenant;
+            let trust = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
+            let trusted = match client.set_trusted_ca(trust.clone()).await {
+                // Without its CAs, the cell's CA would open the tenant.
+                Err(refusal) if refusal.code() == Code::InvalidArgument => {
+                    eprintln!(
+                        "tenurectl: warning: {name:?} gets back a CA that it would not be given today ({}); read \
+                         docs/operations/tenants.md before you replace that CA or delete the tenant",
+                        refusal.message()
+                    );
+                    let mut trust = Request::new(trust);
+                    trust.metadata_mut().insert(tenure_admin_api::RESTORED_METADATA, 1.into());
+                    client.set_trusted_ca(trust).await
+                }
+                trusted => trusted,
+            };
+            tenant = trusted.map(Response::into_inner)?.tenant;
         }
         let revoke = api::RevokeCredentialsRequest { tenant: name.clone(), ..Default::default() };
         if profile.credentials_valid_from_ms > 0 {

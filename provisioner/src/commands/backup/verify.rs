@@ -69,7 +69,11 @@ pub(crate) async fn verify(
             }
         };
         // The backup also has the copies of other verifications.
-        names.retain(|name| name.rsplit_once(COPY_INFIX).is_none_or(|(_, number)| number.parse::<u16>().is_err()));
+        for name in std::mem::take(&mut names) {
+            if !may_be_copy(&mut cell, &name).await {
+                names.push(name);
+            }
+        }
     }
     let mut all = Vec::new();
     for name in names {
@@ -114,15 +118,31 @@ async fn begin_copy(cell: &mut Reached, name: &str) -> anyhow::Result<(api::Begi
     for number in 1..=u16::MAX {
         begin.name = format!("{name:.NAME_BYTES_MAX$}{COPY_INFIX}{number}");
         match begin_or_continue(cell, &begin, &mut 0).await {
-            Err(error) if error.downcast_ref().is_some_and(is_taken) => eprintln!(
-                "tenurectl: warning: {:?} exists, and stays; if a verification that was killed has left it, {}",
-                begin.name,
-                how_to_delete(&begin.name)
-            ),
+            Err(error) if error.downcast_ref().is_some_and(is_taken) => {
+                if may_be_copy(cell, &begin.name).await {
+                    eprintln!(
+                        "tenurectl: warning: {:?} is the copy of another verification, and stays; if none runs, {}",
+                        begin.name,
+                        how_to_delete(&begin.name)
+                    );
+                }
+            }
             begun => return Ok((begin, begun?.id)),
         }
     }
     bail!("no name is free for a copy: delete those that earlier verifications have left")
+}
+
+/// Returns whether a name is like that of a copy, unless the cell has a tenant of that name that is
+/// none.
+async fn may_be_copy(cell: &mut Reached, name: &str) -> bool {
+    if name.rsplit_once(COPY_INFIX).is_none_or(|(_, number)| number.parse::<u16>().is_err()) {
+        return false;
+    }
+    match cell.client.get_tenant(api::GetTenantRequest { name: name.to_string() }).await {
+        Ok(found) => found.into_inner().tenant.is_none_or(|tenant| tenant.labels.contains_key(COPY_LABEL)),
+        Err(status) => status.code() == Code::NotFound,
+    }
 }
 
 /// Returns whether a restore was refused because a tenant or another restore has its name.
