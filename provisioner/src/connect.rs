@@ -27,6 +27,10 @@ const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time for a call. Members end calls earlier than that.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Largest response, the same as a member's largest request. A piece of history may hold one value
+/// of `--max-request-bytes`, which is more than tonic's default. A larger response fails the call.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
 /// PEM files for TLS: the CA that the client trusts, its own certificate and its private key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -58,6 +62,7 @@ pub enum ConnectError {
 /// [`ConnectError`].
 pub async fn connect(endpoint: &str, tls: &TlsFiles) -> Result<AdminClient<Channel>, ConnectError> {
     let failed = |error| transport_error(endpoint, &error);
+    let client = |channel| AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     if let Some(path) = endpoint.strip_prefix("unix:") {
         let path = PathBuf::from(path.strip_prefix("//").unwrap_or(path));
         let connector = tower::service_fn(move |_: Uri| {
@@ -65,9 +70,9 @@ pub async fn connect(endpoint: &str, tls: &TlsFiles) -> Result<AdminClient<Chann
             async move { Ok::<_, std::io::Error>(TokioIo::new(UnixStream::connect(path).await?)) }
         });
         let to = Endpoint::from_static("http://admin").connect_timeout(CONNECT_TIMEOUT).timeout(CALL_TIMEOUT);
-        return Ok(AdminClient::new(to.connect_with_connector(connector).await.map_err(failed)?));
+        return Ok(client(to.connect_with_connector(connector).await.map_err(failed)?));
     }
-    Ok(AdminClient::new(tls_channel(endpoint, || client_config(endpoint, tls)).await?))
+    Ok(client(tls_channel(endpoint, || client_config(endpoint, tls)).await?))
 }
 
 /// Connects to a gRPC port of one member, `https://HOST:PORT`. `config` is called if the endpoint

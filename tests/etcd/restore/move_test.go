@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"tenure.dev/tests/harness"
@@ -41,6 +42,23 @@ func (f *fleet) command(args ...string) *exec.Cmd {
 func (f *fleet) must(args ...string) string {
 	f.t.Helper()
 	return output(f.t, f.command(args...))
+}
+
+// TestMoveOfALargeValue moves a value that is larger than gRPC's default limit for a response.
+func TestMoveOfALargeValue(t *testing.T) {
+	t.Parallel()
+	const large = "--max-request-bytes=8388608"
+	west, east := startCell(t, large), startCell(t, large)
+	f := newFleet(t, map[string]*cell{"west": west, "east": east})
+	f.must("tenant", "create", "acme", "--cell", "west")
+	value := strings.Repeat("v", 5<<20)
+	put := &pb.PutRequest{Key: []byte("key"), Value: []byte(value)}
+	_, err := pb.NewKVClient(west.account("acme").client(t).ActiveConnection()).Put(harness.Context(t), put)
+	harness.Must(t, err)
+	f.must("tenant", "move", "acme", "--to-cell", "east")
+	got, err := east.account("acme").client(t).Get(harness.Context(t), "key")
+	harness.Must(t, err)
+	harness.Equal(t, "the value is whole", string(got.Kvs[0].Value) == value, true)
 }
 
 // user is a client that writes, watches and keeps a lease all the time, as a control plane does.
