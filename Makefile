@@ -74,7 +74,7 @@ test-go: test-etcd test-apiserver test-operator
 
 test-etcd: programs etcd-tools
 	cd tests/etcd && go vet ./... && go test -count=1 -v -timeout 30m ./client ./dropin ./etcdctl ./history ./pages ./restore
-	cd tests/etcd && go test -count=1 -v -timeout 30m -parallel 2 -run 'Test(Auto|Max|Member|Move|NoStrict|Planted|PreVote|Quorum|Readyz)' ./cluster
+	cd tests/etcd && go test -count=1 -v -timeout 30m -parallel 2 -skip TestFault ./cluster
 
 # Runs cells of real processes under faults, records their histories and checks them. It takes
 # longer than the other tests. TENURE_FAULT_ROUNDS sets how often each fault is run.
