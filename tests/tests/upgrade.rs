@@ -166,6 +166,19 @@ async fn a_cell_of_three_with_what_its_operator_did() {
         for member in 1..=3 {
             is_operated(&data(member)).await;
         }
+        // With a CA of its own, the tenant is not served in cleartext.
+        let get = api::GetTenantRequest { name: "acme".to_string() };
+        let tenant = admin::connect(&data(1).join("admin.sock")).get_tenant(get).await.unwrap().into_inner().tenant;
+        let trust = async |ca_pem: String| {
+            // Each member has applied the change when it has answered.
+            for member in 1..=3 {
+                let request = api::SetTrustedCaRequest { tenant: "acme".to_string(), ca_pem: ca_pem.clone() };
+                let mut request = tonic::Request::new(request);
+                request.metadata_mut().insert(tenure_admin_api::RESTORED_METADATA, 1.into());
+                admin::connect(&data(member).join("admin.sock")).set_trusted_ca(request).await.unwrap();
+            }
+        };
+        trust(String::new()).await;
         for server in &servers {
             let acme = Connection::open(server.address(1)).await;
             assert_eq!(everything(&acme, 0).await, (4 + start, vec![format!("of-acme={}", 3 + start)]));
@@ -177,6 +190,7 @@ async fn a_cell_of_three_with_what_its_operator_did() {
         };
         let acme = Connection::open(servers[2].address(1)).await;
         let _: pb::PutResponse = acme.unary("/etcdserverpb.KV/Put", &put).await.unwrap();
+        trust(tenant.unwrap().trusted_ca_pem).await;
         servers.into_iter().for_each(Server::kill);
     }
 }

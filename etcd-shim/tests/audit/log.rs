@@ -315,7 +315,7 @@ async fn every_call_is_one_line() {
     let (log, _guard) = AuditLog::begin();
     let office = Office::open().await;
     assert!(log.is_empty(), "nobody has called");
-    let cases = cases(&office.authority);
+    let cases = cases(&client::Authority::new());
     let covered: BTreeSet<String> = cases.iter().map(|case| case.method.to_string()).collect();
     assert_eq!(covered, methods());
     let who = format!("uid {}", rustix::process::getuid().as_raw());

@@ -208,7 +208,7 @@ impl Office {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_may_be_repeated() {
     let office = Office::open().await;
-    let cases = cases(office.authority.certificate.pem(), office.now_ms().await);
+    let cases = cases(crate::client::Authority::new().certificate.pem(), office.now_ms().await);
     let covered = cases.iter().map(|case| case.method).chain(READING);
     let covered: BTreeSet<String> = covered.map(str::to_string).collect();
     assert_eq!(covered, methods());
