@@ -44,7 +44,7 @@ pub(crate) fn allow(chain: &[(&Policies, bool)]) -> bool {
             if mappings_left > 0 && pairs.clone().any(|(from, to)| from == ANY || to == ANY) {
                 return false;
             }
-            let mapped: Vec<_> = pairs.filter(|(from, _)| valid.contains(from)).collect();
+            let mapped: Vec<_> = pairs.filter(|(from, _)| valid.contains(from) || valid.contains(ANY)).collect();
             for (from, _) in &mapped {
                 valid.remove(from);
             }

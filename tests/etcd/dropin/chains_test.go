@@ -89,7 +89,15 @@ func tableOfChains() (all []chain) {
 			all = append(all, chainOf([][]trait{{key}, {signature}}, nil))
 		}
 	}
-	return append(all, chainOf(make([][]trait, 12), nil))
+	policies := func(names ...string) []trait {
+		return slices.DeleteFunc(policyTraits(), func(one trait) bool { return !slices.Contains(names, one.name) })
+	}
+	// A mapped policy holds on although anyPolicy, from which it came, ends.
+	mapped := [][]trait{
+		nil, policies("policy any", "maps b to a", "demands a policy, and no mapping in 0"),
+		policies("policy any", "maps any to any"), policies("policy a"),
+	}
+	return append(all, chainOf(mapped, nil), chainOf(make([][]trait, 12), nil))
 }
 
 // tableOfConstraints has each name below each constraint.
