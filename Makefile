@@ -49,11 +49,11 @@ env:
 # Makes a tarball, a Debian package, an OCI image and the chart in DIST.
 DIST ?= dist
 dist: $(ROCKSDB_LIB_DIR)/librocksdb.a
-	CARGO_TARGET_DIR=$(abspath $(CACHE))/dist-target packaging/dist.sh $(DIST)
+	CARGO_TARGET_DIR=$(abspath $(CACHE))/dist-target deploy/packaging/dist.sh $(DIST)
 
 # Generates the CRDs from the operator's types, and its kustomization from the chart.
 manifests: programs helm
-	PATH=$(dir $(TENURED)):$(TENURE_TOOLS):$$PATH packaging/manifests.sh deploy/kubernetes/operator
+	PATH=$(dir $(TENURED)):$(TENURE_TOOLS):$$PATH deploy/packaging/manifests.sh deploy/kubernetes/operator
 
 # The tests of CI; docs/development.md lists the others. Tests of whole servers run real processes.
 # The first ones wait much of their time, so Kubernetes is built beside them.
@@ -192,8 +192,8 @@ lint: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-go needs-linters
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
-	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh packaging/*.sh packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
-	mypy --strict --cache-dir=/dev/null packaging benches/controls.py
+	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
+	mypy --strict --cache-dir=/dev/null deploy/packaging benches/controls.py
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings
 

@@ -29,7 +29,7 @@ pub(crate) struct Office {
 
 /// Returns the methods that exist, read from the definition of the API.
 pub(crate) fn methods() -> BTreeSet<String> {
-    let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("../admin-api/proto/tenure/admin/v1/admin.proto");
+    let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("../admin/api/proto/tenure/admin/v1/admin.proto");
     let text = std::fs::read_to_string(proto).unwrap();
     let methods = text.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
     let methods: BTreeSet<String> = methods.map(|method| method.trim().to_string()).collect();

@@ -14,7 +14,7 @@ const dryRun = "kubectl apply --server-side --force-conflicts --dry-run=server -
 
 func TestChart(t *testing.T) {
 	c := startCluster(t)
-	c.sh(`packaging/manifests.sh ~
+	c.sh(`deploy/packaging/manifests.sh ~
 		diff ~/operator.yaml deploy/kubernetes/operator # or run make manifests
 		helm lint deploy/helm/tenure --kube-version 1.33.0
 		kubectl create namespace tenure

@@ -97,7 +97,7 @@ func TestReadOnlyAdministrator(t *testing.T) {
 	}
 	pair := must(tls.LoadX509KeyPair(dir+"/admin.crt", dir+"/admin.key"))
 	connection := connect(t, admin, &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{pair}}).ActiveConnection()
-	api := string(must(os.ReadFile("../../../admin-api/proto/tenure/admin/v1/admin.proto")))
+	api := string(must(os.ReadFile("../../../admin/api/proto/tenure/admin/v1/admin.proto")))
 	for _, call := range regexp.MustCompile(`rpc ((Get|List|Top)?\w*)\(`).FindAllStringSubmatch(api, -1) {
 		// Both messages have no fields.
 		err := connection.Invoke(harness.Context(t), "/tenure.admin.v1.Admin/"+call[1], &pb.StatusRequest{}, &pb.StatusRequest{})

@@ -26,17 +26,17 @@ use crate::modules::Sources;
 /// The product's crates, each with those that it may import. Tests and benches may import all of
 /// them; no crate of the product imports tests or benches.
 const CRATES: [(&str, &[&str]); 11] = [
-    ("x509", &[]),
-    ("etcd-file", &[]),
-    ("etcd-client", &["x509"]),
+    ("libs/x509", &[]),
+    ("libs/etcd-file", &[]),
+    ("libs/etcd-client", &["libs/x509"]),
     ("storage", &[]),
     ("raft-server", &["storage"]),
-    ("archive", &["storage"]),
-    ("cell", &["storage", "archive", "raft-server"]),
-    ("etcd-shim", &["x509", "etcd-file", "storage", "archive", "raft-server", "cell", "admin-api"]),
-    ("admin-api", &[]),
-    ("provisioner", &["x509", "admin-api", "storage", "archive", "etcd-file", "etcd-client"]),
-    ("operator", &["x509", "admin-api", "storage", "etcd-client", "provisioner"]),
+    ("libs/archive", &["storage"]),
+    ("cell", &["storage", "libs/archive", "raft-server"]),
+    ("etcd-shim", &["libs/x509", "libs/etcd-file", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
+    ("admin/api", &[]),
+    ("provisioner", &["libs/x509", "admin/api", "storage", "libs/archive", "libs/etcd-file", "libs/etcd-client"]),
+    ("operator", &["libs/x509", "admin/api", "storage", "libs/etcd-client", "provisioner"]),
 ];
 
 /// The order of folders and files in a crate's `src`. Each may import those further right. Those in
@@ -51,7 +51,10 @@ const FOLDERS: [(&str, &str); 1] = [(
 const NAMES: [(&[&str], &[&str]); 3] = [
     (&["rocksdb"], &["storage/src/engine/rocks"]),
     (&["raft", "raft_engine"], &["raft-server/"]),
-    (&["etcdserverpb", "mvccpb", "authpb", "leasepb", "v3lockpb", "v3electionpb"], &["etcd-shim/", "etcd-client/"]),
+    (
+        &["etcdserverpb", "mvccpb", "authpb", "leasepb", "v3lockpb", "v3electionpb"],
+        &["etcd-shim/", "libs/etcd-client/"],
+    ),
 ];
 
 /// Type names that several files may define, each with its reason.

@@ -3,7 +3,7 @@
 # glibc, which stays dynamic because it loads the machine's modules to resolve names. They contain
 # no path of this machine and no date.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # The linker finds these before the shared libraries of the same names.
 static=$CARGO_TARGET_DIR/static

@@ -7,11 +7,11 @@ set -euo pipefail
 export LC_ALL=C TZ=UTC
 umask 022
 out=$(realpath -m "$1")
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 for tool in git dpkg-deb objdump python3; do
   command -v $tool > /dev/null || { echo "tenure: make dist needs Debian with $tool" >&2; exit 1; }
 done
-packaging/compile.sh
+deploy/packaging/compile.sh
 
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export SOURCE_DATE_EPOCH
@@ -38,7 +38,7 @@ tarball() {
   local name=tenure-$version-linux-$architecture
   install -D -t "$work/$name" "$programs"/{tenured,tenurectl,tenure-operator}
   install_notices "$work/$name"
-  copy_tracked "$work/$name" README.md docs deploy
+  copy_tracked "$work/$name" README.md docs deploy ':!deploy/packaging'
   archive "$work" "$name" | gzip -n > "$made/$name.tar.gz"
 }
 
@@ -48,19 +48,19 @@ debian_package() {
   install -D -t "$root/usr/bin" "$programs"/{tenured,tenurectl}
   install_notices "$share/doc/tenure"
   mv "$share/doc/tenure"/{LICENSE,copyright}
-  copy_tracked "$share/doc/tenure" README.md docs deploy
+  copy_tracked "$share/doc/tenure" README.md docs deploy ':!deploy/packaging'
   mkdir -p "$root/lib/systemd/system" "$share"/{tenure,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
   sed 's|/usr/local/bin|/usr/bin|' deploy/systemd/tenured.service > "$root/lib/systemd/system/tenured.service"
-  install -m 0644 packaging/debian/tenured.env "$share/tenure"
+  install -m 0644 deploy/packaging/debian/tenured.env "$share/tenure"
   "$programs/tenurectl" completion bash > "$share/bash-completion/completions/tenurectl"
   "$programs/tenurectl" completion zsh > "$share/zsh/vendor-completions/_tenurectl"
   "$programs/tenurectl" completion fish > "$share/fish/vendor_completions.d/tenurectl.fish"
 
-  install -D -t "$root/DEBIAN" packaging/debian/{postinst,prerm,postrm}
+  install -D -t "$root/DEBIAN" deploy/packaging/debian/{postinst,prerm,postrm}
   (cd "$root" && find lib usr -type f -print0 | sort -z | xargs -0 md5sum > DEBIAN/md5sums)
   glibc=$(objdump -p "$root"/usr/bin/* | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -V | tail -n 1)
   sed "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@GLIBC@/$glibc/
-    s/@KIB@/$(($(archive "$root" lib usr | wc -c) / 1024))/" packaging/debian/control > "$root/DEBIAN/control"
+    s/@KIB@/$(($(archive "$root" lib usr | wc -c) / 1024))/" deploy/packaging/debian/control > "$root/DEBIAN/control"
   find "$root" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
   dpkg-deb --root-owner-group -Zgzip --build "$root" "$made/tenure_${version}_$architecture.deb" > /dev/null
 }
@@ -86,7 +86,7 @@ image() {
   archive "$root" . > "$work/programs.tar"
   install -d -m 0700 "$root/var/lib/tenure"
   archive "$root" --owner=65532 --group=65532 var/lib/tenure > "$work/home.tar"
-  python3 packaging/image.py "$work/oci" "$version" "$architecture" "$work"/{programs,home}.tar
+  python3 deploy/packaging/image.py "$work/oci" "$version" "$architecture" "$work"/{programs,home}.tar
   archive "$work/oci" blobs index.json manifest.json oci-layout > "$made/tenure-$version-$architecture.oci.tar"
 }
 
@@ -97,7 +97,7 @@ chart() {
 }
 
 echo "$version" > "$made/VERSION"
-python3 packaging/notices.py "$made" "$version"
+python3 deploy/packaging/notices.py "$made" "$version"
 tarball
 debian_package
 image
