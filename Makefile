@@ -55,7 +55,7 @@ dist: $(ROCKSDB_LIB_DIR)/librocksdb.a
 manifests: programs helm
 	PATH=$(dir $(TENURED)):$(TENURE_TOOLS):$$PATH deploy/packaging/manifests.sh deploy/kubernetes/operator
 
-# The tests of CI; docs/development.md lists the others. Tests of whole servers run real processes.
+# The tests of CI; CONTRIBUTING.md lists the others. Tests of whole servers run real processes.
 # The first ones wait much of their time, so Kubernetes is built beside them.
 test:
 	nice -n 19 $(MAKE) kubernetes-tools & $(MAKE) test-rust test-etcd; status=$$?; wait; exit $$status

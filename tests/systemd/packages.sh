@@ -8,7 +8,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 (cd "$new" && sha256sum --check --quiet SHA256SUMS)
 . "$here/container.sh"
 
-# The first step of docs/platform.md, with a registry of the test's own.
+# The first step of docs/start/platform.md, with a registry of the test's own.
 (
   export REGISTRY=127.78.0.1:5000 HOME=$work
   mkdir -p ~/.config/containers
@@ -19,7 +19,7 @@ here=$(cd "$(dirname "$0")" && pwd)
   curl -sf --retry 30 --retry-delay 1 --retry-connrefused http://$REGISTRY
   ln -s "$(realpath "$new")" ~/dist
   cd
-  eval "$(sed -n '/^...sh image$/,/^...$/{/^`/!p}' "$here/../../docs/platform.md")"
+  eval "$(sed -n '/^...sh image$/,/^...$/{/^`/!p}' "$here/../../docs/start/platform.md")"
   skopeo inspect --format 'pushed: {{.Digest}}' "docker://$REGISTRY/tenure:$(cat dist/VERSION)"
 )
 

@@ -1,4 +1,5 @@
-# The smallest hosted control plane: a Tenant and its kube-apiserver. docs/platform.md applies it.
+# The smallest hosted control plane: a Tenant and its kube-apiserver. docs/start/platform.md applies
+# it.
 apiVersion: tenure.dev/v1alpha1
 kind: Tenant
 metadata: {name: store}

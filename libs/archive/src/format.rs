@@ -1,4 +1,4 @@
-//! Contents of the archive's objects (docs/backup-format.md).
+//! Contents of the archive's objects (docs/reference/backup-format.md).
 //!
 //! Each object begins with the version of the format. What follows is sealed. The messages are
 //! protobuf, so a later release may add fields.
@@ -107,7 +107,7 @@ pub struct Section {
     pub has_leases: bool,
     #[prost(message, repeated, tag = "5")]
     pub leases: Vec<Lease>,
-    /// Pieces of history, in the form of docs/history-format.md.
+    /// Pieces of history, in the form of docs/reference/history-format.md.
     #[prost(bytes = "bytes", repeated, tag = "6")]
     pub pieces: Vec<Bytes>,
     /// End of the history, in the same form. Empty: further changes of the same revision follow in

@@ -177,7 +177,7 @@ func TestCellKeepsData(t *testing.T) {
 	m.awaitReason("cell/main", "Ready", "CellUnreachable")
 	harness.Equal(t, "volumes", m.field("-n kept pvc", "..uid"), volumes)
 
-	m.sh("%s", strings.ReplaceAll(blocks("operator.md", "sh majority")[0], "-n tenure ", "-n kept "))
+	m.sh("%s", strings.ReplaceAll(blocks("reference/operator.md", "sh majority")[0], "-n tenure ", "-n kept "))
 	m.awaitSettled(3)
 	harness.Equal(t, "keys", m.keys(m.dialWith(files), ""), "a")
 }

@@ -43,7 +43,7 @@ func TestChart(t *testing.T) {
 	harness.Equal(t, "first alert", rules.Spec.Groups[0].Rules[0].Alert, "TenureMemberDown")
 	c.refused("members", template+"--set cell.managed.members=2")
 	c.refused("replica", template+"--set operator.replica=1")
-	c.sh("%s <<'END'\n%s\nEND", dryRun, strings.Join(blocks("operator.md", "yaml"), "---\n"))
+	c.sh("%s <<'END'\n%s\nEND", dryRun, strings.Join(blocks("reference/operator.md", "yaml"), "---\n"))
 
 	t.Run("Validation", func(t *testing.T) {
 		c := c.on(t)

@@ -18,10 +18,11 @@ func blocks(page, language string) (code []string) {
 	return code
 }
 
-// TestPage gives the commands of docs/platform.md. `make test-packages` gives those for the image.
+// TestPage gives the commands of docs/start/platform.md. `make test-packages` gives those for the
+// image.
 func TestPage(t *testing.T) {
 	c := startCluster(t).startKubelet()
-	for _, block := range blocks("platform.md", "sh") {
+	for _, block := range blocks("start/platform.md", "sh") {
 		t.Log(c.sh("REGISTRY=registry.example VERSION=1\n%s", block))
 	}
 	harness.Equal(t, "ready tenants", strings.Count(c.field("tenants -A", "..reason"), "Active"), 10)
@@ -34,7 +35,7 @@ func TestPage(t *testing.T) {
 
 	// Pods keep their addresses here, so clients need no time to find them.
 	c.sh(`helm upgrade tenure deploy/helm/tenure -n tenure --reuse-values --set cell.managed.minReadySeconds=2`)
-	c.sh("VERSION=2\n%s", blocks("platform.md", "sh upgrade")[0])
+	c.sh("VERSION=2\n%s", blocks("start/platform.md", "sh upgrade")[0])
 	images := c.field("-n tenure pods -l tenure.dev/cell=main", "..containers[0].image")
 	harness.Equal(t, "upgraded members", strings.Count(images, "registry.example/tenure:2"), 3)
 

@@ -1,8 +1,8 @@
 // Package client has expectations of etcd's own Go client on a server.
 //
 // Every test runs twice, on a real etcd and on tenured, so that an expectation is what etcd does.
-// Where Tenure differs on purpose (docs/compatibility.md), the test is left out, with a comment in
-// its place.
+// Where Tenure differs on purpose (docs/reference/compatibility.md), the test is left out, with a
+// comment in its place.
 package client
 
 import (

@@ -180,9 +180,9 @@ var writeScenarios = []scenario{
 		"get k --prefix --count-only -w fields",
 		"get '' --prefix --keys-only --limit=2 -w json",
 	))},
-	// The responses of a watch in the past end at 2 MiB with Tenure (docs/compatibility.md). This
-	// form of output does not show it. The length of a response depends on the numbers in its
-	// header.
+	// The responses of a watch in the past end at 2 MiB with Tenure
+	// (docs/reference/compatibility.md). This form of output does not show it. The length of a
+	// response depends on the numbers in its header.
 	{name: "answers of megabytes", masks: []mask{hide(`larger than max \(31458\d\d vs`, "larger than max (SIZE vs")}, steps: []step{
 		{args: "put large1", stdin: strings.Repeat("1", 1024*1024)},
 		{args: "put large2", stdin: strings.Repeat("2", 1024*1024)},

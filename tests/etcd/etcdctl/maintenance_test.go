@@ -83,7 +83,7 @@ var maintenanceScenarios = []scenario{
 		"endpoint hashkv --rev=nonsense",
 	))},
 	// No key has a lease, because its id would be hashed too. No revision is that of a compaction,
-	// because etcd remembers the last ten hashes (docs/compatibility.md).
+	// because etcd remembers the last ten hashes (docs/reference/compatibility.md).
 	{name: "endpoint hashkv of compacted history", steps: join(fruit, commands(
 		"del banana",
 		"put banana back",
@@ -127,7 +127,7 @@ var maintenanceScenarios = []scenario{
 	))},
 	// Close to the quota etcd decides by an estimate that is up to 100 ms old. So the refused put
 	// is much too large for both. No refused request is invalid too, because then the two servers
-	// name different reasons (docs/compatibility.md).
+	// name different reasons (docs/reference/compatibility.md).
 	{name: "quota", flags: []string{"--quota-backend-bytes=1000000"}, masks: slices.Concat(tablePadding, statusMasks, tookMasks, alarmMasks), steps: join(raised, []step{
 		{args: "put small 1"},
 		{args: "lease grant 100000"},

@@ -3,8 +3,8 @@
 // must be the same, line by line, with all revisions.
 //
 // Masks hide only that in which two correct servers must differ. Where Tenure differs on purpose
-// (docs/compatibility.md) or lacks something (README.md), the command is left out, with a comment
-// in its place.
+// (docs/reference/compatibility.md) or lacks something (README.md), the command is left out, with a
+// comment in its place.
 package etcdctl
 
 import (

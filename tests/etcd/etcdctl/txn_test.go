@@ -60,7 +60,7 @@ var txnScenarios = []scenario{
 		{args: "get '' --prefix -w json"},
 	})},
 	// A txn that deletes a key and then puts it with --ignore-value is left out, because it crashes
-	// etcd (docs/compatibility.md).
+	// etcd (docs/reference/compatibility.md).
 	{name: "txn that is refused", steps: join(fruit[:3], []step{
 		{args: "txn", stdin: "\nput twice 1\nput twice 2\n\n\n"},
 		{args: "txn", stdin: "\nput a 1\nput b 1\n\nput twice 1\nput twice 2\n\n"},

@@ -73,7 +73,7 @@ var watchScenarios = []scenario{
 
 	// A progress response is for all watchers of the stream, and printed for each. No progress is
 	// requested before a watch in the past has printed its history, because etcd does not respond
-	// then (docs/compatibility.md).
+	// then (docs/reference/compatibility.md).
 	{name: "interactive watch", steps: join(fruit, []step{
 		{args: "watch -i", talk: []turn{
 			{say: "watch apple", watchers: 1},
