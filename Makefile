@@ -1,31 +1,41 @@
-# `make run` and `make test` work on a fresh Debian machine with Rust and Go.
-#
-# Both use the same profile and the same target directory, outside the clone. So RocksDB is built
-# once.
+# `make run` and `make test` work on a fresh Debian machine with Rust and Go. CONTRIBUTING.md lists
+# the targets. Everything is built into CACHE, outside the clone, so that a new clone starts warm.
 
 CACHE ?= $(or $(TENURE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tenure)
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 # The real programs that the Go tests run: those of etcd and Kubernetes, helm and an S3 server.
 # The modules in tests/ set the versions of etcd and Kubernetes.
 export TENURE_TOOLS = $(CACHE)/bin
-export TENURED = $(CARGO_TARGET_DIR)/release/tenured
+# The programs under test. tenurectl and tenure-operator lie beside tenured.
+export TENURED = $(CARGO_TARGET_DIR)/debug/tenured
+RELEASE = $(CARGO_TARGET_DIR)/release
+export PATH := $(PATH):$(abspath $(CACHE))/cargo-tools/bin
 # RocksDB is built once and by itself (storage/rocksdb.sh). Each version of it, and each change of
 # its settings, has a directory of its own.
 ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/version = "\(.*\)"/\1/p;}' Cargo.lock)-$(shell cksum < storage/rocksdb.sh | cut -d ' ' -f 1)
 export ROCKSDB_LIB_DIR = $(abspath $(CACHE))/rocksdb/$(ROCKSDB_VERSION)-$(shell uname -m)
 export ROCKSDB_STATIC = 1
+ROCKSDB = $(ROCKSDB_LIB_DIR)/librocksdb.a
+# Cargo in the dev profile. It links the system's OpenSSL, because compiling one takes minutes.
+CARGO = OPENSSL_NO_VENDOR=1 cargo
+# With this package selected, a part of the workspace is built with the features of the whole.
+SHARED = --locked -p tenure-features
 ARGS ?=
 FUZZ_SECONDS ?= 600
 
 KUBERNETES = $(shell sed -n 's|.*k8s.io/kubernetes \(v[0-9.]*\).*|\1|p' tests/apiserver/go.mod)
 KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
-.PHONY: run next build env dist manifests helm test-operator test-packages test-install needs-container needs-linters programs test test-rust test-go test-etcd test-faults test-systemd test-moments test-clients test-sources test-apiserver tools etcd-tools kubernetes-tools lint fuzz sim bench bench-controls bench-transfers bench-smoke etcd needs needs-go needs-fuzz
+.PHONY: run next build env dist manifests programs t test test-release test-rust test-go test-etcd test-apiserver \
+  test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-controls fuzz sim lint \
+  needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
-# ./default.tenure. ARGS has flags: make run ARGS="--name m1".
-run: $(ROCKSDB_LIB_DIR)/librocksdb.a
-	cargo build --release --locked --bins -p tenure-etcd-shim -p tenure-provisioner
+# ./default.tenure. ARGS has flags: make run ARGS="--name m1". These are the unoptimized programs of
+# the tests.
+run: $(ROCKSDB)
+	$(CARGO) build $(SHARED) -p tenure-etcd-shim -p tenure-provisioner --bins
 	@$(MAKE) -s --no-print-directory next
 	exec $(TENURED) $(ARGS)
 
@@ -38,53 +48,71 @@ next:
 	@sed -n '/^```sh /,/^```$$/{/^```/!p}' README.md
 	@echo
 
-build: $(ROCKSDB_LIB_DIR)/librocksdb.a
-	cargo build --release --locked --workspace
+# Builds optimized programs into RELEASE.
+build: $(ROCKSDB)
+	cargo build --release --locked --workspace --exclude tenure-features
 
 # Prints the variables with which plain cargo uses the RocksDB of this Makefile.
 env:
-	@$(MAKE) -s $(ROCKSDB_LIB_DIR)/librocksdb.a >&2
+	@$(MAKE) -s $(ROCKSDB) >&2
 	@echo "export ROCKSDB_LIB_DIR='$(ROCKSDB_LIB_DIR)' ROCKSDB_STATIC=1"
 
 # Makes a tarball, a Debian package, an OCI image and the chart in DIST.
 DIST ?= dist
-dist: $(ROCKSDB_LIB_DIR)/librocksdb.a
+dist: $(ROCKSDB)
 	CARGO_TARGET_DIR=$(abspath $(CACHE))/dist-target deploy/packaging/dist.sh $(DIST)
 
 # Generates the CRDs from the operator's types, and its kustomization from the chart.
 manifests: programs helm
 	PATH=$(dir $(TENURED)):$(TENURE_TOOLS):$$PATH deploy/packaging/manifests.sh deploy/kubernetes/operator
 
-# The tests of CI; CONTRIBUTING.md lists the others. Tests of whole servers run real processes.
-# The first ones wait much of their time, so Kubernetes is built beside them.
-test:
-	nice -n 19 $(MAKE) kubernetes-tools & $(MAKE) test-rust test-etcd; status=$$?; wait; exit $$status
-	$(MAKE) test-apiserver test-operator
+# Tests one crate: make t P=cell F=lease. F is a part of the tests' names. Only the crate `tests`
+# runs the programs of other crates.
+t: $(ROCKSDB) needs-nextest $(if $(filter tests,$(P)),programs)
+	@[ -n "$(P)" ] || { echo "tenure: name a crate, as in make t P=cell" >&2; exit 1; }
+	$(CARGO) nextest run $(SHARED) -p $(patsubst tenure-tenure,tenure,tenure-$(P)) --tests $(F)
 
-# Builds tenured as `test-rust` does, with the features that the dependencies of tests turn on. So
-# nothing is built twice.
-programs: $(ROCKSDB_LIB_DIR)/librocksdb.a
-	cargo test --release --locked --workspace --no-run
+# The tests of CI: every suite, at small counts.
+test: programs tools
+	$(MAKE) -o programs -o tools test-rust test-go
 
-test-rust: $(ROCKSDB_LIB_DIR)/librocksdb.a
-	cargo test --release --locked --workspace
+# Every suite at full counts, beside a real etcd and with the faults, on the programs of `make dist`.
+RELEASED = 99702b7
+test-release: dist programs tools $(CACHE)/released/$(RELEASED)/tenured
+	rm -rf $(CACHE)/shipped && mkdir $(CACHE)/shipped
+	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(CACHE)/shipped --strip-components 1
+	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) NEXTEST_PROFILE=full \
+	  $(MAKE) -o programs -o tools TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
+
+# The programs of a released commit, as its own `make dist` compiles them.
+$(CACHE)/released/%/tenured:
+	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $*
+	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE))
+	mkdir -p $(@D) && tar -x -f $(CACHE)/before/dist/tenure-*-linux-*.tar.gz -C $(@D) --strip-components 1
+
+programs: $(ROCKSDB)
+	$(CARGO) build --locked --workspace --bins --examples
+
+test-rust: programs needs-nextest
+	$(CARGO) nextest run --locked --workspace
+	$(CARGO) test --locked --workspace --doc
 
 # Tests in Go, with etcd's own clients and with Kubernetes.
 test-go: test-etcd test-apiserver test-operator
 
-test-etcd: programs etcd-tools
-	cd tests/etcd && go vet ./... && go test -count=1 -v -timeout 30m ./client ./dropin ./etcdctl ./history ./pages ./restore
+test-etcd: programs tools
+	cd tests/etcd && go test -count=1 -v -timeout 30m ./client ./dropin ./etcdctl ./history ./pages ./restore
 	cd tests/etcd && go test -count=1 -v -timeout 30m -parallel 2 -skip TestFault ./cluster
 
 # Runs cells of real processes under faults, records their histories and checks them. It takes
 # longer than the other tests. TENURE_FAULT_ROUNDS sets how often each fault is run.
 test-faults: programs tools
-	cd tests/etcd && go vet ./... && go test -count=1 -v -timeout 60m -parallel 1 ./cluster
+	cd tests/etcd && go test -count=1 -v -timeout 60m -parallel 1 ./cluster
 
 # Tests the unit of deploy/systemd in a container with its own systemd. It needs root, debootstrap
 # and systemd-nspawn, so `test` does not include it.
 test-systemd: needs-container build
-	./tests/systemd/run.sh $(TENURED) $(dir $(TENURED))tenurectl
+	./tests/systemd/run.sh $(RELEASE)/tenured $(RELEASE)/tenurectl
 
 # Installs the packages of the commit BEFORE in such a container, and upgrades them to this one's.
 BEFORE ?= HEAD~1
@@ -114,7 +142,7 @@ test-sources: programs tools
 	tests/etcd/restore/sources.sh
 
 test-apiserver: programs tools
-	cd tests/apiserver && go vet ./... && go test -count=1 -v -timeout 30m .
+	cd tests/apiserver && go test -count=1 -v -timeout 30m .
 
 # Runs the operator and the chart in a Kubernetes whose pods are processes. TENURE_HOSTED sets how
 # many of 50 Secrets start a kube-apiserver.
@@ -155,21 +183,21 @@ bench-smoke: build etcd
 	$(COMPARE) --rounds 1 --duration 0.7 --warm-up 0.3 --tenants 50 --large-keys 50000 --tail-revisions 20000 \
 	  --idle-tenants 1000 $(ARGS)
 
-COMPARE = $(CARGO_TARGET_DIR)/release/tenure-bench compare --tenured $(TENURED) --etcd $(TENURE_TOOLS)/etcd --dir target/bench \
+COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(TENURE_TOOLS)/etcd --dir target/bench \
   --document docs/benchmarks.md
 
 # Measures how long tenants of KEYS keys travel, and what others feel meanwhile.
 KEYS ?= 1000000
 bench-transfers: build tools
-	PATH=$(CARGO_TARGET_DIR)/release:$(abspath $(TENURE_TOOLS)):$$PATH benches/transfers.sh $(KEYS)
+	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/transfers.sh $(KEYS)
 
 # Measures what other processes do to the p99 of quiet clients on this machine.
 bench-controls: build
 	mkdir -p target/bench
-	PATH=$(CARGO_TARGET_DIR)/release:$$PATH python3 benches/controls.py target/bench
+	PATH=$(RELEASE):$$PATH python3 benches/controls.py target/bench
 
 # Runs each fuzz target for FUZZ_SECONDS, on nightly Rust, in a target directory of its own.
-fuzz: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-fuzz
+fuzz: $(ROCKSDB) needs-fuzz
 	@for target in authority certificate etcd_file key_decoding requests; do \
 	  mkdir -p $(CACHE)/fuzz-corpus/$$target; \
 	  PATH=$(CACHE)/cargo-fuzz/bin:$$PATH CARGO_TARGET_DIR=$(CACHE)/fuzz-target \
@@ -180,14 +208,14 @@ fuzz: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-fuzz
 # Runs the simulation with SEEDS seeds from FIRST on. SEEDS=0 has no end.
 FIRST ?= 1000
 SEEDS ?= 0
-sim: $(ROCKSDB_LIB_DIR)/librocksdb.a
-	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) cargo test --release --locked --workspace --lib sim::tests::no_seed
+sim: $(ROCKSDB)
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) cargo test --release --locked -p tenure-raft-server --lib sim::tests::no_seed
 
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
-# Checks the format and the lints of all code in Rust and Go, tests included, and the scripts
-# for packages.
-lint: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-go needs-linters
+# Checks the format and the lints of all code in Rust and Go, tests included, the scripts for
+# packages, the dependencies' licences and the API documentation.
+lint: $(ROCKSDB) needs-go needs-linters needs-deny
 	@cargo clippy --version >/dev/null 2>&1 && cargo fmt --version >/dev/null 2>&1 || rustup component add clippy rustfmt
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
@@ -195,21 +223,23 @@ lint: $(ROCKSDB_LIB_DIR)/librocksdb.a needs-go needs-linters
 	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
 	mypy --strict --cache-dir=/dev/null deploy/packaging benches/controls.py
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
-	cargo clippy --release --locked --workspace --all-targets -- -D warnings
+	cargo deny --locked check licenses bans sources
+	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --lib --no-deps
 
-$(ROCKSDB_LIB_DIR)/librocksdb.a: | needs
+$(ROCKSDB): | needs
 	./storage/rocksdb.sh $(@D)
 
 # Installs what the build needs beside Rust: a C++ compiler for RocksDB, libclang for its bindings,
-# and Perl for OpenSSL's build.
+# the system's OpenSSL, and Perl to compile that of the optimized programs.
 needs:
 	@command -v cargo >/dev/null || { echo "tenure: install Rust (rustup) first: cargo is not on the PATH" >&2; exit 1; }
-	@if ! command -v c++ >/dev/null || ! perl -MFindBin -e 1 2>/dev/null \
+	@if ! command -v c++ >/dev/null || ! perl -MFindBin -e 1 2>/dev/null || ! pkg-config --atleast-version 3 openssl \
 	    || ! ls /usr/lib/llvm-*/lib/libclang*.so* 2>/dev/null | grep -qv 'libclang-cpp' \
 	    || ! ls -d /usr/lib/llvm-*/lib/clang/*/include >/dev/null 2>&1; then \
-	  command -v apt-get >/dev/null || { echo "tenure: install g++, make, perl and libclang-dev" >&2; exit 1; }; \
+	  command -v apt-get >/dev/null || { echo "tenure: install g++, make, perl, pkg-config, libssl-dev and libclang-dev" >&2; exit 1; }; \
 	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
-	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq g++ make perl libclang-dev; \
+	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq g++ make perl pkg-config libssl-dev libclang-dev; \
 	fi
 
 needs-linters:
@@ -217,6 +247,12 @@ needs-linters:
 	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
 	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq shellcheck mypy; \
 	fi
+
+# Installs a subcommand of cargo. conda-forge has it compiled, which saves ten minutes.
+needs-nextest needs-deny: needs-%:
+	@command -v cargo-$* >/dev/null \
+	  || { command -v micromamba >/dev/null && micromamba create -q -y -p $(CACHE)/cargo-tools -c conda-forge cargo-nextest cargo-deny; } \
+	  || CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --root $(CACHE)/cargo-tools cargo-$*
 
 needs-container:
 	@command -v debootstrap >/dev/null && command -v systemd-nspawn >/dev/null \
