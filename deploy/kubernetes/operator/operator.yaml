@@ -86,7 +86,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator
-          image: "tenure:0.1.0"
+          image: "tenure:0.2.0"
           command: [tenure-operator]
           args:
             - --listen=0.0.0.0:8080
