@@ -50,6 +50,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+#[path = "../../admin/server/src/lib.rs"]
 mod admin;
 pub mod builder;
 mod config;

@@ -3,11 +3,15 @@
 mod access;
 mod backup;
 mod cell;
+#[path = "../transfer/clone.rs"]
 mod clone;
 mod credentials;
 pub(crate) mod exit;
+#[path = "../transfer/writer.rs"]
 mod history;
+#[path = "../transfer/import/mod.rs"]
 mod import;
+#[path = "../transfer/moves.rs"]
 mod moves;
 mod print;
 mod restore;

@@ -3,9 +3,13 @@
 //! A cell reads its own backup. With `--backup` the commands read the store themselves, which needs
 //! no cell (`source.rs`). [`restore`] brings tenants back, and `verify.rs` does so to compare them.
 
+#[path = "../../transfer/restore.rs"]
 pub(super) mod restore;
+#[path = "../../transfer/settings.rs"]
 mod settings;
+#[path = "../../transfer/backup.rs"]
 mod source;
+#[path = "../../transfer/verify.rs"]
 mod verify;
 
 use anyhow::{Context as _, bail};

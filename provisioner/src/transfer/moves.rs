@@ -12,6 +12,7 @@
 //! the new cell serves.
 
 mod drain;
+#[path = "history.rs"]
 mod source;
 
 use std::time::{Duration, Instant};
