@@ -118,7 +118,11 @@ page_backup() {
   cell; acme; next 4
   ETCD_LISTEN_PEER_URLS=http://$NET.5.1:2380 ETCD_LISTEN_CLIENT_URLS=http://$NET.5.1:2379 ETCD_ADVERTISE_CLIENT_URLS=http://$NET.5.1:2379 next
   await grep -qs 'ready to serve' etcd.log
-  tenurectl tenant delete acme --yes; next 2
+  tenurectl tenant delete acme --yes; next; tenurectl tenant get acme
+}
+
+page_cell-copy() {
+  cell; acme; next
   tenurectl cell init --out cell --add-members --member "learner=$NET.0.9"
   installed learner "$NET.0.9" "$(grep ^ETCD_ changed)"; systemctl start tenured; next
   for member in learner m1 m2 m3; do on "$member"; halt; done
