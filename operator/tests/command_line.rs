@@ -1,10 +1,10 @@
-//! The program without a cluster. `tests/apiserver/platform` has it in one, and needs this file:
-//! `cargo test` builds a program only for a crate with such tests.
+//! The program without a cluster. `tests/apiserver/platform` has it in one.
 
 use std::process::{Command, Output};
 
 fn run(arguments: &[&str]) -> Output {
-    let mut operator = Command::new(env!("CARGO_BIN_EXE_tenure-operator"));
+    let beside = std::env::var_os("TENURED").unwrap_or_else(|| env!("CARGO_BIN_EXE_tenure-operator").into());
+    let mut operator = Command::new(std::path::Path::new(&beside).with_file_name("tenure-operator"));
     operator.args(arguments).env_clear().env("KUBECONFIG", "/nonexistent").output().expect("cargo has built it")
 }
 

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use tenure_provisioner::output::{self, Format};
 
 fn tenurectl(dir: &std::path::Path, arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_tenurectl"))
+    let beside = std::env::var_os("TENURED").unwrap_or_else(|| env!("CARGO_BIN_EXE_tenurectl").into());
+    Command::new(std::path::Path::new(&beside).with_file_name("tenurectl"))
         .args(arguments)
         .current_dir(dir)
         .env("TENURECTL_CONFIG", dir.join("cells.json"))

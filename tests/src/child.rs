@@ -26,11 +26,24 @@ static STARTER: LazyLock<Mutex<Sender<Order>>> = LazyLock::new(|| {
     Mutex::new(sender)
 });
 
-/// A program of the workspace. Cargo puts programs beside the directory of the tests.
+/// A program of the workspace. It lies beside the program that the variable TENURED names, or else
+/// in cargo's directory.
 pub fn program(name: &str) -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let program = test.ancestors().nth(2).unwrap().join(name);
-    assert!(program.exists(), "{} is missing: test the whole workspace, as `make test` does", program.display());
+    existing(std::env::var_os("TENURED").map_or_else(|| built(name), |path| PathBuf::from(path).with_file_name(name)))
+}
+
+/// An example of the workspace. It is always cargo's, because no package ships examples.
+pub fn example(name: &str) -> PathBuf {
+    existing(built("examples").join(name))
+}
+
+/// Cargo puts programs beside the directory of the tests.
+fn built(name: &str) -> PathBuf {
+    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join(name)
+}
+
+fn existing(program: PathBuf) -> PathBuf {
+    assert!(program.exists(), "{} is missing: run `make programs`", program.display());
     program
 }
 

@@ -132,12 +132,18 @@ impl Member {
         self.arguments.extend(flags.iter().map(ToString::to_string));
     }
 
-    /// Reads one of the member's metrics, by name and labels.
-    pub fn metric(&self, name: &str) -> f64 {
+    /// Reads all of the member's metrics.
+    pub fn metrics(&self) -> String {
         let mut stream = TcpStream::connect(self.client).unwrap();
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
+        answer
+    }
+
+    /// Reads one of the member's metrics, by name and labels.
+    pub fn metric(&self, name: &str) -> f64 {
+        let answer = self.metrics();
         let value = answer.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
         value.unwrap_or_else(|| panic!("no {name} in {answer}"))
     }

@@ -30,7 +30,7 @@ journalctl -u tenured --no-pager -o cat | grep -q '"msg":"stopped"' || failed "i
 echo "stopped in good order"
 
 # Starts a service that ends with this status. A member that its cell has removed ends with 3
-# (tests/tests/deploy.rs). After any other failure systemd starts the service again.
+# (tests/tests/all/deploy.rs). After any other failure systemd starts the service again.
 end_with() {
   mkdir -p /run/systemd/system/tenured.service.d
   printf '[Service]\nExecStart=\nExecStart=/bin/sh -c "exit %s"\n' "$1" > /run/systemd/system/tenured.service.d/end.conf

@@ -1,11 +1,6 @@
 //! The admin API as operators use it: they create, change and delete tenants. Clients that are no
 //! longer accepted lose their connections.
 
-#![allow(clippy::unwrap_used)]
-
-mod client;
-mod scene;
-
 use std::time::{Duration, SystemTime};
 
 use prost::Message as _;
@@ -17,8 +12,8 @@ use tenure_etcd_shim::proto::etcdserverpb::RangeRequest;
 use tenure_etcd_shim::wire::RangeResponse;
 use tonic::Code;
 
-use client::{Authority, connect, put};
-use scene::{Scene, closed};
+use crate::client::{self, Authority, connect, put};
+use crate::scene::{Scene, closed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tenants_come_change_and_go() {

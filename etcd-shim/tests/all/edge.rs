@@ -1,10 +1,6 @@
 //! Connections to a served store: which protocol they speak, which tenant they belong to, and how
 //! long they may last.
 
-#![allow(clippy::unwrap_used)]
-
-mod client;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -25,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use client::{Authority, Identity, connect, put, unary, write};
+use crate::client::{Authority, Identity, connect, put, unary, write};
 
 /// Serves a store with one TLS listener and a tenant `acme`.
 async fn serve_tls(dir: &Path, server: &Authority, clients: Option<&Authority>) -> Tenure {

@@ -1,6 +1,5 @@
 //! The command line of `tenured`: what it takes, as etcd does, and what it says of a mistake.
 
-#![allow(clippy::unwrap_used)]
 #![expect(deprecated, reason = "the old view of the command line has each setting in a field of its own")]
 
 use std::time::Duration;

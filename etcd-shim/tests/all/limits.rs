@@ -2,11 +2,6 @@
 //! tenant is served. They are reported in etcd's words, affect no other tenant, and end when the
 //! operator lifts them. The limit on bytes sent per second is tested in `admin.rs`.
 
-#![allow(clippy::unwrap_used)]
-
-mod client;
-mod scene;
-
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::time::Duration;
@@ -33,8 +28,8 @@ use tonic::codec::CompressionEncoding;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
-use client::{Identity, Secured};
-use scene::{Scene, closed};
+use crate::client::{Identity, Secured};
+use crate::scene::{Scene, closed};
 
 const TOO_MANY: (Code, &str) = (Code::ResourceExhausted, "etcdserver: too many requests");
 const NO_SPACE: (Code, &str) = (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");

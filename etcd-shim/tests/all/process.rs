@@ -1,8 +1,6 @@
 //! `tenured` as a process: its output, its refusals, its end, and the separation of tenants over
 //! HTTP.
 
-#![allow(clippy::unwrap_used)]
-
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt as _;
@@ -14,6 +12,11 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 
 /// Time that running requests get after a signal. etcd's own.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The program that the variable TENURED names, or else cargo's.
+fn tenured() -> Command {
+    Command::new(std::env::var_os("TENURED").unwrap_or_else(|| env!("CARGO_BIN_EXE_tenured").into()))
+}
 
 struct Server {
     child: Child,
@@ -33,7 +36,7 @@ impl Server {
 
     fn start_with(flags: &[String], variables: &[(&str, &str)]) -> Server {
         let data = tempfile::tempdir().unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_tenured"));
+        let mut command = tenured();
         command.arg("--data-dir").arg(data.path().join("d")).args(["-listen-client-urls=http://127.0.0.1:0"]);
         command.args(flags).envs(variables.iter().copied());
         // The system kills the server when the thread of its test ends, also if the test itself was
@@ -168,8 +171,7 @@ fn what_is_wrong_is_one_line_and_exit_1() {
         &["--discovery-srv=example"],
         &["--election-timeout=1"],
     ] {
-        let output =
-            Command::new(env!("CARGO_BIN_EXE_tenured")).args(arguments).current_dir(scratch.path()).output().unwrap();
+        let output = tenured().args(arguments).current_dir(scratch.path()).output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{arguments:?}");
         assert_eq!(String::from_utf8_lossy(&output.stderr).lines().count(), 1, "{arguments:?}");
     }
@@ -177,7 +179,7 @@ fn what_is_wrong_is_one_line_and_exit_1() {
 
 #[test]
 fn version_is_printed_as_etcd_prints_it() {
-    let output = Command::new(env!("CARGO_BIN_EXE_tenured")).arg("--version").output().unwrap();
+    let output = tenured().arg("--version").output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(printed.starts_with("etcd Version: 3."), "{printed}");
 }

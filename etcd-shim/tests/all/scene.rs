@@ -17,6 +17,9 @@ use tenure_etcd_shim::issuer::IssuerFiles;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
+use tracing::subscriber::{DefaultGuard, set_default, set_global_default};
+use tracing_subscriber::layer::{Layer, SubscriberExt as _};
+use tracing_subscriber::{Registry, registry};
 
 use crate::client::{Authority, Identity, Secured, connect, put, write};
 
@@ -114,4 +117,12 @@ impl Scene {
 pub(crate) async fn closed(mut stream: Secured) {
     let mut rest = Vec::new();
     let _ = stream.read_to_end(&mut rest).await;
+}
+
+/// Hands the log lines of this thread to `layer`.
+pub(crate) fn capture_log(layer: impl Layer<Registry> + Send + Sync) -> DefaultGuard {
+    // `tracing` switches a line off for all threads if the first thread to reach it has no
+    // subscriber. Under `cargo test` that may be another test's thread.
+    let _ = set_global_default(registry());
+    set_default(registry().with(layer))
 }

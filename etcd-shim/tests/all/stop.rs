@@ -1,8 +1,6 @@
 //! The end of a served store: running requests may finish, endless ones are cut, and no
 //! acknowledged write is lost.
 
-#![allow(clippy::unwrap_used)]
-
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! The reasons for which members cannot reach each other. Both sides log the reason, once, and both
 //! blame the same certificate.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
@@ -18,7 +16,7 @@ use tenure_raft_server::transport::peers::{PeerIdentity, PeerStats, PeerTls, Pee
 use tokio::net::TcpListener;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::DefaultGuard;
-use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
+use tracing_subscriber::layer::{Context, Layer};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -142,7 +140,7 @@ impl<S: tracing::Subscriber> Layer<S> for Log {
 impl Log {
     fn begin() -> (Self, DefaultGuard) {
         let log = Log::default();
-        let guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(log.clone()));
+        let guard = crate::scene::capture_log(log.clone());
         (log, guard)
     }
 

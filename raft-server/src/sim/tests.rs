@@ -14,8 +14,10 @@ use super::world::FAR_ROUND_TRIP;
 use super::{Bug, Run, Violation, World, run};
 use crate::event::MembersChange;
 
-/// Seeds of `make test`. `TENURE_SIM_SEEDS` overrides it; 0 means without end.
-const SEEDS: u64 = 2_000;
+/// Seeds of `make test`, and of `make test-release`, which sets `TENURE_FULL`. `TENURE_SIM_SEEDS`
+/// overrides both; 0 means without end.
+const SEEDS: u64 = 200;
+const SEEDS_FULL: u64 = 2_000;
 
 /// Seeds that found a mistake which no other test covers, with a description. A seed stands for its
 /// run only while the scheduler draws in the same way. A change of the scheduler removes the
@@ -40,7 +42,8 @@ fn number(variable: &str) -> Option<u64> {
 #[test]
 fn no_seed_breaks_a_promise() {
     let first = number("TENURE_SIM_FIRST").unwrap_or(0);
-    let last = match number("TENURE_SIM_SEEDS").unwrap_or(SEEDS) {
+    let seeds = if number("TENURE_FULL") == Some(1) { SEEDS_FULL } else { SEEDS };
+    let last = match number("TENURE_SIM_SEEDS").unwrap_or(seeds) {
         0 => u64::MAX,
         seeds => first + seeds,
     };

@@ -4,7 +4,7 @@
 //! tenant that looks right may still hash differently, lose a lease's key, or break at its next
 //! compaction.
 
-#![allow(clippy::unwrap_used, clippy::cast_possible_truncation)]
+#![allow(clippy::cast_possible_truncation)]
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

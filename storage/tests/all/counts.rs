@@ -6,8 +6,6 @@
 //! A count that is off by one makes a kube-apiserver's list end too early or never, and no other
 //! test would show it.
 
-#![allow(clippy::unwrap_used)]
-
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -116,7 +114,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(crate::size::small_or_full(16, 64)))]
     #[test]
     fn counts_follow_the_writes(steps in prop::collection::vec(step(), 1..150)) {
         let mut machine = Machine::new();

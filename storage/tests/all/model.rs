@@ -6,7 +6,7 @@
 //! of the model.
 
 #![cfg(feature = "rocksdb")]
-#![allow(clippy::unwrap_used, clippy::cast_possible_truncation)]
+#![allow(clippy::cast_possible_truncation)]
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -21,6 +21,8 @@ use tenure_storage::{
     NoObserver, Outcome, PutRequest, RangeRequest, ReadError, Refusal, Reply, RocksEngine, RocksOptions, Rules,
     StateMachine, TenantCommand, TenantId, TxnOp, TxnRequest,
 };
+
+use crate::size::small_or_full;
 
 type Engine = Mirror<RocksEngine, MemoryEngine>;
 
@@ -348,7 +350,7 @@ fn put(key: &[u8], value: &[u8], lease: i64) -> PutRequest {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(small_or_full(32, 256)))]
 
     #[test]
     fn the_store_is_the_model(steps in prop::collection::vec(step(), 1..60)) {

@@ -7,7 +7,6 @@
 //! than it got earlier.
 
 #![cfg(feature = "rocksdb")]
-#![allow(clippy::unwrap_used)]
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,12 +19,11 @@ use tenure_storage::{
     RocksOptions, StateMachine, TenantCommand, TenantId, TenantReader,
 };
 
+use crate::size::small_or_full;
+
 /// Number of keys, which are written in turn. Revision `r` puts key `r % KEYS` with `r` as its
 /// value, and sometimes deletes it instead.
 const KEYS: i64 = 3;
-
-/// Number of revisions written.
-const REVISIONS: i64 = 30_000;
 
 /// Number of revisions applied in one batch, and number of the newest ones that a compaction keeps.
 const ROUND: i64 = 10;
@@ -105,7 +103,7 @@ fn one_key_is_read_as_of_the_revision_that_is_told() {
             });
         }
         let entry = |command| Envelope::new(tenant, 1, command).encode();
-        let mut revision = 1;
+        let (mut revision, revisions) = (1, small_or_full(5_000, 30_000));
         for index in 2.. {
             // A lagging member applies such batches: writes, a compaction and its reclaim together.
             let mut commands: Vec<Bytes> = (revision + 1..=revision + ROUND).map(|at| entry(write(at))).collect();
@@ -115,7 +113,7 @@ fn one_key_is_read_as_of_the_revision_that_is_told() {
             let outcomes = machine.apply(vec![(index, commands)]).unwrap().remove(0);
             // The delete of a missing key would take no revision.
             assert_eq!(outcomes.last().unwrap().revision, revision);
-            if revision >= REVISIONS {
+            if revision >= revisions {
                 break;
             }
         }

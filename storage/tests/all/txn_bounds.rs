@@ -5,8 +5,6 @@
 //! kilobytes that names a large key space often enough would take gigabytes there, and again at
 //! every replay.
 
-#![allow(clippy::unwrap_used)]
-
 use std::sync::Arc;
 
 use bytes::Bytes;

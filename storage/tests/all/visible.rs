@@ -4,8 +4,6 @@
 //! not find the lease alive. And a connection that looks for its tenant while that is replaced must
 //! not find none.
 
-#![allow(clippy::unwrap_used)]
-
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;

@@ -1,8 +1,6 @@
 //! Errors that a member returns to an administrator, and the advice that `tenurectl` gives for
 //! them. The two crates share nothing but the texts.
 
-#![allow(clippy::unwrap_used)]
-
 use tenure_etcd_shim::cell_error::CellError;
 use tenure_etcd_shim::issuer::IssueError;
 use tenure_etcd_shim::storage::Refusal;

@@ -5,8 +5,6 @@
 //! Why: the simulation knows every order of events, but no process, no disk and no network. Here
 //! they are real.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

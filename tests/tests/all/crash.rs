@@ -9,7 +9,7 @@
 //! that it should find after a crash is known exactly, except for the one request without a
 //! response. That one has happened as a whole, or not at all.
 
-#![allow(clippy::unwrap_used, clippy::cast_possible_truncation)]
+#![allow(clippy::cast_possible_truncation)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-const KILLS: usize = 50;
+const KILLS_MAX: usize = 50;
 const WRITERS: usize = 8;
 
 /// Pairs of keys of one writer. There are few, so that keys move from lease to lease.
@@ -405,7 +405,11 @@ async fn nothing_acknowledged_is_lost() {
     let mut writers: Vec<Writer> = (0..WRITERS).map(Writer::new).collect();
     let (mut compacted, mut revision_before) = (0, 1);
     let mut server = start();
-    for round in 0..KILLS {
+    let unanswered = |writers: &[Writer]| [0, 1].map(|way| writers.iter().map(|of| of.unanswered[way]).sum::<usize>());
+    for round in 0..KILLS_MAX {
+        if round >= tenure_tests::small_or_full(5, KILLS_MAX) && !unanswered(&writers).contains(&0) {
+            break;
+        }
         // The amount of work before the kill differs from round to round. The scheduler adds its
         // own chance.
         let acknowledged_min = 1 + (round * 37) % 400;
@@ -429,8 +433,7 @@ async fn nothing_acknowledged_is_lost() {
         revision_before = revision;
     }
     let leases: usize = writers.iter().map(|writer| writer.sure.leases.len()).sum();
-    let unanswered = |way: usize| writers.iter().map(|writer| writer.unanswered[way]).sum::<usize>();
-    let (happened, not) = (unanswered(0), unanswered(1));
+    let [happened, not] = unanswered(&writers);
     eprintln!(
         "{revision_before} revisions, compacted at {compacted}, {leases} leases left; {happened} unanswered requests had happened, {not} had not"
     );

@@ -5,7 +5,6 @@
 //! server. A cell with a renamed flag does not start. So this test parses the flags as `tenured`
 //! does.
 
-#![allow(clippy::unwrap_used)]
 #![expect(deprecated, reason = "the old view of the command line has each setting in a field of its own")]
 
 use std::collections::BTreeSet;
@@ -289,8 +288,7 @@ async fn a_removed_member_is_not_started_again() {
     };
     tokio::time::timeout(std::time::Duration::from_secs(300), removed).await.unwrap();
     let third = &cluster.members[2];
-    let test = std::env::current_exe().unwrap();
-    let ended = std::process::Command::new(test.ancestors().nth(2).unwrap().join("tenured"))
+    let ended = std::process::Command::new(tenure_tests::child::program("tenured"))
         .arg("--data-dir")
         .arg(&third.data_dir)
         .arg(format!("--listen-peer-urls={}", third.peer_url))

@@ -1,8 +1,6 @@
 //! Which members of a cell are up, and which may join it, where the majority is at stake. The tests
 //! see what an operator sees, on real processes.
 
-#![allow(clippy::unwrap_used)]
-
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;

@@ -4,8 +4,6 @@
 //! Why: everything behind a broken entry is out of reach. A member that took the broken entry for
 //! the end of its log would forget writes and votes. A cell of one member would lose them silently.
 
-#![allow(clippy::unwrap_used)]
-
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 

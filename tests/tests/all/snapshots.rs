@@ -4,8 +4,6 @@
 //! Why: a copy is many files, which come one after the other. It replaces a state that was whole.
 //! An incomplete copy must never be served, and never be in the way of the next one.
 
-#![allow(clippy::unwrap_used)]
-
 use std::path::Path;
 use std::time::Instant;
 

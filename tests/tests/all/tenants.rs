@@ -6,8 +6,6 @@
 //! one member after another is killed. Then all members must report the same, and all that was
 //! acknowledged.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;

@@ -1,8 +1,6 @@
 //! `tenurectl` as an operator uses it, on real servers. It finds a single one on this machine
 //! without a flag, and manages a fleet of two cells.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

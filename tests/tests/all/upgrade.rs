@@ -6,8 +6,6 @@
 //! known versions are read, all of them together. `tests/fixtures/make.sh` makes such a directory
 //! and says what is in it.
 
-#![allow(clippy::unwrap_used)]
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

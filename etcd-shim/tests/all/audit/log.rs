@@ -14,10 +14,10 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::DefaultGuard;
-use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
+use tracing_subscriber::layer::{Context, Layer};
 
+use super::office::{Office, SERVICE, answer_of, history, methods, send, send_head, signing_request};
 use crate::client;
-use crate::office::{Office, SERVICE, answer_of, history, methods, send, send_head, signing_request};
 
 /// The fields of a line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl<S: tracing::Subscriber> Layer<S> for AuditLog {
 impl AuditLog {
     fn begin() -> (Self, DefaultGuard) {
         let log = AuditLog::default();
-        let guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(log.clone()));
+        let guard = crate::scene::capture_log(log.clone());
         (log, guard)
     }
 

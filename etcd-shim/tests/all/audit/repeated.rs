@@ -11,8 +11,8 @@ use tenure_admin_api::v1::{self as api, State};
 use tenure_etcd_shim::storage::{HistoryEnd, Profile};
 use tonic::Code;
 
+use super::office::{Office, SERVICE, history, methods, signing_request};
 use crate::client::{Identity, connect, put};
-use crate::office::{Office, SERVICE, history, methods, signing_request};
 
 /// The expected response of a repeated call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-use crate::scene::{ENGINE_BYTES, MIB, PUT, RANGE, RECEIVE_BYTES_MAX, Scene, put, settled, soon};
+use super::scene::{ENGINE_BYTES, MIB, PUT, RANGE, RECEIVE_BYTES_MAX, Scene, put, settled, soon};
 
 /// Sends bytes on a connection of their own and reads until the server ends it.
 async fn answer_to(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {

@@ -7,8 +7,8 @@ use tenure_tests::client::{Connection, DEFAULT_WINDOW_BYTES, framed};
 use tenure_tests::server::Server;
 use tonic::Code;
 
-use crate::scene::{MIB, RANGE, Scene, everything, soon};
-use crate::unread::fill;
+use super::scene::{MIB, RANGE, Scene, everything, soon};
+use super::unread::fill;
 
 const MEMORY_BYTES: u64 = 1_200 * MIB;
 

@@ -5,8 +5,6 @@
 //! `globex` a well-behaved client writes and reads all the time, on a connection of its own. None
 //! of its requests may fail.
 
-#![allow(clippy::unwrap_used)]
-
 mod connections;
 mod little_memory;
 mod requests;

@@ -8,7 +8,7 @@ use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::client::{Connection, frame_header, framed, grpc_request};
 use tonic::{Code, Status};
 
-use crate::scene::{DELETE_RANGE, ENGINE_BYTES, PUT, RANGE, RECEIVE_BYTES_MAX, Scene, TXN, WATCH, put, range};
+use super::scene::{DELETE_RANGE, ENGINE_BYTES, PUT, RANGE, RECEIVE_BYTES_MAX, Scene, TXN, WATCH, put, range};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_requests_have_etcds_answer() {

@@ -9,7 +9,7 @@ use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::{Call, Connection, DEFAULT_WINDOW_BYTES, framed};
 use tonic::Code;
 
-use crate::scene::{ENGINE_BYTES, MIB, PUT, RANGE, Scene, TXN, WATCH, everything, put, range, soon};
+use super::scene::{ENGINE_BYTES, MIB, PUT, RANGE, Scene, TXN, WATCH, everything, put, range, soon};
 
 /// Fills `acme` with this many values of 512 KiB.
 pub(crate) async fn fill(acme: &Connection, values: usize) {

@@ -10,8 +10,8 @@ use tenure_etcd_shim::wire::WatchResponse;
 use tenure_tests::client::{Call, Connection, DEFAULT_WINDOW_BYTES};
 use tokio::task::JoinSet;
 
-use crate::scene::{DELETE_RANGE, ENGINE_BYTES, MIB, PUT, Scene, WATCH, create, put, settled, soon};
-use crate::unread::{fill, unread};
+use super::scene::{DELETE_RANGE, ENGINE_BYTES, MIB, PUT, Scene, WATCH, create, put, settled, soon};
+use super::unread::{fill, unread};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hundred_thousand_watches_on_one_connection() {

@@ -6,7 +6,7 @@ use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::{Cluster, Member, Told};
 
-use crate::requests::{PATIENCE, add_learner, ask, get, id_of, members, promote, put};
+use super::requests::{PATIENCE, add_learner, ask, get, id_of, members, promote, put};
 
 // Flags, variables and a configuration file describe a member equally well.
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::cluster::Cluster;
 
-use crate::requests::{PATIENCE, ask, get, put};
+use super::requests::{PATIENCE, ask, get, put};
 
 /// Creates a CA and a certificate for members, and returns the files.
 fn certificates(dir: &Path, name: &str) -> [PathBuf; 3] {

@@ -6,7 +6,7 @@ use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::{Cluster, Member};
 
-use crate::requests::{add_learner, ask, get, members, promote, put};
+use super::requests::{add_learner, ask, get, members, promote, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_majority_is_recovered_by_force() {

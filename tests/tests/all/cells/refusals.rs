@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tenure_tests::cluster::{Cluster, Member};
 
-use crate::requests::{get, put};
+use super::requests::{get, put};
 
 // Each flag and each directory that does not fit is tried alone, so that the one line of the
 // refusal tells which it was. A refusal changes no data and creates none.

@@ -9,7 +9,7 @@ use tenure_tests::client::{Connection, framed};
 use tenure_tests::cluster::{Cluster, Ended};
 use tonic::Code;
 
-use crate::requests::{ask, get, members, put};
+use super::requests::{ask, get, members, put};
 
 // After the removal of a member an operator may stop another one at once. The members that are left
 // must still have a quorum.

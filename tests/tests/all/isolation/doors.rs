@@ -20,7 +20,7 @@ use tenure_etcd_shim::issuer::IssuerFiles;
 use tenure_etcd_shim::tls::files::{PeerTlsFiles, TlsFiles};
 use tonic::transport::Channel;
 
-use crate::PATIENCE;
+use super::PATIENCE;
 
 /// The doors over TCP, in the order of the member's addresses, and then those that share one.
 const DOORS: [&str; 9] =

@@ -17,8 +17,6 @@
 //!
 //! docs/ARCHITECTURE.md lists what a tenant can see of its cell.
 
-#![allow(clippy::unwrap_used)]
-
 mod attempts;
 mod definitions;
 mod doors;
@@ -42,9 +40,9 @@ use tenure_tests::admin;
 use tenure_tests::client::{Call, Connection, framed, grpc_request};
 use tonic::Code;
 
-use crate::attempts::{EVERYTHING, Known, LEASE, SECRET, WATCH, bytes, everything, hidden, shared};
-use crate::definitions::{carried, fields, filled, methods};
-use crate::world::{Cell, ask, ask_gateway, cluster_ids, contains_secret, http, lease_left, put, state_of, unary};
+use self::attempts::{EVERYTHING, Known, LEASE, SECRET, WATCH, bytes, everything, hidden, shared};
+use self::definitions::{carried, fields, filled, methods};
+use self::world::{Cell, ask, ask_gateway, cluster_ids, contains_secret, http, lease_left, put, state_of, unary};
 
 /// Upper limit of a wait that should have ended long ago. It judges no performance.
 const PATIENCE: Duration = Duration::from_secs(300);

@@ -20,7 +20,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::{Code, Status};
 
-use crate::attempts::{EVERYTHING, Known, LEASE, SECRET, bytes, hidden, range, shared, value};
+use super::attempts::{EVERYTHING, Known, LEASE, SECRET, bytes, hidden, range, shared, value};
 
 /// Number of keys that only `acme` has.
 const HIDDEN: usize = 20;

@@ -1,4 +1,4 @@
-//! Command lines, variables and configuration files of `tenured`, and command lines of `tenurectl`.
+//! Command lines of the programs, and variables and configuration files of `tenured`.
 
 #![allow(deprecated, reason = "programs use these names")]
 
@@ -9,7 +9,7 @@ use std::process::Command;
 use tenure_etcd_shim::flags::{Flags, Parsed, parse};
 use tenure_tests::child::program;
 
-fn fixture(name: &str) -> PathBuf {
+pub(super) fn fixture(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fixtures/released").join(name)
 }
 
@@ -80,17 +80,21 @@ fn tenured_still_takes_what_has_no_effect() {
 #[test]
 fn tenurectl_has_every_command_and_flag() {
     let list = std::fs::read_to_string(fixture("tenurectl-commands")).unwrap();
-    let mut everywhere = "";
+    let lines = list.lines().filter(|line| !line.starts_with('#')).map(|line| line.split_once(':').unwrap());
+    let (everywhere, commands): (Vec<_>, Vec<_>) = lines.partition(|(command, _)| *command == "*");
+    let everywhere: String = everywhere.into_iter().map(|(_, words)| words).collect();
     let mut missing = Vec::new();
-    for line in list.lines().filter(|line| !line.starts_with('#')) {
-        let (command, words) = line.split_once(':').unwrap();
-        if command == "*" {
-            everywhere = words;
-            continue;
-        }
+    for (command, words) in commands {
         let help = help("tenurectl", command.trim_start_matches("(none)"));
         let words = everywhere.split_whitespace().chain(words.split_whitespace());
         missing.extend(words.filter(|word| !help.contains(*word)).map(|word| format!("{command} {word}")));
     }
     assert_eq!(missing, [""; 0]);
+}
+
+#[test]
+fn the_operator_has_every_flag() {
+    let help = help("tenure-operator", "");
+    let flags = ["--namespace", "--resync-seconds", "--lease-seconds", "--listen", "--print-crds", "--version"];
+    assert_eq!(flags.into_iter().filter(|flag| !help.contains(*flag)).collect::<Vec<_>>(), [""; 0]);
 }

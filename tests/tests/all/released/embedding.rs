@@ -1,12 +1,21 @@
-//! Programs that use the crate `tenure-etcd-shim`.
+//! Programs that use the libraries.
 
 use std::process::Command;
 
-use tenure_tests::child::program;
+use tenure_tests::child::example;
 
 #[test]
 fn an_embedders_program_still_runs() {
-    let example = program("examples/released_embed");
+    runs("released_embed");
+}
+
+#[test]
+fn the_embedding_example_runs() {
+    runs("embed");
+}
+
+fn runs(name: &str) {
+    let example = example(name);
     let scratch = tempfile::tempdir().unwrap();
     let output = Command::new(example).arg(scratch.path().join("data")).current_dir(scratch.path()).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -21,37 +30,18 @@ mod names {
 
     use tenure_etcd_shim::Tenure;
     use tenure_etcd_shim::auto_compaction::AutoCompaction;
-    use tenure_etcd_shim::builder::{ADMIN_SOCKET, Builder, StartError};
-    use tenure_etcd_shim::cell::{
-        Cell, CellConfig, Claim, ClusterState, CreateTenantError, DEFAULT_TENANT, Granted, InitialCluster,
-        InvalidTenantName, MemberNames, OpenError, Opening, QUOTA_BYTES_DEFAULT, Tenant, check_tenant_name,
-    };
-    use tenure_etcd_shim::cell_error::{CellError, MembershipError};
-    use tenure_etcd_shim::client::{
-        Client, ClientError, DeleteResult, KeyValue, OpResult, PutResult, RangeResult, TxnResult, WatchError,
-        WatchEvent, WatchOptions, Watcher,
-    };
-    use tenure_etcd_shim::flags::{FlagError, Flags, Parsed, TlsFiles, parse, usage};
+    use tenure_etcd_shim::builder::Builder;
+    use tenure_etcd_shim::cell::{ClusterState, InitialCluster};
+    use tenure_etcd_shim::flags::TlsFiles;
     use tenure_etcd_shim::http_endpoints::HttpAccess;
-    use tenure_etcd_shim::issuer::{IssueError, Issued, IssuerFiles, Subject, TTL_DEFAULT, TTL_MAX};
+    use tenure_etcd_shim::issuer::IssuerFiles;
     use tenure_etcd_shim::listen::ConnectionLimits;
-    use tenure_etcd_shim::logging::{LogFormat, LogOutput, LogSettings, start};
-    use tenure_etcd_shim::logins::{BCRYPT_COST_DEFAULT, TOKEN_TTL_DEFAULT, Users};
-    use tenure_etcd_shim::priority::{SERVING, step_back};
-    use tenure_etcd_shim::service::{ETCD_VERSION, Limits, MAX_REQUEST_BYTES, MAX_TXN_OPS};
-    use tenure_etcd_shim::service_manager::{READY, STOPPING, tell};
-    use tenure_etcd_shim::serving::{ServingThreads, ServingWatch};
-    use tenure_etcd_shim::storage::{KeyRange, Store};
-    use tenure_etcd_shim::tls::{MemberTls, PeerTlsFiles};
-    use tenure_etcd_shim::tls_protocol::{TlsProtocol, TlsProtocolError};
-    // Tests, benches and fuzz targets use these.
-    use tenure_etcd_shim::check::{CheckError, TxnPath, txn_path};
-    use tenure_etcd_shim::codec::{WireCodec, WireDecoder, WireEncoder};
-    use tenure_etcd_shim::convert::{from_proto, to_proto};
-    use tenure_etcd_shim::gateway::PATHS;
-    use tenure_etcd_shim::proto::{authpb, etcdserverpb, grpc::health::v1, leasepb, mvccpb, v3electionpb, v3lockpb};
-    use tenure_etcd_shim::server::{Router, SERVICES};
-    use tenure_etcd_shim::wire::{KvRope, RangeResponse, WatchResponse, encode_events};
+    use tenure_etcd_shim::logins::Users;
+    use tenure_etcd_shim::service::Limits;
+    use tenure_etcd_shim::tls::PeerTlsFiles;
+    use tenure_etcd_shim::tls_protocol::TlsProtocol;
+
+    include!("../../../fixtures/released/paths.rs");
 
     /// Every setter of the builder, with the types that it accepts.
     fn every_setter(issuer: IssuerFiles) -> Builder {

@@ -1,0 +1,12 @@
+//! Tests of the store through its public names. They are one program, because each program takes
+//! seconds to link.
+
+#![allow(clippy::unwrap_used, reason = "a test ends where something is not as it should be")]
+
+mod arrivals;
+mod counts;
+mod model;
+mod point_reads;
+mod size;
+mod txn_bounds;
+mod visible;
