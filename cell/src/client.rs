@@ -15,6 +15,10 @@
 //! A [`Watcher`] that is not polled costs no more than its queue, as a slow network client does. It
 //! lags, and reads history later. Every call may be cancelled by dropping its future. A write that
 //! was under way may still take effect then.
+//!
+//! The crate `tenure` wraps the client and exports the results.
+
+#![deny(missing_docs)]
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -46,6 +50,7 @@ pub enum ClientError {
     /// The request itself is invalid. Nothing was asked of the store.
     #[error(transparent)]
     Invalid(#[from] CheckError),
+    /// The cell did not carry out the request.
     #[error(transparent)]
     Cell(#[from] CellError),
     /// The store returned the reply to another kind of request, which is a bug in Tenure.
@@ -59,14 +64,16 @@ impl From<Fault> for ClientError {
     }
 }
 
-/// One stored version of a key. `key` and `value` share one buffer.
+/// A key with its value at one revision. `key` and `value` share one buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyValue {
+    /// The key.
     pub key: Bytes,
+    /// The value.
     pub value: Bytes,
     /// Revision of the put that created the key.
     pub create_revision: i64,
-    /// Revision of this stored version.
+    /// Revision of the change that wrote this value.
     pub mod_revision: i64,
     /// Number of puts since the key was created, including this one.
     pub version: i64,
@@ -97,6 +104,7 @@ fn decode_all(stored: &[Bytes]) -> Result<Vec<KeyValue>, Fault> {
 /// The result of a put.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutResult {
+    /// The revision of the put.
     pub revision: i64,
     /// The key before the put, if requested and if it existed.
     pub prev_kv: Option<KeyValue>,
@@ -107,6 +115,7 @@ pub struct PutResult {
 pub struct DeleteResult {
     /// The tenant's revision after the delete. It is unchanged if nothing was deleted.
     pub revision: i64,
+    /// Number of keys that were deleted.
     pub deleted: u64,
     /// The deleted keys in key order, if requested.
     pub prev_kvs: Vec<KeyValue>,
@@ -118,6 +127,7 @@ pub struct RangeResult {
     /// The tenant's revision at the moment of the read. A watch from the next revision misses
     /// nothing.
     pub revision: i64,
+    /// The keys, in key order unless the request set another.
     pub kvs: Vec<KeyValue>,
     /// True if the limit cut off some keys.
     pub more: bool,
@@ -128,6 +138,7 @@ pub struct RangeResult {
 /// The result of a txn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnResult {
+    /// The tenant's revision after the txn. It is unchanged if the txn wrote nothing.
     pub revision: i64,
     /// True if all compares held, so that the `success` list was executed.
     pub succeeded: bool,
@@ -138,10 +149,19 @@ pub struct TxnResult {
 /// The result of one operation of a txn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpResult {
+    /// The result of a read.
     Range(RangeResult),
+    /// The result of a put.
     Put(PutResult),
+    /// The result of a delete.
     Delete(DeleteResult),
-    Txn { succeeded: bool, results: Vec<OpResult> },
+    /// The result of a nested txn.
+    Txn {
+        /// True if all its compares held.
+        succeeded: bool,
+        /// One result for each operation that it executed.
+        results: Vec<OpResult>,
+    },
 }
 
 fn op_result(reply: TxnOpReply) -> Result<OpResult, Fault> {
@@ -170,34 +190,22 @@ pub struct Client {
 }
 
 impl Client {
+    /// Returns a client that acts as `tenant` does.
     pub fn new(tenant: Tenant) -> Self {
         Client { tenant }
     }
 
+    /// Returns the name of the tenant.
     pub fn tenant_name(&self) -> &str {
         self.tenant.name()
     }
 
     /// Writes one key without a lease. The write is durable on return.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<PutResult, ClientError> {
-        self.put_with(PutRequest {
-            key: key.into(),
-            value: value.into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        })
-        .await
+        self.put_with(PutRequest { key: key.into(), value: value.into(), ..PutRequest::new("", "") }).await
     }
 
     /// Writes one key, with every option.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn put_with(&self, request: PutRequest) -> Result<PutResult, ClientError> {
         check_put(&request)?;
         let Outcome { revision, result } = self.tenant.propose(Command::Put(request)).await?;
@@ -208,9 +216,6 @@ impl Client {
     }
 
     /// Returns the newest version of a key.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
         let found = self.range(RangeRequest::new(KeyRange::Single(key.into()))).await?;
         Ok(found.kvs.into_iter().next())
@@ -219,18 +224,12 @@ impl Client {
     /// Reads a range in a state that has every write acknowledged before the call. The whole result
     /// is in memory. For a large range set a limit, and continue after the last key at the revision
     /// of the first page.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResult, ClientError> {
         self.tenant.read_barrier().await?;
         self.range_local(request).await
     }
 
     /// Reads a range in the state that this member has, which may lag behind the other members.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn range_local(&self, request: RangeRequest) -> Result<RangeResult, ClientError> {
         check_key(request.range.start())?;
         let permit = self.tenant.permit(Need::Read(&request.range)).await?;
@@ -249,9 +248,6 @@ impl Client {
     }
 
     /// Deletes all keys in a range.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn delete(&self, request: DeleteRangeRequest) -> Result<DeleteResult, ClientError> {
         check_key(request.range.start())?;
         let Outcome { revision, result } = self.tenant.propose(Command::DeleteRange(request)).await?;
@@ -262,9 +258,6 @@ impl Client {
     }
 
     /// Evaluates the compares and executes one of the two lists, all in one revision.
-    ///
-    /// # Errors
-    /// [`ClientError`]; nothing was changed then.
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResult, ClientError> {
         check_txn(&request)?;
         let Outcome { revision, result } = self.tenant.propose(Command::Txn(request)).await?;
@@ -276,9 +269,6 @@ impl Client {
     }
 
     /// Drops history before `revision`. Its space is released in the background.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn compact(&self, revision: i64) -> Result<(), ClientError> {
         let outcome = self.tenant.propose(Command::Compact { revision }).await?;
         outcome.result.map(|_| ()).map_err(|refusal| CellError::from(refusal).into())
@@ -286,9 +276,6 @@ impl Client {
 
     /// Grants a lease. A TTL below the shortest allowed is raised to it; the result has the TTL in
     /// force.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn grant_lease(&self, ttl: Duration) -> Result<Granted, ClientError> {
         let ttl_seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
         if ttl_seconds > LEASE_TTL_SECONDS_MAX {
@@ -298,17 +285,11 @@ impl Client {
     }
 
     /// Gives a lease its full TTL again. Returns `false` if the lease does not exist any more.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn keep_alive(&self, id: LeaseId) -> Result<bool, ClientError> {
         Ok(self.tenant.renew_lease(id).await? > 0)
     }
 
     /// Ends a lease and deletes its keys, in one revision.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn revoke_lease(&self, id: LeaseId) -> Result<(), ClientError> {
         Ok(self.tenant.revoke_lease(id).await.map(drop)?)
     }
@@ -348,12 +329,15 @@ impl Client {
 /// The range and the options of a watch.
 #[derive(Clone, Debug)]
 pub struct WatchOptions {
+    /// The keys to watch.
     pub range: KeyRange,
     /// First revision wanted, inclusive. 0: the next one.
     pub start_revision: i64,
     /// Events have the key's previous version.
     pub prev_kv: bool,
+    /// Leaves out puts.
     pub no_put: bool,
+    /// Leaves out deletes.
     pub no_delete: bool,
 }
 
@@ -362,17 +346,34 @@ impl WatchOptions {
     pub fn new(range: KeyRange) -> Self {
         WatchOptions { range, start_revision: 0, prev_kv: false, no_put: false, no_delete: false }
     }
+
+    /// Begins with the first change after `revision`, such as the revision of a read.
+    #[must_use]
+    pub fn after(self, revision: i64) -> Self {
+        WatchOptions { start_revision: revision.saturating_add(1), ..self }
+    }
+}
+
+impl From<KeyRange> for WatchOptions {
+    fn from(range: KeyRange) -> Self {
+        WatchOptions::new(range)
+    }
 }
 
 /// Why a watch ended or did not begin.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WatchError {
+    /// The watch did not begin.
     #[error("the watch was refused: {0:?}")]
     Refused(CreateRefusal),
     /// History was compacted before the watcher had received it. Read the range again, and watch
     /// from there.
     #[error("required revision has been compacted; the oldest is {compact_revision}")]
-    Compacted { compact_revision: i64 },
+    Compacted {
+        /// The oldest revision that a watch can begin with.
+        compact_revision: i64,
+    },
+    /// The tenant was deleted, or this member cannot read its history.
     #[error(transparent)]
     Cell(#[from] CellError),
 }
@@ -380,8 +381,9 @@ pub enum WatchError {
 /// One change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchEvent {
+    /// Whether the key was put or deleted.
     pub kind: EventKind,
-    /// For a delete, only the key and the revision are set.
+    /// The key after the change. For a delete, only `key` and `mod_revision` are set.
     pub kv: KeyValue,
     /// The previous version, if requested and if the key existed.
     pub prev_kv: Option<KeyValue>,

@@ -1,4 +1,7 @@
 //! Values that cross the crate's boundary: ids, key ranges, requests and replies, events.
+//!
+//! The crate `tenure` exports the types that deny `missing_docs`, so their comments are written for
+//! a reader who knows no other crate.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,12 +14,13 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TenantId(pub u32);
 
-/// A lease id as clients use it: any int64 except 0.
+/// The id of a lease: any number except 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[deny(missing_docs)]
 pub struct LeaseId(pub i64);
 
 impl LeaseId {
-    /// "No lease", as in `KeyValue.lease`.
+    /// The lease of a key that has none.
     pub const NONE: LeaseId = LeaseId(0);
 }
 
@@ -40,20 +44,42 @@ pub struct Revision {
     pub sub: u32,
 }
 
-/// User keys that a request covers. The edge decodes the wire's spellings of `range_end` (`""`,
-/// `"\0"`), and nothing below it knows them. Keys are not empty, except when a reader explicitly
-/// starts at the beginning of the key space.
+/// The keys that a request covers. Keys are ordered by their bytes, and no key is empty.
+// The edge decodes the wire's spellings of `range_end` (`""`, `"\0"`), so nothing below it knows
+// them. Only a reader inside the server may start at the empty key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[deny(missing_docs)]
 pub enum KeyRange {
     /// Exactly this key.
     Single(Bytes),
     /// `start <= key < end`. Empty if `start >= end`.
-    HalfOpen { start: Bytes, end: Bytes },
-    /// Every key `>= start`.
+    HalfOpen {
+        /// The first key of the range.
+        start: Bytes,
+        /// The first key after the range.
+        end: Bytes,
+    },
+    /// This key and all after it.
     From(Bytes),
 }
 
 impl KeyRange {
+    /// Returns the range of one key.
+    pub fn key(key: impl AsRef<[u8]>) -> Self {
+        KeyRange::Single(copied(key))
+    }
+
+    /// Returns the range of all keys that begin with `prefix`. The empty prefix covers every key.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
+        let prefix = prefix.as_ref();
+        let Some(last) = prefix.iter().rposition(|byte| *byte != u8::MAX) else {
+            return KeyRange::From(copied(if prefix.is_empty() { &[0] } else { prefix }));
+        };
+        let mut end = prefix[..=last].to_vec();
+        end[last] += 1;
+        KeyRange::HalfOpen { start: copied(prefix), end: end.into() }
+    }
+
     /// Returns true if `key` lies in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
@@ -71,11 +97,10 @@ impl KeyRange {
     /// Returns the same range in memory of its own. The bytes of a request would keep the whole
     /// request in memory.
     pub(crate) fn detached(&self) -> KeyRange {
-        let detached = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         match self {
-            KeyRange::Single(key) => KeyRange::Single(detached(key)),
-            KeyRange::HalfOpen { start, end } => KeyRange::HalfOpen { start: detached(start), end: detached(end) },
-            KeyRange::From(start) => KeyRange::From(detached(start)),
+            KeyRange::Single(key) => KeyRange::Single(copied(key)),
+            KeyRange::HalfOpen { start, end } => KeyRange::HalfOpen { start: copied(start), end: copied(end) },
+            KeyRange::From(start) => KeyRange::From(copied(start)),
         }
     }
 
@@ -92,42 +117,67 @@ impl KeyRange {
     }
 }
 
+fn copied(bytes: impl AsRef<[u8]>) -> Bytes {
+    Bytes::copy_from_slice(bytes.as_ref())
+}
+
 /// Order of a range's results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[deny(missing_docs)]
 pub enum SortOrder {
+    /// The smallest first. As in etcd, a limit picks the first keys before they are sorted.
     #[default]
     None,
+    /// The smallest first.
     Ascend,
+    /// The largest first.
     Descend,
 }
 
-/// Field by which a range is sorted. Equal keys stay in key order.
+/// Field by which a range is sorted. Keys that are equal in it stay in key order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[deny(missing_docs)]
 pub enum SortTarget {
+    /// The key.
     #[default]
     Key,
+    /// The number of puts since the key was created.
     Version,
+    /// The revision that created the key.
     Create,
+    /// The revision that last changed the key.
     Mod,
+    /// The value.
     Value,
 }
 
-/// One range read (docs/etcd-behaviour.md, "Range"). Revision bounds of 0 are unset.
+/// A read of a range, as etcd's `Range`.
+// docs/etcd-behaviour.md, "Range"
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[deny(missing_docs)]
 pub struct RangeRequest {
+    /// The keys to read.
     pub range: KeyRange,
-    /// `None` reads the newest state. Inside a txn, `Some(r)` must satisfy compacted <= r <= the
-    /// revision before the txn.
+    /// The revision to read, which must not be compacted. `None` reads the newest state. Inside a
+    /// txn it is at most the revision before the txn.
     pub revision: Option<i64>,
     /// Upper limit on the number of keys returned. 0 = no limit.
     pub limit: u64,
+    /// The direction in which the result is sorted.
     pub order: SortOrder,
+    /// The field by which the result is sorted.
     pub target: SortTarget,
+    /// Leaves the values out.
     pub keys_only: bool,
+    /// Returns only the number of keys.
     pub count_only: bool,
+    /// Leaves out keys that were last changed before this revision. 0 = no bound.
     pub min_mod_revision: i64,
+    /// Leaves out keys that were last changed after this revision. 0 = no bound.
     pub max_mod_revision: i64,
+    /// Leaves out keys that were created before this revision. 0 = no bound.
     pub min_create_revision: i64,
+    /// Leaves out keys that were created after this revision. 0 = no bound.
     pub max_create_revision: i64,
 }
 
@@ -157,6 +207,12 @@ impl RangeRequest {
     }
 }
 
+impl From<KeyRange> for RangeRequest {
+    fn from(range: KeyRange) -> Self {
+        RangeRequest::new(range)
+    }
+}
+
 /// Result of a range read. Each element of `kvs` is one KeyValue in its stored form, which is also
 /// its wire form. See [`crate::key_value`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -168,75 +224,165 @@ pub struct RangeReply {
     pub count: u64,
 }
 
-/// One put (docs/etcd-behaviour.md, "Put").
+/// A write of one key, as etcd's `Put`.
+// docs/etcd-behaviour.md, "Put"
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[deny(missing_docs)]
 pub struct PutRequest {
+    /// The key, which must not be empty.
     pub key: Bytes,
+    /// The new value.
     pub value: Bytes,
+    /// The lease whose end deletes the key. [`LeaseId::NONE`] detaches the key from its lease.
     pub lease: LeaseId,
+    /// Returns the key as it was before.
     pub prev_kv: bool,
+    /// Keeps the value. The key must exist, and `value` must be empty.
     pub ignore_value: bool,
+    /// Keeps the lease. The key must exist, and `lease` must be [`LeaseId::NONE`].
     pub ignore_lease: bool,
 }
 
-/// One range delete.
+impl PutRequest {
+    /// Creates a put without a lease or options.
+    pub fn new(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
+        let (key, value) = (copied(key), copied(value));
+        PutRequest { key, value, lease: LeaseId::NONE, prev_kv: false, ignore_value: false, ignore_lease: false }
+    }
+
+    /// Attaches the key to a lease, so that it is deleted when the lease ends.
+    #[must_use]
+    pub fn with_lease(self, lease: LeaseId) -> Self {
+        PutRequest { lease, ..self }
+    }
+}
+
+/// A delete of all keys in a range, as etcd's `DeleteRange`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[deny(missing_docs)]
 pub struct DeleteRangeRequest {
+    /// The keys to delete.
     pub range: KeyRange,
+    /// Returns the deleted keys with their values.
     pub prev_kv: bool,
 }
 
-/// Relation that a compare demands between the stored value and the given one: stored OP given.
+impl From<KeyRange> for DeleteRangeRequest {
+    fn from(range: KeyRange) -> Self {
+        DeleteRangeRequest { range, prev_kv: false }
+    }
+}
+
+/// Relation that a compare demands between the stored value and the given one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[deny(missing_docs)]
 pub enum CompareResult {
+    /// `stored == given`
     Equal,
+    /// `stored > given`
     Greater,
+    /// `stored < given`
     Less,
+    /// `stored != given`
     NotEqual,
-    /// A number that no release defines. As in etcd, such a compare holds, except on the value of a
-    /// missing key.
+    /// A relation that a network client sent and etcd does not define. As in etcd, such a compare
+    /// holds, except on the value of a missing key.
     Unknown,
 }
 
 /// Field that a compare looks at, with the value it is compared to.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[deny(missing_docs)]
 pub enum CompareTarget {
+    /// The number of puts since the key was created; 0 for a missing key.
     Version(i64),
+    /// The revision that created the key; 0 for a missing key.
     Create(i64),
+    /// The revision that last changed the key; 0 for a missing key.
     Mod(i64),
+    /// The value. No compare of a missing key's value holds.
     Value(Bytes),
+    /// The id of the key's lease; 0 for a missing key or one without a lease.
     Lease(i64),
-    /// A target that no release defines. It compares as equal.
+    /// A field that a network client sent and etcd does not define. It compares as equal.
     Unknown,
 }
 
 /// One condition of a txn.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[deny(missing_docs)]
 pub struct Compare {
+    /// The keys for which the condition must hold.
     pub range: KeyRange,
+    /// The relation between the stored value and the given one.
     pub result: CompareResult,
+    /// The field, and the given value.
     pub target: CompareTarget,
+}
+
+impl Compare {
+    /// Holds if the key does not exist.
+    pub fn absent(key: impl AsRef<[u8]>) -> Self {
+        Compare::unchanged(key, 0)
+    }
+
+    /// Holds if the last change of the key is still the one at `mod_revision`.
+    pub fn unchanged(key: impl AsRef<[u8]>, mod_revision: i64) -> Self {
+        Compare { range: KeyRange::key(key), result: CompareResult::Equal, target: CompareTarget::Mod(mod_revision) }
+    }
+
+    /// Holds if the key exists and has this value.
+    pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
+        Compare { range: KeyRange::key(key), result: CompareResult::Equal, target: CompareTarget::Value(copied(value)) }
+    }
 }
 
 /// One operation of a txn.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[deny(missing_docs)]
 pub enum TxnOp {
+    /// A read, which sees the operations before it.
     Range(RangeRequest),
+    /// A write.
     Put(PutRequest),
+    /// A delete.
     DeleteRange(DeleteRangeRequest),
+    /// A nested txn.
     Txn(TxnRequest),
 }
 
-/// Compares, which must all hold for `success` to run, and the two lists of operations of which one
-/// runs.
+/// A transaction, as etcd's `Txn`: conditions, and two lists of operations of which one runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[deny(missing_docs)]
 pub struct TxnRequest {
+    /// The conditions.
     pub compares: Vec<Compare>,
+    /// The operations that run if all conditions hold.
     pub success: Vec<TxnOp>,
+    /// The operations that run otherwise.
     pub failure: Vec<TxnOp>,
 }
 
 impl TxnRequest {
+    /// Creates a txn with these conditions and no operations.
+    pub fn when(compares: impl IntoIterator<Item = Compare>) -> Self {
+        TxnRequest { compares: compares.into_iter().collect(), ..TxnRequest::default() }
+    }
+
+    /// Adds an operation that runs if all conditions hold.
+    #[must_use]
+    pub fn then(mut self, op: TxnOp) -> Self {
+        self.success.push(op);
+        self
+    }
+
+    /// Adds an operation that runs if a condition does not hold.
+    #[must_use]
+    pub fn otherwise(mut self, op: TxnOp) -> Self {
+        self.failure.push(op);
+        self
+    }
+
     /// Returns the leases to which the txn may attach keys.
     pub(crate) fn leases(&self) -> BTreeSet<LeaseId> {
         let of = |op: &TxnOp| match op {
@@ -330,8 +476,11 @@ impl Membership {
 
 /// Kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[deny(missing_docs)]
 pub enum EventKind {
+    /// The key was created or changed.
     Put,
+    /// The key was deleted, by a request or at the end of its lease.
     Delete,
 }
 

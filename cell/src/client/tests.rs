@@ -1,23 +1,16 @@
 //! Tests of the in-process client on a real cell.
 
-use tenure_storage::{Compare, CompareResult, CompareTarget, SortOrder};
+use tenure_storage::{Compare, SortOrder};
 
 use super::*;
 use crate::testing::TestCell;
 
 fn put_op(key: &'static str, value: &'static str) -> TxnOp {
-    TxnOp::Put(PutRequest {
-        key: key.into(),
-        value: value.into(),
-        lease: LeaseId::NONE,
-        prev_kv: true,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    TxnOp::Put(PutRequest { prev_kv: true, ..PutRequest::new(key, value) })
 }
 
 fn prefix() -> KeyRange {
-    KeyRange::HalfOpen { start: "a/".into(), end: "a0".into() }
+    KeyRange::prefix("a/")
 }
 
 #[tokio::test]
@@ -45,18 +38,10 @@ async fn keys_are_written_read_and_deleted() {
 async fn a_txn_runs_one_of_its_lists() {
     let cell = TestCell::open().await;
     let client = Client::new(cell.tenant("default"));
-    let create = TxnRequest {
-        compares: vec![Compare {
-            range: KeyRange::Single("k".into()),
-            result: CompareResult::Equal,
-            target: CompareTarget::Mod(0),
-        }],
-        success: vec![
-            put_op("k", "new"),
-            TxnOp::Txn(TxnRequest { success: vec![put_op("n", "")], ..Default::default() }),
-        ],
-        failure: vec![TxnOp::Range(RangeRequest::new(KeyRange::Single("k".into())))],
-    };
+    let create = TxnRequest::when([Compare::absent("k")])
+        .then(put_op("k", "new"))
+        .then(TxnOp::Txn(TxnRequest::default().then(put_op("n", ""))))
+        .otherwise(TxnOp::Range(KeyRange::key("k").into()));
     let first = client.txn(create.clone()).await.unwrap();
     assert!(first.succeeded && first.results.len() == 2, "{first:?}");
     let second = client.txn(create).await.unwrap();
@@ -117,17 +102,7 @@ async fn leases_carry_keys_away() {
     let client = Client::new(cell.tenant("default"));
     let lease = client.grant_lease(Duration::from_secs(60)).await.unwrap();
     assert_eq!(lease.ttl_seconds, 60);
-    client
-        .put_with(PutRequest {
-            key: "k".into(),
-            value: Bytes::new(),
-            lease: lease.id,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        })
-        .await
-        .unwrap();
+    client.put_with(PutRequest::new("k", "").with_lease(lease.id)).await.unwrap();
     assert!(client.keep_alive(lease.id).await.unwrap());
     assert_eq!(client.lease(lease.id).await.unwrap().unwrap().granted_seconds, 60);
     client.revoke_lease(lease.id).await.unwrap();
