@@ -28,16 +28,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_admin_api::v1::admin_server::AdminServer;
+use tenure_admin::issuer::IssuerFiles;
+use tenure_admin::{AdminService, share};
 use tenure_raft_server::transport::peers::{self, PeerListener, PeerTls};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use url::Url;
 
-use crate::admin::access::share;
-use crate::admin::issuer::IssuerFiles;
-use crate::admin::restore;
-use crate::admin::service::AdminService;
+use crate::admin::AdminHost;
 use crate::http;
 use crate::http::access::HttpAccess;
 use crate::http::services::Serves;
@@ -292,7 +290,7 @@ impl Builder {
     }
 
     /// Serves the admin API on `https://`, to clients with the certificate of an administrator. See
-    /// [`crate::admin::service`].
+    /// [`tenure_admin`].
     pub fn admin_listen(mut self, url: impl Into<String>) -> Self {
         self.listen.push(Listen { url: url.into(), tenant: None, serves: Serves::Admin });
         self
@@ -556,7 +554,8 @@ impl Builder {
         let in_flight = InFlight::new(Budget::of_this_process(), open_requests.clone());
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
         let archiving = Arc::clone(&metrics.archiving);
-        let admin = AdminService::new(cell.clone(), &metrics, self.issuer.clone(), sharing, Arc::clone(&separation));
+        self.issuer.iter().for_each(|issuer| metrics.certificate_files.follow_file(issuer.cert_file.clone()));
+        let host = AdminHost { metrics: metrics.clone(), separation: Arc::clone(&separation) };
         let services = ListenerServices {
             http: http::services::Services {
                 cell: cell.clone(),
@@ -565,7 +564,7 @@ impl Builder {
                 metrics,
                 access: Arc::new(self.access.clone()),
             },
-            admin: AdminServer::new(admin).max_decoding_message_size(restore::MESSAGE_BYTES_MAX),
+            admin: AdminService::server(cell.clone(), host, self.issuer.clone(), sharing),
             sharing,
             slots: ConnectionSlots::new(for_clients.len(), for_operators.len()),
             turns: cell.turns(),

@@ -14,34 +14,14 @@
 
 use std::sync::Arc;
 
-use tenure_admin_api::READ_ONLY_ADMIN_URI;
+pub(crate) use tenure_admin::Sharing;
 pub(crate) use tenure_admin_api::{ADMIN_URI, TENANT_URI_PREFIX};
+use tenure_admin_api::{PASSES_ON_URI_PREFIX, READ_ONLY_ADMIN_URI};
 
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 
-/// Beginning of the URI in the certificate of a cell that passes on the clients of one tenant. The
-/// tenant's name follows.
-pub(crate) const PASSES_ON_URI_PREFIX: &str = "tenure://passes-on/";
-
 /// Beginning of every URI that has a meaning here.
 const OUR_URIS: &str = "tenure:";
-
-/// When a cell counts as shared (docs/decisions/0016-shared-cells.md). In one that does not, a
-/// certificate of the cell's CA that names nobody is `default`, as an etcd would let it in.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Sharing {
-    /// When its replicated state says so.
-    #[default]
-    AsRecorded,
-    /// Before that too: `--shared-cell`.
-    Always,
-}
-
-impl Sharing {
-    pub(crate) fn is_on(self, cell: &Cell) -> bool {
-        self == Sharing::Always || cell.store().is_shared()
-    }
-}
 
 /// The client at the other end of a connection.
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 //! program that embeds it.
 //!
 //! This crate is what lies between a socket and a [`Cell`](tenure_cell::Cell): listeners, TLS,
-//! HTTP, the gRPC services and the admin API. The program `tenured` (`main.rs`) reads flags and
+//! HTTP and the gRPC services of etcd. The program `tenured` (`main.rs`) reads flags and
 //! calls [`Tenure::builder`]; another program can do the same, with or without listeners
 //! (`examples/embed.rs`).
 //!
@@ -30,7 +30,7 @@
 //! | `config/` | its flags, variables and configuration file |
 //! | [`builder`] | puts a member together and starts it |
 //! | `net/` | connections: accept, TLS, admission, limits of one connection |
-//! | `http/`, `admin/` | requests of clients; the API of administrators |
+//! | `http/`, `admin.rs` | requests of clients; what the admin API needs of the member |
 //! | `metrics/` | what a member reports about itself and its tenants |
 //! | [`service`] | the gRPC services of etcd |
 //! | [`wire`], [`tls`], `identity.rs` | messages; certificates; the tenant of a connection |
@@ -50,7 +50,6 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-#[path = "../../admin/server/src/lib.rs"]
 mod admin;
 pub mod builder;
 mod config;
@@ -64,12 +63,12 @@ pub mod service;
 pub mod tls;
 pub mod wire;
 
+pub use tenure_admin::issuer;
 pub use tenure_cell::fairness::thread_priority as priority;
 pub use tenure_cell::{self as cell, client, error as cell_error};
 pub use tenure_cell::{background::auto_compaction, member::logins};
 pub use tenure_storage as storage;
 
-pub use crate::admin::issuer;
 pub use crate::builder::Tenure;
 pub use crate::config::{command_line, flags, help};
 pub use crate::service::auth::jwt::Jwt;

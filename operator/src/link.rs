@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 
 use crate::api::cell::{ADMIN_PORT, CellNames, CellObject};
-use crate::pki::{Certified, pem_in};
+use crate::pki::{certified_in, client_config, pem_in};
 use crate::problem::{Problem, UNREACHABLE};
 
 /// How long a member has before the next one is asked too.
@@ -56,7 +56,7 @@ impl CellLink {
         };
         let missing = format!("Cell {name} needs the Secret {namespace}/{secret}, with ca.crt, tls.crt and tls.key");
         let secret = secrets.get_opt(&secret).await?.ok_or(Problem::new("SecretNotFound", missing))?;
-        let config = Certified::read(&secret)?.client_config(&pem_in(&secret, "ca.crt")?)?;
+        let config = client_config(&certified_in(&secret)?, &pem_in(&secret, "ca.crt")?)?;
 
         let mut attempts = FuturesUnordered::new();
         for (turn, endpoint) in (0..).zip(&endpoints) {

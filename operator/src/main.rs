@@ -20,7 +20,6 @@ mod cell;
 mod context;
 mod link;
 mod objects;
-#[path = "../../libs/x509/src/sign/mod.rs"]
 mod pki;
 mod problem;
 mod process;

@@ -14,6 +14,7 @@ use kube::{Api, Resource, ResourceExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
+use sha2::{Digest as _, Sha256};
 
 use crate::problem::Problem;
 
@@ -63,7 +64,7 @@ pub(crate) async fn apply<K: ApiObject>(
     owner: &impl Resource<DynamicType = ()>,
 ) -> Result<K, Problem> {
     remove_nulls(&mut wanted);
-    let hash = ByteString(openssl::sha::sha256(wanted.to_string().as_bytes()).to_vec());
+    let hash = ByteString(Sha256::digest(wanted.to_string()).to_vec());
     let metadata = &mut wanted["metadata"];
     let name = metadata["name"].as_str().unwrap_or_default().to_string();
     metadata["annotations"][APPLIED] = json!(hash);

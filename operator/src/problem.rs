@@ -1,5 +1,6 @@
 //! Why an object is not as its spec says, in the form of a condition.
 
+use tenure_x509::sign::SignError;
 use tonic::Code;
 
 /// The cell did not answer.
@@ -36,8 +37,8 @@ impl From<tonic::Status> for Problem {
     }
 }
 
-impl From<openssl::error::ErrorStack> for Problem {
-    fn from(error: openssl::error::ErrorStack) -> Self {
+impl From<SignError> for Problem {
+    fn from(error: SignError) -> Self {
         Problem::new("SigningFailed", format!("make a certificate: {error}"))
     }
 }

@@ -8,24 +8,18 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    SanType,
-};
 use rustls::pki_types::DnsName;
 use tenure_admin_api::ADMIN_URI;
-use tenure_x509::files::{explain, only_certificates, read_pem};
-use time::{Duration, OffsetDateTime};
+use tenure_x509::files::read_pem;
+use tenure_x509::sign::{Bearer, Certified, DAY_SECONDS, PrivateKey, SKEW_SECONDS, SignError};
+use time::OffsetDateTime;
 use x509_parser::extensions::GeneralName;
 
 use crate::files::{self, Mode};
 use crate::output::shell_word;
 
-/// Days until the CA expires.
-const CA_DAYS: i64 = 3650;
-
-/// Days until the certificates that it signs here expire.
-const LEAF_DAYS: i64 = 825;
+/// Life of the certificates that the CA signs here.
+const LEAF_SECONDS: i64 = 825 * DAY_SECONDS + SKEW_SECONDS;
 
 const GIVEN_TWICE: &str = "its name is given twice: put all hosts of a member into one NAME=HOST,HOST";
 
@@ -44,6 +38,12 @@ pub enum InitError {
     Write { path: String, error: std::io::Error },
     #[error("make a certificate: {0}")]
     Make(#[from] rcgen::Error),
+}
+
+impl From<SignError> for InitError {
+    fn from(error: SignError) -> Self {
+        InitError::Make(error.into())
+    }
 }
 
 /// A member and its hosts, as names or addresses. The URLs that other members and clients get have
@@ -151,43 +151,28 @@ pub fn init(dir: &Path, domain: Option<&str>, members: &[Member], start: Start) 
         return Err(InitError::Exists(there.display().to_string()));
     }
     files::make_dir(dir).map_err(|error| InitError::Write { path: dir.display().to_string(), error })?;
-    let issuer = if start == Start::AddMembers {
+    let now_seconds = OffsetDateTime::now_utc().unix_timestamp();
+    let sign = |ca: &Certified, bearer: Bearer<'_>| ca.sign(bearer, now_seconds - SKEW_SECONDS, LEAF_SECONDS);
+    let ca = if start == Start::AddMembers {
         let failed = |path: &Path, what| InitError::Read { path: path.display().to_string(), what };
         let read = |path| read_pem(path).map_err(|error| failed(path, error.to_string()));
-        let ca_pem = only_certificates(&read(&ca_cert)?).map_err(|error| failed(&ca_cert, explain(&error)))?;
-        Issuer::from_ca_cert_pem(&ca_pem, KeyPair::from_pem(&read(&ca_key)?)?)?
+        let ca_pem = read(&ca_cert)?;
+        let key = PrivateKey::from_pem(&read(&ca_key)?).map_err(|error| failed(&ca_key, error.to_string()))?;
+        Certified::new(&ca_pem, key).map_err(|error| failed(&ca_cert, error.to_string()))?
     } else {
-        let key = KeyPair::generate()?;
-        let mut params = lasting(CA_DAYS);
-        params.distinguished_name.push(DnType::CommonName, domain.unwrap_or("tenure"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages =
-            vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-        let certificate = params.self_signed(&key)?;
-        write(&ca_key, &key.serialize_pem(), Mode::Private)?;
-        write(&ca_cert, &certificate.pem(), Mode::Public)?;
-        let issuer = Issuer::new(params, key);
-        let admin = vec![SanType::URI(ADMIN_URI.try_into()?)];
-        sign(&issuer, dir, "admin", "admin", admin, &[ExtendedKeyUsagePurpose::ClientAuth])?;
-        issuer
+        let ca = Certified::new_ca(&[("CN", domain.unwrap_or("tenure"))], PrivateKey::generate()?, now_seconds)?;
+        write(dir, "ca", &ca)?;
+        write(dir, "admin", &sign(&ca, Bearer::Client { uri: ADMIN_URI, user: "admin" })?)?;
+        ca
     };
-    for member in members {
-        let dir = dir.join(&member.name);
+    for Member { name, hosts } in members {
+        let dir = dir.join(name);
         files::make_dir(&dir).map_err(|error| InitError::Write { path: dir.display().to_string(), error })?;
-        let mut names = Vec::new();
-        for host in member.hosts.iter().map(String::as_str).chain(["localhost", "127.0.0.1", "::1"]) {
-            names.push(match host.parse::<IpAddr>() {
-                Ok(address) => SanType::IpAddress(address),
-                Err(_) => SanType::DnsName(host.try_into()?),
-            });
-        }
-        let (server, client) = (ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth);
-        sign(&issuer, &dir, "peer", &member.name, names.clone(), &[server.clone(), client])?;
-        if let Some(domain) = domain {
-            names.push(SanType::DnsName(domain.try_into()?));
-            names.push(SanType::DnsName(format!("*.{domain}").try_into()?));
-        }
-        sign(&issuer, &dir, "server", &member.name, names, &[server])?;
+        let mut hosts = hosts.clone();
+        hosts.extend(["localhost", "127.0.0.1", "::1"].map(str::to_string));
+        write(&dir, "peer", &sign(&ca, Bearer::Peer { name, hosts: &hosts })?)?;
+        hosts.extend(domain.into_iter().flat_map(|domain| [domain.to_string(), format!("*.{domain}")]));
+        write(&dir, "server", &sign(&ca, Bearer::Server { name, hosts: &hosts })?)?;
     }
     Ok(())
 }
@@ -218,38 +203,14 @@ pub fn command(dir: &Path, domain: Option<&str>, members: &[Member], member: &Me
     words.join(" ")
 }
 
-fn lasting(days: i64) -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = rcgen::DistinguishedName::new();
-    // The clocks of members and clients may be behind this one.
-    params.not_before = OffsetDateTime::now_utc() - Duration::HOUR;
-    params.not_after = OffsetDateTime::now_utc() + Duration::days(days);
-    params
-}
-
-fn sign(
-    issuer: &Issuer<'_, KeyPair>,
-    dir: &Path,
-    file: &str,
-    name: &str,
-    names: Vec<SanType>,
-    uses: &[ExtendedKeyUsagePurpose],
-) -> Result<(), InitError> {
-    let key = KeyPair::generate()?;
-    let mut params = lasting(LEAF_DAYS);
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.subject_alt_names = names;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = uses.to_vec();
-    params.use_authority_key_identifier_extension = true;
-    let certificate = params.signed_by(&key, issuer)?;
-    write(&dir.join(format!("{file}.key")), &key.serialize_pem(), Mode::Private)?;
-    write(&dir.join(format!("{file}.crt")), &certificate.pem(), Mode::Public)
-}
-
-fn write(path: &Path, content: &str, mode: Mode) -> Result<(), InitError> {
-    let written = files::write(path, content.as_bytes(), mode);
-    written.map_err(|error| InitError::Write { path: path.display().to_string(), error })
+/// Writes `STEM.key` and `STEM.crt`.
+fn write(dir: &Path, stem: &str, certified: &Certified) -> Result<(), InitError> {
+    for (ending, pem, mode) in [("key", &certified.key.pem()?, Mode::Private), ("crt", &certified.pem, Mode::Public)] {
+        let path = dir.join(format!("{stem}.{ending}"));
+        let written = files::write(&path, pem.as_bytes(), mode);
+        written.map_err(|error| InitError::Write { path: path.display().to_string(), error })?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -2,18 +2,17 @@
 //! administrator's certificate.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tenure_admin_api::v1::admin_client::AdminClient;
-use tenure_x509::{Roots, certified_key, files};
+use tenure_x509::dial::{Dialer, UnusableFile, grpc_config, read_own, read_roots};
+use tenure_x509::files;
 use tokio::io::AsyncBufReadExt as _;
-use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::TlsConnector;
+use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::advice;
@@ -26,10 +25,6 @@ const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Longest time for a call. Members end calls earlier than that.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Largest response, the same as a member's largest request. A piece of history may hold one value
-/// of `--max-request-bytes`, which is more than tonic's default. A larger response fails the call.
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// PEM files for TLS: the CA that the client trusts, its own certificate and its private key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,8 +56,16 @@ pub enum ConnectError {
 /// # Errors
 /// [`ConnectError`].
 pub async fn connect(endpoint: &str, tls: &TlsFiles) -> Result<AdminClient<Channel>, ConnectError> {
+    connect_with(endpoint, || client_config(endpoint, tls)).await
+}
+
+/// Does the same as [`connect`]. `config` is called if the endpoint needs TLS.
+pub(crate) async fn connect_with(
+    endpoint: &str,
+    config: impl FnOnce() -> Result<ClientConfig, ConnectError>,
+) -> Result<AdminClient<Channel>, ConnectError> {
     let failed = |error| transport_error(endpoint, &error);
-    let client = |channel| AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let client = |channel| AdminClient::new(channel).max_decoding_message_size(tenure_admin_api::MESSAGE_BYTES_MAX);
     if let Some(path) = endpoint.strip_prefix("unix:") {
         let path = PathBuf::from(path.strip_prefix("//").unwrap_or(path));
         let connector = tower::service_fn(move |_: Uri| {
@@ -72,7 +75,7 @@ pub async fn connect(endpoint: &str, tls: &TlsFiles) -> Result<AdminClient<Chann
         let to = Endpoint::from_static("http://admin").connect_timeout(CONNECT_TIMEOUT).timeout(CALL_TIMEOUT);
         return Ok(client(to.connect_with_connector(connector).await.map_err(failed)?));
     }
-    Ok(client(tls_channel(endpoint, || client_config(endpoint, tls)).await?))
+    Ok(client(tls_channel(endpoint, config).await?))
 }
 
 /// Connects to a gRPC port of one member, `https://HOST:PORT`. `config` is called if the endpoint
@@ -85,20 +88,13 @@ pub async fn tls_channel(
     config: impl FnOnce() -> Result<ClientConfig, ConnectError>,
 ) -> Result<Channel, ConnectError> {
     let failed = |error| transport_error(endpoint, &error);
-    let Some(address) = endpoint.strip_prefix("https://").map(|rest| rest.trim_end_matches('/').to_string()) else {
-        return Err(ConnectError::Endpoint(endpoint.to_string()));
-    };
-    let host = address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']).to_string());
-    let name = host.and_then(|host| ServerName::try_from(host).ok());
-    let name = name.ok_or_else(|| ConnectError::Endpoint(endpoint.to_string()))?;
-    let connector = TlsConnector::from(Arc::new(config()?));
-    let for_socket = address.clone();
+    let dialer = endpoint.strip_prefix("https://").and_then(Dialer::new);
+    let dialer = dialer.ok_or_else(|| ConnectError::Endpoint(endpoint.to_string()))?;
+    let (config, to) = (Arc::new(config()?), Endpoint::from_shared(dialer.uri()));
     let connector = tower::service_fn(move |_: Uri| {
-        let (address, name, connector) = (for_socket.clone(), name.clone(), connector.clone());
+        let (dialer, config) = (dialer.clone(), Arc::clone(&config));
         async move {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            let mut stream = connector.connect(name, stream).await?;
+            let mut stream = dialer.tls(config).await?;
             // In TLS 1.3 the member checks our certificate only now. It sends an alert with the
             // reason, or its HTTP/2 settings. A proxy may wait for ours instead.
             if let Ok(Err(refusal)) = tokio::time::timeout(VERDICT_TIMEOUT, stream.fill_buf()).await {
@@ -107,8 +103,6 @@ pub async fn tls_channel(
             Ok(TokioIo::new(stream))
         }
     });
-    // The connector adds TLS. With `https` tonic would add it a second time.
-    let to = Endpoint::from_shared(format!("http://{address}"));
     let to = to.map_err(failed)?.connect_timeout(CONNECT_TIMEOUT).timeout(CALL_TIMEOUT);
     to.connect_with_connector(connector).await.map_err(failed)
 }
@@ -124,20 +118,13 @@ fn transport_error(endpoint: &str, error: &tonic::transport::Error) -> ConnectEr
     ConnectError::Transport { endpoint: endpoint.to_string(), error: text, kind }
 }
 
-fn client_config(endpoint: &str, tls: &TlsFiles) -> Result<ClientConfig, ConnectError> {
+pub(crate) fn client_config(endpoint: &str, tls: &TlsFiles) -> Result<ClientConfig, ConnectError> {
     let TlsFiles { cacert: Some(cacert), cert: Some(cert), key: Some(key) } = tls else {
         return Err(ConnectError::NoCertificate(endpoint.to_string()));
     };
-    let pem = |path: &Path, error| ConnectError::File { file: path.display().to_string(), error };
-    let certificates = |path: &Path| files::certificates(path).map_err(|error| pem(path, error));
-    let bad = |path: &Path| {
-        let file = path.display().to_string();
-        move |error| ConnectError::Tls { file, error }
+    let unusable = |error| match error {
+        UnusableFile::Unread(file, error) => ConnectError::File { file: file.display().to_string(), error },
+        UnusableFile::Refused(file, error) => ConnectError::Tls { file: file.display().to_string(), error },
     };
-    let roots = Roots::new(certificates(cacert)?).map_err(bad(cacert))?;
-    let private_key = files::private_key(key).map_err(|error| pem(key, error))?;
-    let own = certified_key(certificates(cert)?, &private_key).map_err(bad(cert))?;
-    let mut config = tenure_x509::client_config(roots, Some(own));
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(config)
+    Ok(grpc_config(read_roots(cacert).map_err(unusable)?, Some(read_own(cert, key).map_err(unusable)?)))
 }

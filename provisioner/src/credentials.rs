@@ -7,12 +7,12 @@
 
 use std::path::Path;
 
-use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 use tenure_admin_api::{TENANT_URI_PREFIX, v1 as api};
 use tenure_x509::files::{explain, only_certificates};
+use tenure_x509::sign::PrivateKey;
 use x509_parser::extensions::GeneralName;
 
 use crate::cells::{Cell, CellsError, Reached};
@@ -118,8 +118,7 @@ async fn sign(
     ttl_seconds: u64,
     holder: Holder,
 ) -> Result<Credentials, CredentialsError> {
-    let key = KeyPair::generate()?;
-    let csr_der = CertificateParams::default().serialize_request(&key)?.der().to_vec();
+    let (key_pem, csr_der) = new_request()?;
     let (tenant, user, admin) = (tenant.to_string(), user.to_string(), holder != Holder::Client);
     let request = api::IssueCredentialsRequest { tenant: tenant.clone(), csr_der, user, ttl_seconds, admin };
     let issued = match holder {
@@ -132,11 +131,17 @@ async fn sign(
         tenant,
         ca_pem: certificates_from(&reached.cell, &issued.ca_pem)?,
         certificate_pem: certificates_from(&reached.cell, &issued.certificate_pem)?,
-        key_pem: key.serialize_pem(),
+        key_pem,
         serial: issued.serial,
         not_after_ms: issued.not_after_ms,
         endpoints: issued.endpoints,
     })
+}
+
+/// Makes a key. Returns it in PEM, and a signing request for it.
+pub(crate) fn new_request() -> Result<(String, Vec<u8>), rcgen::Error> {
+    let key = PrivateKey::generate()?;
+    Ok((key.pem()?, key.signing_request()?))
 }
 
 /// Encodes anew the certificates that a cell has sent. A member of an earlier release sends its
@@ -284,7 +289,7 @@ pub fn of_tenant_in(dir: &Path, tenant: &str) -> Result<Current, CredentialsErro
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{DnType, SanType};
+    use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The admin API of a cell, `tenure.admin.v1`: its messages, the client's side and the server's.
 //! They are generated from `proto/tenure/admin/v1/admin.proto`, which describes each call.
 //!
-//! This crate has no logic, so that both sides can depend on it: `tenure-etcd-shim` serves the API,
+//! This crate has no logic, so that both sides can depend on it: `tenure-admin` serves the API,
 //! `tenurectl` and other control planes call it. Besides the API it has what both sides must agree
 //! on: the names in certificates, and the table of a tenant's limits.
 
@@ -15,6 +15,14 @@ pub mod v1 {
 
 /// Prefix of the URI SAN of a tenant's client certificate. The tenant's name follows.
 pub const TENANT_URI_PREFIX: &str = "tenure://tenant/";
+
+/// Prefix of the URI SAN of a cell that proxies the clients of a moved tenant. The tenant's name
+/// follows.
+pub const PASSES_ON_URI_PREFIX: &str = "tenure://passes-on/";
+
+/// Largest request and largest response. A piece of history may hold one value of
+/// `--max-request-bytes`, which is more than gRPC's default. A larger message fails its call.
+pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// URI SAN of an administrator's certificate.
 pub const ADMIN_URI: &str = "tenure://admin";

@@ -8,8 +8,7 @@ use tenure_cell::urls::{check_member_url, is_unspecified};
 use tenure_storage::AccessCommand;
 use tonic::Status;
 
-use crate::admin::service::AdminCalls;
-use crate::identity::Sharing;
+use crate::service::{AdminCalls, Sharing};
 
 /// Most URLs of a stable address, and most bytes of one. More are refused.
 const URLS_MAX: usize = 16;
@@ -33,7 +32,7 @@ const READ_ONLY_CALLS: &[&str] = &[
 ];
 
 /// Checks that a read-only administrator may make the call with this path.
-pub(crate) fn check_read_only(path: &str) -> Result<(), Status> {
+pub fn check_read_only(path: &str) -> Result<(), Status> {
     match path.rsplit_once('/') {
         Some((_, call)) if READ_ONLY_CALLS.contains(&call) => Ok(()),
         Some(_) | None => Err(Status::permission_denied("the certificate is a read-only administrator's")),
@@ -41,7 +40,7 @@ pub(crate) fn check_read_only(path: &str) -> Result<(), Status> {
 }
 
 /// Records that the cell is shared, as soon as all members know what that means.
-pub(crate) async fn share(cell: &Cell) {
+pub async fn share(cell: &Cell) {
     while !cell.store().access().stays_shared {
         if !matches!(cell.change_access(None, AccessCommand::SetShared(true)).await, Ok(true)) {
             tokio::time::sleep(SHARE_AGAIN).await;

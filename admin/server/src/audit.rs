@@ -17,7 +17,7 @@
 //! So there is exactly one line, also for a malformed message and for a method that does not exist.
 //!
 //! Left out of the log: keys, certificates and signing requests. Texts that a caller can choose are
-//! cut at [`TEXT_BYTES_MAX`].
+//! cut at `TEXT_BYTES_MAX`.
 
 use std::fmt::{self, Write as _};
 use std::net::SocketAddr;
@@ -28,9 +28,10 @@ use parking_lot::Mutex;
 use tenure_admin_api::v1 as api;
 use tonic::{Code, Status};
 
-use crate::admin::convert::{hex, limits_of};
-use crate::identity::PeerCertificate;
-use crate::process::logging::AUDIT;
+use crate::convert::{hex, limits_of};
+
+/// Target of the lines about calls of the admin API. They are written at every log level.
+pub const AUDIT: &str = "audit";
 
 /// Upper limit on the bytes of one field of a line. All labels that a tenant may have fit.
 const TEXT_BYTES_MAX: usize = 64 << 10;
@@ -40,7 +41,7 @@ const SERVICE: &str = "/tenure.admin.v1.Admin/";
 
 /// The identity and address of a caller.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AuditedCaller(Arc<Shown>);
+pub struct AuditedCaller(Arc<Shown>);
 
 #[derive(Debug, Default)]
 struct Shown {
@@ -51,22 +52,19 @@ struct Shown {
 }
 
 impl AuditedCaller {
-    /// Describes the other end of a connection: by the name in its certificate, or as a user of
-    /// this machine.
-    pub(crate) fn new(certificate: Option<&PeerCertificate>, user: Option<u32>, from: Option<SocketAddr>) -> Self {
-        let by_name = |certificate: &PeerCertificate| certificate.common_name.clone();
-        let named =
-            certificate.and_then(|certificate| by_name(certificate).or_else(|| certificate.uris.first().cloned()));
+    /// Describes the other end of a connection: by the name and the serial number in its
+    /// certificate, or as a user of this machine.
+    pub fn new(name: Option<&str>, serial: Option<&[u8]>, user: Option<u32>, from: Option<SocketAddr>) -> Self {
         AuditedCaller(Arc::new(Shown {
-            who: named.or_else(|| user.map(|user| format!("uid {user}"))),
-            certificate: certificate.map(|certificate| hex(&certificate.serial)),
+            who: name.map(str::to_string).or_else(|| user.map(|user| format!("uid {user}"))),
+            certificate: serial.map(hex),
             from: from.map(|from| from.to_string()),
         }))
     }
 
     /// Logs that a connection of this caller was refused. `left_out` is the number of such lines
     /// that were left out before this one.
-    pub(crate) fn refused(&self, code: Code, reason: impl fmt::Display, left_out: u64) {
+    pub fn refused(&self, code: Code, reason: impl fmt::Display, left_out: u64) {
         let status = Status::new(code, reason.to_string());
         let asked = if left_out > 0 { format!("{left_out} more before it") } else { String::new() };
         write(self, "connect", &Said { asked, ..Said::default() }, Some(Err(&status)));
@@ -75,7 +73,7 @@ impl AuditedCaller {
 
 /// Notes about a running call. The extensions of its request carry them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AuditedCall(Arc<Mutex<Said>>);
+pub struct AuditedCall(Arc<Mutex<Said>>);
 
 #[derive(Debug, Default)]
 struct Said {
@@ -98,7 +96,7 @@ impl AuditedCall {
 
 /// The line of one call. It is written when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub struct Line {
     caller: AuditedCaller,
     what: String,
     call: AuditedCall,
@@ -107,18 +105,18 @@ pub(crate) struct Line {
 
 impl Line {
     /// Begins the line of a call with this path.
-    pub(crate) fn begin(caller: AuditedCaller, path: &str) -> Self {
+    pub fn begin(caller: AuditedCaller, path: &str) -> Self {
         let what = cut(path.strip_prefix(SERVICE).unwrap_or(path)).to_string();
         Line { caller, what, call: AuditedCall::default(), ended: None }
     }
 
-    pub(crate) fn call(&self) -> AuditedCall {
+    pub fn call(&self) -> AuditedCall {
         self.call.clone()
     }
 
     /// Ends the line with the result in the headers of a response. A response without an error has
     /// its status in the trailers, and only its message comes before them.
-    pub(crate) fn end(mut self, headers: &HeaderMap) {
+    pub fn end(mut self, headers: &HeaderMap) {
         self.ended = Some(match Status::from_header_map(headers) {
             Some(status) if status.code() != Code::Ok => Err(status),
             Some(_) | None => Ok(()),

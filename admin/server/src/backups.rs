@@ -18,7 +18,7 @@ use tenure_cell::now_ms;
 use tenure_storage::{KeyRange, RangeRequest, Revision};
 use tonic::Status;
 
-use crate::admin::service::AdminCalls;
+use crate::service::AdminCalls;
 
 /// Returns an error of the backup as administrators get it. The store may answer later.
 fn status_of(error: &ArchiveError) -> Status {
@@ -52,7 +52,7 @@ fn until_of(request: &api::ReadBackupRequest) -> Result<Until, Status> {
 impl AdminCalls {
     fn archiving(&self) -> Result<&Arc<Archiving>, Status> {
         let none = || Status::failed_precondition("this cell keeps no backup: start its members with --backup");
-        self.archiving.get().ok_or_else(none)
+        self.host.archiving().ok_or_else(none)
     }
 
     pub(super) async fn get_backup(&self, request: api::GetBackupRequest) -> Result<api::GetBackupResponse, Status> {

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::admin::convert::tenant_limits;
+use crate::convert::tenant_limits;
 
 /// How long a copy is remembered after it is complete, for a client that lost the response or was
 /// about to ask again.

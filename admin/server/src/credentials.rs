@@ -8,14 +8,14 @@ use tenure_admin_api::{ADMIN_URI, READ_ONLY_ADMIN_URI, TENANT_URI_PREFIX};
 use tenure_cell::{DEFAULT_TENANT, now_ms};
 use tenure_storage::limits::TRUSTED_CA_BYTES_MAX;
 use tenure_storage::{AccessCommand, IssuedCertificate, ReadError};
+use tenure_x509::Roots;
+use tenure_x509::files::certificates_of;
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::admin::convert::{from_hex, hex};
-use crate::admin::issuer::{IssueError, IssuerFiles, TTL_DEFAULT, TTL_MAX};
-use crate::admin::service::AdminCalls;
-use crate::tls::authorities::check_usable;
-use crate::tls::certificates::certificates_of;
+use crate::convert::{from_hex, hex};
+use crate::issuer::{IssueError, IssuerFiles, TTL_DEFAULT, TTL_MAX};
+use crate::service::AdminCalls;
 
 /// Upper limit on the bytes of a user's name in a certificate, which is X.509's own.
 const USER_BYTES_MAX: usize = 64;
@@ -180,7 +180,7 @@ impl AdminCalls {
         let certificates = trusted_ca(&request.ca_pem)?;
         if !is_restored && !certificates.is_empty() {
             let checked = check_usable(&certificates)
-                .and_then(|()| self.separation.check_for_tenant(&self.cell, tenant.name(), &certificates));
+                .and_then(|()| self.host.check_separate(&self.cell, tenant.name(), &certificates));
             checked.map_err(|what| Status::invalid_argument(format!("ca_pem: {what}")))?;
         }
         if tenant.profile().trusted_ca != certificates {
@@ -188,6 +188,12 @@ impl AdminCalls {
         }
         Ok(api::SetTrustedCaResponse { tenant: Some(self.describe(&tenant)) })
     }
+}
+
+/// Checks that clients can get in by these CAs: all may sign, and not all have expired.
+fn check_usable(authorities: &[Bytes]) -> Result<(), String> {
+    let roots = Roots::new(authorities.iter().map(|der| der.to_vec().into())).map_err(|error| error.to_string())?;
+    roots.check_all_may_sign().and_then(|()| roots.check_not_all_expired())
 }
 
 /// Parses the CAs that a tenant is to trust. Returns them as DER.

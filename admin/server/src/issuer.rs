@@ -10,22 +10,13 @@
 //! [`Profile`](tenure_storage::Profile).
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use openssl::pkey::PKey;
-use rand::Rng as _;
-use rcgen::{
-    CertificateSigningRequestParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer as Signer,
-    KeyPair, KeyUsagePurpose, SanType, SerialNumber,
-};
+use tenure_admin_api::{ADMIN_URI, PASSES_ON_URI_PREFIX, TENANT_URI_PREFIX};
+use tenure_cell::now_ms;
 use tenure_storage::IssuedCertificate;
+use tenure_x509::sign::{Bearer, Certified, PrivateKey, SignError};
 use tenure_x509::{Roots, files};
-
-use crate::identity::{ADMIN_URI, PASSES_ON_URI_PREFIX, TENANT_URI_PREFIX};
-use crate::tls::certificates::certificates_of;
-use crate::tls::files::certificate_and_key;
-use tenure_cell::settings;
-use tenure_cell::settings::file;
 
 /// Lifetime of a certificate if the request names none: a year.
 pub const TTL_DEFAULT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -38,29 +29,6 @@ pub const TTL_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
 pub struct IssuerFiles {
     pub cert_file: PathBuf,
     pub key_file: PathBuf,
-}
-
-settings! {
-    /// The flags that make [`IssuerFiles`].
-    #[derive(Clone, Debug)]
-    pub(crate) struct IssuerFlags {
-        /// CA that signs certificates of tenants and administrators, PEM. Clients get it as the CA
-        /// to trust.
-        #[flag(Administration, "issuer-cert-file", file())]
-        cert_file: Option<PathBuf> = None,
-        /// Private key of --issuer-cert-file, PEM.
-        #[flag(Administration, "issuer-key-file", file())]
-        key_file: Option<PathBuf> = None,
-    }
-}
-
-impl IssuerFlags {
-    /// # Errors
-    /// One line, if only one of the files is given.
-    pub(crate) fn files(&self) -> Result<Option<IssuerFiles>, String> {
-        let files = certificate_and_key("issuer-", &self.cert_file, &self.key_file)?;
-        Ok(files.map(|(cert_file, key_file)| IssuerFiles { cert_file, key_file }))
-    }
 }
 
 /// The holder that a certificate names.
@@ -114,24 +82,29 @@ impl IssuerFiles {
         files::only_certificates(&text).map_err(|error| unusable(&self.cert_file, files::explain(&error)))
     }
 
-    /// Logs a warning if the file of certificates has a key, because releases up to `99702b7`
-    /// handed that file out whole.
+    /// Logs a warning if the file of certificates has a key, because version 0.1.0 handed that
+    /// file out whole.
     pub(super) fn warn_of_key(&self) {
         if files::read_pem(&self.cert_file).is_ok_and(|text| text.contains("PRIVATE KEY-----")) {
             tracing::warn!(
                 file = %self.cert_file.display(),
-                "--issuer-cert-file has a private key, which earlier releases gave to all tenants: if one ran with \
+                "--issuer-cert-file has a private key, which version 0.1.0 gave to all tenants: if it ran with \
                  this file, replace the CA (docs/operations/upgrade.md)"
             );
         }
     }
 
-    /// Returns the CA's key in PKCS #8. kubeadm and cfssl write other forms.
-    fn key_pkcs8(&self) -> Result<Vec<u8>, IssueError> {
-        let failed = |why: String| unusable(&self.key_file, why);
-        let key = files::private_key(&self.key_file).map_err(|error| failed(files::explain(&error)))?;
-        let pkcs8 = PKey::private_key_from_der(key.secret_der()).and_then(|key| key.private_key_to_pkcs8());
-        pkcs8.map_err(|_| failed("the key is damaged".to_string()))
+    /// Reads the CA.
+    fn authority(&self) -> Result<Certified, IssueError> {
+        let key =
+            files::private_key(&self.key_file).map_err(|error| unusable(&self.key_file, files::explain(&error)))?;
+        let key = PrivateKey::from_der(key.secret_der()).map_err(|_| unusable(&self.key_file, "the key is damaged"))?;
+        let ca_pem = self.ca_pem()?;
+        // Otherwise the certificate would be issued, and then be refused at every listener.
+        let first = Roots::new(files::certificates_of(&ca_pem).into_iter().flatten().take(1));
+        let checked = first.map_err(|error| error.to_string()).and_then(|first| first.check_all_may_sign());
+        checked.map_err(|why| unusable(&self.cert_file, why))?;
+        Certified::new(&ca_pem, key).map_err(|error| unusable(&self.key_file, error))
     }
 
     /// Signs a certificate that is valid from now on. This reads files, so it must not run on an
@@ -157,43 +130,15 @@ impl IssuerFiles {
         user: String,
         ttl: Duration,
     ) -> Result<(String, IssuedCertificate), IssueError> {
-        let of_ca = |error| IssueError::Authority(self.cert_file.display().to_string(), error);
-        let key = KeyPair::try_from(self.key_pkcs8()?).map_err(of_ca)?;
-        let ca_pem = self.ca_pem()?;
-        // Otherwise the certificate would be issued, and then be refused at every listener.
-        let first =
-            Roots::new(certificates_of(&ca_pem).into_iter().flatten().take(1)).map_err(|error| error.to_string());
-        first.and_then(|first| first.check_all_may_sign()).map_err(|why| unusable(&self.cert_file, why))?;
-        let signer = Signer::from_ca_cert_pem(&ca_pem, key).map_err(of_ca)?;
-        let mut request = CertificateSigningRequestParams::from_der(&csr_der.into()).map_err(IssueError::Request)?;
-        // The number is positive, and its first byte is never zero. So all serial numbers have the
-        // same length, which every tool accepts.
-        let mut serial: [u8; 16] = rand::rng().random();
-        serial[0] = serial[0] & 0x7f | 0x40;
-        // Certificates have whole seconds.
-        let now = SystemTime::now();
-        let not_after = now + ttl.min(TTL_MAX);
-        let params = &mut request.params;
-        params.not_before = now.into();
-        params.not_after = not_after.into();
-        params.serial_number = Some(SerialNumber::from_slice(&serial));
-        params.subject_alt_names = vec![SanType::URI(uri.as_str().try_into().map_err(IssueError::Sign)?)];
-        params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, &user);
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        params.name_constraints = None;
-        params.crl_distribution_points = Vec::new();
-        params.custom_extensions = Vec::new();
-        params.use_authority_key_identifier_extension = true;
-        let certificate = request.signed_by(&signer).map_err(IssueError::Sign)?;
-        let [not_before_ms, not_after_ms] = [now, not_after].map(|time| {
-            i64::try_from(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis())
-                .unwrap_or(i64::MAX)
-        });
-        let serial = serial.to_vec().into();
-        Ok((certificate.pem(), IssuedCertificate { serial, user, uri, not_before_ms, not_after_ms }))
+        let (ca, bearer) = (self.authority()?, Bearer::Client { uri: &uri, user: &user });
+        let (not_before_ms, life_seconds) = (now_ms(), ttl.min(TTL_MAX).as_secs().cast_signed());
+        let signed = ca.sign_request(csr_der, bearer, not_before_ms / 1_000, life_seconds);
+        let (pem, serial) = signed.map_err(|error| match matches!(error, SignError::Request | SignError::WeakKey) {
+            true => IssueError::Request(error.into()),
+            false => IssueError::Sign(error.into()),
+        })?;
+        let not_after_ms = not_before_ms + life_seconds * 1_000;
+        Ok((pem, IssuedCertificate { serial: serial.into(), user, uri, not_before_ms, not_after_ms }))
     }
 }
 
@@ -203,12 +148,10 @@ fn unusable(path: &Path, why: impl ToString) -> IssueError {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{BasicConstraints, CertificateParams};
-    use rustls::pki_types::CertificateDer;
-    use rustls::pki_types::pem::PemObject as _;
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, SanType};
+    use tenure_x509::Certificate;
 
     use super::*;
-    use crate::tls::certificates::read_certificate;
 
     fn authority(dir: &std::path::Path) -> IssuerFiles {
         let mut params = CertificateParams::default();
@@ -233,18 +176,18 @@ mod tests {
         let csr = asked.serialize_request(&key).unwrap();
         let subject = Subject::Tenant { name: "acme", user: "apiserver" };
         let issued = files.issue(csr.der(), subject, Duration::from_secs(60)).unwrap();
-        let der = CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap();
-        let seen = read_certificate(&der).unwrap();
-        assert_eq!(seen.uris, ["tenure://tenant/acme"]);
-        assert_eq!(seen.common_name.as_deref(), Some("apiserver"));
-        assert_eq!(seen.serial, issued.serial);
-        assert!(seen.not_before_ms % 1_000 == 0 && issued.not_after_ms > seen.not_before_ms);
+        let der = files::certificates_of(&issued.certificate_pem).unwrap().remove(0);
+        let seen = Certificate::read(&der).unwrap();
+        assert_eq!(seen.uris().collect::<Vec<_>>(), ["tenure://tenant/acme"]);
+        assert_eq!(seen.common_name(), Some("apiserver"));
         let (_, parsed) = x509_parser::parse_x509_certificate(&der).unwrap();
+        assert_eq!(parsed.raw_serial(), issued.serial);
+        assert_eq!(parsed.validity().not_after.timestamp(), issued.not_after_ms / 1_000);
         assert!(!parsed.is_ca());
         assert_eq!(*parsed.public_key().subject_public_key.data, *key.public_key_raw());
         let admin = files.issue(csr.der(), Subject::Admin { user: "me" }, TTL_DEFAULT).unwrap();
-        let der = CertificateDer::from_pem_slice(admin.certificate_pem.as_bytes()).unwrap();
-        assert_eq!(read_certificate(&der).unwrap().uris, [ADMIN_URI]);
+        let der = files::certificates_of(&admin.certificate_pem).unwrap().remove(0);
+        assert_eq!(Certificate::read(&der).unwrap().uris().collect::<Vec<_>>(), [ADMIN_URI]);
         assert_ne!(admin.serial, issued.serial);
     }
 

@@ -1,5 +1,8 @@
-//! Administration of the cell: the service `tenure.admin.v1`, the certificates that it signs, and
-//! the audit log.
+//! Administration of a cell: the service `tenure.admin.v1`, the certificates that it signs, and the
+//! audit log.
+//!
+//! The crate knows no listener. The member that serves it checks who calls, and supplies what only
+//! it knows through [`Host`].
 //!
 //! | file | what it does |
 //! |---|---|
@@ -15,17 +18,24 @@
 //! | `audit.rs` | logs each call and each refused connection |
 //! | `convert.rs` | converts between the API's messages and storage's values |
 //!
-//! What must hold: every call leaves exactly one line in the audit log, and no private key ever
-//! reaches the server.
+//! What must hold: every call leaves exactly one line in the audit log. The private key of a client
+//! or an administrator never reaches the server. `LetTenantGo` alone carries a key: the one with
+//! which this cell proxies the clients of a moved tenant (docs/decisions/0014-moves.md).
 
-pub(crate) mod access;
-pub(crate) mod audit;
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod access;
+mod audit;
 mod backups;
-pub(crate) mod clones;
-pub(crate) mod convert;
+mod clones;
+mod convert;
 mod credentials;
 pub mod issuer;
 mod moves;
-pub(crate) mod restore;
-pub(crate) mod service;
+mod restore;
+mod service;
 mod space;
+
+pub use crate::access::{check_read_only, share};
+pub use crate::audit::{AUDIT, AuditedCall, AuditedCaller, Line};
+pub use crate::service::{AdminService, Host, Sharing, Traffic};

@@ -12,8 +12,8 @@ use tenure_cell::transfer::{HistoryPart, HistoryReader};
 use tenure_storage::{HistoryEnd, OtherCell, Profile, Revision, TenantId};
 use tonic::Status;
 
-use crate::admin::issuer::{IssueError, Subject, TTL_MAX};
-use crate::admin::service::AdminCalls;
+use crate::issuer::{IssueError, Subject, TTL_MAX};
+use crate::service::AdminCalls;
 
 impl AdminCalls {
     pub(super) async fn read_history(

@@ -18,18 +18,15 @@ use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Status, Streaming};
 
-use crate::admin::audit::HistoryWritten;
-use crate::admin::convert::tenant_limits;
-use crate::admin::service::{AdminCalls, check_labels};
+use crate::audit::HistoryWritten;
+use crate::convert::tenant_limits;
+use crate::service::{AdminCalls, check_labels};
 
 /// How long a call waits for a copy of a tenant.
 const CLONE_WAIT: Duration = Duration::from_secs(10);
 
 /// Upper limit on the bytes that recognize a source.
 const SOURCE_BYTES_MAX: usize = 256;
-
-/// Upper limit on the bytes of a message with a piece. A piece may hold a single large value.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 fn position(at: Revision) -> api::Position {
     api::Position { revision: at.main, sub: at.sub }

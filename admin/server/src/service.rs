@@ -2,7 +2,7 @@
 //! Its `.proto` describes the calls.
 //!
 //! It has listeners of its own. Administrators are clients with a certificate that has the URI
-//! [`ADMIN_URI`](crate::identity::ADMIN_URI), and users who may open the member's admin socket.
+//! [`ADMIN_URI`](tenure_admin_api::ADMIN_URI), and users who may open the member's admin socket.
 //!
 //! Life of a call:
 //!
@@ -16,36 +16,32 @@
 //! - A repeated call changes nothing more and returns the present state. Only issuing a certificate
 //!   makes another one each time.
 //! - Of a tenant's data, the service sees only prefixes of keys and sizes.
-//! - The server never sees a private key.
 //!
 //! Limits: requests have a few kilobytes. `GetUsage` reads all keys of a tenant on the reading
 //! threads, as a range of the tenant itself would, and counts at most [`PREFIXES_MAX`] prefixes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use tenure_admin_api::v1::admin_server::Admin;
+use tenure_admin_api::v1::admin_server::{Admin, AdminServer};
 use tenure_admin_api::v1::{self as api, get_cell_response, get_usage_response, top_response};
 use tenure_storage::key_value::KeyValue;
 use tenure_storage::limits::TENANTS_MAX;
 use tenure_storage::{AlarmKind, KeyRange, Labels, Limit, Profile, RangeRequest, TenantPhase, Transit};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::admin::audit::{AuditedCall, AuditedRequest, AuditedResponse};
-use crate::admin::clones::Clones;
-use crate::admin::convert::{hex, limits_of, tenant_limits, to_limits};
-use crate::admin::issuer::IssuerFiles;
-use crate::identity::Sharing;
-use crate::metrics::Sources;
-use crate::metrics::rpc::{RpcMetrics, TenantTraffic};
-use crate::tls::separation::Separation;
+use crate::audit::{AuditedCall, AuditedRequest, AuditedResponse};
+use crate::clones::Clones;
+use crate::convert::{hex, limits_of, tenant_limits, to_limits};
+use crate::issuer::IssuerFiles;
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
+use tenure_cell::fairness::usage::TenantUse;
 use tenure_cell::{Cell, MemberState, Tenant, TenantUpdate, majority_lost, may_be_deleted, now_ms};
 
 /// Number of prefixes that are counted separately. The keys of all others count as "other".
@@ -64,17 +60,53 @@ const TOP_DEFAULT: usize = 100;
 /// Upper limit on the bytes of a label's name, and on those of its value.
 const LABEL_BYTES_MAX: usize = 253;
 
+/// What the service needs of the member that serves it.
+pub trait Host: Send + Sync + 'static {
+    /// Returns what the clients of a tenant have done at this member. `None`: there were none.
+    fn traffic(&self, tenant: &Tenant) -> Option<Traffic>;
+
+    /// Returns the cell's backup, if it keeps one.
+    fn archiving(&self) -> Option<&Arc<Archiving>>;
+
+    /// Checks that these CAs would open the tenant and nothing else. The error says why not.
+    fn check_separate(&self, cell: &Cell, tenant: &str, authorities: &[Bytes]) -> Result<(), String>;
+}
+
+/// What the clients of one tenant have done at a member since it started.
+pub struct Traffic {
+    /// Calls that have ended, whatever their result.
+    pub requests: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    pub used: Arc<TenantUse>,
+}
+
+/// When a cell counts as shared (docs/decisions/0016-shared-cells.md). In one that does not, a
+/// certificate of the cell's CA that names nobody is `default`, as an etcd would let it in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Sharing {
+    /// When its replicated state says so.
+    #[default]
+    AsRecorded,
+    /// Before that too: `--shared-cell`.
+    Always,
+}
+
+impl Sharing {
+    pub fn is_on(self, cell: &Cell) -> bool {
+        self == Sharing::Always || cell.store().is_shared()
+    }
+}
+
 /// The service. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct AdminService(Arc<AdminCalls>);
+pub struct AdminService(Arc<AdminCalls>);
 
 pub(super) struct AdminCalls {
     pub(super) cell: Cell,
-    rpc_metrics: RpcMetrics,
-    pub(super) archiving: Arc<OnceLock<Arc<Archiving>>>,
+    pub(super) host: Box<dyn Host>,
     pub(super) issuer: Option<IssuerFiles>,
     pub(super) sharing: Sharing,
-    pub(super) separation: Arc<Separation>,
     started_at_ms: i64,
     pub(super) clones: Clones,
 }
@@ -84,27 +116,11 @@ const WAITS: &str = "the member waits for a majority of the cell: tenurectl cell
 
 impl AdminService {
     /// Creates the service. Without an issuer it signs no certificates.
-    pub(crate) fn new(
-        cell: Cell,
-        metrics: &Sources,
-        issuer: Option<IssuerFiles>,
-        sharing: Sharing,
-        separation: Arc<Separation>,
-    ) -> Self {
-        if let Some(issuer) = &issuer {
-            issuer.warn_of_key();
-            metrics.certificate_files.follow_file(issuer.cert_file.clone());
-        }
-        AdminService(Arc::new(AdminCalls {
-            cell,
-            rpc_metrics: metrics.rpc.clone(),
-            archiving: Arc::clone(&metrics.archiving),
-            issuer,
-            sharing,
-            separation,
-            started_at_ms: now_ms(),
-            clones: Clones::default(),
-        }))
+    pub fn server(cell: Cell, host: impl Host, issuer: Option<IssuerFiles>, sharing: Sharing) -> AdminServer<Self> {
+        issuer.iter().for_each(IssuerFiles::warn_of_key);
+        let (host, clones) = (Box::new(host), Clones::default());
+        let calls = AdminCalls { cell, host, issuer, sharing, started_at_ms: now_ms(), clones };
+        AdminServer::new(AdminService(Arc::new(calls))).max_decoding_message_size(tenure_admin_api::MESSAGE_BYTES_MAX)
     }
 
     /// Answers a call as [`audited`] does, once the member serves. Until then a call could overtake
@@ -226,12 +242,8 @@ impl AdminCalls {
             compact_revision: state.compact_revision,
             alarms,
             watchers: tenant.reader().watch_counts().1 as u64,
-            connections: self.traffic(tenant).map_or(0, |traffic| traffic.used.connections() as u64),
+            connections: self.host.traffic(tenant).map_or(0, |traffic| traffic.used.connections() as u64),
         }
-    }
-
-    fn traffic(&self, tenant: &Tenant) -> Option<TenantTraffic> {
-        self.rpc_metrics.traffic(tenant.id())
     }
 
     async fn create(&self, request: api::CreateTenantRequest) -> Result<api::CreateTenantResponse, Status> {
@@ -390,12 +402,12 @@ impl AdminCalls {
 
     fn row(&self, tenant: &Tenant) -> top_response::Row {
         let state = tenant.reader().state();
-        let traffic = self.traffic(tenant);
+        let traffic = self.host.traffic(tenant);
         let used = traffic.as_ref().map(|traffic| &traffic.used);
         let cpu = used.map_or(Duration::ZERO, |used| used.cpu()) + tenant.read_time();
         top_response::Row {
             tenant: tenant.name().to_string(),
-            requests: traffic.as_ref().map_or(0, TenantTraffic::requests),
+            requests: traffic.as_ref().map_or(0, |traffic| traffic.requests),
             received_bytes: traffic.as_ref().map_or(0, |traffic| traffic.received_bytes),
             sent_bytes: traffic.as_ref().map_or(0, |traffic| traffic.sent_bytes),
             throttled: used.map_or(0, |used| used.held_back().map(|(_, times)| times).sum()),
@@ -486,288 +498,170 @@ fn prefix_len(key: &[u8]) -> usize {
     slashes.take(3).last().unwrap_or(0)
 }
 
-#[tonic::async_trait]
-impl Admin for AdminService {
-    async fn create_tenant(
-        &self,
-        request: Request<api::CreateTenantRequest>,
-    ) -> Result<Response<api::CreateTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.create(request).await).await
-    }
-
-    async fn get_tenant(
-        &self,
-        request: Request<api::GetTenantRequest>,
-    ) -> Result<Response<api::GetTenantResponse>, Status> {
-        self.respond(request, async |request: api::GetTenantRequest| {
-            let tenant = self.0.tenant(&request.name).await?;
-            Ok(api::GetTenantResponse { tenant: Some(self.0.describe(&tenant)) })
-        })
-        .await
-    }
-
-    async fn list_tenants(
-        &self,
-        request: Request<api::ListTenantsRequest>,
-    ) -> Result<Response<api::ListTenantsResponse>, Status> {
-        self.respond(request, async |request| self.0.list(request).await).await
-    }
-
-    async fn update_tenant(
-        &self,
-        request: Request<api::UpdateTenantRequest>,
-    ) -> Result<Response<api::UpdateTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.update(request).await).await
-    }
-
-    async fn set_tenant_state(
-        &self,
-        request: Request<api::SetTenantStateRequest>,
-    ) -> Result<Response<api::SetTenantStateResponse>, Status> {
-        self.respond(request, async |request| self.0.set_state(request).await).await
-    }
-
-    async fn delete_tenant(
-        &self,
-        request: Request<api::DeleteTenantRequest>,
-    ) -> Result<Response<api::DeleteTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.delete(request).await).await
-    }
-
-    async fn get_usage(
-        &self,
-        request: Request<api::GetUsageRequest>,
-    ) -> Result<Response<api::GetUsageResponse>, Status> {
-        self.respond(request, async |request| self.0.prefixes(request).await).await
-    }
-
-    async fn top(&self, request: Request<api::TopRequest>) -> Result<Response<api::TopResponse>, Status> {
-        self.respond(request, async |request| Ok(self.0.top(request))).await
-    }
-
-    async fn issue_credentials(
-        &self,
-        request: Request<api::IssueCredentialsRequest>,
-    ) -> Result<Response<api::IssueCredentialsResponse>, Status> {
-        self.respond(request, async |request| self.0.issue(request, false).await).await
-    }
-
-    async fn revoke_credentials(
-        &self,
-        request: Request<api::RevokeCredentialsRequest>,
-    ) -> Result<Response<api::RevokeCredentialsResponse>, Status> {
-        self.respond(request, async |request| self.0.revoke(request).await).await
-    }
-
-    async fn set_trusted_ca(
-        &self,
-        request: Request<api::SetTrustedCaRequest>,
-    ) -> Result<Response<api::SetTrustedCaResponse>, Status> {
-        let is_restored = request.metadata().contains_key(tenure_admin_api::RESTORED_METADATA);
-        self.respond(request, async |request| self.0.trust(request, is_restored).await).await
-    }
-
-    async fn update_cell(
-        &self,
-        request: Request<api::UpdateCellRequest>,
-    ) -> Result<Response<api::GetCellResponse>, Status> {
-        self.respond(request, async |request| self.0.update_cell(request).await).await
-    }
-
-    async fn get_access(
-        &self,
-        request: Request<api::GetAccessRequest>,
-    ) -> Result<Response<api::GetAccessResponse>, Status> {
-        self.respond(request, async |_| self.0.access().await).await
-    }
-
-    async fn update_access(
-        &self,
-        request: Request<api::UpdateAccessRequest>,
-    ) -> Result<Response<api::GetAccessResponse>, Status> {
-        self.respond(request, async |request| self.0.update_access(request).await).await
-    }
-
-    async fn issue_read_only_credentials(
-        &self,
-        request: Request<api::IssueCredentialsRequest>,
-    ) -> Result<Response<api::IssueCredentialsResponse>, Status> {
-        self.respond(request, async |request| self.0.issue(request, true).await).await
-    }
-
-    async fn list_credentials(
-        &self,
-        request: Request<api::ListCredentialsRequest>,
-    ) -> Result<Response<api::ListCredentialsResponse>, Status> {
-        self.respond(request, async |request| self.0.list_credentials(request).await).await
-    }
-
-    async fn compact_tenant(
-        &self,
-        request: Request<api::CompactTenantRequest>,
-    ) -> Result<Response<api::GetTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.compact(request).await).await
-    }
-
-    async fn disarm_tenant(
-        &self,
-        request: Request<api::DisarmTenantRequest>,
-    ) -> Result<Response<api::GetTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.disarm(request).await).await
-    }
-
-    async fn begin_restore(
-        &self,
-        request: Request<api::BeginRestoreRequest>,
-    ) -> Result<Response<api::BeginRestoreResponse>, Status> {
-        self.respond(request, async |request| self.0.begin_restore(request).await).await
-    }
-
-    async fn write_history(
-        &self,
-        request: Request<Streaming<api::WriteHistoryRequest>>,
-    ) -> Result<Response<api::WriteHistoryResponse>, Status> {
-        if !self.0.cell.is_set_up() {
-            return Err(Status::unavailable(WAITS));
+/// Implements the API. A row names a call and the method of [`AdminCalls`] that answers it.
+macro_rules! calls {
+    ($($call:ident($asked:ident) -> $answer:ident = $method:ident,)* { $($others:tt)* }) => {
+        #[tonic::async_trait]
+        impl Admin for AdminService {
+            $(async fn $call(&self, request: Request<api::$asked>) -> Result<Response<api::$answer>, Status> {
+                self.respond(request, async |request| self.0.$method(request).await).await
+            })*
+            $($others)*
         }
-        let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
-        let (written, response) = self.0.write_history(request.into_inner()).await;
-        call.note_asked(&written);
-        response.map(Response::new)
-    }
+    };
+}
 
-    async fn finish_restore(
-        &self,
-        request: Request<api::FinishRestoreRequest>,
-    ) -> Result<Response<api::FinishRestoreResponse>, Status> {
-        self.respond(request, async |request| self.0.finish_restore(request).await).await
-    }
-
-    async fn cancel_restore(
-        &self,
-        request: Request<api::CancelRestoreRequest>,
-    ) -> Result<Response<api::CancelRestoreResponse>, Status> {
-        let id = request.metadata().get(tenure_admin_api::RESTORE_ID_METADATA).cloned();
-        self.respond(request, async |request| self.0.cancel_restore(request, id).await).await
-    }
-
-    async fn list_restores(
-        &self,
-        request: Request<api::ListRestoresRequest>,
-    ) -> Result<Response<api::ListRestoresResponse>, Status> {
-        self.respond(request, async |_| {
-            self.0.cell.read_barrier().await?;
-            Ok(self.0.restores())
-        })
-        .await
-    }
-
-    async fn clone_tenant(
-        &self,
-        request: Request<api::CloneTenantRequest>,
-    ) -> Result<Response<api::CloneTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.clone_tenant(request).await).await
-    }
-
-    type ReadBackupStream = BoxStream<'static, Result<api::ReadBackupResponse, Status>>;
-
-    async fn read_backup(
-        &self,
-        request: Request<api::ReadBackupRequest>,
-    ) -> Result<Response<Self::ReadBackupStream>, Status> {
-        if !self.0.cell.is_set_up() {
-            return Err(Status::unavailable(WAITS));
+calls! {
+    create_tenant(CreateTenantRequest) -> CreateTenantResponse = create,
+    list_tenants(ListTenantsRequest) -> ListTenantsResponse = list,
+    update_tenant(UpdateTenantRequest) -> UpdateTenantResponse = update,
+    set_tenant_state(SetTenantStateRequest) -> SetTenantStateResponse = set_state,
+    delete_tenant(DeleteTenantRequest) -> DeleteTenantResponse = delete,
+    get_usage(GetUsageRequest) -> GetUsageResponse = prefixes,
+    revoke_credentials(RevokeCredentialsRequest) -> RevokeCredentialsResponse = revoke,
+    update_cell(UpdateCellRequest) -> GetCellResponse = update_cell,
+    update_access(UpdateAccessRequest) -> GetAccessResponse = update_access,
+    list_credentials(ListCredentialsRequest) -> ListCredentialsResponse = list_credentials,
+    compact_tenant(CompactTenantRequest) -> GetTenantResponse = compact,
+    disarm_tenant(DisarmTenantRequest) -> GetTenantResponse = disarm,
+    begin_restore(BeginRestoreRequest) -> BeginRestoreResponse = begin_restore,
+    finish_restore(FinishRestoreRequest) -> FinishRestoreResponse = finish_restore,
+    clone_tenant(CloneTenantRequest) -> CloneTenantResponse = clone_tenant,
+    get_backup(GetBackupRequest) -> GetBackupResponse = get_backup,
+    hash_tenant(HashTenantRequest) -> HashTenantResponse = hash_tenant,
+    pause_tenant(PauseTenantRequest) -> PauseTenantResponse = pause_tenant,
+    let_tenant_go(LetTenantGoRequest) -> LetTenantGoResponse = let_tenant_go,
+    prepare_move(PrepareMoveRequest) -> PrepareMoveResponse = prepare_move,
+    await_tenant(AwaitTenantRequest) -> AwaitTenantResponse = await_tenant,
+    serve_tenant(ServeTenantRequest) -> ServeTenantResponse = serve_tenant,
+    {
+        async fn get_tenant(
+            &self,
+            request: Request<api::GetTenantRequest>,
+        ) -> Result<Response<api::GetTenantResponse>, Status> {
+            self.respond(request, async |request: api::GetTenantRequest| {
+                let tenant = self.0.tenant(&request.name).await?;
+                Ok(api::GetTenantResponse { tenant: Some(self.0.describe(&tenant)) })
+            })
+            .await
         }
-        let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
-        let request = request.into_inner();
-        call.note_asked(&request);
-        self.0.read_backup(request).await.map(Response::new)
-    }
 
-    async fn get_backup(
-        &self,
-        request: Request<api::GetBackupRequest>,
-    ) -> Result<Response<api::GetBackupResponse>, Status> {
-        self.respond(request, async |request| self.0.get_backup(request).await).await
-    }
-
-    async fn hash_tenant(
-        &self,
-        request: Request<api::HashTenantRequest>,
-    ) -> Result<Response<api::HashTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.hash_tenant(request).await).await
-    }
-
-    type ReadHistoryStream = BoxStream<'static, Result<api::ReadHistoryResponse, Status>>;
-
-    async fn read_history(
-        &self,
-        request: Request<api::ReadHistoryRequest>,
-    ) -> Result<Response<Self::ReadHistoryStream>, Status> {
-        if !self.0.cell.is_set_up() {
-            return Err(Status::unavailable(WAITS));
+        async fn top(&self, request: Request<api::TopRequest>) -> Result<Response<api::TopResponse>, Status> {
+            self.respond(request, async |request| Ok(self.0.top(request))).await
         }
-        let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
-        let request = request.into_inner();
-        call.note_asked(&request);
-        self.0.read_history(request).await.map(Response::new)
-    }
 
-    async fn pause_tenant(
-        &self,
-        request: Request<api::PauseTenantRequest>,
-    ) -> Result<Response<api::PauseTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.pause_tenant(request).await).await
-    }
+        async fn issue_credentials(
+            &self,
+            request: Request<api::IssueCredentialsRequest>,
+        ) -> Result<Response<api::IssueCredentialsResponse>, Status> {
+            self.respond(request, async |request| self.0.issue(request, false).await).await
+        }
 
-    async fn let_tenant_go(
-        &self,
-        request: Request<api::LetTenantGoRequest>,
-    ) -> Result<Response<api::LetTenantGoResponse>, Status> {
-        self.respond(request, async |request| self.0.let_tenant_go(request).await).await
-    }
+        async fn set_trusted_ca(
+            &self,
+            request: Request<api::SetTrustedCaRequest>,
+        ) -> Result<Response<api::SetTrustedCaResponse>, Status> {
+            let is_restored = request.metadata().contains_key(tenure_admin_api::RESTORED_METADATA);
+            self.respond(request, async |request| self.0.trust(request, is_restored).await).await
+        }
 
-    async fn prepare_move(
-        &self,
-        request: Request<api::PrepareMoveRequest>,
-    ) -> Result<Response<api::PrepareMoveResponse>, Status> {
-        self.respond(request, async |request| self.0.prepare_move(request).await).await
-    }
+        async fn get_access(
+            &self,
+            request: Request<api::GetAccessRequest>,
+        ) -> Result<Response<api::GetAccessResponse>, Status> {
+            self.respond(request, async |_| self.0.access().await).await
+        }
 
-    async fn await_tenant(
-        &self,
-        request: Request<api::AwaitTenantRequest>,
-    ) -> Result<Response<api::AwaitTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.await_tenant(request).await).await
-    }
+        async fn issue_read_only_credentials(
+            &self,
+            request: Request<api::IssueCredentialsRequest>,
+        ) -> Result<Response<api::IssueCredentialsResponse>, Status> {
+            self.respond(request, async |request| self.0.issue(request, true).await).await
+        }
 
-    async fn serve_tenant(
-        &self,
-        request: Request<api::ServeTenantRequest>,
-    ) -> Result<Response<api::ServeTenantResponse>, Status> {
-        self.respond(request, async |request| self.0.serve_tenant(request).await).await
-    }
+        async fn write_history(
+            &self,
+            request: Request<Streaming<api::WriteHistoryRequest>>,
+        ) -> Result<Response<api::WriteHistoryResponse>, Status> {
+            if !self.0.cell.is_set_up() {
+                return Err(Status::unavailable(WAITS));
+            }
+            let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
+            let (written, response) = self.0.write_history(request.into_inner()).await;
+            call.note_asked(&written);
+            response.map(Response::new)
+        }
 
-    async fn get_cell(&self, request: Request<api::GetCellRequest>) -> Result<Response<api::GetCellResponse>, Status> {
-        self.respond(request, async |_| {
-            self.0.cell.read_barrier().await?;
-            Ok(self.0.cell())
-        })
-        .await
-    }
+        async fn cancel_restore(
+            &self,
+            request: Request<api::CancelRestoreRequest>,
+        ) -> Result<Response<api::CancelRestoreResponse>, Status> {
+            let id = request.metadata().get(tenure_admin_api::RESTORE_ID_METADATA).cloned();
+            self.respond(request, async |request| self.0.cancel_restore(request, id).await).await
+        }
 
-    async fn get_cell_status(
-        &self,
-        request: Request<api::GetCellStatusRequest>,
-    ) -> Result<Response<api::GetCellResponse>, Status> {
-        audited(request, async |_| Ok(self.0.cell_status().await)).await
+        async fn list_restores(
+            &self,
+            request: Request<api::ListRestoresRequest>,
+        ) -> Result<Response<api::ListRestoresResponse>, Status> {
+            self.respond(request, async |_| {
+                self.0.cell.read_barrier().await?;
+                Ok(self.0.restores())
+            })
+            .await
+        }
+
+        type ReadBackupStream = BoxStream<'static, Result<api::ReadBackupResponse, Status>>;
+
+        async fn read_backup(
+            &self,
+            request: Request<api::ReadBackupRequest>,
+        ) -> Result<Response<Self::ReadBackupStream>, Status> {
+            if !self.0.cell.is_set_up() {
+                return Err(Status::unavailable(WAITS));
+            }
+            let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
+            let request = request.into_inner();
+            call.note_asked(&request);
+            self.0.read_backup(request).await.map(Response::new)
+        }
+
+        type ReadHistoryStream = BoxStream<'static, Result<api::ReadHistoryResponse, Status>>;
+
+        async fn read_history(
+            &self,
+            request: Request<api::ReadHistoryRequest>,
+        ) -> Result<Response<Self::ReadHistoryStream>, Status> {
+            if !self.0.cell.is_set_up() {
+                return Err(Status::unavailable(WAITS));
+            }
+            let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
+            let request = request.into_inner();
+            call.note_asked(&request);
+            self.0.read_history(request).await.map(Response::new)
+        }
+
+        async fn get_cell(&self, request: Request<api::GetCellRequest>) -> Result<Response<api::GetCellResponse>, Status> {
+            self.respond(request, async |_| {
+                self.0.cell.read_barrier().await?;
+                Ok(self.0.cell())
+            })
+            .await
+        }
+
+        async fn get_cell_status(
+            &self,
+            request: Request<api::GetCellStatusRequest>,
+        ) -> Result<Response<api::GetCellResponse>, Status> {
+            audited(request, async |_| Ok(self.0.cell_status().await)).await
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::convert::from_hex;
+    use crate::convert::from_hex;
 
     #[test]
     fn keys_are_told_apart_as_kubernetes_does() {

@@ -6,9 +6,7 @@ use tenure_cell::error::CellError;
 use tenure_storage::{Command, Refusal};
 use tonic::Status;
 
-use crate::admin::service::AdminCalls;
-use crate::service::kv::reclaim;
-use crate::service::write;
+use crate::service::AdminCalls;
 
 impl AdminCalls {
     pub(super) async fn compact(&self, request: api::CompactTenantRequest) -> Result<api::GetTenantResponse, Status> {
@@ -17,9 +15,9 @@ impl AdminCalls {
             return Err(Status::invalid_argument("revision: want 1 or more"));
         }
         let tenant = self.tenant(&name).await?;
-        match write(&tenant, Command::Compact { revision }).await {
-            Ok(_) | Err(CellError::Refused(Refusal::Compacted { .. })) => reclaim(&tenant, revision).await?,
-            Err(error) => return Err(error.into()),
+        match tenant.propose(Command::Compact { revision }).await?.result {
+            Ok(_) | Err(Refusal::Compacted { .. }) => tenant.reclaim(revision).await?,
+            Err(refusal) => return Err(CellError::from(refusal).into()),
         }
         Ok(api::GetTenantResponse { tenant: Some(self.describe(&tenant)) })
     }
@@ -27,7 +25,8 @@ impl AdminCalls {
     pub(super) async fn disarm(&self, request: api::DisarmTenantRequest) -> Result<api::GetTenantResponse, Status> {
         let tenant = self.tenant(&request.name).await?;
         for alarm in tenant.reader().state().alarms.iter() {
-            write(&tenant, Command::Alarm { activate: false, member_id: alarm.member_id, kind: alarm.kind }).await?;
+            let disarm = Command::Alarm { activate: false, member_id: alarm.member_id, kind: alarm.kind };
+            tenant.propose(disarm).await?.result.map_err(CellError::from)?;
         }
         Ok(api::GetTenantResponse { tenant: Some(self.describe(&tenant)) })
     }

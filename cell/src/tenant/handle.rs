@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use tenure_storage::{Command, Fault, Limit, Outcome, Profile, ReadError, RocksEngine, TenantId, TenantReader};
+use tenure_storage::limits::RECLAIM_ROWS_MAX;
+use tenure_storage::{Command, Fault, Limit, Outcome, Profile, ReadError, Reply, RocksEngine, TenantId, TenantReader};
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 
 use crate::error::CellError;
@@ -168,6 +169,20 @@ impl Tenant {
     /// valid. A refusal is part of the [`Outcome`].
     pub async fn propose(&self, command: Command) -> Result<Outcome, CellError> {
         self.0.cell.propose_as(self.id(), self.caller().await?, command).await
+    }
+
+    /// Frees the space of a compaction at `revision`, step by step.
+    ///
+    /// # Errors
+    /// Those of [`Tenant::propose`], or its refusal.
+    pub async fn reclaim(&self, revision: i64) -> Result<(), CellError> {
+        while self.reader().state().reclaimed_revision < revision {
+            let reply = self.propose(Command::Reclaim { rows_max: RECLAIM_ROWS_MAX }).await?.result?;
+            if !matches!(reply, Reply::Reclaim { more: true }) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Waits until this member has applied every write that was acknowledged anywhere before the

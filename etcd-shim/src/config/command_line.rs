@@ -19,7 +19,7 @@ use tenure_cell::settings;
 use tenure_cell::settings::{Flag, FlagKind, Settings, one_of, parse_duration, parse_number, switch, text};
 use tenure_cell::{AutoCompactionFlags, CellConfig};
 
-use crate::admin::issuer::IssuerFlags;
+use crate::admin::IssuerFlags;
 use crate::builder::Builder;
 pub use crate::config::error::FlagError;
 use crate::config::etcd_flags::{NOT_BUILT, OTHER_NAMES, WITHOUT_EFFECT};

@@ -8,12 +8,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tenure_admin::issuer::IssuerFiles;
 use tenure_cell::background::auto_compaction::AutoCompaction;
 use tenure_cell::member::logins::Users;
 use tenure_cell::{ClusterState, InitialCluster};
 use url::Url;
 
-use crate::admin::issuer::IssuerFiles;
 use crate::builder::{Builder, Listen};
 use crate::config::command_line::{self, CommandLine, Invocation};
 use crate::http::access::HttpAccess;

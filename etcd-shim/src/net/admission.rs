@@ -21,6 +21,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
+use tenure_admin::AuditedCaller;
 use tenure_cell::fairness::usage::{OpenCount, TenantUse};
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 use tenure_storage::{OtherCell, Profile, TenantPhase, Transit};
@@ -28,7 +29,6 @@ use tenure_x509::KeyDigest;
 use tokio::sync::watch;
 use tonic::Code;
 
-use crate::admin::audit::AuditedCaller;
 use crate::http::dispatch::NO_TENANT;
 use crate::http::services::Serves;
 use crate::identity::{

@@ -33,6 +33,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulConnection;
+use tenure_admin::{AuditedCaller, Line, check_read_only};
 use tenure_cell::fairness::task_turns::{Turns, fairly};
 use tenure_cell::fairness::turn_budget::TurnBudget;
 use tenure_cell::fairness::usage::TenantUse;
@@ -43,8 +44,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Code;
 
-use crate::admin::access::check_read_only;
-use crate::admin::audit::{AuditedCaller, Line};
+use crate::admin;
 use crate::http::dispatch::Dispatch;
 use crate::http::open_requests::ConnectionRequests;
 use crate::http::services::Serves;
@@ -221,7 +221,7 @@ async fn identified<S>(
 {
     if terms.serves == Serves::Admin {
         let OtherEnd { address, user } = shown.end;
-        let caller = AuditedCaller::new(shown.certificate.as_ref(), user, address);
+        let caller = admin::caller(shown.certificate.as_ref(), user, address);
         let check = || check_administrator(&services.http.cell, &shown);
         match check() {
             Ok(()) => {

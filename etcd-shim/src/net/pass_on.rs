@@ -19,19 +19,18 @@ use std::time::Duration;
 use prost::Message;
 use rand::seq::SliceRandom as _;
 use rustls::ClientConfig;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{PrivateKeyDer, ServerName};
 use tenure_storage::OtherCell;
-use tenure_x509::{Roots, certified_key};
+use tenure_x509::Roots;
+use tenure_x509::dial::Dialer;
+use tenure_x509::files::certificates_of;
+use tenure_x509::sign::{Certified, PrivateKey};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use url::Url;
 
 use crate::identity::{PeerCertificate, TENANT_URI_PREFIX};
-use crate::tls::certificates::certificates_of;
 
 /// Time for one member of the other cell to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -123,15 +122,13 @@ async fn reach(to: &OtherCell) -> io::Result<TlsStream<TcpStream>> {
 
 async fn connect(endpoint: &str, config: &Arc<ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
     let url = Url::parse(endpoint).map_err(io::Error::other)?;
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_string();
-    let stream = TcpStream::connect((host.as_str(), url.port_or_known_default().unwrap_or(2379))).await?;
-    stream.set_nodelay(true)?;
-    let name = ServerName::try_from(host).map_err(io::Error::other)?;
-    TlsConnector::from(Arc::clone(config)).connect(name, stream).await
+    let address = format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(2379));
+    let dialer = Dialer::new(&address).ok_or_else(|| io::Error::other(format!("{endpoint} names no host")))?;
+    dialer.tls(Arc::clone(config)).await
 }
 
 fn client_config(to: &OtherCell) -> Result<ClientConfig, Box<dyn std::error::Error + Send + Sync>> {
     let roots = Roots::new(certificates_of(&to.trusted_ca)?)?;
-    let own = certified_key(certificates_of(&to.certificate)?, &PrivateKeyDer::from_pem_slice(to.key.as_bytes())?)?;
+    let (_, own) = Certified::new(&to.certificate, PrivateKey::from_pem(&to.key)?)?.for_tls()?;
     Ok(tenure_x509::client_config(roots, Some(own)))
 }

@@ -18,7 +18,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::Code;
 
-use crate::admin::audit::AuditedCaller;
+use crate::admin;
 use crate::http::services::Serves;
 use crate::identity::{NoTenant, Sharing, passed_on_tenant};
 use crate::net::admission::{
@@ -62,7 +62,7 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Option<(TlsStream<S>, Shown)> {
     let refuse = |shown: &Shown, code, reason: &dyn std::fmt::Display| {
         if terms.serves == Serves::Admin {
-            let caller = AuditedCaller::new(shown.certificate.as_ref(), end.user, end.address);
+            let caller = admin::caller(shown.certificate.as_ref(), end.user, end.address);
             services.refuse_administrator(&caller, code, reason);
         } else {
             services.refuse_connection(shown, reason);

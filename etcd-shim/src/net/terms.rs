@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
+use tenure_admin::AdminService;
 use tenure_admin_api::v1::admin_server::AdminServer;
 use tenure_cell::fairness::task_turns::Turns;
 
-use crate::admin::service::AdminService;
 use crate::http::services::{self, Serves};
 use crate::identity::Sharing;
 use crate::net::handshakes::Handshakes;

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 
 use serde_json::{Map, Value};
+use tenure_admin::AUDIT;
 use tenure_cell::settings;
 use tenure_cell::settings::{FlagKind, Form, Invalid, one_of, quoted, text};
 use tracing::field::{Field, Visit};
@@ -77,9 +78,6 @@ fn outputs() -> Form<Vec<LogOutput>> {
     };
     Form { kind: FlagKind::Text, read, show: |_| quoted("stderr") }
 }
-
-/// Target of the lines about calls of the admin API. They are written at every log level.
-pub(crate) const AUDIT: &str = "audit";
 
 /// Sends all log lines of this process to the outputs in the settings, from now on.
 ///

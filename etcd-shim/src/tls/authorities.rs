@@ -44,15 +44,6 @@ pub(crate) fn roots_of(authorities: &[Bytes]) -> Result<Roots, rustls::Error> {
     Roots::new(authorities.iter().map(|der| CertificateDer::from(der.to_vec())))
 }
 
-/// Checks that clients can get in by these CAs.
-///
-/// # Errors
-/// One of them cannot be read or may not sign, or all have expired.
-pub(crate) fn check_usable(authorities: &[Bytes]) -> Result<(), String> {
-    let roots = roots_of(authorities).map_err(|error| error.to_string())?;
-    roots.check_all_may_sign().and_then(|()| roots.check_not_all_expired())
-}
-
 /// Verifies the chain of a client, and returns the keys of its CAs. `None`: it is refused.
 pub(crate) fn signers_of(roots: &Roots, chain: &[CertificateDer<'_>]) -> Option<Vec<KeyDigest>> {
     let (leaf, between) = chain.split_first()?;

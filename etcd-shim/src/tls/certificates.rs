@@ -5,10 +5,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, pem};
 use rustls::sign::SingleCertAndKey;
 use tenure_admin_api::TENANT_CA_UNIT;
+use tenure_x509::sign::{Bearer, Certified};
 use tenure_x509::{Certificate, Roots, certified_key, files};
 
 use crate::identity::{PeerCertificate, TENANT_URI_PREFIX, is_served};
@@ -24,14 +24,6 @@ pub enum TlsError {
     Make(#[from] rcgen::Error),
     #[error("use trusted CA: {0}")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
-}
-
-/// Reads the certificates of a PEM text.
-///
-/// # Errors
-/// The reason why the text cannot be read.
-pub(crate) fn certificates_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, rustls::pki_types::pem::Error> {
-    CertificateDer::pem_slice_iter(pem.as_bytes()).collect()
 }
 
 impl TlsError {
@@ -118,7 +110,7 @@ pub fn read_certificate(der: &CertificateDer<'_>) -> Option<PeerCertificate> {
 
 /// Creates a certificate that is signed by its own key.
 pub(crate) fn self_signed(hosts: &[String]) -> Result<OwnCertificate, TlsError> {
-    let made = rcgen::generate_simple_self_signed(hosts.to_vec())?;
-    let (der, key) = (made.cert.der().clone(), PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into()));
-    Ok(OwnCertificate { with_key: certified_key(vec![der.clone()], &key)?, chain: vec![der] })
+    let made = Certified::self_signed(Bearer::Peer { name: "tenured", hosts }).map_err(rcgen::Error::from)?;
+    let (chain, with_key) = made.for_tls()?;
+    Ok(OwnCertificate { chain, with_key })
 }

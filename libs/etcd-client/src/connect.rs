@@ -1,16 +1,14 @@
 //! Connections to one member of an etcd, with or without TLS.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use tenure_x509::{Roots, certified_key, files};
+use tenure_x509::Roots;
+use tenure_x509::dial::{Dialer, UnusableFile, grpc_config, read_own, read_roots};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::error::{EtcdError, innermost};
@@ -52,26 +50,19 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls) -> Result<Channel, EtcdError> {
     let wrong = || EtcdError::Endpoint(endpoint.to_string());
     let (scheme, address) = endpoint.split_once("://").ok_or_else(wrong)?;
-    let address = address.trim_end_matches('/').to_string();
-    let (host, _) = address.rsplit_once(':').ok_or_else(wrong)?;
+    let dialer = Dialer::new(address).ok_or_else(wrong)?;
     let tls = match scheme {
         "http" => None,
-        "https" => {
-            let name = ServerName::try_from(host.trim_matches(['[', ']']).to_string()).map_err(|_| wrong())?;
-            Some((name, TlsConnector::from(Arc::new(client_config(tls)?))))
-        }
+        "https" => Some(Arc::new(client_config(tls)?)),
         _ => return Err(wrong()),
     };
-    // The connector adds TLS. With `https` tonic would add it a second time.
-    let to = Endpoint::from_shared(format!("http://{address}")).map_err(|_| wrong())?;
+    let to = Endpoint::from_shared(dialer.uri()).map_err(|_| wrong())?;
     let connector = tower::service_fn(move |_: Uri| {
-        let (address, tls) = (address.clone(), tls.clone());
+        let (dialer, tls) = (dialer.clone(), tls.clone());
         async move {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
             let stream: Box<dyn Socket> = match tls {
-                None => Box::new(stream),
-                Some((name, connector)) => Box::new(connector.connect(name, stream).await?),
+                None => Box::new(dialer.plain().await?),
+                Some(config) => Box::new(dialer.tls(config).await?),
             };
             Ok::<_, std::io::Error>(TokioIo::new(stream))
         }
@@ -88,28 +79,18 @@ pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls) -> Result<Channel, Et
 }
 
 fn client_config(tls: &EtcdTls) -> Result<ClientConfig, EtcdError> {
-    let pem = |file: &Path, error| EtcdError::File { file: file.to_path_buf(), error };
-    let certificates = |file: &Path| files::certificates(file).map_err(|error| pem(file, error));
-    let bad = |file: &Path| {
-        let file = file.to_path_buf();
-        move |error| EtcdError::Certificate { file, error }
+    let unusable = |error| match error {
+        UnusableFile::Unread(file, error) => EtcdError::File { file, error },
+        UnusableFile::Refused(file, error) => EtcdError::Certificate { file, error },
     };
-    let roots = match &tls.cacert {
-        Some(cacert) => Roots::new(certificates(cacert)?).map_err(bad(cacert))?,
-        None => Roots::of_system(),
-    };
+    let roots = tls.cacert.as_deref().map_or_else(|| Ok(Roots::of_system()), read_roots).map_err(unusable)?;
     if roots.is_empty() {
         return Err(EtcdError::NoRoots);
     }
     let own = match (&tls.cert, &tls.key) {
         (None, None) => None,
-        (Some(cert), Some(key)) => {
-            let private_key = files::private_key(key).map_err(|error| pem(key, error))?;
-            Some(certified_key(certificates(cert)?, &private_key).map_err(bad(cert))?)
-        }
+        (Some(cert), Some(key)) => Some(read_own(cert, key).map_err(unusable)?),
         _ => return Err(EtcdError::HalfCertificate),
     };
-    let mut config = tenure_x509::client_config(roots, own);
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(config)
+    Ok(grpc_config(roots, own))
 }

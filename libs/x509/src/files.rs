@@ -59,8 +59,16 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> 
     certificates_in(&read_pem(path).map_err(Error::Io)?)
 }
 
+/// Reads the certificates of a PEM text, which may have none.
+///
+/// # Errors
+/// The text is damaged.
+pub fn certificates_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).collect()
+}
+
 fn certificates_in(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let all: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>()?;
+    let all = certificates_of(pem)?;
     if all.is_empty() { Err(lacks("a certificate", pem)) } else { Ok(all) }
 }
 

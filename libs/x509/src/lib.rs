@@ -15,12 +15,15 @@
 //! What must hold: a chain gets the verdict that Go gives it. `tests/etcd/dropin/chains_test.go`
 //! asks both.
 //!
+//! [`sign`] makes certificates, and [`dial`] connects clients.
+//!
 //! Left out: whom a certificate names. Its user decides that.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod certificate;
 mod der;
+pub mod dial;
 mod extensions;
 pub mod files;
 mod keys;
@@ -29,6 +32,7 @@ mod path;
 mod policies;
 mod revoked;
 mod roots;
+pub mod sign;
 pub mod signature;
 mod verifier;
 

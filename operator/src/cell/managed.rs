@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Secret};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, TypeMeta};
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
+use tenure_x509::sign::Certified;
 
 use super::plan::next_step;
 use super::steps::SurveyedCell;
@@ -16,7 +17,6 @@ use crate::api::amount;
 use crate::api::cell::{CellNames, CellObject, CellObjectStatus, ManagedCell};
 use crate::context::Operator;
 use crate::objects::{apply, delete_own, get_own, merge};
-use crate::pki::Certified;
 use crate::problem::Problem;
 
 /// Takes one step. Returns what is under way in a cell that serves, or `None` if it has settled.

@@ -8,13 +8,14 @@ use serde_json::json;
 use tenure_admin_api::TENANT_URI_PREFIX;
 use tenure_etcd_client::EtcdMemberChange;
 use tenure_provisioner::connect::tls_channel;
+use tenure_x509::sign::{Bearer, Certified};
 
 use super::plan::{Seat, SeatStep};
 use super::survey::{MEMBER_ANNOTATION, Survey};
 use crate::api::cell::{CLIENT_PORT, CellNames, CellObject, PEER_PORT};
 use crate::context::Operator;
 use crate::objects::{delete, merge, only};
-use crate::pki::{Bearer, Certified};
+use crate::pki::client_config;
 use crate::problem::{Problem, UNREACHABLE};
 
 /// Life of the certificate for one change of members.
@@ -95,7 +96,7 @@ impl SurveyedCell<'_> {
         let asked = (0..self.seats.len()).find(is_fit).ok_or(Problem::new(UNREACHABLE, "no other voter is up"))?;
         let bearer = Bearer::Client { uri: &format!("{TENANT_URI_PREFIX}default"), user: "root" };
         // The clock of the member that is asked may be a little behind.
-        let config = self.ca.sign(bearer, self.now_seconds - 5, CHANGE_SECONDS)?.client_config(&self.ca.pem)?;
+        let config = client_config(&self.ca.sign(bearer, self.now_seconds - 5, CHANGE_SECONDS)?, &self.ca.pem)?;
         let channel = tls_channel(&self.names.url(asked, CLIENT_PORT), || Ok(config)).await;
         Ok(change.send(channel.map_err(|error| Problem::new(UNREACHABLE, error.to_string()))?).await?)
     }

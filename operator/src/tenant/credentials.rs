@@ -7,12 +7,13 @@ use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt as _};
 use tenure_admin_api::{TENANT_URI_PREFIX, v1 as api};
 use tenure_x509::files::{explain, only_certificates};
+use tenure_x509::sign::{Bearer, Certified, DAY_SECONDS, PrivateKey};
 
 use crate::api::tenant::{TenantObject, TenantObjectStatus, WantedCredentials};
 use crate::context::{Operator, now_seconds, time_of};
 use crate::link::CellLink;
 use crate::objects::{apply, get_own, tls_secret};
-use crate::pki::{Bearer, Certified, DAY_SECONDS, new_key, signing_request};
+use crate::pki::certified_in;
 use crate::problem::Problem;
 
 /// A Secret that is to have credentials.
@@ -73,7 +74,7 @@ impl Destination<'_> {
         let ca_pem = trusted_pem(self.own_ca, &link.cell.ca_pem)?;
         let bearer = Bearer::Client { uri: &format!("{TENANT_URI_PREFIX}{name}"), user: self.user() };
         let found = get_own(&self.secrets, &self.name, object).await?;
-        let kept = found.as_ref().and_then(|secret| Certified::read(secret).ok()).filter(|old| {
+        let kept = found.as_ref().and_then(|secret| certified_in(secret).ok()).filter(|old| {
             let is_revoked = old.begin_seconds() * 1_000 < tenant.credentials_valid_from_ms
                 || tenant.revoked_serials.iter().any(|serial| old.has_serial(serial));
             !is_revoked && old.is_for(bearer, &ca_pem) && now_seconds() < old.renewal_seconds(self.life_seconds())
@@ -101,7 +102,7 @@ impl Destination<'_> {
         let entries = [
             ("ca.crt", ca_pem.as_str()),
             ("tls.crt", &certified.pem),
-            ("tls.key", &certified.key_pem()?),
+            ("tls.key", &certified.key.pem()?),
             ("endpoints", &endpoints),
             ("apiserver-flags", &flags),
         ];
@@ -115,15 +116,15 @@ impl Destination<'_> {
     }
 
     async fn issue(&self, link: &mut CellLink, tenant: &str) -> Result<Certified, Problem> {
-        let key = new_key()?;
+        let key = PrivateKey::generate()?;
         let request = api::IssueCredentialsRequest {
             tenant: tenant.to_string(),
-            csr_der: signing_request(&key)?,
+            csr_der: key.signing_request()?,
             user: self.user().to_string(),
             ttl_seconds: self.life_seconds().unsigned_abs(),
             admin: false,
         };
-        Certified::new(&link.admin.issue_credentials(request).await?.into_inner().certificate_pem, key)
+        Ok(Certified::new(&link.admin.issue_credentials(request).await?.into_inner().certificate_pem, key)?)
     }
 }
 
@@ -157,9 +158,9 @@ mod tests {
 
     #[test]
     fn a_key_that_the_cell_sends_is_not_handed_on() {
-        let [own, cell] =
-            ["acme", "cell"].map(|name| Certified::new_ca(&[("CN", name)], new_key().unwrap(), 0).unwrap());
-        let key = cell.key_pem().unwrap();
+        let [own, cell] = ["acme", "cell"]
+            .map(|name| Certified::new_ca(&[("CN", name)], PrivateKey::generate().unwrap(), 0).unwrap());
+        let key = cell.key.pem().unwrap();
         assert_eq!(trusted_pem(Some(&own), &format!("{}{key}", cell.pem)).unwrap(), own.pem + &cell.pem);
         assert_eq!(trusted_pem(None, &key).unwrap_err().reason, "CellRefused");
     }

@@ -7,17 +7,16 @@
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, ResourceExt as _};
-use openssl::pkey::PKey;
-use openssl::rsa::Rsa;
 use serde_json::json;
 use tenure_admin_api::{TENANT_CA_UNIT, v1 as api};
+use tenure_x509::sign::{Certified, PrivateKey};
 
 use super::credentials::{self, Destination};
 use crate::api::tenant::{KamajiOffer, SeenRevision, TenantObject, TenantObjectStatus, WantedCredentials};
 use crate::context::{Operator, now_seconds, time_of};
 use crate::link::CellLink;
 use crate::objects::{apply, delete, delete_own, get_own, is_owned, tls_secret};
-use crate::pki::Certified;
+use crate::pki::certified_in;
 use crate::problem::Problem;
 
 pub(super) const IN_USE: &str = "DataStoreInUse";
@@ -112,7 +111,7 @@ async fn own_ca(
 ) -> Result<Certified, Problem> {
     let (secrets, name) = (operator.own_api::<Secret>(), &tenant.name);
     if let Some(found) = get_own(&secrets, secret, object).await? {
-        return Certified::read(&found);
+        return certified_in(&found);
     }
     if !tenant.trusted_ca_pem.is_empty() {
         let message = format!(
@@ -121,9 +120,9 @@ async fn own_ca(
         );
         return Err(Problem::new("SecretNotFound", message));
     }
-    let key = PKey::from_rsa(tokio::task::block_in_place(|| Rsa::generate(2_048))?)?;
+    let key = tokio::task::block_in_place(PrivateKey::generate_rsa)?;
     let ca = Certified::new_ca(&[("OU", TENANT_CA_UNIT), ("CN", name)], key, now_seconds())?;
-    apply(&secrets, None, tls_secret(secret, &[("tls.crt", &ca.pem), ("tls.key", &ca.key_pem()?)]), object).await?;
+    apply(&secrets, None, tls_secret(secret, &[("tls.crt", &ca.pem), ("tls.key", &ca.key.pem()?)]), object).await?;
     Ok(ca)
 }
 

@@ -14,7 +14,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-use tenure_storage::limits::{RECLAIM_ROWS_MAX, TXN_REPLY_BYTES_MAX};
+use tenure_storage::limits::TXN_REPLY_BYTES_MAX;
 use tenure_storage::{Command, KeyRange, Need, Reply, TxnOp};
 use tonic::{Response, Status};
 
@@ -201,20 +201,8 @@ impl KvService {
         let CompactionRequest { revision, physical } = request;
         let (header, _) = write(&tenant, Command::Compact { revision }).await?;
         if physical {
-            reclaim(&tenant, revision).await?;
+            tenant.reclaim(revision).await?;
         }
         Ok(Response::new(CompactionResponse { header: Some(header) }))
     }
-}
-
-/// Frees the space of a compaction at `revision`, step by step.
-pub(crate) async fn reclaim(tenant: &Tenant, revision: i64) -> Result<(), Status> {
-    while tenant.reader().state().reclaimed_revision < revision {
-        let (_, reply) = write(tenant, Command::Reclaim { rows_max: RECLAIM_ROWS_MAX }).await?;
-        let Reply::Reclaim { more } = reply else { return Err(mismatched_reply("Compact")) };
-        if !more {
-            break;
-        }
-    }
-    Ok(())
 }

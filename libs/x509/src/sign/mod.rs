@@ -1,142 +1,109 @@
-//! Keys and certificates in Secrets: reading, signing, and when to renew.
+//! The one signer, for `tenurectl cell init`, the members and the operator. Each kind of [`Bearer`]
+//! has one profile of extensions.
+//!
+//! OpenSSL signs, because it copies the CA's name byte for byte and takes every key that TLS takes.
+//! So any CA that a person brings can sign.
 
-use k8s_openapi::api::core::v1::Secret;
-use kube::ResourceExt as _;
-use openssl::asn1::{Asn1Time, Asn1TimeRef};
+mod key;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use openssl::asn1::{Asn1Time, Asn1TimeRef, Asn1Type};
 use openssl::bn::{BigNum, MsbOption};
-use openssl::ec::{EcGroup, EcKey};
-use openssl::error::ErrorStack;
-use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
-use openssl::pkey::{PKey, Private};
+use openssl::pkey::{HasPublic, PKeyRef};
 use openssl::x509::extension::{
     AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAlternativeName, SubjectKeyIdentifier,
 };
-use openssl::x509::{X509, X509Builder, X509Name, X509NameRef, X509Req};
-use rustls::ClientConfig;
-use rustls::pki_types::pem::PemObject as _;
+use openssl::x509::{X509, X509Builder, X509Name};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tenure_x509::files::{explain, only_certificates, plain_pem};
-use tenure_x509::{Roots, certified_key};
+use rustls::sign::SingleCertAndKey;
 
-use crate::problem::Problem;
+pub use self::key::{PrivateKey, SignError};
+use crate::files::{certificates_of, only_certificates, plain_pem};
+use crate::keys::certified_key;
 
-pub(crate) const DAY_SECONDS: i64 = 86_400;
+pub const DAY_SECONDS: i64 = 86_400;
 
 /// How much earlier than now a certificate begins, for clocks that are behind.
-pub(crate) const SKEW_SECONDS: i64 = 3_600;
+pub const SKEW_SECONDS: i64 = 3_600;
 
 const CA_SECONDS: i64 = 3_650 * DAY_SECONDS;
 
 /// A certificate with its private key.
-pub(crate) struct Certified {
+pub struct Certified {
     /// The certificate, and others that follow it in its file. They are encoded anew, because the
     /// file may have the key too, and a CA's text is handed to others.
-    pub(crate) pem: String,
+    pub pem: String,
+    pub key: PrivateKey,
     certificate: X509,
-    key: PKey<Private>,
 }
 
-/// Whom a certificate is for.
+/// Whom a certificate is for. `user` and `name` become its common name.
 #[derive(Clone, Copy)]
-pub(crate) enum Bearer<'a> {
-    /// An administrator, or a client of a tenant.
+pub enum Bearer<'a> {
+    /// An administrator, a client of a tenant, or a cell that proxies such clients.
     Client { uri: &'a str, user: &'a str },
-    /// The members, towards clients.
-    Server { hosts: &'a [String] },
-    /// The members, towards each other.
-    Peer { hosts: &'a [String] },
-}
-
-pub(crate) fn new_key() -> Result<PKey<Private>, ErrorStack> {
-    PKey::from_ec_key(EcKey::generate(EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?.as_ref())?)
-}
-
-/// Returns a signing request in DER.
-pub(crate) fn signing_request(key: &PKey<Private>) -> Result<Vec<u8>, ErrorStack> {
-    let mut request = X509Req::builder()?;
-    request.set_pubkey(key)?;
-    request.sign(key, MessageDigest::sha256())?;
-    request.build().to_der()
-}
-
-/// Returns an entry of a Secret as plain PEM.
-pub(crate) fn pem_in(secret: &Secret, entry: &str) -> Result<String, Problem> {
-    let bytes = secret.data.as_ref().and_then(|data| data.get(entry));
-    Ok(plain_pem(&bytes.ok_or_else(|| unusable(secret, &format!("want an entry {entry}")))?.0))
-}
-
-fn unusable(secret: &Secret, why: &str) -> Problem {
-    Problem::new("InvalidSecret", format!("Secret {}: {why}", secret.name_any()))
+    /// A member, towards clients.
+    Server { name: &'a str, hosts: &'a [String] },
+    /// A member, towards the others.
+    Peer { name: &'a str, hosts: &'a [String] },
 }
 
 impl Certified {
-    pub(crate) fn new(pem: &str, key: PKey<Private>) -> Result<Self, Problem> {
-        let pem = only_certificates(pem).map_err(|error| Problem::new("SigningFailed", explain(&error)))?;
-        Ok(Certified { certificate: X509::from_pem(pem.as_bytes())?, pem, key })
+    /// Joins the first certificate of `pem` with its key.
+    pub fn new(pem: &str, key: PrivateKey) -> Result<Self, SignError> {
+        let pem = only_certificates(pem)?;
+        let certificate = X509::from_pem(pem.as_bytes())?;
+        let fits = certificate.public_key()?.public_eq(&key.0);
+        if fits { Ok(Certified { pem, key, certificate }) } else { Err(SignError::OtherKey) }
     }
 
-    /// Reads `tls.crt` and `tls.key`.
-    pub(crate) fn read(secret: &Secret) -> Result<Self, Problem> {
-        // Without a passphrase OpenSSL would ask the terminal for one.
-        let key = PKey::private_key_from_pem_passphrase(pem_in(secret, "tls.key")?.as_bytes(), b"");
-        let key = key.map_err(|_| unusable(secret, "want an unencrypted private key in PEM in tls.key"))?;
-        let read = Certified::new(&pem_in(secret, "tls.crt")?, key);
-        let read = read.map_err(|_| unusable(secret, "want a certificate in PEM in tls.crt"))?;
-        let fits = read.certificate.public_key()?.public_eq(&read.key);
-        if fits { Ok(read) } else { Err(unusable(secret, "tls.key is not the key of tls.crt")) }
-    }
-
-    /// Makes a CA. `subject` has pairs such as `("CN", "tenure")`.
-    pub(crate) fn new_ca(subject: &[(&str, &str)], key: PKey<Private>, now_seconds: i64) -> Result<Self, Problem> {
-        let name = name_of(subject)?;
-        let mut draft = draft(&name, &name, &key, now_seconds - SKEW_SECONDS, CA_SECONDS)?;
+    /// Makes a CA for ten years. `subject` has pairs such as `("CN", "tenure")`.
+    pub fn new_ca(subject: &[(&str, &str)], key: PrivateKey, now_seconds: i64) -> Result<Self, SignError> {
+        let mut draft = draft(subject, None, &key.0, now_seconds - SKEW_SECONDS, CA_SECONDS)?;
         draft.append_extension(BasicConstraints::new().critical().ca().pathlen(0).build()?)?;
         draft.append_extension(KeyUsage::new().critical().key_cert_sign().crl_sign().digital_signature().build()?)?;
-        draft.append_extension(SubjectKeyIdentifier::new().build(&draft.x509v3_context(None, None))?)?;
-        draft.sign(&key, MessageDigest::sha256())?;
-        Certified::new(&plain_pem(&draft.build().to_pem()?), key)
+        Certified::new(&signed(draft, &key)?.0, key)
+    }
+
+    /// Makes a key, and a certificate for it that nobody else has signed and that does not expire.
+    pub fn self_signed(bearer: Bearer<'_>) -> Result<Self, SignError> {
+        let key = PrivateKey::generate()?;
+        Certified::new(&signed(leaf(bearer, None, &key.0, 0, 200 * CA_SECONDS)?, &key)?.0, key)
     }
 
     /// Makes a key, and signs a certificate for it with this CA.
-    pub(crate) fn sign(&self, bearer: Bearer<'_>, from_seconds: i64, life_seconds: i64) -> Result<Self, Problem> {
-        let (mut names, mut usage) = (SubjectAlternativeName::new(), ExtendedKeyUsage::new());
-        let common_name = match bearer {
-            Bearer::Client { uri, user } => {
-                names.uri(uri);
-                user
-            }
-            Bearer::Server { hosts } | Bearer::Peer { hosts } => {
-                for host in hosts {
-                    names.dns(host);
-                }
-                usage.server_auth();
-                "member"
-            }
-        };
-        if !matches!(bearer, Bearer::Server { .. }) {
-            usage.client_auth();
-        }
-        let (key, subject) = (new_key()?, name_of(&[("CN", common_name)])?);
-        let mut draft = draft(&subject, self.certificate.subject_name(), &key, from_seconds, life_seconds)?;
-        let context = draft.x509v3_context(Some(&self.certificate), None);
-        let signer = AuthorityKeyIdentifier::new().keyid(false).issuer(false).build(&context)?;
-        for extension in [names.build(&context)?, signer, usage.build()?, KeyUsage::new().digital_signature().build()?]
-        {
-            draft.append_extension(extension)?;
-        }
-        draft.sign(&self.key, MessageDigest::sha256())?;
-        Certified::new(&plain_pem(&draft.build().to_pem()?), key)
+    pub fn sign(&self, bearer: Bearer<'_>, from_seconds: i64, life_seconds: i64) -> Result<Self, SignError> {
+        let key = PrivateKey::generate()?;
+        let draft = leaf(bearer, Some(&self.certificate), &key.0, from_seconds, life_seconds)?;
+        Certified::new(&signed(draft, &self.key)?.0, key)
     }
 
-    /// Returns the key: in PKCS #1 for RSA, which every release of Kamaji reads, else in PKCS #8.
-    pub(crate) fn key_pem(&self) -> Result<String, ErrorStack> {
-        let pem = self.key.rsa().map_or_else(|_| self.key.private_key_to_pem_pkcs8(), |rsa| rsa.private_key_to_pem());
-        Ok(plain_pem(&pem?))
+    /// Signs a certificate for the key of a PKCS #10 request, and ignores all else that it asks
+    /// for. Returns the certificate in PEM, and its serial number.
+    pub fn sign_request(
+        &self,
+        csr_der: &[u8],
+        bearer: Bearer<'_>,
+        from_seconds: i64,
+        life_seconds: i64,
+    ) -> Result<(String, Vec<u8>), SignError> {
+        let key = key::requested_key(csr_der)?;
+        signed(leaf(bearer, Some(&self.certificate), &key, from_seconds, life_seconds)?, &self.key)
+    }
+
+    /// Returns the chain, and what signs TLS handshakes for it.
+    pub fn for_tls(&self) -> Result<(Vec<CertificateDer<'static>>, Arc<SingleCertAndKey>), rustls::Error> {
+        let failed = |why: String| rustls::Error::General(why);
+        let chain = certificates_of(&self.pem).map_err(|error| failed(error.to_string()))?;
+        let key = self.key.0.private_key_to_pkcs8().map_err(|error| failed(error.to_string()))?;
+        Ok((chain.clone(), certified_key(chain, &PrivateKeyDer::Pkcs8(key.into()))?))
     }
 
     /// Returns whether the certificate is for `bearer`, and signed by the first CA of `ca_pem`.
-    pub(crate) fn is_for(&self, bearer: Bearer<'_>, ca_pem: &str) -> bool {
+    pub fn is_for(&self, bearer: Bearer<'_>, ca_pem: &str) -> bool {
         let signer = X509::from_pem(ca_pem.as_bytes()).and_then(|ca| ca.public_key());
         let Some(names) = self.certificate.subject_alt_names() else { return false };
         let is_named = match bearer {
@@ -145,7 +112,7 @@ impl Certified {
                 names.iter().any(|name| name.uri() == Some(uri))
                     && users.any(|of| of.data().as_slice() == user.as_bytes())
             }
-            Bearer::Server { hosts } | Bearer::Peer { hosts } => {
+            Bearer::Server { hosts, .. } | Bearer::Peer { hosts, .. } => {
                 names.iter().filter_map(|name| name.dnsname()).eq(hosts)
             }
         };
@@ -153,62 +120,101 @@ impl Certified {
     }
 
     /// Returns whether `pem` has this certificate and no other.
-    pub(crate) fn is_all_of(&self, pem: &str) -> bool {
+    pub fn is_all_of(&self, pem: &str) -> bool {
         X509::stack_from_pem(pem.as_bytes()).is_ok_and(|all| all == [self.certificate.clone()])
     }
 
-    pub(crate) fn has_serial(&self, hexadecimal: &str) -> bool {
+    pub fn has_serial(&self, hexadecimal: &str) -> bool {
         BigNum::from_hex_str(hexadecimal).ok() == self.certificate.serial_number().to_bn().ok()
     }
 
-    pub(crate) fn begin_seconds(&self) -> i64 {
+    pub fn begin_seconds(&self) -> i64 {
         seconds_of(self.certificate.not_before())
     }
 
     /// Returns the second at which two thirds of its life have passed, or of `life_seconds` if that
     /// is less.
-    pub(crate) fn renewal_seconds(&self, life_seconds: i64) -> i64 {
+    pub fn renewal_seconds(&self, life_seconds: i64) -> i64 {
         let begin = self.begin_seconds();
         begin + life_seconds.min(seconds_of(self.certificate.not_after()) - begin) * 2 / 3
     }
-
-    /// Returns the TLS settings of a gRPC client that shows this certificate and trusts `ca_pem`.
-    pub(crate) fn client_config(&self, ca_pem: &str) -> Result<ClientConfig, Problem> {
-        let all = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).collect::<Vec<_>>();
-        let roots = Roots::new(all(ca_pem)).ok().filter(|roots| !roots.is_empty());
-        let roots = roots.ok_or_else(|| Problem::new("InvalidSecret", "want the cell's CA in PEM in ca.crt"))?;
-        let own = certified_key(all(&self.pem), &PrivateKeyDer::Pkcs8(self.key.private_key_to_pkcs8()?.into()));
-        let own = own.map_err(|error| Problem::new("InvalidSecret", format!("use tls.key: {error}")))?;
-        let mut config = tenure_x509::client_config(roots, Some(own));
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(config)
-    }
 }
 
-fn name_of(parts: &[(&str, &str)]) -> Result<X509Name, ErrorStack> {
-    let mut name = X509Name::builder()?;
-    parts.iter().try_for_each(|(field, value)| name.append_entry_by_text(field, value))?;
-    Ok(name.build())
-}
-
-fn draft(
-    subject: &X509NameRef,
-    issuer: &X509NameRef,
-    key: &PKey<Private>,
+/// Drafts a certificate that may not sign others.
+fn leaf(
+    bearer: Bearer<'_>,
+    issuer: Option<&X509>,
+    key: &PKeyRef<impl HasPublic>,
     from_seconds: i64,
     life_seconds: i64,
-) -> Result<X509Builder, ErrorStack> {
-    let (mut draft, mut serial) = (X509::builder()?, BigNum::new()?);
+) -> Result<X509Builder, SignError> {
+    let (mut names, mut usage) = (SubjectAlternativeName::new(), ExtendedKeyUsage::new());
+    let (common_name, is_named) = match bearer {
+        Bearer::Client { uri, user } => {
+            names.uri(uri);
+            (user, true)
+        }
+        Bearer::Server { name, hosts } | Bearer::Peer { name, hosts } => {
+            for host in hosts {
+                match host.parse::<IpAddr>() {
+                    Ok(_) => names.ip(host),
+                    Err(_) => names.dns(host),
+                };
+            }
+            usage.server_auth();
+            (name, !hosts.is_empty())
+        }
+    };
+    if !matches!(bearer, Bearer::Server { .. }) {
+        usage.client_auth();
+    }
+    let mut draft = draft(&[("CN", common_name)], issuer, key, from_seconds, life_seconds)?;
+    if is_named {
+        draft.append_extension(names.build(&draft.x509v3_context(None, None))?)?;
+    }
+    if let Some(issuer) = issuer.filter(|issuer| issuer.subject_key_id().is_some()) {
+        let context = draft.x509v3_context(Some(issuer), None);
+        draft.append_extension(AuthorityKeyIdentifier::new().keyid(true).build(&context)?)?;
+    }
+    draft.append_extension(BasicConstraints::new().critical().build()?)?;
+    draft.append_extension(KeyUsage::new().critical().digital_signature().build()?)?;
+    draft.append_extension(usage.build()?)?;
+    Ok(draft)
+}
+
+/// Drafts what all certificates have. Without an `issuer` the subject is its own.
+fn draft(
+    subject: &[(&str, &str)],
+    issuer: Option<&X509>,
+    key: &PKeyRef<impl HasPublic>,
+    from_seconds: i64,
+    life_seconds: i64,
+) -> Result<X509Builder, SignError> {
+    let mut name = X509Name::builder()?;
+    for (field, value) in subject {
+        // Without the type OpenSSL refuses more than 64 characters, which a domain may have.
+        name.append_entry_by_text_with_type(field, value, Asn1Type::UTF8STRING)?;
+    }
+    let (name, mut draft, mut serial) = (name.build(), X509::builder()?, BigNum::new()?);
+    // So the number is positive and always has 16 bytes, which every tool accepts.
     serial.rand(127, MsbOption::ONE, false)?;
     // Versions count from 0.
     draft.set_version(2)?;
     draft.set_serial_number(serial.to_asn1_integer()?.as_ref())?;
-    draft.set_subject_name(subject)?;
-    draft.set_issuer_name(issuer)?;
+    draft.set_subject_name(&name)?;
+    draft.set_issuer_name(issuer.map_or(&name, |issuer| issuer.subject_name()))?;
     draft.set_pubkey(key)?;
     draft.set_not_before(Asn1Time::from_unix(from_seconds)?.as_ref())?;
     draft.set_not_after(Asn1Time::from_unix(from_seconds + life_seconds)?.as_ref())?;
+    draft.append_extension(SubjectKeyIdentifier::new().build(&draft.x509v3_context(None, None))?)?;
     Ok(draft)
+}
+
+/// Signs a draft. Returns it in PEM, and its serial number.
+fn signed(mut draft: X509Builder, key: &PrivateKey) -> Result<(String, Vec<u8>), SignError> {
+    draft.sign(&key.0, key.digest())?;
+    let certificate = draft.build();
+    Ok((plain_pem(&certificate.to_pem()?), certificate.serial_number().to_bn()?.to_vec()))
 }
 
 /// Returns seconds since 1970. A damaged time is 0, which makes its certificate due for renewal.
@@ -219,14 +225,51 @@ fn seconds_of(time: &Asn1TimeRef) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use openssl::ec::{EcGroup, EcKey};
+    use openssl::pkey::PKey;
+    use openssl::rsa::Rsa;
+    use rustls::pki_types::UnixTime;
+
     use super::*;
-    use crate::objects::tls_secret;
+    use crate::{Purpose, Roots};
+
+    const CLIENT: Bearer<'_> = Bearer::Client { uri: "tenure://admin", user: "me" };
+
+    fn on_curve(curve: Nid) -> PrivateKey {
+        PrivateKey(PKey::from_ec_key(EcKey::generate(&EcGroup::from_curve_name(curve).unwrap()).unwrap()).unwrap())
+    }
 
     #[test]
-    fn a_key_beside_the_certificate_is_not_handed_on() {
-        let ca = Certified::new_ca(&[("CN", "tenure")], new_key().unwrap(), 0).unwrap();
-        let both = ca.key_pem().unwrap() + &ca.pem;
-        let secret = serde_json::from_value(tls_secret("ca", &[("tls.crt", &both), ("tls.key", &both)])).unwrap();
-        assert_eq!(Certified::read(&secret).unwrap().pem, ca.pem);
+    fn any_ca_signs_what_its_roots_accept() {
+        let now = UnixTime::now();
+        let (seconds, long) = (now.as_secs().cast_signed(), "a".repeat(100));
+        let [p384, p521] = [Nid::SECP384R1, Nid::SECP521R1].map(on_curve);
+        for key in [PrivateKey::generate_rsa().unwrap(), p384, p521, PrivateKey(PKey::generate_ed25519().unwrap())] {
+            let request = key.signing_request().unwrap();
+            let ca = Certified::new_ca(&[("OU", "a"), ("OU", "b"), ("CN", &long)], key, seconds).unwrap();
+            let roots = Roots::new(certificates_of(&ca.pem).unwrap()).unwrap();
+            let is_client =
+                |pem: &str| roots.signers(&certificates_of(pem).unwrap()[0], &[], Purpose::Client, now).is_ok();
+            let signed = |bearer| ca.sign(bearer, seconds, 60).unwrap().pem;
+            assert!(is_client(&signed(CLIENT)) && is_client(&signed(Bearer::Peer { name: "m", hosts: &[] })));
+            assert!(!is_client(&signed(Bearer::Server { name: "m", hosts: &[] })));
+            let (pem, serial) = ca.sign_request(&request, CLIENT, seconds, 60).unwrap();
+            assert!(is_client(&pem) && serial.len() == 16);
+        }
+    }
+
+    #[test]
+    fn forged_and_weak_requests_are_refused() {
+        let ca = Certified::new_ca(&[("CN", "ca")], PrivateKey::generate().unwrap(), 0).unwrap();
+        let mut forged = PrivateKey::generate().unwrap().signing_request().unwrap();
+        *forged.last_mut().unwrap() ^= 1;
+        assert!(matches!(ca.sign_request(&forged, CLIENT, 0, 60), Err(SignError::Request)));
+        let short = PrivateKey(PKey::from_rsa(Rsa::generate(1_024).unwrap()).unwrap());
+        for weak in [short, on_curve(Nid::SECP224R1)] {
+            assert!(matches!(
+                ca.sign_request(&weak.signing_request().unwrap(), CLIENT, 0, 60),
+                Err(SignError::WeakKey)
+            ));
+        }
     }
 }

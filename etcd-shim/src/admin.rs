@@ -1,0 +1,76 @@
+//! What joins the admin API (`tenure_admin`) to this member.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tenure_admin::issuer::IssuerFiles;
+use tenure_admin::{AuditedCaller, Host, Traffic};
+use tenure_cell::archive::Archiving;
+use tenure_cell::settings::file;
+use tenure_cell::{Cell, Tenant, settings};
+
+use crate::identity::PeerCertificate;
+use crate::metrics::Sources;
+use crate::tls::files::certificate_and_key;
+use crate::tls::separation::Separation;
+
+settings! {
+    /// The flags that make [`IssuerFiles`].
+    #[derive(Clone, Debug)]
+    pub(crate) struct IssuerFlags {
+        /// CA that signs certificates of tenants and administrators, PEM. Clients get it as the CA
+        /// to trust.
+        #[flag(Administration, "issuer-cert-file", file())]
+        cert_file: Option<PathBuf> = None,
+        /// Private key of --issuer-cert-file, PEM.
+        #[flag(Administration, "issuer-key-file", file())]
+        key_file: Option<PathBuf> = None,
+    }
+}
+
+impl IssuerFlags {
+    /// # Errors
+    /// One line, if only one of the files is given.
+    pub(crate) fn files(&self) -> Result<Option<IssuerFiles>, String> {
+        let files = certificate_and_key("issuer-", &self.cert_file, &self.key_file)?;
+        Ok(files.map(|(cert_file, key_file)| IssuerFiles { cert_file, key_file }))
+    }
+}
+
+/// The parts of this member that the admin API asks.
+pub(crate) struct AdminHost {
+    pub(crate) metrics: Sources,
+    pub(crate) separation: Arc<Separation>,
+}
+
+impl Host for AdminHost {
+    fn traffic(&self, tenant: &Tenant) -> Option<Traffic> {
+        let of = self.metrics.rpc.traffic(tenant.id())?;
+        Some(Traffic {
+            requests: of.requests(),
+            received_bytes: of.received_bytes,
+            sent_bytes: of.sent_bytes,
+            used: of.used,
+        })
+    }
+
+    fn archiving(&self) -> Option<&Arc<Archiving>> {
+        self.metrics.archiving.get()
+    }
+
+    fn check_separate(&self, cell: &Cell, tenant: &str, authorities: &[Bytes]) -> Result<(), String> {
+        self.separation.check_for_tenant(cell, tenant, authorities)
+    }
+}
+
+/// Describes the other end of a connection for the audit log.
+pub(crate) fn caller(
+    certificate: Option<&PeerCertificate>,
+    user: Option<u32>,
+    from: Option<SocketAddr>,
+) -> AuditedCaller {
+    let name = certificate.and_then(|of| of.common_name.as_ref().or(of.uris.first()));
+    AuditedCaller::new(name.map(String::as_str), certificate.map(|of| &of.serial[..]), user, from)
+}
