@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use crate::modules::{Kind, Sources, Target};
+use crate::code::Kind;
+use crate::modules::{Sources, Target};
 
 /// A file names an item that another file defines.
 #[derive(Clone, Debug)]
@@ -26,14 +27,14 @@ pub(crate) fn imports(sources: &Sources) -> Vec<Import> {
                 imports.push(Import { from: module.file, to: file, line, name });
             }
         };
-        for named in &module.paths {
+        for named in &module.code.paths {
             match &named.kind {
-                Kind::Export { name } if !sources.uses(id, name) => {}
+                Kind::Use { name, is_export: true } if !module.code.words.contains(name) => {}
                 Kind::Glob => {
                     let items = sources.through_glob(id, &named.path);
                     items.into_iter().for_each(|item| add(Some(item), named.line));
                 }
-                Kind::Inline | Kind::Use { .. } | Kind::Export { .. } => {
+                Kind::Inline | Kind::Use { .. } => {
                     add(sources.resolve(id, &named.path), named.line);
                 }
             }

@@ -1,31 +1,25 @@
-//! Checks the structure of the sources: reads them as text and reports what breaks a rule.
-//!
-//! It needs only `std`, so it also runs alone, within seconds, on any tree. `circles` is a part of
-//! the names of the tests to run; without it all run.
-//!
-//! ```text
-//! rustc --edition 2024 --test -O -o /tmp/tidy tests/tests/tidy/main.rs
-//! TIDY_ROOT=/path/to/tree RUST_BACKTRACE=0 /tmp/tidy circles
-//! ```
+//! Checks the structure of the sources and reports what breaks a rule. It links no other crate of
+//! the workspace, so `make t P=tidy` takes seconds. `TIDY_ROOT` names another tree to check.
 
+#![cfg(test)]
 #![allow(clippy::unwrap_used, reason = "a test ends where something is not as it should be")]
 
+mod code;
 mod imports;
-mod items;
-mod lexer;
 mod modules;
 mod references;
 mod tree;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::process::Command;
 
 use crate::imports::{Graph, imports, siblings, within_folder};
 use crate::modules::Sources;
 
 /// The product's crates, each with those that it may import. Tests and benches may import all of
 /// them; no crate of the product imports tests or benches.
-const CRATES: [(&str, &[&str]); 11] = [
+const CRATES: &[(&str, &[&str])] = &[
     ("libs/x509", &[]),
     ("libs/etcd-file", &[]),
     ("libs/etcd-client", &["libs/x509"]),
@@ -33,8 +27,13 @@ const CRATES: [(&str, &[&str]); 11] = [
     ("raft-server", &["storage"]),
     ("libs/archive", &["storage"]),
     ("cell", &["storage", "libs/archive", "raft-server"]),
-    ("etcd-shim", &["libs/x509", "libs/etcd-file", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
     ("admin/api", &[]),
+    ("admin/server", &["libs/x509", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
+    (
+        "etcd-shim",
+        &["libs/x509", "libs/etcd-file", "storage", "libs/archive", "raft-server", "cell", "admin/api", "admin/server"],
+    ),
+    ("tenure", &["storage", "raft-server", "cell", "admin/server", "etcd-shim"]),
     ("provisioner", &["libs/x509", "admin/api", "storage", "libs/archive", "libs/etcd-file", "libs/etcd-client"]),
     ("operator", &["libs/x509", "admin/api", "storage", "libs/etcd-client", "provisioner"]),
 ];
@@ -59,7 +58,7 @@ const NAMES: [(&[&str], &[&str]); 3] = [
 
 /// Type names that several files may define, each with its reason.
 /// Programs use all of them, so they keep their names.
-const SAME_NAMES: [(&str, &str); 8] = [
+const SAME_NAMES: &[(&str, &str)] = &[
     ("Cell", "tenure_provisioner's is an entry in tenurectl's list of cells"),
     ("KeyValue", "the client's owns its bytes, storage's borrows them from a row"),
     ("Member", "tenure_provisioner's belongs to a cell that is still to be founded"),
@@ -70,6 +69,10 @@ const SAME_NAMES: [(&str, &str); 8] = [
     ("TlsFiles", "tenure_provisioner's are those of a client, etcd-shim's those of a server"),
 ];
 
+/// Sources of time and of randomness.
+const UNREPEATABLE: [&str; 7] =
+    ["Instant", "SystemTime", "UNIX_EPOCH", "clock_gettime", "RandomState", "rand", "getrandom"];
+
 const COMMENT_COLUMNS_MAX: usize = 100;
 
 /// More files than this beside each other want a folder with a purpose.
@@ -77,9 +80,7 @@ const FILES_BESIDE_MAX: usize = 14;
 
 /// Root of the tree to look at: `TIDY_ROOT`, or the workspace of this test.
 fn root() -> PathBuf {
-    let workspace =
-        || PathBuf::from(option_env!("CARGO_MANIFEST_DIR").map_or(".".to_string(), |tests| format!("{tests}/..")));
-    std::env::var_os("TIDY_ROOT").map_or_else(workspace, PathBuf::from)
+    std::env::var_os("TIDY_ROOT").unwrap_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../..").into()).into()
 }
 
 /// Fails with all violations of a rule, so that one run shows everything there is to mend.
@@ -155,7 +156,7 @@ fn order_of_folders() {
         };
         for file in &sources.files {
             if let Some(unit) = unit(&file.path).filter(|unit| place(unit).is_none()) {
-                violations.insert(format!("{prefix}{unit} has no place in the order (FOLDERS in tidy's main.rs)"));
+                violations.insert(format!("{prefix}{unit} has no place in the order (FOLDERS in tidy's lib.rs)"));
             }
         }
         for import in imports(&sources) {
@@ -179,7 +180,7 @@ fn only_some_files_name_other_crates() {
         let file = &sources.files[module.file];
         let is_home = |homes: &[&str]| homes.iter().any(|home| file.path.starts_with(home));
         for (names, homes) in NAMES.iter().filter(|(_, homes)| is_product(&file.package) && !is_home(homes)) {
-            for named in &module.paths {
+            for named in &module.code.paths {
                 // `raft::X` is the crate; `crate::proto::mvccpb::X` goes through a module of ours.
                 let foreign = sources.resolve(id, &named.path).is_none();
                 let mut words = named.path.iter().skip(usize::from(!foreign));
@@ -197,6 +198,38 @@ fn only_some_files_name_other_crates() {
     none("only the files that wrap a crate name it", &violations.into_iter().collect::<Vec<_>>());
 }
 
+/// All members must decide alike. Only the engine may read a clock, to pace its work on files.
+#[test]
+fn apply_sees_no_clock_and_no_randomness() {
+    let sources = Sources::read(&root());
+    let mut violations = Vec::new();
+    for module in &sources.modules {
+        let file = &sources.files[module.file];
+        if file.package == "storage" && !file.path.starts_with("storage/src/engine/") {
+            for named in &module.code.paths {
+                let names = named.path.iter().filter(|name| UNREPEATABLE.contains(&name.as_str()));
+                violations.extend(names.map(|name| format!("{}:{} names {name}", file.path, named.line)));
+            }
+        }
+    }
+    none("storage names no clock and no randomness outside its engine", &violations);
+}
+
+/// A dependency with other features is compiled again, and so is everything above it.
+#[test]
+fn one_crate_is_built_with_the_features_of_the_workspace() {
+    let cargo = |arguments: &[&str]| -> BTreeSet<String> {
+        let output = Command::new(env!("CARGO")).args(arguments).current_dir(root()).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap().lines().map(|line| line.replace(" (*)", "")).collect()
+    };
+    // Without a target, the tree mixes up the dependencies of build scripts with the others.
+    let host = cargo(&["-vV"]).iter().find_map(|line| Some(line.strip_prefix("host: ")?.to_string())).unwrap();
+    let tree = |of| cargo(&["tree", "--locked", "--prefix=none", "--format={p} has only {f}", "--target", &host, of]);
+    let violations: Vec<String> = tree("--package=tenure-features").difference(&tree("--workspace")).cloned().collect();
+    none("tests/features/Cargo.toml adds every feature that the whole workspace has", &violations);
+}
+
 /// A reader who meets a name in one file should know it in all others. A type that is private to
 /// its file is not counted, because it is read together with its definition.
 #[test]
@@ -204,8 +237,8 @@ fn type_names_are_defined_once() {
     let sources = Sources::read(&root());
     let mut places: BTreeMap<&str, BTreeMap<&str, String>> = BTreeMap::new();
     for file in sources.files.iter().filter(|file| is_product(&file.package)) {
-        for found in file.types.iter().filter(|found| found.public) {
-            places.entry(&found.name).or_default().insert(&file.path, format!("{}:{}", file.path, found.line));
+        for (name, line) in &file.types {
+            places.entry(name).or_default().insert(&file.path, format!("{}:{line}", file.path));
         }
     }
     places.retain(|name, places| places.len() > 1 && !SAME_NAMES.iter().any(|(known, _)| known == name));

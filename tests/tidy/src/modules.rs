@@ -1,15 +1,16 @@
 //! Reads the module tree of every crate, and finds the file that defines what a path names.
 //!
 //! Tests are left out: items under `#[cfg(test)]` or `#[test]`, and files that only they declare.
-//! Macros are not expanded. A path into generated code ends at the file that includes that code.
+//! A path into generated code ends at the file that includes that code.
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::items::{attributes, item_end, keyword, part_end, use_tree};
-use crate::lexer::{Token, lex};
+use syn::{Item, Visibility};
+
+use crate::code::{Code, Kind, is_test, line};
 
 /// Index of a module in [`Sources::modules`].
 pub(crate) type ModuleId = usize;
@@ -20,49 +21,20 @@ pub(crate) struct File {
     pub(crate) path: String,
     /// Folder of the package, such as `storage`.
     pub(crate) package: String,
-    /// Types that the file defines outside tests.
-    pub(crate) types: Vec<Type>,
+    /// Names and lines of the types that the file defines for other files.
+    pub(crate) types: Vec<(String, usize)>,
 }
 
-pub(crate) struct Type {
-    pub(crate) name: String,
-    pub(crate) line: usize,
-    pub(crate) public: bool,
-}
-
+#[derive(Default)]
 pub(crate) struct Module {
     pub(crate) file: usize,
     parent: Option<ModuleId>,
     names: HashMap<String, Vec<Definition>>,
     /// Modules whose public names this one has too.
     globs: Vec<Vec<String>>,
-    /// Paths that the module's code names.
-    pub(crate) paths: Vec<Named>,
-    /// Words outside `use` items; they tell whether a `pub use` also serves the file itself.
-    words: BTreeSet<String>,
+    pub(crate) code: Code,
 }
 
-/// A path, as the code names it.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Named {
-    pub(crate) path: Vec<String>,
-    pub(crate) line: usize,
-    pub(crate) kind: Kind,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Kind {
-    /// A path within an expression, a type or a pattern.
-    Inline,
-    /// `use`, with the name that the item has here.
-    Use { name: String },
-    /// `pub use` and the like.
-    Export { name: String },
-    /// `use path::*`.
-    Glob,
-}
-
-#[derive(Clone, Debug)]
 enum Definition {
     Item,
     Module(ModuleId),
@@ -82,6 +54,7 @@ pub(crate) enum Target {
 
 #[derive(Default)]
 pub(crate) struct Sources {
+    root: PathBuf,
     pub(crate) files: Vec<File>,
     pub(crate) modules: Vec<Module>,
     /// Root modules of libraries, by the name that other crates use.
@@ -93,15 +66,15 @@ pub(crate) struct Sources {
 impl Sources {
     /// Reads the packages that the workspace at `root` lists.
     pub(crate) fn read(root: &Path) -> Self {
-        let mut sources = Self::default();
+        let mut sources = Self { root: root.to_path_buf(), ..Self::default() };
         for package in packages(root) {
             let source = root.join(&package).join("src");
             let mut roots = vec![source.join("lib.rs"), source.join("main.rs")];
             roots.extend(rust_files(&source.join("bin")));
             for file in roots.iter().filter(|file| file.exists()) {
-                let module = sources.file(root, &package, file, None);
+                let module = sources.file(&package, file, None);
                 if file.ends_with("lib.rs") {
-                    sources.libraries.insert(crate_name(root, &package), module);
+                    sources.libraries.insert(package_name(root, &package).replace('-', "_"), module);
                 }
             }
         }
@@ -109,151 +82,51 @@ impl Sources {
     }
 
     /// Reads a file and the files that its `mod` lines name.
-    fn file(&mut self, root: &Path, package: &str, path: &Path, parent: Option<ModuleId>) -> ModuleId {
+    fn file(&mut self, package: &str, path: &Path, parent: Option<ModuleId>) -> ModuleId {
         let source = fs::read_to_string(path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()));
-        let tokens = lex(&source).tokens;
-        let file = self.files.len();
-        self.files.push(File {
-            path: path.strip_prefix(root).unwrap_or(path).to_string_lossy().into_owned(),
-            package: package.to_string(),
-            types: Vec::new(),
-        });
-        let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let folder = path.parent().unwrap_or(path);
-        let owns_folder = parent.is_none() || stem == "mod";
-        let children = if owns_folder { folder.to_path_buf() } else { folder.join(stem) };
-        let module = self.module(file, parent);
-        let mut outer = Vec::new();
-        self.items(module, &tokens, &children, &mut outer);
-        for (owner, name, below) in outer {
-            let found = [below.join(format!("{name}.rs")), below.join(&name).join("mod.rs")];
-            let found = found.iter().find(|file| file.exists());
-            let found = found.unwrap_or_else(|| panic!("{}: no file of `mod {name}`", path.display()));
-            let child = self.file(root, package, found, Some(owner));
-            self.modules[owner].names.entry(name).or_default().push(Definition::Module(child));
-        }
-        module
+        let parsed = syn::parse_file(&source).unwrap_or_else(|error| panic!("parse {}: {error}", path.display()));
+        let name = path.strip_prefix(&self.root).unwrap_or(path).to_string_lossy().into_owned();
+        self.files.push(File { path: name, package: package.to_string(), types: Vec::new() });
+        let owns_folder = parent.is_none() || path.ends_with("mod.rs");
+        let folder = if owns_folder { path.with_file_name("") } else { path.with_extension("") };
+        self.module(self.files.len() - 1, parent, &parsed.items, &folder)
     }
 
-    fn module(&mut self, file: usize, parent: Option<ModuleId>) -> ModuleId {
-        self.modules.push(Module {
-            file,
-            parent,
-            names: HashMap::new(),
-            globs: Vec::new(),
-            paths: Vec::new(),
-            words: BTreeSet::new(),
-        });
-        self.modules.len() - 1
-    }
-
-    /// Reads the items of a module. Adds the `mod name;` lines to `outer`, with their folder.
-    fn items(
-        &mut self,
-        module: ModuleId,
-        tokens: &[Token],
-        folder: &Path,
-        outer: &mut Vec<(ModuleId, String, PathBuf)>,
-    ) {
-        let mut at = 0;
-        while at < tokens.len() {
-            let start = at;
-            let tested = attributes(tokens, &mut at);
-            if at >= tokens.len() {
-                break;
-            }
-            let end = item_end(tokens, at);
-            if tested {
-                at = end;
-                continue;
-            }
-            let item = &tokens[at..end];
-            let public = item[0].text == "pub";
-            let keyword = keyword(item);
-            let name = item.get(keyword + 1).map(|token| token.text.clone()).unwrap_or_default();
-            match item.get(keyword).map_or("", |token| token.text.as_str()) {
-                "use" => self.import(module, &item[keyword + 1..], public),
-                "mod" if item[item.len() - 1].text == ";" => {
-                    outer.push((module, name, folder.to_path_buf()));
-                }
-                "mod" => {
-                    let child = self.module(self.modules[module].file, Some(module));
-                    self.modules[module].names.entry(name.clone()).or_default().push(Definition::Module(child));
-                    self.items(child, &item[keyword + 3..item.len() - 1], &folder.join(name), outer);
-                }
-                kind @ ("struct" | "enum" | "union" | "trait" | "type" | "fn" | "const" | "static" | "macro_rules") => {
-                    let name = if kind == "macro_rules" { item[keyword + 2].text.clone() } else { name };
-                    if matches!(kind, "struct" | "enum" | "union" | "trait" | "type") {
-                        let file = self.modules[module].file;
-                        let line = item[keyword].line;
-                        self.files[file].types.push(Type { name: name.clone(), line, public });
-                    }
-                    self.modules[module].names.entry(name).or_default().push(Definition::Item);
-                    self.code(module, &tokens[start..end]);
-                }
-                _ => self.code(module, &tokens[start..end]),
-            }
-            at = end;
-        }
-    }
-
-    /// Notes the paths of a `use` item, whose tokens follow the word `use`.
-    fn import(&mut self, module: ModuleId, tokens: &[Token], public: bool) {
-        let mut named = Vec::new();
-        use_tree(tokens, &mut 0, &mut Vec::new(), &mut named);
-        for (path, name, line) in named {
-            let kind = match name {
-                None => {
-                    self.modules[module].globs.push(path.clone());
-                    Kind::Glob
-                }
-                Some(name) => {
-                    let aliases = self.modules[module].names.entry(name.clone()).or_default();
-                    aliases.push(Definition::Alias(path.clone()));
-                    if public { Kind::Export { name } } else { Kind::Use { name } }
-                }
-            };
-            self.modules[module].paths.push(Named { path, line, kind });
-        }
-    }
-
-    /// Notes words and paths of an item's code, and the `use` items within functions.
-    fn code(&mut self, module: ModuleId, tokens: &[Token]) {
-        let mut at = 0;
-        while at < tokens.len() {
-            if tokens[at].text == "#" && tokens.get(at + 1).is_some_and(|next| next.text == "[") {
-                if attributes(tokens, &mut at) {
-                    at = part_end(tokens, at);
-                }
-                continue;
-            }
-            if !tokens[at].is_word() {
-                at += 1;
-                continue;
-            }
-            let joined = at > 0 && matches!(tokens[at - 1].text.as_str(), "::" | "." | "'");
-            if tokens[at].text == "use" && !joined {
-                let end = item_end(tokens, at);
-                self.import(module, &tokens[at + 1..end], false);
-                at = end;
-                continue;
-            }
-            let line = tokens[at].line;
-            let mut path = vec![tokens[at].text.clone()];
-            while tokens.get(at + 1).is_some_and(|next| next.text == "::")
-                && tokens.get(at + 2).is_some_and(Token::is_word)
+    /// Reads the items of a module. The files of its own modules are in `folder`.
+    fn module(&mut self, file: usize, parent: Option<ModuleId>, items: &[Item], folder: &Path) -> ModuleId {
+        let id = self.modules.len();
+        self.modules.push(Module::default());
+        let mut module = Module { file, parent, ..Module::default() };
+        let mut define = |name: String, definition| module.names.entry(name).or_default().push(definition);
+        for item in items {
+            if let Item::Mod(child) = item {
+                let below = folder.join(child.ident.to_string());
+                let path =
+                    Some(below.with_extension("rs")).filter(|path| path.exists()).unwrap_or(below.join("mod.rs"));
+                let read = match &child.content {
+                    _ if child.attrs.iter().any(is_test) => continue,
+                    Some((_, items)) => self.module(file, Some(id), items, &below),
+                    None => self.file(&self.files[file].package.clone(), &path, Some(id)),
+                };
+                define(child.ident.to_string(), Definition::Module(read));
+            } else if module.code.add(item)
+                && let Some((name, of_type)) = defined(item)
             {
-                at += 2;
-                path.push(tokens[at].text.clone());
-            }
-            at += 1;
-            if !joined {
-                self.modules[module].words.insert(path[0].clone());
-                if path.len() > 1 {
-                    self.modules[module].paths.push(Named { path, line, kind: Kind::Inline });
+                define(name.to_string(), Definition::Item);
+                if !matches!(of_type, None | Some(Visibility::Inherited)) {
+                    self.files[file].types.push((name.to_string(), line(name)));
                 }
             }
         }
+        for named in &module.code.paths {
+            match &named.kind {
+                Kind::Use { name, .. } => define(name.clone(), Definition::Alias(named.path.clone())),
+                Kind::Glob => module.globs.push(named.path.clone()),
+                Kind::Inline => {}
+            }
+        }
+        self.modules[id] = module;
+        id
     }
 
     /// Returns where a path leads that is named in this module; `None` for other people's crates.
@@ -335,15 +208,27 @@ impl Sources {
     /// Items that a glob import brings into use: the module's words that the source defines.
     pub(crate) fn through_glob(&self, module: ModuleId, path: &[String]) -> Vec<Target> {
         let Some(Target::Module(source)) = self.follow(module, path, true) else { return Vec::new() };
-        let words = self.modules[module].words.iter();
+        let words = self.modules[module].code.words.iter();
         let foreign = words.filter(|word| !self.modules[module].names.contains_key(*word));
         foreign.filter_map(|word| self.lookup(source, word, false)).collect()
     }
+}
 
-    /// Tells whether the module's code names this word outside `use` items.
-    pub(crate) fn uses(&self, module: ModuleId, word: &str) -> bool {
-        self.modules[module].words.contains(word)
-    }
+/// The name that an item defines, and its visibility if it is a type.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other item has a name that a path can end in")]
+fn defined(item: &Item) -> Option<(&syn::Ident, Option<&Visibility>)> {
+    Some(match item {
+        Item::Struct(item) => (&item.ident, Some(&item.vis)),
+        Item::Enum(item) => (&item.ident, Some(&item.vis)),
+        Item::Union(item) => (&item.ident, Some(&item.vis)),
+        Item::Trait(item) => (&item.ident, Some(&item.vis)),
+        Item::Type(item) => (&item.ident, Some(&item.vis)),
+        Item::Fn(item) => (&item.sig.ident, None),
+        Item::Const(item) => (&item.ident, None),
+        Item::Static(item) => (&item.ident, None),
+        Item::Macro(item) => (item.ident.as_ref()?, None),
+        _ => return None,
+    })
 }
 
 /// Folders of the workspace's packages.
@@ -354,11 +239,10 @@ pub(crate) fn packages(root: &Path) -> Vec<String> {
     members.split('"').skip(1).step_by(2).map(str::to_string).collect()
 }
 
-/// The name of a package's library in Rust code.
-fn crate_name(root: &Path, package: &str) -> String {
+fn package_name(root: &Path, package: &str) -> String {
     let manifest = fs::read_to_string(root.join(package).join("Cargo.toml")).unwrap_or_default();
     let name = manifest.lines().find_map(|line| line.strip_prefix("name = \"")).unwrap_or(package);
-    name.trim_end_matches('"').replace('-', "_")
+    name.trim_end_matches('"').to_string()
 }
 
 fn rust_files(folder: &Path) -> Vec<PathBuf> {

@@ -3,11 +3,19 @@
 use std::fs;
 use std::path::Path;
 
-use crate::lexer::{Comment, lex};
+use proc_macro2::{TokenStream, TokenTree};
 
 /// Folders without sources of this release: those of git and of builds, and the files of earlier
 /// releases, which never change.
 const LEFT_OUT: [&str; 5] = [".git", "target", "corpus", "artifacts", "fixtures/released"];
+
+/// One line of a comment, without its indentation.
+pub(crate) struct Comment {
+    pub(crate) text: String,
+    pub(crate) line: usize,
+    /// Column of the comment's last character, counted from 1.
+    pub(crate) end: usize,
+}
 
 pub(crate) struct Text {
     /// Path below the root of the tree.
@@ -28,17 +36,42 @@ impl Text {
 
     /// Comments of a source file. Outside Rust only lines that begin with `//` or `#` count.
     pub(crate) fn comments(&self) -> Vec<Comment> {
-        if self.has_extension(&["rs"]) {
-            return lex(&self.text).comments;
-        }
-        let mark = match () {
-            () if self.has_extension(&["go", "proto", "c"]) => "//",
-            () if self.has_extension(&["sh", "toml", "yaml", "yml", "service", "env"]) => "#",
-            () if self.path.ends_with("Makefile") || self.path.ends_with("Dockerfile") => "#",
+        let (text, mark) = match () {
+            () if self.has_extension(&["rs"]) => {
+                let mut bytes = self.text.clone().into_bytes();
+                blank(self.text.parse().unwrap_or_else(|error| panic!("{}: {error}", self.path)), &mut bytes);
+                (&String::from_utf8(bytes).unwrap(), "")
+            }
+            () if self.has_extension(&["go", "proto", "c"]) => (&self.text, "//"),
+            () if self.has_extension(&["sh", "toml", "yaml", "yml", "service", "env"]) => (&self.text, "#"),
+            () if self.path.ends_with("Makefile") || self.path.ends_with("Dockerfile") => (&self.text, "#"),
             () => return Vec::new(),
         };
-        let lines = self.text.lines().zip(1..).filter(|(line, _)| line.trim_start().starts_with(mark));
-        lines.map(|(text, line)| Comment { text: text.trim().to_string(), line, end: text.chars().count() }).collect()
+        let lines = text.lines().zip(self.text.lines()).zip(1..);
+        let comments = lines.filter(|((text, _), _)| !text.trim().is_empty() && text.trim().starts_with(mark));
+        let comment = |((text, whole), line): ((&str, &str), usize)| Comment {
+            text: text.trim().to_string(),
+            line,
+            end: whole[..text.trim_end().len()].chars().count(),
+        };
+        comments.map(comment).collect()
+    }
+}
+
+/// Overwrites the tokens in their source with spaces, so that only comments are left.
+fn blank(tokens: TokenStream, source: &mut [u8]) {
+    for token in tokens {
+        let mut spans = vec![token.span()];
+        // A doc comment becomes the tokens of an attribute, each with the span of the comment.
+        if matches!(source[token.span().byte_range()], [b'/', b'/' | b'*', ..]) {
+            continue;
+        } else if let TokenTree::Group(group) = token {
+            spans = vec![group.span_open(), group.span_close()];
+            blank(group.stream(), source);
+        }
+        for span in spans {
+            source[span.byte_range()].iter_mut().filter(|byte| **byte != b'\n').for_each(|byte| *byte = b' ');
+        }
     }
 }
 
@@ -62,4 +95,12 @@ fn walk(root: &Path, below: &str, texts: &mut Vec<Text>) {
             _ => {}
         }
     }
+}
+
+#[test]
+fn strings_are_no_comments() {
+    let source = "/// Doc.\nf(\"é // no\", '\"'); // Yes.\n/* One,\n two. */ g(r#\"\n// no\"#);";
+    let comments = Text { path: "a.rs".to_string(), text: source.to_string() }.comments();
+    let found: Vec<_> = comments.iter().map(|comment| (comment.line, &*comment.text, comment.end)).collect();
+    assert_eq!(found, [(1, "/// Doc.", 8), (2, "// Yes.", 26), (3, "/* One,", 7), (4, "two. */", 8)]);
 }
