@@ -18,6 +18,10 @@ use crate::settings::{
 };
 use crate::urls::check_member_url;
 
+/// With this interval and the store's own time an acknowledged write is in the backup within ten
+/// seconds.
+const BACKUP_INTERVAL_MAX: Duration = Duration::from_secs(5);
+
 /// State of the cell at the first start of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClusterState {
@@ -90,6 +94,12 @@ settings! {
         /// Refuses changes of members that would endanger the quorum.
         #[flag(Cluster, "strict-reconfig-check", switch())]
         pub strict_reconfig_check: bool = true,
+        /// Time for which a member must have been connected before --strict-reconfig-check counts
+        /// it as healthy.
+        ///
+        /// The default is etcd's, which has no flag for it.
+        #[flag(Cluster, "peer-healthy-after", duration())]
+        pub peer_healthy_after: Duration = Duration::from_secs(5),
         /// Learners (members without a vote) that the cell may have at a time.
         #[flag(Cluster, "max-learners", number())]
         pub max_learners: usize = 1,
@@ -118,6 +128,10 @@ settings! {
         /// See [`disk`](crate::member::disk).
         #[flag(Limits, "disk-reserve-bytes", disk_reserve())]
         pub disk_reserve_bytes: Option<u64> = None,
+        /// Time between two writes to the backup, from 1s to 5s. With a shorter one the backup is
+        /// less far behind and has more objects.
+        #[flag(Administration, "backup-interval", backup_interval())]
+        pub backup_interval: Duration = BACKUP_INTERVAL_MAX,
         /// Time that applying a batch of log entries may take. A longer one is counted and logged.
         #[flag(Logs, "warning-apply-duration", duration())]
         pub slow_apply: Duration = raft::Config::SLOW_APPLY_DEFAULT,
@@ -192,6 +206,15 @@ fn directory() -> Form<PathBuf> {
 
 fn disk_reserve() -> Form<Option<u64>> {
     Form { kind: FlagKind::Number, read: |text| parse_number(text).map(Some), show: |_| String::new() }
+}
+
+fn backup_interval() -> Form<Duration> {
+    let read = |text: &str| {
+        let allowed = Duration::from_secs(1)..=BACKUP_INTERVAL_MAX;
+        let interval = Some(parse_duration(text)?).filter(|interval| allowed.contains(interval));
+        interval.ok_or_else(|| Invalid::new(text, "want a duration from 1s to 5s"))
+    };
+    Form { read, ..duration() }
 }
 
 fn cluster_state() -> Form<ClusterState> {

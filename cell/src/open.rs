@@ -389,6 +389,8 @@ fn open_member(
         changing_members: tokio::sync::Mutex::default(),
         listens_for_peers: config.listens_for_peers,
         strict_reconfig_check: config.strict_reconfig_check,
+        peer_healthy_after: config.peer_healthy_after,
+        backup_interval: config.backup_interval,
         max_learners: config.max_learners,
         promotions: Promotions::default(),
         health: LastHealth::default(),

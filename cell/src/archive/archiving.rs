@@ -1,5 +1,7 @@
 //! The archive as this member knows it: where it is, what is to be written, and how far it is.
 
+use std::time::Duration;
+
 use parking_lot::Mutex;
 use tenure_archive::{About, Archive, ArchiveError, CellArchive, Keep};
 use tenure_storage::{Engine, Store};
@@ -14,6 +16,8 @@ pub struct Archiving {
     pub archive: CellArchive,
     pub(super) about: About,
     pub(super) keep: Keep,
+    /// Time between two objects of changes.
+    pub(super) interval: Duration,
     /// Returns the seconds since 1970.
     pub(super) clock: fn() -> i64,
     pub(super) samples: Mutex<Samples>,
@@ -43,7 +47,8 @@ impl Archiving {
         let about = about(cell);
         let archive = archive.of(&about);
         let clock = || now_ms() / 1_000;
-        Archiving { archive, about, keep, clock, samples: Mutex::default(), progress: Mutex::default() }
+        let interval = cell.0.backup_interval;
+        Archiving { archive, about, keep, interval, clock, samples: Mutex::default(), progress: Mutex::default() }
     }
 
     pub fn progress(&self) -> ArchiveProgress {

@@ -10,10 +10,6 @@ use super::writer::ArchiveWriter;
 use crate::cell::Cell;
 use crate::member::inner::Inner;
 
-/// Time between two objects of changes. With it and the store's own time an acknowledged write is
-/// in the archive within ten seconds.
-const PERIOD: Duration = Duration::from_secs(5);
-
 /// A look at the revisions that ends later than this after the beginning of its second is dropped:
 /// it may show writes of the next one.
 const LATE: Duration = Duration::from_millis(500);
@@ -73,6 +69,6 @@ pub(super) async fn write(cell: Weak<Inner>, archiving: Arc<Archiving>) {
                 }
             }
         }
-        sleep(PERIOD.saturating_sub(began.elapsed()).max(Duration::from_secs(1))).await;
+        sleep(archiving.interval.saturating_sub(began.elapsed()).max(Duration::from_secs(1))).await;
     }
 }

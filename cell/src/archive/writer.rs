@@ -33,9 +33,9 @@ const OBJECT_BYTES: usize = 8 << 20;
 /// Seconds between two indexes that have all tenants.
 const COMPLETE_SECONDS: i64 = 600;
 
-/// Seconds after which an object is written though nothing has changed, so that the archive tells
+/// Intervals after which an object is written though nothing has changed, so that the archive tells
 /// until when that was so.
-const QUIET_SECONDS: i64 = 10;
+const QUIET_INTERVALS: i64 = 2;
 
 /// How long one round waits in all for slots to begin first copies. Most copies take milliseconds.
 /// The tenants that remain have their turn in the next round.
@@ -152,7 +152,8 @@ impl ArchiveWriter {
             }
         }
         self.archiving.progress.lock().uncopied_tenants = uncopied;
-        let is_quiet = draft.entries.is_empty() && taken.until_seconds < self.ledger.until_seconds + QUIET_SECONDS;
+        let quiet_seconds = QUIET_INTERVALS * self.archiving.interval.as_secs().cast_signed();
+        let is_quiet = draft.entries.is_empty() && taken.until_seconds < self.ledger.until_seconds + quiet_seconds;
         let is_complete = taken.until_seconds >= self.complete_seconds + COMPLETE_SECONDS;
         if !is_quiet || is_complete {
             self.put(draft, &taken, true).await?;

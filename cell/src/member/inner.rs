@@ -63,6 +63,8 @@ pub(crate) struct Inner {
     pub(crate) changing_members: tokio::sync::Mutex<()>,
     pub(crate) listens_for_peers: bool,
     pub(crate) strict_reconfig_check: bool,
+    pub(crate) peer_healthy_after: Duration,
+    pub(crate) backup_interval: Duration,
     pub(crate) max_learners: usize,
     pub(crate) promotions: Promotions,
     pub(crate) health: LastHealth,

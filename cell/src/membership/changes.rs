@@ -35,9 +35,6 @@ use crate::proto::peer_call::Call;
 use crate::proto::{MemberChange, PeerAnswer, PeerCall};
 use crate::urls::check_member_url;
 
-/// How long a member must have been connected to count as healthy: etcd's own.
-const HEALTHY_AFTER: Duration = Duration::from_secs(5);
-
 /// Part of the leader's log that a learner must have to be promoted, in percent: etcd's own.
 const PROMOTABLE_PERCENT: u64 = 90;
 
@@ -177,7 +174,7 @@ impl Inner {
     /// Returns how many of these members count as healthy. This member does.
     fn healthy_among(&self, members: &[&Member]) -> usize {
         let own = self.identity().member_id;
-        let connected = |id| self.has_been_connected(id).is_some_and(|time| time >= HEALTHY_AFTER);
+        let connected = |id| self.has_been_connected(id).is_some_and(|time| time >= self.peer_healthy_after);
         members.iter().filter(|member| member.id == own || connected(member.id)).count()
     }
 
