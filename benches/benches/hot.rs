@@ -1,6 +1,6 @@
 //! The hot paths of a busy member, one by one: a batch of kube txns is applied, the response of a
 //! range is assembled, an event is encoded for its watchers, a key is escaped, commands are
-//! appended to the log.
+//! appended to the log and pass through a member.
 //!
 //! `cargo bench -p tenure-benches --bench hot`. Data goes to `TENURE_BENCH_DIR` (default: the
 //! temporary directory). Use it to compare two commits on one machine, and `make bench` to compare
@@ -8,17 +8,19 @@
 
 use std::hint::black_box;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use tenure_etcd_shim::wire::{KvRope, RangeResponse, encode_events};
-use tenure_raft_server::{BOOTSTRAP_INDEX, Conf, EngineLog, LogStore, LogWrite, Position};
+use tenure_raft_server::{
+    BOOTSTRAP_INDEX, CommittedEntry, Conf, Config, EngineLog, LogStore, LogWrite, NoPeers, Position, Snapshotter,
+};
 use tenure_storage::fuzz::{escape, unescape};
 use tenure_storage::key_value::KeyValue;
 use tenure_storage::{
-    Command, Compare, CompareResult, CompareTarget, Envelope, Event, EventKind, KeyRange, LeaseId, NoObserver,
+    Command, Compare, CompareResult, CompareTarget, Envelope, Event, EventKind, Fault, KeyRange, LeaseId, NoObserver,
     PutRequest, RangeRequest, RocksEngine, RocksOptions, StateMachine, TenantCommand, TenantId, TxnOp, TxnRequest,
 };
 
@@ -65,7 +67,7 @@ fn kube_txn(number: usize) -> Bytes {
 }
 
 /// A store with one tenant and [`KEYS`] keys.
-fn filled(dir: &std::path::Path) -> StateMachine<RocksEngine> {
+fn filled(dir: &Path) -> StateMachine<RocksEngine> {
     let engine = RocksEngine::open(dir, &RocksOptions::default()).expect("open");
     let mut state = StateMachine::open(Arc::new(engine), Arc::new(NoObserver)).expect("open");
     let create = envelope(Command::Tenant(TenantCommand::create("bench")));
@@ -121,6 +123,30 @@ fn range(criterion: &mut Criterion) {
     }
 }
 
+/// Reads that step over uncompacted history: each key has five versions, in the engine's files.
+fn history(criterion: &mut Criterion) {
+    let dir = bench_dir();
+    let mut state = filled(dir.path());
+    for index in 2..=5 {
+        state.apply(vec![(index, (0..KEYS).map(kube_txn).collect())]).expect("overwrite");
+    }
+    state.store().compact_engine().expect("compact");
+    let reader = state.store().reader(TENANT).expect("the tenant");
+    let all = RangeRequest::new(KeyRange::From(Bytes::from_static(b"\0")));
+    let older = reader.state().revision - i64::try_from(KEYS).expect("few keys");
+    let mut group = criterion.benchmark_group("five versions");
+    group.throughput(Throughput::Elements(KEYS as u64));
+    for (name, request) in [
+        ("list", all.clone()),
+        ("list at an older revision", RangeRequest { revision: Some(older), ..all.clone() }),
+        ("count", RangeRequest { count_only: true, ..all }),
+    ] {
+        group.bench_function(name, |bencher| {
+            bencher.iter(|| reader.range(&request, &mut |_: &[u8]| ControlFlow::Continue(())).expect("range"));
+        });
+    }
+}
+
 fn events(criterion: &mut Criterion) {
     let stored = |number: i64| {
         let kv = KeyValue {
@@ -168,5 +194,60 @@ fn log(criterion: &mut Criterion) {
     });
 }
 
-criterion_group!(benches, apply, range, events, keys, log);
+/// A state machine that keeps only its applied index, so that the member's own cost is measured.
+struct Nothing(u64);
+
+impl tenure_raft_server::StateMachine for Nothing {
+    type Reply = ();
+
+    fn applied_index(&self) -> u64 {
+        self.0
+    }
+
+    fn apply(&mut self, entries: Vec<CommittedEntry>) -> Result<Vec<Vec<Option<()>>>, Fault> {
+        self.0 = entries.last().expect("one at least").index;
+        Ok(entries.iter().map(|entry| vec![Some(()); entry.commands.len()]).collect())
+    }
+
+    fn durable_index(&self) -> Result<u64, Fault> {
+        Ok(self.0)
+    }
+
+    fn flush(&mut self) -> Result<u64, Fault> {
+        Ok(self.0)
+    }
+
+    fn snapshotter(&self) -> Arc<dyn Snapshotter> {
+        Arc::new(Nothing(self.0))
+    }
+
+    fn install(&mut self, _: &Path, _: u64) -> Result<(), Fault> {
+        Err(Fault::Engine("a member of one voter gets no snapshot".to_owned()))
+    }
+}
+
+impl Snapshotter for Nothing {
+    fn write_to(&self, _: &Path) -> Result<u64, Fault> {
+        Err(Fault::Engine("a member of one voter sends no snapshot".to_owned()))
+    }
+}
+
+/// Time from proposal to reply in a member of one voter.
+fn propose(criterion: &mut Criterion) {
+    let (dir, runtime) = (bench_dir(), tokio::runtime::Runtime::new().expect("runtime"));
+    let (member, _guard) = tenure_raft_server::start(Config::new(1, dir.path()), Nothing(0), NoPeers).expect("start");
+    let command = kube_txn(0);
+    let mut group = criterion.benchmark_group("propose");
+    for clients in [1_u32, 100, 1_000] {
+        group.throughput(Throughput::Elements(clients.into()));
+        group.bench_function(format!("{clients} at once"), |bencher| {
+            bencher.iter(|| {
+                let proposals = (0..clients).map(|client| member.propose(client % 16, command.clone()));
+                runtime.block_on(futures::future::try_join_all(proposals)).expect("replies")
+            });
+        });
+    }
+}
+
+criterion_group!(benches, apply, range, history, events, keys, log, propose);
 criterion_main!(benches);
