@@ -2,7 +2,7 @@
 //! answer a Put for less CPU, so everything that tenured takes beyond the floor is its own.
 //!
 //! With a delay, the floor is also a server that is known to be slow. A test checks that the
-//! harness measures the delay (`tests/planted_delay.rs`).
+//! harness measures the delay (`tests/all/planted_delay.rs`).
 
 use std::net::SocketAddr;
 use std::time::Duration;

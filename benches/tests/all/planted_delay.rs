@@ -4,8 +4,6 @@
 //! bound for each of its calls, whatever else the machine does. There is no upper bound, because a
 //! shared machine may slow down every call; so a test that needs a quick call repeats its run.
 
-#![allow(clippy::unwrap_used)]
-
 use std::time::Duration;
 
 use tenure_benches::load::keyspace::Keyspace;
@@ -21,6 +19,8 @@ use tenure_etcd_shim::proto::etcdserverpb::{
 use tenure_etcd_shim::wire::{KvRope, RangeResponse};
 use tenure_storage::key_value::KeyValue;
 use tonic::{Request, Response, Status};
+
+use crate::small_or_full;
 
 /// The planted delay, in microseconds.
 const DELAY_US: u64 = 1_000;
@@ -69,14 +69,14 @@ fn puts(rate: Option<f64>) -> Load {
         clients: 4,
         connections: 2,
         keys: 100,
-        value_bytes: 100_000,
+        value_bytes: small_or_full(100, 100_000),
         page_keys: 10,
         rate,
         tenants: 1,
         zipf: 1.0,
         watchers: 0,
-        warm_up: Duration::from_millis(200),
-        duration: Duration::from_millis(800),
+        warm_up: Duration::from_millis(small_or_full(50, 200)),
+        duration: Duration::from_millis(small_or_full(200, 800)),
         prefix: "/bench/".to_string(),
         cut: None,
     }
