@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures what docs/benchmarks.md says about tenants that are restored, imported, copied and moved.
+# Measures restores, imports, clones and moves of a tenant, for docs/reference/measurements.md.
 # `make bench-transfers KEYS=1000000` builds the programs that it needs and runs it.
 #
 # KEYS keys of 1 KiB travel, and 50 other tenants of the cell make 1,000 puts a second together. The

@@ -26,7 +26,7 @@ pub(crate) enum Command {
         /// The report that `compare` wrote.
         #[arg(long, default_value = "target/bench/report.json")]
         report: PathBuf,
-        /// Markdown page whose tables are replaced.
+        /// Markdown page whose tables are replaced, with those of the pages that it names.
         document: PathBuf,
     },
     /// Create tenants with one key each, and print the memory in bytes that each takes while idle.

@@ -93,7 +93,7 @@ pub fn compare(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Value> {
         let entries = section(plan, audience)?;
         if !entries.is_empty() {
             comparison.note(name, json!(entries))?;
-            audience.line(&format!("\n{}", document::table(&comparison.report(), name).unwrap_or_default()));
+            audience.line(&format!("\n{}", document::tables(&comparison.report(), name)));
         }
     }
     let report = comparison.report();

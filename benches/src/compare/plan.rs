@@ -20,8 +20,9 @@ pub struct Plan {
     /// Directory for data, report and charts. The servers write to its disk.
     #[arg(long, default_value = "target/bench")]
     pub dir: PathBuf,
-    /// Markdown page whose tables a whole run replaces. `--only` with a section of `--all` replaces
-    /// that one's table. With other cases, fewer rounds or other sizes the page stays unchanged.
+    /// Markdown page whose tables a whole run replaces, with those of the pages that it names.
+    /// `--only` with a section of `--all` replaces that one's tables. With other cases, fewer
+    /// rounds or other sizes the pages stay unchanged.
     #[arg(long)]
     pub document: Option<PathBuf>,
     #[command(flatten)]
@@ -42,14 +43,14 @@ impl Plan {
         Setup { kind, program: program.clone(), data_dir, tenants: 1, tls_dir: None }
     }
 
-    /// Returns the one table of the document that this run writes: that of a section on request,
+    /// Returns the one section whose tables this run writes to the document: a section on request,
     /// if `--only` names it and nothing else deviates.
     pub fn only_table(&self) -> Option<&str> {
         self.extent.only.as_deref().filter(|only| ON_REQUEST.contains(only) && self.extent.deviations() == ["--only"])
     }
 }
 
-/// Sections that take minutes. Each has one table of the same name.
+/// Sections that take minutes. Their tables have their names.
 const ON_REQUEST: [&str; 7] = ["fleet", "noisy", "scale", "round-trips", "catch-up", "join", "tenfold"];
 
 /// The sections of a comparison and their sizes. The defaults make a whole run.

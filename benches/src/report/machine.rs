@@ -42,7 +42,9 @@ fn output(program: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> Option<St
 /// The commit that is checked out. Changes of documents do not count as changes.
 fn commit() -> Option<String> {
     let commit = output("git", &["rev-parse", "--short=12", "HEAD"])?;
-    let is_clean = output("git", &["diff", "--quiet", "HEAD", "--", ":/", ":(top,exclude)docs"]).is_some();
+    let is_clean =
+        output("git", &["diff", "--quiet", "HEAD", "--", ":/", ":(top,exclude)docs", ":(top,exclude)README.md"])
+            .is_some();
     Some(if is_clean { commit } else { format!("{commit} with changes") })
 }
 

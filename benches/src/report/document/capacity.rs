@@ -10,8 +10,47 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| figure(value.as_f64()), escape)
 }
 
-/// The largest fleets, and what one control plane of them takes.
+/// The number of control planes in the largest fleet of an entry.
+fn planes(entry: &Value) -> String {
+    let bound = if entry["largest"]["is_lower_bound"] == true { "≥ " } else { "" };
+    format!("{bound}{}", text(&entry["largest"]["control_planes"]))
+}
+
+/// The result of each search, of which [`planes`] is the median.
+fn searches(entry: &Value) -> String {
+    entry["sizes"].as_array().into_iter().flatten().map(text).collect::<Vec<_>>().join("; ")
+}
+
+/// The entry of a store in the section `fleet`; null if it was not measured.
+fn fleet_entry<'a>(entries: &'a [Value], profile: &str, members: u64, store: &str) -> &'a Value {
+    let is_it = |entry: &&Value| entry["profile"] == profile && entry["members"] == members && entry["server"] == store;
+    entries.iter().find(is_it).unwrap_or(&Value::Null)
+}
+
+/// The largest fleets of the three stores, side by side.
 pub(super) fn fleet(figures: Figures<'_>) -> Option<String> {
+    let entries = figures.0["fleet"].as_array()?;
+    let mut table = Table::new(&["size", "members", "Tenure", "an etcd each", "ratio", "shared etcd", "ratio"]);
+    let cell = |entry: &Value| match searches(entry) {
+        none if none.is_empty() => planes(entry),
+        searches => format!("{} ({searches})", planes(entry)),
+    };
+    let count = |entry: &Value| entry["largest"]["control_planes"].as_f64();
+    for row in entries.chunk_by(|a, b| a["profile"] == b["profile"] && a["members"] == b["members"]) {
+        let (profile, members) = (row[0]["profile"].as_str()?, row[0]["members"].as_u64()?);
+        let [ours, each, shared] =
+            [OURS, "an etcd each", "shared etcd"].map(|store| fleet_entry(row, profile, members, store));
+        let mut cells = vec![escape(profile), members.to_string(), cell(ours)];
+        cells.extend(
+            [each, shared].into_iter().flat_map(|theirs| [cell(theirs), bold_ratio((count(ours), count(theirs)))]),
+        );
+        table.row(&cells);
+    }
+    Some(table.finish()? + &origin(figures))
+}
+
+/// The latency of the largest fleets, and what one control plane of them takes.
+pub(super) fn fleet_costs(figures: Figures<'_>) -> Option<String> {
     const COLUMNS: [(&str, &str); 6] = [
         ("p99 ms: writes", "write_p99_ms"),
         ("reads", "read_p99_ms"),
@@ -20,25 +59,29 @@ pub(super) fn fleet(figures: Figures<'_>) -> Option<String> {
         ("KiB written/s", "written_kib_per_second_each"),
         ("log syncs/s", "log_syncs_per_second_each"),
     ];
-    let entries = figures.0["fleet"].as_array()?;
-    let planes = |entry: &Value| entry["largest"]["control_planes"].as_f64();
-    let heads = ["size", "members", "store", "control planes", "each search", "Tenure's ratio"];
-    let mut table = Table::new(&[&heads[..], &COLUMNS.map(|(head, _)| head)].concat());
-    for entry in entries {
-        let is_alike = |other: &&Value| ["profile", "members"].iter().all(|name| other[name] == entry[name]);
-        let ours = entries.iter().filter(is_alike).find(|other| other["server"] == OURS && *other != entry);
-        let bound = if entry["largest"]["is_lower_bound"] == true { "≥ " } else { "" };
+    let mut table = Table::new(&[&["size", "members", "store"][..], &COLUMNS.map(|(head, _)| head)].concat());
+    for entry in figures.0["fleet"].as_array()? {
         let mut cells = ["profile", "members", "server"].map(|name| text(&entry[name])).to_vec();
-        let searches: Vec<_> = entry["sizes"].as_array().into_iter().flatten().map(text).collect();
-        cells.extend([
-            format!("{bound}{}", figure(planes(entry))),
-            searches.join("; "),
-            bold_ratio((ours.and_then(planes), planes(entry))),
-        ]);
         cells.extend(COLUMNS.map(|(_, name)| text(&entry["largest"][name])));
         table.row(&cells);
     }
     Some(table.finish()? + &origin(figures))
+}
+
+/// The README's figures: the largest fleets on three members. `None` if a size is missing.
+pub(super) fn headline(figures: Figures<'_>) -> Option<String> {
+    let entries = figures.0["fleet"].as_array()?;
+    let sizes = ["small", "medium", "busy"].map(|profile| fleet_entry(entries, profile, 3, OURS));
+    let ([small, medium, busy], cores) = (sizes.map(planes), &figures.0["run"]["cores"]);
+    sizes.iter().all(|entry| entry.is_object()).then(|| {
+        format!(
+            "**Figures.** On one machine with {cores} cores, a cell of three members serves **{small}** recorded control \
+             planes of 5 nodes, **{medium}** of 100 nodes or **{busy}** of 500 nodes, with a p99 below 50 ms. Each figure \
+             is the median of searches that vary: those for 500 nodes gave {}. [Benchmarks](docs/benchmarks.md) has the \
+             method, the same loads on etcd, and where etcd is better.\n",
+            searches(sizes[2]).replace(';', ","),
+        )
+    })
 }
 
 pub(super) fn round_trips(figures: Figures<'_>) -> Option<String> {

@@ -23,14 +23,6 @@ impl<'a> Figures<'a> {
         })
     }
 
-    /// A median of both servers in the case `section: name`.
-    pub(super) fn case(self, section: &str, name: &str, figure: &str) -> Pair {
-        match self.cases(section).find(|(case, _)| *case == name) {
-            Some((_, entry)) => pair(entry, figure),
-            None => (None, None),
-        }
-    }
-
     /// A figure of both servers in a section that has one entry for each. `pointer` is a JSON
     /// pointer.
     pub(super) fn section(self, section: &str, pointer: &str) -> Pair {

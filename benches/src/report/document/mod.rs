@@ -1,7 +1,7 @@
-//! The tables in `docs/benchmarks.md`, written from the report of a whole run.
+//! The tables in `docs/benchmarks.md` and its appendix, written from the report of a run.
 //!
-//! The page is edited by hand. Each table has a place of its own between two comments, and only the
-//! text between them is replaced:
+//! The pages are edited by hand. Each table has a place of its own between two comments, and only
+//! the text between them is replaced:
 //!
 //! ```text
 //! <!-- bench: plain -->
@@ -11,17 +11,18 @@
 //!
 //! A table whose section the report lacks stays as it is. Those of the sections that take minutes
 //! name the run that they are from.
+//!
+//! The first page names the others by relative paths, in a comment that begins with `bench pages:`.
+//! One of them is the README, which has its figures between the comments `figures` and `/figures`.
 
 mod capacity;
 mod cases;
 mod figures;
-mod goal;
-mod goal_tables;
 mod markdown;
 mod sections;
 mod slower;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
@@ -31,11 +32,9 @@ use figures::Figures;
 /// Makes a table; `None` if the report has no figures for it.
 type Render = fn(Figures<'_>) -> Option<String>;
 
-/// The tables by their names in the page.
-const TABLES: [(&str, Render); 21] = [
+/// The tables by their names in the pages. A section with several tables has `section/table`.
+const TABLES: [(&str, Render); 20] = [
     ("run", sections::run),
-    ("goals-by-workload", goal_tables::by_workload),
-    ("goals", goal_tables::others),
     ("slower", |figures| Some(slower::slower(figures))),
     ("larger", |figures| Some(slower::larger(figures))),
     ("plain", |figures| cases::section(figures, "plain")),
@@ -50,6 +49,7 @@ const TABLES: [(&str, Render); 21] = [
     ("noisy", sections::noisy),
     ("scale", sections::scale),
     ("fleet", capacity::fleet),
+    ("fleet/costs", capacity::fleet_costs),
     ("round-trips", capacity::round_trips),
     ("catch-up", |figures| capacity::catching_up(figures, "catch-up")),
     ("join", |figures| capacity::catching_up(figures, "join")),
@@ -59,55 +59,80 @@ const TABLES: [(&str, Render); 21] = [
 const BEGIN: &str = "<!-- bench: ";
 const BEGIN_END: &str = " -->\n";
 const END: &str = "<!-- end -->";
+const PAGES: &str = "<!-- bench pages: ";
+const HEADLINE: &str = "<!-- figures -->\n";
+const HEADLINE_END: &str = "<!-- /figures -->";
 
-/// Checks that a page has a place for each table, so that a long run does not end with an error.
+/// Checks that a page and those that it names have a place for each table, so that a long run does
+/// not end with an error.
 ///
 /// # Errors
-/// If the page cannot be read, or lacks a place, or has one for an unknown table.
+/// If a page cannot be read, or has a place for an unknown table, or a table has no place.
 pub fn check(page: &Path) -> anyhow::Result<()> {
     filled(page, &Value::Null, None).map(drop)
 }
 
-/// Replaces the tables of a page by those of a report.
+/// Replaces the tables of a page, and of the pages that it names, by those of a report.
 ///
 /// # Errors
-/// Those of [`check`]; and if the page cannot be written.
+/// Those of [`check`]; and if a page cannot be written.
 pub fn write(page: &Path, report: &Value) -> anyhow::Result<()> {
     write_only(page, report, None)
 }
 
-/// Returns one table of a report; `None` without figures for it.
-pub(crate) fn table(report: &Value, name: &str) -> Option<String> {
-    TABLES.iter().find(|(table, _)| *table == name)?.1(Figures(report))
+/// Returns the tables of a section that the report has figures for.
+pub(crate) fn tables(report: &Value, section: &str) -> String {
+    let tables = TABLES.iter().filter(|(name, _)| is_in(name, section));
+    tables.filter_map(|(_, render)| render(Figures(report))).collect::<Vec<_>>().join("\n")
 }
 
-/// Replaces the table of this name; `None`: all of them.
+fn is_in(table: &str, section: &str) -> bool {
+    table.split('/').next() == Some(section)
+}
+
+/// Replaces the tables of one section; `None`: all of them.
 pub(crate) fn write_only(page: &Path, report: &Value, only: Option<&str>) -> anyhow::Result<()> {
-    let text = filled(page, report, only)?;
-    std::fs::write(page, text).with_context(|| format!("write {}", page.display()))
+    for (page, text) in filled(page, report, only)? {
+        std::fs::write(&page, text).with_context(|| format!("write {}", page.display()))?;
+    }
+    Ok(())
 }
 
-fn filled(page: &Path, report: &Value, only: Option<&str>) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(page).with_context(|| format!("read {}", page.display()))?;
-    fill(&text, report, only).with_context(|| format!("places of tables in {}", page.display()))
+/// The new text of a page and of each page that it names.
+fn filled(first: &Path, report: &Value, only: Option<&str>) -> anyhow::Result<Vec<(PathBuf, String)>> {
+    let read = |page: &Path| std::fs::read_to_string(page).with_context(|| format!("read {}", page.display()));
+    let text = read(first)?;
+    let named = text.split_once(PAGES).and_then(|(_, rest)| rest.split_once(BEGIN_END)).map_or("", |(named, _)| named);
+    let others = named.split_whitespace().map(|name| first.with_file_name(name));
+    let mut pages = Vec::new();
+    for page in std::iter::once(first.to_path_buf()).chain(others) {
+        let text =
+            fill(&read(&page)?, report, only).with_context(|| format!("places of tables in {}", page.display()))?;
+        pages.push((page, text));
+    }
+    let has_place = |name: &&str| pages.iter().any(|(_, text)| text.contains(&format!("{BEGIN}{name}{BEGIN_END}")));
+    let missing: Vec<&str> = TABLES.iter().map(|(name, _)| *name).filter(|name| !has_place(name)).collect();
+    ensure!(missing.is_empty(), "{} has no place for the tables {}", first.display(), missing.join(", "));
+    Ok(pages)
 }
 
 /// The page with the tables of a report. Without figures for a table, its text stays.
 fn fill(page: &str, report: &Value, only: Option<&str>) -> anyhow::Result<String> {
-    let mut missing: Vec<&str> = TABLES.iter().map(|(name, _)| *name).collect();
+    let new = |name: &str, render: Render| {
+        (report.is_object() && only.is_none_or(|only| is_in(name, only))).then(|| render(Figures(report))).flatten()
+    };
     let (mut filled, mut rest) = (String::new(), page);
     while let Some((before, after)) = rest.split_once(BEGIN) {
         let (name, after) = after.split_once(BEGIN_END).context("a comment without its end")?;
         let (old, after) = after.split_once(END).with_context(|| format!("no `{END}` after the table {name}"))?;
         let Some((_, render)) = TABLES.iter().find(|(table, _)| *table == name) else { bail!("no table {name}") };
-        missing.retain(|table| *table != name);
-        let new =
-            (report.is_object() && only.is_none_or(|only| only == name)).then(|| render(Figures(report))).flatten();
-        filled.extend([before, BEGIN, name, BEGIN_END, new.as_deref().unwrap_or(old), END]);
+        filled.extend([before, BEGIN, name, BEGIN_END, new(name, *render).as_deref().unwrap_or(old), END]);
         rest = after;
     }
-    ensure!(missing.is_empty(), "no place for the tables {}", missing.join(", "));
-    Ok(filled + rest)
+    filled.push_str(rest);
+    let Some((before, after)) = filled.split_once(HEADLINE) else { return Ok(filled) };
+    let (old, after) = after.split_once(HEADLINE_END).with_context(|| format!("no `{HEADLINE_END}`"))?;
+    Ok([before, HEADLINE, new("fleet", capacity::headline).as_deref().unwrap_or(old), HEADLINE_END, after].concat())
 }
 
 #[cfg(test)]
@@ -146,18 +171,48 @@ mod tests {
     }
 
     #[test]
-    fn one_section_replaces_its_own_table_alone() {
+    fn one_section_replaces_its_own_tables_alone() {
         let report = serde_json::from_str(REPORT).unwrap();
         let page = fill(&empty_page(), &report, Some("fleet")).unwrap();
-        assert_ne!(page, empty_page());
-        assert_eq!(page.replace(&table(&report, "fleet").unwrap(), "-\n"), empty_page());
+        let own = [capacity::fleet, capacity::fleet_costs].map(|render| render(Figures(&report)).unwrap());
+        assert!(own.iter().all(|table| page.contains(table) && tables(&report, "fleet").contains(table)));
+        assert_eq!(page.replace(&own[0], "-\n").replace(&own[1], "-\n"), empty_page());
     }
 
     #[test]
     fn a_page_without_a_place_is_refused() {
-        let without = empty_page().replace("bench: slower", "bench: faster");
-        assert!(fill(&without, &Value::Null, None).unwrap_err().to_string().contains("faster"));
-        assert!(fill("", &Value::Null, None).unwrap_err().to_string().contains("slower"));
-        assert!(fill("<!-- bench: run -->\n", &Value::Null, None).unwrap_err().to_string().contains("<!-- end -->"));
+        let page = tempfile::NamedTempFile::new().unwrap();
+        for (text, complaint) in [
+            (empty_page().replace("bench: slower", "bench: faster"), "faster"),
+            (String::new(), "slower"),
+            ("<!-- bench: run -->\n".to_string(), END),
+            (empty_page() + HEADLINE, HEADLINE_END),
+            (format!("{PAGES}lost{BEGIN_END}"), "lost"),
+        ] {
+            std::fs::write(&page, text).unwrap();
+            let error = format!("{:#}", check(page.path()).unwrap_err());
+            assert!(error.contains(complaint), "{error}");
+        }
+    }
+
+    /// Works on copies of the manual's pages, so it also fails if one of them loses a place.
+    #[test]
+    fn a_report_reaches_the_appendix_and_the_readme() {
+        let (root, dir) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), tempfile::tempdir().unwrap());
+        std::fs::create_dir_all(dir.path().join("docs/reference")).unwrap();
+        let pages = ["docs/benchmarks.md", "docs/reference/measurements.md", "README.md"].map(|page| {
+            std::fs::copy(root.join(page), dir.path().join(page)).unwrap();
+            dir.path().join(page)
+        });
+        let read = |page: usize| std::fs::read_to_string(&pages[page]).unwrap();
+        let (report, readme) = (serde_json::from_str(REPORT).unwrap(), read(2));
+        write_only(&pages[0], &report, Some("tenfold")).unwrap();
+        assert!(read(1).contains(&tables(&report, "tenfold")));
+        assert_eq!(read(2), readme, "only the section `fleet` has figures of the README");
+        write(&pages[0], &report).unwrap();
+        assert!(read(0).contains(&tables(&report, "noisy")));
+        for figure in ["**600** recorded", "**90** of 100", "**25** of 500", "gave 30, 25, 9."] {
+            assert!(read(2).contains(figure), "{figure}");
+        }
     }
 }

@@ -3,7 +3,6 @@
 use serde_json::Value;
 
 use super::figures::{Figures, OURS, Pair, THEIRS};
-use super::goal::Goal;
 use super::markdown::{Table, bold_ratio, escape, figure};
 
 /// Machine, commit, date and versions.
@@ -137,29 +136,25 @@ pub(super) fn scale(figures: Figures<'_>) -> Option<String> {
         let ways = scale.pointer("/closed/ways")?.as_array()?;
         ways.iter().find(|entry| entry["way"] == way)?["closed_seconds"].as_f64()
     };
-    let mut table = Table::new(&["", "goal", "this run"]);
-    for (what, goal, value) in [
-        ("tenants", None, at("/made/tenants")),
-        ("to create one: p50, µs", None, at("/made/p50_us")),
-        ("to create one: p99, µs", Some(Goal::AtMost(50_000.0)), at("/made/p99_us")),
-        ("resident memory of one, bytes", Some(Goal::AtMost(4096.0)), at("/made/rss_bytes_each")),
-        ("the others' p99 alone, µs", None, at("/made/others_alone/latency/p99_us")),
-        ("the others' p99 while tenants are created, µs", None, at("/made/others_meanwhile/latency/p99_us")),
-        ("a start with all of them, s", None, at("/start_seconds")),
-        ("keys of the deleted tenant", None, at("/deleted/keys")),
-        ("its deletion is acknowledged after, s", None, at("/deleted/answered_seconds")),
-        ("its space is released after, s", None, at("/deleted/freed_seconds")),
-        ("the others' p99 before, µs", None, at("/deleted/others_alone/latency/p99_us")),
-        ("the others' p99 during the deletion, µs", None, at("/deleted/others_meanwhile/latency/p99_us")),
-        ("connections closed after a tenant is suspended, s", Some(Goal::AtMost(1.0)), closed("suspend")),
-        ("connections closed after a certificate is rotated, s", Some(Goal::AtMost(1.0)), closed("rotate")),
-        ("connections closed after all certificates are revoked, s", Some(Goal::AtMost(1.0)), closed("revoke")),
+    let mut table = Table::new(&["", "this run"]);
+    for (what, value) in [
+        ("tenants", at("/made/tenants")),
+        ("to create one: p50, µs", at("/made/p50_us")),
+        ("to create one: p99, µs", at("/made/p99_us")),
+        ("resident memory of one, bytes", at("/made/rss_bytes_each")),
+        ("the others' p99 alone, µs", at("/made/others_alone/latency/p99_us")),
+        ("the others' p99 while tenants are created, µs", at("/made/others_meanwhile/latency/p99_us")),
+        ("a start with all of them, s", at("/start_seconds")),
+        ("keys of the deleted tenant", at("/deleted/keys")),
+        ("its deletion is acknowledged after, s", at("/deleted/answered_seconds")),
+        ("its space is released after, s", at("/deleted/freed_seconds")),
+        ("the others' p99 before, µs", at("/deleted/others_alone/latency/p99_us")),
+        ("the others' p99 during the deletion, µs", at("/deleted/others_meanwhile/latency/p99_us")),
+        ("connections closed after a tenant is suspended, s", closed("suspend")),
+        ("connections closed after a certificate is rotated, s", closed("rotate")),
+        ("connections closed after all certificates are revoked, s", closed("revoke")),
     ] {
-        let (limit, value) = match goal {
-            Some(goal) => (goal.text(""), goal.judge(value)),
-            None => (String::new(), figure(value)),
-        };
-        table.row(&[what.to_string(), limit, value]);
+        table.row(&[what.to_string(), figure(value)]);
     }
     Some(table.finish()? + &origin(figures))
 }
