@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use crate::child::{self, Lines};
+use crate::size::small_or_full;
 
 /// A member, running or not. It keeps its addresses and its data between starts.
 pub struct Member {
@@ -129,6 +130,7 @@ impl Member {
             format!("--initial-advertise-peer-urls={}", self.peer_url),
             initial_cluster.to_string(),
         ]);
+        self.arguments.extend(small_or_full(Some("--peer-healthy-after=500ms".to_string()), None));
         self.arguments.extend(flags.iter().map(ToString::to_string));
     }
 

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 
 use crate::client::Connection;
 use crate::cluster::Cluster;
+use crate::size::small_or_full;
 
 const WRITERS: usize = 6;
 
@@ -146,7 +147,11 @@ impl Load {
                 let mut clients: Vec<Client> = addresses.into_iter().map(Client::new).collect();
                 let count = clients.len();
                 let (mut number, mut exists) = (0, false);
+                // Writers without pauses take the processors from the tests that run beside them.
+                let mut pace =
+                    tokio::time::interval(small_or_full(Duration::from_millis(15), Duration::from_micros(1)));
                 while !stop.load(Ordering::Relaxed) {
+                    pace.tick().await;
                     let key = &keys[writer];
                     let client = &mut clients[(writer + usize::try_from(number).unwrap()) % count];
                     // The number also grows if the first write has failed: the next member is asked

@@ -17,6 +17,7 @@ use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::{Connection, framed};
 use tenure_tests::cluster::{Cluster, Member};
 use tenure_tests::load::{Client, Load, PATIENCE, answer, check, leader_of, reconfigure};
+use tenure_tests::small_or_full;
 use tokio::task::JoinSet;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +26,7 @@ async fn three_members_survive_kills_pauses_and_restarts() {
     let mut cluster = Cluster::start(3, dir.path(), &["--snapshot-count=200", "--snapshot-catchup-entries=20"]);
     let mut load = Load::start(&cluster);
     load.progress(50).await;
-    for _ in 0..3 {
+    for _ in 0..small_or_full(1, 3) {
         // The leader is killed. When it comes back, it lags behind the start of its peers' logs and
         // gets a snapshot.
         let leader = leader_of(&cluster).await;
@@ -158,7 +159,7 @@ async fn a_leader_that_stops_hands_over_and_no_write_fails_or_waits_for_an_elect
         tokio::time::timeout(PATIENCE, reached).await.expect("the cell serves writes");
     };
     progress().await;
-    for _ in 0..3 {
+    for _ in 0..small_or_full(1, 3) {
         let leader = leader_of(&cluster).await;
         let term = status(&cluster, leader).await.raft_term;
         assert!(cluster.members[leader].stop(), "it stops in good order");

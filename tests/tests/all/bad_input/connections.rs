@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::client::{Connection, frame_header, grpc_request};
 use tenure_tests::server::Server;
+use tenure_tests::small_or_full;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -177,7 +178,7 @@ async fn floods_of_streams_end_their_connection_only() {
     // Requests that the client cancels at once ("rapid reset").
     let acme = Connection::open(scene.acme()).await;
     let mut made = 0;
-    for _ in 0..100_000 {
+    for _ in 0..small_or_full(10_000, 100_000) {
         let Ok(mut call) = acme.call(RANGE).await else { break };
         call.requests.reset();
         made += 1;

@@ -14,6 +14,7 @@ use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::child::raise_files_limit;
 use tenure_tests::client::Connection;
 use tenure_tests::server::Server;
+use tenure_tests::small_or_full;
 use tokio::task::JoinHandle;
 
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -79,10 +80,13 @@ impl Neighbour {
         let (stop, rounds) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (stopping, counted) = (Arc::clone(&stop), Arc::clone(&rounds));
         let work = tokio::spawn(async move {
+            // A neighbour without pauses takes a processor for as long as the test waits.
+            let mut pace = tokio::time::interval(small_or_full(Duration::from_millis(20), Duration::from_micros(1)));
             while !stopping.load(Ordering::Relaxed) {
                 // The neighbour connects again now and then, as a new client would.
                 let connection = soon("the neighbour connects", Connection::open(address)).await;
                 for _ in 0..20 {
+                    pace.tick().await;
                     let value = counted.load(Ordering::Relaxed).to_string();
                     let write = put("neighbour", value.clone());
                     let write = connection.unary::<_, pb::PutResponse>(PUT, &write);

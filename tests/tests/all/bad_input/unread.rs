@@ -7,6 +7,7 @@ use prost::Message;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::{Call, Connection, DEFAULT_WINDOW_BYTES, framed};
+use tenure_tests::small_or_full;
 use tonic::Code;
 
 use super::scene::{ENGINE_BYTES, MIB, PUT, RANGE, Scene, TXN, WATCH, everything, put, range, soon};
@@ -124,21 +125,21 @@ async fn many_requests_given_up_at_once_end_no_connection() {
     scene.close(ENGINE_BYTES).await;
 }
 
-/// Responses of 60,000 bytes, 16,000 times. Each is too small to be counted by itself.
+/// Responses of 60,000 bytes, thousands of times. Each is too small to be counted by itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn small_answers_that_nobody_reads_are_bounded_in_bytes() {
-    const CALLS: usize = 16_000;
+    let calls: usize = small_or_full(6_000, 16_000);
     let mut scene = Scene::open().await;
     let acme = Connection::open(scene.acme()).await;
     acme.unary::<_, pb::PutResponse>(PUT, &put("k", vec![b'v'; 60_000])).await.unwrap();
     scene.measure_from_here();
-    let (unread, refused) = refused_of_many(scene.acme(), RANGE, &range("k"), CALLS).await;
-    assert!(refused > 0, "900 MiB do not fit");
+    let (unread, refused) = refused_of_many(scene.acme(), RANGE, &range("k"), calls).await;
+    assert!(refused > 0, "more than 256 MiB do not fit");
     scene.neighbour.works().await;
     drop(unread);
     soon("a range", acme.unary::<_, RangeResponse>(RANGE, &range("k"))).await.unwrap();
     // The tenant's limit for responses in flight, and what a request costs whatever its size.
-    scene.close(256 * MIB + CALLS as u64 * (12 << 10) + ENGINE_BYTES).await;
+    scene.close(256 * MIB + calls as u64 * (12 << 10) + ENGINE_BYTES).await;
 }
 
 /// Txns of three hundred bytes with responses of ten million bytes, 2,000 times, through the log.

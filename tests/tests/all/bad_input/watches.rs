@@ -8,6 +8,7 @@ use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::proto::etcdserverpb::watch_request::RequestUnion;
 use tenure_etcd_shim::wire::WatchResponse;
 use tenure_tests::client::{Call, Connection, DEFAULT_WINDOW_BYTES};
+use tenure_tests::small_or_full;
 use tokio::task::JoinSet;
 
 use super::scene::{DELETE_RANGE, ENGINE_BYTES, MIB, PUT, Scene, WATCH, create, put, settled, soon};
@@ -15,12 +16,12 @@ use super::unread::{fill, unread};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hundred_thousand_watches_on_one_connection() {
-    const WATCHES: i64 = 100_000;
+    let watches: i64 = small_or_full(10_000, 100_000);
     let scene = Scene::open().await;
     let acme = Connection::open(scene.acme()).await;
     let Call { mut requests, mut answers } = acme.call(WATCH).await.unwrap();
     let creating = tokio::spawn(async move {
-        for number in 0..WATCHES {
+        for number in 0..watches {
             let key = format!("watched/{number:06}");
             let range_end = Bytes::from(format!("watched/{number:06}/"));
             let watch = pb::WatchCreateRequest { key: key.into(), range_end, ..Default::default() };
@@ -28,11 +29,11 @@ async fn a_hundred_thousand_watches_on_one_connection() {
         }
         requests
     });
-    for number in 0..WATCHES {
+    for number in 0..watches {
         let created: WatchResponse = soon("a watch is created", answers.message()).await.unwrap();
         assert_eq!((created.watch_id, created.created, created.canceled), (number, true, false));
     }
-    for number in [0, 777, WATCHES - 1] {
+    for number in [0, 777, watches - 1] {
         let put = put(format!("watched/{number:06}"), "v");
         acme.unary::<_, pb::PutResponse>(PUT, &put).await.unwrap();
         let event: WatchResponse = soon("the watch tells", answers.message()).await.unwrap();
@@ -46,7 +47,7 @@ async fn a_hundred_thousand_watches_on_one_connection() {
     // 2 KiB for each watch: its two keys stand in the watcher, its group and the index of ranges.
     // The third KiB is for the blocks that the allocator keeps after they grew, a share that
     // differs from run to run.
-    scene.close(WATCHES.cast_unsigned() * 3072 + 32 * MIB).await;
+    scene.close(watches.cast_unsigned() * 3072 + 32 * MIB).await;
 }
 
 // A kube-apiserver has a stream for each resource, so these are most of a control plane's memory.
@@ -71,7 +72,7 @@ async fn ten_thousand_idle_watch_streams() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_are_created_no_faster_than_their_client_reads() {
-    const WATCHES: i64 = 100_000;
+    let watches: i64 = small_or_full(40_000, 100_000);
     let scene = Scene::open().await;
     // A window that some thousand responses fit into.
     let acme = Connection::open_with_window(scene.acme(), DEFAULT_WINDOW_BYTES).await;
@@ -79,7 +80,7 @@ async fn watches_are_created_no_faster_than_their_client_reads() {
     let sent = Arc::new(AtomicU64::new(0));
     let counting = Arc::clone(&sent);
     let creating = tokio::spawn(async move {
-        for number in 0..WATCHES {
+        for number in 0..watches {
             let watch = pb::WatchCreateRequest { key: format!("{number:0256}").into(), ..Default::default() };
             requests.send(&create(watch)).await.unwrap();
             counting.fetch_add(1, Ordering::Relaxed);
@@ -89,14 +90,14 @@ async fn watches_are_created_no_faster_than_their_client_reads() {
     // Waits until the server accepts no more for a while. The length of the wait does not matter:
     // in neither case do all requests fit.
     let before = settled(&sent).await;
-    assert!(before < WATCHES.cast_unsigned(), "the server stops reading when its answers are not read");
-    for number in 0..WATCHES {
+    assert!(before < watches.cast_unsigned(), "the server stops reading when its answers are not read");
+    for number in 0..watches {
         let created: WatchResponse = soon("a watch is created", answers.message()).await.unwrap();
         assert_eq!((created.watch_id, created.created), (number, true));
     }
     drop(creating.await.unwrap());
     // The same bound as in the test above, for keys of 256 bytes.
-    scene.close(WATCHES.cast_unsigned() * 3072 + 32 * MIB).await;
+    scene.close(watches.cast_unsigned() * 3072 + 32 * MIB).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
