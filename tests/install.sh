@@ -17,5 +17,6 @@ cargo new embedder
 cd embedder
 readme 'cargo add'
 cargo add tokio --features full
-cp "$checkout/etcd-shim/examples/embed.rs" src/main.rs
+cargo add tempfile
+cp "$checkout/tenure/examples/one_member.rs" src/main.rs
 cargo run

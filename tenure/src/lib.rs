@@ -1,0 +1,141 @@
+//! A replicated key-value store with etcd's semantics, inside your program.
+//!
+//! One store holds many *tenants*. Each is a virtual etcd with its own keys, revisions, leases and
+//! quota. Your program reaches a tenant through a [`Client`], without a server or a network.
+//!
+//! ```
+//! use std::time::Duration;
+//! use tenure::{KeyRange, PutRequest, Tenure};
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let data_dir = tempfile::tempdir()?;
+//! let store = Tenure::builder(&data_dir).start().await?;
+//! let acme = store.create_tenant("acme").await?;
+//!
+//! acme.put("/pods/a", "running").await?;
+//! let created = acme.put_if_absent("/pods/a", "pending").await?;
+//! assert!(!created);
+//!
+//! let lease = acme.grant_lease(Duration::from_secs(30)).await?;
+//! acme.put_with(PutRequest::new("/pods/b", "for 30 s").with_lease(lease)).await?;
+//!
+//! let pods = acme.range(KeyRange::prefix("/pods/")).await?;
+//! assert_eq!(pods.kvs.len(), 2);
+//!
+//! store.stop().await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A write is on disk when it returns, and a read sees every write that returned before it. The
+//! store needs a multi-threaded tokio runtime with all drivers, as `#[tokio::main]` makes one.
+//!
+//! # Read, then watch
+//!
+//! Every change gets the tenant's next *revision*. A watch that begins after the revision of a read
+//! misses no change and repeats none.
+//!
+//! ```
+//! use tenure::{EventKind, KeyRange, WatchOptions};
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let data_dir = tempfile::tempdir()?;
+//! # let store = tenure::Tenure::builder(&data_dir).start().await?;
+//! # let acme = store.create_tenant("acme").await?;
+//! acme.put("/pods/a", "running").await?;
+//! let pods = acme.range(KeyRange::prefix("/pods/")).await?;
+//! acme.delete("/pods/a").await?;
+//!
+//! let changes = WatchOptions::new(KeyRange::prefix("/pods/")).after(pods.revision);
+//! let mut watcher = acme.watch(changes)?;
+//! while let Some(events) = watcher.next().await {
+//!     for event in events? {
+//!         assert_eq!(event.kind, EventKind::Delete);
+//!         assert_eq!(event.kv.key, "/pods/a");
+//!     }
+//! #   break;
+//! }
+//! # store.stop().await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Transactions and errors
+//!
+//! A transaction checks conditions and writes in one revision. Every call fails with the same
+//! [`Error`], whose [`ErrorKind`] says what to do next, and whether a write may have been applied.
+//!
+//! ```
+//! use tenure::{Client, Compare, ErrorKind, PutRequest, TxnOp, TxnRequest};
+//!
+//! /// Appends to a value, even while others change it.
+//! async fn append(client: &Client, key: &str, suffix: &[u8]) -> tenure::Result<()> {
+//!     loop {
+//!         let old = client.get(key).await?;
+//!         let (value, revision) = old.map(|kv| (kv.value, kv.mod_revision)).unwrap_or_default();
+//!         let put = TxnOp::Put(PutRequest::new(key, [&value, suffix].concat()));
+//!         let swap = TxnRequest::when([Compare::unchanged(key, revision)]).then(put);
+//!         match client.txn(swap).await {
+//!             Ok(txn) if txn.succeeded => return Ok(()),
+//!             Ok(_) => {} // Another writer came first.
+//!             Err(error) if error.kind() == ErrorKind::Unavailable => {
+//!                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+//!             }
+//!             // After `Indeterminate`, a retry could append twice.
+//!             Err(error) => return Err(error),
+//!         }
+//!     }
+//! }
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let data_dir = tempfile::tempdir()?;
+//! # let store = tenure::Tenure::builder(&data_dir).start().await?;
+//! # let acme = store.create_tenant("acme").await?;
+//! # tokio::try_join!(append(&acme, "log", b"x"), append(&acme, "log", b"x"))?;
+//! # assert_eq!(acme.get("log").await?.unwrap().value, "xx");
+//! # store.stop().await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Further
+//!
+//! | to | see | example |
+//! |---|---|---|
+//! | hold a key while your program lives | [`Client::keep_alive`] | `one_member` |
+//! | survive the loss of a machine | [`Builder::cluster`] | `three_members` |
+//! | create, limit and delete tenants | [`Tenure::create_tenant`] | `tenants` |
+//! | serve etcdctl or a kube-apiserver too | [`Builder::listen`] | |
+//! | drop old revisions, which are kept by default | [`Builder::keep_history`] | |
+//! | use any other setting of the server `tenured` | [`Builder::from_flags`] | |
+//!
+//! In Tenure's repository, `cargo run -p tenure --example one_member` runs an example.
+
+#![deny(missing_docs)]
+
+mod builder;
+mod client;
+mod error;
+mod running;
+mod store;
+
+pub use bytes::Bytes;
+pub use tenure_cell::client::{KeyValue, WatchEvent, WatchOptions};
+pub use tenure_storage::{Compare, EventKind, KeyRange, LeaseId, PutRequest, TxnOp, TxnRequest};
+
+pub use crate::builder::Builder;
+pub use crate::client::{Client, Watcher};
+pub use crate::error::{Error, ErrorKind, Result};
+pub use crate::store::Tenure;
+
+/// The further options of reads, deletes and compares, such as a limit or an order.
+pub mod options {
+    pub use tenure_storage::{CompareResult, CompareTarget, DeleteRangeRequest, RangeRequest, SortOrder, SortTarget};
+}
+
+/// What the calls of a [`Client`] return.
+pub mod results {
+    pub use tenure_cell::client::{DeleteResult, OpResult, PutResult, RangeResult, TxnResult};
+}
