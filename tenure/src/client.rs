@@ -19,7 +19,7 @@ use tenure_storage::{
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::running::Running;
+use crate::running::SharedMember;
 
 /// The keys and leases of one tenant. It is cheap to clone, and many tasks may use it at once.
 ///
@@ -32,11 +32,11 @@ use crate::running::Running;
 pub struct Client {
     inner: tenure_cell::client::Client,
     tenant: Tenant,
-    member: Arc<Running>,
+    member: Arc<SharedMember>,
 }
 
 impl Client {
-    pub(crate) fn new(tenant: Tenant, member: Arc<Running>) -> Self {
+    pub(crate) fn new(tenant: Tenant, member: Arc<SharedMember>) -> Self {
         Client { inner: tenure_cell::client::Client::new(tenant.clone()), tenant, member }
     }
 
@@ -173,8 +173,8 @@ impl fmt::Debug for Client {
     }
 }
 
-/// The changes of a range, as a [`Stream`] in the order of their revisions. Dropping it ends the
-/// watch.
+/// The changes of a range, as a `futures::Stream` in the order of their revisions. Dropping it ends
+/// the watch.
 ///
 /// An item has all events of one revision, or of several while the watcher catches up. The stream
 /// ends only after an error. A watcher that is read slowly delays nobody and loses nothing, unless

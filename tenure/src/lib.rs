@@ -121,6 +121,7 @@ mod error;
 mod running;
 mod store;
 
+#[doc(no_inline)]
 pub use bytes::Bytes;
 pub use tenure_cell::client::{KeyValue, WatchEvent, WatchOptions};
 pub use tenure_storage::{Compare, EventKind, KeyRange, LeaseId, PutRequest, TxnOp, TxnRequest};

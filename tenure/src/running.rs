@@ -6,7 +6,7 @@ use tokio::sync::{Mutex, watch};
 
 use crate::error::{Cause, Error, ErrorKind, Result};
 
-pub(crate) struct Running {
+pub(crate) struct SharedMember {
     pub(crate) addresses: Vec<std::net::SocketAddr>,
     pub(crate) cell: Cell,
     /// Locked while the member stops, so that a second caller waits too.
@@ -14,10 +14,10 @@ pub(crate) struct Running {
     stopping: watch::Sender<bool>,
 }
 
-impl Running {
+impl SharedMember {
     pub(crate) fn new(member: tenure_etcd_shim::Tenure) -> Self {
         let (addresses, cell) = (member.addresses().to_vec(), member.cell().clone());
-        Running { addresses, cell, member: Mutex::new(Some(member)), stopping: watch::Sender::new(false) }
+        SharedMember { addresses, cell, member: Mutex::new(Some(member)), stopping: watch::Sender::new(false) }
     }
 
     pub(crate) async fn stop(&self) {

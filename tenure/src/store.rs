@@ -9,18 +9,18 @@ use tenure_storage::Limit;
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
-use crate::running::Running;
+use crate::running::SharedMember;
 
 /// A running member of the store, with all tenants. It is cheap to clone.
 ///
 /// The member runs until [`Tenure::stop`], or until all its handles are dropped, including clients
 /// and watchers. Only when they are dropped can its data directory be opened again.
 #[derive(Clone)]
-pub struct Tenure(Arc<Running>);
+pub struct Tenure(Arc<SharedMember>);
 
 impl Tenure {
     pub(crate) fn new(member: tenure_etcd_shim::Tenure) -> Self {
-        Tenure(Arc::new(Running::new(member)))
+        Tenure(Arc::new(SharedMember::new(member)))
     }
 
     /// Returns the client of a tenant that exists. The tenant `default` always does.
