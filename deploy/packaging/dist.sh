@@ -38,7 +38,7 @@ tarball() {
   local name=tenure-$version-linux-$architecture
   install -D -t "$work/$name" "$programs"/{tenured,tenurectl,tenure-operator}
   install_notices "$work/$name"
-  copy_tracked "$work/$name" README.md docs deploy ':!deploy/packaging'
+  copy_tracked "$work/$name" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md docs deploy ':!deploy/packaging'
   archive "$work" "$name" | gzip -n > "$made/$name.tar.gz"
 }
 
@@ -48,7 +48,7 @@ debian_package() {
   install -D -t "$root/usr/bin" "$programs"/{tenured,tenurectl}
   install_notices "$share/doc/tenure"
   mv "$share/doc/tenure"/{LICENSE,copyright}
-  copy_tracked "$share/doc/tenure" README.md docs deploy ':!deploy/packaging'
+  copy_tracked "$share/doc/tenure" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md docs deploy ':!deploy/packaging'
   mkdir -p "$root/lib/systemd/system" "$share"/{tenure,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
   sed 's|/usr/local/bin|/usr/bin|' deploy/systemd/tenured.service > "$root/lib/systemd/system/tenured.service"
   install -m 0644 deploy/packaging/debian/tenured.env "$share/tenure"

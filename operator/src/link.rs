@@ -1,31 +1,25 @@
 //! Connections to the admin API of cells.
 
 use std::collections::HashMap;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
-use rustls::ClientConfig;
 use tenure_admin_api::v1 as api;
-use tenure_admin_api::v1::admin_client::AdminClient;
-use tenure_provisioner::connect::tls_channel;
+use tenure_provisioner::cells::Cell;
+use tenure_provisioner::fleet::{CellClient, RetryPolicy};
 use tokio::sync::OnceCell;
-use tokio::time::{Instant, sleep, timeout};
-use tonic::transport::Channel;
+use tokio::time::{Instant, timeout};
 
 use crate::api::cell::{ADMIN_PORT, CellNames, CellObject};
 use crate::pki::{certified_in, client_config, pem_in};
 use crate::problem::{Problem, UNREACHABLE};
 
-/// How long a member has before the next one is asked too.
-const HEAD_START: Duration = Duration::from_millis(300);
-
-/// How long a member may take to accept the connection and describe its cell.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// A reconcile makes one attempt, because the controller repeats it with a backoff.
+const ONCE: RetryPolicy = RetryPolicy { attempts: 1, pause: Duration::ZERO, answer_timeout: Duration::from_secs(4) };
 
 /// How long tenants share a connection, or the failure to make one. So the tenants of a cell that
 /// is down do not wait for it one by one.
@@ -35,10 +29,22 @@ const SHARED_FOR: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct CellLink {
     pub(crate) name: String,
-    pub(crate) admin: AdminClient<Channel>,
-    /// The cell when the connection was made, by a linearizable read.
-    pub(crate) cell: api::GetCellResponse,
+    cell: CellClient,
     pub(crate) access: api::GetAccessResponse,
+}
+
+impl Deref for CellLink {
+    type Target = CellClient;
+
+    fn deref(&self) -> &CellClient {
+        &self.cell
+    }
+}
+
+impl DerefMut for CellLink {
+    fn deref_mut(&mut self) -> &mut CellClient {
+        &mut self.cell
+    }
 }
 
 impl CellLink {
@@ -58,54 +64,27 @@ impl CellLink {
         let secret = secrets.get_opt(&secret).await?.ok_or(Problem::new("SecretNotFound", missing))?;
         let config = client_config(&certified_in(&secret)?, &pem_in(&secret, "ca.crt")?)?;
 
-        let mut attempts = FuturesUnordered::new();
-        for (turn, endpoint) in (0..).zip(&endpoints) {
-            let asked = Self::ask(&name, endpoint, &config);
-            attempts.push(async move {
-                sleep(HEAD_START * turn).await;
-                let late = format!("{endpoint} does not answer, or has no majority");
-                timeout(ANSWER_TIMEOUT, asked).await.unwrap_or(Err(late))
-            });
-        }
-        let mut failures = Vec::new();
-        while let Some(attempt) = attempts.next().await {
-            match attempt {
-                Ok(link) => return Ok(link),
-                Err(failure) => failures.push(failure),
-            }
-        }
-        failures.sort();
-        Err(Problem::new(UNREACHABLE, format!("Cell {name}: {}", failures.join("; "))))
-    }
-
-    async fn ask(name: &str, endpoint: &str, config: &ClientConfig) -> Result<Self, String> {
-        let channel = tls_channel(endpoint, || Ok(config.clone())).await.map_err(|error| error.to_string())?;
-        // A piece of history is as large as its largest value.
-        let mut admin = AdminClient::new(channel).max_decoding_message_size(64 << 20);
-        let refused = |status: tonic::Status| format!("{endpoint}: {}", status.message());
-        let cell = admin.get_cell(api::GetCellRequest {}).await.map_err(refused)?.into_inner();
-        let access = admin.get_access(api::GetAccessRequest {}).await.map_err(refused)?.into_inner();
-        Ok(CellLink { name: name.to_string(), admin, cell, access })
+        let unreachable = |why: String| Problem::new(UNREACHABLE, format!("Cell {name}: {why}"));
+        let cell = Cell { name: name.clone(), endpoints, ..Cell::default() };
+        let mut cell =
+            CellClient::connect(&cell, Some(config), ONCE).await.map_err(|why| unreachable(why.to_string()))?;
+        let access = timeout(ONCE.answer_timeout, cell.client.get_access(api::GetAccessRequest {})).await;
+        let access = access.map_err(|_| unreachable("a member stopped answering".to_string()))?;
+        let access = access.map_err(|status| unreachable(status.message().to_string()))?.into_inner();
+        Ok(CellLink { name, cell, access })
     }
 
     /// Describes the cell as it is now.
     pub(crate) async fn refresh(&mut self) -> Result<&api::GetCellResponse, Problem> {
-        self.cell = self.admin.get_cell(api::GetCellRequest {}).await?.into_inner();
-        Ok(&self.cell)
-    }
-
-    pub(crate) async fn tenant(&mut self, name: &str) -> Result<Option<api::Tenant>, Problem> {
-        match self.admin.get_tenant(api::GetTenantRequest { name: name.to_string() }).await {
-            Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
-            answer => Ok(answer?.into_inner().tenant),
-        }
+        self.status = self.client.get_cell(api::GetCellRequest {}).await?.into_inner();
+        Ok(&self.status)
     }
 
     /// Returns the URLs for the clients of tenants.
     pub(crate) fn client_urls(&self) -> Vec<String> {
         let mut urls = self.access.client_urls.clone();
         if urls.is_empty() {
-            let voters = self.cell.members.iter().filter(|member| !member.is_learner);
+            let voters = self.status.members.iter().filter(|member| !member.is_learner);
             urls = voters.flat_map(|member| member.client_urls.clone()).collect();
         }
         urls.retain(|url| url.starts_with("https://"));

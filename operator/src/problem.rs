@@ -1,7 +1,9 @@
 //! Why an object is not as its spec says, in the form of a condition.
 
+use tenure_provisioner::cells::CellsError;
+use tenure_provisioner::fleet::is_retryable;
+use tenure_provisioner::transfer::TransferError;
 use tenure_x509::sign::SignError;
-use tonic::Code;
 
 /// The cell did not answer.
 pub(crate) const UNREACHABLE: &str = "CellUnreachable";
@@ -24,16 +26,28 @@ impl Problem {
 
 impl From<kube::Error> for Problem {
     fn from(error: kube::Error) -> Self {
-        let kube::Error::Api(status) = error else { return Problem::new("KubernetesFailed", error.to_string()) };
+        let kube::Error::Api(status) = error else {
+            return Problem::new("KubernetesFailed", error.to_string());
+        };
         Problem::new(if status.code == 409 { OUTDATED } else { "KubernetesRefused" }, status.message)
     }
 }
 
 impl From<tonic::Status> for Problem {
     fn from(status: tonic::Status) -> Self {
-        let is_lost =
-            matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown);
-        Problem::new(if is_lost { UNREACHABLE } else { "CellRefused" }, status.message())
+        Problem::new(if is_retryable(&status) { UNREACHABLE } else { "CellRefused" }, status.message())
+    }
+}
+
+impl From<TransferError> for Problem {
+    fn from(error: TransferError) -> Self {
+        error.status().cloned().map_or_else(|| Problem::new("CellRefused", error.to_string()), Problem::from)
+    }
+}
+
+impl From<CellsError> for Problem {
+    fn from(error: CellsError) -> Self {
+        TransferError::from(error).into()
     }
 }
 

@@ -27,7 +27,7 @@ const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// PEM files for TLS: the CA that the client trusts, its own certificate and its private key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TlsFiles {
     pub cacert: Option<PathBuf>,
     pub cert: Option<PathBuf>,

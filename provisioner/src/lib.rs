@@ -1,17 +1,21 @@
-//! Administration of tenants: the parts of `tenurectl` that a controller can use too.
+//! The control plane of a fleet as a library. `tenurectl` and the operator are built on it, and it
+//! speaks only the admin API of cells (`tenure.admin.v1`).
 //!
-//! This crate speaks the admin API of cells (`tenure.admin.v1`). Of `storage` it uses only the form
-//! in which a tenant's history travels. That is made of an etcd's file ([`restore`]), or of an etcd
-//! that runs ([`import`]). A fleet consists of several cells that do not know each other. So this
-//! crate decides which cell a new tenant goes to ([`cells::place`]), after asking all of them.
+//! | module | what it does |
+//! |---|---|
+//! | [`transfer`] | restore, import, clone, move, drain and verify, as named steps |
+//! | [`fleet`] | reaches a cell, repeats calls, places tenants |
+//! | [`restore`], [`import`], [`selection`] | read the history of an etcd |
+//! | [`cells`], [`connect`] | the address book; connections to one member |
+//! | [`cell_init`], [`credentials`] | certificates of a new cell, and of its clients |
+//! | [`output`], [`advice`], [`limits`], [`files`] | texts and files for people |
 //!
-//! A command finds its cells in the file of known cells or in flags ([`cells`]). It connects to
-//! each over a Unix socket or TLS ([`connect`]). It prints the response as a table, JSON or YAML
-//! ([`output`]), and an error with what to do about it ([`advice`]). Private keys are made where
-//! they are used ([`credentials`]) and never sent.
+//! What must hold: the library prints nothing. A client's private key is made where it is used and
+//! never sent.
 //!
-//! Not here: the Kubernetes operator, and a record of which tenants exist, which the cells keep.
+//! Left out: a record of which tenants exist, which the cells keep.
 
+#![deny(clippy::print_stderr)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod advice;
@@ -20,8 +24,10 @@ pub mod cells;
 pub mod connect;
 pub mod credentials;
 pub mod files;
+pub mod fleet;
 pub mod import;
 pub mod limits;
 pub mod output;
 pub mod restore;
 pub mod selection;
+pub mod transfer;

@@ -140,6 +140,13 @@ impl Target {
     pub(crate) async fn tenant(&self, name: &str) -> anyhow::Result<(Reached, api::Tenant)> {
         Ok(find(self.reached_for(name).await?, name).await?)
     }
+
+    pub(crate) async fn tenant_if_any(&self, name: &str) -> anyhow::Result<Option<(Reached, api::Tenant)>> {
+        match find(self.reached_for(name).await?, name).await {
+            Err(CellsError::NoTenant(_)) => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
 }
 
 /// Returns the socket of the member that was started in this directory, or else that of the

@@ -17,7 +17,7 @@ pub(super) async fn ask(
     status.members.iter_mut().for_each(|member| member.up = false);
     // The member has just served a linearizable read, so it knows every earlier change of members.
     let mut link = CellLink::open(&operator.own_api(), object).await?;
-    let cell = link.admin.get_cell_status(api::GetCellStatusRequest {}).await?.into_inner();
+    let cell = link.client.get_cell_status(api::GetCellStatusRequest {}).await?.into_inner();
 
     let listed = |member: &api::get_cell_response::Member| ListedMember {
         name: member.name.clone(),

@@ -61,7 +61,7 @@ impl Destination<'_> {
         tenant: &api::Tenant,
     ) -> Result<i64, Problem> {
         let (name, endpoints) = (&tenant.name, link.client_urls().join(","));
-        if link.cell.ca_pem.is_empty() || endpoints.is_empty() {
+        if link.status.ca_pem.is_empty() || endpoints.is_empty() {
             let message =
                 "the cell gives no credentials: its members need --issuer-cert-file and client URLs with https";
             return Err(Problem::new("CellRefused", message));
@@ -71,7 +71,7 @@ impl Destination<'_> {
                 format!("the tenant trusts a CA of its own: run tenurectl tenant trusted-ca {name} --of-cell");
             return Err(Problem::new("ForeignCa", message));
         }
-        let ca_pem = trusted_pem(self.own_ca, &link.cell.ca_pem)?;
+        let ca_pem = trusted_pem(self.own_ca, &link.status.ca_pem)?;
         let bearer = Bearer::Client { uri: &format!("{TENANT_URI_PREFIX}{name}"), user: self.user() };
         let found = get_own(&self.secrets, &self.name, object).await?;
         let kept = found.as_ref().and_then(|secret| certified_in(secret).ok()).filter(|old| {
@@ -124,7 +124,7 @@ impl Destination<'_> {
             ttl_seconds: self.life_seconds().unsigned_abs(),
             admin: false,
         };
-        Ok(Certified::new(&link.admin.issue_credentials(request).await?.into_inner().certificate_pem, key)?)
+        Ok(Certified::new(&link.client.issue_credentials(request).await?.into_inner().certificate_pem, key)?)
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) async fn clean_up(
             if status.name_in_cell.is_none()
                 && let Ok(mut link) = operator.link(cell).await
             {
-                link.admin.cancel_restore(api::CancelRestoreRequest { name: name.clone() }).await?;
+                link.client.cancel_restore(api::CancelRestoreRequest { name: name.clone() }).await?;
             }
             ("Kept", format!("Cell {cell} keeps the data as {name}"))
         }
@@ -41,10 +41,10 @@ pub(super) async fn clean_up(
 
 async fn delete(operator: &Operator, object: &TenantObject, status: &TenantObjectStatus) -> Result<(), Problem> {
     let (mut link, name) = (placement::cell_of(operator, object, status).await?, object.name_in_cell());
-    link.admin.cancel_restore(api::CancelRestoreRequest { name: name.clone() }).await?;
+    link.client.cancel_restore(api::CancelRestoreRequest { name: name.clone() }).await?;
     if let Some(tenant) = link.tenant(&name).await? {
         let id = Some(placement::check_served(tenant)?.id);
-        link.admin.delete_tenant(api::DeleteTenantRequest { name, id }).await?;
+        link.client.delete_tenant(api::DeleteTenantRequest { name, id }).await?;
     }
     Ok(())
 }

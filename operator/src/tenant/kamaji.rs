@@ -59,7 +59,7 @@ pub(super) async fn offer(
     let [ca_name, root_name] = secret_names(object);
     let ca = own_ca(operator, object, tenant, &ca_name).await?;
     if !ca.is_all_of(&tenant.trusted_ca_pem) {
-        link.admin
+        link.client
             .set_trusted_ca(api::SetTrustedCaRequest { tenant: tenant.name.clone(), ca_pem: ca.pem.clone() })
             .await?;
     }
@@ -140,7 +140,7 @@ pub(super) async fn compact(
         if now_seconds() < next.seen_time.0.as_second() + i64::from(offer.history_seconds) {
             return Ok(());
         }
-        link.admin
+        link.client
             .compact_tenant(api::CompactTenantRequest { name: tenant.name.clone(), revision: next.revision })
             .await?;
         compact_revision = next.revision;

@@ -4,6 +4,7 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use kube::core::Selector;
 use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::placement::{self, Order, PlaceError};
 
 use super::source::source_object;
 use crate::api::cell::CellObject;
@@ -44,24 +45,29 @@ async fn choose(operator: &Operator, object: &TenantObject) -> Result<CellLink, 
     for cell in cells {
         let name = cell.name_any();
         if cell.metadata.deletion_timestamp.is_none() && of_source.as_ref().is_none_or(|wanted| *wanted == name) {
-            match with_capacity(operator, &name).await {
-                Ok(link) => open.push(link),
+            match current(operator, &name).await {
+                Ok(link) => open.push((**link).clone()),
                 Err(problem) => closed.push(problem.message),
             }
         }
     }
+    match placement::choose(open, Order::FewestTenants).await {
+        Ok(chosen) => return operator.link(&chosen.cell.name).await,
+        Err(PlaceError::Cell(error)) => return Err(error.into()),
+        Err(PlaceError::Closed(reasons)) => closed.extend(reasons),
+    }
     if closed.is_empty() {
         closed.push("no Cell matches: create one, or change cellSelector".to_string());
     }
-    let emptiest = open.into_iter().min_by_key(|link| (link.cell.tenants, link.cell.stored_bytes));
-    emptiest.ok_or_else(|| Problem::new("NoCell", closed.join("; ")))
+    Err(Problem::new("NoCell", closed.join("; ")))
 }
 
-async fn with_capacity(operator: &Operator, name: &str) -> Result<CellLink, Problem> {
+/// Connects to a shared cell, and reads how full it is now.
+async fn current(operator: &Operator, name: &str) -> Result<CellLink, Problem> {
     let mut link = operator.link(name).await?;
     check_shared(&link)?;
-    let cell = link.refresh().await?;
-    if cell.tenants < cell.tenants_max { Ok(link) } else { Err(Problem::new("NoCell", format!("Cell {name} is full"))) }
+    link.refresh().await?;
+    Ok(link)
 }
 
 /// Refuses a cell whose present clients a second tenant would shut out.

@@ -25,7 +25,7 @@ pub(super) async fn settle(
         WantedState::Suspended => api::State::Suspended,
     };
     if tenant.state() != state {
-        link.admin.set_tenant_state(api::SetTenantStateRequest { name: name.clone(), state: state.into() }).await?;
+        link.client.set_tenant_state(api::SetTenantStateRequest { name: name.clone(), state: state.into() }).await?;
         report(operator, object, "the state").await;
     }
 
@@ -35,7 +35,7 @@ pub(super) async fn settle(
         let reset_limits = unset.map(|limit| limit.name.to_string()).collect();
         let remove_labels = tenant.labels.keys().filter(|label| !labels.contains_key(*label)).cloned().collect();
         let update = api::UpdateTenantRequest { name, limits: Some(limits), reset_limits, labels, remove_labels };
-        link.admin.update_tenant(update).await?;
+        link.client.update_tenant(update).await?;
         report(operator, object, "limits and labels").await;
     }
     Ok(())

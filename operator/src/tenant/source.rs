@@ -3,31 +3,39 @@
 //! An object may copy only tenants of its own namespace. All others count as missing, in the same
 //! words.
 
+use std::time::Duration;
+
 use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
-use tenure_storage::Profile;
-use tonic::{Code, Streaming};
+use tenure_provisioner::transfer::backup::{BackupReader, PastHistory, Until};
+use tenure_provisioner::transfer::clone::clone_tenant;
+use tenure_provisioner::transfer::restore::from_backup;
+use tenure_provisioner::transfer::{NewTenant, Silent, TransferError};
+use tokio::time::timeout;
+use tonic::Code;
 
 use crate::api::tenant::{NAMESPACE_LABEL, TenantObject};
 use crate::context::Operator;
 use crate::link::CellLink;
-use crate::problem::{Problem, UNREACHABLE};
+use crate::problem::Problem;
 
 const NOT_FOUND: &str = "SourceNotFound";
 
-/// Bytes of history in one call, which has to end within the connection's timeout.
-const CALL_BYTES: usize = 8 << 20;
+/// How long one reconcile waits for a clone. The cell goes on with it afterwards.
+const CLONE_WAIT: Duration = Duration::from_secs(10);
 
 /// A source that exists, and that the object may read.
 pub(super) enum FirstData {
     Empty,
-    Clone { from: String, at_revision: i64 },
-    Backup(api::ReadBackupRequest),
+    Clone { from: Box<api::Tenant>, at_revision: i64 },
+    Backup(Box<PastHistory>),
 }
 
 /// Returns the object that `source.tenant` names.
 pub(super) async fn source_object(operator: &Operator, object: &TenantObject) -> Result<Option<TenantObject>, Problem> {
-    let Some(name) = object.spec.source.as_ref().and_then(|source| source.tenant.as_ref()) else { return Ok(None) };
+    let Some(name) = object.spec.source.as_ref().and_then(|source| source.tenant.as_ref()) else {
+        return Ok(None);
+    };
     let missing = Problem::new(NOT_FOUND, format!("this namespace has no Tenant {name}: name another source"));
     Ok(Some(operator.api_beside(object).get_opt(name).await?.ok_or(missing)?))
 }
@@ -37,22 +45,29 @@ pub(super) async fn find(
     object: &TenantObject,
     link: &mut CellLink,
 ) -> Result<FirstData, Problem> {
-    let Some(source) = &object.spec.source else { return Ok(FirstData::Empty) };
+    let Some(source) = &object.spec.source else {
+        return Ok(FirstData::Empty);
+    };
     let of_object = source_object(operator, object).await?.map(|source| source.name_in_cell());
     let from = of_object.or(source.name_in_cell.clone()).unwrap_or_default();
-    let (owner, data) = match &source.time {
-        None => {
-            let owner = link.tenant(&from).await?.and_then(|mut tenant| tenant.labels.remove(NAMESPACE_LABEL));
-            (owner, FirstData::Clone { from: from.clone(), at_revision: source.revision.unwrap_or(0) })
-        }
-        Some(time) => {
-            // 0 would mean the newest moment.
-            let at_seconds = time.0.as_second().max(1);
-            let request = api::ReadBackupRequest { tenant: from.clone(), at_seconds, ..Default::default() };
-            (namespace_in_backup(link, &request).await?, FirstData::Backup(request))
-        }
+    let found = match &source.time {
+        None => link.tenant(&from).await?.map(|from| {
+            let owner = from.labels.get(NAMESPACE_LABEL).cloned();
+            (owner, FirstData::Clone { from: Box::new(from), at_revision: source.revision.unwrap_or(0) })
+        }),
+        // 0 would mean the newest moment.
+        Some(time) => match in_backup(link, &from, time.0.as_second().max(1)).await {
+            Ok(found) => Some(found),
+            Err(error) => match error.status() {
+                Some(status) if status.code() == Code::NotFound => None,
+                Some(status) if status.code() == Code::FailedPrecondition => {
+                    return Err(Problem::new(NOT_FOUND, status.message()));
+                }
+                _ => return Err(error.into()),
+            },
+        },
     };
-    if owner == object.namespace() {
+    if let Some((_, data)) = found.filter(|(owner, _)| *owner == object.namespace()) {
         return Ok(data);
     }
     let (cell, namespace) = (&link.name, object.namespace().unwrap_or_default());
@@ -60,29 +75,10 @@ pub(super) async fn find(
     Err(Problem::new(NOT_FOUND, message + ": name another source, or its cell"))
 }
 
-/// Returns the namespace that a tenant had at a moment. The cell reads that whole history for it,
-/// so a damaged one is found before anything is written.
-async fn namespace_in_backup(link: &mut CellLink, request: &api::ReadBackupRequest) -> Result<Option<String>, Problem> {
-    let after = Some(api::Position { revision: i64::MAX, sub: 0 });
-    let mut messages = match link.admin.read_backup(api::ReadBackupRequest { after, ..request.clone() }).await {
-        Err(status) if status.code() == Code::NotFound => return Ok(None),
-        Err(status) if status.code() == Code::FailedPrecondition => {
-            return Err(Problem::new(NOT_FOUND, status.message()));
-        }
-        answer => answer?.into_inner(),
-    };
-    loop {
-        let message = next(&mut messages).await?;
-        if !message.end.is_empty() {
-            let profile = Profile::decode(message.profile.into());
-            let unread = |_| Problem::new("CellRefused", "the backup's format is unknown: upgrade the operator");
-            return Ok(profile.map_err(unread)?.labels.remove(NAMESPACE_LABEL));
-        }
-    }
-}
-
-async fn next(messages: &mut Streaming<api::ReadBackupResponse>) -> Result<api::ReadBackupResponse, Problem> {
-    messages.message().await?.ok_or_else(|| Problem::new(UNREACHABLE, "the cell stopped sending the backup"))
+/// Returns a tenant as it was at a second, with the namespace that it had.
+async fn in_backup(link: &CellLink, tenant: &str, seconds: i64) -> Result<(Option<String>, FirstData), TransferError> {
+    let mut past = BackupReader::of_cell((**link).clone()).await?.past(tenant, Until::Seconds(seconds));
+    Ok((past.profile().await?.labels.remove(NAMESPACE_LABEL), FirstData::Backup(Box::new(past))))
 }
 
 /// Creates the tenant. A copy that was interrupted goes on.
@@ -92,41 +88,16 @@ pub(super) async fn create(
     data: FirstData,
     limits: api::Limits,
 ) -> Result<api::Tenant, Problem> {
-    let (name, limits, labels) = (object.name_in_cell(), Some(limits), object.labels_in_cell());
-    let tenant = match data {
+    let new = NewTenant { name: object.name_in_cell(), limits, labels: object.labels_in_cell(), replace: false };
+    Ok(match data {
         FirstData::Empty => {
-            link.admin.create_tenant(api::CreateTenantRequest { name, limits, labels }).await?.into_inner().tenant
+            let request = api::CreateTenantRequest { name: new.name, limits: Some(limits), labels: new.labels };
+            link.client.create_tenant(request).await?.into_inner().tenant.unwrap_or_default()
         }
         FirstData::Clone { from, at_revision } => {
-            let request = api::CloneTenantRequest { from, name, at_revision, limits, labels, replace: false };
-            link.admin.clone_tenant(request).await?.into_inner().tenant
+            let cloned = timeout(CLONE_WAIT, clone_tenant(link, &from, at_revision, new, &Silent)).await;
+            cloned.map_err(|_| Problem::new("Creating", "the source is being copied"))??
         }
-        FirstData::Backup(read) => {
-            let source = format!("backup {} {}", read.tenant, read.at_seconds).into_bytes();
-            restore(link, api::BeginRestoreRequest { name, source, limits, labels, replace: false }, read).await?
-        }
-    };
-    tenant.ok_or_else(|| Problem::new("Creating", "the source is being copied"))
-}
-
-async fn restore(
-    link: &mut CellLink,
-    begin: api::BeginRestoreRequest,
-    read: api::ReadBackupRequest,
-) -> Result<Option<api::Tenant>, Problem> {
-    let name = begin.name.clone();
-    let api::BeginRestoreResponse { id, after, .. } = link.admin.begin_restore(begin).await?.into_inner();
-    let mut messages = link.admin.read_backup(api::ReadBackupRequest { after, ..read }).await?.into_inner();
-    let mut message = next(&mut messages).await?;
-    while message.end.is_empty() {
-        let (mut pieces, mut bytes) = (Vec::new(), 0);
-        while message.end.is_empty() && bytes < CALL_BYTES {
-            bytes += message.piece.len();
-            pieces.push(api::WriteHistoryRequest { id, piece: message.piece });
-            message = next(&mut messages).await?;
-        }
-        link.admin.write_history(futures::stream::iter(pieces)).await?;
-    }
-    let finish = api::FinishRestoreRequest { name, id, end: message.end, keep_revisions: false };
-    Ok(link.admin.finish_restore(finish).await?.into_inner().tenant)
+        FirstData::Backup(past) => from_backup(link, new, *past, false, &Silent).await?,
+    })
 }

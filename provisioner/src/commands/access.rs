@@ -8,35 +8,11 @@ use tenure_admin_api::v1::list_credentials_response::Certificate;
 use tenure_admin_api::{ADMIN_URI, READ_ONLY_ADMIN_URI, v1 as api};
 use tenure_provisioner::cells::Reached;
 use tenure_provisioner::output::{self, Format};
+use tenure_provisioner::transfer::SHUT_OUT;
 
 use crate::args::AccessArgs;
 use crate::commands::print::print_as;
 use crate::target::Target;
-
-/// Whom a shared cell shuts out, and what they need.
-pub(super) const SHUT_OUT: &str = "client certificates that name no tenant, such as kubeadm's, are refused: give such \
-    clients `tenurectl tenant credentials default`, or a listener with --tenant-listen default=URL";
-
-/// Returns whether a further tenant would shut clients out, by making the cell a shared one.
-pub(super) async fn would_shut_out(cell: &Reached) -> bool {
-    let mut urls = cell.status.members.iter().flat_map(|member| &member.client_urls);
-    // A cell of an earlier release does not know the call, and is shared anyway.
-    urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
-        && cell.status.tenants == 1
-        && cell
-            .client
-            .clone()
-            .get_access(api::GetAccessRequest {})
-            .await
-            .is_ok_and(|access| !access.get_ref().is_shared)
-}
-
-/// Warns if a tenant of this name will make the cell a shared one.
-pub(super) async fn warn_of_sharing(cell: &Reached, tenant: &str) {
-    if tenant != "default" && would_shut_out(cell).await {
-        eprintln!("tenurectl: warning: a second tenant makes cell {:?} a shared one, where {SHUT_OUT}", cell.cell.name);
-    }
-}
 
 /// Completes an address to a URL. The cell checks it.
 fn url_of(address: &str) -> String {

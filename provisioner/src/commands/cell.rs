@@ -12,9 +12,9 @@ use tenure_provisioner::cell_init::{self, Member, Start};
 use tenure_provisioner::cells::{Cell, Reached};
 use tenure_provisioner::connect::TlsFiles;
 use tenure_provisioner::output::{self, Format, limit_text};
+use tenure_provisioner::transfer::SHUT_OUT;
 
 use crate::args::{InitArgs, LimitArgs};
-use crate::commands::access::SHUT_OUT;
 use crate::commands::print::{print, print_as};
 use crate::target::{Mistake, Target, complete};
 

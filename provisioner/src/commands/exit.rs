@@ -7,6 +7,8 @@ use tenure_provisioner::cell_init::InitError;
 use tenure_provisioner::cells::CellsError;
 use tenure_provisioner::connect::ConnectError;
 use tenure_provisioner::credentials::CredentialsError;
+use tenure_provisioner::fleet::placement::PlaceError;
+use tenure_provisioner::transfer::TransferError;
 use tonic::{Code, Status};
 
 use crate::target::Mistake;
@@ -31,9 +33,26 @@ pub(crate) fn status_of(error: &anyhow::Error) -> u8 {
         if cause.downcast_ref().is_some_and(EtcdError::may_pass) {
             return Some(UNAVAILABLE);
         }
-        cause.downcast_ref().map(of_cells)
+        let of_transfer = || cause.downcast_ref().and_then(of_transfer);
+        cause.downcast_ref().map(of_cells).or(cause.downcast_ref().map(of_place)).or_else(of_transfer)
     };
     error.chain().find_map(of_cause).unwrap_or(OTHER)
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others have no status of their own")]
+fn of_transfer(error: &TransferError) -> Option<u8> {
+    match error.cause() {
+        TransferError::Cell(error) | TransferError::GivenUp(error) => Some(of_cells(error)),
+        TransferError::Etcd(error) if error.may_pass() => Some(UNAVAILABLE),
+        _ => None,
+    }
+}
+
+fn of_place(error: &PlaceError) -> u8 {
+    match error {
+        PlaceError::Cell(error) => of_cells(error),
+        PlaceError::Closed(_) => CONFLICT,
+    }
 }
 
 fn of_cells(error: &CellsError) -> u8 {

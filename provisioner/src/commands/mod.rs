@@ -3,28 +3,19 @@
 mod access;
 mod backup;
 mod cell;
-#[path = "../transfer/clone.rs"]
-mod clone;
 mod credentials;
 pub(crate) mod exit;
-#[path = "../transfer/writer.rs"]
-mod history;
-#[path = "../transfer/import/mod.rs"]
-mod import;
-#[path = "../transfer/moves.rs"]
 mod moves;
 mod print;
 mod restore;
 mod tenant;
+mod terminal;
 mod top;
 
 use clap::CommandFactory as _;
 use tenure_admin_api::v1::State;
-use tenure_archive::Until;
-use tenure_provisioner::output::Format;
 
-use crate::args::{BackupCommands, CellCommands, Cli, Commands, RestoreArgs, TenantCommands};
-use crate::target::Target;
+use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
 
 /// Runs the command that the command line names.
 pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
@@ -42,23 +33,17 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
             CellCommands::Access(args) => access::run(target, format, args).await,
             CellCommands::Certificates { tenant } => access::certificates(target, format, tenant).await,
             CellCommands::Drain { name, to_cell } => moves::drain(target, format, &name, to_cell.as_deref()).await,
-            CellCommands::Restore(args) => backup::restore::cell(target, format, args).await,
+            CellCommands::Restore(args) => backup::restore_cell(target, format, args).await,
         },
         Commands::Tenant(command) => match command {
             TenantCommands::Create { name, limits, labels } => {
                 tenant::create(target, format, name, &limits, &labels).await
             }
-            TenantCommands::Restore { name, args } => match (args.at, args.at_revision) {
-                (Some(seconds), _) => {
-                    backup::restore::tenant(target, format, name, Until::Seconds(seconds), args).await
-                }
-                (None, Some(at_revision)) => rewind(target, format, name, at_revision, args).await,
-                (None, None) => restore::run(target, format, name, args).await,
-            },
-            TenantCommands::Import { name, args } => import::run(target, format, name, args).await,
+            TenantCommands::Restore { name, args } => restore::restore(target, format, name, args).await,
+            TenantCommands::Import { name, args } => restore::import(target, format, name, args).await,
             TenantCommands::Clone { from, name, at_revision, limits, labels } => {
-                let request = clone::request(from, name, at_revision, &limits, &labels)?;
-                clone::run(target, format, request).await
+                let new = restore::new_tenant(&name, &limits, &labels, false)?;
+                restore::clone(target, format, &from, at_revision.unwrap_or(0), new).await
             }
             TenantCommands::Move { name, to_cell } => moves::run(target, format, &name, &to_cell).await,
             TenantCommands::Get { name } => tenant::get(target, format, &name).await,
@@ -99,23 +84,4 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
             Ok(())
         }
     }
-}
-
-/// Returns a tenant to an earlier revision: from its own history, or from the backup if that is
-/// compacted or read in its store.
-async fn rewind(
-    target: &Target,
-    format: Format,
-    name: String,
-    at_revision: i64,
-    args: RestoreArgs,
-) -> anyhow::Result<()> {
-    let is_kept = async || -> anyhow::Result<bool> {
-        let (_, tenant) = target.tenant(&name).await?;
-        Ok(tenant.usage.is_some_and(|usage| at_revision >= usage.compact_revision))
-    };
-    if args.backup.backup.is_none() && args.new_name.is_none() && is_kept().await? {
-        return clone::rewind(target, format, name, at_revision).await;
-    }
-    backup::restore::tenant(target, format, name, Until::Revision(at_revision), args).await
 }

@@ -1,4 +1,4 @@
-//! Standard output of the commands.
+//! What the commands print.
 
 use std::io::Write as _;
 
@@ -32,4 +32,20 @@ pub(crate) fn print_tenant(format: Format, cell: &Cell, tenant: Option<api::Tena
         || output::table(&TENANT_HEAD, &[tenant_row(&cell.name, &tenant)]),
         || output::tenant(&cell.name, &tenant),
     )
+}
+
+/// Warns if the tenant has as much as it may store, so that its clients cannot write.
+pub(super) fn warn_of_quota(tenant: &api::Tenant) {
+    let stored = tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes);
+    let quota = tenant.effective_limits.as_ref().and_then(|limits| limits.stored_bytes).unwrap_or(0);
+    if quota > 0 && stored >= quota {
+        eprintln!(
+            "tenurectl: warning: {:?} stores {} and may store {}: it takes no writes until you raise that, with tenurectl \
+             tenant limits {} --stored-bytes BYTES",
+            tenant.name,
+            output::bytes(stored),
+            output::bytes(quota),
+            tenant.name
+        );
+    }
 }

@@ -1,131 +1,180 @@
-//! The command that makes a tenant of an etcd's database file.
+//! Commands that make a tenant of a file, an etcd, a backup or another tenant.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::cells::{CellsError, Reached};
-use tenure_provisioner::output::{self, Format};
-use tenure_provisioner::restore::FileHistory;
-use tenure_provisioner::selection::KeySelection;
-use tenure_storage::Revision;
-use tonic::Code;
+use tenure_archive::Until;
+use tenure_etcd_client::{EtcdAddress, EtcdTls};
+use tenure_provisioner::cells::Reached;
+use tenure_provisioner::fleet::CellClient;
+use tenure_provisioner::output::Format;
+use tenure_provisioner::transfer::backup::BackupReader;
+use tenure_provisioner::transfer::clone::clone_tenant;
+use tenure_provisioner::transfer::import::{self, EtcdSource};
+use tenure_provisioner::transfer::{NewTenant, Notice, is_empty, restore};
 
-use crate::args::RestoreArgs;
-use crate::commands::history::{finish, write};
-use crate::commands::print::{print_as, print_tenant};
+use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
+use crate::commands::backup::in_store;
+use crate::commands::print::{print_as, print_tenant, warn_of_quota};
 use crate::commands::tenant::{home_of_new, read_labels};
+use crate::commands::terminal::Terminal;
 use crate::target::Target;
 
-pub(crate) async fn run(target: &Target, format: Format, name: String, args: RestoreArgs) -> anyhow::Result<()> {
-    if args.cancel {
-        return cancel(target, format, name).await;
-    }
-    let path = args.from.clone().context("say which file with --from")?;
-    let bar = bar();
-    let history = open(&path, args.selection.read(), args.selection.allow_unreadable_values, &bar).await;
-    let history = Arc::new(history.with_context(|| format!("restore from {}", path.display()))?);
-    let end = history.end(args.bump_revision).with_context(|| format!("restore from {}", path.display()))?;
-    let (mut cell, replace) = home(target, &name, args.replace).await?;
-    let (limits, _) = args.limits.read()?;
-    let begin = api::BeginRestoreRequest {
-        name: name.clone(),
-        source: history.source(),
-        limits: Some(limits),
-        labels: read_labels(&args.labels)?,
-        replace,
+pub(super) async fn restore(target: &Target, format: Format, name: String, args: RestoreArgs) -> anyhow::Result<()> {
+    let (cell, tenant) = match (args.at, args.at_revision) {
+        (Some(seconds), _) => from_backup(target, &name, Until::Seconds(seconds), &args).await?,
+        (None, Some(revision)) => rewind(target, &name, revision, &args).await?,
+        (None, None) if args.cancel => return cancel(target, format, name).await,
+        (None, None) => from_file(target, &name, &args).await?,
     };
-    bar.set_message("write");
-    bar.set_length(history.info().bytes);
-    let written = write(&mut cell, &begin, &history, &bar).await;
-    let id = written.with_context(|| format!("restore from {}", path.display()))?;
-    warn_if_unchecked(&history, &path.display().to_string(), &bar);
-    bar.set_message("open");
+    warn_of_quota(&tenant);
+    print_tenant(format, &cell.cell, Some(tenant))
+}
+
+async fn from_file(target: &Target, name: &str, args: &RestoreArgs) -> anyhow::Result<(CellClient, api::Tenant)> {
+    let (path, terminal) = (args.from.as_ref().context("say which file with --from")?, Terminal::default());
+    let what = || format!("restore from {}", path.display());
+    let file =
+        restore::check_file(path, args.selection.read(), args.selection.allow_unreadable_values, name, &terminal);
+    let file = file.await.with_context(what)?;
+    let (end, has_hash) = (file.end(args.bump_revision).with_context(what)?, file.info().has_hash);
+    let (mut cell, replace) = home(target, name, args.replace).await?;
+    let new = new_tenant(name, &args.limits, &args.labels, replace)?;
     let keep_revisions = args.keep_revisions || args.bump_revision.is_some();
-    let tenant = finish(&mut cell, &name, id, &end, keep_revisions).await?;
-    bar.finish_and_clear();
-    if let Some(tenant) = &tenant {
-        warn_of_quota(tenant);
+    let tenant = restore::from_file(&mut cell, new, file, &end, keep_revisions, &terminal).await.with_context(what)?;
+    drop(terminal);
+    // The database of a stopped etcd never has a hash, so it is not refused.
+    if !has_hash {
+        eprintln!("tenurectl: {}", Notice::Unchecked(path.display().to_string()));
     }
-    print_tenant(format, &cell.cell, tenant)
+    Ok((cell, tenant))
 }
 
-/// Opens a file, and checks all of it that can be checked before anything is written.
-pub(super) async fn open(
-    path: &Path,
-    selection: KeySelection,
-    allow_unreadable_values: bool,
-    bar: &ProgressBar,
-) -> anyhow::Result<FileHistory> {
-    let (path, bar) = (path.to_path_buf(), bar.clone());
-    bar.set_message("check");
-    let opened = tokio::task::spawn_blocking(move || {
-        let history = FileHistory::open(&path, selection.clone(), &mut |done, total| {
-            bar.set_length(total);
-            bar.set_position(done);
-        })?;
-        if !allow_unreadable_values && !selection.stripped().is_empty() {
-            for piece in history.pieces(Revision::default()) {
-                selection.check_values(&piece?.changes)?;
-            }
+/// Restores one tenant as it was, in its place or beside it.
+async fn from_backup(
+    target: &Target,
+    name: &str,
+    until: Until,
+    args: &RestoreArgs,
+) -> anyhow::Result<(CellClient, api::Tenant)> {
+    let to = args.new_name.as_deref().unwrap_or(name);
+    let existed = target.tenant_if_any(to).await?.is_some();
+    // A tenant that goes back in time replaces itself.
+    let (mut cell, replace) = home(target, to, existed && (args.replace || to == name)).await?;
+    let backup = match in_store(&args.backup).await? {
+        Some(archive) => BackupReader::in_store(archive).await?,
+        // A deleted tenant is looked for in the cell where it is to be restored.
+        None => {
+            BackupReader::of_cell(target.tenant(name).await.map_or_else(|_| cell.clone(), |(of, _)| of.into())).await?
         }
-        Ok(history)
-    });
-    opened.await.context("read the file")?
+    };
+    let (new, past) = (new_tenant(to, &args.limits, &args.labels, replace)?, backup.past(name, until));
+    let tenant = restore::from_backup(&mut cell, new, past, !existed && to == name, &Terminal::default()).await;
+    Ok((cell, tenant.with_context(|| format!("restore {name:?} from the backup"))?))
 }
 
-/// Warns if a file has no hash. The database of a stopped etcd never has one, so it is not refused.
-pub(super) fn warn_if_unchecked(history: &FileHistory, file: &str, bar: &ProgressBar) {
-    if !history.info().has_hash {
-        bar.suspend(|| {
-            eprintln!(
-                "tenurectl: warning: {file} has no hash, so it was not checked that its keys and values are as the etcd \
-                 wrote them: compare both with etcdctl endpoint hashkv, or restore a file of etcdctl snapshot save"
-            );
-        });
+/// Returns a tenant to an earlier revision: by a copy of its own history, or from the backup if that
+/// is compacted or read in its store.
+async fn rewind(
+    target: &Target,
+    name: &str,
+    revision: i64,
+    args: &RestoreArgs,
+) -> anyhow::Result<(CellClient, api::Tenant)> {
+    if args.backup.backup.is_none()
+        && args.new_name.is_none()
+        && let (cell, tenant) = target.tenant(name).await?
+        && tenant.usage.as_ref().is_some_and(|usage| revision >= usage.compact_revision)
+    {
+        if revision < 1 {
+            bail!("--at-revision {revision}: want a revision from 1 on");
+        }
+        let (mut cell, new) =
+            (cell.into(), NewTenant { name: name.to_string(), replace: true, ..NewTenant::default() });
+        let tenant = clone_tenant(&mut cell, &tenant, revision, new, &Terminal::default()).await?;
+        return Ok((cell, tenant));
     }
+    from_backup(target, name, Until::Revision(revision), args).await
 }
 
-pub(super) fn bar() -> ProgressBar {
-    let style = "{msg} [{wide_bar}] {bytes}/{total_bytes}, {bytes_per_sec}, {eta} left";
-    let style = ProgressStyle::with_template(style).expect("the template is valid");
-    ProgressBar::new(0).with_style(style.progress_chars("=> "))
+pub(super) async fn clone(
+    target: &Target,
+    format: Format,
+    from: &str,
+    at_revision: i64,
+    new: NewTenant,
+) -> anyhow::Result<()> {
+    if let Some((cell, _)) = target.tenant_if_any(&new.name).await? {
+        bail!("cell {:?} has a tenant {:?}: take another name for the copy", cell.cell.name, new.name);
+    }
+    let (cell, from) = target.tenant(from).await?;
+    let tenant = clone_tenant(&mut cell.clone().into(), &from, at_revision, new, &Terminal::default()).await?;
+    print_tenant(format, &cell.cell, Some(tenant))
+}
+
+pub(super) async fn import(target: &Target, format: Format, name: String, args: ImportArgs) -> anyhow::Result<()> {
+    let terminal = Terminal::default();
+    let import = async {
+        let user = args.from_user.as_ref().map(|user| user.split_once(':').context("--from-user: want USER:PASSWORD"));
+        let user = user.transpose()?.map(|(name, password)| (name.to_string(), password.to_string()));
+        let tls = EtcdTls { cacert: args.from_cacert, cert: args.from_cert, key: args.from_key };
+        let (address, spool) =
+            (EtcdAddress { endpoints: args.from, tls, user }, args.spool.unwrap_or_else(std::env::temp_dir));
+        let source =
+            EtcdSource::connect(address, args.selection.read(), args.selection.allow_unreadable_values, spool).await?;
+        let (mut cell, replace) = home(target, &name, args.replace).await?;
+        let new = new_tenant(&name, &args.limits, &args.labels, replace)?;
+        let silence = args.cut_over.then(|| Duration::from_secs(args.silence));
+        let tenant = import::import(&mut cell, new, source, silence, !args.replace, &terminal).await?;
+        anyhow::Ok((cell, tenant))
+    };
+    let (cell, tenant) = tokio::select! {
+        imported = import => imported?,
+        never = terminal.write_lines() => never,
+        _ = tokio::signal::ctrl_c() => bail!(
+            "interrupted: the same command goes on from here; tenurectl tenant restore {name} --cancel deletes what has arrived"
+        ),
+    };
+    drop(terminal);
+    warn_of_quota(&tenant);
+    eprintln!(
+        "tenurectl: {name:?} is open, and nothing may write to the old etcd any more. Next: tenurectl tenant credentials {name} \
+         --out DIR, then start the clients with the flags in DIR/apiserver-flags"
+    );
+    print_tenant(format, &cell.cell, Some(tenant))
+}
+
+pub(super) fn new_tenant(
+    name: &str,
+    limits: &LimitArgs,
+    labels: &[String],
+    replace: bool,
+) -> anyhow::Result<NewTenant> {
+    Ok(NewTenant { name: name.to_string(), limits: limits.read()?.0, labels: read_labels(labels)?, replace })
 }
 
 /// Returns the cell for the restore, and whether it replaces a tenant there. The cell is the one
 /// that has the tenant, or where the restore has begun, or else that of a new tenant. An empty
 /// tenant, such as `--tenant-listen` creates, is replaced without a question.
-pub(super) async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<(Reached, bool)> {
-    let is_empty = |tenant: &api::Tenant| tenant.usage.as_ref().is_some_and(|usage| usage.revision <= 1);
-    match target.tenant(name).await {
-        Ok((cell, tenant)) if replace || is_empty(&tenant) => return Ok((cell, true)),
-        Ok((cell, _)) => {
-            bail!("cell {:?} has a tenant {name:?}: take another name, or replace it with --replace", cell.cell.name)
+async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<(CellClient, bool)> {
+    match target.tenant_if_any(name).await? {
+        Some((cell, tenant)) if replace || is_empty(&tenant) => return Ok((cell.into(), true)),
+        Some((Reached { cell, .. }, _)) => {
+            bail!("cell {:?} has a tenant {name:?}: take another name, or replace it with --replace", cell.name)
         }
-        Err(error) if matches!(error.downcast_ref(), Some(CellsError::NoTenant(_))) => {}
-        Err(error) => return Err(error),
-    }
-    if replace {
-        bail!("there is no tenant {name:?} to replace: give the command without --replace");
+        None if replace => {
+            bail!("there is no tenant {name:?} to replace: give the command without --replace")
+        }
+        None => {}
     }
     for mut cell in target.reached_for(name).await? {
-        if is_restoring(&mut cell, name).await? {
-            return Ok((cell, false));
+        if cell.restores().await?.iter().any(|restore| restore.name == name) {
+            return Ok((cell.into(), false));
         }
     }
-    Ok((home_of_new(target, name).await?, false))
-}
-
-async fn is_restoring(cell: &mut Reached, name: &str) -> anyhow::Result<bool> {
-    match cell.client.list_restores(api::ListRestoresRequest {}).await {
-        Ok(answer) => Ok(answer.into_inner().restores.iter().any(|restore| restore.name == name)),
-        // A cell of an earlier release has none.
-        Err(status) if status.code() == Code::Unimplemented => Ok(false),
-        Err(status) => Err(cell.cell.call_error(status).into()),
-    }
+    Ok((home_of_new(target, name).await?.into(), false))
 }
 
 async fn cancel(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
@@ -138,20 +187,4 @@ async fn cancel(target: &Target, format: Format, name: String) -> anyhow::Result
     }
     eprintln!("tenurectl: no restore of {name:?} is under way: nothing to cancel");
     print_as(format, String::new, || json!({ "name": name, "state": "gone" }))
-}
-
-/// Warns if the tenant has as much as it may store, so that its clients cannot write.
-pub(super) fn warn_of_quota(tenant: &api::Tenant) {
-    let stored = tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes);
-    let quota = tenant.effective_limits.as_ref().and_then(|limits| limits.stored_bytes).unwrap_or(0);
-    if quota > 0 && stored >= quota {
-        eprintln!(
-            "tenurectl: warning: {:?} stores {} and may store {}: it takes no writes until you raise that, with tenurectl \
-             tenant limits {} --stored-bytes BYTES",
-            tenant.name,
-            output::bytes(stored),
-            output::bytes(quota),
-            tenant.name
-        );
-    }
 }

@@ -9,11 +9,13 @@ use serde_json::{Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
+use tenure_provisioner::fleet::placement::{Order, choose};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
+use tenure_provisioner::transfer::warn_of_sharing;
 
 use crate::args::LimitArgs;
-use crate::commands::access::warn_of_sharing;
 use crate::commands::print::{print_as, print_tenant};
+use crate::commands::terminal::Terminal;
 use crate::target::{Answering, Mistake, Target, complete};
 
 pub(crate) async fn create(
@@ -38,11 +40,11 @@ pub(crate) async fn create(
 /// Returns the cell for a tenant: the one that `--cell` names, or else the one that has the tenant
 /// already, or else the least loaded.
 pub(super) async fn home_of_new(target: &Target, name: &str) -> anyhow::Result<Reached> {
-    let home = match &target.cell {
+    let mut home = match &target.cell {
         Some(wanted) if target.endpoint.is_empty() => home_in(target, wanted, name).await,
         Some(_) | None => home_in_any(target, name).await,
     }?;
-    warn_of_sharing(&home, name).await;
+    warn_of_sharing(&mut home, name, &Terminal::default()).await;
     Ok(home)
 }
 
@@ -54,7 +56,11 @@ async fn home_in_any(target: &Target, name: &str) -> anyhow::Result<Reached> {
     let reached = target.reached_for(name).await?;
     match find(reached.clone(), name).await {
         Ok((cell, _)) => Ok(cell),
-        Err(CellsError::NoTenant(_)) => Ok(place(reached)?),
+        Err(CellsError::NoTenant(_)) => match place(reached.clone())? {
+            // Whoever names one cell means it, drained or not.
+            only if reached.len() == 1 => Ok(only),
+            _ => Ok(choose(reached, Order::FewestBytes).await?),
+        },
         Err(error) => Err(error.into()),
     }
 }
@@ -96,9 +102,7 @@ pub(crate) async fn list(target: &Target, format: Format, labels: &[String], del
             rows.push(tenant_row(&cell.cell.name, tenant));
             all.push(output::tenant(&cell.cell.name, tenant));
         }
-        // A cell of an earlier release has none.
-        let restores = cell.client.list_restores(api::ListRestoresRequest {}).await;
-        for restore in restores.map(|answer| answer.into_inner().restores).unwrap_or_default() {
+        for restore in cell.restores().await.unwrap_or_default() {
             let (name, cell) = (&restore.name, &cell.cell.name);
             eprintln!("tenurectl: {name:?} is being written in cell {cell:?}, {} keys so far", restore.keys);
         }
@@ -175,14 +179,10 @@ pub(crate) async fn disarm(target: &Target, format: Format, name: String) -> any
 }
 
 pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: bool) -> anyhow::Result<()> {
-    let (mut cell, mut tenant) = match target.tenant(&name).await {
-        Ok(found) => found,
-        // The command may be a repetition of one whose response was lost.
-        Err(error) if matches!(error.downcast_ref(), Some(CellsError::NoTenant(_))) => {
-            eprintln!("tenurectl: there is no tenant {name:?}: nothing to delete");
-            return print_as(format, String::new, || json!({ "name": name, "state": "gone" }));
-        }
-        Err(error) => return Err(error),
+    // The command may be a repetition of one whose response was lost.
+    let Some((mut cell, mut tenant)) = target.tenant_if_any(&name).await? else {
+        eprintln!("tenurectl: there is no tenant {name:?}: nothing to delete");
+        return print_as(format, String::new, || json!({ "name": name, "state": "gone" }));
     };
     if !yes {
         confirm(&name, &cell.cell, &tenant)?;

@@ -19,7 +19,7 @@
 //! - A watch begins one revision before the first that is wanted. An etcd that has compacted at the
 //!   first revision of a watch may leave out deletions there.
 //!
-//! Left out: which cell the tenant goes to and when the import ends, which `tenurectl` decides.
+//! Left out: writing to the cell and the cut-over, which are in `transfer/import/mod.rs`.
 
 mod follower;
 mod queue;

@@ -1,188 +1,136 @@
 //! Where a backup is read: through its cell, or in its store if the cell is gone.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use anyhow::{Context as _, bail};
-use parking_lot::Mutex;
+use futures::TryStreamExt as _;
 use tenure_admin_api::v1 as api;
-use tenure_archive::{Archive, ArchiveError, CellArchive, Entry, Ledger, OperatorKeys, PastEnd, Until};
-use tenure_provisioner::cells::Reached;
-use tenure_storage::{HistoryEnd, Piece, Profile, Revision};
-use tokio::sync::mpsc;
-use tonic::Code;
+pub use tenure_archive::Until;
+use tenure_archive::{ArchiveError, CellArchive, PastEnd};
+use tenure_storage::{Piece, Profile, Revision};
+use tokio::sync::mpsc::{self, Sender};
 
-use crate::args::BackupArgs;
-use crate::commands::history::{FAILURES_MAX, HistorySource, PAUSE, Unread};
+use super::error::TransferError;
+use super::history::{History, relay, wire_position};
+use crate::cells::CellsError;
+use crate::fleet::{CellClient, call};
 
-/// A way to read a cell's backup.
+/// A cell's backup, as far as it reached when it was opened.
 #[derive(Clone)]
-pub(super) enum BackupReader {
-    OfCell(Box<Reached>),
-    InStore(CellArchive),
+pub struct BackupReader {
+    via: Via,
+    name: String,
+    /// The second up to which it reaches.
+    pub until_seconds: i64,
 }
 
-/// A tenant as it was at a moment.
 #[derive(Clone)]
-pub(super) struct PastHistory {
-    backup: BackupReader,
-    tenant: String,
-    until: Until,
-    end: Arc<Mutex<Option<PastEnd>>>,
-}
-
-/// Opens the store that the flags name, or returns `None` if they name none.
-pub(super) async fn in_store(args: &BackupArgs) -> anyhow::Result<Option<CellArchive>> {
-    let Some(url) = &args.backup else { return Ok(None) };
-    let path = args.backup_key_file.as_ref().context("say with which key: --backup-key-file FILE")?;
-    let content = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
-    let keys = OperatorKeys::parse(&content).with_context(|| path.display().to_string())?;
-    let archive = Archive::open(url, keys)?;
-    let cells = archive.cells().await?;
-    let name = match (&args.backup_cell, cells.as_slice()) {
-        (Some(name), _) => name.clone(),
-        (None, [only]) => only.clone(),
-        (None, []) => bail!("there is no backup at {url}"),
-        (None, several) => {
-            bail!("there are backups of several cells at {url}: say which with --backup-cell: {}", several.join(", "))
-        }
-    };
-    let archive = archive.named(&name);
-    archive.about().await?;
-    Ok(Some(archive))
+enum Via {
+    Cell(Box<CellClient>),
+    Store(CellArchive),
 }
 
 impl BackupReader {
-    /// Returns what names the backup and the second up to which it reaches.
-    pub(super) async fn reach(&mut self) -> anyhow::Result<(String, i64)> {
-        match self {
-            BackupReader::OfCell(cell) => {
-                let answer = cell.client.get_backup(api::GetBackupRequest::default()).await;
-                let answer = answer.map_err(|status| cell.cell.call_error(status))?.into_inner();
-                Ok((answer.cell, answer.until_seconds))
+    /// Opens the backup that this cell keeps.
+    pub async fn of_cell(mut cell: CellClient) -> Result<Self, CellsError> {
+        let backup = call!(cell.get_backup(api::GetBackupRequest::default()))?;
+        Ok(BackupReader { via: Via::Cell(Box::new(cell)), name: backup.cell, until_seconds: backup.until_seconds })
+    }
+
+    /// Opens a backup without its cell.
+    pub async fn in_store(archive: CellArchive) -> Result<Self, ArchiveError> {
+        let (name, until_seconds) = (archive.name().to_string(), archive.ledger().await?.until_seconds);
+        Ok(BackupReader { via: Via::Store(archive), name, until_seconds })
+    }
+
+    /// Returns the names of the tenants at that second. A cell returns those that exist now.
+    pub(super) async fn tenants(&self, seconds: i64) -> Result<BTreeSet<String>, TransferError> {
+        Ok(match self.via.clone() {
+            Via::Cell(mut cell) => {
+                let all = call!(cell.get_backup(api::GetBackupRequest::default()))?.tenants;
+                all.into_iter().filter(|tenant| tenant.deleted_seconds == 0).map(|tenant| tenant.name).collect()
             }
-            BackupReader::InStore(archive) => Ok((archive.name().to_string(), archive.ledger().await?.until_seconds)),
-        }
+            Via::Store(archive) => {
+                let ledger = archive.ledger().await?;
+                let names = ledger.tenants.values().map(|entry| entry.name.clone());
+                names.filter(|name| ledger.named(name, Some(seconds)).is_some()).collect()
+            }
+        })
     }
 
     /// Returns a tenant as it was.
-    pub(super) fn past(&self, tenant: &str, until: Until) -> PastHistory {
-        PastHistory { backup: self.clone(), tenant: tenant.to_string(), until, end: Arc::default() }
+    pub fn past(&self, tenant: &str, until: Until) -> PastHistory {
+        let (at_seconds, at_revision) = match until {
+            Until::Newest => (self.until_seconds, None),
+            Until::Seconds(seconds) => (seconds, None),
+            Until::Revision(revision) => (0, Some(revision)),
+        };
+        PastHistory { backup: self.clone(), tenant: tenant.to_string(), at_seconds, at_revision, end: None }
     }
 }
 
-/// Returns the tenants that existed at that second.
-pub(super) fn existing(ledger: &Ledger, seconds: i64) -> Vec<&Entry> {
-    let names: std::collections::BTreeSet<&str> = ledger.tenants.values().map(|entry| entry.name.as_str()).collect();
-    names.into_iter().filter_map(|name| ledger.named(name, Some(seconds))).collect()
-}
-
-/// Names the tenant and the moment.
-impl std::fmt::Display for PastHistory {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {:?}", self.tenant, self.until)
-    }
+/// A tenant as it was at a second, or at a revision.
+pub struct PastHistory {
+    backup: BackupReader,
+    tenant: String,
+    at_seconds: i64,
+    at_revision: Option<i64>,
+    end: Option<PastEnd>,
 }
 
 impl PastHistory {
-    /// Returns what completes the history, once all of it was sent.
-    pub(super) fn end(&self) -> anyhow::Result<PastEnd> {
-        self.end.lock().clone().context("the backup has no end of this tenant's history")
+    /// Returns the settings that the tenant had. That reads its whole history in the backup, so a
+    /// damaged one is found before anything is written.
+    pub async fn profile(&mut self) -> Result<Profile, TransferError> {
+        self.send(Revision { main: i64::MAX, sub: 0 }, mpsc::channel(1).0).await?;
+        Ok(self.take_end().profile)
     }
 
-    /// Sends the pieces after `after`, which it moves on.
-    async fn send_some(&mut self, after: &mut Revision, pieces: &mpsc::Sender<Piece>) -> Result<(), ReadError> {
-        match &mut self.backup {
-            BackupReader::InStore(archive) => {
-                let mut past = archive.past_of(&self.tenant, self.until, *after).await?;
+    /// Returns what completes the history, after all of it was sent.
+    pub(super) fn take_end(&mut self) -> PastEnd {
+        self.end.take().expect("a history that was sent has an end")
+    }
+
+    /// Returns the bytes by which a cell recognizes this history. Cells store them, so they must
+    /// not change.
+    pub(super) fn source(&self) -> Vec<u8> {
+        let (unit, at) = self.at_revision.map_or(("Seconds", self.at_seconds), |revision| ("Revision", revision));
+        format!("backup {} {} {unit}({at})", self.backup.name, self.tenant).into_bytes()
+    }
+
+    /// Returns how the operator of version 0.1.0 named this history.
+    pub(super) fn former_source(&self) -> Option<String> {
+        let is_possible = matches!(self.backup.via, Via::Cell(_)) && self.at_revision.is_none();
+        is_possible.then(|| format!("backup {} {}", self.tenant, self.at_seconds))
+    }
+}
+
+impl History for PastHistory {
+    async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
+        let (tenant, at_seconds) = (self.tenant.clone(), self.at_seconds);
+        self.end = Some(match &mut self.backup.via {
+            Via::Store(archive) => {
+                let until = self.at_revision.map_or(Until::Seconds(at_seconds), Until::Revision);
+                let mut past = archive.past_of(&tenant, until, after).await?;
                 while let Some(piece) = past.next_piece().await? {
-                    let last = piece.last();
-                    if pieces.send(piece).await.is_err() {
-                        return Ok(());
-                    }
-                    *after = last;
+                    let _ = pieces.send(piece).await;
                 }
-                *self.end.lock() = Some(past.end()?);
+                past.end()?
             }
-            BackupReader::OfCell(cell) => {
-                let (at_seconds, at_revision) = match self.until {
-                    Until::Newest => (0, 0),
-                    Until::Seconds(seconds) => (seconds, 0),
-                    Until::Revision(revision) => (0, revision),
-                };
-                let position = Some(api::Position { revision: after.main, sub: after.sub });
-                let request =
-                    api::ReadBackupRequest { tenant: self.tenant.clone(), at_seconds, at_revision, after: position };
-                let mut messages = cell.client.read_backup(request).await?.into_inner();
-                while let Some(api::ReadBackupResponse { piece, end, profile }) = messages.message().await? {
-                    if !end.is_empty() {
-                        let torn = || tonic::Status::data_loss("the end of the history is damaged");
-                        let end = HistoryEnd::decode(&end.into()).map_err(|_| torn())?;
-                        let profile = Profile::decode(profile.into()).map_err(|_| torn())?;
-                        *self.end.lock() = Some(PastEnd { end, profile });
-                        return Ok(());
-                    }
-                    let piece =
-                        Piece::decode(&piece.into()).map_err(|error| tonic::Status::data_loss(error.to_string()))?;
-                    let last = piece.last();
-                    if pieces.send(piece).await.is_err() {
-                        return Ok(());
-                    }
-                    *after = last;
-                }
-                return Err(tonic::Status::unavailable("the connection to the cell was lost").into());
+            Via::Cell(cell) => {
+                let (at_revision, after) = (self.at_revision.unwrap_or(0), Some(wire_position(after)));
+                let messages =
+                    cell.client.read_backup(api::ReadBackupRequest { tenant, at_seconds, at_revision, after });
+                let messages = messages.await.map_err(TransferError::Backup)?.into_inner();
+                let messages = messages.map_ok(|of| [of.piece, of.end, of.profile]);
+                relay(messages, &pieces, |_| {}).await.map_err(TransferError::Backup)?
             }
-        }
+        });
         Ok(())
     }
-}
 
-#[derive(Debug, thiserror::Error)]
-enum ReadError {
-    #[error(transparent)]
-    Store(#[from] ArchiveError),
-    #[error("{}", .0.message())]
-    Cell(tonic::Status),
-}
-
-impl From<tonic::Status> for ReadError {
-    fn from(status: tonic::Status) -> Self {
-        ReadError::Cell(status)
-    }
-}
-
-impl ReadError {
-    /// Returns whether a repetition may end otherwise.
-    fn may_pass(&self) -> bool {
-        match self {
-            ReadError::Store(error) => matches!(error, ArchiveError::Store(_)),
-            ReadError::Cell(status) => {
-                matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
-            }
-        }
-    }
-}
-
-impl HistorySource for PastHistory {
-    async fn send(mut self, mut after: Revision, pieces: mpsc::Sender<Piece>) -> Result<(), Unread> {
-        let mut failures = 0;
-        loop {
-            let before = after;
-            match self.send_some(&mut after, &pieces).await {
-                Ok(()) => return Ok(()),
-                Err(error) if !error.may_pass() => return Err(Unread::ForGood(error.into())),
-                Err(error) => {
-                    failures = if after > before { 1 } else { failures + 1 };
-                    if failures >= FAILURES_MAX {
-                        return Err(Unread::ForNow(error.into()));
-                    }
-                    tokio::time::sleep(PAUSE).await;
-                    if let BackupReader::OfCell(cell) = &mut self.backup
-                        && let Ok(reached) = cell.cell.reach().await
-                    {
-                        **cell = reached;
-                    }
-                }
-            }
+    async fn reconnect(&mut self) {
+        if let Via::Cell(cell) = &mut self.backup.via {
+            cell.reconnect().await;
         }
     }
 }

@@ -1,87 +1,52 @@
-//! The command that copies a tenant. A member makes the copy; the command waits for it.
+//! Copies a tenant within its cell. A member makes the copy, and goes on if nobody waits for it.
 
 use std::time::Duration;
 
-use anyhow::bail;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::cells::CellsError;
-use tenure_provisioner::output::Format;
 
-use crate::args::LimitArgs;
-use crate::commands::access::warn_of_sharing;
-use crate::commands::history::again;
-use crate::commands::print::print_tenant;
-use crate::commands::restore::bar;
-use crate::commands::tenant::read_labels;
-use crate::target::Target;
+use super::error::TransferError;
+use super::progress::{Progress, Reporter, Step, warn_of_sharing};
+use super::writer::NewTenant;
+use crate::fleet::{CellClient, retry};
 
-/// Pause between two looks at how far the copy is.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+pub const STEPS: [Step; 2] = [Step::Check, Step::Write];
 
-pub(super) fn request(
-    from: String,
-    name: String,
-    at_revision: Option<i64>,
-    limits: &LimitArgs,
-    labels: &[String],
-) -> anyhow::Result<api::CloneTenantRequest> {
-    let at_revision = at_revision.unwrap_or(0);
-    let limits = Some(limits.read()?.0);
-    Ok(api::CloneTenantRequest { from, name, at_revision, limits, labels: read_labels(labels)?, replace: false })
-}
+/// Pause between two requests for how far the copy is.
+const POLL_PERIOD: Duration = Duration::from_secs(1);
 
-/// Returns a tenant to an earlier revision of its own: a copy of it replaces it.
-pub(super) async fn rewind(target: &Target, format: Format, name: String, at_revision: i64) -> anyhow::Result<()> {
-    if at_revision < 1 {
-        bail!("--at-revision {at_revision}: want a revision from 1 on");
-    }
-    let from = name.clone();
-    copy(target, format, api::CloneTenantRequest { from, name, at_revision, replace: true, ..Default::default() }).await
-}
-
-pub(super) async fn run(target: &Target, format: Format, request: api::CloneTenantRequest) -> anyhow::Result<()> {
-    let name = &request.name;
-    match target.tenant(name).await {
-        Ok((cell, _)) => bail!("cell {:?} has a tenant {name:?}: take another name for the copy", cell.cell.name),
-        Err(error) if matches!(error.downcast_ref(), Some(CellsError::NoTenant(_))) => {}
-        Err(error) => return Err(error),
-    }
-    copy(target, format, request).await
-}
-
-/// Asks for the copy until it is complete.
-async fn copy(target: &Target, format: Format, request: api::CloneTenantRequest) -> anyhow::Result<()> {
-    let name = &request.name;
-    let (mut cell, from) = target.tenant(&request.from).await?;
-    warn_of_sharing(&cell, name).await;
-    let bar = bar();
-    bar.set_message("copy");
-    bar.set_length(from.usage.map_or(0, |usage| usage.stored_bytes));
-    let mut failures = 0;
-    loop {
-        let answer = {
-            let mut client = cell.client.clone();
-            let copying = client.clone_tenant(request.clone());
-            tokio::pin!(copying);
-            loop {
-                tokio::select! {
-                    answer = &mut copying => break answer,
-                    () = tokio::time::sleep(LOOK_PERIOD) => {}
-                }
-                let restores = cell.client.list_restores(api::ListRestoresRequest {}).await;
-                let restores = restores.map(|answer| answer.into_inner().restores).unwrap_or_default();
-                if let Some(copy) = restores.iter().find(|restore| restore.name == *name) {
-                    bar.set_position(copy.stored_bytes);
-                }
+/// Copies `from` as it was at a revision, or as it is if that is 0. Waits until the copy is whole.
+pub async fn clone_tenant(
+    cell: &mut CellClient,
+    from: &api::Tenant,
+    at_revision: i64,
+    new: NewTenant,
+    progress: &dyn Progress,
+) -> Result<api::Tenant, TransferError> {
+    let NewTenant { name, limits, labels, replace } = new;
+    let (report, total) = (Reporter(progress, &name), from.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
+    report.step(Step::Check).await;
+    warn_of_sharing(cell, &name, progress).await;
+    report.step(Step::Write).await;
+    let (from, limits, mut asked) = (from.name.clone(), Some(limits), cell.clone());
+    let request = api::CloneTenantRequest { from, name: name.clone(), at_revision, limits, labels, replace };
+    let copy = async {
+        loop {
+            if let Some(tenant) = retry!(cell.clone_tenant(request.clone()))?.tenant {
+                return Ok(tenant);
             }
-        };
-        match answer.map(tonic::Response::into_inner) {
-            Ok(api::CloneTenantResponse { tenant: Some(tenant), created: _ }) => {
-                bar.finish_and_clear();
-                return print_tenant(format, &cell.cell, Some(tenant));
-            }
-            Ok(_) => failures = 0,
-            Err(status) => again(&mut cell, status, &mut failures).await?,
         }
+    };
+    let poll = async {
+        loop {
+            tokio::time::sleep(POLL_PERIOD).await;
+            match asked.restores().await {
+                Ok(all) => all.iter().filter(|of| of.name == name).for_each(|of| report.bytes(of.stored_bytes, total)),
+                Err(_) => asked.reconnect().await,
+            }
+        }
+    };
+    tokio::select! {
+        copied = copy => copied,
+        never = poll => never,
     }
 }

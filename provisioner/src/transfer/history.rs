@@ -1,95 +1,124 @@
-//! The history of a tenant that another cell serves.
+//! Histories that can be read from any of their changes on: in a file, in memory, or in a cell.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::cells::Reached;
+use tenure_archive::PastEnd;
 use tenure_storage::{HistoryEnd, LeaseId, Piece, Profile, Revision};
-use tokio::sync::mpsc;
-use tonic::{Code, Status};
+use tokio::sync::mpsc::Sender;
+use tonic::Status;
 
-use crate::commands::history::{FAILURES_MAX, HistorySource, PAUSE, Unread};
+use super::error::TransferError;
+use crate::fleet::CellClient;
+use crate::import::pieces_of;
+use crate::restore::FileHistory;
 
-/// A tenant's history as it is each time when it is read.
-#[derive(Clone)]
-pub(super) struct LiveHistory {
-    cell: Reached,
-    tenant: String,
-    seen: Arc<Mutex<LastRead>>,
+pub(super) trait History: Send {
+    /// Sends the leases, and the changes after this one. Nobody takes the pieces only if this is
+    /// about to be dropped, so a failure to send one need not be reported.
+    fn send(
+        &mut self,
+        after: Revision,
+        pieces: Sender<Piece>,
+    ) -> impl Future<Output = Result<(), TransferError>> + Send;
+
+    /// Prepares for another attempt.
+    fn reconnect(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
 }
 
-/// What was read last.
-#[derive(Clone, Default)]
-pub(super) struct LastRead {
-    pub(super) end: Option<(HistoryEnd, Profile)>,
-    /// The tenant's leases then. One that is missing the next time has ended.
+impl History for Arc<FileHistory> {
+    async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
+        let file = Arc::clone(self);
+        let read = move || {
+            for piece in file.pieces(after) {
+                if pieces.blocking_send(piece?).is_err() {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        tokio::task::spawn_blocking(read).await?
+    }
+}
+
+/// Leases and changes of any size.
+impl History for Piece {
+    async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
+        for piece in pieces_of(self, after) {
+            let _ = pieces.send(piece).await;
+        }
+        Ok(())
+    }
+}
+
+/// The history of a tenant that a cell serves, as it is each time when it is read.
+pub(super) struct LiveHistory {
+    cell: CellClient,
+    tenant: String,
+    /// The leases that were ever sent. One that is missing the next time has ended.
     leases: BTreeSet<LeaseId>,
-    /// The cell has compacted what comes next.
-    pub(super) is_compacted: bool,
+    /// What was read last.
+    pub(super) end: Option<PastEnd>,
 }
 
 impl LiveHistory {
-    pub(super) fn new(cell: &Reached, tenant: &str) -> Self {
-        LiveHistory { cell: cell.clone(), tenant: tenant.to_string(), seen: Arc::default() }
+    pub(super) fn new(cell: &CellClient, tenant: &str) -> Self {
+        LiveHistory { cell: cell.clone(), tenant: tenant.to_string(), leases: BTreeSet::new(), end: None }
     }
 
-    pub(super) fn seen(&self) -> LastRead {
-        self.seen.lock().clone()
-    }
-
-    /// Sends the pieces after `after`, which it moves on.
-    async fn send_some(&mut self, after: &mut Revision, pieces: &mpsc::Sender<Piece>) -> Result<(), Status> {
-        let position = Some(api::Position { revision: after.main, sub: after.sub });
-        let request = api::ReadHistoryRequest { name: self.tenant.clone(), after: position };
-        let mut messages = self.cell.client.read_history(request).await?.into_inner();
-        let mut leases = BTreeSet::new();
-        let torn = || Status::data_loss("the history is damaged");
-        while let Some(api::ReadHistoryResponse { piece, end, profile }) = messages.message().await? {
-            if end.is_empty() {
-                let piece = Piece::decode(&piece.into()).map_err(|_| torn())?;
-                leases.extend(piece.leases.iter().map(|(id, _)| *id));
-                let last = piece.last();
-                if pieces.send(piece).await.is_err() {
-                    return Ok(());
-                }
-                *after = last;
-                continue;
-            }
-            let end = HistoryEnd::decode(&end.into()).map_err(|_| torn())?;
-            let profile = Profile::decode(profile.into()).map_err(|_| torn())?;
-            let ended: Vec<_> = self.seen.lock().leases.difference(&leases).map(|id| (*id, 0)).collect();
-            if !ended.is_empty() {
-                let _ = pieces.send(Piece { after: *after, leases: ended, changes: Vec::new() }).await;
-            }
-            *self.seen.lock() = LastRead { end: Some((end, profile)), leases, is_compacted: false };
-            return Ok(());
+    async fn read(&mut self, mut after: Revision, pieces: &Sender<Piece>) -> Result<(), Status> {
+        let request = api::ReadHistoryRequest { name: self.tenant.clone(), after: Some(wire_position(after)) };
+        let messages = self.cell.client.read_history(request).await?.into_inner();
+        let mut present = BTreeSet::new();
+        let note = |piece: &Piece| {
+            present.extend(piece.leases.iter().map(|(id, _)| *id));
+            self.leases.extend(piece.leases.iter().map(|(id, _)| *id));
+            after = piece.last();
+        };
+        self.end = Some(relay(messages.map_ok(|of| [of.piece, of.end, of.profile]), pieces, note).await?);
+        let ended =
+            Piece { after, leases: self.leases.difference(&present).map(|id| (*id, 0)).collect(), changes: Vec::new() };
+        for piece in pieces_of(&ended, after) {
+            let _ = pieces.send(piece).await;
         }
-        Err(Status::unavailable("the connection to the cell was lost"))
+        Ok(())
     }
 }
 
-impl HistorySource for LiveHistory {
-    async fn send(mut self, mut after: Revision, pieces: mpsc::Sender<Piece>) -> Result<(), Unread> {
-        let mut failures = 0;
-        loop {
-            let before = after;
-            let Err(status) = self.send_some(&mut after, &pieces).await else { return Ok(()) };
-            let may_pass = matches!(
-                status.code(),
-                Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::ResourceExhausted
-            );
-            self.seen.lock().is_compacted = status.code() == Code::OutOfRange;
-            failures = if after > before { 1 } else { failures + 1 };
-            if !may_pass || failures >= FAILURES_MAX {
-                let error = self.cell.cell.call_error(status).into();
-                return Err(if may_pass { Unread::ForNow(error) } else { Unread::ForGood(error) });
-            }
-            tokio::time::sleep(PAUSE).await;
-            if let Ok(reached) = self.cell.cell.reach().await {
-                self.cell = reached;
-            }
-        }
+impl History for LiveHistory {
+    async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
+        Ok(self.read(after, &pieces).await.map_err(|status| self.cell.cell.call_error(status))?)
     }
+
+    async fn reconnect(&mut self) {
+        self.cell.reconnect().await;
+    }
+}
+
+pub(super) fn wire_position(at: Revision) -> api::Position {
+    api::Position { revision: at.main, sub: at.sub }
+}
+
+/// Sends on the pieces that a cell sends, and returns their end. A message is a piece, an end and a
+/// profile, of which the last two or the first are empty.
+pub(super) async fn relay(
+    mut messages: impl Stream<Item = Result<[Vec<u8>; 3], Status>> + Unpin,
+    pieces: &Sender<Piece>,
+    mut note: impl FnMut(&Piece),
+) -> Result<PastEnd, Status> {
+    let damaged = || Status::data_loss("the history is damaged, or of a newer version than this program");
+    while let Some([piece, end, profile]) = messages.next().await.transpose()? {
+        if !end.is_empty() {
+            let end = HistoryEnd::decode(&end.into()).map_err(|_| damaged())?;
+            return Ok(PastEnd { end, profile: Profile::decode(profile.into()).map_err(|_| damaged())? });
+        }
+        let piece = Piece::decode(&piece.into()).map_err(|_| damaged())?;
+        note(&piece);
+        let _ = pieces.send(piece).await;
+    }
+    Err(Status::unavailable("the connection to the cell was lost"))
 }

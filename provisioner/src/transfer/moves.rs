@@ -1,38 +1,38 @@
-//! Commands that move tenants to another cell while they serve.
+//! Moves a tenant to another cell while it serves (docs/decisions/0014-moves.md).
 //!
-//! Life of a move:
+//! The history is written to the new cell, and then what came since, until little is missing. The
+//! tenant's writes wait only for the rest.
 //!
-//! 1. The history is written to the new cell. What was written to the tenant meanwhile follows,
-//!    again and again, until little is missing.
-//! 2. The tenant's writes wait, and the rest follows. The new cell has the tenant now, and serves
-//!    nobody.
-//! 3. The old cell lets the tenant go, and passes its clients on from then on.
-//!
-//! If the command ends before step 3, the old cell goes on serving by itself. If it ends after it,
-//! the new cell serves.
+//! What must hold: [`Step::LetGo`] alone decides. If the move ends before it, the old cell goes on
+//! serving by itself. If it ends after it, the new cell serves the first client that the old one
+//! proxies.
 
-mod drain;
-#[path = "history.rs"]
-mod source;
+use std::time::Duration;
 
-use std::time::{Duration, Instant};
-
-use anyhow::{Context as _, anyhow, bail};
-use indicatif::ProgressBar;
-use rcgen::{CertificateParams, KeyPair};
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::cells::Reached;
-use tenure_provisioner::credentials::certificates_from;
-use tenure_provisioner::output::Format;
+use tenure_archive::PastEnd;
+use tokio::time::Instant;
 use tonic::Code;
 
-pub(super) use self::drain::drain;
-use self::source::{LastRead, LiveHistory};
-use crate::commands::access::warn_of_sharing;
-use crate::commands::history::{FAILURES_MAX, again, write};
-use crate::commands::print::print_tenant;
-use crate::commands::restore::{bar, warn_of_quota};
-use crate::target::Target;
+use super::error::TransferError;
+use super::history::LiveHistory;
+use super::progress::{Progress, Reporter, Step, warn_of_sharing};
+use super::writer::{NewTenant, Writer, is_empty};
+use crate::cells::{CellsError, Reached};
+use crate::credentials::{certificates_from, new_request};
+use crate::fleet::{CellClient, call, retry};
+
+pub const STEPS: [Step; 9] = [
+    Step::Check,
+    Step::Begin,
+    Step::Write,
+    Step::Prepare,
+    Step::Pause,
+    Step::WriteRest,
+    Step::Await,
+    Step::LetGo,
+    Step::Serve,
+];
 
 /// A round that took no longer has left little to write, so that the tenant's writes need not wait
 /// long.
@@ -45,170 +45,153 @@ const ROUNDS_MAX: u32 = 30;
 const ATTEMPTS_MAX: u32 = 5;
 
 /// A tenant that has moved.
-pub(super) struct Moved {
-    tenant: Option<api::Tenant>,
+#[derive(Debug)]
+pub struct Moved {
+    pub tenant: api::Tenant,
     /// How long its writes waited.
-    pause: Duration,
+    pub pause: Duration,
 }
 
-pub(super) async fn run(target: &Target, format: Format, name: &str, to_cell: &str) -> anyhow::Result<()> {
-    let mut to = target.known_cells()?.named(to_cell)?.reach().await?;
-    let (mut from, tenant) = target.tenant(name).await?;
-    // Cells that were made by the same flags have the same cluster id.
-    if from.cell.name == to.cell.name {
-        eprintln!("tenurectl: {name:?} is in cell {to_cell:?} already");
-        return print_tenant(format, &to.cell, Some(tenant));
-    }
-    let bar = bar();
-    let moved = move_tenant(&mut from, &mut to, &tenant, &bar).await;
-    let Moved { tenant, pause } = moved.with_context(|| format!("move {name:?} to {to_cell:?}"))?;
-    bar.finish_and_clear();
-    tenant.iter().for_each(warn_of_quota);
-    eprintln!(
-        "tenurectl: {name:?} is served by {to_cell:?}; its writes waited {} ms. Cell {:?} passes its clients on until they have \
-         new credentials: tenurectl tenant credentials {name} --out DIR, with a new DIR, then restart them with its flags",
-        pause.as_millis(),
-        from.cell.name
-    );
-    print_tenant(format, &to.cell, tenant)
-}
-
-/// Moves a tenant. If that fails, the tenant stays where it is.
-pub(super) async fn move_tenant(
-    from: &mut Reached,
-    to: &mut Reached,
+/// Moves `tenant`, as `from` has described it.
+pub async fn move_tenant(
+    from: &mut CellClient,
+    to: &mut CellClient,
     tenant: &api::Tenant,
-    bar: &ProgressBar,
-) -> anyhow::Result<Moved> {
-    let name = &tenant.name;
+    progress: &dyn Progress,
+) -> Result<Moved, TransferError> {
+    let report = Reporter(progress, &tenant.name);
+    report.step(Step::Check).await;
     if from.is_same_cell(to).await {
-        anyhow::bail!(
-            "{:?} and {:?} are one cell: tenurectl cell remove takes a name away",
-            from.cell.name,
-            to.cell.name
-        );
+        return Err(TransferError::SameCell(from.cell.name.clone(), to.cell.name.clone()));
     }
-    warn_of_sharing(to, name).await;
-    bar.set_length(tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
-    let mut last = None;
-    for _ in 0..ATTEMPTS_MAX {
-        let begin = api::BeginRestoreRequest {
-            name: name.clone(),
-            source: format!("move {} {}", from.cell.name, tenant.id).into_bytes(),
-            replace: may_replace(to, name).await?,
-            ..Default::default()
-        };
-        let history = LiveHistory::new(from, name);
-        bar.set_message("copy");
-        match copy(to, &begin, &history, bar).await {
-            Ok(()) => {}
-            Err(error) if history.seen().is_compacted => {
-                last = Some(error);
-                continue;
-            }
-            Err(error) => return Err(error),
-        }
-        bar.set_message("hand over");
-        match hand_over(from, to, &begin, &history, bar).await? {
-            Ok(moved) => return Ok(moved),
-            Err(status) => last = Some(from.cell.call_error(status).into()),
+    if is_decided(from, to, tenant).await? {
+        return Ok(Moved { tenant: serve(to, report).await?, pause: Duration::ZERO });
+    }
+    warn_of_sharing(to, &tenant.name, progress).await;
+    for _ in 1..ATTEMPTS_MAX {
+        match attempt(from, to, tenant, report).await {
+            Err(error) if matches!(error, TransferError::GivenUp(_)) || is_compacted(&error) => {}
+            moved => return moved,
         }
     }
-    Err(last.unwrap_or_else(|| anyhow!("the tenant is written to faster than it can be copied")))
+    attempt(from, to, tenant, report).await
 }
 
-/// Returns whether the new cell has a tenant of that name that gives way: an empty one, or one that
-/// had left.
-async fn may_replace(to: &mut Reached, name: &str) -> anyhow::Result<bool> {
-    let found = match to.client.get_tenant(api::GetTenantRequest { name: name.to_string() }).await {
-        Ok(answer) => answer.into_inner().tenant.unwrap_or_default(),
-        Err(status) if status.code() == Code::NotFound => return Ok(false),
-        Err(status) => return Err(to.cell.call_error(status).into()),
-    };
-    if !found.is_elsewhere && found.usage.is_some_and(|usage| usage.revision > 1) {
-        bail!("cell {:?} has another tenant {name:?}: delete it first, or take another cell", to.cell.name);
+/// Returns whether the old cell has compacted what comes next. A message that is too large has the
+/// same code.
+fn is_compacted(error: &TransferError) -> bool {
+    error.status().is_some_and(|status| status.code() == Code::OutOfRange && status.message().contains("compacted"))
+}
+
+async fn attempt(
+    from: &mut CellClient,
+    to: &mut CellClient,
+    tenant: &api::Tenant,
+    report: Reporter<'_>,
+) -> Result<Moved, TransferError> {
+    let name = &tenant.name;
+    // An empty tenant of that name gives way, and so does one that had left.
+    let found = to.tenant(name).await?;
+    if found.as_ref().is_some_and(|found| !found.is_elsewhere && !is_empty(found)) {
+        return Err(TransferError::OtherTenant { cell: to.cell.name.clone(), tenant: name.clone() });
     }
-    Ok(true)
-}
+    let new = NewTenant { name: name.clone(), replace: found.is_some(), ..NewTenant::default() };
+    // Cells that were made by the same flags have the same id, so the tenant's age counts too.
+    let source = format!("move {:x} {} {}", from.status.cluster_id, tenant.id, tenant.created_at_ms);
+    let former = format!("move {} {}", from.cell.name, tenant.id);
+    let mut writer = Writer::begin(to, new, source.into_bytes(), Some(former), report).await?;
 
-/// Writes the history, and then what came since, until little is missing.
-async fn copy(
-    to: &mut Reached,
-    begin: &api::BeginRestoreRequest,
-    history: &LiveHistory,
-    bar: &ProgressBar,
-) -> anyhow::Result<()> {
+    report.step(Step::Write).await;
+    report.bytes(0, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
+    let mut history = LiveHistory::new(from, name);
     for _ in 0..ROUNDS_MAX {
         let began = Instant::now();
-        write(to, begin, history, bar).await?;
+        writer.write(&mut history).await?;
         if began.elapsed() <= SHORT {
             break;
         }
     }
-    Ok(())
-}
 
-/// Lets the writes wait, writes the rest, and lets the tenant go. The inner error says that the old
-/// cell goes on serving, and that the move may be tried again.
-async fn hand_over(
-    from: &mut Reached,
-    to: &mut Reached,
-    begin: &api::BeginRestoreRequest,
-    history: &LiveHistory,
-    bar: &ProgressBar,
-) -> anyhow::Result<Result<Moved, tonic::Status>> {
-    let name = &begin.name;
-    let key = KeyPair::generate().context("make a key")?;
-    let csr_der = CertificateParams::default().serialize_request(&key).context("make a key")?.der().to_vec();
-    let prepared = to.client.prepare_move(api::PrepareMoveRequest { name: name.clone(), csr_der }).await;
-    let api::PrepareMoveResponse { certificate_pem, ca_pem, endpoints } =
-        prepared.map_err(|status| to.cell.call_error(status))?.into_inner();
-    let (ca_pem, certificate_pem) =
-        (certificates_from(&to.cell, &ca_pem)?, certificates_from(&to.cell, &certificate_pem)?);
-    let number: u64 = rand::random();
-    let pause = api::PauseTenantRequest { name: name.clone(), number, resume: false };
-    let began = Instant::now();
-    if let Err(status) = from.client.pause_tenant(pause.clone()).await {
-        let may_pass = matches!(status.code(), Code::Aborted | Code::Unavailable);
-        return if may_pass { Ok(Err(status)) } else { Err(from.cell.call_error(status).into()) };
-    }
-    let arrived = async {
-        let id = write(to, begin, history, bar).await?;
-        let LastRead { end, .. } = history.seen();
-        let (end, profile) = end.context("the history has no end")?;
-        let (end, profile) = (end.encode().into(), profile.encode().into());
-        let arrive = api::AwaitTenantRequest { name: name.clone(), id, end, profile };
-        to.client.await_tenant(arrive).await.map_err(|status| to.cell.call_error(status))?;
-        anyhow::Ok(())
-    };
-    if let Err(error) = arrived.await {
+    report.step(Step::Prepare).await;
+    let go = prepare(writer.cell, name).await?;
+
+    report.step(Step::Pause).await;
+    let pause = api::PauseTenantRequest { name: name.clone(), number: go.number, resume: false };
+    let mut began;
+    retry!(from, {
+        began = Instant::now();
+        call!(from.pause_tenant(pause.clone()))
+    })?;
+    if let Err(error) = complete(&mut writer, &mut history).await {
         // Without this the old cell goes on by itself, some seconds later.
         let _ = from.client.pause_tenant(api::PauseTenantRequest { resume: true, ..pause }).await;
         return Err(error);
     }
-    let go = api::LetTenantGoRequest {
-        name: name.clone(),
-        number,
-        endpoints,
-        ca_pem,
-        certificate_pem,
-        key_pem: key.serialize_pem(),
-    };
-    let mut failures = 0;
-    while let Err(status) = from.client.let_tenant_go(go.clone()).await {
-        if status.code() == Code::Aborted {
-            return Ok(Err(status));
+
+    report.step(Step::LetGo).await;
+    retry!(
+        from,
+        match call!(from.let_tenant_go(go.clone())) {
+            Err(error) if error.status().is_some_and(|status| status.code() == Code::Aborted) => {
+                return Err(TransferError::GivenUp(error));
+            }
+            gone => gone,
         }
-        again(from, status, &mut failures).await?;
-    }
+    )?;
     let pause = began.elapsed();
-    // If this fails, the first client that is passed on says the same.
-    let mut failures = FAILURES_MAX / 2;
-    let tenant = loop {
-        match to.client.serve_tenant(api::ServeTenantRequest { name: name.clone() }).await {
-            Ok(answer) => break answer.into_inner().tenant,
-            Err(status) => again(to, status, &mut failures).await?,
-        }
+    Ok(Moved { tenant: serve(to, report).await?, pause })
+}
+
+/// Returns the request that lets a tenant go to this cell.
+async fn prepare(to: &mut CellClient, name: &str) -> Result<api::LetTenantGoRequest, TransferError> {
+    let (key_pem, csr_der) = new_request()?;
+    let request = api::PrepareMoveRequest { name: name.to_string(), csr_der };
+    let prepared = retry!(to.prepare_move(request.clone()))?;
+    Ok(api::LetTenantGoRequest {
+        name: request.name,
+        number: rand::random(),
+        endpoints: prepared.endpoints,
+        ca_pem: certificates_from(&to.cell, &prepared.ca_pem)?,
+        certificate_pem: certificates_from(&to.cell, &prepared.certificate_pem)?,
+        key_pem,
+    })
+}
+
+/// Writes the rest of a paused tenant, which the new cell then has whole.
+async fn complete(writer: &mut Writer<'_>, history: &mut LiveHistory) -> Result<(), TransferError> {
+    writer.report.step(Step::WriteRest).await;
+    writer.write(history).await?;
+    writer.report.step(Step::Await).await;
+    let PastEnd { end, profile } = history.end.take().expect("a history that was sent has an end");
+    let (end, profile) = (end.encode().into(), profile.encode().into());
+    let (request, to) =
+        (api::AwaitTenantRequest { name: writer.name(), id: writer.id, end, profile }, &mut *writer.cell);
+    call!(to.await_tenant(request))?;
+    Ok(())
+}
+
+pub(super) async fn serve(to: &mut CellClient, report: Reporter<'_>) -> Result<api::Tenant, CellsError> {
+    report.step(Step::Serve).await;
+    Ok(retry!(to.serve_tenant(api::ServeTenantRequest { name: report.1.to_string() }))?.tenant.unwrap_or_default())
+}
+
+/// Returns whether `from` has let `tenant` go to `to`, which does not know that yet.
+pub(super) async fn is_decided(
+    from: &Reached,
+    to: &mut CellClient,
+    tenant: &api::Tenant,
+) -> Result<bool, TransferError> {
+    if tenant.served_by.is_empty() {
+        return Ok(false);
+    }
+    let Some(there) = to.tenant(&tenant.name).await? else {
+        return Ok(false);
     };
-    Ok(Ok(Moved { tenant, pause }))
+    let revision = |of: &api::Tenant| of.usage.as_ref().map(|usage| usage.revision);
+    let is_of_from = |url: &String| from.status.members.iter().any(|member| member.client_urls.contains(url));
+    // If `to` proxies to a third cell, that one may still serve.
+    let is_awaited = there.is_elsewhere && (there.served_by.is_empty() || there.served_by.iter().any(is_of_from));
+    Ok(is_awaited
+        && revision(&there) == revision(tenant)
+        && prepare(to, &tenant.name).await?.endpoints.iter().any(|url| tenant.served_by.contains(url)))
 }

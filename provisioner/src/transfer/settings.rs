@@ -1,72 +1,66 @@
 //! The settings of a tenant that comes back out of the backup.
 
+use std::collections::HashMap;
+
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1::{self as api, State};
-use tenure_provisioner::cells::Reached;
 use tenure_storage::{Limit, Profile, TenantPhase};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request};
+
+use super::progress::{Notice, Reporter};
+use super::writer::NewTenant;
+use crate::cells::CellsError;
+use crate::fleet::{CellClient, retry};
 
 /// Gives the tenant the limits, labels, CAs, revoked certificates and state that it had. Limits and
-/// labels of the request come first.
+/// labels of `new` come first.
 pub(super) async fn settle(
-    cell: &mut Reached,
-    begin: &api::BeginRestoreRequest,
+    cell: &mut CellClient,
+    new: &NewTenant,
     profile: &Profile,
-) -> anyhow::Result<Option<api::Tenant>> {
-    let name = &begin.name;
-    let client = &mut cell.client;
-    let settled = async {
-        let mut limits = api::Limits::default();
-        for limit in TENANT_LIMITS {
-            let had = Limit::ALL.into_iter().find(|of| of.name() == limit.name).and_then(|of| profile.limits.get(of));
-            (limit.set)(&mut limits, begin.limits.as_ref().and_then(limit.get).or(had));
-        }
-        let mut labels: std::collections::HashMap<_, _> = profile.labels.clone().into_iter().collect();
-        labels.extend(begin.labels.clone());
-        let update =
-            api::UpdateTenantRequest { name: name.clone(), limits: Some(limits), labels, ..Default::default() };
-        let mut tenant = client.update_tenant(update).await.map(Response::into_inner)?.tenant;
-        if !profile.trusted_ca.is_empty() {
-            let ca_pem =
-                profile.trusted_ca.iter().map(|der| pem::encode(&pem::Pem::new("CERTIFICATE", &der[..]))).collect();
-            let trust = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
-            let trusted = match client.set_trusted_ca(trust.clone()).await {
-                // Without its CAs, the cell's CA would open the tenant.
-                Err(refusal) if refusal.code() == Code::InvalidArgument => {
-                    eprintln!(
-                        "tenurectl: warning: {name:?} gets back a CA that it would not be given today ({}); read \
-                         docs/operations/tenants.md before you replace that CA or delete the tenant",
-                        refusal.message()
-                    );
-                    let mut trust = Request::new(trust);
-                    trust.metadata_mut().insert(tenure_admin_api::RESTORED_METADATA, 1.into());
-                    client.set_trusted_ca(trust).await
-                }
-                trusted => trusted,
-            };
-            tenant = trusted.map(Response::into_inner)?.tenant;
-        }
-        let revoke = api::RevokeCredentialsRequest { tenant: name.clone(), ..Default::default() };
-        if profile.credentials_valid_from_ms > 0 {
-            let before = api::RevokeCredentialsRequest {
-                all: true,
-                before_ms: profile.credentials_valid_from_ms,
-                ..revoke.clone()
-            };
-            tenant = client.revoke_credentials(before).await.map(Response::into_inner)?.tenant;
-        }
-        for serial in profile.revoked.keys() {
-            let serial = serial.iter().map(|byte| format!("{byte:02x}")).collect();
-            let one = api::RevokeCredentialsRequest { serial, ..revoke.clone() };
-            tenant = client.revoke_credentials(one).await.map(Response::into_inner)?.tenant;
-        }
-        let state = match profile.phase {
-            TenantPhase::Active => return Ok(tenant),
-            TenantPhase::ReadOnly => State::ReadOnly,
-            TenantPhase::Suspended => State::Suspended,
+    report: Reporter<'_>,
+) -> Result<api::Tenant, CellsError> {
+    let name = &new.name;
+    let mut limits = api::Limits::default();
+    for limit in TENANT_LIMITS {
+        let had = Limit::ALL.into_iter().find(|of| of.name() == limit.name).and_then(|of| profile.limits.get(of));
+        (limit.set)(&mut limits, (limit.get)(&new.limits).or(had));
+    }
+    let labels: HashMap<_, _> = profile.labels.clone().into_iter().chain(new.labels.clone()).collect();
+    let update = api::UpdateTenantRequest { name: name.clone(), limits: Some(limits), labels, ..Default::default() };
+    let mut tenant = retry!(cell.update_tenant(update.clone()))?.tenant;
+    if !profile.trusted_ca.is_empty() {
+        let ca_pem =
+            profile.trusted_ca.iter().map(|der| pem::encode(&pem::Pem::new("CERTIFICATE", &der[..]))).collect();
+        let trust = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
+        let trusted = match retry!(cell.set_trusted_ca(trust.clone())) {
+            // Without its CAs, the cell's CA would open the tenant.
+            Err(CellsError::Call { status, .. }) if status.code() == Code::InvalidArgument => {
+                report.notice(Notice::UnsafeCa(name.clone(), status.message().to_string()));
+                let mut metadata = tonic::metadata::MetadataMap::new();
+                metadata.insert(tenure_admin_api::RESTORED_METADATA, 1.into());
+                retry!(cell.set_trusted_ca(Request::from_parts(metadata.clone(), Default::default(), trust.clone())))
+            }
+            trusted => trusted,
         };
-        let state = api::SetTenantStateRequest { name: name.clone(), state: state.into() };
-        Ok::<_, Status>(client.set_tenant_state(state).await.map(Response::into_inner)?.tenant)
+        tenant = trusted?.tenant;
+    }
+    let revoke = api::RevokeCredentialsRequest { tenant: name.clone(), ..Default::default() };
+    let before_ms = profile.credentials_valid_from_ms;
+    let all = (before_ms > 0).then(|| api::RevokeCredentialsRequest { all: true, before_ms, ..revoke.clone() });
+    let mut revocations = Vec::from_iter(all);
+    for serial in profile.revoked.keys() {
+        let serial = serial.iter().map(|byte| format!("{byte:02x}")).collect();
+        revocations.push(api::RevokeCredentialsRequest { serial, ..revoke.clone() });
+    }
+    for revocation in revocations {
+        tenant = retry!(cell.revoke_credentials(revocation.clone()))?.tenant;
+    }
+    let state = match profile.phase {
+        TenantPhase::Active => return Ok(tenant.unwrap_or_default()),
+        TenantPhase::ReadOnly => State::ReadOnly,
+        TenantPhase::Suspended => State::Suspended,
     };
-    Ok(settled.await.map_err(|status| cell.cell.call_error(status))?)
+    let state = api::SetTenantStateRequest { name: name.clone(), state: state.into() };
+    Ok(retry!(cell.set_tenant_state(state.clone()))?.tenant.unwrap_or_default())
 }

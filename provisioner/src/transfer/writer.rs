@@ -1,217 +1,191 @@
-//! Writing a tenant's history to a cell, wherever it comes from.
+//! Writes a tenant's history to a cell, wherever it comes from.
 //!
-//! The history is sent in pieces. Each call writes some of them, and its response says what the
-//! cell has. So the transfer goes on after a member or the connection was lost, and a command that
-//! was interrupted goes on when it is given again.
+//! Each call writes some pieces, and its response says what the cell has. So after any failure, of
+//! the cell or of the source, the writer asks where to continue and reads from there.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::HashMap;
 
-use anyhow::{Context as _, anyhow};
 use futures::stream::poll_fn;
-use indicatif::ProgressBar;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::cells::Reached;
-use tenure_provisioner::restore::{FileHistory, RestoreError};
 use tenure_storage::{HistoryEnd, Piece, Revision};
 use tokio::sync::mpsc;
-use tonic::Code;
 
-/// Bytes of pieces in one call. Progress is what the responses confirm.
-const CALL_BYTES: u64 = 8 << 20;
+use super::error::TransferError;
+use super::history::History;
+use super::progress::{Event, Notice, Reporter, Step};
+use crate::cells::{CellsError, Reached};
+use crate::fleet::{CellClient, call, retry};
 
-/// Pieces that are read ahead of the connection.
+/// Bytes of pieces in one call, which has to end within the connection's timeout.
+pub(super) const CALL_BYTES: u64 = 8 << 20;
+
+/// Pieces that are read ahead of the connection. The source waits while there are so many.
 const PIECES_AHEAD: usize = 8;
 
-/// Failed calls in a row, without a change written between them, after which the command ends.
-pub(super) const FAILURES_MAX: u32 = 30;
-
-/// Pause after a failed call.
-pub(super) const PAUSE: Duration = Duration::from_secs(1);
-
-/// Why a history could not be read to its end.
-#[derive(Debug)]
-pub(super) enum Unread {
-    /// No repetition completes it.
-    ForGood(anyhow::Error),
-    ForNow(anyhow::Error),
+/// The tenant that a history becomes.
+#[derive(Clone, Debug, Default)]
+pub struct NewTenant {
+    pub name: String,
+    pub limits: api::Limits,
+    pub labels: HashMap<String, String>,
+    /// The history replaces the tenant of this name, which keeps its limits, labels and credentials.
+    pub replace: bool,
 }
 
-/// A history that can be read from any of its changes on.
-pub(super) trait HistorySource: Clone + Send + 'static {
-    /// Sends the pieces after this change, until the end or until nobody takes them.
-    ///
-    /// # Errors
-    /// [`Unread`].
-    fn send(self, after: Revision, pieces: mpsc::Sender<Piece>) -> impl Future<Output = Result<(), Unread>> + Send;
+/// Returns whether nothing was ever written to a tenant, so that a history may replace it unasked.
+pub fn is_empty(tenant: &api::Tenant) -> bool {
+    tenant.usage.as_ref().is_some_and(|usage| usage.revision <= 1)
 }
 
-impl HistorySource for Arc<FileHistory> {
-    async fn send(self, after: Revision, pieces: mpsc::Sender<Piece>) -> Result<(), Unread> {
-        let reading = tokio::task::spawn_blocking(move || {
-            for piece in self.pieces(after) {
-                if pieces.blocking_send(piece?).is_err() {
-                    break;
-                }
+/// Returns whether a cell has refused to begin a history because another one has its name.
+pub(super) fn is_other_source(error: &CellsError) -> bool {
+    error.status().is_some_and(|status| status.message().starts_with("another history is arriving"))
+}
+
+/// A history that a cell is receiving.
+pub(super) struct Writer<'a> {
+    pub(super) cell: &'a mut CellClient,
+    pub(super) report: Reporter<'a>,
+    request: api::BeginRestoreRequest,
+    /// The id that the tenant will have.
+    pub(super) id: u32,
+    /// The last change that the cell has.
+    pub(super) after: Revision,
+    /// This writer began the history, and does not continue another one's.
+    pub(super) is_own: bool,
+}
+
+impl<'a> Writer<'a> {
+    /// Begins a history, or continues the one of the same `source`. `former` are the bytes by which
+    /// version 0.1.0 named that source, if they differ.
+    pub(super) async fn begin(
+        cell: &'a mut CellClient,
+        new: NewTenant,
+        source: Vec<u8>,
+        former: Option<String>,
+        report: Reporter<'a>,
+    ) -> Result<Self, CellsError> {
+        report.step(Step::Begin).await;
+        let NewTenant { name, limits, labels, replace } = new;
+        let mut request = api::BeginRestoreRequest { name, source, limits: Some(limits), labels, replace };
+        let begun = match (retry!(cell.begin_restore(request.clone())), former) {
+            (Err(error), Some(former)) if is_other_source(&error) => {
+                request.source = former.into_bytes();
+                retry!(cell.begin_restore(request.clone()))?
             }
-            Ok::<_, RestoreError>(())
-        });
-        let read = reading.await.context("read the file").and_then(|read| Ok(read?));
-        read.map_err(Unread::ForGood)
-    }
-}
-
-/// Begins a restore, or continues the one of the same source.
-pub(super) async fn begin_or_continue(
-    cell: &mut Reached,
-    begin: &api::BeginRestoreRequest,
-    failures: &mut u32,
-) -> anyhow::Result<api::BeginRestoreResponse> {
-    loop {
-        match cell.client.begin_restore(begin.clone()).await {
-            Ok(begun) => return Ok(begun.into_inner()),
-            Err(status) => again(cell, status, failures).await?,
-        }
-    }
-}
-
-/// Writes the whole history. Returns the id that the tenant will have.
-pub(super) async fn write(
-    cell: &mut Reached,
-    begin: &api::BeginRestoreRequest,
-    history: &impl HistorySource,
-    bar: &ProgressBar,
-) -> anyhow::Result<u32> {
-    let (mut failures, mut reached) = (0, None);
-    loop {
-        let begun = begin_or_continue(cell, begin, &mut failures).await?;
-        let after = begun.after.unwrap_or_default();
-        let mut after = Revision { main: after.revision, sub: after.sub };
-        if reached.is_some_and(|reached| reached < after) {
-            failures = 0;
-        }
-        // Leases come before the first change, so each call after an interruption sends them again.
-        let (pieces, mut read) = mpsc::channel(PIECES_AHEAD);
-        let reader = tokio::spawn(history.clone().send(after, pieces));
-        let written = loop {
-            match write_some(cell, begun.id, &mut read, bar).await {
-                Ok(Some(at)) => after = at.max(after),
-                Ok(None) => break Ok(()),
-                Err(status) => break Err(status),
-            }
+            (begun, _) => begun?,
         };
-        reached = Some(after);
-        drop(read);
-        let read = reader.await.context("read the history")?;
-        match written {
-            Ok(()) => {
-                return match read {
-                    Ok(()) => Ok(begun.id),
-                    Err(Unread::ForNow(error)) => Err(error.context("the same command goes on from here")),
-                    Err(Unread::ForGood(error)) => {
-                        discard(cell, &begin.name, begun.id).await;
-                        Err(error)
-                    }
-                };
+        Ok(Writer { cell, report, request, id: begun.id, after: position(begun.after), is_own: begun.began })
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.request.name.clone()
+    }
+
+    /// Writes what the cell lacks of a history. If that can never be read to its end, what the cell
+    /// has is deleted.
+    pub(super) async fn write(&mut self, history: &mut impl History) -> Result<(), TransferError> {
+        let mut failures = 0;
+        loop {
+            let (before, (sender, pieces)) = (self.after, mpsc::channel(PIECES_AHEAD));
+            let read = async { Ok(history.send(before, sender).await) };
+            let error = match tokio::try_join!(read, self.write_all(pieces)) {
+                Ok((Ok(()), ())) => return Ok(()),
+                Ok((Err(error), ())) if error.is_retryable() => TransferError::Interrupted(error.into()),
+                Ok((Err(error), ())) => {
+                    self.discard().await;
+                    return Err(error);
+                }
+                Err(error) => TransferError::Unfinished(self.name(), Box::new(error.into())),
+            };
+            if !error.is_retryable() || !self.cell.retry.allows(&mut failures).await {
+                return Err(error);
             }
-            Err(status) => {
-                let failed = again(cell, status, &mut failures).await;
-                let name = &begin.name;
-                failed.map_err(|error| {
-                    anyhow!("{error:#}; tenurectl tenant restore {name} --cancel deletes what was written")
-                })?;
+            tokio::join!(self.cell.reconnect(), history.reconnect());
+            self.locate().await?;
+            if self.after > before {
+                failures = 0;
             }
+        }
+    }
+
+    /// Asks the cell for the last change that it has.
+    async fn locate(&mut self) -> Result<(), TransferError> {
+        let cell = &mut *self.cell;
+        let begun = retry!(cell.begin_restore(self.request.clone()))?;
+        self.after = position(begun.after);
+        if begun.id == self.id {
+            return Ok(());
+        }
+        // The cell has lost the beginning, which not every source can send again.
+        if begun.began {
+            self.id = begun.id;
+            self.discard().await;
+        }
+        Err(TransferError::Cancelled)
+    }
+
+    async fn write_all(&mut self, mut pieces: mpsc::Receiver<Piece>) -> Result<(), CellsError> {
+        while let Some(first) = pieces.recv().await {
+            let (id, cell, mut sent) = (self.id, &mut *self.cell, 0);
+            let (to_send, mut sending) = mpsc::channel(1);
+            let feed = async {
+                let mut next = Some(first);
+                while let Some(piece) = next {
+                    let piece = piece.encode();
+                    sent += piece.len() as u64;
+                    let is_sent = to_send.send(api::WriteHistoryRequest { id, piece: piece.into() }).await.is_ok();
+                    next = if is_sent && sent < CALL_BYTES { pieces.recv().await } else { None };
+                }
+                drop(to_send);
+                Ok(())
+            };
+            let write = async { call!(cell.write_history(poll_fn(move |context| sending.poll_recv(context)))) };
+            let (written, ()) = tokio::try_join!(write, feed)?;
+            self.after = position(written.after).max(self.after);
+            self.report.event(Event::Written(sent));
+        }
+        Ok(())
+    }
+
+    /// Opens the tenant, whose history is written.
+    pub(super) async fn open(&mut self, end: &HistoryEnd, keep_revisions: bool) -> Result<api::Tenant, CellsError> {
+        self.report.step(Step::Open).await;
+        let request =
+            api::FinishRestoreRequest { name: self.name(), id: self.id, end: end.encode().into(), keep_revisions };
+        let cell = &mut *self.cell;
+        Ok(retry!(cell.finish_restore(request.clone()))?.tenant.unwrap_or_default())
+    }
+
+    /// Deletes what the cell has, and begins from nothing.
+    pub(super) async fn begin_again(&mut self) -> Result<(), CellsError> {
+        let cell = &mut *self.cell;
+        retry!(cell, cancel(cell, self.id).await)?;
+        let begun = retry!(cell.begin_restore(self.request.clone()))?;
+        (self.id, self.after, self.is_own) = (begun.id, position(begun.after), begun.began);
+        Ok(())
+    }
+
+    /// Deletes what the cell has, and warns if the cell does not do it.
+    pub(super) async fn discard(&mut self) {
+        if let Err(error) = cancel(self.cell, self.id).await {
+            self.report.notice(Notice::HistoryStays(self.name(), error));
         }
     }
 }
 
-/// Opens a tenant whose history is written.
-pub(super) async fn finish(
-    cell: &mut Reached,
-    name: &str,
-    id: u32,
-    end: &HistoryEnd,
-    keep_revisions: bool,
-) -> anyhow::Result<Option<api::Tenant>> {
-    let finish = api::FinishRestoreRequest { name: name.to_string(), id, end: end.encode().into(), keep_revisions };
-    let mut failures = 0;
-    loop {
-        match cell.client.finish_restore(finish.clone()).await {
-            Ok(answer) => return Ok(answer.into_inner().tenant),
-            Err(status) => again(cell, status, &mut failures).await?,
-        }
-    }
-}
-
-/// Deletes what the restore with this id has written, if it is still under way. The id is looked up
-/// first, because a member of an earlier release cancels by the name alone.
-pub(super) async fn cancel(cell: &mut Reached, id: u32) -> Result<(), tonic::Status> {
-    let restores = cell.client.list_restores(api::ListRestoresRequest {}).await?.into_inner().restores;
-    if let Some(own) = restores.into_iter().find(|restore| restore.id == id) {
+/// Deletes the history with this id, if it is still under way. The id is looked up first, because a
+/// member of version 0.1.0 cancels by the name alone.
+pub(super) async fn cancel(cell: &mut Reached, id: u32) -> Result<(), CellsError> {
+    if let Some(own) = cell.restores().await?.into_iter().find(|restore| restore.id == id) {
         let mut request = tonic::Request::new(api::CancelRestoreRequest { name: own.name });
         request.metadata_mut().insert(tenure_admin_api::RESTORE_ID_METADATA, id.into());
-        cell.client.cancel_restore(request).await?;
+        call!(cell.cancel_restore(request))?;
     }
     Ok(())
 }
 
-/// Does the same as [`cancel`], and warns if the cell does not do it.
-pub(super) async fn discard(cell: &mut Reached, name: &str, id: u32) {
-    if let Err(status) = cancel(cell, id).await {
-        let error = cell.cell.call_error(status);
-        eprintln!("tenurectl: warning: {error}; delete what was written with tenurectl tenant restore {name} --cancel");
-    }
-}
-
-/// Writes the pieces of one call. Returns the position that the cell has confirmed, or `None` if
-/// there was none left.
-async fn write_some(
-    cell: &mut Reached,
-    id: u32,
-    pieces: &mut mpsc::Receiver<Piece>,
-    bar: &ProgressBar,
-) -> Result<Option<Revision>, tonic::Status> {
-    let Some(first) = pieces.recv().await else { return Ok(None) };
-    let (mut first, mut sent) = (Some(first), 0);
-    let (to_send, mut sending) = mpsc::channel(1);
-    let feed = async {
-        while sent < CALL_BYTES
-            && let Some(piece) = match first.take() {
-                Some(piece) => Some(piece),
-                None => pieces.recv().await,
-            }
-        {
-            let piece = piece.encode();
-            sent += piece.len() as u64;
-            if to_send.send(api::WriteHistoryRequest { id, piece: piece.into() }).await.is_err() {
-                break;
-            }
-        }
-        drop(to_send);
-    };
-    let call = cell.client.write_history(poll_fn(move |context| sending.poll_recv(context)));
-    let (answer, ()) = tokio::join!(call, feed);
-    let after = answer?.into_inner().after.unwrap_or_default();
-    bar.inc(sent);
-    Ok(Some(Revision { main: after.revision, sub: after.sub }))
-}
-
-/// Waits, and connects to a member that answers.
-///
-/// # Errors
-/// The status, if a repetition would end the same.
-pub(super) async fn again(cell: &mut Reached, status: tonic::Status, failures: &mut u32) -> anyhow::Result<()> {
-    let may_pass = matches!(
-        status.code(),
-        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted | Code::Unknown | Code::Internal
-    );
-    *failures += 1;
-    if !may_pass || *failures >= FAILURES_MAX {
-        return Err(cell.cell.call_error(status).into());
-    }
-    tokio::time::sleep(PAUSE).await;
-    if let Ok(reached) = cell.cell.reach().await {
-        *cell = reached;
-    }
-    Ok(())
+fn position(at: Option<api::Position>) -> Revision {
+    let at = at.unwrap_or_default();
+    Revision { main: at.revision, sub: at.sub }
 }

@@ -1,27 +1,21 @@
 //! Commands for the backup that a cell keeps in an object store.
 //!
 //! A cell reads its own backup. With `--backup` the commands read the store themselves, which needs
-//! no cell (`source.rs`). [`restore`] brings tenants back, and `verify.rs` does so to compare them.
-
-#[path = "../../transfer/restore.rs"]
-pub(super) mod restore;
-#[path = "../../transfer/settings.rs"]
-mod settings;
-#[path = "../../transfer/backup.rs"]
-mod source;
-#[path = "../../transfer/verify.rs"]
-mod verify;
+//! no cell.
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use tenure_admin_api::v1::{self as api, get_backup_response};
-use tenure_archive::Copy;
-use tenure_provisioner::output::{self, Format};
+use tenure_archive::{Archive, CellArchive, Copy, OperatorKeys};
+use tenure_provisioner::fleet::CellClient;
+use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
+use tenure_provisioner::transfer::backup::BackupReader;
+use tenure_provisioner::transfer::restore::whole_cell;
+use tenure_provisioner::transfer::verify::{self, Comparison, Verified};
 
-use self::source::in_store;
-pub(super) use self::verify::verify;
-use crate::args::BackupArgs;
-use crate::commands::print::print_as;
+use crate::args::{BackupArgs, CellRestoreArgs};
+use crate::commands::print::{print_as, warn_of_quota};
+use crate::commands::terminal::Terminal;
 use crate::target::Target;
 
 /// Age in seconds at which the oldest write that is not in the backup is a problem.
@@ -145,4 +139,84 @@ pub(super) async fn status(target: &Target, format: Format) -> anyhow::Result<()
         },
     )?;
     if problem.is_empty() { Ok(()) } else { bail!("the backup is not up to date: {problem}") }
+}
+
+/// Opens the store that the flags name, or returns `None` if they name none.
+pub(super) async fn in_store(args: &BackupArgs) -> anyhow::Result<Option<CellArchive>> {
+    let Some(url) = &args.backup else {
+        return Ok(None);
+    };
+    let path = args.backup_key_file.as_ref().context("say with which key: --backup-key-file FILE")?;
+    let content = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
+    let keys = OperatorKeys::parse(&content).with_context(|| path.display().to_string())?;
+    let archive = Archive::open(url, keys)?;
+    let cells = archive.cells().await?;
+    let name = match (&args.backup_cell, cells.as_slice()) {
+        (Some(name), _) => name.clone(),
+        (None, [only]) => only.clone(),
+        (None, []) => bail!("there is no backup at {url}"),
+        (None, several) => {
+            bail!("there are backups of several cells at {url}: say which with --backup-cell: {}", several.join(", "))
+        }
+    };
+    let archive = archive.named(&name);
+    archive.about().await?;
+    Ok(Some(archive))
+}
+
+/// Restores all tenants of a cell that is gone.
+pub(super) async fn restore_cell(target: &Target, format: Format, args: CellRestoreArgs) -> anyhow::Result<()> {
+    let archive = in_store(&args.backup).await?.context("say where the backup is: --backup URL")?;
+    let (backup, cell) = (BackupReader::in_store(archive).await?, CellClient::from(target.only_cell().await?));
+    let results = whole_cell(&cell, &backup, args.at, &Terminal::default()).await?;
+    let (name, tenants) = (&cell.cell.name, || results.iter().flat_map(|(_, result)| result));
+    tenants().for_each(warn_of_quota);
+    let rows = || tenants().map(|tenant| tenant_row(name, tenant)).collect::<Vec<_>>();
+    let all = || tenants().map(|tenant| output::tenant(name, tenant)).collect();
+    print_as(format, || output::table(&TENANT_HEAD, &rows()), all)?;
+    let errors =
+        results.iter().filter_map(|(name, result)| Some(format!("restore {name:?}: {}", result.as_ref().err()?)));
+    match errors.collect::<Vec<_>>().as_slice() {
+        [] => Ok(()),
+        some => bail!("{} tenants are not restored, and the same command goes on: {}", some.len(), some.join("; ")),
+    }
+}
+
+/// Restores tenants under other names, and shows how they compare with the present ones.
+pub(super) async fn verify(
+    target: &Target,
+    format: Format,
+    names: Vec<String>,
+    at: Option<i64>,
+    args: &BackupArgs,
+) -> anyhow::Result<()> {
+    let mut cell = CellClient::from(target.only_cell().await?);
+    verify::check(&mut cell).await?;
+    let backup = match in_store(args).await? {
+        Some(archive) => BackupReader::in_store(archive).await?,
+        None => BackupReader::of_cell(cell.clone()).await?,
+    };
+    let seconds = at.unwrap_or(backup.until_seconds);
+    let all = verify::verify(&mut cell, &backup, names, seconds, &Terminal::default()).await?;
+    let name = &cell.cell.name;
+    let result = |of: &Verified| match of.comparison {
+        Comparison::Equal => "equal to the tenant",
+        Comparison::Different => "DIFFERENT from the tenant",
+        Comparison::TenantGone => "restored; the tenant is gone",
+        Comparison::Compacted => "restored; the tenant has compacted that revision",
+    };
+    let row = |of: &Verified| {
+        vec![name.clone(), of.tenant.clone(), of.revision.to_string(), of.keys.to_string(), result(of).to_string()]
+    };
+    let data =
+        |of: &Verified| json!({ "tenant": of.tenant, "revision": of.revision, "keys": of.keys, "result": result(of) });
+    print_as(
+        format,
+        || output::table(&["CELL", "TENANT", "REVISION", "KEYS", "RESULT"], &all.iter().map(row).collect::<Vec<_>>()),
+        || json!({ "cell": name, "at": time(seconds), "tenants": Value::Array(all.iter().map(data).collect()) }),
+    )?;
+    match all.iter().find(|of| of.comparison == Comparison::Different) {
+        None => Ok(()),
+        Some(of) => bail!("what is restored of {:?} is not what the tenant had", of.tenant),
+    }
 }

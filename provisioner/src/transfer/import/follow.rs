@@ -2,17 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
-use tenure_provisioner::import::{ChangeQueue, FollowError, Follower};
+use tenure_admin_api::v1 as api;
+use tenure_storage::HistoryEnd;
 
-use super::arrival::{ArrivalWriter, Opened};
-use super::report::{Distance, Report};
-use super::source::{Base, Source};
+use super::report::Distance;
+use super::source::EtcdSource;
+use crate::import::{ChangeQueue, FollowError, Follower};
+use crate::transfer::error::TransferError;
+use crate::transfer::progress::{Event, Notice, Reporter};
+use crate::transfer::writer::{CALL_BYTES, Writer};
 
-/// Bytes of changes in one call.
-const CALL_BYTES: u64 = 8 << 20;
-
-/// Time between two calls with less than that. Each is a line in the cell's audit log.
+/// Time between two calls that are not full. Each is a line in the cell's audit log.
 const WRITE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The same until the copy has caught up, and while the cut-over waits for it.
@@ -25,32 +25,29 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 const IDLE_PERIOD: Duration = Duration::from_millis(100);
 
 /// An import whose base copy the cell has.
-pub(super) struct Following {
-    pub(super) source: Source,
-    pub(super) arrival: ArrivalWriter,
+pub(super) struct Following<'a, 'b> {
+    pub(super) source: &'a mut EtcdSource,
+    pub(super) writer: &'a mut Writer<'b>,
+    pub(super) report: Reporter<'b>,
     pub(super) follower: Follower,
     pub(super) queue: ChangeQueue,
-    /// `None` if an earlier command has made the base copy.
+    /// `None` if an earlier import has made the base copy.
     pub(super) base: Option<Base>,
 }
 
-/// How following has ended.
-pub(super) enum Ended {
-    Opened(Box<Opened>),
-    /// The etcd has compacted what was still needed.
-    Compacted(Box<ArrivalWriter>, FollowError),
+/// What a snapshot says besides its history.
+pub(super) struct Base {
+    pub(super) auth_revision: u64,
+    pub(super) end: HistoryEnd,
 }
 
-impl Following {
-    /// Follows the etcd, without an end unless `silence` is given: then the tenant is opened once
-    /// nothing was written for that long.
+impl Following<'_, '_> {
+    /// Follows the etcd, and opens the tenant once nothing was written for `silence`.
     pub(super) async fn follow(
         mut self,
         silence: Option<Duration>,
         keep_revisions: bool,
-        report: &Report,
-    ) -> anyhow::Result<Ended> {
-        report.show_text_alone();
+    ) -> Result<api::Tenant, TransferError> {
         let mut distance = Distance::new();
         let mut has_caught_up = false;
         let (mut written_at, mut looked_at) = (None::<Instant>, None::<Instant>);
@@ -64,39 +61,31 @@ impl Following {
             }
             if !has_caught_up && distance.is_none() {
                 has_caught_up = true;
-                report.say(match silence {
-                    Some(_) => "the copy has caught up: it ends when nothing is written to the etcd any more",
-                    None => {
-                        "the copy has caught up: stop what writes to the etcd, and give the command with --cut-over"
-                    }
-                });
+                self.report.notice(silence.map_or(Notice::CaughtUp, |_| Notice::AwaitsSilence));
             }
             if is_due(looked_at, LOOK_PERIOD) {
-                self.look(&mut distance, report).await?;
+                self.look(&mut distance).await?;
                 looked_at = Some(Instant::now());
             }
             if let Some(silence) = silence
                 && distance.is_none()
                 && self.follower.followed().changed_at.elapsed() >= silence
-                && let Some(opened) = self.cut_over(keep_revisions, report).await?
+                && let Some(opened) = self.cut_over(keep_revisions).await?
             {
-                return Ok(Ended::Opened(Box::new(opened)));
+                return Ok(opened);
             }
             tokio::select! {
                 () = tokio::time::sleep(IDLE_PERIOD) => {}
-                error = self.follower.ended() => {
-                    let is_compacted = matches!(error, FollowError::Compacted(_));
-                    return if is_compacted { Ok(Ended::Compacted(Box::new(self.arrival), error)) } else { Err(error.into()) };
-                }
+                error = self.follower.ended() => return Err(error.into()),
             }
         }
     }
 
     /// Writes some changes of the queue.
-    async fn write_some(&mut self, distance: &mut Distance) -> anyhow::Result<()> {
+    async fn write_some(&mut self, distance: &mut Distance) -> Result<(), TransferError> {
         // Read before the queue, which has all changes up to there.
         let followed = self.follower.followed();
-        let Some(mut changes) = self.queue.take(CALL_BYTES)? else {
+        let Some(mut changes) = self.queue.take(CALL_BYTES).map_err(FollowError::from)? else {
             distance.copied(followed.revision, 0);
             return Ok(());
         };
@@ -108,22 +97,23 @@ impl Following {
             && let Err(error) = self.source.selection.check_values(&changes.changes)
         {
             // What has arrived stays, so that the command can go on with the flag.
-            bail!("{error}; tenurectl tenant restore {} --cancel deletes what has arrived", self.arrival.name());
+            return Err(TransferError::Unfinished(self.writer.name(), Box::new(error.into())));
         }
-        self.arrival.write(&changes).await?;
+        self.writer.write(&mut changes).await?;
         distance.copied(if are_all { followed.revision } else { changes.last().main }, changes.changes.len());
         Ok(())
     }
 
     /// Shows how far the copy is behind.
-    async fn look(&mut self, distance: &mut Distance, report: &Report) -> anyhow::Result<()> {
+    async fn look(&mut self, distance: &mut Distance) -> Result<(), TransferError> {
         match self.source.etcd.revision().await {
             Ok(revision) => {
                 distance.source_is_at(revision);
-                report.show(&distance.text());
+                self.report.event(Event::State(distance.text()));
             }
             Err(error) if error.may_pass() => {
-                report.show(&format!("{}; trying again", self.follower.trouble().unwrap_or(error.to_string())));
+                let trouble = self.follower.trouble().unwrap_or(error.to_string());
+                self.report.event(Event::State(Notice::Retrying(trouble).to_string()));
                 self.source.reconnect().await;
             }
             Err(error) => return Err(error.into()),

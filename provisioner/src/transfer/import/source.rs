@@ -1,28 +1,20 @@
 //! The side of the etcd: connections, its snapshot and its watch.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
 
-use anyhow::Context as _;
-use tenure_etcd_client::{Etcd, EtcdAddress, EtcdTls};
-use tenure_provisioner::import::{ChangeQueue, Follower, SpoolError, WatchStart, fetch_snapshot, path_of};
-use tenure_provisioner::restore::FileHistory;
-use tenure_provisioner::selection::KeySelection;
-use tenure_storage::HistoryEnd;
+use tenure_etcd_client::{Etcd, EtcdAddress, EtcdError};
 
-use super::report::Report;
-use crate::args::ImportArgs;
-use crate::commands::restore;
-
-/// Failed calls in a row after which the command ends, while it fetches a snapshot.
-const FAILURES_MAX: u32 = 30;
-
-/// Pause after a failed call.
-const PAUSE: Duration = Duration::from_secs(1);
+use crate::fleet::RetryPolicy;
+use crate::import::{ChangeQueue, Follower, SpoolError, WatchStart, fetch_snapshot, path_of};
+use crate::restore::FileHistory;
+use crate::selection::KeySelection;
+use crate::transfer::error::TransferError;
+use crate::transfer::progress::{Notice, Reporter, Step};
+use crate::transfer::restore::check_file;
 
 /// The etcd, and what is wanted of it.
-#[derive(Clone)]
-pub(super) struct Source {
+pub struct EtcdSource {
     address: EtcdAddress,
     pub(super) etcd: Etcd,
     pub(super) selection: KeySelection,
@@ -30,51 +22,40 @@ pub(super) struct Source {
     pub(super) spool: PathBuf,
 }
 
-/// What a snapshot says besides its history.
-pub(super) struct Base {
-    pub(super) auth_revision: u64,
-    pub(super) end: HistoryEnd,
-}
-
-impl Source {
-    pub(super) async fn connect(args: &ImportArgs) -> anyhow::Result<Source> {
-        let user = match &args.from_user {
-            None => None,
-            Some(user) => {
-                let user = user.split_once(':').context("--from-user: want USER:PASSWORD")?;
-                Some((user.0.to_string(), user.1.to_string()))
-            }
-        };
-        let tls =
-            EtcdTls { cacert: args.from_cacert.clone(), cert: args.from_cert.clone(), key: args.from_key.clone() };
-        let address = EtcdAddress { endpoints: args.from.clone(), tls, user };
-        let etcd = Etcd::connect(&address).await?;
-        let spool = args.spool.clone().unwrap_or_else(std::env::temp_dir);
-        let (selection, allow_unreadable_values) = (args.selection.read(), args.selection.allow_unreadable_values);
-        Ok(Source { address, etcd, selection, allow_unreadable_values, spool })
+impl EtcdSource {
+    /// Connects to the etcd. Its snapshot and its changes will wait in the directory `spool`.
+    pub async fn connect(
+        address: EtcdAddress,
+        selection: KeySelection,
+        allow_unreadable_values: bool,
+        spool: PathBuf,
+    ) -> Result<Self, EtcdError> {
+        Ok(EtcdSource { etcd: Etcd::connect(&address).await?, address, selection, allow_unreadable_values, spool })
     }
 
     /// Fetches a snapshot and opens it. Begins again where the etcd or the connection was lost.
-    pub(super) async fn snapshot(&mut self, report: &Report) -> anyhow::Result<FileHistory> {
+    pub(super) async fn snapshot(
+        &mut self,
+        retry: RetryPolicy,
+        report: Reporter<'_>,
+    ) -> Result<Arc<FileHistory>, TransferError> {
         let mut failures = 0;
         let file = loop {
-            report.show("fetch a snapshot");
-            let mut progress = |done, total| report.show_bytes(done, total);
-            match fetch_snapshot(&self.etcd, &self.spool, &mut progress).await {
-                Ok(file) => break file,
-                Err(SpoolError::Etcd(error)) if error.may_pass() && failures < FAILURES_MAX => {
-                    failures += 1;
-                    report.say(&format!("{error}; trying again"));
-                    tokio::time::sleep(PAUSE).await;
+            report.step(Step::FetchSnapshot).await;
+            match fetch_snapshot(&self.etcd, &self.spool, &mut |done, total| report.bytes(done, total)).await {
+                Err(SpoolError::Etcd(error)) if error.may_pass() && retry.allows(&mut failures).await => {
+                    report.notice(Notice::Retrying(error.to_string()));
                     self.reconnect().await;
                 }
-                Err(error) => return Err(error.into()),
+                fetched => break fetched?,
             }
         };
-        let history =
-            restore::open(&path_of(&file), self.selection.clone(), self.allow_unreadable_values, report.bar()).await;
-        let history = history.context("read the etcd's snapshot")?;
-        restore::warn_if_unchecked(&history, "the etcd's snapshot", report.bar());
+        let (path, selection) = (path_of(&file), self.selection.clone());
+        let history = check_file(&path, selection, self.allow_unreadable_values, report.1, report.0).await;
+        let history = history.map_err(|error| TransferError::Snapshot(error.into()))?;
+        if !history.info().has_hash {
+            report.notice(Notice::Unchecked("the etcd's snapshot".to_string()));
+        }
         Ok(history)
     }
 

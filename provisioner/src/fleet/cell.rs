@@ -1,0 +1,223 @@
+//! A cell's address, and the search for a member that answers.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use rustls::ClientConfig;
+use serde::{Deserialize, Serialize};
+use tenure_admin_api::v1 as api;
+use tenure_admin_api::v1::admin_client::AdminClient;
+use tokio::time::{Instant, sleep_until, timeout};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::error::CellsError;
+use super::retry::{RetryPolicy, call};
+use crate::connect::{ConnectError, TlsFiles, client_config, connect_with};
+
+/// How long a member has before the next one is asked too.
+const HEAD_START: Duration = Duration::from_millis(300);
+
+/// Longest time for a member to report the state of its cell, without a majority too.
+const STATUS_WITHIN: Duration = Duration::from_millis(900);
+
+/// Longest time for a member that lacks `GetCellStatus`, and so waits for a majority first.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One cell and how to reach it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cell {
+    pub name: String,
+    pub endpoints: Vec<String>,
+    #[serde(flatten)]
+    pub tls: TlsFiles,
+}
+
+/// A cell that answered, with the connection to it.
+#[derive(Clone)]
+pub struct Reached {
+    pub cell: Cell,
+    pub client: AdminClient<Channel>,
+    pub status: api::GetCellResponse,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum MemberFailure {
+    #[error(transparent)]
+    Connect(ConnectError),
+    #[error("{0}: {message}", message = .1.message())]
+    Call(String, Status),
+    #[error("{0} does not answer, or has no majority")]
+    Late(String),
+}
+
+/// No member of a cell answers. The text has the reason of each.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .failures.values().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+pub struct Unanswered {
+    cell: String,
+    /// By the place of the member's endpoint.
+    failures: BTreeMap<usize, MemberFailure>,
+}
+
+/// Keeps the reason of the last member.
+impl From<Unanswered> for CellsError {
+    fn from(Unanswered { cell, mut failures }: Unanswered) -> Self {
+        let error = match failures.pop_last().map(|(_, failure)| failure) {
+            Some(MemberFailure::Call(_, status)) => return CellsError::Call { cell, status },
+            Some(MemberFailure::Connect(error)) => error,
+            Some(MemberFailure::Late(endpoint)) => ConnectError::Transport {
+                endpoint,
+                error: "no answer in time".to_string(),
+                kind: Some(ErrorKind::TimedOut),
+            },
+            None => ConnectError::Endpoint(String::new()),
+        };
+        CellsError::Unreachable { cell, error }
+    }
+}
+
+impl Cell {
+    /// Connects to the first member that answers. Earlier endpoints have a head start.
+    ///
+    /// # Errors
+    /// [`CellsError::Unreachable`] or [`CellsError::Call`], from the last endpoint.
+    pub async fn reach(&self) -> Result<Reached, CellsError> {
+        Ok(self.reach_with(None, RetryPolicy::default().answer_timeout).await?)
+    }
+
+    /// Does the same as [`Cell::reach`], with `tls` in place of the cell's files.
+    pub(super) async fn reach_with(&self, tls: Option<&ClientConfig>, within: Duration) -> Result<Reached, Unanswered> {
+        let ask = |mut client: AdminClient<Channel>| async move {
+            let status = client.get_cell(api::GetCellRequest {}).await?.into_inner();
+            Ok(Reached { cell: self.clone(), client, status })
+        };
+        self.first_answer(tls, HEAD_START, within, ask).await
+    }
+
+    /// Returns the state of the cell and its members, from the first member that answers. All
+    /// endpoints are asked at the same time, so that a member that hangs does not delay the result.
+    /// The response of a member that has lost the majority counts only if no other member has it.
+    ///
+    /// # Errors
+    /// See [`Cell::reach`].
+    pub async fn status(&self) -> Result<api::GetCellResponse, CellsError> {
+        let others_until = Instant::now() + STATUS_WITHIN;
+        let ask = |mut client: AdminClient<Channel>| async move {
+            let answer = match client.get_cell_status(api::GetCellStatusRequest {}).await {
+                Err(status) if status.code() == Code::Unimplemented => client.get_cell(api::GetCellRequest {}).await,
+                answer => answer,
+            };
+            let status = answer?.into_inner();
+            if !status.problem.is_empty() && self.endpoints.len() > 1 {
+                sleep_until(others_until).await;
+            }
+            Ok(status)
+        };
+        Ok(self.first_answer(None, Duration::ZERO, STATUS_TIMEOUT, ask).await?)
+    }
+
+    /// Asks the members in order. The next one is asked when one fails, or after `head_start`.
+    async fn first_answer<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        tls: Option<&ClientConfig>,
+        head_start: Duration,
+        within: Duration,
+        ask: impl Fn(AdminClient<Channel>) -> F,
+    ) -> Result<T, Unanswered> {
+        let ask = &ask;
+        let attempt = |at: usize| async move {
+            let endpoint = &self.endpoints[at];
+            let asked = async {
+                let config = || tls.cloned().map_or_else(|| client_config(endpoint, &self.tls), Ok);
+                let client = connect_with(endpoint, config).await.map_err(MemberFailure::Connect)?;
+                ask(client).await.map_err(|status| MemberFailure::Call(endpoint.clone(), status))
+            };
+            (at, timeout(within, asked).await.unwrap_or_else(|_| Err(MemberFailure::Late(endpoint.clone()))))
+        };
+        let (mut waiting, mut asked, mut failures) =
+            (0..self.endpoints.len(), FuturesUnordered::new(), BTreeMap::new());
+        loop {
+            asked.extend(waiting.next().map(attempt));
+            match timeout(if waiting.is_empty() { within } else { head_start }, asked.next()).await {
+                Ok(Some((_, Ok(answer)))) => return Ok(answer),
+                Ok(Some((at, Err(failure)))) => drop(failures.insert(at, failure)),
+                Ok(None) => {
+                    return Err(Unanswered { cell: self.name.clone(), failures });
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns the error for a failed call to this cell.
+    pub fn call_error(&self, status: Status) -> CellsError {
+        CellsError::Call { cell: self.name.clone(), status }
+    }
+}
+
+impl Reached {
+    /// Returns the tenant of that name, if the cell has one.
+    ///
+    /// # Errors
+    /// [`CellsError::Call`].
+    pub async fn tenant(&mut self, name: &str) -> Result<Option<api::Tenant>, CellsError> {
+        match call!(self.get_tenant(api::GetTenantRequest { name: name.to_string() })) {
+            Err(CellsError::Call { status, .. }) if status.code() == Code::NotFound => Ok(None),
+            answer => Ok(answer?.tenant),
+        }
+    }
+
+    /// Returns the tenants of all pages of a list.
+    ///
+    /// # Errors
+    /// [`CellsError::Call`].
+    pub async fn tenants(&mut self, mut request: api::ListTenantsRequest) -> Result<Vec<api::Tenant>, CellsError> {
+        let mut all = Vec::new();
+        loop {
+            let page = call!(self.list_tenants(request.clone()))?;
+            all.extend(page.tenants);
+            if page.next_page_token.is_empty() {
+                return Ok(all);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    /// Returns the restores, imports and moves whose history the cell is receiving.
+    ///
+    /// # Errors
+    /// [`CellsError::Call`].
+    pub async fn restores(&mut self) -> Result<Vec<api::list_restores_response::Restore>, CellsError> {
+        match call!(self.list_restores(api::ListRestoresRequest {})) {
+            // A cell that does not know the call has none.
+            Err(CellsError::Call { status, .. }) if status.code() == Code::Unimplemented => Ok(Vec::new()),
+            answer => Ok(answer?.restores),
+        }
+    }
+
+    /// Returns whether two connections lead to one cell. Cells that were made with the same flags
+    /// have the same id, so the millisecond in which they were made is compared too.
+    pub async fn is_same_cell(&self, other: &Reached) -> bool {
+        let made_at_ms = |mut cell: Reached| async move { Some(cell.tenant("default").await.ok()??.created_at_ms) };
+        let urls = |cell: &Reached| cell.status.members.iter().map(|of| of.client_urls.clone()).collect::<Vec<_>>();
+        self.status.cluster_id == other.status.cluster_id
+            && urls(self) == urls(other)
+            && made_at_ms(self.clone())
+                .await
+                .zip(made_at_ms(other.clone()).await)
+                .is_some_and(|(one, other)| one == other)
+    }
+
+    /// Returns whether a further tenant would shut clients out, by making the cell a shared one.
+    pub async fn would_shut_out(&mut self) -> bool {
+        let mut urls = self.status.members.iter().flat_map(|member| &member.client_urls);
+        // A cell that does not know the call is shared anyway.
+        urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
+            && self.status.tenants == 1
+            && call!(self.get_access(api::GetAccessRequest {})).is_ok_and(|access| !access.is_shared)
+    }
+}

@@ -1,0 +1,56 @@
+//! A connection to a cell that outlives the member at its other end.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+
+use super::cell::{Cell, Reached, Unanswered};
+use super::retry::RetryPolicy;
+
+/// A [`Reached`] cell that can change to another member. Clones share the connection.
+#[derive(Clone)]
+pub struct CellClient {
+    reached: Reached,
+    tls: Option<Arc<ClientConfig>>,
+    pub retry: RetryPolicy,
+}
+
+impl CellClient {
+    /// Connects to the first member that answers. `tls` takes the place of the cell's files, for
+    /// programs that hold their credentials in memory.
+    ///
+    /// # Errors
+    /// [`Unanswered`].
+    pub async fn connect(cell: &Cell, tls: Option<ClientConfig>, retry: RetryPolicy) -> Result<Self, Unanswered> {
+        let reached = cell.reach_with(tls.as_ref(), retry.answer_timeout).await?;
+        Ok(CellClient { reached, tls: tls.map(Arc::new), retry })
+    }
+
+    /// Changes to a member that answers. Without one the old connection stays.
+    pub(crate) async fn reconnect(&mut self) {
+        if let Ok(reached) = self.cell.reach_with(self.tls.as_deref(), self.retry.answer_timeout).await {
+            self.reached = reached;
+        }
+    }
+}
+
+impl From<Reached> for CellClient {
+    fn from(reached: Reached) -> Self {
+        CellClient { reached, tls: None, retry: RetryPolicy::default() }
+    }
+}
+
+impl Deref for CellClient {
+    type Target = Reached;
+
+    fn deref(&self) -> &Reached {
+        &self.reached
+    }
+}
+
+impl DerefMut for CellClient {
+    fn deref_mut(&mut self) -> &mut Reached {
+        &mut self.reached
+    }
+}

@@ -1,0 +1,50 @@
+//! The errors of cells, and of the file that lists them.
+
+use tonic::Status;
+
+use super::retry::is_retryable;
+use crate::advice;
+use crate::connect::ConnectError;
+
+/// What went wrong, and what to do next.
+#[derive(Debug, thiserror::Error)]
+pub enum CellsError {
+    #[error("read {path}: {error}")]
+    Read { path: String, error: std::io::Error },
+    #[error("write {path}: {error}")]
+    Write { path: String, error: std::io::Error },
+    #[error("{path} is no list of cells: {what}; remove it and add them again with tenurectl cell add")]
+    Format { path: String, what: String },
+    #[error("there is no cell {0:?}: tenurectl cell list shows those there are, cell add adds one")]
+    NoCell(String),
+    #[error("a cell {0:?} with other endpoints or files is there already: tenurectl cell remove {0} removes it")]
+    Exists(String),
+    #[error("no member of cell {cell:?} is reached: {error}")]
+    Unreachable { cell: String, error: ConnectError },
+    #[error("cell {cell:?}: {}", advice::told(.status))]
+    Call { cell: String, status: tonic::Status },
+    #[error("no cell has a tenant {0:?}: tenurectl tenant list shows those there are")]
+    NoTenant(String),
+    #[error("tenant {tenant:?} is in cell {cell:?} already: tenants of one fleet have different names")]
+    TenantElsewhere { tenant: String, cell: String },
+    #[error("tenant {tenant:?} is in each of the cells {cells}: say which with --cell")]
+    TenantInSeveral { tenant: String, cells: String },
+    #[error(
+        "whether tenant {tenant:?} is in cell {cell:?} is not known: {error}; start it, or say --cell NAME for another one"
+    )]
+    NotAsked { tenant: String, cell: String, error: Box<CellsError> },
+    #[error("every cell is full or not reached: tenurectl cell list says why, cell add adds one")]
+    NoRoom,
+}
+
+impl CellsError {
+    /// Returns what a cell has answered to the call that failed.
+    pub fn status(&self) -> Option<&Status> {
+        if let CellsError::Call { status, .. } = self { Some(status) } else { None }
+    }
+
+    /// Returns whether the same call may succeed later, or at another member.
+    pub fn is_retryable(&self) -> bool {
+        self.status().is_some_and(is_retryable)
+    }
+}

@@ -1,0 +1,14 @@
+//! Cells as `tenurectl` and the operator use them. The cells of a fleet do not know each other, so
+//! their client finds a member that answers ([`CellClient`]), repeats calls that may succeed later
+//! ([`RetryPolicy`]), and decides which cell a new tenant goes to ([`placement`]).
+
+pub(crate) mod cell;
+mod client;
+pub(crate) mod error;
+pub mod placement;
+mod retry;
+
+pub use self::cell::Unanswered;
+pub use self::client::CellClient;
+pub use self::retry::{RetryPolicy, is_retryable};
+pub(crate) use self::retry::{call, retry};

@@ -1,0 +1,110 @@
+//! Why a procedure has ended early.
+
+use tenure_archive::ArchiveError;
+use tenure_etcd_client::EtcdError;
+use tonic::Status;
+
+use crate::cells::CellsError;
+use crate::fleet::is_retryable;
+use crate::fleet::placement::PlaceError;
+use crate::import::{FollowError, SpoolError};
+use crate::output::moment;
+use crate::restore::RestoreError;
+use crate::selection::KeyBoundValue;
+
+/// What went wrong, and what to do next.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TransferError {
+    #[error(transparent)]
+    Cell(#[from] CellsError),
+    #[error(transparent)]
+    Place(#[from] PlaceError),
+    #[error(transparent)]
+    File(#[from] RestoreError),
+    #[error(transparent)]
+    Values(#[from] KeyBoundValue),
+    #[error(transparent)]
+    Store(#[from] ArchiveError),
+    /// A cell could not read its backup.
+    #[error("{}", .0.message())]
+    Backup(Status),
+    #[error(transparent)]
+    Etcd(#[from] EtcdError),
+    #[error(transparent)]
+    Spool(#[from] SpoolError),
+    #[error(transparent)]
+    Follow(#[from] FollowError),
+    #[error("read the etcd's snapshot: {0}")]
+    Snapshot(#[source] Box<TransferError>),
+    #[error("make a key: {0}")]
+    Key(#[from] rcgen::Error),
+    #[error("read the file: {0}")]
+    Task(#[from] tokio::task::JoinError),
+    /// The source is away, and the cell keeps what it has.
+    #[error("the same command goes on from here: {0}")]
+    Interrupted(#[source] Box<TransferError>),
+    /// The history could not be written, and the cell keeps what it has.
+    #[error("{1}; tenurectl tenant restore {0} --cancel deletes what was written")]
+    Unfinished(String, #[source] Box<TransferError>),
+    #[error("somebody has cancelled it meanwhile: give the command again to begin anew")]
+    Cancelled,
+    #[error("{0:?} and {1:?} are one cell: tenurectl cell remove takes a name away")]
+    SameCell(String, String),
+    #[error("cell {cell:?} has another tenant {tenant:?}: delete it first, or take another cell")]
+    OtherTenant { cell: String, tenant: String },
+    /// The old cell did not let the tenant go, because its writes had waited too long.
+    #[error(transparent)]
+    GivenUp(CellsError),
+    #[error("it came into the cell during the drain")]
+    Newcomer,
+    #[error("the backup reaches until {} only", moment(.0 * 1_000))]
+    BackupEnds(i64),
+    #[error("the backup has no tenant as of {}", moment(.0 * 1_000))]
+    BackupEmpty(i64),
+    #[error(
+        "the etcd was written to after the cut-over, up to revision {0}, and the tenant lacks that: stop what writes, \
+         and give the command again with --replace"
+    )]
+    WrittenAfterCutOver(i64),
+    #[error(
+        "the copy would make this cell a shared one, which refuses certificates that name no tenant: verify on \
+         another cell with --backup URL, or say tenurectl cell access --shared first"
+    )]
+    WouldShare,
+    #[error("no name is free for a copy: delete those that earlier verifications have left")]
+    NoFreeName,
+    #[error("verify {0:?}: {1}")]
+    Verify(String, #[source] Box<TransferError>),
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no cause of that kind")]
+impl TransferError {
+    /// Returns the error without those that only add to its text.
+    pub fn cause(&self) -> &TransferError {
+        match self {
+            Self::Snapshot(cause) | Self::Interrupted(cause) | Self::Unfinished(_, cause) | Self::Verify(_, cause) => {
+                cause.cause()
+            }
+            cause => cause,
+        }
+    }
+
+    /// Returns what a cell has answered to the call that failed.
+    pub fn status(&self) -> Option<&Status> {
+        match self.cause() {
+            Self::Cell(error) | Self::GivenUp(error) | Self::Place(PlaceError::Cell(error)) => error.status(),
+            Self::Backup(status) => Some(status),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the same procedure may succeed later.
+    pub fn is_retryable(&self) -> bool {
+        match self.cause() {
+            Self::Store(error) => matches!(error, ArchiveError::Store(_)),
+            Self::Etcd(error) | Self::Spool(SpoolError::Etcd(error)) => error.may_pass(),
+            _ => self.status().is_some_and(is_retryable),
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The procedures that bring a tenant's data into a cell, or out of it: [`restore`], [`import`],
+//! [`clone`], [`moves`], [`drain`] and [`verify`].
+//!
+//! Each is a list of [`Step`]s. It tells its [`Progress`] before each step, and waits for it. So a
+//! test can act between two steps, or drop the procedure there as if its process had been killed.
+//!
+//! All but a clone write a history in pieces (`writer.rs`) that they read from a file, a cell or a
+//! backup (`history.rs`, [`backup`]). The receiving cell keeps how far it has come.
+//!
+//! What must hold: a procedure keeps no state outside the cells. So it goes on at another member,
+//! and whoever runs it again continues it.
+
+pub mod backup;
+pub mod clone;
+pub mod drain;
+mod error;
+mod history;
+pub mod import;
+pub mod moves;
+mod progress;
+pub mod restore;
+mod settings;
+pub mod verify;
+mod writer;
+
+pub use self::error::TransferError;
+pub use self::progress::{Event, Notice, Progress, SHUT_OUT, Silent, Step, warn_of_sharing};
+pub use self::writer::{NewTenant, is_empty};

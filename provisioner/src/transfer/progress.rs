@@ -1,0 +1,152 @@
+//! What a procedure tells its caller while it runs.
+
+use std::time::Duration;
+
+use crate::cells::{CellsError, Reached};
+use crate::import::FollowError;
+
+/// Whom a shared cell shuts out, and what they need.
+pub const SHUT_OUT: &str = "client certificates that name no tenant, such as kubeadm's, are refused: give such \
+    clients `tenurectl tenant credentials default`, or a listener with --tenant-listen default=URL";
+
+/// A step of a procedure. Each procedure's `STEPS` has their order. A retry may repeat some.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    /// Refuses what cannot succeed, before anything is written.
+    Check,
+    /// Begins the history in the cell, or finds where it continues.
+    Begin,
+    FetchSnapshot,
+    /// Writes the history.
+    Write,
+    /// Writes what the etcd changes.
+    Follow,
+    /// Completes the history, once nothing writes to the etcd any more.
+    CutOver,
+    /// Opens the tenant for its clients.
+    Open,
+    /// Gives a restored tenant the settings that it had.
+    Settle,
+    /// Gets from the new cell what the old one needs to proxy clients to it.
+    Prepare,
+    /// Lets the tenant's writes wait.
+    Pause,
+    WriteRest,
+    /// Makes the history a tenant that serves nobody yet.
+    Await,
+    /// Decides the move, with one command in the old cell's log.
+    LetGo,
+    /// Tells the new cell that the move is decided.
+    Serve,
+    /// Marks a cell, so that no new tenant is placed in it.
+    Mark,
+    /// Finds who still uses a drained cell.
+    Count,
+    Compare,
+    DeleteCopy,
+}
+
+/// What happens within a step.
+#[derive(Debug)]
+pub enum Event {
+    /// So many bytes of about so many are done.
+    Bytes {
+        done: u64,
+        total: u64,
+    },
+    /// So many more bytes are written.
+    Written(u64),
+    /// The state of a step that has no end in sight.
+    State(String),
+    Notice(Notice),
+    /// A procedure for several tenants is done with this one.
+    Ended,
+}
+
+/// Something that an administrator should know, and that does not end the procedure.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Notice {
+    #[error("warning: a second tenant makes cell {0:?} a shared one, where {SHUT_OUT}")]
+    Shares(String),
+    #[error(
+        "warning: {0} has no hash, so it was not checked that its keys and values are as the etcd wrote them: compare \
+         both with etcdctl endpoint hashkv, or restore a file of etcdctl snapshot save"
+    )]
+    Unchecked(String),
+    #[error("warning: {1}; delete what was written with tenurectl tenant restore {0} --cancel")]
+    HistoryStays(String, CellsError),
+    #[error(
+        "warning: {0:?} gets back a CA that it would not be given today ({1}); read docs/operations/tenants.md before \
+         you replace that CA or delete the tenant"
+    )]
+    UnsafeCa(String, String),
+    #[error("{0:?} has data already, and stays as it is")]
+    HasData(String),
+    #[error("warning: {0:?} is the copy of another verification, and stays; if none runs, {how}", how = how_to_delete(.0))]
+    OtherCopy(String),
+    #[error("warning: {1}; {how}", how = how_to_delete(.0))]
+    CopyStays(String, CellsError),
+    #[error("{tenant:?} is served by {cell:?}; its writes waited {} ms", .pause.as_millis())]
+    Moved { tenant: String, cell: String, pause: Duration },
+    #[error("{0}; trying again")]
+    Retrying(String),
+    #[error("{0}: the import begins again")]
+    BeginsAgain(FollowError),
+    #[error("the copy has caught up: stop what writes to the etcd, and give the command with --cut-over")]
+    CaughtUp,
+    #[error("the copy has caught up: it ends when nothing is written to the etcd any more")]
+    AwaitsSilence,
+    #[error("the etcd does not send what was written to it: the import goes on when it does")]
+    WatchLags,
+    #[error("the etcd was written to again: the import waits until nothing writes any more")]
+    WrittenAgain,
+}
+
+fn how_to_delete(copy: &str) -> String {
+    format!("run tenurectl tenant restore {copy} --cancel, and tenurectl tenant delete {copy}")
+}
+
+/// Follows procedures. Both methods do nothing by default.
+#[tonic::async_trait]
+pub trait Progress: Sync {
+    /// Is called before each step. The step begins when this returns.
+    async fn step(&self, _tenant: &str, _step: Step) {}
+
+    fn event(&self, _tenant: &str, _event: Event) {}
+}
+
+/// A [`Progress`] that ignores everything.
+pub struct Silent;
+
+impl Progress for Silent {}
+
+/// A [`Progress`] together with the tenant that it is told of.
+#[derive(Clone, Copy)]
+pub(super) struct Reporter<'a>(pub(super) &'a dyn Progress, pub(super) &'a str);
+
+impl Reporter<'_> {
+    pub(super) async fn step(self, step: Step) {
+        self.0.step(self.1, step).await;
+    }
+
+    pub(super) fn event(self, event: Event) {
+        self.0.event(self.1, event);
+    }
+
+    pub(super) fn bytes(self, done: u64, total: u64) {
+        self.event(Event::Bytes { done, total });
+    }
+
+    pub(super) fn notice(self, notice: Notice) {
+        self.event(Event::Notice(notice));
+    }
+}
+
+/// Warns if a new tenant of this name will make the cell a shared one.
+pub async fn warn_of_sharing(cell: &mut Reached, tenant: &str, progress: &dyn Progress) {
+    if tenant != "default" && cell.would_shut_out().await {
+        Reporter(progress, tenant).notice(Notice::Shares(cell.cell.name.clone()));
+    }
+}

@@ -1,0 +1,6 @@
+//! The procedures of `tenure_provisioner::transfer`, on cells that run in this process. Each is
+//! stopped before each of its steps, as if its process had been killed, and is run again.
+
+mod fleet;
+mod moves;
+mod restores;

@@ -1,0 +1,156 @@
+//! Moves, drains and placement.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::placement::{Order, PlaceError, UNSCHEDULABLE_LABEL, choose};
+use tenure_provisioner::transfer::drain::{self, DrainTo, drain};
+use tenure_provisioner::transfer::moves::{self, Moved, move_tenant};
+use tenure_provisioner::transfer::{Progress, Silent, Step, TransferError};
+use tenure_storage::{DeleteRangeRequest, KeyRange};
+
+use super::fleet::{Steps, TestCell, stop_before};
+
+async fn two_cells() -> (TestCell, TestCell) {
+    tokio::join!(TestCell::start(""), TestCell::start(""))
+}
+
+/// Moves a tenant as an administrator does who calls the old cell `from_name`.
+async fn moved(
+    from: &TestCell,
+    from_name: &str,
+    to: &TestCell,
+    name: &str,
+    progress: &dyn Progress,
+) -> Result<Moved, TransferError> {
+    let tenant = from.tenant(name).await.unwrap();
+    move_tenant(&mut from.admin(from_name).await, &mut to.admin("to").await, &tenant, progress).await
+}
+
+#[tokio::test]
+async fn a_colleague_completes_a_move_that_stopped_before_any_step() {
+    let (west, east) = &two_cells().await;
+    join_all(moves::STEPS.map(async |step| {
+        let name = &format!("{step:?}").to_lowercase();
+        let client = west.filled(name).await;
+        let mut content = west.content(name).await;
+        stop_before(step, async |progress| moved(west, "west", east, name, progress).await).await;
+        assert!(east.tenant(name).await.is_none_or(|tenant| tenant.is_elsewhere), "{step:?}");
+        assert_eq!(west.tenant(name).await.unwrap().is_elsewhere, step == Step::Serve);
+        if step != Step::Serve {
+            // This waits until the old cell has given the move up.
+            client.put("later", "").await.unwrap();
+            content = west.content(name).await;
+        }
+        let tenant = moved(west, "my-west", east, name, &Silent).await.unwrap().tenant;
+        assert!(!tenant.is_elsewhere && west.tenant(name).await.unwrap().is_elsewhere, "{step:?}");
+        assert_eq!(east.content(name).await, content, "{step:?}");
+    }))
+    .await;
+    assert_eq!(east.unfinished().await.first(), None);
+}
+
+#[tokio::test]
+async fn a_move_continues_what_version_0_1_began() {
+    let (west, east) = &two_cells().await;
+    west.filled("acme").await;
+    let source = format!("move west {}", west.tenant("acme").await.unwrap().id).into_bytes();
+    let begin = api::BeginRestoreRequest { name: "acme".to_string(), source, ..Default::default() };
+    let id = east.admin("east").await.client.begin_restore(begin).await.unwrap().into_inner().id;
+    let steps = Steps::default();
+    assert_eq!(moved(west, "west", east, "acme", &steps).await.unwrap().tenant.id, id);
+    assert_eq!(steps.taken()[..moves::STEPS.len() - 1], moves::STEPS[..moves::STEPS.len() - 1]);
+}
+
+/// The two old cells have the same id, and so have their tenants.
+#[tokio::test]
+async fn a_namesake_of_another_cell_does_not_continue_a_move() {
+    let ((west, east), north) = &tokio::join!(two_cells(), TestCell::start(""));
+    west.filled("acme").await;
+    stop_before(Step::Prepare, async |progress| moved(west, "old", east, "acme", progress).await).await;
+    north.filled("acme").await;
+    let refusal = moved(north, "old", east, "acme", &Silent).await.unwrap_err();
+    assert!(refusal.to_string().contains("another history is arriving"), "{refusal}");
+}
+
+#[tokio::test]
+async fn what_happens_just_before_the_pause_arrives() {
+    let (west, east) = &two_cells().await;
+    let client = west.filled("acme").await;
+    let ended = client.grant_lease(Duration::from_secs(600)).await.unwrap().id;
+    let mut content = Vec::new();
+    let steps = Steps::before(Step::Pause, async {
+        client.revoke_lease(ended).await.unwrap();
+        client.put("late", "").await.unwrap();
+        content = west.content("acme").await;
+    });
+    let tenant = moved(west, "west", east, "acme", &steps).await.unwrap().tenant;
+    drop(steps);
+    assert_eq!((east.content("acme").await, tenant.usage.unwrap().leases), (content, 0));
+}
+
+#[tokio::test]
+async fn a_move_begins_again_if_a_compaction_overtakes_it() {
+    let (west, east) = &two_cells().await;
+    let client = west.filled("acme").await;
+    let steps = Steps::before(Step::Pause, async {
+        client.delete(DeleteRangeRequest { range: KeyRange::key("a"), prev_kv: false }).await.unwrap();
+        client.compact(client.put("late", "").await.unwrap().revision).await.unwrap();
+    });
+    moved(west, "west", east, "acme", &steps).await.unwrap();
+    assert!(steps.taken().iter().filter(|step| **step == Step::Begin).count() > 1);
+    let there = east.member.client("acme").unwrap();
+    assert!(there.get("a").await.unwrap().is_none() && there.get("late").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_drained_cell_gets_no_new_tenants_until_it_is_opened() {
+    let (west, east) = &two_cells().await;
+    west.filled("acme").await;
+    let (steps, others) = (Steps::default(), [east.named("east")]);
+    let drained = drain(&mut west.admin("west").await, DrainTo::AnyOf(&others), &steps).await.unwrap();
+    assert!(drained.staying.is_empty() && drained.left.len() == 1, "{drained:?}");
+    assert_eq!([steps.taken()[0], *steps.taken().last().unwrap()], drain::STEPS);
+    // By either order the old cell is now the less loaded one.
+    east.filled("other").await;
+    let chosen = async |order| {
+        let cells = vec![west.named("w").reach().await.unwrap(), east.named("e").reach().await.unwrap()];
+        choose(cells, order).await.unwrap().cell.name
+    };
+    assert_eq!([chosen(Order::FewestBytes).await, chosen(Order::FewestTenants).await], ["e", "e"]);
+    let back = drain(&mut east.admin("east").await, DrainTo::AnyOf(&[west.named("west")]), &Silent).await.unwrap();
+    assert!(matches!(back.staying[..], [(_, TransferError::Place(PlaceError::Closed(_))), _]), "{back:?}");
+
+    let remove_labels = vec![UNSCHEDULABLE_LABEL.to_string()];
+    let open = api::UpdateTenantRequest { name: "default".to_string(), remove_labels, ..Default::default() };
+    west.admin("west").await.client.update_tenant(open).await.unwrap();
+    assert_eq!(chosen(Order::FewestBytes).await, "w");
+}
+
+#[tokio::test]
+async fn the_two_orders_weigh_bytes_and_tenants() {
+    let (few, small) = &two_cells().await;
+    few.member.client("default").unwrap().put("large", vec![0; 100_000]).await.unwrap();
+    small.filled("acme").await;
+    let cells = vec![few.named("few").reach().await.unwrap(), small.named("small").reach().await.unwrap()];
+    assert_eq!(choose(cells.clone(), Order::FewestBytes).await.unwrap().cell.name, "small");
+    assert_eq!(choose(cells, Order::FewestTenants).await.unwrap().cell.name, "few");
+}
+
+#[tokio::test]
+async fn a_repeated_drain_completes_its_moves_and_names_newcomers() {
+    let (west, east) = &two_cells().await;
+    let others = [east.named("east")];
+    let run =
+        async |progress: &dyn Progress| drain(&mut west.admin("west").await, DrainTo::AnyOf(&others), progress).await;
+    for step in [Step::Mark, Step::Prepare, Step::Serve, Step::Count] {
+        let name = &format!("{step:?}").to_lowercase();
+        west.filled(name).await;
+        stop_before(step, run).await;
+        assert!(run(&Silent).await.unwrap().staying.is_empty(), "{step:?}");
+        assert!(!east.tenant(name).await.unwrap().is_elsewhere, "{step:?}");
+    }
+    let drained = run(&Steps::before(Step::Count, async { drop(west.filled("late").await) })).await.unwrap();
+    assert!(matches!(&drained.staying[..], [(name, TransferError::Newcomer)] if name == "late"), "{drained:?}");
+}

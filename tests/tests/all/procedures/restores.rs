@@ -1,0 +1,160 @@
+//! Restores, imports, clones and verifications.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tenure_admin_api::v1 as api;
+use tenure_archive::{Archive, OperatorKeys};
+use tenure_etcd_client::{Etcd, EtcdAddress};
+use tenure_provisioner::import::{fetch_snapshot, path_of};
+use tenure_provisioner::selection::KeySelection;
+use tenure_provisioner::transfer::backup::{BackupReader, Until};
+use tenure_provisioner::transfer::clone::{self, clone_tenant};
+use tenure_provisioner::transfer::import::{self, EtcdSource};
+use tenure_provisioner::transfer::restore::{self, check_file, from_backup, from_file, whole_cell};
+use tenure_provisioner::transfer::verify::{self, Comparison, verify};
+use tenure_provisioner::transfer::{Progress, Silent, Step};
+
+use super::fleet::{Steps, TestCell, new_tenant, stop_before};
+
+/// Returns a cell whose tenant `etcd` stands in for an etcd, and its address.
+async fn with_etcd() -> (TestCell, EtcdAddress) {
+    let cell = TestCell::start("--tenant-listen etcd=http://127.0.0.1:0").await;
+    cell.filled("etcd").await;
+    let members = cell.member.cell().membership();
+    let endpoints = vec![members.members[0].tenant_urls[0].1.clone()];
+    (cell, EtcdAddress { endpoints, tls: Default::default(), user: None })
+}
+
+/// Returns a cell whose backup has all of the tenant `acme`, and that backup.
+async fn with_backup() -> (TestCell, BackupReader) {
+    let cell = TestCell::start("--backup file://{}/backup --backup-key-file {}/key --backup-interval 1s").await;
+    cell.filled("acme").await;
+    let (written_seconds, mut poll) =
+        (tenure_cell::now_ms() / 1_000, tokio::time::interval(Duration::from_millis(200)));
+    loop {
+        poll.tick().await;
+        if let Ok(backup) = BackupReader::of_cell(cell.admin("cell").await).await
+            && backup.until_seconds > written_seconds
+            && backup.past("acme", Until::Newest).profile().await.is_ok()
+        {
+            return (cell, backup);
+        }
+    }
+}
+
+async fn in_store(cell: &TestCell) -> BackupReader {
+    let keys = OperatorKeys::parse(&std::fs::read(cell.dir.path().join("key")).unwrap()).unwrap();
+    let archive = Archive::open(&format!("file://{}/backup", cell.dir.path().display()), keys).unwrap();
+    BackupReader::in_store(archive.named(&archive.cells().await.unwrap()[0])).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_restore_of_a_file_goes_on_after_any_step() {
+    let (cell, address) = &with_etcd().await;
+    let file = fetch_snapshot(&Etcd::connect(address).await.unwrap(), cell.dir.path(), &mut |_, _| {}).await.unwrap();
+    for step in restore::STEPS.into_iter().filter(|step| *step != Step::Settle) {
+        let name = &format!("{step:?}").to_lowercase();
+        let run = async |progress: &dyn Progress| {
+            let file = check_file(&path_of(&file), KeySelection::default(), false, name, progress).await?;
+            let end = file.end(None)?;
+            from_file(&mut cell.admin("cell").await, new_tenant(name), file, &end, false, progress).await
+        };
+        stop_before(step, run).await;
+        assert_eq!(cell.tenant(name).await, None, "{step:?}");
+        let (begun, tenant) = (cell.unfinished().await, run(&Silent).await.unwrap());
+        assert!(begun.iter().all(|id| *id == tenant.id), "{step:?}");
+        assert_eq!(cell.content(name).await, cell.content("etcd").await, "{step:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_import_goes_on_after_any_step() {
+    let (cell, address) = &with_etcd().await;
+    let run = async |name: &str, progress: &dyn Progress| {
+        let source =
+            EtcdSource::connect(address.clone(), KeySelection::default(), false, cell.dir.path().into()).await?;
+        import::import(&mut cell.admin("cell").await, new_tenant(name), source, Some(Duration::ZERO), true, progress)
+            .await
+    };
+    let names = import::STEPS.map(|step| (step, format!("{step:?}").to_lowercase()));
+    join_all(names.iter().map(|(step, name)| stop_before(*step, async |progress| run(name, progress).await))).await;
+    cell.filled("etcd").await;
+    join_all(names.iter().map(async |(step, name)| {
+        run(name, &Silent).await.unwrap();
+        assert_eq!(cell.content(name).await, cell.content("etcd").await, "{step:?}");
+    }))
+    .await;
+    assert_eq!(cell.unfinished().await.first(), None);
+}
+
+#[tokio::test]
+async fn a_restore_from_the_backup_is_continued_by_anybody() {
+    let (cell, backup) = &with_backup().await;
+    let (until, stored) = (Until::Seconds(backup.until_seconds), in_store(cell).await);
+    let run = async |name: &str, backup: &BackupReader, progress: &dyn Progress| {
+        from_backup(&mut cell.admin("cell").await, new_tenant(name), backup.past("acme", until), true, progress).await
+    };
+    for step in [Step::Begin, Step::Write, Step::Open] {
+        let (name, steps) = (&format!("{step:?}").to_lowercase(), Steps::default());
+        stop_before(step, async |progress| run(name, backup, progress).await).await;
+        run(name, &stored, &steps).await.unwrap();
+        assert_eq!(steps.taken(), restore::STEPS[1..]);
+        assert_eq!(cell.content(name).await, cell.content("acme").await, "{step:?}");
+    }
+    // What `tenurectl` and the operator of version 0.1.0 began.
+    let mut admin = cell.admin("cell").await;
+    let of = admin.client.get_backup(api::GetBackupRequest::default()).await.unwrap().into_inner().cell;
+    let seconds = backup.until_seconds;
+    for (name, source) in
+        [("ctl", format!("backup {of} acme Seconds({seconds})")), ("op", format!("backup acme {seconds}"))]
+    {
+        let begin = api::BeginRestoreRequest { name: name.to_string(), source: source.into(), ..Default::default() };
+        let id = admin.client.begin_restore(begin).await.unwrap().into_inner().id;
+        assert_eq!(run(name, backup, &Silent).await.unwrap().id, id);
+    }
+    assert_eq!(cell.unfinished().await.first(), None);
+}
+
+#[tokio::test]
+async fn a_whole_cell_comes_back_and_keeps_what_is_back_already() {
+    let ((old, _), new) = &tokio::join!(with_backup(), TestCell::start(""));
+    let (backup, admin) = (in_store(old).await, new.admin("new").await);
+    stop_before(Step::Open, async |progress| whole_cell(&admin, &backup, None, progress).await).await;
+    assert!(whole_cell(&admin, &backup, None, &Silent).await.unwrap().iter().all(|(_, restored)| restored.is_ok()));
+    assert_eq!(new.content("acme").await, old.content("acme").await);
+    new.member.client("acme").unwrap().put("since", "").await.unwrap();
+    whole_cell(&admin, &backup, None, &Silent).await.unwrap();
+    assert!(new.member.client("acme").unwrap().get("since").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_verification_succeeds_beside_the_copies_of_stopped_ones() {
+    let (cell, backup) = &with_backup().await;
+    let run = async |progress: &dyn Progress| {
+        verify(&mut cell.admin("cell").await, backup, vec!["acme".to_string()], backup.until_seconds, progress).await
+    };
+    let steps = Steps::default();
+    assert_eq!(run(&steps).await.unwrap()[0].comparison, Comparison::Equal);
+    assert_eq!((steps.taken(), cell.member.cell().tenant_names().len()), (verify::STEPS.to_vec(), 2));
+    for step in verify::STEPS {
+        stop_before(step, run).await;
+        assert_eq!(run(&Silent).await.unwrap()[0].comparison, Comparison::Equal, "{step:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_clone_goes_on_after_any_step() {
+    let cell = &TestCell::start("").await;
+    cell.filled("acme").await;
+    let from = cell.tenant("acme").await.unwrap();
+    for step in clone::STEPS {
+        let name = &format!("{step:?}").to_lowercase();
+        let run = async |progress: &dyn Progress| {
+            clone_tenant(&mut cell.admin("cell").await, &from, 0, new_tenant(name), progress).await
+        };
+        stop_before(step, run).await;
+        run(&Silent).await.unwrap();
+        assert_eq!(cell.content(name).await, cell.content("acme").await);
+    }
+}
