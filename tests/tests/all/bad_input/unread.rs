@@ -165,7 +165,7 @@ async fn txns_that_answer_far_more_than_they_say_are_bounded_in_bytes() {
     scene.close(3 * 256 * MIB + ENGINE_BYTES).await;
 }
 
-/// Puts of few bytes in the log that write a large value again, a thousand times. Some carry the
+/// Puts of few bytes in the log that write a large value again, hundreds of times. Some carry the
 /// value. That hands the work from raft's thread to the apply thread, which then lags, so that its
 /// batches are as large as they can be.
 #[tokio::test(flavor = "multi_thread")]
@@ -178,7 +178,7 @@ async fn puts_that_write_more_than_they_carry_are_bounded_in_bytes() {
     let again = pb::PutRequest { key: Bytes::from("k"), ignore_value: true, ..Default::default() };
     let [whole, again] = [whole, again].map(|put| framed(&put.encode_to_vec()));
     let mut calls = Vec::new();
-    for number in 0..1_000 {
+    for number in 0..small_or_full(400, 1_000) {
         let mut call = acme.call(PUT).await.unwrap();
         let request = if number % 200 == 0 { &whole } else { &again };
         call.requests.send_bytes(request.clone(), true).await.unwrap();
