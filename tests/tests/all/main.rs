@@ -11,6 +11,7 @@ mod crash;
 mod deploy;
 mod isolation;
 mod members;
+mod procedures;
 mod reference;
 mod released;
 mod rot;
