@@ -180,6 +180,13 @@ impl Words {
         }
     }
 
+    /// Adds a flag that is set, or a number that is not 0.
+    fn add_if_set<T: fmt::Display + Default + PartialEq>(&mut self, name: &str, value: T) {
+        if value != T::default() {
+            self.add(name, value);
+        }
+    }
+
     /// Adds a text that the caller chose, quoted.
     fn add_text(&mut self, name: &str, value: &str) {
         self.add(name, format_args!("{:?}", cut(value)));
@@ -206,255 +213,17 @@ impl Words {
 /// A request that can be described in the log without its secrets.
 pub(crate) trait AuditedRequest {
     /// Returns the name of the request's tenant. It is empty if the request is about no tenant.
-    fn tenant(&self) -> &str;
-    fn asked(&self, words: &mut Words);
+    fn tenant(&self) -> &str {
+        ""
+    }
+
+    fn asked(&self, _words: &mut Words) {}
 }
 
 /// A response with facts that the request does not have. It describes them in the log without its
 /// secrets.
 pub(crate) trait AuditedResponse {
     fn answered(&self, _words: &mut Words) {}
-}
-
-impl AuditedRequest for api::CreateTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add_limits(self.limits, &[]);
-        words.add_labels(&self.labels);
-    }
-}
-
-impl AuditedResponse for api::CreateTenantResponse {
-    fn answered(&self, words: &mut Words) {
-        words.add("created", self.created);
-        words.add("id", self.tenant.as_ref().map_or(0, |tenant| tenant.id));
-    }
-}
-
-impl AuditedRequest for api::GetTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedResponse for api::GetTenantResponse {}
-
-impl AuditedRequest for api::ListTenantsRequest {
-    fn tenant(&self) -> &str {
-        ""
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add_labels(&self.labels);
-        if self.deleting {
-            words.add("deleting", true);
-        }
-    }
-}
-
-impl AuditedResponse for api::ListTenantsResponse {}
-
-impl AuditedRequest for api::UpdateTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add_limits(self.limits, &self.reset_limits);
-        words.add_labels(&self.labels);
-        for name in &self.remove_labels {
-            words.add_text("remove_label", name);
-        }
-    }
-}
-
-impl AuditedResponse for api::UpdateTenantResponse {}
-
-impl AuditedRequest for api::SetTenantStateRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        match api::State::try_from(self.state) {
-            Ok(state) => words.add("state", state.as_str_name()),
-            Err(_) => words.add("state", self.state),
-        }
-    }
-}
-
-impl AuditedResponse for api::SetTenantStateResponse {}
-
-impl AuditedRequest for api::DeleteTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        if let Some(id) = self.id {
-            words.add("id", id);
-        }
-    }
-}
-
-impl AuditedResponse for api::DeleteTenantResponse {
-    fn answered(&self, words: &mut Words) {
-        words.add("deleted", self.deleted);
-    }
-}
-
-impl AuditedRequest for api::GetUsageRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedResponse for api::GetUsageResponse {}
-
-impl AuditedRequest for api::TopRequest {
-    fn tenant(&self) -> &str {
-        ""
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedResponse for api::TopResponse {}
-
-impl AuditedRequest for api::IssueCredentialsRequest {
-    fn tenant(&self) -> &str {
-        &self.tenant
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add_text("user", &self.user);
-        words.add("ttl_seconds", self.ttl_seconds);
-        words.add("admin", self.admin);
-    }
-}
-
-impl AuditedResponse for api::IssueCredentialsResponse {
-    fn answered(&self, words: &mut Words) {
-        words.add("serial", &self.serial);
-        words.add("not_after_ms", self.not_after_ms);
-    }
-}
-
-impl AuditedRequest for api::RevokeCredentialsRequest {
-    fn tenant(&self) -> &str {
-        &self.tenant
-    }
-
-    fn asked(&self, words: &mut Words) {
-        if !self.serial.is_empty() {
-            words.add_text("serial", &self.serial);
-        }
-        if self.all {
-            words.add("all", true);
-        }
-        if self.before_ms != 0 {
-            words.add("before_ms", self.before_ms);
-        }
-    }
-}
-
-impl AuditedResponse for api::RevokeCredentialsResponse {}
-
-impl AuditedRequest for api::SetTrustedCaRequest {
-    fn tenant(&self) -> &str {
-        &self.tenant
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add("trusted_ca", if self.ca_pem.trim().is_empty() { "removed" } else { "set" });
-    }
-}
-
-impl AuditedResponse for api::SetTrustedCaResponse {}
-
-impl AuditedRequest for api::GetAccessRequest {
-    fn tenant(&self) -> &str {
-        ""
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedRequest for api::UpdateAccessRequest {
-    fn tenant(&self) -> &str {
-        ""
-    }
-
-    fn asked(&self, words: &mut Words) {
-        if let Some(is_shared) = self.is_shared {
-            words.add("shared", is_shared);
-        }
-        for url in &self.client_urls {
-            words.add_text("client_url", url);
-        }
-        if self.reset_client_urls {
-            words.add("reset_client_urls", true);
-        }
-    }
-}
-
-impl AuditedResponse for api::GetAccessResponse {}
-
-impl AuditedRequest for api::ListCredentialsRequest {
-    fn tenant(&self) -> &str {
-        &self.tenant
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedResponse for api::ListCredentialsResponse {}
-
-impl AuditedRequest for api::CompactTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add("revision", self.revision);
-    }
-}
-
-impl AuditedRequest for api::DisarmTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedRequest for api::BeginRestoreRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add("source", hex(&self.source));
-        words.add_limits(self.limits, &[]);
-        words.add_labels(&self.labels);
-        if self.replace {
-            words.add("replace", true);
-        }
-    }
-}
-
-impl AuditedResponse for api::BeginRestoreResponse {
-    fn answered(&self, words: &mut Words) {
-        words.add("began", self.began);
-        words.add("id", self.id);
-    }
 }
 
 /// What one call of `WriteHistory` has written.
@@ -476,202 +245,175 @@ impl AuditedRequest for HistoryWritten {
     }
 }
 
-impl AuditedRequest for api::FinishRestoreRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
+/// Implements [`AuditedRequest`]. A row names a message, the field that has its tenant if there is
+/// one, and what else the log says of it.
+macro_rules! requests {
+    ($($message:ident $(($tenant:ident))? $(=> |$request:ident, $words:ident| $say:expr)?,)*) => {
+        $(impl AuditedRequest for api::$message {
+            $(fn tenant(&self) -> &str {
+                &self.$tenant
+            })?
 
-    fn asked(&self, words: &mut Words) {
-        words.add("id", self.id);
-        if self.keep_revisions {
-            words.add("keep_revisions", true);
+            $(fn asked(&self, $words: &mut Words) {
+                let $request = self;
+                $say
+            })?
+        })*
+    };
+}
+
+requests! {
+    CreateTenantRequest(name) => |request, words| {
+        words.add_limits(request.limits, &[]);
+        words.add_labels(&request.labels);
+    },
+    GetTenantRequest(name),
+    ListTenantsRequest => |request, words| {
+        words.add_labels(&request.labels);
+        words.add_if_set("deleting", request.deleting);
+    },
+    UpdateTenantRequest(name) => |request, words| {
+        words.add_limits(request.limits, &request.reset_limits);
+        words.add_labels(&request.labels);
+        for name in &request.remove_labels {
+            words.add_text("remove_label", name);
         }
-    }
-}
-
-impl AuditedResponse for api::FinishRestoreResponse {}
-
-impl AuditedRequest for api::CancelRestoreRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedResponse for api::CancelRestoreResponse {
-    fn answered(&self, words: &mut Words) {
-        words.add("cancelled", self.cancelled);
-    }
-}
-
-impl AuditedRequest for api::CloneTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add_text("from", &self.from);
-        if self.at_revision != 0 {
-            words.add("at_revision", self.at_revision);
+    },
+    SetTenantStateRequest(name) => |request, words| {
+        match api::State::try_from(request.state) {
+            Ok(state) => words.add("state", state.as_str_name()),
+            Err(_) => words.add("state", request.state),
         }
-        if self.replace {
-            words.add("replace", true);
+    },
+    DeleteTenantRequest(name) => |request, words| {
+        if let Some(id) = request.id {
+            words.add("id", id);
         }
-        words.add_limits(self.limits, &[]);
-        words.add_labels(&self.labels);
-    }
-}
-
-impl AuditedResponse for api::CloneTenantResponse {
-    fn answered(&self, words: &mut Words) {
-        words.add("created", self.created);
-        words.add("complete", self.tenant.is_some());
-    }
-}
-
-impl AuditedRequest for api::GetBackupRequest {
-    fn tenant(&self) -> &str {
-        &self.tenant
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedResponse for api::GetBackupResponse {}
-
-impl AuditedRequest for api::ReadBackupRequest {
-    fn tenant(&self) -> &str {
-        &self.tenant
-    }
-
-    fn asked(&self, words: &mut Words) {
-        if self.at_revision != 0 {
-            words.add("at_revision", self.at_revision);
+    },
+    GetUsageRequest(name),
+    TopRequest,
+    IssueCredentialsRequest(tenant) => |request, words| {
+        words.add_text("user", &request.user);
+        words.add("ttl_seconds", request.ttl_seconds);
+        words.add("admin", request.admin);
+    },
+    RevokeCredentialsRequest(tenant) => |request, words| {
+        if !request.serial.is_empty() {
+            words.add_text("serial", &request.serial);
         }
-        if self.at_seconds != 0 {
-            words.add("at_seconds", self.at_seconds);
+        words.add_if_set("all", request.all);
+        words.add_if_set("before_ms", request.before_ms);
+    },
+    SetTrustedCaRequest(tenant) => |request, words| {
+        words.add("trusted_ca", if request.ca_pem.trim().is_empty() { "removed" } else { "set" });
+    },
+    GetAccessRequest,
+    UpdateAccessRequest => |request, words| {
+        if let Some(is_shared) = request.is_shared {
+            words.add("shared", is_shared);
         }
-    }
-}
-
-impl AuditedRequest for api::HashTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add("revision", self.revision);
-    }
-}
-
-impl AuditedResponse for api::HashTenantResponse {}
-
-impl AuditedRequest for api::ReadHistoryRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedRequest for api::PauseTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add("number", self.number);
-        if self.resume {
-            words.add("resume", true);
+        for url in &request.client_urls {
+            words.add_text("client_url", url);
         }
-    }
+        words.add_if_set("reset_client_urls", request.reset_client_urls);
+    },
+    ListCredentialsRequest(tenant),
+    CompactTenantRequest(name) => |request, words| words.add("revision", request.revision),
+    DisarmTenantRequest(name),
+    BeginRestoreRequest(name) => |request, words| {
+        words.add("source", hex(&request.source));
+        words.add_limits(request.limits, &[]);
+        words.add_labels(&request.labels);
+        words.add_if_set("replace", request.replace);
+    },
+    FinishRestoreRequest(name) => |request, words| {
+        words.add("id", request.id);
+        words.add_if_set("keep_revisions", request.keep_revisions);
+    },
+    CancelRestoreRequest(name),
+    CloneTenantRequest(name) => |request, words| {
+        words.add_text("from", &request.from);
+        words.add_if_set("at_revision", request.at_revision);
+        words.add_if_set("replace", request.replace);
+        words.add_limits(request.limits, &[]);
+        words.add_labels(&request.labels);
+    },
+    GetBackupRequest(tenant),
+    ReadBackupRequest(tenant) => |request, words| {
+        words.add_if_set("at_revision", request.at_revision);
+        words.add_if_set("at_seconds", request.at_seconds);
+    },
+    HashTenantRequest(name) => |request, words| words.add("revision", request.revision),
+    ReadHistoryRequest(name),
+    PauseTenantRequest(name) => |request, words| {
+        words.add("number", request.number);
+        words.add_if_set("resume", request.resume);
+    },
+    LetTenantGoRequest(name) => |request, words| {
+        words.add("number", request.number);
+        words.add_text("to", &request.endpoints.join(","));
+    },
+    PrepareMoveRequest(name),
+    AwaitTenantRequest(name) => |request, words| words.add("id", request.id),
+    ServeTenantRequest(name),
+    ListRestoresRequest,
+    GetCellRequest,
+    GetCellStatusRequest,
+    UpdateCellRequest => |request, words| words.add_limits(request.default_limits, &request.reset_limits),
 }
 
-impl AuditedResponse for api::PauseTenantResponse {}
-
-impl AuditedRequest for api::LetTenantGoRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add("number", self.number);
-        words.add_text("to", &self.endpoints.join(","));
-    }
+/// Implements [`AuditedResponse`]. A row names a message, and what the log says of it.
+macro_rules! responses {
+    ($($message:ident $(=> |$response:ident, $words:ident| $say:expr)?,)*) => {
+        $(impl AuditedResponse for api::$message {
+            $(fn answered(&self, $words: &mut Words) {
+                let $response = self;
+                $say
+            })?
+        })*
+    };
 }
 
-impl AuditedResponse for api::LetTenantGoResponse {}
-
-impl AuditedRequest for api::PrepareMoveRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, _: &mut Words) {}
+responses! {
+    CreateTenantResponse => |response, words| {
+        words.add("created", response.created);
+        words.add("id", response.tenant.as_ref().map_or(0, |tenant| tenant.id));
+    },
+    GetTenantResponse,
+    ListTenantsResponse,
+    UpdateTenantResponse,
+    SetTenantStateResponse,
+    DeleteTenantResponse => |response, words| words.add("deleted", response.deleted),
+    GetUsageResponse,
+    TopResponse,
+    IssueCredentialsResponse => |response, words| {
+        words.add("serial", &response.serial);
+        words.add("not_after_ms", response.not_after_ms);
+    },
+    RevokeCredentialsResponse,
+    SetTrustedCaResponse,
+    GetAccessResponse,
+    ListCredentialsResponse,
+    BeginRestoreResponse => |response, words| {
+        words.add("began", response.began);
+        words.add("id", response.id);
+    },
+    FinishRestoreResponse,
+    CancelRestoreResponse => |response, words| words.add("cancelled", response.cancelled),
+    CloneTenantResponse => |response, words| {
+        words.add("created", response.created);
+        words.add("complete", response.tenant.is_some());
+    },
+    GetBackupResponse,
+    HashTenantResponse,
+    PauseTenantResponse,
+    LetTenantGoResponse,
+    PrepareMoveResponse,
+    AwaitTenantResponse,
+    ServeTenantResponse,
+    ListRestoresResponse,
+    GetCellResponse,
 }
-
-impl AuditedResponse for api::PrepareMoveResponse {}
-
-impl AuditedRequest for api::AwaitTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add("id", self.id);
-    }
-}
-
-impl AuditedResponse for api::AwaitTenantResponse {}
-
-impl AuditedRequest for api::ServeTenantRequest {
-    fn tenant(&self) -> &str {
-        &self.name
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedResponse for api::ServeTenantResponse {}
-
-impl AuditedRequest for api::ListRestoresRequest {
-    fn tenant(&self) -> &str {
-        ""
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedResponse for api::ListRestoresResponse {}
-
-impl AuditedRequest for api::GetCellRequest {
-    fn tenant(&self) -> &str {
-        ""
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedRequest for api::GetCellStatusRequest {
-    fn tenant(&self) -> &str {
-        ""
-    }
-
-    fn asked(&self, _: &mut Words) {}
-}
-
-impl AuditedRequest for api::UpdateCellRequest {
-    fn tenant(&self) -> &str {
-        ""
-    }
-
-    fn asked(&self, words: &mut Words) {
-        words.add_limits(self.default_limits, &self.reset_limits);
-    }
-}
-
-impl AuditedResponse for api::GetCellResponse {}
 
 #[cfg(test)]
 mod tests {
