@@ -110,6 +110,39 @@ fn names<T>(of: &BTreeMap<String, T>) -> Vec<String> {
     of.keys().cloned().collect()
 }
 
+/// Implements the calls that only propose a command. A row names a call, the fields of its request,
+/// its response and the command.
+macro_rules! changes {
+    ($($call:ident($asked:ident $fields:tt) -> $answer:ident = $command:expr,)*) => {
+        impl AuthService {
+            $(pub(crate) async fn $call(
+                &self,
+                call: Call,
+                request: pb::$asked,
+            ) -> Result<Response<pb::$answer>, Status> {
+                let tenant = self.context.tenant_of(&call)?;
+                let pb::$asked $fields = request;
+                let header = self.change(&tenant, $command).await?;
+                Ok(Response::new(pb::$answer { header }))
+            })*
+        }
+    };
+}
+
+changes! {
+    auth_enable(AuthEnableRequest {}) -> AuthEnableResponse = AuthCommand::Enable,
+    auth_disable(AuthDisableRequest {}) -> AuthDisableResponse = AuthCommand::Disable,
+    user_delete(AuthUserDeleteRequest { name }) -> AuthUserDeleteResponse = AuthCommand::DeleteUser { name },
+    user_grant_role(AuthUserGrantRoleRequest { user, role }) -> AuthUserGrantRoleResponse =
+        AuthCommand::GrantRole { user, role },
+    user_revoke_role(AuthUserRevokeRoleRequest { name: user, role }) -> AuthUserRevokeRoleResponse =
+        AuthCommand::RevokeRole { user, role },
+    role_add(AuthRoleAddRequest { name }) -> AuthRoleAddResponse = AuthCommand::AddRole { name },
+    role_delete(AuthRoleDeleteRequest { role: name }) -> AuthRoleDeleteResponse = AuthCommand::DeleteRole { name },
+    role_revoke_permission(AuthRoleRevokePermissionRequest { role, key, range_end }) ->
+        AuthRoleRevokePermissionResponse = AuthCommand::RevokePermission { role, key, range_end },
+}
+
 impl AuthService {
     /// Every caller may ask, but an invalid token is refused.
     pub(crate) async fn auth_status(
@@ -179,26 +212,6 @@ impl AuthService {
         Err(refused(AuthRefusal::OldRevision))
     }
 
-    pub(crate) async fn auth_enable(
-        &self,
-        call: Call,
-        _: pb::AuthEnableRequest,
-    ) -> Result<Response<pb::AuthEnableResponse>, Status> {
-        let tenant = self.context.tenant_of(&call)?;
-        let header = self.change(&tenant, AuthCommand::Enable).await?;
-        Ok(Response::new(pb::AuthEnableResponse { header }))
-    }
-
-    pub(crate) async fn auth_disable(
-        &self,
-        call: Call,
-        _: pb::AuthDisableRequest,
-    ) -> Result<Response<pb::AuthDisableResponse>, Status> {
-        let tenant = self.context.tenant_of(&call)?;
-        let header = self.change(&tenant, AuthCommand::Disable).await?;
-        Ok(Response::new(pb::AuthDisableResponse { header }))
-    }
-
     /// A hash that comes with the request is ignored, as in etcd.
     pub(crate) async fn user_add(
         &self,
@@ -240,17 +253,6 @@ impl AuthService {
         Ok(Response::new(pb::AuthUserListResponse { header, users: names(&auth.users) }))
     }
 
-    pub(crate) async fn user_delete(
-        &self,
-        call: Call,
-        request: pb::AuthUserDeleteRequest,
-    ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
-        let tenant = self.context.tenant_of(&call)?;
-        let name = request.name;
-        let header = self.change(&tenant, AuthCommand::DeleteUser { name }).await?;
-        Ok(Response::new(pb::AuthUserDeleteResponse { header }))
-    }
-
     /// With neither a password nor a hash in the request, nobody can log in as this user any more.
     pub(crate) async fn user_change_password(
         &self,
@@ -271,39 +273,6 @@ impl AuthService {
         }
         let header = self.change(&tenant, AuthCommand::SetPassword { name, password }).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
-    }
-
-    pub(crate) async fn user_grant_role(
-        &self,
-        call: Call,
-        request: pb::AuthUserGrantRoleRequest,
-    ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
-        let tenant = self.context.tenant_of(&call)?;
-        let pb::AuthUserGrantRoleRequest { user, role } = request;
-        let header = self.change(&tenant, AuthCommand::GrantRole { user, role }).await?;
-        Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
-    }
-
-    pub(crate) async fn user_revoke_role(
-        &self,
-        call: Call,
-        request: pb::AuthUserRevokeRoleRequest,
-    ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
-        let tenant = self.context.tenant_of(&call)?;
-        let pb::AuthUserRevokeRoleRequest { name: user, role } = request;
-        let header = self.change(&tenant, AuthCommand::RevokeRole { user, role }).await?;
-        Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
-    }
-
-    pub(crate) async fn role_add(
-        &self,
-        call: Call,
-        request: pb::AuthRoleAddRequest,
-    ) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
-        let tenant = self.context.tenant_of(&call)?;
-        let name = request.name;
-        let header = self.change(&tenant, AuthCommand::AddRole { name }).await?;
-        Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
     /// Every user may ask for its own roles. `root` may do everything, whatever was granted to it.
@@ -337,17 +306,6 @@ impl AuthService {
         Ok(Response::new(pb::AuthRoleListResponse { header, roles: names(&auth.roles) }))
     }
 
-    pub(crate) async fn role_delete(
-        &self,
-        call: Call,
-        request: pb::AuthRoleDeleteRequest,
-    ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
-        let tenant = self.context.tenant_of(&call)?;
-        let name = request.role;
-        let header = self.change(&tenant, AuthCommand::DeleteRole { name }).await?;
-        Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
-    }
-
     pub(crate) async fn role_grant_permission(
         &self,
         call: Call,
@@ -361,16 +319,5 @@ impl AuthService {
         let command = AuthCommand::GrantPermission { role, key, range_end, kind: PermissionKind(perm_type) };
         let header = self.change(&tenant, command).await?;
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
-    }
-
-    pub(crate) async fn role_revoke_permission(
-        &self,
-        call: Call,
-        request: pb::AuthRoleRevokePermissionRequest,
-    ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
-        let tenant = self.context.tenant_of(&call)?;
-        let pb::AuthRoleRevokePermissionRequest { role, key, range_end } = request;
-        let header = self.change(&tenant, AuthCommand::RevokePermission { role, key, range_end }).await?;
-        Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 }
