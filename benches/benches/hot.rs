@@ -20,7 +20,7 @@ use tenure_raft_server::{
 use tenure_storage::fuzz::{escape, unescape};
 use tenure_storage::key_value::KeyValue;
 use tenure_storage::{
-    Command, Compare, CompareResult, CompareTarget, Envelope, Event, EventKind, Fault, KeyRange, LeaseId, NoObserver,
+    Command, Compare, CompareResult, CompareTarget, Envelope, Event, EventKind, Fault, KeyRange, NoObserver,
     PutRequest, RangeRequest, RocksEngine, RocksOptions, StateMachine, TenantCommand, TenantId, TxnOp, TxnRequest,
 };
 
@@ -40,15 +40,8 @@ fn key(number: usize) -> Bytes {
 }
 
 fn put(number: usize) -> PutRequest {
-    let value = vec![u8::try_from(number % 251).unwrap_or(0); VALUE_BYTES].into();
-    PutRequest {
-        key: key(number),
-        value,
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    let value = vec![u8::try_from(number % 251).unwrap_or(0); VALUE_BYTES];
+    PutRequest::new(key(number), value)
 }
 
 fn envelope(command: Command) -> Bytes {

@@ -7,14 +7,7 @@ use crate::error::CellError;
 use crate::*;
 
 fn put(key: &'static str, lease: LeaseId) -> Command {
-    Command::Put(PutRequest {
-        key: key.into(),
-        value: Bytes::from_static(b"v"),
-        lease,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    Command::Put(PutRequest::new(key, "v").with_lease(lease))
 }
 
 async fn write(tenant: &Tenant, command: Command) -> i64 {

@@ -136,15 +136,13 @@ fn revision_of(from: TenantId, source: &[u8]) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use tenure_storage::{Command, LeaseId, PutRequest};
 
     use super::*;
     use crate::testing::TestCell;
 
     async fn put(tenant: &Tenant, key: usize, lease: LeaseId) -> i64 {
-        let (key, value) = (format!("{key:04}").into(), Bytes::from(vec![7; 500]));
-        let put = PutRequest { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
+        let put = PutRequest::new(format!("{key:04}"), [7; 500]).with_lease(lease);
         let outcome = tenant.propose(Command::Put(put)).await.unwrap();
         outcome.result.unwrap();
         outcome.revision

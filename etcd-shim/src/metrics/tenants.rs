@@ -284,7 +284,7 @@ fn latency(out: &mut String, shown: &[(String, Shown)]) {
 
 #[cfg(test)]
 mod tests {
-    use tenure_storage::{Command, KeyRange, LeaseId, Limit, PutRequest, WatchSpec};
+    use tenure_storage::{Command, KeyRange, Limit, PutRequest, WatchSpec};
     use tonic::Code;
 
     use super::*;
@@ -311,14 +311,7 @@ mod tests {
 
     async fn busy(cell: &Cell, rpc_metrics: &RpcMetrics, name: &str, times: usize) {
         let tenant = cell.tenant(name).unwrap();
-        let put = PutRequest {
-            key: "k".into(),
-            value: "v".into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
+        let put = PutRequest::new("k", "v");
         for _ in 0..times {
             tenant.propose(Command::Put(put.clone())).await.unwrap().result.unwrap();
             let mut call = rpc_metrics.begin(tenant.id(), "/etcdserverpb.KV/Put").unwrap();

@@ -228,16 +228,7 @@ mod tests {
             state.apply(vec![(index, vec![Envelope::new(TenantId(1), 1, command).encode()])]).unwrap();
         };
         run(&mut state, Command::Tenant(TenantCommand::create("acme")));
-        let put = |key: &'static str, value: &'static str| {
-            Command::Put(PutRequest {
-                key: Bytes::from_static(key.as_bytes()),
-                value: Bytes::from_static(value.as_bytes()),
-                lease: LeaseId::NONE,
-                prev_kv: false,
-                ignore_value: false,
-                ignore_lease: false,
-            })
-        };
+        let put = |key: &'static str, value: &'static str| Command::Put(PutRequest::new(key, value));
         let delete = |key: &'static str| {
             let range = KeyRange::Single(Bytes::from_static(key.as_bytes()));
             Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false })

@@ -279,19 +279,12 @@ mod tests {
     use crate::engine::{Engine, MemoryEngine};
     use crate::key::meta::TenantRow;
     use crate::rules::Rules;
-    use crate::types::{DeleteRangeRequest, KeyRange, LeaseId, PutRequest};
+    use crate::types::{DeleteRangeRequest, KeyRange, PutRequest};
 
     const TENANT: TenantId = TenantId(1);
 
     fn put(key: String) -> TxnOp {
-        TxnOp::Put(PutRequest {
-            key: key.into(),
-            value: Bytes::from_static(b"v"),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        })
+        TxnOp::Put(PutRequest::new(key, "v"))
     }
 
     fn everything() -> KeyRange {

@@ -374,16 +374,7 @@ mod tests {
     #[test]
     fn the_count_is_remembered_where_clients_go_on() {
         let mut state = StateMachine::open(Arc::new(MemoryEngine::default()), Arc::new(NoObserver)).unwrap();
-        let put = |key: String| {
-            Command::Put(PutRequest {
-                key: key.into(),
-                value: Bytes::new(),
-                lease: LeaseId::NONE,
-                prev_kv: false,
-                ignore_value: false,
-                ignore_lease: false,
-            })
-        };
+        let put = |key: String| Command::Put(PutRequest::new(key, ""));
         let tenant = TenantId(1);
         let create = Command::Tenant(TenantCommand::create("acme"));
         let commands = [create].into_iter().chain((0..5).map(|number| put(format!("key{number}"))));

@@ -271,7 +271,7 @@ mod tests {
     use crate::apply::{NoObserver, StateMachine};
     use crate::command::{Command, Envelope, TenantCommand};
     use crate::engine::MemoryEngine;
-    use crate::types::{DeleteRangeRequest, KeyRange, LeaseId, PutRequest};
+    use crate::types::{DeleteRangeRequest, KeyRange, PutRequest};
 
     const VALUE_BYTES: usize = 1_000;
 
@@ -300,16 +300,7 @@ mod tests {
     /// each in a revision of its own, and then deleted in one revision.
     fn watched(prev_kv: bool) -> WatchStream<MemoryEngine> {
         let mut state = StateMachine::open(Arc::new(MemoryEngine::default()), Arc::new(NoObserver)).unwrap();
-        let put = |number: usize| {
-            Command::Put(PutRequest {
-                key: format!("key{number}").into(),
-                value: vec![b'v'; VALUE_BYTES].into(),
-                lease: LeaseId::NONE,
-                prev_kv: false,
-                ignore_value: false,
-                ignore_lease: false,
-            })
-        };
+        let put = |number: usize| Command::Put(PutRequest::new(format!("key{number}"), vec![b'v'; VALUE_BYTES]));
         let everything = KeyRange::From(Bytes::from_static(&[0]));
         let delete = Command::DeleteRange(DeleteRangeRequest { range: everything.clone(), prev_kv: false });
         let create = Command::Tenant(TenantCommand::create("acme"));

@@ -2,7 +2,7 @@
 //! "Watch").
 
 use tenure_storage::limits::{WATCH_CLOSE_STEP, WATCH_QUEUE_RESPONSES_MAX};
-use tenure_storage::{Command, DeleteRangeRequest, LeaseId, PutRequest};
+use tenure_storage::{Command, DeleteRangeRequest, PutRequest};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -85,16 +85,8 @@ fn of(prefix: &'static str) -> WatchCreateRequest {
     WatchCreateRequest { key: prefix.into(), range_end, ..Default::default() }
 }
 
-async fn put(tenant: &Tenant, key: &str, value: impl Into<Bytes>) -> i64 {
-    let request = PutRequest {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        value: value.into(),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    };
-    let outcome = tenant.propose(Command::Put(request)).await.unwrap();
+async fn put(tenant: &Tenant, key: &str, value: impl AsRef<[u8]>) -> i64 {
+    let outcome = tenant.propose(Command::Put(PutRequest::new(key, value))).await.unwrap();
     outcome.result.unwrap();
     outcome.revision
 }
