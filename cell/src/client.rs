@@ -308,16 +308,8 @@ impl Client {
         let signal = Arc::new(Notify::new());
         let wake = Arc::clone(&signal);
         let stream = Arc::new(self.tenant.reader().watch_stream(Arc::new(move || wake.notify_one())));
-        stream.create(WatchSpec {
-            range: options.range,
-            start_revision: options.start_revision,
-            prev_kv: options.prev_kv,
-            no_put: options.no_put,
-            no_delete: options.no_delete,
-            progress_notify: false,
-            fragment: false,
-            watch_id: 0,
-        });
+        let WatchOptions { range, start_revision, prev_kv, no_put, no_delete } = options;
+        stream.create(WatchSpec { prev_kv, no_put, no_delete, ..WatchSpec::new(range, start_revision) });
         match stream.pop() {
             Some(WatchMessage::Refused { reason, .. }) => Err(WatchError::Refused(reason)),
             // The reply to a create comes at once, before all other messages.

@@ -342,16 +342,7 @@ mod tests {
         }
         let x = test.tenant("x");
         let watch = x.reader().watch_stream(std::sync::Arc::new(|| {}));
-        watch.create(WatchSpec {
-            range: KeyRange::Single("k".into()),
-            start_revision: 0,
-            prev_kv: false,
-            no_put: false,
-            no_delete: false,
-            progress_notify: false,
-            fragment: false,
-            watch_id: 0,
-        });
+        watch.create(WatchSpec::new(KeyRange::key("k"), 0));
         let used = [x.id(), test.tenant("a").id()].map(|id| rpc_metrics.used(id));
         let _connections = used.each_ref().map(|used| used.connect(&x.profile(), 1).unwrap());
 

@@ -26,6 +26,22 @@ pub struct WatchSpec {
     pub watch_id: i64,
 }
 
+impl WatchSpec {
+    /// Watches all changes in `range` from this revision on, without any option.
+    pub fn new(range: KeyRange, start_revision: i64) -> Self {
+        WatchSpec {
+            range,
+            start_revision,
+            prev_kv: false,
+            no_put: false,
+            no_delete: false,
+            progress_notify: false,
+            fragment: false,
+            watch_id: 0,
+        }
+    }
+}
+
 /// Reason why a watcher was not created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CreateRefusal {

@@ -309,16 +309,7 @@ mod tests {
         let commands = commands.map(|command| Envelope::new(tenant, 1, command).encode()).collect();
         state.apply(vec![(1, commands)]).unwrap();
         let stream = state.store().reader(tenant).unwrap().watch_stream(Arc::new(|| {}));
-        stream.create(WatchSpec {
-            range: everything,
-            start_revision: 2,
-            prev_kv,
-            no_put: false,
-            no_delete: false,
-            progress_notify: false,
-            fragment: false,
-            watch_id: 0,
-        });
+        stream.create(WatchSpec { prev_kv, ..WatchSpec::new(everything, 2) });
         assert!(matches!(stream.pop(), Some(WatchMessage::Created { .. })));
         stream
     }

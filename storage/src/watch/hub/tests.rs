@@ -17,16 +17,7 @@ fn changes(revision: i64) -> Changes {
 }
 
 fn spec(start_revision: i64) -> WatchSpec {
-    WatchSpec {
-        range: KeyRange::Single(Bytes::from_static(b"k")),
-        start_revision,
-        prev_kv: false,
-        no_put: false,
-        no_delete: false,
-        progress_notify: false,
-        fragment: false,
-        watch_id: 0,
-    }
+    WatchSpec::new(KeyRange::key("k"), start_revision)
 }
 
 /// A stream, and what its client has received.
