@@ -91,20 +91,7 @@ async fn keep_alive(tenant: &Tenant, request: LeaseKeepAliveRequest) -> Result<L
 /// Only the leader knows how long a lease lasts. Without a leader, etcd reports that instead of a
 /// timeout.
 fn leader_is_missing(error: CellError) -> CellError {
-    match error {
-        CellError::TimeoutRead => CellError::NoLeader,
-        CellError::Refused(_)
-        | CellError::NoLeader
-        | CellError::LeaderChanged
-        | CellError::TimeoutWrite
-        | CellError::TimeoutApply
-        | CellError::TooManyRequests
-        | CellError::TooLarge
-        | CellError::Membership(_)
-        | CellError::Moved
-        | CellError::Stopped
-        | CellError::Fault(_) => error,
-    }
+    if matches!(error, CellError::TimeoutRead) { CellError::NoLeader } else { error }
 }
 
 impl LeaseService {

@@ -67,20 +67,8 @@ async fn alarms(tenant: &Tenant, request: AlarmRequest) -> Result<AlarmResponse,
 /// Returns the active alarms of a kind, of all members; for [`AlarmKind::NONE`], all alarms.
 async fn alarms_of(tenant: &Tenant, kind: AlarmKind) -> Result<AlarmResponse, Status> {
     // In etcd this call goes through the log, so its errors are those of a write.
-    tenant.read_barrier().await.map_err(|error| match error {
-        CellError::TimeoutRead => CellError::TimeoutWrite,
-        CellError::Refused(_)
-        | CellError::NoLeader
-        | CellError::LeaderChanged
-        | CellError::TimeoutWrite
-        | CellError::TimeoutApply
-        | CellError::TooManyRequests
-        | CellError::TooLarge
-        | CellError::Membership(_)
-        | CellError::Moved
-        | CellError::Stopped
-        | CellError::Fault(_) => error,
-    })?;
+    let of_write = |error| if matches!(error, CellError::TimeoutRead) { CellError::TimeoutWrite } else { error };
+    tenant.read_barrier().await.map_err(of_write)?;
     let state = tenant.reader().state();
     let wanted = |alarm: &&Alarm| kind == AlarmKind::NONE || alarm.kind == kind;
     Ok(AlarmResponse {
