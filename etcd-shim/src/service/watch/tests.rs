@@ -55,6 +55,12 @@ impl Client {
         self.send(RequestUnion::CreateRequest(request));
     }
 
+    /// Creates a watcher, and takes the response that confirms it.
+    async fn watch(&mut self, request: WatchCreateRequest) {
+        self.create(request);
+        assert!(self.next().await.created);
+    }
+
     fn cancel(&self, watch_id: i64) {
         self.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
     }
@@ -138,8 +144,7 @@ async fn a_stream_of_many_watchers_ends_in_steps() {
     let mut client = Client::connect(&tenant);
     let watchers = 3 * WATCH_CLOSE_STEP;
     for _ in 0..watchers {
-        client.create(of("a/"));
-        client.next().await;
+        client.watch(of("a/")).await;
     }
     drop(client);
     let mut left = Vec::new();
@@ -154,8 +159,7 @@ async fn a_stream_of_many_watchers_ends_in_steps() {
 async fn tenants_do_not_see_each_other() {
     let cell = TestCell::open().await;
     let mut client = Client::connect(&cell.tenant("other"));
-    client.create(of("a/"));
-    client.next().await;
+    client.watch(of("a/")).await;
     put(&cell.tenant("default"), "a/1", "x").await;
     client.assert_quiet().await;
 }
@@ -164,8 +168,7 @@ async fn tenants_do_not_see_each_other() {
 async fn refusals_have_etcds_texts() {
     let cell = TestCell::open().await;
     let mut client = Client::connect(&cell.tenant("default"));
-    client.create(WatchCreateRequest { watch_id: 3, ..of("a/") });
-    client.next().await;
+    client.watch(WatchCreateRequest { watch_id: 3, ..of("a/") }).await;
     let cases = [
         (WatchCreateRequest { watch_id: 3, ..of("b/") }, "mvcc: duplicate watch ID provided on the WatchStream"),
         (WatchCreateRequest { range_end: "a".into(), ..of("b/") }, "mvcc: watcher range is empty"),
@@ -189,13 +192,11 @@ async fn an_empty_key_is_the_smallest_one() {
     let cell = TestCell::open().await;
     let tenant = cell.tenant("default");
     let mut client = Client::connect(&tenant);
-    client.create(WatchCreateRequest::default());
-    client.next().await;
+    client.watch(WatchCreateRequest::default()).await;
     put(&tenant, "a", "not watched").await;
     let at = put(&tenant, "\0", "x").await;
     assert_eq!(revision(&client.next().await), at);
-    client.create(WatchCreateRequest { range_end: "\0".into(), ..Default::default() });
-    client.next().await;
+    client.watch(WatchCreateRequest { range_end: "\0".into(), ..Default::default() }).await;
     let at = put(&tenant, "a", "x").await;
     let event = client.next().await;
     assert_eq!((event.watch_id, revision(&event)), (1, at));
@@ -210,16 +211,14 @@ async fn history_that_is_gone_cancels_without_a_revision() {
     }
     tenant.propose(Command::Compact { revision: 4 }).await.unwrap().result.unwrap();
     let mut client = Client::connect(&tenant);
-    client.create(WatchCreateRequest { start_revision: 3, ..of("a/") });
-    assert!(client.next().await.created);
+    client.watch(WatchCreateRequest { start_revision: 3, ..of("a/") }).await;
     let compacted = client.next().await;
     assert_eq!((compacted.canceled, compacted.compact_revision, revision(&compacted)), (true, 4, 0));
     assert_eq!((compacted.watch_id, compacted.cancel_reason.as_str()), (0, ""));
     client.cancel(0);
     assert!(client.next().await.canceled, "an ordinary one follows");
 
-    client.create(WatchCreateRequest { start_revision: 4, ..of("a/") });
-    assert!(client.next().await.created);
+    client.watch(WatchCreateRequest { start_revision: 4, ..of("a/") }).await;
     let history = client.next().await;
     assert_eq!((history.event_count(), revision(&history)), (2, 5));
 }
@@ -229,8 +228,7 @@ async fn a_client_that_half_closes_goes_on_receiving() {
     let cell = TestCell::open().await;
     let tenant = cell.tenant("default");
     let mut client = Client::connect(&tenant);
-    client.create(of("a/"));
-    client.next().await;
+    client.watch(of("a/")).await;
     client.requests = None;
     let at = put(&tenant, "a/1", "x").await;
     assert_eq!(revision(&client.next().await), at);
@@ -243,8 +241,7 @@ async fn a_client_that_does_not_read_catches_up() {
     let cell = TestCell::open().await;
     let tenant = cell.tenant("default");
     let mut client = Client::connect(&tenant);
-    client.create(WatchCreateRequest { prev_kv: true, ..of("a/") });
-    client.next().await;
+    client.watch(WatchCreateRequest { prev_kv: true, ..of("a/") }).await;
     let total = 5 * WATCH_QUEUE_RESPONSES_MAX;
     for _ in 0..total {
         put(&tenant, "a/1", "x").await;
@@ -280,8 +277,7 @@ async fn the_past_is_not_read_before_there_is_room_for_it() {
     let in_flight = room_for(2);
     let answers = in_flight.hold(tenant.id(), 2 << 20).unwrap();
     let mut client = Client::within(&tenant, &in_flight);
-    client.create(WatchCreateRequest { start_revision: 2, ..of("a/") });
-    assert!(client.next().await.created);
+    client.watch(WatchCreateRequest { start_revision: 2, ..of("a/") }).await;
     while in_flight.waiting(tenant.id()) == 0 {
         assert!(futures::poll!(std::pin::pin!(client.next())).is_pending());
         tokio::task::yield_now().await;
@@ -312,8 +308,7 @@ async fn replays_of_streams_that_nobody_polls_hold_up_no_other() {
     let mut stuck = Vec::new();
     for _ in 0..40 {
         let mut client = Client::connect(&tenant);
-        client.create(WatchCreateRequest { start_revision: 2, ..of("a/") });
-        assert!(client.next().await.created);
+        client.watch(WatchCreateRequest { start_revision: 2, ..of("a/") }).await;
         assert!(futures::poll!(std::pin::pin!(client.next())).is_pending(), "its replay has begun");
         stuck.push(client);
     }
@@ -341,15 +336,12 @@ async fn a_revision_that_never_has_room_is_as_one_that_was_compacted() {
     let at = tenant.propose(delete).await.unwrap().revision;
     let in_flight = room_for(1);
     let mut client = Client::within(&tenant, &in_flight);
-    client.create(WatchCreateRequest { start_revision: at, prev_kv: true, ..of("a/") });
-    assert!(client.next().await.created);
+    client.watch(WatchCreateRequest { start_revision: at, prev_kv: true, ..of("a/") }).await;
     let gone = client.next().await;
     assert_eq!((gone.canceled, gone.watch_id, gone.compact_revision), (true, 0, at + 1));
-    client.create(WatchCreateRequest { start_revision: at, ..of("a/") });
-    assert!(client.next().await.created);
+    client.watch(WatchCreateRequest { start_revision: at, ..of("a/") }).await;
     assert_eq!(client.next().await.event_count(), 8, "without previous values the events fit");
-    client.create(WatchCreateRequest { start_revision: at + 1, prev_kv: true, ..of("a/") });
-    assert!(client.next().await.created);
+    client.watch(WatchCreateRequest { start_revision: at + 1, prev_kv: true, ..of("a/") }).await;
     put(&tenant, "a/1", "x").await;
     let mut told = [client.next().await.watch_id, client.next().await.watch_id];
     told.sort_unstable();
@@ -364,8 +356,7 @@ async fn small_responses_are_counted_until_they_have_left() {
     let in_flight = room_for(8);
     let _many: Vec<_> = (0..=FEW_REQUESTS).map(|_| in_flight.open_requests().open(tenant.id())).collect();
     let mut client = Client::within(&tenant, &in_flight);
-    client.create(of("a/"));
-    assert!(client.next().await.created);
+    client.watch(of("a/")).await;
     let event_bytes = 10 << 10;
     for _ in 0..5 {
         put(&tenant, "a/1", vec![b'x'; event_bytes]).await;
@@ -391,8 +382,7 @@ async fn a_large_response_goes_in_pieces_to_those_who_can_put_them_together() {
     }
     let limit = 2_500;
     let mut client = Client::with_options(&tenant, PROGRESS_PERIOD_DEFAULT, limit);
-    client.create(WatchCreateRequest { start_revision: 2, fragment: true, ..of("a/") });
-    assert!(client.next().await.created);
+    client.watch(WatchCreateRequest { start_revision: 2, fragment: true, ..of("a/") }).await;
     let mut events = 0;
     loop {
         let piece = client.next().await;
@@ -403,8 +393,7 @@ async fn a_large_response_goes_in_pieces_to_those_who_can_put_them_together() {
         }
     }
     assert_eq!(events, 10);
-    client.create(WatchCreateRequest { start_revision: 2, ..of("a/") });
-    assert!(client.next().await.created);
+    client.watch(WatchCreateRequest { start_revision: 2, ..of("a/") }).await;
     let whole = client.next().await;
     assert_eq!((whole.event_count(), whole.fragment), (10, false));
 }
