@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_cell::archive::Archiving;
 use tenure_cell::{Cell, now_ms};
 
-use crate::metrics::text::{family, metric};
+use crate::metrics::text::{family, metric_table};
 
 /// Appends the metrics. Those of the backup are there if the cell keeps one, and those of its state
 /// only at the member that writes it.
@@ -24,40 +24,21 @@ pub(super) fn render(out: &mut String, cell: &Cell, archiving: Option<&Arc<Archi
 fn of_backup(out: &mut String, archiving: &Archiving) {
     let progress = archiving.progress();
     if progress.is_writing {
-        metric(
+        metric_table! {
             out,
-            "tenure_backup_behind_seconds",
-            "gauge",
-            "Seconds for which the oldest write has waited that is not in the backup",
-            archiving.behind_seconds(now_ms() / 1_000),
-        );
-        metric(
-            out,
-            "tenure_backup_uncopied_tenants",
-            "gauge",
-            "Tenants that cannot be restored from the backup, because their first copy is not complete",
-            progress.uncopied_tenants,
-        );
+            gauge "tenure_backup_behind_seconds" = archiving.behind_seconds(now_ms() / 1_000),
+                "Seconds for which the oldest write has waited that is not in the backup";
+            gauge "tenure_backup_uncopied_tenants" = progress.uncopied_tenants,
+                "Tenants that cannot be restored from the backup, because their first copy is not complete";
+        }
     }
-    metric(
+    metric_table! {
         out,
-        "tenure_backup_failures_total",
-        "counter",
-        "Attempts of this member to write the backup that failed",
-        progress.failures,
-    );
-    metric(
-        out,
-        "tenure_backup_objects_total",
-        "counter",
-        "Objects that this member has written to the backup",
-        progress.objects,
-    );
-    metric(
-        out,
-        "tenure_backup_written_bytes_total",
-        "counter",
-        "Bytes that this member has written to the backup",
-        progress.bytes,
-    );
+        counter "tenure_backup_failures_total" = progress.failures,
+            "Attempts of this member to write the backup that failed";
+        counter "tenure_backup_objects_total" = progress.objects,
+            "Objects that this member has written to the backup";
+        counter "tenure_backup_written_bytes_total" = progress.bytes,
+            "Bytes that this member has written to the backup";
+    }
 }

@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 
 use tenure_raft_server::transport::peers::{PeerStats, SnapshotStats};
 
-use self::text::{buckets, family, histogram, metric};
+use self::text::{buckets, family, histogram, metric, metric_table};
 use crate::metrics::rpc::RpcMetrics;
 use crate::service::ETCD_VERSION;
 use crate::tls::reload::CertificateFiles;
@@ -105,44 +105,25 @@ fn of_everybody(out: &mut String, cell: &Cell) {
 fn of_tenant(out: &mut String, tenant: &Tenant) {
     let state = tenant.reader().state();
     let (streams, watchers) = tenant.reader().watch_counts();
-    metric(
+    metric_table! {
         out,
-        "etcd_server_quota_backend_bytes",
-        "gauge",
-        "Bytes that the tenant may store, below 0 if there is no limit",
-        tenant.quota_bytes(),
-    );
-    metric(
-        out,
-        "etcd_mvcc_db_total_size_in_bytes",
-        "gauge",
-        "Bytes that the tenant stores, in all versions that are kept",
-        state.db_size_bytes(),
-    );
-    metric(
-        out,
-        "etcd_mvcc_db_total_size_in_use_in_bytes",
-        "gauge",
-        "Equal to the total size, because compacted versions stop counting at once",
-        state.db_size_bytes(),
-    );
-    metric(out, "etcd_debugging_mvcc_current_revision", "gauge", "Newest revision of the tenant", state.revision);
-    metric(
-        out,
-        "etcd_debugging_mvcc_compact_revision",
-        "gauge",
-        "Revision that the tenant was compacted at, -1 if it never was",
-        state.compact_revision,
-    );
-    metric(out, "etcd_debugging_mvcc_keys_total", "gauge", "Keys that the tenant has now", state.usage.live_keys);
-    metric(
-        out,
-        "etcd_debugging_mvcc_watch_stream_total",
-        "gauge",
-        "Watch streams that the tenant has open at this member",
-        streams,
-    );
-    metric(out, "etcd_debugging_mvcc_watcher_total", "gauge", "Watchers that the tenant has at this member", watchers);
+        gauge "etcd_server_quota_backend_bytes" = tenant.quota_bytes(),
+            "Bytes that the tenant may store, below 0 if there is no limit";
+        gauge "etcd_mvcc_db_total_size_in_bytes" = state.db_size_bytes(),
+            "Bytes that the tenant stores, in all versions that are kept";
+        gauge "etcd_mvcc_db_total_size_in_use_in_bytes" = state.db_size_bytes(),
+            "Equal to the total size, because compacted versions stop counting at once";
+        gauge "etcd_debugging_mvcc_current_revision" = state.revision,
+            "Newest revision of the tenant";
+        gauge "etcd_debugging_mvcc_compact_revision" = state.compact_revision,
+            "Revision that the tenant was compacted at, -1 if it never was";
+        gauge "etcd_debugging_mvcc_keys_total" = state.usage.live_keys,
+            "Keys that the tenant has now";
+        gauge "etcd_debugging_mvcc_watch_stream_total" = streams,
+            "Watch streams that the tenant has open at this member";
+        gauge "etcd_debugging_mvcc_watcher_total" = watchers,
+            "Watchers that the tenant has at this member";
+    }
 }
 
 fn of_member(out: &mut String, cell: &Cell) {
@@ -161,89 +142,41 @@ fn of_health(out: &mut String, rpc_metrics: &RpcMetrics) {
 
 fn of_log(out: &mut String, cell: &Cell) {
     let (status, metrics) = (cell.raft_status(), cell.raft_metrics());
-    metric(
+    metric_table! {
         out,
-        "etcd_server_leader_changes_seen_total",
-        "counter",
-        "Times that this member found a leader, after another one or after none",
-        metrics.leader_changes(),
-    );
-    metric(
-        out,
-        "etcd_server_proposals_committed_total",
-        "gauge",
-        "Index in raft's log up to which this member knows it committed",
-        status.commit_index,
-    );
-    metric(
-        out,
-        "etcd_server_proposals_applied_total",
-        "gauge",
-        "Index in raft's log up to which this member has applied it",
-        status.applied_index,
-    );
-    metric(
-        out,
-        "etcd_server_proposals_pending",
-        "gauge",
-        "Commands that wait at this member for a batch or for their reply",
-        metrics.proposals_pending(),
-    );
-    metric(
-        out,
-        "etcd_server_proposals_failed_total",
-        "counter",
-        "Commands that were refused or dropped, or that nobody waited for any more",
-        metrics.proposals_failed(),
-    );
-    metric(
-        out,
-        "etcd_server_slow_apply_total",
-        "counter",
-        "Rounds of entries that took longer to apply than --warning-apply-duration",
-        metrics.slow_applies(),
-    );
-    metric(
-        out,
-        "etcd_disk_wal_write_bytes_total",
-        "gauge",
-        "Bytes that this process has written to raft's log",
-        metrics.wal_write_bytes(),
-    );
+        counter "etcd_server_leader_changes_seen_total" = metrics.leader_changes(),
+            "Times that this member found a leader, after another one or after none";
+        gauge "etcd_server_proposals_committed_total" = status.commit_index,
+            "Index in raft's log up to which this member knows it committed";
+        gauge "etcd_server_proposals_applied_total" = status.applied_index,
+            "Index in raft's log up to which this member has applied it";
+        gauge "etcd_server_proposals_pending" = metrics.proposals_pending(),
+            "Commands that wait at this member for a batch or for their reply";
+        counter "etcd_server_proposals_failed_total" = metrics.proposals_failed(),
+            "Commands that were refused or dropped, or that nobody waited for any more";
+        counter "etcd_server_slow_apply_total" = metrics.slow_applies(),
+            "Rounds of entries that took longer to apply than --warning-apply-duration";
+        gauge "etcd_disk_wal_write_bytes_total" = metrics.wal_write_bytes(),
+            "Bytes that this process has written to raft's log";
+    }
 }
 
 fn of_replication(out: &mut String, cell: &Cell) {
     let metrics = cell.raft_metrics();
     let failures = |stats: &PeerStats| stats.heartbeats_dropped() + stats.heartbeats_late();
     let heartbeats = cell.peer_stats().iter().map(|(_, stats)| failures(stats)).sum::<u64>();
-    metric(
+    metric_table! {
         out,
-        "etcd_server_heartbeat_send_failures_total",
-        "counter",
-        "Heartbeats for other members that were dropped before they were sent, or that came late after the one before",
-        heartbeats,
-    );
-    metric(
-        out,
-        "etcd_server_read_indexes_failed_total",
-        "counter",
-        "Linearizable reads that no leader confirmed in time",
-        metrics.reads_failed(),
-    );
-    metric(
-        out,
-        "etcd_server_slow_read_indexes_total",
-        "counter",
-        "Read rounds that were asked for again, and ticks at which readers gave up",
-        metrics.read_rounds_repeated(),
-    );
-    metric(
-        out,
-        "etcd_server_snapshot_apply_in_progress_total",
-        "gauge",
-        "1 while a snapshot becomes the state of this member, else 0",
-        metrics.snapshots_installing(),
-    );
+        counter "etcd_server_heartbeat_send_failures_total" = heartbeats,
+            "Heartbeats for other members that were dropped before they were sent, or that came late after the one \
+             before";
+        counter "etcd_server_read_indexes_failed_total" = metrics.reads_failed(),
+            "Linearizable reads that no leader confirmed in time";
+        counter "etcd_server_slow_read_indexes_total" = metrics.read_rounds_repeated(),
+            "Read rounds that were asked for again, and ticks at which readers gave up";
+        gauge "etcd_server_snapshot_apply_in_progress_total" = metrics.snapshots_installing(),
+            "1 while a snapshot becomes the state of this member, else 0";
+    }
 }
 
 fn of_promotions(out: &mut String, cell: &Cell) {
@@ -273,34 +206,17 @@ fn of_rules(out: &mut String, cell: &Cell) {
 
 fn of_disk(out: &mut String, cell: &Cell) {
     let (disk, metrics) = (cell.disk(), cell.raft_metrics());
-    metric(
+    metric_table! {
         out,
-        "tenure_disk_free_bytes",
-        "gauge",
-        "Bytes that are free on the disk of the data directory",
-        disk.free_bytes(),
-    );
-    metric(
-        out,
-        "tenure_disk_total_bytes",
-        "gauge",
-        "Bytes that the disk of the data directory has",
-        disk.total_bytes(),
-    );
-    metric(
-        out,
-        "tenure_disk_reserve_bytes",
-        "gauge",
-        "Bytes of the disk that are not given to clients: with fewer free, their writes are refused",
-        disk.reserve_bytes(),
-    );
-    metric(
-        out,
-        "tenure_disk_full",
-        "gauge",
-        "1 while this member refuses writes to keep its reserve of the disk, else 0",
-        u8::from(disk.is_full()),
-    );
+        gauge "tenure_disk_free_bytes" = disk.free_bytes(),
+            "Bytes that are free on the disk of the data directory";
+        gauge "tenure_disk_total_bytes" = disk.total_bytes(),
+            "Bytes that the disk of the data directory has";
+        gauge "tenure_disk_reserve_bytes" = disk.reserve_bytes(),
+            "Bytes of the disk that are not given to clients: with fewer free, their writes are refused";
+        gauge "tenure_disk_full" = u8::from(disk.is_full()),
+            "1 while this member refuses writes to keep its reserve of the disk, else 0";
+    }
     histogram(
         out,
         "etcd_disk_backend_commit_duration_seconds",

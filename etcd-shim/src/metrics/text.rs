@@ -16,6 +16,14 @@ pub(crate) fn metric(out: &mut String, name: &str, kind: &str, help: &str, value
     let _ = writeln!(out, "{name} {value}");
 }
 
+/// Appends families as [`metric`] does. A row has the kind, the name, the value and the help.
+macro_rules! metric_table {
+    ($out:ident, $($kind:ident $name:literal = $value:expr, $help:literal;)*) => {
+        $($crate::metrics::text::metric($out, $name, stringify!($kind), $help, $value);)*
+    };
+}
+pub(super) use metric_table;
+
 /// Appends a family with one histogram and no labels.
 pub(super) fn histogram(out: &mut String, name: &str, help: &str, snapshot: &HistogramSnapshot) {
     family(out, name, "histogram", help);
