@@ -1,82 +1,66 @@
 package harness
 
 import (
-	"bufio"
-	"bytes"
 	"encoding/binary"
 	"fmt"
 	"maps"
 	"net"
 	"os"
 	"slices"
-	"strings"
-	"time"
+	"syscall"
 )
 
 // owner finds the member that opened a connection. All members dial from the same address, so the
-// kernel is asked. Its table of connections has the socket of the other end, and the process with
-// this socket is the member's. The members need no changes for that, and the test no privileges.
+// kernel is asked for the socket of the other end. The process with this socket is the member's.
+// The members need no changes for that, and the test no privileges.
 func (n *network) owner(conn *net.TCPConn) *Member {
-	// The table changes while it is read, so a row may be missing, on a busy machine several times.
-	for range 10 {
-		if m := n.ownerNow(conn); m != nil {
-			return m
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	return nil
-}
-
-func (n *network) ownerNow(conn *net.TCPConn) *Member {
 	n.processes.RLock()
 	defer n.processes.RUnlock()
-	inode := socket(conn)
-	if inode == "" {
-		return nil
-	}
+	inode := n.socket(conn)
 	n.mu.Lock()
 	members := slices.Collect(maps.Keys(n.members))
 	n.mu.Unlock()
 	for _, m := range members {
-		if holds(m.pid.Load(), inode) {
+		if inode != 0 && holds(m.pid.Load(), inode) {
 			return m
 		}
 	}
 	return nil
 }
 
-// socket returns the inode of the other end of a connection on this machine.
-func socket(conn *net.TCPConn) string {
-	table, err := os.Open("/proc/self/net/tcp")
-	if err != nil {
-		return ""
-	}
-	defer table.Close()
+// socket returns the inode of the other end of a connection on this machine, or 0 if that end is
+// closed. It asks sock_diag(7), because reading /proc/net/tcp takes so long on a busy machine that
+// members give up and dial again.
+func (n *network) socket(conn *net.TCPConn) uint32 {
+	const sockDiagByFamily, inodeAt = 20, syscall.NLMSG_HDRLEN + 68
 	// The local address of the other end is the remote address of this one.
-	local, remote := row(conn.RemoteAddr()), row(conn.LocalAddr())
-	for lines := bufio.NewScanner(table); lines.Scan(); {
-		if !bytes.Contains(lines.Bytes(), []byte(local)) {
-			continue
-		}
-		// The fields are: sl local_address rem_address st queues timer retransmits uid timeout
-		// inode.
-		fields := strings.Fields(lines.Text())
-		if len(fields) > 9 && fields[1] == local && fields[2] == remote {
-			return fields[9]
+	local, remote := conn.RemoteAddr().(*net.TCPAddr), conn.LocalAddr().(*net.TCPAddr)
+	// The message is a nlmsghdr and an inet_diag_req_v2, for any state and without a cookie.
+	all := []byte{0xff, 0xff, 0xff, 0xff}
+	body := slices.Concat([]byte{syscall.AF_INET, syscall.IPPROTO_TCP, 0, 0}, all,
+		binary.BigEndian.AppendUint32(nil, uint32(local.Port<<16|remote.Port)),
+		local.IP.To4(), make([]byte, 12), remote.IP.To4(), make([]byte, 12+4), all, all)
+	request, _ := binary.Append(nil, binary.NativeEndian,
+		syscall.NlMsghdr{Len: uint32(syscall.NLMSG_HDRLEN + len(body)), Type: sockDiagByFamily, Flags: syscall.NLM_F_REQUEST})
+	response := make([]byte, 1024)
+	kernel, err := syscall.Socket(syscall.AF_NETLINK, syscall.SOCK_DGRAM|syscall.SOCK_CLOEXEC, syscall.NETLINK_INET_DIAG)
+	if err == nil {
+		defer syscall.Close(kernel)
+		if _, err = syscall.Write(kernel, append(request, body...)); err == nil {
+			_, err = syscall.Read(kernel, response)
 		}
 	}
-	return ""
-}
-
-// row formats an address as in the kernel's table: the four bytes as a number in this machine's
-// byte order, then the port.
-func row(address net.Addr) string {
-	tcp := address.(*net.TCPAddr)
-	return fmt.Sprintf("%08X:%04X", binary.NativeEndian.Uint32(tcp.IP.To4()), tcp.Port)
+	if err != nil {
+		n.t.Errorf("ask sock_diag: %v", err)
+	}
+	if binary.NativeEndian.Uint16(response[4:]) != sockDiagByFamily {
+		return 0
+	}
+	return binary.NativeEndian.Uint32(response[inodeAt:])
 }
 
 // holds tells whether a process has this socket open.
-func holds(pid int64, inode string) bool {
+func holds(pid int64, inode uint32) bool {
 	if pid == 0 {
 		return false
 	}
@@ -86,7 +70,7 @@ func holds(pid int64, inode string) bool {
 		return false
 	}
 	for _, file := range files {
-		if target, err := os.Readlink(directory + "/" + file.Name()); err == nil && target == "socket:["+inode+"]" {
+		if target, err := os.Readlink(directory + "/" + file.Name()); err == nil && target == fmt.Sprintf("socket:[%d]", inode) {
 			return true
 		}
 	}
