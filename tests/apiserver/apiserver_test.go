@@ -67,6 +67,8 @@ func (k kind) object(cp *controlPlane, name string) *unstructured.Unstructured {
 	return object
 }
 
+func TestMain(m *testing.M) { harness.Main(m) }
+
 // The life of two control planes, in the order of its events. Each step builds on those before.
 func TestTwoControlPlanes(t *testing.T) {
 	server := harness.StartTenured(t, []string{"acme", "globex", "idle"})
@@ -394,7 +396,7 @@ func waitForCache(t *testing.T, cp *controlPlane, k kind) {
 }
 
 func testNeighbour(t *testing.T, server *harness.Server, acme, globex *controlPlane) {
-	const objects, writers = 10_000, 32
+	objects, writers := harness.ByTier[int64](300, 10_000), 32
 	// A running kube-apiserver writes by itself (its lease, its endpoints). So globex's is stopped
 	// while its revision must not change.
 	globex.stop(syscall.SIGTERM)
@@ -430,7 +432,7 @@ func testNeighbour(t *testing.T, server *harness.Server, acme, globex *controlPl
 		t.Errorf("globex's revision went from %d to %d", globexBefore, now)
 	}
 	list, err := maps.List(t.Context(), metav1.ListOptions{LabelSelector: "many=yes"})
-	if err != nil || len(list.Items) != objects {
+	if err != nil || int64(len(list.Items)) != objects {
 		t.Errorf("listed %d of %d: %v", len(list.Items), objects, err)
 	}
 	globex.start(t)
@@ -473,9 +475,6 @@ func testCompaction(t *testing.T, server *harness.Server, both []*controlPlane) 
 	}
 }
 
-// crashes is how often testCrash kills tenured.
-const crashes = 3
-
 // testCrash kills tenured under writers of both control planes. The apiservers are not restarted.
 func testCrash(t *testing.T, server *harness.Server, both []*controlPlane) {
 	writers := make([]*writer, len(both))
@@ -484,7 +483,7 @@ func testCrash(t *testing.T, server *harness.Server, both []*controlPlane) {
 		writers[i] = startWriter(t, cp)
 		started[i] = startTime(t, cp)
 	}
-	for range crashes {
+	for range harness.ByTier(1, 3) {
 		for _, w := range writers {
 			w.waitForMore(t, 20)
 		}

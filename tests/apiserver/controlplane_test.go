@@ -130,7 +130,7 @@ func (cp *controlPlane) start(t *testing.T) {
 	}
 	defer log.Close()
 	cp.cmd = exec.Command(harness.Tool(t, "kube-apiserver"), cp.args...)
-	cp.cmd.Stdout, cp.cmd.Stderr = log, log
+	cp.cmd.Env, cp.cmd.Stdout, cp.cmd.Stderr = append(os.Environ(), harness.Tuning()...), log, log
 	cp.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cp.cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -16,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
+
+	"tenure.dev/tests/harness"
 )
 
 const (
@@ -223,6 +225,7 @@ func (c *changer) run(ctx context.Context) {
 // make carries out one change, unless the object is gone. It then reads the object through the
 // other apiserver.
 func (c *changer) make(ctx context.Context, change func(context.Context, string) error, n int) {
+	harness.Throttle()
 	c.calm.RLock()
 	defer c.calm.RUnlock()
 	name := fmt.Sprintf("%s-%s-%05d", loadBatch, c.here.name, n)

@@ -28,8 +28,9 @@ func TestThreeMembers(t *testing.T) {
 	}
 	started := []float64{startTime(t, both[0]), startTime(t, both[1])}
 
+	changes := harness.ByTier(8, 20)
 	l := startLoad(t, both, []kind{configMaps, leases})
-	l.waitForMore(t, 20)
+	l.waitForMore(t, changes)
 	survivors := slices.Clone(cell.Members)
 	for len(survivors) > 0 {
 		// The leader is killed, unless it was killed before.
@@ -40,12 +41,12 @@ func TestThreeMembers(t *testing.T) {
 		survivors = slices.DeleteFunc(survivors, func(other *harness.Member) bool { return other == m })
 		l.slowest()
 		m.Kill()
-		l.waitForMore(t, 20)
+		l.waitForMore(t, changes)
 		waitHealthy(t, both)
 		l.check(t)
 		t.Logf("%s, %s, was killed; until both showed it the slowest change took %v", m.Name, leads, l.slowest())
 		m.Start()
-		l.waitForMore(t, 20)
+		l.waitForMore(t, changes)
 		waitHealthy(t, both)
 	}
 	l.check(t)

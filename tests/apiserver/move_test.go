@@ -3,6 +3,8 @@ package apiserver
 import (
 	"strings"
 	"testing"
+
+	"tenure.dev/tests/harness"
 )
 
 // TestMovedControlPlane moves the tenant of a kube-apiserver to and fro between two cells of three
@@ -20,7 +22,7 @@ func TestMovedControlPlane(t *testing.T) {
 	o.run(t, second.Replace(first))
 
 	w := startWriter(t, acme.controlPlane)
-	for range 5 {
+	for range harness.ByTier(1, 5) {
 		for _, cell := range []string{"second", "first"} {
 			w.waitForMore(t, 50)
 			t.Log(o.run(t, "tenurectl tenant move acme --to-cell "+cell+" 2>&1"))

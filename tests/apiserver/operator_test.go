@@ -128,7 +128,7 @@ func (o *operator) rotate(t *testing.T, acme *controlPlane) {
 	w := startWriter(t, acme)
 	w.waitForMore(t, 50)
 	o.run(t, "tenurectl tenant rotate acme --revoke-old --out acme")
-	w.waitForMore(t, 200)
+	w.waitForMore(t, harness.ByTier(50, 200))
 	eventually(t, "an end of the old certificate", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
@@ -267,7 +267,7 @@ func (o *operator) start(t *testing.T, commands string) (said string, end func()
 	defer cancel()
 	shell := exec.CommandContext(ctx, "sh", "-ec", "{ read -r _ <&3 || kill -KILL 0; } &\n"+commands)
 	shell.Dir, shell.Stdout, shell.Stderr = o.dir, out, problems
-	shell.Env = append(os.Environ(), "PATH="+strings.Join(programs, ":"), "HOME="+o.dir, "XDG_CONFIG_HOME=", "TENURECTL_CONFIG="+filepath.Join(o.dir, "cells.json"))
+	shell.Env = append(append(os.Environ(), harness.Tuning()...), "PATH="+strings.Join(programs, ":"), "HOME="+o.dir, "XDG_CONFIG_HOME=", "TENURECTL_CONFIG="+filepath.Join(o.dir, "cells.json"))
 	shell.ExtraFiles = []*os.File{alive, theirs}
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	err := shell.Start()

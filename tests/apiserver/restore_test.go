@@ -25,9 +25,9 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// TestControlPlaneMovesIn moves a kube-apiserver with 20,000 objects from an etcd to a tenant while
-// both run, and to another tenant by a snapshot. Its clients go on with the resource versions that
-// they know: they list, update, and resume a watch.
+// TestControlPlaneMovesIn moves a kube-apiserver with up to 20,000 objects from an etcd to a tenant
+// while both run, and to another tenant by a snapshot. Its clients go on with the resource versions
+// that they know: they list, update, and resume a watch.
 func TestControlPlaneMovesIn(t *testing.T) {
 	etcd := harness.StartEtcd(t)
 	// Without a watch cache for them, watches of configmaps may begin at any revision of the store.
@@ -37,12 +37,12 @@ func TestControlPlaneMovesIn(t *testing.T) {
 	addUsers(t, client)
 	createServiceAccount(t, cp)
 	createWidgetDefinition(t, cp)
-	createMany(t, cp, configMaps, "before", 2000)
+	createMany(t, cp, configMaps, "before", harness.ByTier(150, 2000))
 	middle := listed(t, cp, configMaps)
-	createMany(t, cp, pods, "web", 9000)
-	createMany(t, cp, leases, "node", 5000)
-	createMany(t, cp, widgets, "widget", 3000)
-	createMany(t, cp, events, "event", 1000)
+	createMany(t, cp, pods, "web", harness.ByTier(90, 9000))
+	createMany(t, cp, leases, "node", harness.ByTier(50, 5000))
+	createMany(t, cp, widgets, "widget", harness.ByTier(30, 3000))
+	createMany(t, cp, events, "event", harness.ByTier(10, 1000))
 	for i := range 50 {
 		change(t, cp, middle.Items[i*3])
 		remove(t, cp, configMaps, middle.Items[i*3+1].GetName())
@@ -55,7 +55,7 @@ func TestControlPlaneMovesIn(t *testing.T) {
 	var seen []string
 	moveIn(t, []string{"--endpoint", cell, "tenant", "import", "acme", "--from", etcd.Endpoint()}, func() {
 		w := startWriter(t, cp)
-		w.waitForMore(t, 500)
+		w.waitForMore(t, harness.ByTier(50, 500))
 		w.verify(t)
 		writes = 50 + 50 + len(w.watched)
 		before, seen = everything(t, cp), eventsSince(t, cp, middle.GetResourceVersion(), writes)
@@ -92,7 +92,7 @@ func TestControlPlaneLeavesSharedEtcd(t *testing.T) {
 		return startControlPlaneWith(t, name, name, flags, client)
 	}
 	stays, leaves := share("globex"), share("acme")
-	createMany(t, leaves, configMaps, "before", 500)
+	createMany(t, leaves, configMaps, "before", harness.ByTier(50, 500))
 	w := startWriter(t, stays)
 
 	tenured := harness.StartTenured(t, []string{"acme"})
@@ -100,7 +100,7 @@ func TestControlPlaneLeavesSharedEtcd(t *testing.T) {
 	var before map[string]string
 	prefix := []string{"--prefix", "/acme/", "--strip-prefix"}
 	moveIn(t, append([]string{"--endpoint", cell, "tenant", "import", "acme", "--from", etcd.Endpoint()}, prefix...), func() {
-		createMany(t, leaves, configMaps, "after", 500)
+		createMany(t, leaves, configMaps, "after", harness.ByTier(50, 500))
 		before = versions(listed(t, leaves, configMaps))
 		leaves.stop(syscall.SIGTERM)
 	})

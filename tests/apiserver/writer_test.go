@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"tenure.dev/tests/harness"
 )
 
 // writer creates one object after the other, whatever happens, and records which were acknowledged.
@@ -42,6 +44,7 @@ func startWriter(t *testing.T, cp *controlPlane) *writer {
 	w := &writer{cp: cp, stop: cancel, events: watchFromNow(t, cp, configMaps), watched: map[string]bool{}}
 	w.ended.Go(func() {
 		for n := 0; ctx.Err() == nil; n++ {
+			harness.Throttle()
 			w.write(ctx, fmt.Sprintf("crash-%05d", n))
 		}
 	})

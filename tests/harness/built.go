@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 )
@@ -9,4 +10,17 @@ import (
 func Built(t testing.TB, name string) string {
 	t.Helper()
 	return existing(t, filepath.Join(filepath.Dir(tenuredPath(t)), name))
+}
+
+// Released returns the path of a program of the last release, in the directory TENURE_RELEASED.
+// Without that variable the small tier takes the program of this workspace.
+func Released(t testing.TB, name string) string {
+	t.Helper()
+	if dir := os.Getenv("TENURE_RELEASED"); dir != "" {
+		return existing(t, filepath.Join(dir, name))
+	}
+	if Full {
+		t.Fatal("TENURE_RELEASED is not set: run make test-release")
+	}
+	return Built(t, name)
 }

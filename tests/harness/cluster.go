@@ -21,14 +21,26 @@ const (
 	Tenured Kind = "tenured"
 )
 
+// Path returns the path of the program.
+func (k Kind) Path(t testing.TB) string {
+	t.Helper()
+	if k == Etcd {
+		return Tool(t, "etcd")
+	}
+	return tenuredPath(t)
+}
+
 // Cluster is several members of one cluster. Messages between members go through the network, which
 // a test can cut, hold up or slow down.
 type Cluster struct {
 	// Members that belong to the cluster, in the order they came.
 	Members []*Member
 
-	t       testing.TB
-	kind    Kind
+	t    testing.TB
+	kind Kind
+	// path is the program of new members, and env has further variables for them.
+	path    string
+	env     []string
 	tenants []string
 	flags   []string
 	named   int
@@ -81,8 +93,24 @@ func StartWithCertificates(t testing.TB, kind Kind, n int, flags ...string) *Clu
 	return c.start(n)
 }
 
+// StartReleased is StartCluster for members that run the released tenured until their Upgrade.
+func StartReleased(t testing.TB, n int, tenants []string, flags ...string) *Cluster {
+	t.Helper()
+	c := newCluster(t, Tenured, tenants, flags)
+	c.path = Released(t, "tenured")
+	return c.start(n)
+}
+
+// StartWithVariables is StartCluster for members of tenured with further variables.
+func StartWithVariables(t testing.TB, env []string, n int, tenants []string, flags ...string) *Cluster {
+	t.Helper()
+	c := newCluster(t, Tenured, tenants, flags)
+	c.env = env
+	return c.start(n)
+}
+
 func newCluster(t testing.TB, kind Kind, tenants, flags []string) *Cluster {
-	c := &Cluster{t: t, kind: kind, flags: flags, network: newNetwork(t)}
+	c := &Cluster{t: t, kind: kind, path: kind.Path(t), flags: flags, network: newNetwork(t)}
 	if kind == Tenured {
 		c.tenants = tenants
 	}
@@ -107,16 +135,10 @@ func (c *Cluster) start(n int) *Cluster {
 // NewMember returns a member that has addresses but does not run yet: see Join.
 func (c *Cluster) NewMember() *Member {
 	c.t.Helper()
-	var path string
-	if c.kind == Etcd {
-		path = Tool(c.t, "etcd")
-	} else {
-		path = tenuredPath(c.t)
-	}
 	c.named++
 	m := &Member{cluster: c, Name: fmt.Sprintf("m%d", c.named), listen: FreeAddress(c.t)}
-	m.Server = newServer(c.t, m.Name, path)
-	m.relaunch = m.Launch
+	m.Server = newServer(c.t, m.Name, c.path)
+	m.relaunch, m.env = m.Launch, c.env
 	if slices.Contains(c.flags, "--auto-tls") || slices.Contains(c.flags, "--cert-file") {
 		m.scheme = "https"
 	}
@@ -263,6 +285,9 @@ func (m *Member) Launch() {
 	m.run.Add(1)
 	m.pid.Store(int64(m.Pid()))
 }
+
+// Upgrade makes the member run the tenured under test from its next start on.
+func (m *Member) Upgrade() { m.path = tenuredPath(m.t) }
 
 // Running tells whether the member's process runs.
 func (m *Member) Running() bool { return m.pid.Load() != 0 }

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"context"
+	"iter"
 	"testing"
 	"time"
 )
@@ -33,12 +34,23 @@ func Equal[T comparable](t testing.TB, what string, got, want T) {
 	}
 }
 
+// Attempts yields at once, and then after each pause until the limit has passed. The pauses grow
+// with the wait, because an attempt may start a process.
+func Attempts(limit time.Duration) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for n, began := 0, time.Now(); yield(n) && time.Since(began) < limit; n++ {
+			time.Sleep(min(5*time.Millisecond+time.Since(began)/4, 250*time.Millisecond))
+		}
+	}
+}
+
 // Await repeats a check until it holds.
 func Await(t testing.TB, what string, is func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(Hang); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
+	for range Attempts(Hang) {
+		if is() {
+			return
 		}
 	}
+	t.Fatalf("waited in vain for %s", what)
 }

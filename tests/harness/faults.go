@@ -30,9 +30,9 @@ func newFaults(t testing.TB, dir string) *Faults {
 	return f
 }
 
-// env returns the environment that brings the faults into a process.
+// env returns the variables that bring the faults into a process.
 func (f *Faults) env() []string {
-	return append(os.Environ(), "LD_PRELOAD="+Tool(f.t, "faults.so"), "TENURE_FAULTS="+f.path)
+	return []string{"LD_PRELOAD=" + Tool(f.t, "faults.so"), "TENURE_FAULTS=" + f.path}
 }
 
 // Clear ends all faults.

@@ -2,7 +2,7 @@
 //
 // The Makefile builds the programs and names them in the environment. TENURED is the server under
 // test. TENURE_TOOLS is the directory of etcd, etcdctl and kube-apiserver. Run the tests through
-// make.
+// make. TENURE_FULL=1 chooses the full counts: see Full.
 //
 // A process keeps its ports and its data directory over Kill and Start. So clients see the same as
 // with a member that crashes and comes back.
@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -35,7 +36,7 @@ type Server struct {
 	path   string
 	scheme string
 	args   []string
-	// env is the process's environment; nil for the test's own.
+	// env has the process's variables besides the test's own.
 	env []string
 	log *tailWriter
 	cmd *exec.Cmd
@@ -175,7 +176,7 @@ func (s *Server) Launch() {
 	}
 	s.cmd = exec.Command(s.path, s.args...)
 	s.cmd.Stdout, s.cmd.Stderr = input, input
-	s.cmd.Env = s.env
+	s.cmd.Env = slices.Concat(os.Environ(), Tuning(), s.env)
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	err = s.cmd.Start()
 	_ = input.Close()

@@ -37,8 +37,10 @@ func (m managed) set(fields string) {
 func (m managed) awaitSettled(members int) {
 	m.t.Helper()
 	m.awaitReason("cell/main", "Progressing", "Settled")
-	m.await(fmt.Sprintf("%d/%[1]d", members), "kubectl get cell main -o jsonpath={.status.votersUp}")
-	m.await(fmt.Sprint(2*members), "kubectl -n %s get pods,pvc -l app.kubernetes.io/name=tenure-main -o name | wc -l", m.namespace)
+	m.awaitField("cell/main", ".status.votersUp", fmt.Sprintf("^%d/%[1]d$", members))
+	for _, kind := range []string{"pods", "pvc"} {
+		m.awaitField(kind+" -l app.kubernetes.io/name=tenure-main -n "+m.namespace, ".items[*].metadata.name", fmt.Sprintf(`^\S+( \S+){%d}$`, members-1))
+	}
 }
 
 func (m managed) memberID(pod string) string {
@@ -86,7 +88,7 @@ func (m managed) underLoad(name string, change func()) {
 				if _, err := client.Put(ctx, fmt.Sprint(name, writes.Add(1)), "value"); err != nil {
 					m.t.Errorf("%s: a write failed: %v", name, err)
 				}
-			}, 10*time.Millisecond, writing.Done())
+			}, harness.ByTier(200*time.Millisecond, 10*time.Millisecond), writing.Done())
 		})
 	}
 	change()
@@ -105,7 +107,7 @@ func TestCellUnderLoad(t *testing.T) {
 	k.held.Clear()
 	m.awaitSettled(3)
 
-	m.awaitLooks("loaded", "Tenant", 5)
+	m.awaitLooks("loaded", "Tenant", harness.ByTier(3, 5))
 	writes := func() int {
 		const resources = "cells|tenants|secrets|configmaps|services|serviceaccounts|statefulsets|pods|persistentvolumeclaims|poddisruptionbudgets|networkpolicies"
 		return total(m.sh("kubectl get --raw /metrics"), `apiserver_request_total.*,resource="(?:`+resources+`)".*verb="(?:APPLY|PATCH|DELETE)"`)
@@ -122,9 +124,9 @@ func TestCellUnderLoad(t *testing.T) {
 	m.underLoad("roll", func() {
 		// A wrong version costs one member, until it is corrected.
 		m.set(`"version": "missing"`)
-		m.await("2/3", "kubectl get cell main -o jsonpath={.status.votersUp}")
-		m.await("", "kubectl -n loaded get pods -o yaml | grep :missing >&2")
-		m.awaitLooks("loaded", "Cell", 5)
+		m.awaitField("cell/main", ".status.votersUp", "^2/3$")
+		m.awaitField("-n loaded pods", "..containers[0].image", ":missing")
+		m.awaitLooks("loaded", "Cell", harness.ByTier(3, 5))
 		harness.Equal(t, "wrong images", strings.Count(m.field("-n loaded pods", "..containers[0].image"), ":missing"), 1)
 		m.set(`"version": "next"`)
 		m.awaitSettled(3)
@@ -132,7 +134,7 @@ func TestCellUnderLoad(t *testing.T) {
 	})
 	m.underLoad("grow", func() {
 		m.set(`"members": 5`)
-		m.await("", "kubectl -n loaded get pod tenure-main-3 >&2")
+		m.awaitField("-n loaded pods", ".items[*].metadata.name", "tenure-main-3")
 		leader := m.leader("loaded")
 		k.held.Store(leader, true)
 		m.container(leader).stop(syscall.SIGKILL)

@@ -49,7 +49,7 @@ func TestChart(t *testing.T) {
 		c := c.on(t)
 		managed := func(more string) string { return `managed: {image: tenure, version: "1", ` + more + `}` }
 		external := `external: {endpoints: ["https://a.example:2382"], secretName: a}`
-		c.apply(object("Tenant", "old", "") + object("Cell", "old", managed("storage: {size: 2Gi}")))
+		c.sh("%s", applying(object("Tenant", "old", "")+object("Cell", "old", managed("storage: {size: 2Gi}"))))
 		for _, bad := range [][4]string{
 			{"Tenant", "new", "cell: a, cellSelector: {}", "not both"},
 			{"Tenant", "new", "limits: {leases: 0}", "above 0"},

@@ -29,16 +29,18 @@ type cluster struct {
 	*apiserver
 }
 
+const kubeconfig = `{apiVersion: v1, kind: Config, current-context: test,
+  clusters: [{name: test, cluster: {server: "https://%s", certificate-authority: ../apiserver.crt}}],
+  users: [{name: test, user: {token: secret}}],
+  contexts: [{name: test, context: {cluster: test, user: test}}]}`
+
 func startCluster(t *testing.T) *cluster {
 	t.Parallel()
 	c := &cluster{t: t, dir: t.TempDir()}
 	c.sh(`openssl genrsa -out ~/accounts.key 2048; echo secret,admin,admin,system:masters > ~/tokens.csv`)
 	c.apiserver = c.startApiserver("--etcd-servers="+harness.StartTenured(t, nil).Endpoint(),
 		"--authorization-mode=RBAC", "--enable-admission-plugins=OwnerReferencesPermissionEnforcement")
-	c.sh(`kubectl config set-cluster test --server=https://%s --certificate-authority ~/apiserver.crt
-		kubectl config set-credentials test --token=secret
-		kubectl config set-context test --cluster=test --user=test
-		kubectl config use-context test`, c.address)
+	harness.Must(t, writeFiles(c.dir+"/.kube", map[string]string{"config": fmt.Sprintf(kubeconfig, c.address)}))
 	c.start(harness.Tool(t, "kube-controller-manager"), "--kubeconfig="+c.dir+"/.kube/config",
 		"--leader-elect=false", "--secure-port=0", "--kube-api-qps=200", "--flex-volume-plugin-dir="+t.TempDir(),
 		"--controllers=statefulset,deployment,replicaset,disruption,garbagecollector,serviceaccount,pvc-protection")
@@ -58,7 +60,7 @@ func (c cluster) on(t *testing.T) *cluster {
 }
 
 func (c *cluster) environment() []string {
-	return []string{"HOME=" + c.dir, "PATH=" + harness.Built(c.t, ".") + ":" + harness.Tool(c.t, ".") + ":" + os.Getenv("PATH")}
+	return append(harness.Tuning(), "HOME="+c.dir, "PATH="+harness.Built(c.t, ".")+":"+harness.Tool(c.t, ".")+":"+os.Getenv("PATH"))
 }
 
 // try runs a script in the checkout. It returns the output, and with an error the complaints too.
@@ -95,7 +97,8 @@ func (c *cluster) refused(words, script string) {
 // await repeats a script until it prints what is wanted.
 func (c *cluster) await(want, format string, args ...any) {
 	c.t.Helper()
-	c.eventually(func() error {
+	// A script that starts kubectl computes for a tenth of a second.
+	c.every(time.Second, func() error {
 		if said, err := c.try(format, args...); err != nil || said != want {
 			return fmt.Errorf("%s: want %q, got %q", fmt.Sprintf(format, args...), want, said)
 		}
@@ -105,8 +108,14 @@ func (c *cluster) await(want, format string, args ...any) {
 
 func (c *cluster) eventually(check func() error) {
 	c.t.Helper()
+	c.every(300*time.Millisecond, check)
+}
+
+// every repeats a check until it returns no error.
+func (c *cluster) every(period time.Duration, check func() error) {
+	c.t.Helper()
 	deadline := time.Now().Add(harness.Hang)
-	for tick := time.Tick(300 * time.Millisecond); ; <-tick {
+	for tick := time.Tick(period); ; <-tick {
 		if err := check(); err == nil {
 			return
 		} else if time.Now().After(deadline) {

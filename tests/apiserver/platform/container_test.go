@@ -61,6 +61,7 @@ func (c *cluster) startContainer(pod *corev1.Pod) (*container, error) {
 		return nil, err
 	}
 	made.cmd = exec.Command("sh", "-ec", script+`exec chroot . "$@"`, "sh")
+	made.cmd.Env = harness.Tuning()
 	replacements := []string{"0.0.0.0", podAddress(pod)}
 	for name, value := range variables {
 		made.cmd.Env = append(made.cmd.Env, name+"="+value)

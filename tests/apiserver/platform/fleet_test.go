@@ -1,12 +1,10 @@
 package platform
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -43,9 +41,9 @@ func (c *cluster) stored() map[string]stored {
 }
 
 // TestFiftyTenants has two operators that both lead, because each has a Lease of its own. They are
-// killed at random moments.
+// killed at random moments. The small tier has eight tenants.
 func TestFiftyTenants(t *testing.T) {
-	const tenants = 50
+	tenants := harness.ByTier(8, 50)
 	c, namespaces := startCluster(t), []string{"one", "two"}
 	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace one; kubectl create namespace two`)
 	c.awaitDefinitions()
@@ -53,7 +51,8 @@ func TestFiftyTenants(t *testing.T) {
 	c.externalCell("west", namespaces...)
 
 	random, kills := rand.New(rand.NewPCG(27, 0)), 0
-	killUntil := func(want, script string) {
+	// killUntil goes on until the generations and reasons of all Tenants are these.
+	killUntil := func(want string) {
 		life := 50 * time.Millisecond
 		c.eventually(func() error {
 			var running []func()
@@ -68,13 +67,14 @@ func TestFiftyTenants(t *testing.T) {
 				kill()
 				kills++
 			}
-			if said := c.sh("%s", script); said != want {
+			states := strings.Fields(c.field("tenants", `range .items[*]}is:{..observedGeneration}:{..reason} {end`))
+			slices.Sort(states)
+			if said := strings.Join(slices.Compact(states), " "); said != want {
 				return fmt.Errorf("want %q, got %q", want, said)
 			}
 			return nil
 		})
 	}
-	const reasons = `kubectl get tenants -o jsonpath='{range .items[*]}is {..observedGeneration} {..reason}{"\n"}{end}' | sort -u`
 	applyAll := func(more string) {
 		var documents strings.Builder
 		for number := range tenants {
@@ -85,10 +85,10 @@ func TestFiftyTenants(t *testing.T) {
 	}
 
 	applyAll("limits: {leases: 500}, labels: {plan: trial}")
-	killUntil("is 1 Active", reasons)
+	killUntil("is:1:Active")
 	created, inEast := c.stored(), 0
 	harness.Equal(t, "tenants", len(created), tenants)
-	hosted := must(strconv.Atoi(cmp.Or(os.Getenv("TENURE_HOSTED"), "2")))
+	hosted := harness.Number(t, "TENURE_HOSTED", harness.ByTier(1, 2))
 	for name, tenant := range created {
 		inEast += strings.Count(tenant.Cell, "east")
 		c.put(c.etcd(name), "own/"+name)
@@ -98,13 +98,14 @@ func TestFiftyTenants(t *testing.T) {
 			apiserver.kill()
 		}
 	}
-	if inEast == 0 || inEast == tenants {
+	// A few tenants may all be placed before a cell reports the first of them.
+	if harness.Full && (inEast == 0 || inEast == tenants) {
 		t.Errorf("%d tenants are in one of two cells", inEast)
 	}
 
 	secrets := c.field("secrets", "..resourceVersion")
 	applyAll("limits: {storedBytes: 1.5Gi, watchers: none}, state: ReadOnly")
-	killUntil("is 2 ReadOnly", reasons)
+	killUntil("is:2:ReadOnly")
 	harness.Equal(t, "versions of the Secrets", c.field("secrets", "..resourceVersion"), secrets)
 	changed := c.stored()
 	for name, want := range created {
@@ -115,7 +116,7 @@ func TestFiftyTenants(t *testing.T) {
 	}
 
 	c.sh("kubectl delete tenants --all --wait=false")
-	killUntil("", "kubectl get tenants -o name")
+	killUntil("")
 	left := c.stored()
 	harness.Equal(t, "kept tenants", len(left), tenants/2)
 	for number := 0; number < tenants; number += 2 {

@@ -32,7 +32,7 @@ type dataStore struct {
 func (c *cluster) dataStore(name string) dataStore {
 	object := "datastore/" + name
 	content := func(path string) string {
-		at := strings.Fields(c.field(object, ".spec.tlsConfig."+path+`.secretReference['\''namespace'\'','\''name'\'','\''keyPath'\'']`))
+		at := strings.Fields(c.field(object, ".spec.tlsConfig."+path+`.secretReference['namespace','name','keyPath']`))
 		return must(c.secret(at[0], at[1]))[at[2]]
 	}
 	first := func(text string) []byte {

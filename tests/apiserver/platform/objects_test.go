@@ -1,6 +1,7 @@
 package platform
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -10,6 +11,12 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/json"
+	"k8s.io/client-go/util/jsonpath"
+	"sigs.k8s.io/yaml"
 
 	"tenure.dev/tests/harness"
 )
@@ -44,9 +51,17 @@ func object(kind, name, spec string) string {
 
 func applying(documents string) string { return "kubectl apply -f - <<'END'\n" + documents + "\nEND" }
 
+// apply applies documents on the server's side. Like get, it saves the start of kubectl.
 func (c *cluster) apply(documents string) {
 	c.t.Helper()
-	c.sh("%s", applying(documents))
+	for document := range strings.SplitSeq(strings.TrimPrefix(documents, "---\n"), "---\n") {
+		var of metav1.PartialObjectMetadata
+		harness.Must(c.t, yaml.Unmarshal([]byte(document), &of))
+		resource, _ := meta.UnsafeGuessKindToResource(of.GroupVersionKind())
+		request := c.core.RESTClient().Patch(types.ApplyPatchType).AbsPath("apis", of.APIVersion).
+			NamespaceIfScoped(cmp.Or(of.Namespace, "default"), of.Kind == "Tenant").Resource(resource.Resource).Name(of.Name)
+		harness.Must(c.t, request.Param("fieldManager", "test").Param("force", "true").Body([]byte(document)).Do(c.t.Context()).Error())
+	}
 }
 
 // tenant applies a Tenant, and waits until Ready has this reason.
@@ -56,24 +71,81 @@ func (c *cluster) tenant(name, spec, reason string) {
 	c.awaitReason("tenant/"+name, "Ready", reason)
 }
 
+// groups has the path of the API for kinds outside the core group.
+var groups = map[string]string{
+	"cells": "apis/tenure.dev/v1alpha1", "tenants": "apis/tenure.dev/v1alpha1",
+	"leases": "apis/coordination.k8s.io/v1", "datastores": "apis/kamaji.clastix.io/v1alpha1",
+}
+
+// get returns what `kubectl get OBJECT -o jsonpath={PATH}` prints, without the tenth of a second
+// that kubectl computes at its start. Of its flags it knows -n, -A, -l and --field-selector.
+func (c *cluster) get(object, path string) (string, error) {
+	request, namespace, kind, name := c.core.RESTClient().Get(), "default", "", ""
+	for words := strings.Fields(object); len(words) > 0; words = words[1:] {
+		switch words[0] {
+		case "-A":
+			namespace = ""
+		case "-n":
+			namespace, words = words[1], words[1:]
+		case "-l":
+			request, words = request.Param("labelSelector", words[1]), words[1:]
+		case "--field-selector":
+			request, words = request.Param("fieldSelector", words[1]), words[1:]
+		default:
+			kind, name, _ = strings.Cut(strings.Replace(words[0], "pvc", "persistentvolumeclaims", 1), "/")
+			kind = strings.TrimSuffix(kind, "s") + "s"
+		}
+	}
+	at := cmp.Or(groups[kind], "api/v1")
+	if namespace != "" && kind != "cells" && kind != "datastores" {
+		at += "/namespaces/" + namespace
+	}
+	var found map[string]any
+	body, err := request.AbsPath(at, kind, name).DoRaw(c.t.Context())
+	if err = cmp.Or(err, json.Unmarshal(body, &found)); err != nil {
+		return "", fmt.Errorf("%s: %w", object, err)
+	}
+	if name == "" {
+		delete(found, "metadata")
+	}
+	var printed strings.Builder
+	template := jsonpath.New(path).AllowMissingKeys(true)
+	harness.Must(c.t, template.Parse("{"+path+"}"))
+	err = template.Execute(&printed, found)
+	return printed.String(), err
+}
+
 func (c *cluster) field(object, path string) string {
 	c.t.Helper()
-	return c.sh(`kubectl get %s -o jsonpath='{%s}'`, object, path)
+	value, err := c.get(object, path)
+	harness.Must(c.t, err)
+	return value
+}
+
+// awaitField waits until a field matches a pattern.
+func (c *cluster) awaitField(object, path, pattern string) {
+	c.t.Helper()
+	c.eventually(func() error {
+		if value, err := c.get(object, path); err != nil || !regexp.MustCompile(pattern).MatchString(value) {
+			return fmt.Errorf("%s of %s: want %q, got %q, %v", path, object, pattern, value, err)
+		}
+		return nil
+	})
 }
 
 // awaitReason waits for a condition that tells of the object's present spec.
 func (c *cluster) awaitReason(object, condition, reason string) {
 	c.t.Helper()
-	c.await(c.field(object, ".metadata.generation")+" "+reason,
-		`kubectl get %s -o jsonpath='{range .status.conditions[?(@.type=="%s")]}{.observedGeneration} {.reason}{end}'`, object, condition)
+	c.awaitField(object, `.status.conditions[?(@.type=="`+condition+`")]['observedGeneration','reason']`,
+		"^"+c.field(object, ".metadata.generation")+" "+reason+"$")
 }
 
 // awaitProblem waits until the condition Ready and a warning tell of a problem in these words.
 func (c *cluster) awaitProblem(object, reason, words string) {
 	c.t.Helper()
 	c.awaitReason(object, "Ready", reason)
-	c.await("", `kubectl get %s -o jsonpath='{.status.conditions[?(@.status=="False")].message}' | grep -F -- %q >&2`, object, words)
-	c.await("", `kubectl get events -A --field-selector involvedObject.uid=%s,type=Warning | grep %s >&2`, c.field(object, ".metadata.uid"), reason)
+	c.awaitField(object, `.status.conditions[?(@.status=="False")].message`, regexp.QuoteMeta(words))
+	c.awaitField("events -A --field-selector type=Warning,involvedObject.uid="+c.field(object, ".metadata.uid"), ".items[*].reason", reason)
 }
 
 // mount writes a Tenant's Secret into a directory of the Tenant's name, and returns its flags.

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -93,7 +94,7 @@ func sources(c *cluster) {
 	}
 	c.sh("kubectl -n other delete tenants --all; kubectl delete tenant source")
 	// The audit log shows that the tenant was deleted by its id.
-	c.sh(`grep -h DeleteTenant ~/*.log | grep %s | grep -E '\bid=[0-9]+'`, name)
+	c.await("", `grep -h DeleteTenant ~/*.log | grep %s | grep -E '\bid=[0-9]+' >&2`, name)
 	copied("undeleted", ofBackup, "a b")
 }
 
@@ -141,7 +142,7 @@ func changesByHand(c *cluster) {
 	name, want := c.field("tenant/handled", ".status.nameInCell"), fmt.Sprint(c.stored()["handled"])
 	c.sh("tenurectl tenant limits %s --leases 9 --watchers 5; tenurectl tenant suspend %[1]s", name)
 	harness.Await(c.t, "the spec's settings", func() bool { return fmt.Sprint(c.stored()["handled"]) == want })
-	c.await("", "kubectl events --for tenant/handled | grep Reverted >&2")
+	c.awaitField("events --field-selector involvedObject.name=handled", ".items[*].reason", "Reverted")
 
 	for _, damage := range []string{
 		"tenurectl tenant revoke " + name + " --all",
@@ -150,11 +151,15 @@ func changesByHand(c *cluster) {
 		`kubectl patch secret handled-etcd -p '{"stringData": {"tls.key": "torn"}}'`,
 	} {
 		c.mount("handled")
+		old := must(os.ReadFile(c.dir + "/handled/tls.crt"))
 		c.sh("%s", damage)
-		c.await("", `now=$(kubectl get secret handled-etcd -o jsonpath='{.data.tls\.crt}'); [ $now != $(base64 -w0 ~/handled/tls.crt) ]`)
+		harness.Await(c.t, "another certificate", func() bool {
+			now, err := c.secret("default", "handled-etcd")
+			return err == nil && now["tls.crt"] != string(old)
+		})
 		c.put(c.etcd("handled"), "a")
 	}
-	c.await("1 5", "kubectl get tenant handled -o jsonpath='{.status.usage.keys} {.status.usage.revision}'")
+	c.awaitField("tenant/handled", ".status.usage['keys','revision']", "^1 5$")
 
 	c.sh("tenurectl cell init --out ~/own --member m=127.0.0.1; tenurectl tenant trusted-ca %s --file ~/own/ca.crt", name)
 	c.awaitProblem("tenant/handled", "ForeignCa", "--of-cell")

@@ -88,11 +88,11 @@ func TestExpiredCA(t *testing.T) {
 	}
 	trusted := x509.NewCertPool()
 	trusted.AddCert(valid.certificate)
-	for name, start := range starts {
-		t.Run(name, func(t *testing.T) {
+	for _, kind := range harness.Kinds() {
+		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
 			address := harness.FreeAddress(t)
-			start(t, append([]string{"--listen-client-urls=https://" + address}, secure...)...)
+			starts[kind](t, append([]string{"--listen-client-urls=https://" + address}, secure...)...)
 			// The server's first bytes decide, because in TLS 1.3 a client has connected before the
 			// server looks at its certificate.
 			answer := func(client tls.Certificate) string {

@@ -221,7 +221,7 @@ func TestGetSame(t *testing.T) {
 		revision++
 	}
 	p.same(t, &pb.CompactionRequest{Revision: revision / 3})
-	for range 4000 {
+	for range harness.ByTier(500, 4000) {
 		p.same(t, randomRange(random, revision))
 	}
 }

@@ -1,6 +1,6 @@
 // Package client has expectations of etcd's own Go client on a server.
 //
-// Every test runs twice, on a real etcd and on tenured, so that an expectation is what etcd does.
+// In the full tier every test runs on a real etcd too, so that an expectation is what etcd does.
 // Where Tenure differs on purpose (docs/reference/compatibility.md), the test is left out, with a
 // comment in its place.
 package client
@@ -29,12 +29,13 @@ type member struct {
 	server *harness.Server
 }
 
-// onBoth runs a test on a new etcd and on a new tenured. Both are started with the same flags.
+// onBoth runs a test on a new tenured, and in the full tier on a new etcd with the same flags.
 func onBoth(t *testing.T, flags []string, test func(t *testing.T, m *member)) {
-	for name, start := range starts {
-		t.Run(name, func(t *testing.T) {
+	t.Parallel()
+	for _, kind := range harness.Kinds() {
+		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
-			test(t, newMember(t, start(t, flags...)))
+			test(t, newMember(t, starts[kind](t, flags...)))
 		})
 	}
 }
@@ -46,7 +47,7 @@ type caseOn struct {
 	test func(t *testing.T, m *member, prefix string)
 }
 
-// casesOnBoth runs cases one after the other on a new etcd, and at the same time on a new tenured.
+// casesOnBoth is onBoth for cases that run one after the other.
 func casesOnBoth(t *testing.T, flags []string, cases []caseOn) {
 	onBoth(t, flags, func(t *testing.T, m *member) {
 		for _, c := range cases {
@@ -68,9 +69,9 @@ func concurrentCasesOnBoth(t *testing.T, flags []string, cases []caseOn) {
 	})
 }
 
-var starts = map[string]func(t testing.TB, flags ...string) *harness.Server{
-	"etcd": harness.StartEtcd,
-	"tenured": func(t testing.TB, flags ...string) *harness.Server {
+var starts = map[harness.Kind]func(t testing.TB, flags ...string) *harness.Server{
+	harness.Etcd: harness.StartEtcd,
+	harness.Tenured: func(t testing.TB, flags ...string) *harness.Server {
 		return harness.StartTenured(t, nil, flags...)
 	},
 }

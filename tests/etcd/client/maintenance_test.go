@@ -112,7 +112,7 @@ func TestHashOfHistory(t *testing.T) {
 	p := newPair(t)
 	p.same(t, &pb.HashKVRequest{})
 	p.same(t, &pb.LeaseGrantRequest{ID: 1, TTL: 6000})
-	for seed := range 300 {
+	for seed := range harness.ByTier(100, 300) {
 		p.same(t, randomTxn(newRandom(uint64(1000+seed)), 1))
 	}
 	last := p.etcd.revision(t)

@@ -25,11 +25,13 @@ type pair struct {
 	etcd, tenured *member
 }
 
+// newPair starts both servers. The test runs beside others from then on.
 func newPair(t *testing.T, flags ...string) pair {
 	t.Helper()
+	t.Parallel()
 	return pair{
-		etcd:    newMember(t, starts["etcd"](t, flags...)),
-		tenured: newMember(t, starts["tenured"](t, flags...)),
+		etcd:    newMember(t, starts[harness.Etcd](t, flags...)),
+		tenured: newMember(t, starts[harness.Tenured](t, flags...)),
 	}
 }
 

@@ -26,7 +26,7 @@ func TestSnapshot(t *testing.T) {
 		lease := m.grant(t, 3600)
 		m.put(t, "leased", "", clientv3.WithLease(lease))
 		puts := func() {
-			for i := range 1500 {
+			for i := range harness.ByTier(400, 1500) {
 				m.put(t, fmt.Sprintf("key%04d", r.IntN(2000)), repeat(i%400))
 			}
 		}

@@ -156,9 +156,10 @@ func streamRefused(t *testing.T, m *member, prefix string) {
 // were sent. So the server need not hold the whole response, and never presents a part as the
 // whole.
 func streamCompacted(t *testing.T, m *member, prefix string) {
-	const count = 3000
+	// Either way the values are more than the windows of the connection hold.
+	count, size := harness.ByTier(300, 3000), harness.ByTier(100<<10, 10<<10)
 	for i := range count {
-		m.put(t, fmt.Sprintf("%s%04d", prefix, i), repeat(10<<10))
+		m.put(t, fmt.Sprintf("%s%04d", prefix, i), repeat(size))
 	}
 	responses, err := m.GetStream(harness.Context(t), prefix, clientv3.WithPrefix())
 	harness.Must(t, err)

@@ -340,7 +340,7 @@ func txnEventsInOneResponse(t *testing.T, m *member, prefix string) {
 // Random txns get equal responses, also those that the client cannot make.
 func TestTxnSame(t *testing.T) {
 	p := newPair(t)
-	for seed := range 400 {
+	for seed := range harness.ByTier(150, 400) {
 		p.same(t, randomTxn(newRandom(uint64(seed)), 2))
 	}
 	p.same(t, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})

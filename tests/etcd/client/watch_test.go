@@ -107,7 +107,7 @@ func watchPast(t *testing.T, m *member, prefix string) {
 
 // The history is longer than one response can hold, and writes go on.
 func watchLongPast(t *testing.T, m *member, prefix string) {
-	const before, after = 2500, 200
+	before, after := harness.ByTier(1200, 2500), 200
 	var base int64
 	for i := range before {
 		revision := m.put(t, prefix+fmt.Sprint(i%7), fmt.Sprint(i))

@@ -29,11 +29,15 @@ type fault struct {
 	// etcdLosesLeases means that a real etcd may end leases although they are kept alive. Only
 	// tenured must keep them.
 	etcdLosesLeases bool
+	// released means that the members begin with the released tenured.
+	released bool
+	// small means that the small tier has the fault too.
+	small bool
 }
 
 var faults = []fault{
 	{name: "kill follower", members: 3, strike: killFollower},
-	{name: "kill leader", members: 3, strike: killLeader},
+	{name: "kill leader", members: 3, strike: killLeader, small: true},
 	{name: "kill leaders in turn", members: 3, strike: killLeaders},
 	{name: "kill two of five", members: 5, strike: killTwo},
 	{name: "kill all", members: 3, strike: killAll},
@@ -72,7 +76,8 @@ type faulty struct {
 }
 
 func TestFault(t *testing.T) {
-	rounds, seed := number(t, "TENURE_FAULT_ROUNDS", 1), uint64(number(t, "TENURE_FAULT_SEED", 1))
+	t.Parallel()
+	rounds, seed := harness.Number(t, "TENURE_FAULT_ROUNDS", 1), uint64(harness.Number(t, "TENURE_FAULT_SEED", 1))
 	for _, kind := range chosen(harness.Tenured) {
 		for _, fault := range faults {
 			if fault.ofSystem && kind != harness.Tenured {
@@ -80,6 +85,9 @@ func TestFault(t *testing.T) {
 			}
 			for round := range rounds {
 				t.Run(fmt.Sprintf("%s/%s/%d", kind, fault.name, seed+uint64(round)), func(t *testing.T) {
+					if !fault.small {
+						harness.FullOnly(t, "the small tier kills a leader")
+					}
 					t.Parallel()
 					fault.run(t, kind, seed+uint64(round))
 				})
@@ -95,9 +103,12 @@ func (fault fault) run(t *testing.T, kind harness.Kind, seed uint64) {
 	}
 	flags := slices.Concat(fault.flags, []string{"--watch-progress-notify-interval", "1s"})
 	var c *harness.Cluster
-	if fault.ofSystem {
+	switch {
+	case fault.ofSystem:
 		c = harness.StartOnFaults(t, fault.members, tenants, flags...)
-	} else {
+	case fault.released:
+		c = harness.StartReleased(t, fault.members, tenants, flags...)
+	default:
 		c = harness.StartCluster(t, kind, fault.members, tenants, flags...)
 	}
 	leaderAmong(t, c.Members)
@@ -138,7 +149,7 @@ func (f *faulty) writes(n int64) {
 }
 
 // some waits for a random number of writes.
-func (f *faulty) some() { f.writes(20 + f.random.Int64N(60)) }
+func (f *faulty) some() { f.writes(20 + f.random.Int64N(harness.ByTier[int64](10, 60))) }
 
 // leader returns the leader that all members know, and the others.
 func (f *faulty) leader() (*harness.Member, []*harness.Member) {

@@ -20,9 +20,10 @@ import (
 	"tenure.dev/tests/harness"
 )
 
+// pace is the time that a client rests between its operations. The load measures nothing.
+var pace = harness.ByTier(100*time.Millisecond, 50*time.Millisecond)
+
 const (
-	// pace is the time that a client rests between its operations. The load measures nothing.
-	pace = 50 * time.Millisecond
 	// patience is for clients that a fault may leave without a response.
 	patience = 2 * time.Second
 	pods     = "/registry/pods/"

@@ -5,8 +5,8 @@
 // shows that it finds faults: it alters what clients of a correct cluster receive, and expects a
 // violation.
 //
-// The tests of responses (membership, loss of quorum) run on a real etcd too, so that an
-// expectation is what etcd does. The environment can change that:
+// In the full tier the tests of responses (membership, loss of quorum) run on a real etcd too, so
+// that an expectation is what etcd does. The environment can change that:
 //
 //	TENURE_CLUSTER       etcd or tenured: run everything on this one only
 //	TENURE_FAULT_ROUNDS  how often each fault is run (1), each time with another seed
@@ -18,7 +18,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"testing"
 	"time"
 
@@ -52,9 +51,10 @@ var calm = []string{"--heartbeat-interval=500", "--election-timeout=5000"}
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// onBoth runs a test on etcd and on tenured.
+// onBoth runs a test on tenured, and in the full tier on etcd, beside other tests.
 func onBoth(t *testing.T, test func(t *testing.T, kind harness.Kind)) {
-	for _, kind := range chosen(harness.Etcd, harness.Tenured) {
+	t.Parallel()
+	for _, kind := range chosen(harness.Kinds()...) {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
 			test(t, kind)
@@ -68,18 +68,6 @@ func chosen(kinds ...harness.Kind) []harness.Kind {
 		return []harness.Kind{harness.Kind(kind)}
 	}
 	return kinds
-}
-
-// number returns a number from the environment, or this one.
-func number(t testing.TB, name string, otherwise int) int {
-	t.Helper()
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	n, err := strconv.Atoi(text)
-	harness.Must(t, err)
-	return n
 }
 
 // newClient returns a client with a connection of its own to these endpoints.
@@ -189,7 +177,7 @@ func await(t testing.TB, what string, is func() bool) {
 func awaitNoError(t testing.TB, what string, ask func() error) {
 	t.Helper()
 	var err error
-	for deadline := time.Now().Add(harness.Hang); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+	for range harness.Attempts(harness.Hang) {
 		if err = ask(); err == nil {
 			return
 		}

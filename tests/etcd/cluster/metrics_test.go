@@ -402,13 +402,13 @@ func (w *watched) await(claims []claim) {
 		}
 		return len(unmet) == 0
 	}
-	for deadline := time.Now().Add(moves); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			for _, text := range unmet {
-				w.t.Error(text)
-			}
+	for range harness.Attempts(moves) {
+		if holds() {
 			return
 		}
+	}
+	for _, text := range unmet {
+		w.t.Error(text)
 	}
 }
 

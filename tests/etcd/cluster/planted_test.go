@@ -46,6 +46,7 @@ var plants = []plant{
 // TestPlanted shows that the checks of TestFault find faults. Each plant acts on clients of a real
 // cluster under the same load.
 func TestPlanted(t *testing.T) {
+	t.Parallel()
 	for _, plant := range plants {
 		t.Run(plant.name, func(t *testing.T) {
 			t.Parallel()

@@ -18,6 +18,7 @@ import (
 // TestMoveOfTenant moves a tenant to and fro between two cells of three members. Its clients know
 // the first cell alone. They must not notice, and package history judges what they saw.
 func TestMoveOfTenant(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	tenurectl := func(args ...string) {
 		t.Helper()
@@ -50,10 +51,10 @@ func TestMoveOfTenant(t *testing.T) {
 		patience: 2 * attemptTimeout, pinned: true, moves: true,
 		dial: []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(config))},
 	})
-	for range 5 {
+	for range harness.ByTier(1, 5) {
 		for _, cell := range []string{"east", "west"} {
 			before := l.done.Load()
-			await(t, "more writes", func() bool { return l.done.Load() > before+100 })
+			await(t, "more writes", func() bool { return l.done.Load() > before+harness.ByTier[int64](30, 100) })
 			tenurectl("tenant", "move", "acme", "--to-cell", cell)
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -110,14 +109,22 @@ func tableOfConstraints() (all []chain) {
 	return all
 }
 
+// sample returns all chains in the full tier, and otherwise every seventh from an offset on. Seven
+// has no factor in common with the ten places of a trait, so every trait stays.
+func sample(chains []chain, offset int) (some []chain) {
+	for at := harness.ByTier(offset, 0); at < len(chains); at += harness.ByTier(7, 1) {
+		some = append(some, chains[at])
+	}
+	return some
+}
+
 // drawnChains combines traits by chance. TENURE_CHAINS_SEED and TENURE_CHAINS choose other ones.
 func drawnChains(t *testing.T) (all []chain) {
-	number := func(name, usual string) int { return must(strconv.Atoi(cmp.Or(os.Getenv(name), usual))) }
-	seed := number("TENURE_CHAINS_SEED", "1")
+	seed := harness.Number(t, "TENURE_CHAINS_SEED", 1)
 	t.Log("seed", seed)
 	dice := rand.New(rand.NewPCG(uint64(seed), 0))
 	plain, names, policies := plainTraits(), slices.Concat(nameTraits(), constraintTraits()), policyTraits()
-	for range number("TENURE_CHAINS", "3000") {
+	for range harness.Number(t, "TENURE_CHAINS", harness.ByTier(200, 3000)) {
 		// Traits of one theme meet each other more often.
 		theme := dice.IntN(3)
 		draw := func() (traits []trait) {
@@ -188,6 +195,7 @@ func agreesWithGo(t *testing.T, chains []chain, purpose x509.ExtKeyUsage, verdic
 }
 
 func TestChainsGetTheVerdictOfGo(t *testing.T) {
+	t.Parallel()
 	table, own := tableOfChains(), sign(nil, "own", p256())
 	drawn := drawnChains(t)
 	// atPort shows chains to a member whose file of trusted CAs is replaced for each.
@@ -211,15 +219,15 @@ func TestChainsGetTheVerdictOfGo(t *testing.T) {
 		})
 	}
 	t.Run("clients", func(t *testing.T) {
-		atPort(t, "--", "--listen-client-urls", slices.Concat(table, tableOfConstraints(), drawn))
+		atPort(t, "--", "--listen-client-urls", slices.Concat(sample(table, 0), sample(tableOfConstraints(), 0), drawn))
 	})
 	t.Run("members", func(t *testing.T) {
-		atPort(t, "--peer-", "--listen-peer-urls", slices.Concat(table, drawn[:len(drawn)/10]))
+		atPort(t, "--peer-", "--listen-peer-urls", slices.Concat(sample(table, 1), drawn[:len(drawn)/10]))
 	})
 	t.Run("servers", func(t *testing.T) {
 		t.Parallel()
 		dir, cert, key := t.TempDir(), own.certFile(t), own.keyFile(t)
-		agreesWithGo(t, slices.Concat(table, drawn[:len(drawn)/10]), x509.ExtKeyUsageServerAuth, func(one chain) error {
+		agreesWithGo(t, slices.Concat(sample(table, 2), drawn[:len(drawn)/10]), x509.ExtKeyUsageServerAuth, func(one chain) error {
 			shown := []tls.Certificate{{Certificate: one.shown, PrivateKey: one.key}}
 			listener := must(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: shown, NextProtos: []string{"h2"}}))
 			defer listener.Close()

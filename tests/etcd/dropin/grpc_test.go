@@ -120,8 +120,8 @@ func TestMetricsOfDashboards(t *testing.T) {
 func TestSocketFilesBetweenMembers(t *testing.T) {
 	dir := shortDir(t)
 	t.Chdir(dir)
-	for _, program := range []string{harness.Tool(t, "etcd"), tenured(t)} {
-		replicates(t, launchPair(t, program, [2]string{"unix://" + harness.FreeAddress(t), "unix://" + harness.FreeAddress(t)}, [2][]string{}))
+	for _, kind := range harness.Kinds() {
+		replicates(t, launchPair(t, kind.Path(t), [2]string{"unix://" + harness.FreeAddress(t), "unix://" + harness.FreeAddress(t)}, [2][]string{}))
 	}
 	own := sign(nil, "m", p256(), isCA)
 	flags := own.flags(t, "--peer-", own)

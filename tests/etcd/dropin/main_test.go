@@ -1,5 +1,5 @@
 // Package dropin puts tenured where an etcd stood: with etcd's flags, certificates, tokens and
-// clients. Where etcd is the measure, the same test runs on a real etcd.
+// clients. Where etcd is the measure, the full tier runs the same test on a real etcd.
 package dropin
 
 import (
@@ -21,12 +21,13 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// onBoth runs a test with the program etcd, and with tenured.
+// onBoth runs a test with the program tenured, and in the full tier with etcd, beside other tests.
 func onBoth(t *testing.T, test func(t *testing.T, program string)) {
-	for _, program := range []string{harness.Tool(t, "etcd"), tenured(t)} {
-		t.Run(filepath.Base(program), func(t *testing.T) {
+	t.Parallel()
+	for _, kind := range harness.Kinds() {
+		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
-			test(t, program)
+			test(t, kind.Path(t))
 		})
 	}
 }

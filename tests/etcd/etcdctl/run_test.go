@@ -39,10 +39,8 @@ func TestMain(m *testing.M) { harness.Main(m) }
 // environment of etcdctl has none of the caller's variables, because an ETCDCTL_ variable would
 // change what is tested.
 func environment() []string {
-	return []string{
-		"PATH=" + os.Getenv("PATH"),
-		"ETCDCTL_COMMAND_TIMEOUT=" + commandTimeout, "ETCDCTL_DIAL_TIMEOUT=" + commandTimeout,
-	}
+	return append(harness.Tuning(),
+		"PATH="+os.Getenv("PATH"), "ETCDCTL_COMMAND_TIMEOUT="+commandTimeout, "ETCDCTL_DIAL_TIMEOUT="+commandTimeout)
 }
 
 func endpoints(urls ...string) string { return "ETCDCTL_ENDPOINTS=" + strings.Join(urls, ",") }
@@ -106,19 +104,20 @@ type turn struct {
 const untilItEnds = -1
 
 func TestEtcdctl(t *testing.T) {
-	for _, s := range slices.Concat(
+	t.Parallel()
+	for number, s := range slices.Concat(
 		readScenarios, writeScenarios, txnScenarios, watchScenarios, leaseScenarios, authScenarios, maintenanceScenarios, recipeScenarios,
 	) {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			s.compare(t)
+			s.compare(t, number)
 		})
 	}
 }
 
 // compare plays the scenario on etcd and on two tenants of one tenured at the same time. Each must
-// respond like etcd.
-func (s scenario) compare(t *testing.T) {
+// respond like etcd. In the small tier the tenants take turns, by the number of the scenario.
+func (s scenario) compare(t *testing.T, number int) {
 	program := harness.Tool(t, "etcdctl")
 	etcd := harness.StartEtcd(t, s.flags...)
 	tenured := harness.StartTenured(t, []string{"acme"}, s.flags...)
@@ -127,6 +126,7 @@ func (s scenario) compare(t *testing.T) {
 		{name: "tenured", endpoint: tenured.Endpoint()},
 		{name: "tenured, tenant acme", endpoint: tenured.Endpoints["acme"]},
 	}
+	sessions = harness.ByTier([]*session{sessions[0], sessions[1+number%2]}, sessions)
 	var all sync.WaitGroup
 	for _, session := range sessions {
 		session.scenario, session.program = s, program
@@ -299,7 +299,7 @@ func (s *session) awaitOutput(args, want string) error {
 
 // await repeats a check until it holds.
 func await(is func() (bool, error)) error {
-	for deadline := time.Now().Add(harness.Hang); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
+	for range harness.Attempts(harness.Hang) {
 		if so, err := is(); so || err != nil {
 			return err
 		}

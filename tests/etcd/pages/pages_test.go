@@ -59,10 +59,10 @@ func TestPages(t *testing.T) {
 			harness.Must(t, err)
 			shell := exec.CommandContext(harness.Context(t), "bash", args...)
 			shell.Dir, shell.Stdout, shell.Stderr, shell.SysProcAttr = dir, log, log, &syscall.SysProcAttr{Setpgid: true}
-			shell.Env = []string{
-				"PATH=" + harness.Built(t, ".") + ":" + harness.Tool(t, ".") + ":" + os.Getenv("PATH"),
-				"HOME=" + dir, fmt.Sprint("NET=127.", 100+number),
-			}
+			shell.Env = append(harness.Tuning(),
+				"PATH="+harness.Built(t, ".")+":"+harness.Tool(t, ".")+":"+os.Getenv("PATH"),
+				"HOME="+dir, fmt.Sprint("NET=127.", 100+number),
+			)
 			harness.Must(t, shell.Start())
 			err = shell.Wait()
 			_ = syscall.Kill(-shell.Process.Pid, syscall.SIGKILL)

@@ -41,6 +41,7 @@ func startWriter(t testing.TB, client *clientv3.Client) (end func() []write) {
 				return
 			case <-time.After(time.Millisecond):
 			}
+			harness.Throttle()
 			w := write{key: fmt.Sprintf("key/%03d", number%500), value: fmt.Sprint(number), begun: time.Now()}
 			// While there is no leader, a put fails. Whether it was done is not known then.
 			if put, err := client.Put(ctx, w.key, w.value); err == nil {
@@ -71,22 +72,26 @@ func (o *operator) backedUp() time.Time {
 
 func (o *operator) awaitBackup(moment time.Time) {
 	o.t.Helper()
-	for deadline := time.Now().Add(harness.Hang); !o.backedUp().After(moment); time.Sleep(200 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			said, err := o.command("backup", "status").CombinedOutput()
-			o.t.Fatalf("waited in vain for a backup of %v: %v: %s", moment, err, said)
+	for range harness.Attempts(harness.Hang) {
+		if o.backedUp().After(moment) {
+			return
 		}
 	}
+	said, err := o.command("backup", "status").CombinedOutput()
+	o.t.Fatalf("waited in vain for a backup of %v: %v: %s", moment, err, said)
 }
 
 // TestBackupOfALostCell keeps the backup of a cell in an S3 server that refuses, hangs and loses
 // connections, and that of another one in a directory.
 func TestBackupOfALostCell(t *testing.T) {
+	t.Parallel()
 	t.Run("S3", func(t *testing.T) {
+		t.Parallel()
 		store := startStore(t)
-		loseCell(t, store.url, store.credentials(), store.is, refusing, torn, silent)
+		loseCell(t, store.url, store.credentials, store.is, refusing, torn, silent)
 	})
 	t.Run("Directory", func(t *testing.T) {
+		t.Parallel()
 		loseCell(t, directory(t.TempDir()), nil, func(mood) {}, willing)
 	})
 }
@@ -95,7 +100,7 @@ func TestBackupOfALostCell(t *testing.T) {
 // store. A new cell must have every write that the backup had promised to have.
 func loseCell(t *testing.T, url string, credentials []string, is func(mood), moods ...mood) {
 	key := keyFile(t, backupKey)
-	cluster := harness.StartCluster(t, harness.Tenured, 3, []string{"acme"}, "--backup", url, "--backup-key-file", key)
+	cluster := harness.StartWithVariables(t, credentials, 3, []string{"acme"}, "--backup", url, "--backup-key-file", key)
 	var members []*harness.Server
 	for _, member := range cluster.Members {
 		members = append(members, member.Server)
@@ -108,10 +113,7 @@ func loseCell(t *testing.T, url string, credentials []string, is func(mood), moo
 	defer writer.Close()
 	end := startWriter(t, writer)
 	o.awaitBackup(time.Now())
-	harness.Await(t, "the first copies", func() bool {
-		said, _ := o.command("backup", "status", "-o", "json").Output()
-		return strings.Contains(string(said), `"uncopied_tenants": 0`)
-	})
+	o.awaitFirstCopies()
 	for _, mood := range moods {
 		is(mood)
 		before := o.backedUp()
@@ -198,7 +200,7 @@ func startControlPlane(t testing.TB, client *clientv3.Client, pause, history tim
 			}
 			if c.value == "" {
 				var deleted *clientv3.DeleteResponse
-				if deleted, err = client.Delete(ctx, c.key); err == nil {
+				if deleted, err = client.Delete(ctx, c.key); err == nil && deleted.Deleted > 0 {
 					c.revision = deleted.Header.Revision
 				}
 			} else {
@@ -213,6 +215,9 @@ func startControlPlane(t testing.TB, client *clientv3.Client, pause, history tim
 			if err != nil {
 				t.Errorf("%s: %v", c.key, err)
 				return
+			}
+			if c.revision == 0 {
+				continue
 			}
 			c.acked = time.Now()
 			done = append(done, c)
@@ -239,7 +244,8 @@ func startControlPlane(t testing.TB, client *clientv3.Client, pause, history tim
 // acknowledged before, and nothing that was begun later. TENURE_MOMENTS_SECONDS makes that life
 // longer than some seconds.
 func TestMoments(t *testing.T) {
-	seconds, moments, pause, history := 12, 4, 5*time.Millisecond, 8*time.Second
+	t.Parallel()
+	seconds, moments, pause, history := 12, 4, harness.ByTier(20*time.Millisecond, 5*time.Millisecond), 8*time.Second
 	if long, err := strconv.Atoi(os.Getenv("TENURE_MOMENTS_SECONDS")); err == nil {
 		seconds, moments, pause, history = long, 50, 20*time.Millisecond, 5*time.Minute
 	}
@@ -314,21 +320,21 @@ func TestMoments(t *testing.T) {
 // TestFirstCopies has more new tenants than are copied at a time. Once the status counts none as
 // uncopied, each can be restored.
 func TestFirstCopies(t *testing.T) {
+	t.Parallel()
 	c := startCell(t, "--backup", directory(t.TempDir()), "--backup-key-file", keyFile(t, backupKey))
-	for number := range 100 {
+	tenants := harness.ByTier(20, 100)
+	for number := range tenants {
 		c.run("tenant", "create", fmt.Sprint("t", number))
 	}
 	c.awaitBackup(time.Now())
-	harness.Await(t, "the first copies", func() bool {
-		said, _ := c.command("backup", "status", "-o", "json").Output()
-		return strings.Contains(string(said), `"uncopied_tenants": 0`)
-	})
-	c.run("backup", "verify", "t0", "t50", "t99")
+	c.awaitFirstCopies()
+	c.run("backup", "verify", "t0", fmt.Sprint("t", tenants/2), fmt.Sprint("t", tenants-1))
 }
 
 // TestMomentsBeforeAMove restores what a tenant was before it left: the backup of the cell that had
 // it then has it still.
 func TestMomentsBeforeAMove(t *testing.T) {
+	t.Parallel()
 	west := startCell(t, "--backup", directory(t.TempDir()), "--backup-key-file", keyFile(t, backupKey))
 	f := newFleet(t, map[string]*cell{"west": west, "east": startCell(t)})
 	f.must("tenant", "create", "acme", "--cell", "west")
@@ -355,6 +361,7 @@ func TestMomentsBeforeAMove(t *testing.T) {
 // TestUnusableBackups gives the commands what they cannot use. Each says so in one line, and leaves
 // nothing in the cell.
 func TestUnusableBackups(t *testing.T) {
+	t.Parallel()
 	dir, key := t.TempDir(), keyFile(t, backupKey)
 	c := startCell(t, "--backup", directory(dir), "--backup-key-file", key)
 	c.run("tenant", "create", "acme")

@@ -19,6 +19,7 @@ import (
 // TestImport imports an etcd with users while clients write to it. The etcd is killed and compacted
 // meanwhile, and so is tenurectl. At the end the tenant must be what the etcd is.
 func TestImport(t *testing.T) {
+	t.Parallel()
 	source := harness.StartEtcd(t, "--bcrypt-cost=4")
 	play(t, account{url: source.Endpoint()}.client(t), 1, 300)
 	enableUsers(t, account{url: source.Endpoint()}.client(t))
@@ -33,16 +34,16 @@ func TestImport(t *testing.T) {
 	args := []string{"tenant", "import", "acme", "--from", source.Endpoint(), "--from-user", "root:secret"}
 	first := c.follow(args...)
 	first.await("has caught up")
-	load.awaitMore(100)
+	load.awaitMore()
 	source.Restart()
 	// etcd 3.4 refuses the sign-in of a client that still sends its former token.
 	load.stop()
 	client = etcd.client(t)
 	load = startLoad(t, client)
-	load.awaitMore(100)
+	load.awaitMore()
 	first.kill()
 
-	load.awaitMore(100)
+	load.awaitMore()
 	second := c.follow(args...)
 	second.await("has caught up")
 	harness.Must(t, second.cmd.Process.Signal(os.Interrupt))
@@ -51,11 +52,11 @@ func TestImport(t *testing.T) {
 		t.Errorf("the second command did not continue:\n%s", second.said())
 	}
 
-	load.awaitMore(100)
-	compacted := load.awaitMore(100)
+	load.awaitMore()
+	compacted := load.awaitMore()
 	_, err := client.Compact(harness.Context(t), compacted)
 	harness.Must(t, err)
-	third := c.follow(append(args, "--cut-over", "--silence", "1")...)
+	third := c.follow(append(args, "--cut-over", "--silence", "3")...)
 	third.await("has caught up")
 	if !strings.Contains(third.said(), "begins again") {
 		t.Errorf("the history was compacted, and the third command did not begin again:\n%s", third.said())
@@ -64,9 +65,9 @@ func TestImport(t *testing.T) {
 	harness.Must(t, err)
 	_, err = client.Grant(harness.Context(t), 5000)
 	harness.Must(t, err)
-	_, err = client.Compact(harness.Context(t), load.awaitMore(100))
+	_, err = client.Compact(harness.Context(t), load.awaitMore())
 	harness.Must(t, err)
-	compacted = load.awaitMore(100)
+	compacted = load.awaitMore()
 	_, err = client.Compact(harness.Context(t), compacted)
 	harness.Must(t, err)
 	load.stop()
@@ -85,6 +86,7 @@ func TestImport(t *testing.T) {
 // TestImportOfPrefix takes two control planes out of a tenant of another cell, one with its prefix
 // and one without. They get their own keys alone, with the revisions of the source.
 func TestImportOfPrefix(t *testing.T) {
+	t.Parallel()
 	from := startCell(t)
 	from.run("tenant", "create", "shared")
 	shared := from.account("shared")
@@ -108,15 +110,20 @@ func TestImportOfPrefix(t *testing.T) {
 	c := startCell(t)
 	args := []string{
 		"--from", shared.url, "--from-cacert", shared.tls.TrustedCAFile, "--from-cert", shared.tls.CertFile,
-		"--from-key", shared.tls.KeyFile, "--cut-over", "--silence", "1",
+		"--from-key", shared.tls.KeyFile,
 	}
-	a := c.follow(append([]string{"tenant", "import", "a", "--prefix", "/a/"}, args...)...)
-	b := c.follow(append([]string{"tenant", "import", "b", "--prefix", "/b/", "--strip-prefix"}, args...)...)
+	ofA := append([]string{"tenant", "import", "a", "--prefix", "/a/"}, args...)
+	ofB := append([]string{"tenant", "import", "b", "--prefix", "/b/", "--strip-prefix"}, args...)
+	// With --cut-over from the start, any pause of the writes would end the imports.
+	a, b := c.follow(ofA...), c.follow(ofB...)
 	a.await("has caught up")
 	b.await("has caught up")
 	write(50)
-	a.succeed()
-	b.succeed()
+	a.kill()
+	b.kill()
+	for _, importing := range [][]string{ofA, ofB} {
+		c.run(append(importing, "--cut-over", "--silence", "1")...)
+	}
 
 	c.run("tenant", "restore", "c", "--from", shared.snapshot(t), "--prefix", "/b/", "--strip-prefix")
 	same(t, "the restored tenant", eventsBelow(t, c.account("c").client(t), "", "/b"), eventsBelow(t, client, "/b/", ""))
@@ -135,6 +142,7 @@ func TestImportOfPrefix(t *testing.T) {
 // TestImportRefusals names sources that cannot be copied. One line must say why and what to do, and
 // nothing may be left in the cell.
 func TestImportRefusals(t *testing.T) {
+	t.Parallel()
 	etcd := harness.StartEtcd(t, "--bcrypt-cost=4")
 	enableUsers(t, account{url: etcd.Endpoint()}.client(t))
 	c := startCell(t)
@@ -205,6 +213,7 @@ func startLoad(t testing.TB, client *clientv3.Client) *load {
 	l := &load{t: t, cancel: cancel, revision: make(chan int64)}
 	l.ended.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
+			harness.Throttle()
 			key := fmt.Sprintf("load/%02d", i%30)
 			attempt, end := context.WithTimeout(ctx, time.Second)
 			put, err := client.Txn(attempt).Then(clientv3.OpPut(key, fmt.Sprint(i)), clientv3.OpDelete(fmt.Sprintf("load/%02d", (i+7)%30))).Commit()
@@ -222,10 +231,10 @@ func startLoad(t testing.TB, client *clientv3.Client) *load {
 	return l
 }
 
-// awaitMore waits for so many writes and returns the revision of the last one.
-func (l *load) awaitMore(writes int64) int64 {
+// awaitMore waits for further writes and returns the revision of the last one.
+func (l *load) awaitMore() int64 {
 	l.t.Helper()
-	first := <-l.revision
+	first, writes := <-l.revision, harness.ByTier[int64](25, 100)
 	for {
 		select {
 		case revision := <-l.revision:

@@ -16,6 +16,7 @@ import (
 // of moves. The client goes on each time, in exactly one of the cells, and every acknowledged write
 // is there.
 func TestMoveIsKilled(t *testing.T) {
+	t.Parallel()
 	t.Run("OneMember", func(t *testing.T) { killMoves(t, startCell(t), startCell(t)) })
 	t.Run("ThreeMembers", func(t *testing.T) { killMoves(t, startCellOfThree(t), startCellOfThree(t)) })
 }
@@ -26,7 +27,7 @@ func killMoves(t *testing.T, west, east *cell) {
 	f.must("tenant", "create", "acme", "--cell", "west")
 	client := west.account("acme").client(t)
 	r := rand.New(rand.NewPCG(25, 1))
-	for round := range 18 {
+	for round := range harness.ByTier(3, 18) {
 		from := f.serves("acme")
 		to := map[string]string{"west": "east", "east": "west"}[from]
 		end := writeAlways(t, client)
@@ -87,6 +88,7 @@ func writeAlways(t *testing.T, client *clientv3.Client) (end func() map[string]s
 				return
 			default:
 			}
+			harness.Throttle()
 			key, value := fmt.Sprintf("key/%d", number%26), time.Now().String()
 			put, err := client.Put(harness.Context(t), key, value)
 			if err != nil {

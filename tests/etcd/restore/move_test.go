@@ -112,6 +112,7 @@ func startUser(t testing.TB, client *clientv3.Client) *user {
 	for writer := range 3 {
 		u.writers.Go(func() {
 			for number := 0; !u.enough.Load(); number++ {
+				harness.Throttle()
 				began := time.Now()
 				put, err := client.Put(ctx, fmt.Sprintf("key/%d/%d", writer, number%50), fmt.Sprint(number))
 				if ctx.Err() != nil {
@@ -178,11 +179,12 @@ func (u *user) check() {
 // TestMove moves a tenant to and fro between two cells while a client uses it, which knows one of
 // them alone. No request fails, no event is lost or comes twice, and the lease lives.
 func TestMove(t *testing.T) {
+	t.Parallel()
 	west, east := startCell(t), startCell(t)
 	f := newFleet(t, map[string]*cell{"west": west, "east": east})
 	f.must("tenant", "create", "acme", "--cell", "west", "--label", "team=web")
 	u := startUser(t, west.account("acme").client(t))
-	for round := range 5 {
+	for round := range harness.ByTier(1, 5) {
 		for _, to := range []string{"east", "west"} {
 			u.progress()
 			cmd := f.command("tenant", "move", "acme", "--to-cell", to)

@@ -17,6 +17,7 @@ import (
 // TestRefusals restores from files that no tenant can be made of, and onto a full disk. One line
 // must say why and what to do. Nothing may be left of a file that is of no use.
 func TestRefusals(t *testing.T) {
+	t.Parallel()
 	source := account{url: harness.StartEtcd(t).Endpoint()}
 	fill(t, source.client(t), 30)
 	snapshot := source.snapshot(t)

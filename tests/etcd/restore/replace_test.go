@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/protobuf/proto"
 
 	"tenure.dev/tests/harness"
 )
@@ -20,6 +23,7 @@ import (
 // Until the end its clients see the old state. Then they learn from their watches that they have to
 // read everything again, also those that had seen the latest revision. A neighbour notices nothing.
 func TestReplace(t *testing.T) {
+	t.Parallel()
 	source := account{url: harness.StartEtcd(t).Endpoint()}
 	fill(t, source.client(t), 100)
 	snapshot := source.snapshot(t)
@@ -83,7 +87,8 @@ func TestReplace(t *testing.T) {
 	harness.Must(t, err)
 	want, err := source.client(t).Get(harness.Context(t), "", clientv3.WithFromKey())
 	harness.Must(t, err)
-	harness.Equal(t, "keys", fmt.Sprint(got.Kvs), fmt.Sprint(want.Kvs))
+	isSame := func(a, b *mvccpb.KeyValue) bool { return proto.Equal(a, b) }
+	harness.Equal(t, "the keys are those of the file", slices.EqualFunc(got.Kvs, want.Kvs, isSame), true)
 	if next, err := acme.Put(harness.Context(t), "new", ""); err != nil || next.Header.Revision <= max(seen, want.Header.Revision) {
 		t.Errorf("the next write: %v, %v", next, err)
 	}
@@ -142,6 +147,7 @@ func startNeighbour(t testing.TB, client *clientv3.Client) *neighbour {
 	}
 	n.ended.Go(func() {
 		for want := int64(2); ctx.Err() == nil; want++ {
+			harness.Throttle()
 			put, err := client.Put(ctx, "mine", "")
 			if err == nil && put.Header.Revision != want {
 				err = fmt.Errorf("revision %d, want %d", put.Header.Revision, want)

@@ -13,6 +13,7 @@ import (
 // leaves. Clients must find nothing that differs from the etcd, then and after the same further
 // requests to both.
 func TestRestore(t *testing.T) {
+	t.Parallel()
 	source := harness.StartEtcd(t, "--bcrypt-cost=4")
 	etcd := account{url: source.Endpoint()}
 	client := etcd.client(t)

@@ -19,5 +19,5 @@ for release in 3.4 3.5.36 3.6.17; do
   )
   ln -sf "$TENURE_TOOLS"/{etcdctl,etcdutl} "$tools"
   "$tools/etcd" --version | sed -n 1p
-  TENURE_TOOLS=$tools go test -count=1 -timeout 10m -run '^TestImport$|^TestRestore' .
+  TENURE_FULL=1 TENURE_TOOLS=$tools go test -count=1 -timeout 10m -run '^TestImport$|^TestRestore' .
 done

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -43,14 +42,15 @@ const (
 
 // objectStore is a real S3 server behind a proxy, which has a mood.
 type objectStore struct {
-	url  string
-	mood atomic.Int32
+	url string
+	// credentials are the variables with which a process reaches the store.
+	credentials []string
+	mood        atomic.Int32
 }
 
 func (s *objectStore) is(m mood) { s.mood.Store(int32(m)) }
 
-// startStore starts an S3 server with one bucket. Processes that this test starts get the
-// credentials for it.
+// startStore starts an S3 server with one bucket.
 func startStore(t testing.TB) *objectStore {
 	t.Helper()
 	buckets := t.TempDir()
@@ -90,24 +90,11 @@ func startStore(t testing.TB) *objectStore {
 		}
 	}))
 	t.Cleanup(front.CloseClientConnections)
-	for name, value := range map[string]string{
-		"AWS_ACCESS_KEY_ID": "tenure", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_REGION": "us-east-1",
-		"AWS_ENDPOINT": front.URL, "AWS_ALLOW_HTTP": "true", "AWS_TIMEOUT": "3s",
-	} {
-		t.(*testing.T).Setenv(name, value)
+	store.credentials = []string{
+		"AWS_ACCESS_KEY_ID=tenure", "AWS_SECRET_ACCESS_KEY=secret", "AWS_REGION=us-east-1",
+		"AWS_ENDPOINT=" + front.URL, "AWS_ALLOW_HTTP=true", "AWS_TIMEOUT=3s",
 	}
 	return store
-}
-
-// credentials returns the variables with which a command reaches the store.
-func (s *objectStore) credentials() []string {
-	var variables []string
-	for _, variable := range os.Environ() {
-		if strings.HasPrefix(variable, "AWS_") {
-			variables = append(variables, variable)
-		}
-	}
-	return variables
 }
 
 // directory returns the URL of a directory.
