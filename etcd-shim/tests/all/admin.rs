@@ -4,7 +4,6 @@
 use std::time::{Duration, SystemTime};
 
 use prost::Message as _;
-use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tenure_admin_api::v1::{self as api, State};
@@ -12,7 +11,7 @@ use tenure_etcd_shim::proto::etcdserverpb::RangeRequest;
 use tenure_etcd_shim::wire::RangeResponse;
 use tonic::Code;
 
-use crate::client::{self, Authority, connect, put};
+use crate::client::{self, Authority, connect, put, signing_request};
 use crate::scene::{Scene, closed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -221,8 +220,7 @@ async fn a_tenant_may_trust_a_ca_of_its_own() {
 
     // The cell issues no certificate for this tenant, because it would be refused. Text that is no
     // CA certificate changes nothing.
-    let key = KeyPair::generate().unwrap();
-    let csr_der = CertificateParams::default().serialize_request(&key).unwrap().der().to_vec();
+    let (_, csr_der) = signing_request();
     let request = api::IssueCredentialsRequest { tenant: "acme".to_string(), csr_der, ..Default::default() };
     assert_eq!(scene.admin.issue_credentials(request).await.unwrap_err().code(), Code::FailedPrecondition);
     let not_one = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";

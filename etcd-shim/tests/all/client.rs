@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
+use h2::client::SendRequest;
 use http::Request;
 use prost::Message as _;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
+use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tenure_etcd_shim::proto::etcdserverpb::PutRequest;
@@ -28,6 +30,20 @@ pub(crate) struct Identity {
     pub(crate) certificate: CertificateDer<'static>,
     pub(crate) pem: String,
     pub(crate) key: KeyPair,
+}
+
+impl Identity {
+    /// Joins a certificate that the cell has issued with its key.
+    pub(crate) fn issued(pem: String, key: KeyPair) -> Self {
+        Identity { certificate: CertificateDer::from_pem_slice(pem.as_bytes()).unwrap().into_owned(), pem, key }
+    }
+}
+
+/// Returns a new key, and a signing request for it.
+pub(crate) fn signing_request() -> (KeyPair, Vec<u8>) {
+    let key = KeyPair::generate().unwrap();
+    let csr_der = CertificateParams::default().serialize_request(&key).unwrap().der().to_vec();
+    (key, csr_der)
 }
 
 impl Authority {
@@ -95,28 +111,50 @@ pub(crate) async fn connect(
     TlsConnector::from(Arc::new(config)).connect(ServerName::try_from("localhost").unwrap(), stream).await
 }
 
+/// Begins HTTP/2, and waits until a request can be sent.
+pub(crate) async fn handshake<S>(stream: S) -> Result<SendRequest<Bytes>, h2::Error>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let (requests, connection) = h2::client::handshake(stream).await?;
+    tokio::spawn(connection);
+    requests.ready().await
+}
+
+pub(crate) fn grpc_request(origin: &str, path: &str) -> Request<()> {
+    let request = Request::post(format!("{origin}{path}")).header("content-type", "application/grpc");
+    request.header("te", "trailers").body(()).unwrap()
+}
+
+pub(crate) fn framed(message: &[u8]) -> Bytes {
+    let mut frame = BytesMut::from(&[0u8][..]);
+    frame.put_u32(u32::try_from(message.len()).unwrap());
+    frame.put_slice(message);
+    frame.freeze()
+}
+
+/// Reads a response up to its trailers.
+pub(crate) async fn read_body(response: &mut h2::RecvStream) -> Result<BytesMut, h2::Error> {
+    let mut body = BytesMut::new();
+    while let Some(data) = response.data().await {
+        let data = data?;
+        response.flow_control().release_capacity(data.len())?;
+        body.extend_from_slice(&data);
+    }
+    Ok(body)
+}
+
 /// Makes one gRPC call and returns the message of the response. Fails if the server does not speak
 /// gRPC here.
 pub(crate) async fn unary<S>(stream: S, path: &str, message: &[u8]) -> Result<Bytes, h2::Error>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (requests, connection) = h2::client::handshake(stream).await?;
-    tokio::spawn(connection);
-    let request = Request::post(format!("https://localhost{path}")).header("content-type", "application/grpc");
-    let request = request.header("te", "trailers").body(()).unwrap();
-    let (response, mut body) = requests.ready().await?.send_request(request, false)?;
-    let mut framed = BytesMut::from(&[0u8][..]);
-    framed.extend_from_slice(&u32::try_from(message.len()).unwrap().to_be_bytes());
-    framed.extend_from_slice(message);
-    body.send_data(framed.freeze(), true)?;
+    let request = grpc_request("https://localhost", path);
+    let (response, mut body) = handshake(stream).await?.send_request(request, false)?;
+    body.send_data(framed(message), true)?;
     let mut response = response.await?.into_body();
-    let mut answer = BytesMut::new();
-    while let Some(data) = response.data().await {
-        let data = data?;
-        response.flow_control().release_capacity(data.len())?;
-        answer.extend_from_slice(&data);
-    }
+    let mut answer = read_body(&mut response).await?;
     let Some(trailers) = response.trailers().await? else { return Err(h2::Reason::PROTOCOL_ERROR.into()) };
     assert_eq!(trailers.get("grpc-status").unwrap(), "0", "{trailers:?}");
     Ok(answer.split_off(5).freeze())

@@ -10,8 +10,6 @@ use rustls::pki_types::{ServerName, UnixTime};
 use rustls::time_provider::TimeProvider;
 use rustls::{CipherSuite, ClientConfig, ProtocolVersion, ServerConfig};
 use tenure_etcd_shim::Tenure;
-use tenure_etcd_shim::builder::Builder;
-use tenure_etcd_shim::flags::TlsFiles;
 use tenure_etcd_shim::listen::ConnectionLimits;
 use tenure_etcd_shim::proto::etcdserverpb::RangeRequest;
 use tenure_etcd_shim::tls::{MemberTls, PeerTlsFiles};
@@ -22,20 +20,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::client::{Authority, Identity, connect, put, unary, write};
+use crate::scene::tls_builder;
 
 /// Serves a store with one TLS listener and a tenant `acme`.
 async fn serve_tls(dir: &Path, server: &Authority, clients: Option<&Authority>) -> Tenure {
     tls_builder(dir, server, clients).tenant("acme").listen("https://127.0.0.1:0").start().await.unwrap()
-}
-
-fn tls_builder(dir: &Path, server: &Authority, clients: Option<&Authority>) -> Builder {
-    let identity = server.sign(&[]);
-    let files = TlsFiles::Files {
-        cert_file: write(dir, "server.crt", &identity.pem),
-        key_file: write(dir, "server.key", &identity.key.serialize_pem()),
-        trusted_ca_file: clients.map(|ca| write(dir, "ca.crt", &ca.certificate.pem())),
-    };
-    Tenure::builder().data_dir(dir.join("data")).tls(files)
 }
 
 /// Hardened deployments restrict versions and cipher suites of TLS. A client that could speak

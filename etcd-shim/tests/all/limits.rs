@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::time::Duration;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use futures::future::join_all;
-use http::Request as HttpRequest;
 use http::uri::PathAndQuery;
 use hyper_util::rt::TokioIo;
 use prost::Message;
@@ -28,7 +27,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::client::{Identity, Secured};
+use crate::client::{Identity, Secured, framed, grpc_request, handshake, read_body};
 use crate::scene::{Scene, closed};
 
 const TOO_MANY: (Code, &str) = (Code::ResourceExhausted, "etcdserver: too many requests");
@@ -631,17 +630,10 @@ async fn a_tenant_may_send_so_many_bytes_in_a_second() {
 
 /// Asks for all keys. Reads nothing of the response but its headers.
 async fn ask_and_do_not_read(stream: Secured) -> h2::RecvStream {
-    let (requests, connection) = h2::client::handshake(stream).await.unwrap();
-    tokio::spawn(connection);
-    let request = HttpRequest::post("https://localhost/etcdserverpb.KV/Range");
-    let request = request.header("content-type", "application/grpc").header("te", "trailers").body(()).unwrap();
-    let mut requests: h2::client::SendRequest<Bytes> = requests.ready().await.unwrap();
+    let mut requests = handshake(stream).await.unwrap();
+    let request = grpc_request("https://localhost", "/etcdserverpb.KV/Range");
     let (response, mut body) = requests.send_request(request, false).unwrap();
-    let message = everything_from("a").encode_to_vec();
-    let mut framed = BytesMut::from(&[0_u8][..]);
-    framed.put_u32(u32::try_from(message.len()).unwrap());
-    framed.put_slice(&message);
-    body.send_data(framed.freeze(), true).unwrap();
+    body.send_data(framed(&everything_from("a").encode_to_vec()), true).unwrap();
     response.await.unwrap().into_body()
 }
 
@@ -670,12 +662,7 @@ async fn a_tenant_has_so_many_bytes_of_answers_on_their_way() {
     play.lift("response_bytes_in_flight").await;
     assert_eq!(acme.range("a").await.unwrap().kvs.keys(), 4);
     play.limit(api::Limits { response_bytes_in_flight: Some(1 << 20), ..Default::default() }).await;
-    let mut answer = BytesMut::new();
-    while let Some(data) = unread.data().await {
-        let data = data.unwrap();
-        unread.flow_control().release_capacity(data.len()).unwrap();
-        answer.extend_from_slice(&data);
-    }
+    let answer = read_body(&mut unread).await.unwrap();
     assert_eq!(RangeResponse::decode(&answer[5..]).unwrap().kvs.keys(), 3);
     assert_eq!(acme.range("a").await.unwrap().kvs.keys(), 4);
     play.end().await;

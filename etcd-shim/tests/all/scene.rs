@@ -1,27 +1,31 @@
 //! A served cell with everything that an operator has, for the tests of several files.
 //!
-//! A [`Scene`] creates tenants, issues their certificates and connects as their clients.
+//! A [`Scene`] creates tenants, issues their certificates and connects as their clients. A [`Log`]
+//! collects what the cell logs.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
-use rcgen::{CertificateParams, KeyPair};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
+use parking_lot::Mutex;
 use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_admin_api::v1::{self as api, State};
 use tenure_etcd_shim::Tenure;
-use tenure_etcd_shim::builder::ADMIN_SOCKET;
+use tenure_etcd_shim::builder::{ADMIN_SOCKET, Builder};
 use tenure_etcd_shim::flags::TlsFiles;
 use tenure_etcd_shim::issuer::IssuerFiles;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
+use tokio::sync::Notify;
 use tonic::transport::{Channel, Endpoint};
+use tracing::field::{Field, Visit};
 use tracing::subscriber::{DefaultGuard, set_default, set_global_default};
-use tracing_subscriber::layer::{Layer, SubscriberExt as _};
-use tracing_subscriber::{Registry, registry};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
+use tracing_subscriber::registry;
 
-use crate::client::{Authority, Identity, Secured, connect, put, write};
+use crate::client::{Authority, Identity, Secured, connect, put, signing_request, write};
 
 /// A cell with TLS, a CA that signs for tenants, and the admin socket. It listens for clients, for
 /// administrators and for monitoring, in this order.
@@ -41,34 +45,40 @@ async fn admin_at(socket: PathBuf) -> AdminClient<Channel> {
     AdminClient::new(channel)
 }
 
-async fn serve(dir: &Path, authority: &Authority) -> Tenure {
-    let server = authority.sign(&[]);
-    let ca = write(dir, "ca.crt", &authority.certificate.pem());
+/// Describes a member with a certificate of `server` that trusts the clients of `clients`.
+pub(crate) fn tls_builder(dir: &Path, server: &Authority, clients: Option<&Authority>) -> Builder {
+    let identity = server.sign(&[]);
     let files = TlsFiles::Files {
-        cert_file: write(dir, "server.crt", &server.pem),
-        key_file: write(dir, "server.key", &server.key.serialize_pem()),
-        trusted_ca_file: None,
+        cert_file: write(dir, "server.crt", &identity.pem),
+        key_file: write(dir, "server.key", &identity.key.serialize_pem()),
+        trusted_ca_file: clients.map(|ca| write(dir, "ca.crt", &ca.certificate.pem())),
     };
-    let issuer = IssuerFiles { cert_file: ca, key_file: write(dir, "ca.key", &authority.issuer.key().serialize_pem()) };
-    Tenure::builder()
-        .data_dir(dir.join("data"))
-        .tls(files)
-        .issuer(issuer)
-        .cell_domain("cell.example")
-        .listen("https://127.0.0.1:0")
-        .admin_listen("https://127.0.0.1:0")
-        .metrics_listen("http://127.0.0.1:0")
-        .admin_socket()
-        .start()
-        .await
-        .unwrap()
+    Tenure::builder().data_dir(dir.join("data")).tls(files)
+}
+
+/// Describes a cell with a CA that signs for tenants, and the admin socket. It listens for clients
+/// and for administrators, in this order.
+pub(crate) fn operated(dir: &Path, authority: &Authority) -> Builder {
+    let cert_file = write(dir, "ca.crt", &authority.certificate.pem());
+    let key_file = write(dir, "ca.key", &authority.issuer.key().serialize_pem());
+    let builder = tls_builder(dir, authority, None).issuer(IssuerFiles { cert_file, key_file });
+    builder.listen("https://127.0.0.1:0").admin_listen("https://127.0.0.1:0").admin_socket()
+}
+
+/// Tells whether a client with this certificate can write through the first listener.
+pub(crate) async fn gets_in(tenure: &Tenure, authority: &Authority, identity: &Identity) -> bool {
+    match connect(tenure.addresses()[0], authority, Some(identity), b"h2").await {
+        Ok(stream) => put(stream, "k").await.is_ok(),
+        Err(_) => false,
+    }
 }
 
 impl Scene {
     pub(crate) async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new();
-        let tenure = serve(dir.path(), &authority).await;
+        let builder = operated(dir.path(), &authority).cell_domain("cell.example");
+        let tenure = builder.metrics_listen("http://127.0.0.1:0").start().await.unwrap();
         let admin = admin_at(dir.path().join("data").join(ADMIN_SOCKET)).await;
         Scene { _dir: dir, tenure, authority, admin }
     }
@@ -84,12 +94,10 @@ impl Scene {
     }
 
     pub(crate) async fn credentials(&mut self, tenant: &str) -> (Identity, api::IssueCredentialsResponse) {
-        let key = KeyPair::generate().unwrap();
-        let csr_der = CertificateParams::default().serialize_request(&key).unwrap().der().to_vec();
+        let (key, csr_der) = signing_request();
         let request = api::IssueCredentialsRequest { tenant: tenant.to_string(), csr_der, ..Default::default() };
         let issued = self.admin.issue_credentials(request).await.unwrap().into_inner();
-        let der = CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap().into_owned();
-        (Identity { certificate: der, pem: issued.certificate_pem.clone(), key }, issued)
+        (Identity::issued(issued.certificate_pem.clone(), key), issued)
     }
 
     pub(crate) async fn connect(&self, identity: &Identity) -> std::io::Result<Secured> {
@@ -106,10 +114,7 @@ impl Scene {
     }
 
     pub(crate) async fn gets_in(&self, identity: &Identity) -> bool {
-        match self.connect(identity).await {
-            Ok(stream) => put(stream, "k").await.is_ok(),
-            Err(_) => false,
-        }
+        gets_in(&self.tenure, &self.authority, identity).await
     }
 }
 
@@ -119,10 +124,52 @@ pub(crate) async fn closed(mut stream: Secured) {
     let _ = stream.read_to_end(&mut rest).await;
 }
 
-/// Hands the log lines of this thread to `layer`.
-pub(crate) fn capture_log(layer: impl Layer<Registry> + Send + Sync) -> DefaultGuard {
-    // `tracing` switches a line off for all threads if the first thread to reach it has no
-    // subscriber. Under `cargo test` that may be another test's thread.
-    let _ = set_global_default(registry());
-    set_default(registry().with(layer))
+/// The fields of a line.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Line(pub(crate) BTreeMap<&'static str, String>);
+
+impl Line {
+    pub(crate) fn get(&self, field: &str) -> &str {
+        self.0.get(field).map_or("", String::as_str)
+    }
+}
+
+impl Visit for Line {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.0.insert(field.name(), value.to_string());
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.0.insert(field.name(), format!("{value:?}"));
+    }
+}
+
+/// The log lines of this thread. The server's tasks run on the test's own thread.
+#[derive(Clone, Default)]
+pub(crate) struct Log {
+    target: Option<&'static str>,
+    pub(crate) lines: Arc<Mutex<Vec<Line>>>,
+    pub(crate) written: Arc<Notify>,
+}
+
+impl<S: tracing::Subscriber> Layer<S> for Log {
+    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+        if self.target.is_none_or(|target| event.metadata().target() == target) {
+            let mut line = Line::default();
+            event.record(&mut line);
+            self.lines.lock().push(line);
+            self.written.notify_one();
+        }
+    }
+}
+
+impl Log {
+    /// Collects the lines of one target, or all of them, until the guard is dropped.
+    pub(crate) fn begin(target: Option<&'static str>) -> (Self, DefaultGuard) {
+        // `tracing` switches a line off for all threads if the first thread to reach it has no
+        // subscriber. Under `cargo test` that may be another test's thread.
+        let _ = set_global_default(registry());
+        let log = Log { target, ..Log::default() };
+        (log.clone(), set_default(registry().with(log)))
+    }
 }

@@ -4,9 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
-use http::Request;
 use prost::Message as _;
 use tenure_etcd_shim::Tenure;
 use tenure_etcd_shim::proto::etcdserverpb::watch_request::RequestUnion;
@@ -14,21 +13,13 @@ use tenure_etcd_shim::proto::etcdserverpb::{PutRequest, WatchCreateRequest, Watc
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::client::{framed, grpc_request, handshake};
+
 /// Longer than the server lets requests go on. What takes longer than this would never end.
 const PATIENCE: Duration = Duration::from_secs(180);
 
 async fn connect(address: SocketAddr) -> SendRequest<Bytes> {
-    let stream = TcpStream::connect(address).await.unwrap();
-    let (requests, connection) = h2::client::handshake(stream).await.unwrap();
-    tokio::spawn(connection);
-    requests
-}
-
-fn framed(message: &[u8]) -> Bytes {
-    let mut frame = BytesMut::from(&[0u8][..]);
-    frame.put_u32(u32::try_from(message.len()).unwrap());
-    frame.put_slice(message);
-    frame.freeze()
+    handshake(TcpStream::connect(address).await.unwrap()).await.unwrap()
 }
 
 async fn call(
@@ -37,8 +28,7 @@ async fn call(
     message: &[u8],
     end: bool,
 ) -> Result<(ResponseFuture, h2::SendStream<Bytes>), h2::Error> {
-    let request = Request::post(format!("http://localhost{path}")).header("content-type", "application/grpc");
-    let request = request.header("te", "trailers").body(()).unwrap();
+    let request = grpc_request("http://localhost", path);
     let (response, mut body) = requests.clone().ready().await?.send_request(request, false)?;
     body.send_data(framed(message), end)?;
     Ok((response, body))

@@ -1,10 +1,8 @@
 //! The reasons for which members cannot reach each other. Both sides log the reason, once, and both
 //! blame the same certificate.
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType};
@@ -14,9 +12,9 @@ use tenure_etcd_shim::tls::{MemberTls, PeerTlsFiles};
 use tenure_etcd_shim::tls_protocol::TlsProtocol;
 use tenure_raft_server::transport::peers::{PeerIdentity, PeerStats, PeerTls, Peers, PeersConfig, serve};
 use tokio::net::TcpListener;
-use tracing::field::{Field, Visit};
-use tracing::subscriber::DefaultGuard;
-use tracing_subscriber::layer::{Context, Layer};
+
+use crate::client::write;
+use crate::scene::Log;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -98,11 +96,7 @@ impl Authorities {
         };
         let key = KeyPair::generate().unwrap();
         let pem = params.signed_by(&key, &authority.issuer).unwrap().pem();
-        let file = |kind: &str, text: &str| {
-            let path = dir.join(format!("{name}.{kind}"));
-            std::fs::write(&path, text).unwrap();
-            path
-        };
+        let file = |kind: &str, text: &str| write(dir, &format!("{name}.{kind}"), text);
         PeerTlsFiles::Files {
             cert_file: file("crt", &pem),
             key_file: file("key", &key.serialize_pem()),
@@ -112,42 +106,11 @@ impl Authorities {
     }
 }
 
-/// The log lines of this thread. Members' tasks run on the test's own thread.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<Line>>>);
-
-#[derive(Clone, Debug, Default)]
-struct Line(BTreeMap<&'static str, String>);
-
-impl Visit for Line {
-    fn record_str(&mut self, field: &Field, value: &str) {
-        self.0.insert(field.name(), value.to_string());
-    }
-
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.0.insert(field.name(), format!("{value:?}"));
-    }
-}
-
-impl<S: tracing::Subscriber> Layer<S> for Log {
-    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        let mut line = Line::default();
-        event.record(&mut line);
-        self.0.lock().unwrap().push(line);
-    }
-}
-
 impl Log {
-    fn begin() -> (Self, DefaultGuard) {
-        let log = Log::default();
-        let guard = crate::scene::capture_log(log.clone());
-        (log, guard)
-    }
-
     /// Returns the errors of all lines with this message.
     fn errors(&self, message: &str) -> Vec<String> {
-        let lines = self.0.lock().unwrap();
-        let with_message = lines.iter().filter(|line| line.0.get("message").is_some_and(|said| said == message));
+        let lines = self.lines.lock();
+        let with_message = lines.iter().filter(|line| line.get("message") == message);
         with_message.map(|line| line.0["error"].clone()).collect()
     }
 
@@ -223,7 +186,7 @@ async fn both_sides_say_once_what_is_wrong_with_a_certificate() {
         ((Good, Elsewhere), "does not have the name or address 127.0.0.1, it has: 10.0.0.7", misnamed),
     ];
     for ((connects, accepts), told_by_first, told_by_second) in cases {
-        let (log, _guard) = Log::begin();
+        let (log, _guard) = Log::begin(None);
         let url = format!("https://{}", listening(2, Some(authorities.write(dir.path(), "m2", accepts))).await);
         let (sender, _) = peers(1, 7, authorities.write(dir.path(), "m1", connects));
         let stats = connect(&sender, url.clone());
@@ -245,7 +208,7 @@ async fn both_sides_say_once_what_is_wrong_with_a_certificate() {
 
 #[tokio::test]
 async fn a_new_reason_is_told_and_none_is_left_when_a_member_is_reached() {
-    let (log, _guard) = Log::begin();
+    let (log, _guard) = Log::begin(None);
     let dir = tempfile::tempdir().unwrap();
     let authorities = Authorities::new();
     let url = format!("https://{}", listening(2, Some(authorities.write(dir.path(), "m2", Certificate::Good))).await);
@@ -264,7 +227,7 @@ async fn a_new_reason_is_told_and_none_is_left_when_a_member_is_reached() {
     assert_eq!(log.accepting().len(), 2);
     authorities.write(dir.path(), "m1", Certificate::Good);
     until(|| stats.unreachable_reason().is_none()).await;
-    let lines = log.0.lock().unwrap();
+    let lines = log.lines.lock();
     let of_peer = lines.iter().filter(|line| line.0.contains_key("peer"));
     assert!(of_peer.map(|line| (&*line.0["peer"], &*line.0["name"])).all(|named| named == ("2", "m2")), "{lines:?}");
 }
@@ -288,7 +251,7 @@ async fn what_is_no_matter_of_certificates_is_told_too() {
         ("http", 7, 2, true, "it speaks TLS: its URL has to begin with https", "it does not speak TLS"),
     ];
     for (scheme, cluster, listener, secure, told_by_first, told_by_second) in cases {
-        let (log, _guard) = Log::begin();
+        let (log, _guard) = Log::begin(None);
         let url = format!("{scheme}://{}", listening(listener, secure.then(|| files("m2"))).await);
         let (sender, _) = peers(1, cluster, files("m1"));
         let stats = connect(&sender, url.clone());

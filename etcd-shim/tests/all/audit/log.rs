@@ -1,83 +1,36 @@
 //! The audit log. Each call of an administrator is one line that says who did what, and with what
 //! result. So is each attempt of anybody else.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::mpsc;
 
-use parking_lot::Mutex;
 use prost::Message as _;
 use tenure_admin_api::v1::{self as api, State};
 use tenure_etcd_shim::storage::Profile;
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
-use tracing::field::{Field, Visit};
-use tracing::subscriber::DefaultGuard;
-use tracing_subscriber::layer::{Context, Layer};
 
-use super::office::{Office, SERVICE, answer_of, history, methods, send, send_head, signing_request};
-use crate::client;
+use super::office::{Office, SERVICE, answer_of, history, methods, send, send_head};
+use crate::client::{self, signing_request};
+use crate::scene::{Line, Log};
 
-/// The fields of a line.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Line(BTreeMap<&'static str, String>);
-
-impl Line {
-    fn get(&self, field: &str) -> &str {
-        self.0.get(field).map_or("", String::as_str)
-    }
-}
-
-impl Visit for Line {
-    fn record_str(&mut self, field: &Field, value: &str) {
-        self.0.insert(field.name(), value.to_string());
-    }
-
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.0.insert(field.name(), format!("{value:?}"));
-    }
-}
-
-/// The audit lines of this thread. The server's tasks run on the test's own thread.
-#[derive(Clone, Default)]
-struct AuditLog(Arc<(Mutex<Vec<Line>>, Notify)>);
-
-impl<S: tracing::Subscriber> Layer<S> for AuditLog {
-    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        if event.metadata().target() == "audit" {
-            let mut line = Line::default();
-            event.record(&mut line);
-            self.0.0.lock().push(line);
-            self.0.1.notify_one();
-        }
-    }
-}
-
-impl AuditLog {
-    fn begin() -> (Self, DefaultGuard) {
-        let log = AuditLog::default();
-        let guard = crate::scene::capture_log(log.clone());
-        (log, guard)
-    }
-
+impl Log {
     /// Returns the one line that was written since the last check.
     fn one(&self) -> Line {
-        let lines = std::mem::take(&mut *self.0.0.lock());
+        let lines = std::mem::take(&mut *self.lines.lock());
         assert_eq!(lines.len(), 1, "{lines:?}");
         lines.into_iter().next().unwrap()
     }
 
-    /// Waits for a line, then does the same as [`AuditLog::one`].
+    /// Waits for a line, then does the same as [`Log::one`].
     async fn next(&self) -> Line {
-        while self.0.0.lock().is_empty() {
-            self.0.1.notified().await;
+        while self.lines.lock().is_empty() {
+            self.written.notified().await;
         }
         self.one()
     }
 
     fn is_empty(&self) -> bool {
-        self.0.0.lock().is_empty()
+        self.lines.lock().is_empty()
     }
 }
 
@@ -181,14 +134,14 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("Top", &api::TopRequest::default(), "", "", "OK"),
         case(
             "IssueCredentials",
-            &issue("acme", signing_request(), "apiserver", false),
+            &issue("acme", signing_request().1, "apiserver", false),
             "acme",
             r#"user="apiserver" ttl_seconds=60 admin=false"#,
             "OK",
         ),
         case(
             "IssueCredentials",
-            &issue("", signing_request(), "", true),
+            &issue("", signing_request().1, "", true),
             "",
             r#"user="" ttl_seconds=60 admin=true"#,
             "OK",
@@ -215,7 +168,7 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("SetTrustedCa", &trust(s("secret")), "acme", "trusted_ca=set", "InvalidArgument"),
         case(
             "IssueReadOnlyCredentials",
-            &api::IssueCredentialsRequest { admin: true, csr_der: signing_request(), ..Default::default() },
+            &api::IssueCredentialsRequest { admin: true, csr_der: signing_request().1, ..Default::default() },
             "",
             r#"user="" ttl_seconds=0 admin=true"#,
             "OK",
@@ -273,7 +226,7 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("LetTenantGo", &go, "hooli", r#"number=7 to="https://10.0.0.1:2379""#, "Aborted"),
         case(
             "PrepareMove",
-            &api::PrepareMoveRequest { name: s("hooli"), csr_der: signing_request() },
+            &api::PrepareMoveRequest { name: s("hooli"), csr_der: signing_request().1 },
             "hooli",
             "",
             "OK",
@@ -312,7 +265,7 @@ fn answered(method: &str, answer: &[u8]) -> String {
 
 #[tokio::test]
 async fn every_call_is_one_line() {
-    let (log, _guard) = AuditLog::begin();
+    let (log, _guard) = Log::begin(Some("audit"));
     let office = Office::open().await;
     assert!(log.is_empty(), "nobody has called");
     let cases = cases(&client::Authority::new());
@@ -350,7 +303,7 @@ async fn every_call_is_one_line() {
 // A refused connection is an attempt, and an auditor wants to know where it came from.
 #[tokio::test]
 async fn who_is_not_let_in_is_one_line() {
-    let (log, _guard) = AuditLog::begin();
+    let (log, _guard) = Log::begin(Some("audit"));
     let office = Office::open().await;
     let address = office.tenure.addresses()[1];
     let from_here = |line: &Line| line.get("from").starts_with("127.0.0.1:");
@@ -384,7 +337,7 @@ async fn who_is_not_let_in_is_one_line() {
 // log.
 #[tokio::test]
 async fn who_does_not_wait_for_the_answer_is_one_line() {
-    let (log, _guard) = AuditLog::begin();
+    let (log, _guard) = Log::begin(Some("audit"));
     let office = Office::open().await;
 
     // The client leaves before it has sent its message.

@@ -3,20 +3,17 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use bytes::{Bytes, BytesMut};
-use http::Request;
+use bytes::Bytes;
 use prost::Message;
-use rcgen::{CertificateParams, KeyPair};
 use tenure_etcd_shim::Tenure;
 use tenure_etcd_shim::builder::ADMIN_SOCKET;
-use tenure_etcd_shim::flags::TlsFiles;
-use tenure_etcd_shim::issuer::IssuerFiles;
 use tenure_etcd_shim::storage::key_value::KeyValue;
 use tenure_etcd_shim::storage::{HistoryEnd, PastChange, Piece, Revision};
 use tokio::net::UnixStream;
 use tonic::{Code, Status};
 
-use crate::client::{Authority, write};
+use crate::client::{Authority, framed, grpc_request, handshake, read_body};
+use crate::scene::operated;
 
 pub(crate) const SERVICE: &str = "/tenure.admin.v1.Admin/";
 
@@ -41,22 +38,7 @@ impl Office {
     pub(crate) async fn open() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new();
-        let server = authority.sign(&[]);
-        let ca = write(dir.path(), "ca.crt", &authority.certificate.pem());
-        let files = TlsFiles::Files {
-            cert_file: write(dir.path(), "server.crt", &server.pem),
-            key_file: write(dir.path(), "server.key", &server.key.serialize_pem()),
-            trusted_ca_file: None,
-        };
-        let key_file = write(dir.path(), "ca.key", &authority.issuer.key().serialize_pem());
-        let tenure = Tenure::builder()
-            .data_dir(dir.path().join("data"))
-            .tls(files)
-            .issuer(IssuerFiles { cert_file: ca, key_file })
-            .listen("https://127.0.0.1:0")
-            .admin_listen("https://127.0.0.1:0")
-            .admin_socket();
-        let tenure = tenure.start().await.unwrap();
+        let tenure = operated(dir.path(), &authority).start().await.unwrap();
         let socket = dir.path().join("data").join(ADMIN_SOCKET);
         Office { _dir: dir, tenure, authority, socket }
     }
@@ -83,16 +65,8 @@ impl Office {
     }
 
     pub(crate) async fn connect(&self) -> h2::client::SendRequest<Bytes> {
-        let stream = UnixStream::connect(&self.socket).await.unwrap();
-        let (requests, connection) = h2::client::handshake(stream).await.unwrap();
-        tokio::spawn(connection);
-        requests.ready().await.unwrap()
+        handshake(UnixStream::connect(&self.socket).await.unwrap()).await.unwrap()
     }
-}
-
-fn request(path: &str) -> Request<()> {
-    let request = Request::post(format!("http://admin{path}")).header("content-type", "application/grpc");
-    request.header("te", "trailers").body(()).unwrap()
 }
 
 /// Sends a whole call.
@@ -101,11 +75,8 @@ pub(crate) async fn send(
     path: &str,
     message: &[u8],
 ) -> h2::client::ResponseFuture {
-    let (response, mut body) = requests.send_request(request(path), false).unwrap();
-    let mut framed = BytesMut::from(&[0u8][..]);
-    framed.extend_from_slice(&u32::try_from(message.len()).unwrap().to_be_bytes());
-    framed.extend_from_slice(message);
-    body.send_data(framed.freeze(), true).unwrap();
+    let (response, mut body) = send_head(requests, path);
+    body.send_data(framed(message), true).unwrap();
     response
 }
 
@@ -114,7 +85,7 @@ pub(crate) fn send_head(
     requests: &mut h2::client::SendRequest<Bytes>,
     path: &str,
 ) -> (h2::client::ResponseFuture, h2::SendStream<Bytes>) {
-    requests.send_request(request(path), false).unwrap()
+    requests.send_request(grpc_request("http://admin", path), false).unwrap()
 }
 
 /// Returns the message of a response, or its error.
@@ -124,12 +95,7 @@ pub(crate) async fn answer_of(response: h2::client::ResponseFuture) -> Result<By
         return Err(status);
     }
     let mut body = response.into_body();
-    let mut answer = BytesMut::new();
-    while let Some(data) = body.data().await {
-        let data = data.unwrap();
-        body.flow_control().release_capacity(data.len()).unwrap();
-        answer.extend_from_slice(&data);
-    }
+    let mut answer = read_body(&mut body).await.unwrap();
     let status = Status::from_header_map(&body.trailers().await.unwrap().unwrap()).unwrap();
     assert_eq!(status.code(), Code::Ok);
     Ok(answer.split_off(5).freeze())
@@ -142,10 +108,4 @@ pub(crate) fn history() -> (Vec<u8>, Vec<u8>) {
     let piece = Piece { changes: vec![put], ..Piece::default() };
     let end = HistoryEnd { revision: 2, compact_revision: -1, auth: None };
     (piece.encode().to_vec(), end.encode().to_vec())
-}
-
-/// Returns a signing request for a new key.
-pub(crate) fn signing_request() -> Vec<u8> {
-    let key = KeyPair::generate().unwrap();
-    CertificateParams::default().serialize_request(&key).unwrap().der().to_vec()
 }

@@ -4,15 +4,13 @@
 use std::collections::BTreeSet;
 
 use prost::Message;
-use rcgen::{CertificateParams, KeyPair};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use tenure_admin_api::v1::{self as api, State};
 use tenure_etcd_shim::storage::{HistoryEnd, Profile};
 use tonic::Code;
 
-use super::office::{Office, SERVICE, history, methods, signing_request};
-use crate::client::{Identity, connect, put};
+use super::office::{Office, SERVICE, history, methods};
+use crate::client::{Identity, signing_request};
+use crate::scene::gets_in;
 
 /// The expected response of a repeated call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +50,7 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         remove_labels: vec!["team".to_string()],
     };
     let state = |state: State| api::SetTenantStateRequest { name: acme(), state: state.into() };
-    let issue = api::IssueCredentialsRequest { tenant: acme(), csr_der: signing_request(), ..Default::default() };
+    let issue = api::IssueCredentialsRequest { tenant: acme(), csr_der: signing_request().1, ..Default::default() };
     let revoke = api::RevokeCredentialsRequest { tenant: acme(), ..Default::default() };
     let serial = api::RevokeCredentialsRequest { serial: "4A:0B".to_string(), ..revoke.clone() };
     let all = api::RevokeCredentialsRequest { all: true, before_ms: now_ms, ..revoke };
@@ -114,7 +112,7 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         case("HashTenant", &api::HashTenantRequest { name: hooli(), revision: 0 }, Again::Same),
         case("PauseTenant", &api::PauseTenantRequest { name: hooli(), number: 7, resume: false }, Again::Same),
         case("LetTenantGo", &go, Again::Same),
-        case("PrepareMove", &api::PrepareMoveRequest { name: hooli(), csr_der: signing_request() }, Again::Another),
+        case("PrepareMove", &api::PrepareMoveRequest { name: hooli(), csr_der: signing_request().1 }, Again::Another),
         case("BeginRestore", &begin("umbrella"), Again::NotThisCall),
         case("AwaitTenant", &arrive, Again::Same),
         case("ServeTenant", &api::ServeTenantRequest { name: "umbrella".to_string() }, Again::Same),
@@ -189,19 +187,14 @@ impl Office {
     }
 
     async fn credentials(&self, tenant: &str) -> Identity {
-        let key = KeyPair::generate().unwrap();
-        let csr_der = CertificateParams::default().serialize_request(&key).unwrap().der().to_vec();
+        let (key, csr_der) = signing_request();
         let request = api::IssueCredentialsRequest { tenant: tenant.to_string(), csr_der, ..Default::default() };
-        let pem = self.call::<api::IssueCredentialsResponse>("IssueCredentials", &request).await.unwrap();
-        let pem = pem.certificate_pem;
-        Identity { certificate: CertificateDer::from_pem_slice(pem.as_bytes()).unwrap().into_owned(), pem, key }
+        let issued = self.call::<api::IssueCredentialsResponse>("IssueCredentials", &request).await.unwrap();
+        Identity::issued(issued.certificate_pem, key)
     }
 
     async fn gets_in(&self, identity: &Identity) -> bool {
-        match connect(self.tenure.addresses()[0], &self.authority, Some(identity), b"h2").await {
-            Ok(stream) => put(stream, "k").await.is_ok(),
-            Err(_) => false,
-        }
+        gets_in(&self.tenure, &self.authority, identity).await
     }
 }
 
