@@ -13,55 +13,19 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use tenure_storage::limits::USER_PERMISSIONS_MAX;
 use tenure_storage::{
-    ArrivalCommand, ArrivalRefusal, Auth, AuthCommand, AuthRefusal, Command, DeleteRangeRequest, Envelope, HistoryEnd,
-    KeyRange, Labels, LeaseId, MemoryEngine, MoveRefusal, NoObserver, OtherCell, Outcome, PastChange, PermissionKind,
-    Piece, Pieces, Profile, PutRequest, RangeRequest, Refusal, Reply, Revision, Rules, StateMachine, TenantCommand,
-    TenantId, TenantLimits, TenantReader, Transit, TxnOp, TxnRequest, WatchMessage, WatchSpec,
+    ArrivalCommand, ArrivalRefusal, Auth, AuthCommand, AuthRefusal, Command, DeleteRangeRequest, HistoryEnd, KeyRange,
+    Labels, LeaseId, MemoryEngine, MoveRefusal, OtherCell, PastChange, PermissionKind, Piece, Pieces, Profile,
+    PutRequest, RangeRequest, Refusal, Reply, Revision, TenantCommand, TenantId, TenantLimits, TenantReader, Transit,
+    TxnOp, TxnRequest, WatchMessage, WatchSpec,
 };
 
-struct Cell {
-    engine: Arc<MemoryEngine>,
-    machine: StateMachine<MemoryEngine>,
-    index: u64,
-}
+use crate::cell::Cell;
 
 impl Cell {
-    fn new() -> Cell {
-        let engine = Arc::new(MemoryEngine::new());
-        let machine = StateMachine::open(Arc::clone(&engine), Arc::new(NoObserver)).unwrap();
-        let mut cell = Cell { engine, machine, index: 0 };
-        let raise = Command::RaiseRules { number: Rules::NEWEST.number(), members: Vec::new() };
-        cell.apply(TenantId(0), raise).result.unwrap();
-        cell
-    }
-
-    fn apply(&mut self, tenant: TenantId, command: Command) -> Outcome {
-        self.index += 1;
-        let entry = Envelope::new(tenant, 1, command).encode();
-        self.machine.apply(vec![(self.index, vec![entry])]).unwrap().remove(0).remove(0)
-    }
-
-    fn create(&mut self, name: &str) -> TenantId {
-        match self.apply(TenantId(0), Command::Tenant(TenantCommand::create(name))).result {
-            Ok(Reply::Tenant { id, created: true }) => id,
-            other => panic!("{other:?}"),
-        }
-    }
-
     fn arrive(&mut self, tenant: TenantId, command: ArrivalCommand) -> Result<(TenantId, Revision), Refusal> {
         let reply = self.apply(tenant, Command::Arrival(command)).result?;
         let Reply::Arrival { id, after, .. } = reply else { panic!("{reply:?}") };
         Ok((id, after))
-    }
-
-    /// Stops, and starts again on the data on disk.
-    fn restart(&mut self) {
-        self.machine.flush().unwrap();
-        self.machine = StateMachine::open(Arc::clone(&self.engine), Arc::new(NoObserver)).unwrap();
-    }
-
-    fn reader(&self, tenant: TenantId) -> TenantReader<MemoryEngine> {
-        self.machine.store().reader(tenant).unwrap()
     }
 
     fn reclaim(&mut self, tenant: TenantId) {
@@ -81,14 +45,7 @@ fn begin(name: &str, replaces: Option<TenantId>) -> ArrivalCommand {
 }
 
 fn put(key: &[u8], value: u8, lease: i64) -> PutRequest {
-    PutRequest {
-        key: Bytes::copy_from_slice(key),
-        value: vec![value; 3].into(),
-        lease: LeaseId(lease),
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    PutRequest::new(key, [value; 3]).with_lease(LeaseId(lease))
 }
 
 /// Returns everything that clients can see of a tenant.

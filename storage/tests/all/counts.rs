@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use proptest::prelude::*;
 use tenure_storage::{
-    Command, DeleteRangeRequest, Envelope, KeyRange, LeaseId, MemoryEngine, NoObserver, PutRequest, RangeRequest,
-    StateMachine, TenantCommand, TenantId, TenantReader,
+    Command, DeleteRangeRequest, Envelope, KeyRange, MemoryEngine, NoObserver, PutRequest, RangeRequest, StateMachine,
+    TenantCommand, TenantId, TenantReader,
 };
 
 const TENANT: TenantId = TenantId(1);
@@ -53,14 +53,7 @@ fn key(number: u16) -> Bytes {
 }
 
 fn put(number: u16) -> Command {
-    Command::Put(PutRequest {
-        key: key(number),
-        value: Bytes::new(),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    Command::Put(PutRequest::new(key(number), ""))
 }
 
 fn delete(from: u16, to: u16) -> Command {

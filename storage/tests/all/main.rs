@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test ends where something is not as it should be")]
 
 mod arrivals;
+mod cell;
 mod counts;
 mod model;
 mod point_reads;

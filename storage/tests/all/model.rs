@@ -339,14 +339,7 @@ fn id_of(tenant: usize) -> TenantId {
 }
 
 fn put(key: &[u8], value: &[u8], lease: i64) -> PutRequest {
-    PutRequest {
-        key: Bytes::copy_from_slice(key),
-        value: Bytes::copy_from_slice(value),
-        lease: LeaseId(lease),
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    PutRequest::new(key, value).with_lease(LeaseId(lease))
 }
 
 proptest! {

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use tenure_storage::key_value::KeyValue;
 use tenure_storage::{
-    Command, DeleteRangeRequest, Envelope, KeyRange, LeaseId, NoObserver, PutRequest, RangeRequest, Reply, RocksEngine,
+    Command, DeleteRangeRequest, Envelope, KeyRange, NoObserver, PutRequest, RangeRequest, Reply, RocksEngine,
     RocksOptions, StateMachine, TenantCommand, TenantId, TenantReader,
 };
 
@@ -47,15 +47,7 @@ fn write(revision: i64) -> Command {
     if is_delete(revision) {
         return Command::DeleteRange(DeleteRangeRequest { range: KeyRange::Single(key), prev_kv: false });
     }
-    let value = revision.to_string().into();
-    Command::Put(PutRequest {
-        key,
-        value,
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    Command::Put(PutRequest::new(key, revision.to_string()))
 }
 
 fn read(reader: &TenantReader<RocksEngine>, range: KeyRange) -> (i64, Option<i64>) {

@@ -5,8 +5,6 @@
 //! kilobytes that names a large key space often enough would take gigabytes there, and again at
 //! every replay.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use tenure_storage::apply::ROUND_BYTES;
 use tenure_storage::command::cost_bytes;
@@ -16,34 +14,16 @@ use tenure_storage::limits::{
 };
 use tenure_storage::{
     AlarmKind, Caller, Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Envelope, KeyRange, LeaseId,
-    MemoryEngine, NoObserver, Outcome, PutRequest, RangeRequest, Refusal, Reply, Rules, SortOrder, StateMachine,
-    TenantCommand, TenantId, TxnOp, TxnRequest,
+    PutRequest, RangeRequest, Refusal, Reply, Rules, SortOrder, TenantId, TxnOp, TxnRequest,
 };
 
-struct Machine {
-    machine: StateMachine<MemoryEngine>,
-    index: u64,
-}
+use crate::cell::Cell;
 
-impl Machine {
-    fn new() -> (Machine, TenantId) {
-        let machine = StateMachine::open(Arc::new(MemoryEngine::new()), Arc::new(NoObserver)).unwrap();
-        let mut machine = Machine { machine, index: 0 };
-        machine.raise_rules(Rules::NEWEST);
-        let created = machine.apply(TenantId(0), Command::Tenant(TenantCommand::create("t")));
-        let Ok(Reply::Tenant { id, .. }) = created.result else { panic!("{created:?}") };
-        (machine, id)
-    }
-
-    fn raise_rules(&mut self, rules: Rules) {
-        let raise = Command::RaiseRules { number: rules.number(), members: Vec::new() };
-        assert!(self.apply(TenantId(0), raise).result.is_ok());
-    }
-
-    fn apply(&mut self, tenant: TenantId, command: Command) -> Outcome {
-        self.index += 1;
-        let entry = Envelope::new(tenant, 1, command).encode();
-        self.machine.apply(vec![(self.index, vec![entry])]).unwrap().remove(0).remove(0)
+impl Cell {
+    fn with_tenant() -> (Cell, TenantId) {
+        let mut cell = Cell::new();
+        let tenant = cell.create("t");
+        (cell, tenant)
     }
 
     fn fill(&mut self, tenant: TenantId, keys: usize, value_bytes: usize) {
@@ -64,17 +44,10 @@ fn put(key: &str, value_bytes: usize) -> TxnOp {
 }
 
 fn put_request(key: &str, value_bytes: usize) -> PutRequest {
-    PutRequest {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        value: vec![b'x'; value_bytes].into(),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    PutRequest::new(key, vec![b'x'; value_bytes])
 }
 
-/// Writes the values of the first keys of [`Machine::fill`] again, without sending them.
+/// Writes the values of the first keys of [`Cell::fill`] again, without sending them.
 fn keep_values(keys: usize) -> Command {
     let kept = |n| PutRequest { ignore_value: true, ..put_request(&format!("k{n:08}"), 0) };
     let success = (0..keys).map(|n| TxnOp::Put(kept(n))).collect();
@@ -91,16 +64,16 @@ fn nested(ops: Vec<TxnOp>) -> TxnOp {
 
 #[test]
 fn an_answer_that_would_be_too_large_changes_nothing() {
-    let (mut machine, tenant) = Machine::new();
+    let (mut machine, tenant) = Cell::with_tenant();
     machine.fill(tenant, 1_000, 1 << 10);
-    let before = machine.machine.store().reader(tenant).unwrap().state();
+    let before = machine.reader(tenant).state();
 
     let reads = TXN_REPLY_BYTES_MAX / (1_000 << 10) + 1;
     let ranges = |n: usize| (0..n).map(|_| TxnOp::Range(RangeRequest::new(everything()))).collect::<Vec<_>>();
     let success = vec![put("new", 1), nested(ranges(reads / 2)), nested(ranges(reads / 2 + 1))];
     let outcome = machine.apply(tenant, Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
     assert_eq!(outcome.result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.machine.store().reader(tenant).unwrap().state(), before);
+    assert_eq!(machine.reader(tenant).state(), before);
 
     let success = vec![put("new", 1), nested(ranges(2))];
     let outcome = machine.apply(tenant, Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
@@ -109,9 +82,9 @@ fn an_answer_that_would_be_too_large_changes_nothing() {
 
 #[test]
 fn work_is_bounded_even_when_nothing_is_returned() {
-    let (mut machine, tenant) = Machine::new();
+    let (mut machine, tenant) = Cell::with_tenant();
     machine.fill(tenant, 20_000, 1);
-    let before = machine.machine.store().reader(tenant).unwrap().state();
+    let before = machine.reader(tenant).state();
     let passes = usize::try_from(TXN_ROWS_MAX).unwrap() / 20_000 + 2;
 
     let mut count = RangeRequest::new(everything());
@@ -125,17 +98,17 @@ fn work_is_bounded_even_when_nothing_is_returned() {
     let compares = vec![compare; passes];
     let outcome = machine.apply(tenant, Command::Txn(TxnRequest { compares, ..TxnRequest::default() }));
     assert_eq!(outcome.result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.machine.store().reader(tenant).unwrap().state(), before);
+    assert_eq!(machine.reader(tenant).state(), before);
 }
 
 // A tenant may have few keys that contain all its bytes. A txn that reads them again and again,
 // even to return only one, is as much work as one over many keys.
 #[test]
 fn work_counts_bytes_too() {
-    let (mut machine, tenant) = Machine::new();
+    let (mut machine, tenant) = Cell::with_tenant();
     let (keys, value_bytes) = (64, 1 << 20);
     machine.fill_in_batches(tenant, keys, value_bytes, 8);
-    let before = machine.machine.store().reader(tenant).unwrap().state();
+    let before = machine.reader(tenant).state();
     let passes = usize::try_from(TXN_ROWS_MAX * ROW_WORK_BYTES).unwrap() / (keys * value_bytes) + 2;
 
     let last = RangeRequest { order: SortOrder::Descend, limit: 1, ..RangeRequest::new(everything()) };
@@ -149,18 +122,18 @@ fn work_counts_bytes_too() {
     let compares = vec![compare; passes];
     let outcome = machine.apply(tenant, Command::Txn(TxnRequest { compares, ..TxnRequest::default() }));
     assert_eq!(outcome.result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.machine.store().reader(tenant).unwrap().state(), before);
+    assert_eq!(machine.reader(tenant).state(), before);
 }
 
 #[test]
 fn a_delete_that_would_tell_too_much_deletes_nothing() {
-    let (mut machine, tenant) = Machine::new();
+    let (mut machine, tenant) = Cell::with_tenant();
     let keys = TXN_REPLY_BYTES_MAX / (1 << 20) + 1;
     machine.fill_in_batches(tenant, keys, 1 << 20, 8);
-    let before = machine.machine.store().reader(tenant).unwrap().state();
+    let before = machine.reader(tenant).state();
     let delete = |prev_kv| Command::DeleteRange(DeleteRangeRequest { range: everything(), prev_kv });
     assert_eq!(machine.apply(tenant, delete(true)).result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.machine.store().reader(tenant).unwrap().state(), before);
+    assert_eq!(machine.reader(tenant).state(), before);
     let Ok(Reply::DeleteRange { deleted, .. }) = machine.apply(tenant, delete(false)).result else { panic!() };
     assert_eq!(deleted, keys as u64);
 }
@@ -169,9 +142,9 @@ fn a_delete_that_would_tell_too_much_deletes_nothing() {
 // every replay.
 #[test]
 fn a_delete_of_very_many_keys_deletes_nothing() {
-    let (mut machine, tenant) = Machine::new();
+    let (mut machine, tenant) = Cell::with_tenant();
     machine.fill_in_batches(tenant, DELETED_KEYS_MAX + 1, 0, 5_000);
-    let before = machine.machine.store().reader(tenant).unwrap().state();
+    let before = machine.reader(tenant).state();
     let delete = |range| DeleteRangeRequest { range, prev_kv: false };
     let start = |n: usize| Bytes::from(format!("k{n:08}"));
     let halves = [
@@ -183,7 +156,7 @@ fn a_delete_of_very_many_keys_deletes_nothing() {
         [Command::DeleteRange(delete(everything())), Command::Txn(TxnRequest { success, ..TxnRequest::default() })]
     {
         assert_eq!(machine.apply(tenant, command).result, Err(Refusal::TxnTooLarge));
-        assert_eq!(machine.machine.store().reader(tenant).unwrap().state(), before);
+        assert_eq!(machine.reader(tenant).state(), before);
     }
     let all_but_one = Command::DeleteRange(delete(KeyRange::From(start(1))));
     let Ok(Reply::DeleteRange { deleted, .. }) = machine.apply(tenant, all_but_one).result else { panic!() };
@@ -194,7 +167,7 @@ fn a_delete_of_very_many_keys_deletes_nothing() {
 // to be refused.
 #[test]
 fn a_lease_has_so_many_keys_and_no_more() {
-    let (mut machine, tenant) = Machine::new();
+    let (mut machine, tenant) = Cell::with_tenant();
     let lease = LeaseId(7);
     assert!(machine.apply(tenant, Command::LeaseGrant { id: lease, ttl_seconds: 60 }).result.is_ok());
     let attached = |n: u64, lease| PutRequest { lease, ..put_request(&format!("k{n:08}"), 0) };
@@ -202,17 +175,17 @@ fn a_lease_has_so_many_keys_and_no_more() {
         let success = (first..first + 1_000).map(|n| TxnOp::Put(attached(n, lease))).collect();
         assert!(machine.apply(tenant, Command::Txn(TxnRequest { success, ..TxnRequest::default() })).result.is_ok());
     }
-    let before = machine.machine.store().reader(tenant).unwrap().state();
+    let before = machine.reader(tenant).state();
     let one_more = Command::Put(attached(LEASE_KEYS_MAX, lease));
     assert_eq!(machine.apply(tenant, one_more.clone()).result, Err(Refusal::TooManyLeaseKeys));
-    assert_eq!(machine.machine.store().reader(tenant).unwrap().state(), before);
+    assert_eq!(machine.reader(tenant).state(), before);
     // An attached key may be put again, and a detached key frees its slot.
     assert!(machine.apply(tenant, Command::Put(attached(0, lease))).result.is_ok());
     assert!(machine.apply(tenant, Command::Put(attached(0, LeaseId::NONE))).result.is_ok());
     assert!(machine.apply(tenant, one_more).result.is_ok());
     assert!(machine.apply(tenant, Command::Put(attached(0, lease))).result == Err(Refusal::TooManyLeaseKeys));
     assert!(machine.apply(tenant, Command::LeaseRevoke { id: lease }).result.is_ok());
-    let usage = machine.machine.store().reader(tenant).unwrap().state().usage;
+    let usage = machine.reader(tenant).state().usage;
     assert_eq!((usage.live_keys, usage.leases), (1, 0));
 }
 
@@ -220,10 +193,8 @@ fn a_lease_has_so_many_keys_and_no_more() {
 // know the rules must stop.
 #[test]
 fn rules_hold_from_where_they_were_raised() {
-    let machine = StateMachine::open(Arc::new(MemoryEngine::new()), Arc::new(NoObserver)).unwrap();
-    let mut machine = Machine { machine, index: 0 };
-    let created = machine.apply(TenantId(0), Command::Tenant(TenantCommand::create("t")));
-    let Ok(Reply::Tenant { id: tenant, .. }) = created.result else { panic!("{created:?}") };
+    let mut machine = Cell::with_first_rules();
+    let tenant = machine.create("t");
     assert_eq!(machine.machine.store().rules(), Rules::FIRST);
     let (keys, value_bytes) = (TXN_STORED_BYTES_MAX / (1 << 20) + 1, 1 << 20);
     machine.fill_in_batches(tenant, keys, value_bytes, 8);
@@ -248,12 +219,12 @@ fn rules_hold_from_where_they_were_raised() {
 // tenant's bytes again, in one batch.
 #[test]
 fn puts_that_keep_their_values_are_bounded() {
-    let (mut machine, tenant) = Machine::new();
+    let (mut machine, tenant) = Cell::with_tenant();
     let keys = TXN_STORED_BYTES_MAX / (1 << 20) + 1;
     machine.fill_in_batches(tenant, keys, 1 << 20, 8);
-    let before = machine.machine.store().reader(tenant).unwrap().state();
+    let before = machine.reader(tenant).state();
     assert_eq!(machine.apply(tenant, keep_values(keys)).result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.machine.store().reader(tenant).unwrap().state(), before);
+    assert_eq!(machine.reader(tenant).state(), before);
     assert!(machine.apply(tenant, keep_values(keys - 2)).result.is_ok());
 }
 
@@ -261,7 +232,7 @@ fn puts_that_keep_their_values_are_bounded() {
 // written with each of its batches.
 #[test]
 fn alarms_have_a_bound() {
-    let (mut machine, tenant) = Machine::new();
+    let (mut machine, tenant) = Cell::with_tenant();
     let alarm = |member_id| Command::Alarm { activate: true, member_id, kind: AlarmKind(7) };
     for member_id in 0..ALARMS_MAX as u64 {
         assert!(machine.apply(tenant, alarm(member_id)).result.is_ok());
@@ -276,7 +247,7 @@ fn alarms_have_a_bound() {
 #[test]
 fn a_round_ends_when_it_has_changed_much() {
     const VALUE_BYTES: usize = 1 << 20;
-    let (mut machine, tenant) = Machine::new();
+    let (mut machine, tenant) = Cell::with_tenant();
     machine.fill(tenant, 1, VALUE_BYTES);
     let TxnOp::Put(large) = put("k00000000", 0) else { unreachable!("a put") };
     let again = Command::Put(PutRequest { ignore_value: true, value: Bytes::new(), ..large });

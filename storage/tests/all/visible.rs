@@ -68,14 +68,7 @@ fn a_lease_is_gone_before_its_events_are_seen() {
     let created = apply(&mut machine, TenantId(0), vec![Command::Tenant(TenantCommand::create("t"))]).remove(0);
     let Ok(Reply::Tenant { id: tenant, .. }) = created.result else { panic!("{created:?}") };
     let lease = LeaseId(7);
-    let put = Command::Put(PutRequest {
-        key: Bytes::from_static(b"k"),
-        value: Bytes::from_static(b"v"),
-        lease,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    });
+    let put = Command::Put(PutRequest::new("k", "v").with_lease(lease));
     apply(&mut machine, tenant, vec![Command::LeaseGrant { id: lease, ttl_seconds: 60 }, put]);
     seen.take();
     let watches = {
