@@ -5,7 +5,6 @@ use std::hash::{Hash, Hasher};
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
 use raft::eraftpb::ConfState;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -462,15 +461,9 @@ impl World {
     pub(super) fn write(&mut self, id: u64) {
         let number = self.writes.len();
         let value = format!("<value {number}>");
-        let put = PutRequest {
-            key: Bytes::from(format!("k{}", number % 5)),
-            value: Bytes::from(value.clone()),
-            // Refused if there is no such lease.
-            lease: if number.is_multiple_of(4) { self.some_lease() } else { LeaseId::NONE },
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
+        // Refused if there is no such lease.
+        let lease = if number.is_multiple_of(4) { self.some_lease() } else { LeaseId::NONE };
+        let put = PutRequest::new(format!("k{}", number % 5), &value).with_lease(lease);
         let command = Envelope::new(TENANT, id, Command::Put(put)).encode();
         self.note(("write", id, number));
         if self.acknowledged == 1 {

@@ -26,19 +26,20 @@ use crate::{
 /// may stall for seconds anywhere.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Content of a [`Recorder`]: every command, in order.
+/// Content of a [`Probe`]: every command, in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Records {
     applied_index: u64,
     commands: Vec<Bytes>,
 }
 
-/// Entries that a [`Recorder`] applies at a time.
+/// Entries that a [`Probe`] applies at a time.
 const ROUND_ENTRIES: usize = 3;
 
 /// A state machine that remembers every command. It has a memory, which a crash loses, and a disk,
-/// which a test keeps over a crash.
-struct Recorder {
+/// which a test keeps over a crash. Clones share both, so a test keeps one while a member owns one.
+#[derive(Clone, Default)]
+struct Probe {
     memory: Shared<Records>,
     disk: Shared<Records>,
     /// Held by a test to stop the state machine.
@@ -52,29 +53,11 @@ struct Recorder {
 
 type Shared<T> = Arc<Mutex<T>>;
 
-/// The parts of a [`Recorder`] that a test keeps while a member owns it.
-#[derive(Clone, Default)]
-struct Probe {
-    memory: Shared<Records>,
-    disk: Shared<Records>,
-    gate: Arc<tokio::sync::Mutex<()>>,
-    entry_sizes: Shared<Vec<usize>>,
-    wanted: Shared<Vec<bool>>,
-    flushes: Shared<u64>,
-}
-
 impl Probe {
     /// Returns the state machine as it starts with the content of `disk`.
-    fn boot(&self) -> Recorder {
+    fn boot(&self) -> Probe {
         *self.memory.lock() = self.disk.lock().clone();
-        Recorder {
-            memory: Arc::clone(&self.memory),
-            disk: Arc::clone(&self.disk),
-            gate: Arc::clone(&self.gate),
-            entry_sizes: Arc::clone(&self.entry_sizes),
-            wanted: Arc::clone(&self.wanted),
-            flushes: Arc::clone(&self.flushes),
-        }
+        self.clone()
     }
 
     fn commands(&self) -> Vec<Bytes> {
@@ -87,7 +70,7 @@ impl Probe {
     }
 }
 
-impl StateMachine for Recorder {
+impl StateMachine for Probe {
     /// Number of the answered command in the order of all commands, from 1.
     type Reply = usize;
 
