@@ -16,6 +16,7 @@ import (
 // tenurectl talks to, then the leader. Then it kills tenurectl, and gives the command again. Until
 // the end every client finds an empty tenant. Then all members have the whole history.
 func TestKills(t *testing.T) {
+	harness.FullOnly(t, "TestReplace kills a smaller restore, and TestMoveIsKilled kills members")
 	t.Parallel()
 	source := account{url: harness.StartEtcd(t).Endpoint()}
 	etcd := source.client(t)
@@ -101,7 +102,6 @@ func watchCounts(t testing.TB, cluster *harness.Cluster, whole int64) (end func(
 		client := account{url: endpoint}.client(t)
 		reading.Go(func() {
 			for pause := time.NewTicker(5 * time.Millisecond); ctx.Err() == nil; <-pause.C {
-				harness.Throttle()
 				// While a member is down, there is no response.
 				got, err := client.Get(ctx, "", clientv3.WithFromKey(), clientv3.WithCountOnly(), clientv3.WithSerializable())
 				if err == nil && got.Count == 0 {
