@@ -34,6 +34,8 @@ pub(super) struct Copies {
     archiving: Arc<Archiving>,
     term: u64,
     number: u32,
+    /// The second of the last copy that has begun.
+    pub(super) newest_seconds: i64,
     tenants: BTreeSet<u32>,
     slots: Arc<Semaphore>,
     running: JoinSet<(u32, Result<Option<Copy>, ArchiveError>)>,
@@ -42,7 +44,8 @@ pub(super) struct Copies {
 impl Copies {
     pub(super) fn new(archiving: Arc<Archiving>, term: u64) -> Self {
         let slots = Arc::new(Semaphore::new(COPIES_MAX));
-        Copies { archiving, term, number: 0, tenants: BTreeSet::new(), slots, running: JoinSet::new() }
+        let (tenants, running) = (BTreeSet::new(), JoinSet::new());
+        Copies { archiving, term, number: 0, newest_seconds: 0, tenants, slots, running }
     }
 
     pub(super) fn is_copying(&self, tenant: u32) -> bool {
@@ -70,6 +73,7 @@ impl Copies {
         // The tenant may have got this revision at any time of the present second.
         let moment = ObjectMoment { seconds: (self.archiving.clock)() + 1, term: self.term, number: self.number };
         self.number += 1;
+        self.newest_seconds = moment.seconds;
         let (copy, id) = (Copy::named(moment, revision), tenant.id().0);
         let (archiving, tenant) = (Arc::clone(&self.archiving), tenant.clone());
         self.tenants.insert(id);

@@ -103,6 +103,26 @@ fn leases_of(tenant: &Tenant) -> Vec<(LeaseId, i64, Vec<Bytes>)> {
 }
 
 #[tokio::test]
+async fn a_change_in_the_second_of_a_copy_comes_back() {
+    static TIME: AtomicI64 = AtomicI64::new(1_000_000);
+    let mut scene = Scene::new(&TIME, || TIME.load(Ordering::Relaxed)).await;
+    let tenant = scene.test.tenant("other");
+    // The member is slow: a round begins the copy before the sample of its second is taken.
+    let seconds = scene.tick() + 1;
+    TIME.store(seconds, Ordering::Relaxed);
+    scene.write().await;
+    tenant.propose(Command::LeaseGrant { id: LeaseId(1), ttl_seconds: 600 }).await.unwrap().result.unwrap();
+    scene.archiving.sample(seconds, scene.test.cell().store());
+    scene.write().await;
+
+    scene.copied(&tenant, 0).await;
+    scene.tick();
+    scene.write().await;
+    let restored = scene.restore("other", Until::Newest, "restored").await.unwrap();
+    assert_eq!(leases_of(&restored), [(LeaseId(1), 600, Vec::new())]);
+}
+
+#[tokio::test]
 async fn a_tenant_comes_back_as_it_was_in_each_second() {
     static TIME: AtomicI64 = AtomicI64::new(1_000_000);
     let mut scene = Scene::new(&TIME, || TIME.load(Ordering::Relaxed)).await;

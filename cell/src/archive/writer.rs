@@ -105,7 +105,10 @@ impl ArchiveWriter {
     /// Writes what has changed up to the last sampled second, if anything has.
     pub(super) async fn write(&mut self, cell: &Cell) -> Result<(), ArchiveError> {
         let taken = self.archiving.samples.lock().after(self.ledger.until_seconds);
-        if taken.until_seconds <= self.ledger.until_seconds {
+        // A restore skips the objects that are named for a second before that of its copy.
+        let copies = self.ledger.tenants.values().filter_map(|entry| entry.copy.as_ref());
+        let copied_seconds = copies.map(|copy| copy.seconds).fold(self.copies.newest_seconds, i64::max);
+        if taken.until_seconds <= self.ledger.until_seconds || taken.until_seconds < copied_seconds {
             return Ok(());
         }
         self.deadline = Instant::now() + FIRST_COPIES_WAIT;
