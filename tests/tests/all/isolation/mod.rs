@@ -15,7 +15,7 @@
 //!
 //! `doors.rs` tries every listener with every kind of credential.
 //!
-//! docs/ARCHITECTURE.md lists what a tenant can see of its cell.
+//! SECURITY.md lists what a tenant can see of its cell.
 
 mod attempts;
 mod definitions;
