@@ -3,15 +3,15 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::Value;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
-use tenure_tests::child::program;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::Cluster;
 use tonic::{Code, Status};
+
+use crate::tenurectl::tenurectl;
 
 async fn ask<A: prost::Message + Default>(
     client: SocketAddr,
@@ -33,12 +33,6 @@ fn post(client: SocketAddr, path: &str, body: &str) -> String {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     answer
-}
-
-fn tenurectl(dir: &Path, line: &str) -> Output {
-    let mut command = Command::new(program("tenurectl"));
-    command.args(line.split(' ')).current_dir(dir).env("TENURECTL_CONFIG", dir.join("cells.json"));
-    command.output().unwrap()
 }
 
 fn stderr(output: &Output) -> String {

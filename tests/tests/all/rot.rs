@@ -7,7 +7,6 @@
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use prost::Message as _;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::wire::RangeResponse;
@@ -26,17 +25,21 @@ fn newest_log_file(dir: &Path) -> PathBuf {
         .unwrap()
 }
 
+fn put(number: u32) -> pb::PutRequest {
+    pb::PutRequest { key: format!("rotten-{number}").into(), value: "v".into(), ..Default::default() }
+}
+
+/// Counts the keys of [`put`].
+fn count() -> pb::RangeRequest {
+    pb::RangeRequest { key: "rotten-".into(), range_end: "rotten.".into(), count_only: true, ..Default::default() }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_log_has_rotted_does_not_start() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let server = Server::start(&data, &["default"]);
     let connection = Connection::open(server.address(0)).await;
-    let put = |number: u32| pb::PutRequest {
-        key: Bytes::from(format!("rotten-{number}")),
-        value: Bytes::from_static(b"v"),
-        ..Default::default()
-    };
     for number in 0..100 {
         let answer: pb::PutResponse = connection.unary("/etcdserverpb.KV/Put", &put(number)).await.unwrap();
         assert!(answer.encoded_len() > 0);
@@ -64,13 +67,7 @@ async fn a_member_whose_log_has_rotted_does_not_start() {
     std::fs::write(&file, &whole).unwrap();
     let server = Server::start(&data, &["default"]);
     let connection = Connection::open(server.address(0)).await;
-    let count = pb::RangeRequest {
-        key: Bytes::from_static(b"rotten-"),
-        range_end: Bytes::from_static(b"rotten."),
-        count_only: true,
-        ..Default::default()
-    };
-    let answer: RangeResponse = connection.unary("/etcdserverpb.KV/Range", &count).await.unwrap();
+    let answer: RangeResponse = connection.unary("/etcdserverpb.KV/Range", &count()).await.unwrap();
     assert_eq!(answer.count, 100);
 }
 
@@ -87,12 +84,7 @@ async fn a_leader_whose_log_rots_while_it_runs_ends_before_it_spreads() {
     let rest = [(away + 1) % 3, (away + 2) % 3];
     let mut client = Client::new(cluster.members[rest[0]].client);
     for number in 0..100 {
-        let put = pb::PutRequest {
-            key: Bytes::from(format!("rotten-{number}")),
-            value: Bytes::from_static(b"v"),
-            ..Default::default()
-        };
-        let _: pb::PutResponse = answer(&mut client, "/etcdserverpb.KV/Put", &put).await;
+        let _: pb::PutResponse = answer(&mut client, "/etcdserverpb.KV/Put", &put(number)).await;
     }
     // After a start the log is on the disk only.
     rest.iter().for_each(|at| cluster.members[*at].kill());
@@ -112,13 +104,7 @@ async fn a_leader_whose_log_rots_while_it_runs_ends_before_it_spreads() {
     cluster.members.remove(leader);
     let mut clients: Vec<Client> = cluster.members.iter().map(|member| Client::new(member.client)).collect();
     for client in &mut clients {
-        let count = pb::RangeRequest {
-            key: Bytes::from_static(b"rotten-"),
-            range_end: Bytes::from_static(b"rotten."),
-            count_only: true,
-            ..Default::default()
-        };
-        let found: RangeResponse = answer(client, "/etcdserverpb.KV/Range", &count).await;
+        let found: RangeResponse = answer(client, "/etcdserverpb.KV/Range", &count()).await;
         assert_eq!(found.count, 100);
     }
     check_same(&mut clients).await;

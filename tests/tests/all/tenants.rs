@@ -16,11 +16,9 @@ use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_tests::admin;
 use tenure_tests::cluster::{Cluster, Member};
+use tenure_tests::load::PATIENCE;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-
-/// Upper limit of a wait that should have ended long ago. It judges no performance.
-const PATIENCE: Duration = Duration::from_secs(300);
 
 const ROUNDS: usize = 6;
 const OPERATORS: usize = 3;

@@ -12,6 +12,12 @@ use serde_json::Value;
 use tenure_tests::child::program;
 use tenure_tests::server::Server;
 
+pub(crate) fn tenurectl(dir: &Path, line: &str) -> Output {
+    let mut command = Command::new(program("tenurectl"));
+    command.args(line.split(' ')).current_dir(dir).env("TENURECTL_CONFIG", dir.join("cells.json"));
+    command.output().unwrap()
+}
+
 struct Operator {
     dir: tempfile::TempDir,
 }
@@ -26,9 +32,7 @@ impl Operator {
     }
 
     fn run(&self, line: &str) -> Output {
-        let mut command = Command::new(program("tenurectl"));
-        command.args(line.split(' ')).current_dir(self.dir.path()).env("TENURECTL_CONFIG", self.path("cells.json"));
-        command.output().unwrap()
+        tenurectl(self.dir.path(), line)
     }
 
     fn said(&self, line: &str) -> String {

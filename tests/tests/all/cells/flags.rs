@@ -56,10 +56,8 @@ async fn members_that_crash_early_start_without_the_flags_they_began_with() {
         assert_eq!(get(member, "k").await.as_deref(), Some("v"));
     }
     // A member at a new address reports that address with its flags.
-    let everybody = pb::MemberListRequest { linearizable: true };
-    let list: pb::MemberListResponse = ask(&cluster.members[0], "/etcdserverpb.Cluster/MemberList", &everybody).await;
     let url = cluster.members[0].peer_url.clone();
-    let id = list.members.iter().find(|member| member.peer_ur_ls == [url.as_str()]).unwrap().id;
+    let id = id_of(&cluster.members[0], &url).await;
     let elsewhere = url.replace("127.0.0.1", "127.0.0.3");
     let update = pb::MemberUpdateRequest { id, peer_ur_ls: vec![elsewhere.clone()] };
     // Another member is asked: the leader may turn to the new address before it has told this one.

@@ -3,10 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::cluster::Cluster;
 
-use super::requests::{PATIENCE, ask, get, put};
+use super::requests::{PATIENCE, get, put, status};
 
 /// Creates a CA and a certificate for members, and returns the files.
 fn certificates(dir: &Path, name: &str) -> [PathBuf; 3] {
@@ -55,11 +54,7 @@ async fn members_talk_tls_and_trust_their_own_alone() {
     third.start_unready(&foreign);
     put(first, "k", "three").await;
     for member in [&*first, &*second] {
-        let has_leader = async {
-            let request = pb::StatusRequest {};
-            while ask::<_, pb::StatusResponse>(member, "/etcdserverpb.Maintenance/Status", &request).await.leader == 0 {
-            }
-        };
+        let has_leader = async { while status(member).await.leader == 0 {} };
         tokio::time::timeout(PATIENCE, has_leader).await.expect("it has a leader");
     }
     third.kill();

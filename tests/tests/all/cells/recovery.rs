@@ -6,7 +6,7 @@ use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::{Cluster, Member};
 
-use super::requests::{add_learner, ask, get, members, promote, put};
+use super::requests::{add_learner, ask, get, list, members, promote, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_majority_is_recovered_by_force() {
@@ -81,9 +81,8 @@ async fn a_cell_is_restored_from_the_copy_of_a_learner() {
     assert_eq!(get(restored, "k").await.as_deref(), Some("before"));
     assert_eq!(members(restored).await, ["m4"]);
     // The list of members still has the old address, and other members find this one by that list.
-    let everybody = pb::MemberListRequest { linearizable: true };
-    let list: pb::MemberListResponse = ask(restored, "/etcdserverpb.Cluster/MemberList", &everybody).await;
-    let update = pb::MemberUpdateRequest { id: list.members[0].id, peer_ur_ls: vec![restored.peer_url.clone()] };
+    let id = list(restored).await[0].id;
+    let update = pb::MemberUpdateRequest { id, peer_ur_ls: vec![restored.peer_url.clone()] };
     let _: pb::MemberUpdateResponse = ask(restored, "/etcdserverpb.Cluster/MemberUpdate", &update).await;
     assert!(restored.stop());
     restored.start();

@@ -9,7 +9,7 @@ use tenure_tests::client::{Connection, framed};
 use tenure_tests::cluster::{Cluster, Ended};
 use tonic::Code;
 
-use super::requests::{ask, get, members, put};
+use super::requests::{add, ask, get, members, put, status};
 
 // After the removal of a member an operator may stop another one at once. The members that are left
 // must still have a quorum.
@@ -19,15 +19,7 @@ async fn of_those_that_a_removal_leaves_one_may_stop_at_once() {
     let mut cluster = Cluster::start(3, dir.path(), &[]);
     put(&cluster.members[0], "k", "before").await;
     let connection = Connection::open(cluster.members[0].client).await;
-    let request = pb::MemberAddRequest { peer_ur_ls: vec!["http://127.0.0.1:1".into()], is_learner: false };
-    // Members that have just started do not count as healthy yet.
-    let added: pb::MemberAddResponse = loop {
-        match connection.unary("/etcdserverpb.Cluster/MemberAdd", &request).await {
-            Ok(added) => break added,
-            Err(status) => assert_eq!(status.message(), "etcdserver: unhealthy cluster"),
-        }
-        tokio::task::yield_now().await;
-    };
+    let added = add(&cluster.members[0], "http://127.0.0.1:1", false).await;
     let removal = pb::MemberRemoveRequest { id: added.member.expect("the new member").id };
     let _: pb::MemberRemoveResponse = connection.unary("/etcdserverpb.Cluster/MemberRemove", &removal).await.unwrap();
     cluster.members[2].kill();
@@ -48,7 +40,7 @@ async fn a_removed_member_ends_by_itself_and_says_why() {
     third.spawn_with(&["--log-level=warn"]);
     put(third, "k", "v").await;
 
-    let own: pb::StatusResponse = ask(third, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await;
+    let own = status(third).await;
     let removal = pb::MemberRemoveRequest { id: own.header.unwrap().member_id };
     let _: pb::MemberRemoveResponse = ask(first, "/etcdserverpb.Cluster/MemberRemove", &removal).await;
     let Ended { in_good_order, said } = third.wait_for_end();

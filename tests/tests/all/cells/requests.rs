@@ -8,10 +8,8 @@ use tenure_etcd_shim::storage::key_value::KeyValue;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::Member;
+pub(crate) use tenure_tests::load::PATIENCE;
 use tonic::Code;
-
-/// Upper limit of a wait that should have ended long ago. It judges no performance.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Repeats a request until there is a response. A machine that stalls makes members elect another
 /// leader at any time.
@@ -49,59 +47,63 @@ pub(crate) async fn get(member: &Member, key: &'static str) -> Option<String> {
     stored.map(|stored| String::from_utf8(KeyValue::decode(stored).unwrap().value.to_vec()).unwrap())
 }
 
-pub(crate) async fn members(member: &Member) -> Vec<String> {
+pub(crate) async fn list(asked: &Member) -> Vec<pb::Member> {
     let request = pb::MemberListRequest { linearizable: true };
-    let answer: pb::MemberListResponse = ask(member, "/etcdserverpb.Cluster/MemberList", &request).await;
-    let mut names: Vec<String> = answer.members.into_iter().map(|member| member.name).collect();
+    ask::<_, pb::MemberListResponse>(asked, "/etcdserverpb.Cluster/MemberList", &request).await.members
+}
+
+pub(crate) async fn members(member: &Member) -> Vec<String> {
+    let mut names: Vec<String> = list(member).await.into_iter().map(|member| member.name).collect();
     names.sort_unstable();
     names
 }
 
 /// Id of the member that has this peer URL.
 pub(crate) async fn id_of(asked: &Member, peer_url: &str) -> u64 {
-    let request = pb::MemberListRequest { linearizable: true };
-    let list: pb::MemberListResponse = ask(asked, "/etcdserverpb.Cluster/MemberList", &request).await;
-    list.members.iter().find(|member| member.peer_ur_ls == [peer_url.to_string()]).expect("it is a member").id
+    let members = list(asked).await;
+    members.iter().find(|member| member.peer_ur_ls == [peer_url.to_string()]).expect("it is a member").id
 }
 
-/// Adds a learner. Repeats the request until members that have just started count as healthy.
-pub(crate) async fn add_learner(asked: &Member, peer_url: &str) {
-    let add = pb::MemberAddRequest { peer_ur_ls: vec![peer_url.to_string()], is_learner: true };
+/// Repeats a change of members for as long as it is refused with a message that `is_early` accepts.
+async fn insist<A: prost::Message + Default>(
+    asked: &Member,
+    method: &str,
+    request: &impl prost::Message,
+    is_early: fn(&str) -> bool,
+) -> A {
     let connection = Connection::open(asked.client).await;
-    let added = async {
+    let changed = async {
         loop {
-            match connection.unary::<_, pb::MemberAddResponse>("/etcdserverpb.Cluster/MemberAdd", &add).await {
-                Ok(_) => return,
-                Err(status) => assert_eq!(status.message(), "etcdserver: unhealthy cluster"),
+            match connection.unary(method, request).await {
+                Ok(answer) => return answer,
+                Err(status) => assert!(is_early(status.message()), "{status:?}"),
             }
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, added).await.expect("it is added");
+    tokio::time::timeout(PATIENCE, changed).await.expect("the members change")
 }
 
-pub(crate) async fn is_learner(member: &Member) -> bool {
-    let status: pb::StatusResponse = ask(member, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await;
-    status.is_learner
+/// Adds a member. Repeats the request until members that have just started count as healthy.
+pub(crate) async fn add(asked: &Member, peer_url: &str, is_learner: bool) -> pb::MemberAddResponse {
+    let request = pb::MemberAddRequest { peer_ur_ls: vec![peer_url.to_string()], is_learner };
+    insist(asked, "/etcdserverpb.Cluster/MemberAdd", &request, |said| said == "etcdserver: unhealthy cluster").await
+}
+
+pub(crate) async fn add_learner(asked: &Member, peer_url: &str) {
+    add(asked, peer_url, true).await;
+}
+
+pub(crate) async fn status(member: &Member) -> pb::StatusResponse {
+    ask(member, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await
 }
 
 /// Promotes a running learner, and waits until it knows that. As in etcd, the answer of another
 /// member may come first. The learner refuses clients until then.
 pub(crate) async fn promote(asked: &Member, learner: &Member) {
     let request = pb::MemberPromoteRequest { id: id_of(asked, &learner.peer_url).await };
-    let connection = Connection::open(asked.client).await;
-    let promoted = async {
-        loop {
-            match connection
-                .unary::<_, pb::MemberPromoteResponse>("/etcdserverpb.Cluster/MemberPromote", &request)
-                .await
-            {
-                Ok(_) => break,
-                Err(status) => assert!(status.message().contains("in sync with leader"), "{status:?}"),
-            }
-            tokio::task::yield_now().await;
-        }
-        while is_learner(learner).await {}
-    };
+    let is_behind = |said: &str| said.contains("in sync with leader");
+    let _: pb::MemberPromoteResponse = insist(asked, "/etcdserverpb.Cluster/MemberPromote", &request, is_behind).await;
+    let promoted = async { while status(learner).await.is_learner {} };
     tokio::time::timeout(PATIENCE, promoted).await.expect("it is promoted");
 }

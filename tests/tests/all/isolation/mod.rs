@@ -38,14 +38,12 @@ use tenure_etcd_shim::proto::v3electionpb::LeaderResponse;
 use tenure_etcd_shim::wire::{RangeResponse, WatchResponse};
 use tenure_tests::admin;
 use tenure_tests::client::{Call, Connection, framed, grpc_request};
+use tenure_tests::load::PATIENCE;
 use tonic::Code;
 
 use self::attempts::{EVERYTHING, Known, LEASE, SECRET, WATCH, bytes, everything, hidden, shared};
 use self::definitions::{carried, fields, filled, methods};
 use self::world::{Cell, ask, ask_gateway, cluster_ids, contains_secret, http, lease_left, put, state_of, unary};
-
-/// Upper limit of a wait that should have ended long ago. It judges no performance.
-const PATIENCE: Duration = Duration::from_secs(300);
 
 /// A field is a possible way in. This test makes a new field fail until there is an attempt with
 /// it.

@@ -6,7 +6,7 @@ use tenure_tests::child::example;
 
 #[test]
 fn an_embedders_program_still_runs() {
-    let example = example("released_embed");
+    let example = example("embed");
     let scratch = tempfile::tempdir().unwrap();
     let output = Command::new(example).arg(scratch.path().join("data")).current_dir(scratch.path()).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
