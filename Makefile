@@ -98,16 +98,16 @@ test-rust: programs needs-nextest
 	$(CARGO) test --locked --workspace --doc
 
 # Tests in Go, with etcd's own clients and with Kubernetes.
-test-go: test-etcd test-apiserver test-operator
+test-go: programs tools
+	tests/go-test.sh etcd/... apiserver/...
 
 test-etcd: programs tools
-	cd tests/etcd && go test -count=1 -v -timeout 30m ./client ./dropin ./etcdctl ./history ./pages ./restore
-	cd tests/etcd && go test -count=1 -v -timeout 30m -parallel 2 -skip TestFault ./cluster
+	tests/go-test.sh etcd/...
 
 # Runs cells of real processes under faults, records their histories and checks them. It takes
 # longer than the other tests. TENURE_FAULT_ROUNDS sets how often each fault is run.
 test-faults: programs tools
-	cd tests/etcd && go test -count=1 -v -timeout 60m -parallel 1 ./cluster
+	cd tests/etcd && TENURE_FULL=1 go test -count=1 -v -timeout 60m -parallel 1 -skip TestRoll ./cluster
 
 # Tests the unit of deploy/systemd in a container with its own systemd. It needs root, debootstrap
 # and systemd-nspawn, so `test` does not include it.
@@ -128,7 +128,7 @@ test-install:
 
 # Restores a tenant as it was at 50 random moments of an hour. TENURE_MOMENTS_SECONDS is that hour.
 test-moments: programs tools
-	cd tests/etcd && TENURE_MOMENTS_SECONDS=$${TENURE_MOMENTS_SECONDS:-3600} \
+	cd tests/etcd && TENURE_FULL=1 TENURE_MOMENTS_SECONDS=$${TENURE_MOMENTS_SECONDS:-3600} \
 	  go test -count=1 -v -timeout 3h -run 'TestMoments$$' ./restore
 
 # Runs gRPC clients in five languages, and Patroni, against cells of three members. It installs
@@ -142,12 +142,12 @@ test-sources: programs tools
 	tests/etcd/restore/sources.sh
 
 test-apiserver: programs tools
-	cd tests/apiserver && go test -count=1 -v -timeout 30m .
+	tests/go-test.sh apiserver/.
 
 # Runs the operator and the chart in a Kubernetes whose pods are processes. TENURE_HOSTED sets how
 # many of 50 Secrets start a kube-apiserver.
 test-operator: programs tools
-	cd tests/apiserver && go test -count=1 -v -timeout 40m -parallel 2 ./platform
+	tests/go-test.sh apiserver/platform
 
 # Builds the programs that the Go tests run, and the library that fault tests load between a member
 # and its operating system.
@@ -170,15 +170,15 @@ etcd: needs-go
 	cd tests/etcd && go build -o $(TENURE_TOOLS)/etcd go.etcd.io/etcd/server/v3
 
 # Compares tenured with a real etcd on this machine. Prints a table, and writes
-# target/bench/report.json, a chart for each workload, and the tables of docs/benchmarks.md.
+# target/bench/report.json, a chart for each workload, and the tables of docs/benchmarks.md and of
+# the pages that it names: its appendix and the README.
 # ARGS=--all adds the sections that take minutes each, and ARGS="--only fleet" runs one of them.
 # Another server can be compared too: make bench ARGS="--endpoint kine=127.0.0.1:2399".
 # `tenure-bench compare --help` lists all options.
 bench: build etcd
 	$(COMPARE) $(ARGS)
 
-# Does the same with one short round, fewer keys and fewer tenants. Leaves docs/benchmarks.md
-# unchanged.
+# Does the same with one short round, fewer keys and fewer tenants. Changes no page.
 bench-smoke: build etcd
 	$(COMPARE) --rounds 1 --duration 0.7 --warm-up 0.3 --tenants 50 --large-keys 50000 --tail-revisions 20000 \
 	  --idle-tenants 1000 $(ARGS)
@@ -186,7 +186,7 @@ bench-smoke: build etcd
 COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(TENURE_TOOLS)/etcd --dir target/bench \
   --document docs/benchmarks.md
 
-# Measures how long tenants of KEYS keys travel, and what others feel meanwhile.
+# Measures a restore, clone, import and move of KEYS keys, and the other tenants' p99 meanwhile.
 KEYS ?= 1000000
 bench-transfers: build tools
 	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/transfers.sh $(KEYS)

@@ -232,6 +232,9 @@ impl Client {
     /// Reads a range in the state that this member has, which may lag behind the other members.
     pub async fn range_local(&self, request: RangeRequest) -> Result<RangeResult, ClientError> {
         check_key(request.range.start())?;
+        if self.tenant.reader().is_elsewhere() {
+            return Err(CellError::Moved.into());
+        }
         let permit = self.tenant.permit(Need::Read(&request.range)).await?;
         let read = move |reader: &tenure_storage::TenantReader<RocksEngine>| {
             let mut stored = Vec::new();
@@ -402,7 +405,8 @@ impl Watcher {
     /// up, of several, but never a part of one revision. May be cancelled without losing events.
     ///
     /// # Errors
-    /// [`WatchError`]. The watch has ended then. It also ends when its tenant is deleted.
+    /// [`WatchError`]. The watch has ended then. It also ends when its tenant is deleted or has
+    /// moved.
     pub async fn next(&mut self) -> Result<Vec<WatchEvent>, WatchError> {
         loop {
             match self.stream.pop() {
@@ -427,7 +431,11 @@ impl Watcher {
                         Err(error) => return Err(error.into()),
                     }
                 }
-                None => self.signal.notified().await,
+                None => tokio::select! {
+                    biased;
+                    () = self.signal.notified() => {}
+                    () = self.tenant.moved() => return Err(CellError::Moved.into()),
+                },
             }
         }
     }

@@ -28,7 +28,8 @@
 //! - one proposes the revokes of expired leases (`background/expired_leases.rs`);
 //! - one proposes the steps that remove compacted rows (`member/reclaim.rs`);
 //! - one proposes compactions of old revisions ([`background::auto_compaction`]);
-//! - one proposes newer rules when all members know them (`background/raise_rules.rs`).
+//! - one proposes newer rules when all members know them (`background/raise_rules.rs`);
+//! - one writes the backup ([`archive`]).
 //!
 //! The others act on every member. They watch the free space of the disk ([`member::disk`]),
 //! deliver events to very many watchers (`member/watch_delivery.rs`), release the space of deleted
@@ -48,6 +49,7 @@
 //! |---|---|
 //! | `open.rs` | opens a cell from its settings ([`CellConfig`]) and its data directory |
 //! | [`membership`] | the members of the cell: joining, changes, calls between members |
+//! | [`archive`] | the backup in an object store |
 //! | [`transfer`] | tenants whose history comes from elsewhere |
 //! | `administration.rs`, [`client`] | tenants for operators; a tenant for an embedding program |
 //! | `cell.rs` | the handle of the open cell |

@@ -1,10 +1,9 @@
-//! One member of a Tenure cell that serves the etcd v3 API, to clients on the network and to the
-//! program that embeds it.
+//! The server `tenured`: etcd's v3 API on one member of a cell. To embed the store in a program,
+//! use the crate `tenure`.
 //!
-//! This crate is what lies between a socket and a [`Cell`](tenure_cell::Cell): listeners, TLS,
-//! HTTP and the gRPC services of etcd. The program `tenured` (`main.rs`) reads flags and
-//! calls [`Tenure::builder`]; another program can do the same, with or without listeners
-//! (`examples/embed.rs`).
+//! This crate is what lies between a socket and a [`Cell`](tenure_cell::Cell): listeners, TLS, HTTP
+//! and the gRPC services of etcd. The program (`main.rs`) reads flags and calls
+//! [`Tenure::builder`].
 //!
 //! Life of a request:
 //!
@@ -34,16 +33,15 @@
 //! | `metrics/` | what a member reports about itself and its tenants |
 //! | [`service`] | the gRPC services of etcd |
 //! | [`wire`], [`tls`], `identity.rs` | messages; certificates; the tenant of a connection |
-//! | [`cell`] | the crate below: the store of one member |
+//! | [`tenure_cell`] | the crate below: the store of one member |
 //!
 //! `process/` (log, memory, service manager) and [`proto`] (generated messages) serve all modules.
 //!
 //! What must hold: no request names its tenant. Every service reaches data only through the tenant
 //! of its connection.
 //!
-//! Public are [`Tenure`], its [`builder`] with the types that it takes, the [`client`] for the
-//! embedding program, and what `main.rs` needs. Items hidden from the documentation are for this
-//! workspace's own tests, benchmarks and fuzz targets.
+//! Public are [`Tenure`], its [`builder`] with the types that it takes, and what `main.rs` needs.
+//! Hidden items are for this workspace's tests, or are paths of version 0.1.0.
 //!
 //! Left out: replication (`raft-server`), data (`storage`), and the connections between members,
 //! which raft-server serves.
@@ -64,9 +62,12 @@ pub mod tls;
 pub mod wire;
 
 pub use tenure_admin::issuer;
-pub use tenure_cell::fairness::thread_priority as priority;
-pub use tenure_cell::{self as cell, client, error as cell_error};
-pub use tenure_cell::{background::auto_compaction, member::logins};
+#[doc(hidden)]
+pub use tenure_cell::{
+    self as cell, background::auto_compaction, client, error as cell_error, fairness::thread_priority as priority,
+    member::logins,
+};
+#[doc(hidden)]
 pub use tenure_storage as storage;
 
 pub use crate::builder::Tenure;
@@ -81,6 +82,7 @@ pub mod http_endpoints {
     pub use crate::http::access::HttpAccess;
 }
 
+#[doc(hidden)]
 #[deprecated(note = "does nothing any more: leave it out")]
 pub use crate::process::serving;
 pub use crate::process::{logging, systemd as service_manager};

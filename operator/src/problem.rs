@@ -1,7 +1,7 @@
 //! Why an object is not as its spec says, in the form of a condition.
 
 use tenure_provisioner::cells::CellsError;
-use tenure_provisioner::fleet::is_retryable;
+use tenure_provisioner::fleet::is_unanswered;
 use tenure_provisioner::transfer::TransferError;
 use tenure_x509::sign::SignError;
 
@@ -35,7 +35,7 @@ impl From<kube::Error> for Problem {
 
 impl From<tonic::Status> for Problem {
     fn from(status: tonic::Status) -> Self {
-        Problem::new(if is_retryable(&status) { UNREACHABLE } else { "CellRefused" }, status.message())
+        Problem::new(if is_unanswered(&status) { UNREACHABLE } else { "CellRefused" }, status.message())
     }
 }
 

@@ -11,7 +11,7 @@
 //! | [`output`], [`advice`], [`limits`], [`files`] | texts and files for people |
 //!
 //! What must hold: the library prints nothing. A client's private key is made where it is used and
-//! never sent.
+//! never sent. Only a move sends a key: the one with which the old cell proxies the clients.
 //!
 //! Left out: a record of which tenants exist, which the cells keep.
 

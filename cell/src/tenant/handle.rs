@@ -171,6 +171,13 @@ impl Tenant {
         self.0.cell.propose_as(self.id(), self.caller().await?, command).await
     }
 
+    /// Waits until another cell serves the tenant.
+    pub(crate) async fn moved(&self) {
+        let mut changes = self.0.cell.changes.seen.subscribe();
+        // The counter lives as long as the tenant.
+        let _ = changes.wait_for(|_| self.reader().is_elsewhere()).await;
+    }
+
     /// Frees the space of a compaction at `revision`, step by step.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 
 use tonic::{Code, Status};
 
-/// Refusal of a service method that does not exist yet. The README lists these methods.
+/// Refusal of a service method that does not exist (docs/reference/compatibility.md).
 pub(crate) fn not_built(method: &str) -> Status {
     Status::unimplemented(format!("etcdserver: {method} is not implemented"))
 }

@@ -2,12 +2,12 @@
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
-use tenure_provisioner::cells::{Cell, CellsError, find};
+use tenure_provisioner::cells::{Cell, CellsError};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::placement::how_to_open;
 use tenure_provisioner::output::{self, Format};
-use tenure_provisioner::transfer::drain::{self, DrainTo, Drained, Left};
-use tenure_provisioner::transfer::moves::{Moved, move_tenant};
+use tenure_provisioner::transfer::drain::{self, Drained, Left};
+use tenure_provisioner::transfer::moves::{Moved, complete, move_tenant};
 
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
 use crate::commands::terminal::Terminal;
@@ -15,15 +15,18 @@ use crate::target::Target;
 
 pub(super) async fn run(target: &Target, format: Format, name: &str, to_cell: &str) -> anyhow::Result<()> {
     let mut to = CellClient::from(target.known_cells()?.named(to_cell)?.reach().await?);
-    let mut cells = target.reached_for(name).await?;
-    let (from, tenant) = match find(cells.clone(), name).await {
-        // After a move that ended before its last step, two cells have the tenant and none serves it.
-        Err(CellsError::TenantInSeveral { .. }) if to.tenant(name).await?.is_some_and(|there| there.is_elsewhere) => {
-            cells.retain(|cell| cell.cell.name != to_cell);
-            find(cells, name).await?
+    let mut found = target.tenant(name).await;
+    // No cell serves a tenant whose move ended before its last step.
+    if found.as_ref().map_or_else(is_in_several, |(_, tenant)| tenant.is_elsewhere) {
+        let mut fleet = Vec::new();
+        for cell in target.known_cells()?.cells {
+            fleet.push(CellClient::from(cell.reach().await?));
         }
-        found => found?,
-    };
+        if let Some((at, tenant)) = complete(&mut fleet, name, &Terminal::default()).await? {
+            found = Ok(((*fleet[at]).clone(), tenant));
+        }
+    }
+    let (from, tenant) = found?;
     let old = from.cell.name.clone();
     if old == to_cell {
         eprintln!("tenurectl: {name:?} is in cell {to_cell:?} already");
@@ -40,13 +43,17 @@ pub(super) async fn run(target: &Target, format: Format, name: &str, to_cell: &s
     print_tenant(format, &to.cell, Some(tenant))
 }
 
+fn is_in_several(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(CellsError::TenantInSeveral { .. }))
+}
+
 /// Moves all tenants out of a cell. Then shows which clients still come to it.
 pub(super) async fn drain(target: &Target, format: Format, name: &str, to_cell: Option<&str>) -> anyhow::Result<()> {
     let cells = target.known_cells()?;
     let mut from = CellClient::from(cells.named(name)?.reach().await?);
     let others: Vec<Cell> = cells.cells.iter().filter(|cell| cell.name != name).cloned().collect();
-    let to = to_cell.map(|to_cell| cells.named(to_cell)).transpose()?.map_or(DrainTo::AnyOf(&others), DrainTo::Cell);
-    let Drained { left, staying } = drain::drain(&mut from, to, &Terminal::default()).await?;
+    let to = to_cell.map(|to_cell| cells.named(to_cell)).transpose()?;
+    let Drained { left, staying } = drain::drain(&mut from, &others, to, &Terminal::default()).await?;
     eprintln!("tenurectl: no new tenant is placed in cell {name:?}, until {}", how_to_open(name));
     let row = |of: &Left| vec![name.to_string(), of.name.clone(), of.served_by.join(","), of.connections.to_string()];
     let data = |of: &Left| json!({ "name": of.name, "served_by": of.served_by, "connections": of.connections });

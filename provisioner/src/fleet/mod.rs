@@ -10,5 +10,5 @@ mod retry;
 
 pub use self::cell::Unanswered;
 pub use self::client::CellClient;
-pub use self::retry::{RetryPolicy, is_retryable};
+pub use self::retry::{RetryPolicy, is_retryable, is_unanswered};
 pub(crate) use self::retry::{call, retry};

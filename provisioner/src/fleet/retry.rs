@@ -4,20 +4,16 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
-/// Returns whether the same call of the admin API may succeed later, or at another member. A lost
-/// connection shows as any of `Unavailable`, `Cancelled`, `Unknown` and `Internal`.
+/// Returns whether a call failed because its member or the connection to it was lost.
+pub fn is_unanswered(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
+}
+
+/// Returns whether the same call of the admin API may succeed later, or at another member. A stream
+/// that breaks may end with `Internal`.
 pub fn is_retryable(status: &Status) -> bool {
     let is_busy = status.code() == Code::ResourceExhausted && status.message().contains("too many requests");
-    is_busy
-        || matches!(
-            status.code(),
-            Code::Unavailable
-                | Code::DeadlineExceeded
-                | Code::Cancelled
-                | Code::Aborted
-                | Code::Unknown
-                | Code::Internal
-        )
+    is_unanswered(status) || is_busy || matches!(status.code(), Code::Aborted | Code::Internal)
 }
 
 /// How long a client keeps trying. The default outlasts the restart of a member.

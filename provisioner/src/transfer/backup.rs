@@ -81,7 +81,9 @@ impl PastHistory {
     /// Returns the settings that the tenant had. That reads its whole history in the backup, so a
     /// damaged one is found before anything is written.
     pub async fn profile(&mut self) -> Result<Profile, TransferError> {
-        self.send(Revision { main: i64::MAX, sub: 0 }, mpsc::channel(1).0).await?;
+        // The leases are sent whatever the position is, and are dropped here.
+        let (nobody, _) = mpsc::channel(1);
+        self.send(Revision { main: i64::MAX, sub: 0 }, nobody).await?;
         Ok(self.take_end().profile)
     }
 

@@ -1,10 +1,13 @@
 //! Empties a cell: marks it so that it gets no new tenants, and moves each that it has.
 
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use tenure_admin_api::v1 as api;
 
 use super::error::TransferError;
-use super::moves::{Moved, is_decided, move_tenant, serve};
+use super::moves::{Moved, complete, move_tenant};
 use super::progress::{Event, Notice, Progress, Reporter, Step};
 use crate::cells::{Cell, CellsError, place};
 use crate::fleet::placement::{Order, UNSCHEDULABLE_LABEL, choose};
@@ -15,15 +18,6 @@ pub const STEPS: [Step; 2] = [Step::Mark, Step::Count];
 
 /// Tenants that move at the same time.
 const TENANTS_TOGETHER: usize = 2;
-
-/// Where the tenants go.
-#[derive(Clone, Copy)]
-pub enum DrainTo<'a> {
-    /// All to this cell, also if it was drained before.
-    Cell(&'a Cell),
-    /// Each to the least loaded of these.
-    AnyOf(&'a [Cell]),
-}
 
 /// A cell after a drain.
 #[derive(Debug, Default)]
@@ -42,10 +36,16 @@ pub struct Left {
     pub connections: u64,
 }
 
-/// Moves all tenants but `default` out of a cell.
-pub async fn drain(from: &mut CellClient, to: DrainTo<'_>, progress: &dyn Progress) -> Result<Drained, TransferError> {
+/// Moves all tenants but `default` out of a cell: to `to`, also if that was drained before, or else
+/// each to the least loaded of `others`, which are all other cells of the fleet.
+pub async fn drain(
+    from: &mut CellClient,
+    others: &[Cell],
+    to: Option<&Cell>,
+    progress: &dyn Progress,
+) -> Result<Drained, TransferError> {
     let report = Reporter(progress, "default");
-    if let DrainTo::Cell(cell) = to
+    if let Some(cell) = to
         && let Ok(reached) = cell.reach().await
         && from.is_same_cell(&reached).await
     {
@@ -57,63 +57,80 @@ pub async fn drain(from: &mut CellClient, to: DrainTo<'_>, progress: &dyn Progre
     retry!(from.update_tenant(mark.clone()))?;
     report.event(Event::Ended);
 
-    let tenants = from.tenants(api::ListTenantsRequest::default()).await?;
+    let mut staying = complete_moves(from, others, progress).await?;
+    let mut tenants = from.tenants(api::ListTenantsRequest::default()).await?;
+    tenants.retain(|tenant| !tenant.is_elsewhere && tenant.name != "default");
     let from = &*from;
     let leave = |tenant: api::Tenant| async move {
-        let left = leave(from.clone(), to, &tenant, progress).await;
+        let left = leave(from.clone(), others, to, &tenant, progress).await;
         progress.event(&tenant.name, Event::Ended);
         left.err().map(|error| (tenant.name, error))
     };
-    let tenants = stream::iter(tenants.into_iter().filter(|tenant| tenant.name != "default").collect::<Vec<_>>());
-    let failed: Vec<_> = tenants.map(leave).buffer_unordered(TENANTS_TOGETHER).collect().await;
+    let failed: Vec<_> = stream::iter(tenants).map(leave).buffer_unordered(TENANTS_TOGETHER).collect().await;
+    staying.extend(failed.into_iter().flatten());
 
     report.step(Step::Count).await;
-    let mut drained = Drained { left: Vec::new(), staying: failed.into_iter().flatten().collect() };
+    let mut drained = Drained { left: Vec::new(), staying };
     count(&from.cell, &mut drained).await?;
     Ok(drained)
 }
 
+/// Completes the moves out of the cell and into it that ended before their last step. Returns the
+/// tenants that may be the cell's although it does not serve them yet.
+async fn complete_moves(
+    from: &mut CellClient,
+    others: &[Cell],
+    progress: &dyn Progress,
+) -> Result<Vec<(String, TransferError)>, TransferError> {
+    let mut away = from.tenants(api::ListTenantsRequest::default()).await?;
+    away.retain(|tenant| tenant.is_elsewhere);
+    if away.is_empty() {
+        return Ok(Vec::new());
+    }
+    let answers = join_all(others.iter().map(|cell| CellClient::connect(cell, None, from.retry))).await;
+    let mut fleet: Vec<_> = answers.into_iter().flatten().chain([from.clone()]).collect();
+    let (mut served, mut unfinished) = (BTreeSet::new(), Vec::new());
+    for cell in &mut fleet {
+        let all = cell.tenants(api::ListTenantsRequest::default()).await?;
+        served.extend(all.into_iter().filter(|tenant| !tenant.is_elsewhere).map(|tenant| tenant.name));
+    }
+    for api::Tenant { name, served_by, .. } in away.into_iter().filter(|tenant| !served.contains(&tenant.name)) {
+        let is_served = fleet.len() > others.len() && complete(&mut fleet, &name, progress).await?.is_some();
+        progress.event(&name, Event::Ended);
+        if !is_served && served_by.is_empty() {
+            unfinished.push((name, TransferError::Awaited));
+        }
+    }
+    Ok(unfinished)
+}
+
 async fn leave(
     mut from: CellClient,
-    to: DrainTo<'_>,
+    others: &[Cell],
+    to: Option<&Cell>,
     tenant: &api::Tenant,
     progress: &dyn Progress,
 ) -> Result<(), TransferError> {
-    let (report, policy) = (Reporter(progress, &tenant.name), from.retry);
-    let cells = match to {
-        DrainTo::Cell(cell) => std::slice::from_ref(cell),
-        DrainTo::AnyOf(cells) => cells,
-    };
     // The cells are asked for each tenant, because the ones before have filled them.
-    let (mut reached, mut begun) = (Vec::new(), None);
-    for cell in cells {
-        let mut cell = match CellClient::connect(cell, None, policy).await {
-            Err(_) if tenant.is_elsewhere => continue,
-            cell => cell.map_err(CellsError::from)?,
-        };
-        if is_decided(&from, &mut cell, tenant).await? {
-            return Ok(serve(&mut cell, report).await.map(drop)?);
+    let (mut reached, mut begun) = (Vec::new(), Vec::new());
+    for cell in to.map_or(others, std::slice::from_ref) {
+        let mut cell = cell.reach().await?;
+        if cell.restores().await?.iter().any(|restore| restore.name == tenant.name) {
+            begun.push(cell.clone());
         }
-        if !tenant.is_elsewhere && cell.restores().await?.iter().any(|restore| restore.name == tenant.name) {
-            begun = Some((*cell).clone());
-        }
-        reached.push((*cell).clone());
-    }
-    if tenant.is_elsewhere {
-        return Ok(());
+        reached.push(cell);
     }
     let least_loaded = place(reached.clone())?;
-    let mut to = CellClient::from(match to {
-        DrainTo::Cell(_) => least_loaded,
-        // An interrupted move goes on where it began, although that has made its cell fuller.
-        DrainTo::AnyOf(_) => match choose(Vec::from_iter(begun), Order::FewestBytes).await {
-            Ok(begun) => begun,
-            Err(_) => choose(reached, Order::FewestBytes).await?,
-        },
+    // An interrupted move goes on where it began.
+    let mut to = CellClient::from(match choose(begun, Order::FewestBytes).await {
+        _ if to.is_some() => least_loaded,
+        Ok(begun) => begun,
+        Err(_) => choose(reached, Order::FewestBytes).await?,
     });
-    to.retry = policy;
+    to.retry = from.retry;
     let Moved { pause, .. } = move_tenant(&mut from, &mut to, tenant, progress).await?;
-    report.notice(Notice::Moved { tenant: tenant.name.clone(), cell: to.cell.name.clone(), pause });
+    let moved = Notice::Moved { tenant: tenant.name.clone(), cell: to.cell.name.clone(), pause };
+    Reporter(progress, &tenant.name).notice(moved);
     Ok(())
 }
 

@@ -58,6 +58,8 @@ pub enum TransferError {
     GivenUp(CellsError),
     #[error("it came into the cell during the drain")]
     Newcomer,
+    #[error("its move into this cell is unfinished: repeat that move, with all cells up and known")]
+    Awaited,
     #[error("the backup reaches until {} only", moment(.0 * 1_000))]
     BackupEnds(i64),
     #[error("the backup has no tenant as of {}", moment(.0 * 1_000))]

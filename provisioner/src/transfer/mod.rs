@@ -8,7 +8,8 @@
 //! backup (`history.rs`, [`backup`]). The receiving cell keeps how far it has come.
 //!
 //! What must hold: a procedure keeps no state outside the cells. So it goes on at another member,
-//! and whoever runs it again continues it.
+//! and whoever runs it again continues it. The exception is a restore that stops after
+//! [`Step::Open`], because its tenant then exists and is not given its settings any more.
 
 pub mod backup;
 pub mod clone;

@@ -5,7 +5,7 @@
 //!
 //! What must hold: [`Step::LetGo`] alone decides. If the move ends before it, the old cell goes on
 //! serving by itself. If it ends after it, the new cell serves the first client that the old one
-//! proxies.
+//! proxies, or after [`complete`].
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::error::TransferError;
 use super::history::LiveHistory;
 use super::progress::{Progress, Reporter, Step, warn_of_sharing};
 use super::writer::{NewTenant, Writer, is_empty};
-use crate::cells::{CellsError, Reached};
+use crate::cells::CellsError;
 use crate::credentials::{certificates_from, new_request};
 use crate::fleet::{CellClient, call, retry};
 
@@ -63,9 +63,6 @@ pub async fn move_tenant(
     report.step(Step::Check).await;
     if from.is_same_cell(to).await {
         return Err(TransferError::SameCell(from.cell.name.clone(), to.cell.name.clone()));
-    }
-    if is_decided(from, to, tenant).await? {
-        return Ok(Moved { tenant: serve(to, report).await?, pause: Duration::ZERO });
     }
     warn_of_sharing(to, &tenant.name, progress).await;
     for _ in 1..ATTEMPTS_MAX {
@@ -113,18 +110,20 @@ async fn attempt(
     }
 
     report.step(Step::Prepare).await;
-    let go = prepare(writer.cell, name).await?;
+    let mut go = prepare(writer.cell, name).await?;
 
     report.step(Step::Pause).await;
-    let pause = api::PauseTenantRequest { name: name.clone(), number: go.number, resume: false };
+    let pause = |number, resume| api::PauseTenantRequest { name: name.clone(), number, resume };
     let mut began;
     retry!(from, {
-        began = Instant::now();
-        call!(from.pause_tenant(pause.clone()))
+        // A failed call may still be applied later. With the same number it would pause the tenant
+        // again after writes that the new cell lacks, and the move would be decided.
+        (go.number, began) = (rand::random(), Instant::now());
+        call!(from.pause_tenant(pause(go.number, false)))
     })?;
-    if let Err(error) = complete(&mut writer, &mut history).await {
+    if let Err(error) = write_rest(&mut writer, &mut history).await {
         // Without this the old cell goes on by itself, some seconds later.
-        let _ = from.client.pause_tenant(api::PauseTenantRequest { resume: true, ..pause }).await;
+        let _ = from.client.pause_tenant(pause(go.number, true)).await;
         return Err(error);
     }
 
@@ -142,14 +141,14 @@ async fn attempt(
     Ok(Moved { tenant: serve(to, report).await?, pause })
 }
 
-/// Returns the request that lets a tenant go to this cell.
+/// Returns the request that lets a tenant go to this cell, without the number of its pause.
 async fn prepare(to: &mut CellClient, name: &str) -> Result<api::LetTenantGoRequest, TransferError> {
     let (key_pem, csr_der) = new_request()?;
     let request = api::PrepareMoveRequest { name: name.to_string(), csr_der };
     let prepared = retry!(to.prepare_move(request.clone()))?;
     Ok(api::LetTenantGoRequest {
         name: request.name,
-        number: rand::random(),
+        number: 0,
         endpoints: prepared.endpoints,
         ca_pem: certificates_from(&to.cell, &prepared.ca_pem)?,
         certificate_pem: certificates_from(&to.cell, &prepared.certificate_pem)?,
@@ -158,7 +157,7 @@ async fn prepare(to: &mut CellClient, name: &str) -> Result<api::LetTenantGoRequ
 }
 
 /// Writes the rest of a paused tenant, which the new cell then has whole.
-async fn complete(writer: &mut Writer<'_>, history: &mut LiveHistory) -> Result<(), TransferError> {
+async fn write_rest(writer: &mut Writer<'_>, history: &mut LiveHistory) -> Result<(), TransferError> {
     writer.report.step(Step::WriteRest).await;
     writer.write(history).await?;
     writer.report.step(Step::Await).await;
@@ -170,28 +169,48 @@ async fn complete(writer: &mut Writer<'_>, history: &mut LiveHistory) -> Result<
     Ok(())
 }
 
-pub(super) async fn serve(to: &mut CellClient, report: Reporter<'_>) -> Result<api::Tenant, CellsError> {
+async fn serve(to: &mut CellClient, report: Reporter<'_>) -> Result<api::Tenant, CellsError> {
     report.step(Step::Serve).await;
     Ok(retry!(to.serve_tenant(api::ServeTenantRequest { name: report.1.to_string() }))?.tenant.unwrap_or_default())
 }
 
-/// Returns whether `from` has let `tenant` go to `to`, which does not know that yet.
-pub(super) async fn is_decided(
-    from: &Reached,
-    to: &mut CellClient,
-    tenant: &api::Tenant,
-) -> Result<bool, TransferError> {
-    if tenant.served_by.is_empty() {
-        return Ok(false);
+/// Completes a move that ended between its last two steps. Returns the tenant and the place of its
+/// cell in `fleet`, or `None` if there is no such move.
+///
+/// `fleet` must have all cells. An undecided move leaves the same in its new cell as a decided one,
+/// and only the absence of a cell that still serves the tenant tells them apart.
+pub async fn complete(
+    fleet: &mut [CellClient],
+    name: &str,
+    progress: &dyn Progress,
+) -> Result<Option<(usize, api::Tenant)>, TransferError> {
+    let mut found = Vec::new();
+    for (at, cell) in fleet.iter_mut().enumerate() {
+        found.extend(cell.tenant(name).await?.map(|tenant| (at, tenant)));
     }
-    let Some(there) = to.tenant(&tenant.name).await? else {
-        return Ok(false);
-    };
+    if found.iter().any(|(_, tenant)| !tenant.is_elsewhere) {
+        return Ok(None);
+    }
     let revision = |of: &api::Tenant| of.usage.as_ref().map(|usage| usage.revision);
-    let is_of_from = |url: &String| from.status.members.iter().any(|member| member.client_urls.contains(url));
-    // If `to` proxies to a third cell, that one may still serve.
-    let is_awaited = there.is_elsewhere && (there.served_by.is_empty() || there.served_by.iter().any(is_of_from));
-    Ok(is_awaited
-        && revision(&there) == revision(tenant)
-        && prepare(to, &tenant.name).await?.endpoints.iter().any(|url| tenant.served_by.contains(url)))
+    for (from, left) in &found {
+        for (to, there) in found.iter().filter(|(to, there)| to != from && revision(there) == revision(left)) {
+            let members = &fleet[*from].status.members;
+            let is_of_from = |url: &String| members.iter().any(|member| member.client_urls.contains(url));
+            // Otherwise the tenant has moved on from there.
+            if !there.served_by.is_empty() && !there.served_by.iter().any(is_of_from) {
+                continue;
+            }
+            if prepare(&mut fleet[*to], name).await?.endpoints.iter().any(|url| left.served_by.contains(url)) {
+                let serve = api::ServeTenantRequest { name: name.to_string() };
+                let cell = &mut fleet[*to];
+                progress.step(name, Step::Serve).await;
+                match call!(cell.serve_tenant(serve)) {
+                    // After a move back, the two cells name each other, and this is the old one.
+                    Err(_) if !there.served_by.is_empty() => {}
+                    served => return Ok(served?.tenant.map(|tenant| (*to, tenant))),
+                }
+            }
+        }
+    }
+    Ok(None)
 }

@@ -585,7 +585,7 @@ impl Cursor for RocksCursor<'_> {
     }
 }
 
-/// A raft log in RocksDB, kept so that decision 0002 can be measured again. Only the bench uses it.
+/// The raft log in RocksDB that decision 0002 rejected. It stays because version 0.1.0 exports it.
 #[doc(hidden)]
 pub struct RocksLog {
     db: DB,

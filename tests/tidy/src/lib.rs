@@ -35,7 +35,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     ("tenure", &["storage", "raft-server", "cell", "admin/server", "etcd-shim"]),
     ("provisioner", &["libs/x509", "admin/api", "storage", "libs/archive", "libs/etcd-file", "libs/etcd-client"]),
-    ("operator", &["libs/x509", "admin/api", "storage", "libs/etcd-client", "provisioner"]),
+    ("operator", &["libs/x509", "admin/api", "libs/etcd-client", "provisioner"]),
 ];
 
 /// The order of folders and files in a crate's `src`. Each may import those further right. Those in
@@ -47,7 +47,8 @@ const FOLDERS: [(&str, &str); 1] = [(
 )];
 
 /// Names that only some files of the product may use.
-const NAMES: [(&[&str], &[&str]); 3] = [
+const NAMES: [(&[&str], &[&str]); 4] = [
+    (&["openssl"], &["libs/x509/", "etcd-shim/src/service/auth/jwt.rs"]),
     (&["rocksdb"], &["storage/src/engine/rocks"]),
     (&["raft", "raft_engine"], &["raft-server/"]),
     (
@@ -59,14 +60,18 @@ const NAMES: [(&[&str], &[&str]); 3] = [
 /// Type names that several files may define, each with its reason.
 /// Programs use all of them, so they keep their names.
 const SAME_NAMES: &[(&str, &str)] = &[
+    ("Builder", "tenure's wraps etcd-shim's"),
     ("Cell", "tenure_provisioner's is an entry in tenurectl's list of cells"),
+    ("Client", "tenure's wraps cell's"),
     ("KeyValue", "the client's owns its bytes, storage's borrows them from a row"),
     ("Member", "tenure_provisioner's belongs to a cell that is still to be founded"),
     ("Reached", "tenure_provisioner's is a cell that responded, storage's the result of a request for memory"),
     ("ReadError", "raft-server's fails to confirm a read, storage's to carry it out"),
     ("StartError", "raft-server's is one of the reasons in the builder's"),
     ("StateMachine", "raft-server's is the interface to the state, storage's the state"),
+    ("Tenure", "tenure's wraps etcd-shim's"),
     ("TlsFiles", "tenure_provisioner's are those of a client, etcd-shim's those of a server"),
+    ("Watcher", "tenure's wraps cell's"),
 ];
 
 /// Sources of time and of randomness.

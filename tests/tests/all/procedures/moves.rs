@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_admin_api::v1 as api;
+use tenure_cell::client::WatchOptions;
 use tenure_provisioner::fleet::placement::{Order, PlaceError, UNSCHEDULABLE_LABEL, choose};
-use tenure_provisioner::transfer::drain::{self, DrainTo, drain};
-use tenure_provisioner::transfer::moves::{self, Moved, move_tenant};
+use tenure_provisioner::transfer::drain::{self, drain};
+use tenure_provisioner::transfer::moves::{self, Moved, complete, move_tenant};
 use tenure_provisioner::transfer::{Progress, Silent, Step, TransferError};
-use tenure_storage::{DeleteRangeRequest, KeyRange};
+use tenure_storage::{DeleteRangeRequest, KeyRange, RangeRequest};
 
 use super::fleet::{Steps, TestCell, stop_before};
 
@@ -38,17 +39,52 @@ async fn a_colleague_completes_a_move_that_stopped_before_any_step() {
         stop_before(step, async |progress| moved(west, "west", east, name, progress).await).await;
         assert!(east.tenant(name).await.is_none_or(|tenant| tenant.is_elsewhere), "{step:?}");
         assert_eq!(west.tenant(name).await.unwrap().is_elsewhere, step == Step::Serve);
-        if step != Step::Serve {
-            // This waits until the old cell has given the move up.
-            client.put("later", "").await.unwrap();
-            content = west.content(name).await;
-        }
-        let tenant = moved(west, "my-west", east, name, &Silent).await.unwrap().tenant;
+        let completed = complete(&mut [west.admin("w").await, east.admin("e").await], name, &Silent).await.unwrap();
+        assert_eq!(completed.is_some(), step == Step::Serve);
+        let tenant = match completed {
+            Some((_, tenant)) => tenant,
+            None => {
+                // This waits until the old cell has given the move up.
+                client.put("later", "").await.unwrap();
+                content = west.content(name).await;
+                moved(west, "my-west", east, name, &Silent).await.unwrap().tenant
+            }
+        };
         assert!(!tenant.is_elsewhere && west.tenant(name).await.unwrap().is_elsewhere, "{step:?}");
         assert_eq!(east.content(name).await, content, "{step:?}");
     }))
     .await;
     assert_eq!(east.unfinished().await.first(), None);
+}
+
+#[tokio::test]
+async fn only_a_decided_move_is_completed_however_the_tenant_came() {
+    let ((a, b), c) = &tokio::join!(two_cells(), TestCell::start(""));
+    let mut fleet = [a.admin("a").await, b.admin("b").await, c.admin("c").await];
+    let mut completed = async |name| complete(&mut fleet, name, &Silent).await.unwrap().map(|(at, _)| at);
+    for (name, to, at) in [("on", c, 2), ("back", a, 0)] {
+        a.filled(name).await;
+        moved(a, "a", b, name, &Silent).await.unwrap();
+        stop_before(Step::Serve, async |progress| moved(b, "b", to, name, progress).await).await;
+        assert_eq!(completed(name).await, Some(at));
+    }
+    // `a` still proxies to `b`, where only an undecided move from `c` waits.
+    b.member.cell().delete_tenant(&b.member.cell().tenant("on").unwrap()).await.unwrap();
+    stop_before(Step::LetGo, async |progress| moved(c, "c", b, "on", progress).await).await;
+    assert_eq!(completed("on").await, None);
+}
+
+#[tokio::test]
+async fn a_drain_does_not_overlook_a_tenant_that_has_just_come() {
+    let (west, east) = &two_cells().await;
+    east.filled("acme").await;
+    stop_before(Step::Serve, async |progress| moved(east, "east", west, "acme", progress).await).await;
+    let drained = drain(&mut west.admin("west").await, &[], None, &Silent).await.unwrap();
+    assert!(matches!(drained.staying[..], [(_, TransferError::Awaited)]), "{drained:?}");
+    // A controller runs it as a task.
+    let (mut admin, others) = (west.admin("west").await, [east.named("east")]);
+    tokio::spawn(async move { drain(&mut admin, &others, None, &Silent).await }).await.unwrap().unwrap();
+    assert!(!east.tenant("acme").await.unwrap().is_elsewhere);
 }
 
 #[tokio::test]
@@ -91,6 +127,16 @@ async fn what_happens_just_before_the_pause_arrives() {
 }
 
 #[tokio::test]
+async fn an_embedders_reads_and_watches_end_when_the_tenant_moves() {
+    let (west, east) = &two_cells().await;
+    let client = west.filled("acme").await;
+    let mut watcher = client.watch(WatchOptions::new(KeyRange::key("a"))).unwrap();
+    let (watched, moved) = tokio::join!(watcher.next(), moved(west, "west", east, "acme", &Silent));
+    assert!(moved.is_ok() && watched.is_err(), "{watched:?}");
+    client.range_local(RangeRequest::new(KeyRange::key("a"))).await.unwrap_err();
+}
+
+#[tokio::test]
 async fn a_move_begins_again_if_a_compaction_overtakes_it() {
     let (west, east) = &two_cells().await;
     let client = west.filled("acme").await;
@@ -109,7 +155,7 @@ async fn a_drained_cell_gets_no_new_tenants_until_it_is_opened() {
     let (west, east) = &two_cells().await;
     west.filled("acme").await;
     let (steps, others) = (Steps::default(), [east.named("east")]);
-    let drained = drain(&mut west.admin("west").await, DrainTo::AnyOf(&others), &steps).await.unwrap();
+    let drained = drain(&mut west.admin("west").await, &others, None, &steps).await.unwrap();
     assert!(drained.staying.is_empty() && drained.left.len() == 1, "{drained:?}");
     assert_eq!([steps.taken()[0], *steps.taken().last().unwrap()], drain::STEPS);
     // By either order the old cell is now the less loaded one.
@@ -119,7 +165,7 @@ async fn a_drained_cell_gets_no_new_tenants_until_it_is_opened() {
         choose(cells, order).await.unwrap().cell.name
     };
     assert_eq!([chosen(Order::FewestBytes).await, chosen(Order::FewestTenants).await], ["e", "e"]);
-    let back = drain(&mut east.admin("east").await, DrainTo::AnyOf(&[west.named("west")]), &Silent).await.unwrap();
+    let back = drain(&mut east.admin("east").await, &[west.named("west")], None, &Silent).await.unwrap();
     assert!(matches!(back.staying[..], [(_, TransferError::Place(PlaceError::Closed(_))), _]), "{back:?}");
 
     let remove_labels = vec![UNSCHEDULABLE_LABEL.to_string()];
@@ -142,8 +188,7 @@ async fn the_two_orders_weigh_bytes_and_tenants() {
 async fn a_repeated_drain_completes_its_moves_and_names_newcomers() {
     let (west, east) = &two_cells().await;
     let others = [east.named("east")];
-    let run =
-        async |progress: &dyn Progress| drain(&mut west.admin("west").await, DrainTo::AnyOf(&others), progress).await;
+    let run = async |progress: &dyn Progress| drain(&mut west.admin("west").await, &others, None, progress).await;
     for step in [Step::Mark, Step::Prepare, Step::Serve, Step::Count] {
         let name = &format!("{step:?}").to_lowercase();
         west.filled(name).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use tenure_admin_api::v1 as api;
 use tenure_archive::{Archive, OperatorKeys};
 use tenure_etcd_client::{Etcd, EtcdAddress};
@@ -29,7 +29,10 @@ async fn with_etcd() -> (TestCell, EtcdAddress) {
 /// Returns a cell whose backup has all of the tenant `acme`, and that backup.
 async fn with_backup() -> (TestCell, BackupReader) {
     let cell = TestCell::start("--backup file://{}/backup --backup-key-file {}/key --backup-interval 1s").await;
-    cell.filled("acme").await;
+    let acme = cell.filled("acme").await;
+    // They fill more than one piece.
+    try_join_all((0..101).map(|_| acme.grant_lease(Duration::from_secs(600)))).await.unwrap();
+    acme.put("after the leases", "").await.unwrap();
     let (written_seconds, mut poll) =
         (tenure_cell::now_ms() / 1_000, tokio::time::interval(Duration::from_millis(200)));
     loop {
