@@ -116,8 +116,10 @@ impl ArchiveWriter {
         let (copies, copied) = self.copies.ended();
         for (tenant, copy) in copies {
             if let Some(entry) = self.ledger.tenants.get_mut(&tenant) {
-                // The next section has the leases again: the copy may have others.
-                (entry.copy, entry.changed_bytes, entry.leases_checksum) = (Some(copy), 0, 0);
+                // The next section has the leases again: the copy may have others. 0 also tells a
+                // restore that no section follows the copy, but one may have come meanwhile.
+                let checksum = if entry.copy.is_none() && entry.leases_checksum != 0 { u32::MAX } else { 0 };
+                (entry.copy, entry.changed_bytes, entry.leases_checksum) = (Some(copy), 0, checksum);
                 draft.entries.push(entry.clone());
             }
         }

@@ -33,8 +33,13 @@ impl CellArchive {
     pub(crate) async fn places(&self, entry: &Entry, until: Until) -> Result<Vec<SectionPlace>, ArchiveError> {
         let copy = self.copy_for(entry, until).await?;
         let mut places = self.parts(entry.id, &copy.name).await?;
-        // Most of a cell's tenants rest, and need no search.
-        if copy.revision < entry.revision || matches!(until, Until::Revision(wanted) if wanted > copy.revision) {
+        // Most of a cell's tenants are idle, and need no search. Settings and leases change without
+        // a revision, and every section after the copy leaves a checksum.
+        let has_more = match until {
+            Until::Revision(wanted) => wanted > copy.revision,
+            Until::Newest | Until::Seconds(_) => entry.leases_checksum != 0,
+        };
+        if copy.revision < entry.revision || has_more {
             self.changes_since(entry, &copy, until, &mut places).await?;
         }
         Ok(places)
