@@ -494,7 +494,18 @@ impl Builder {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn start(mut self) -> Result<Tenure, StartError> {
+    pub async fn start(self) -> Result<Tenure, StartError> {
+        self.boxed_start().await
+    }
+
+    /// An async function is compiled in each program that awaits it. Behind this box the whole
+    /// server is compiled once, in this crate.
+    #[inline(never)]
+    fn boxed_start(self) -> futures::future::BoxFuture<'static, Result<Tenure, StartError>> {
+        Box::pin(self.assemble())
+    }
+
+    async fn assemble(mut self) -> Result<Tenure, StartError> {
         if let (Some(TlsFiles::Files { trusted_ca_file, .. }), Some(issuer)) = (&mut self.tls, &self.issuer) {
             trusted_ca_file.get_or_insert_with(|| issuer.cert_file.clone());
         }
