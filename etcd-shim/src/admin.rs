@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_admin::issuer::IssuerFiles;
-use tenure_admin::{AuditedCaller, Host, Traffic};
+use tenure_admin::{AuditedCaller, ClientTraffic, Host};
 use tenure_cell::archive::Archiving;
 use tenure_cell::settings::file;
 use tenure_cell::{Cell, Tenant, settings};
@@ -46,9 +46,9 @@ pub(crate) struct AdminHost {
 }
 
 impl Host for AdminHost {
-    fn traffic(&self, tenant: &Tenant) -> Option<Traffic> {
+    fn traffic(&self, tenant: &Tenant) -> Option<ClientTraffic> {
         let of = self.metrics.rpc.traffic(tenant.id())?;
-        Some(Traffic {
+        Some(ClientTraffic {
             requests: of.requests(),
             received_bytes: of.received_bytes,
             sent_bytes: of.sent_bytes,

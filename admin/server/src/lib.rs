@@ -38,4 +38,4 @@ mod space;
 
 pub use crate::access::{check_read_only, share};
 pub use crate::audit::{AUDIT, AuditedCall, AuditedCaller, Line};
-pub use crate::service::{AdminService, Host, Sharing, Traffic};
+pub use crate::service::{AdminService, ClientTraffic, Host, Sharing};

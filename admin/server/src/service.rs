@@ -63,7 +63,7 @@ const LABEL_BYTES_MAX: usize = 253;
 /// What the service needs of the member that serves it.
 pub trait Host: Send + Sync + 'static {
     /// Returns what the clients of a tenant have done at this member. `None`: there were none.
-    fn traffic(&self, tenant: &Tenant) -> Option<Traffic>;
+    fn traffic(&self, tenant: &Tenant) -> Option<ClientTraffic>;
 
     /// Returns the cell's backup, if it keeps one.
     fn archiving(&self) -> Option<&Arc<Archiving>>;
@@ -73,7 +73,7 @@ pub trait Host: Send + Sync + 'static {
 }
 
 /// What the clients of one tenant have done at a member since it started.
-pub struct Traffic {
+pub struct ClientTraffic {
     /// Calls that have ended, whatever their result.
     pub requests: u64,
     pub received_bytes: u64,

@@ -13,7 +13,7 @@ use tenure_provisioner::output::Format;
 use tenure_provisioner::transfer::backup::BackupReader;
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::import::{self, EtcdSource};
-use tenure_provisioner::transfer::{NewTenant, Notice, is_empty, restore};
+use tenure_provisioner::transfer::{NewTenant, TransferNotice, is_empty, restore};
 
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
 use crate::commands::backup::in_store;
@@ -47,7 +47,7 @@ async fn from_file(target: &Target, name: &str, args: &RestoreArgs) -> anyhow::R
     drop(terminal);
     // The database of a stopped etcd never has a hash, so it is not refused.
     if !has_hash {
-        eprintln!("tenurectl: {}", Notice::Unchecked(path.display().to_string()));
+        eprintln!("tenurectl: {}", TransferNotice::Unchecked(path.display().to_string()));
     }
     Ok((cell, tenant))
 }
@@ -75,8 +75,8 @@ async fn from_backup(
     Ok((cell, tenant.with_context(|| format!("restore {name:?} from the backup"))?))
 }
 
-/// Returns a tenant to an earlier revision: by a copy of its own history, or from the backup if that
-/// is compacted or read in its store.
+/// Returns a tenant to an earlier revision: by a copy of its own history, or from the backup if
+/// that is compacted or read in its store.
 async fn rewind(
     target: &Target,
     name: &str,

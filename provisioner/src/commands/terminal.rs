@@ -7,7 +7,7 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressFinish, ProgressStyle};
 use parking_lot::Mutex;
 use tenure_provisioner::output;
-use tenure_provisioner::transfer::{Event, Progress, Step};
+use tenure_provisioner::transfer::{Progress, ProgressEvent, Step};
 
 /// Time between two of the lines that stand in for bars.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ impl Progress for Terminal {
         });
     }
 
-    fn event(&self, tenant: &str, event: Event) {
+    fn event(&self, tenant: &str, event: ProgressEvent) {
         let with = |template, total| {
             let bar = self.bar(tenant);
             bar.set_style(style(template));
@@ -70,11 +70,11 @@ impl Progress for Terminal {
             bar
         };
         match event {
-            Event::Bytes { done, total } => with(WITH_END, total).set_position(done),
-            Event::Written(bytes) => self.bar(tenant).inc(bytes),
-            Event::State(text) => with(TEXT_ALONE, 0).set_message(text),
-            Event::Notice(notice) => self.all.suspend(|| eprintln!("tenurectl: {notice}")),
-            Event::Ended => drop(self.bars.lock().remove(tenant)),
+            ProgressEvent::Bytes { done, total } => with(WITH_END, total).set_position(done),
+            ProgressEvent::Written(bytes) => self.bar(tenant).inc(bytes),
+            ProgressEvent::State(text) => with(TEXT_ALONE, 0).set_message(text),
+            ProgressEvent::TransferNotice(notice) => self.all.suspend(|| eprintln!("tenurectl: {notice}")),
+            ProgressEvent::Ended => drop(self.bars.lock().remove(tenant)),
         }
     }
 }

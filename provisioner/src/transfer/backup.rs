@@ -10,7 +10,7 @@ use tenure_storage::{Piece, Profile, Revision};
 use tokio::sync::mpsc::{self, Sender};
 
 use super::error::TransferError;
-use super::history::{History, relay, wire_position};
+use super::history::{HistorySource, relay, wire_position};
 use crate::cells::CellsError;
 use crate::fleet::{CellClient, call};
 
@@ -106,7 +106,7 @@ impl PastHistory {
     }
 }
 
-impl History for PastHistory {
+impl HistorySource for PastHistory {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
         let (tenant, at_seconds) = (self.tenant.clone(), self.at_seconds);
         self.end = Some(match &mut self.backup.via {

@@ -8,7 +8,7 @@ use tenure_admin_api::v1 as api;
 
 use super::error::TransferError;
 use super::moves::{Moved, complete, move_tenant};
-use super::progress::{Event, Notice, Progress, Reporter, Step};
+use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use crate::cells::{Cell, CellsError, place};
 use crate::fleet::placement::{Order, UNSCHEDULABLE_LABEL, choose};
 use crate::fleet::{CellClient, retry};
@@ -55,7 +55,7 @@ pub async fn drain(
     let labels = [(UNSCHEDULABLE_LABEL.to_string(), "true".to_string())].into();
     let mark = api::UpdateTenantRequest { name: "default".to_string(), labels, ..Default::default() };
     retry!(from.update_tenant(mark.clone()))?;
-    report.event(Event::Ended);
+    report.event(ProgressEvent::Ended);
 
     let mut staying = complete_moves(from, others, progress).await?;
     let mut tenants = from.tenants(api::ListTenantsRequest::default()).await?;
@@ -63,7 +63,7 @@ pub async fn drain(
     let from = &*from;
     let leave = |tenant: api::Tenant| async move {
         let left = leave(from.clone(), others, to, &tenant, progress).await;
-        progress.event(&tenant.name, Event::Ended);
+        progress.event(&tenant.name, ProgressEvent::Ended);
         left.err().map(|error| (tenant.name, error))
     };
     let failed: Vec<_> = stream::iter(tenants).map(leave).buffer_unordered(TENANTS_TOGETHER).collect().await;
@@ -96,7 +96,7 @@ async fn complete_moves(
     }
     for api::Tenant { name, served_by, .. } in away.into_iter().filter(|tenant| !served.contains(&tenant.name)) {
         let is_served = fleet.len() > others.len() && complete(&mut fleet, &name, progress).await?.is_some();
-        progress.event(&name, Event::Ended);
+        progress.event(&name, ProgressEvent::Ended);
         if !is_served && served_by.is_empty() {
             unfinished.push((name, TransferError::Awaited));
         }
@@ -129,7 +129,7 @@ async fn leave(
     });
     to.retry = from.retry;
     let Moved { pause, .. } = move_tenant(&mut from, &mut to, tenant, progress).await?;
-    let moved = Notice::Moved { tenant: tenant.name.clone(), cell: to.cell.name.clone(), pause };
+    let moved = TransferNotice::Moved { tenant: tenant.name.clone(), cell: to.cell.name.clone(), pause };
     Reporter(progress, &tenant.name).notice(moved);
     Ok(())
 }

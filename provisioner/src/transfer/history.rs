@@ -15,7 +15,7 @@ use crate::fleet::CellClient;
 use crate::import::pieces_of;
 use crate::restore::FileHistory;
 
-pub(super) trait History: Send {
+pub(super) trait HistorySource: Send {
     /// Sends the leases, and the changes after this one. Nobody takes the pieces only if this is
     /// about to be dropped, so a failure to send one need not be reported.
     fn send(
@@ -30,7 +30,7 @@ pub(super) trait History: Send {
     }
 }
 
-impl History for Arc<FileHistory> {
+impl HistorySource for Arc<FileHistory> {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
         let file = Arc::clone(self);
         let read = move || {
@@ -46,7 +46,7 @@ impl History for Arc<FileHistory> {
 }
 
 /// Leases and changes of any size.
-impl History for Piece {
+impl HistorySource for Piece {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
         for piece in pieces_of(self, after) {
             let _ = pieces.send(piece).await;
@@ -89,7 +89,7 @@ impl LiveHistory {
     }
 }
 
-impl History for LiveHistory {
+impl HistorySource for LiveHistory {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
         Ok(self.read(after, &pieces).await.map_err(|status| self.cell.cell.call_error(status))?)
     }

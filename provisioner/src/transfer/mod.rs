@@ -25,5 +25,5 @@ pub mod verify;
 mod writer;
 
 pub use self::error::TransferError;
-pub use self::progress::{Event, Notice, Progress, SHUT_OUT, Silent, Step, warn_of_sharing};
+pub use self::progress::{Progress, ProgressEvent, SHUT_OUT, Silent, Step, TransferNotice, warn_of_sharing};
 pub use self::writer::{NewTenant, is_empty};

@@ -17,7 +17,7 @@ use tonic::Code;
 use super::error::TransferError;
 use super::history::LiveHistory;
 use super::progress::{Progress, Reporter, Step, warn_of_sharing};
-use super::writer::{NewTenant, Writer, is_empty};
+use super::writer::{HistoryWriter, NewTenant, is_empty};
 use crate::cells::CellsError;
 use crate::credentials::{certificates_from, new_request};
 use crate::fleet::{CellClient, call, retry};
@@ -96,7 +96,7 @@ async fn attempt(
     // Cells that were made by the same flags have the same id, so the tenant's age counts too.
     let source = format!("move {:x} {} {}", from.status.cluster_id, tenant.id, tenant.created_at_ms);
     let former = format!("move {} {}", from.cell.name, tenant.id);
-    let mut writer = Writer::begin(to, new, source.into_bytes(), Some(former), report).await?;
+    let mut writer = HistoryWriter::begin(to, new, source.into_bytes(), Some(former), report).await?;
 
     report.step(Step::Write).await;
     report.bytes(0, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
@@ -157,7 +157,7 @@ async fn prepare(to: &mut CellClient, name: &str) -> Result<api::LetTenantGoRequ
 }
 
 /// Writes the rest of a paused tenant, which the new cell then has whole.
-async fn write_rest(writer: &mut Writer<'_>, history: &mut LiveHistory) -> Result<(), TransferError> {
+async fn write_rest(writer: &mut HistoryWriter<'_>, history: &mut LiveHistory) -> Result<(), TransferError> {
     writer.report.step(Step::WriteRest).await;
     writer.write(history).await?;
     writer.report.step(Step::Await).await;

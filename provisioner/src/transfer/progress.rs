@@ -49,7 +49,7 @@ pub enum Step {
 
 /// What happens within a step.
 #[derive(Debug)]
-pub enum Event {
+pub enum ProgressEvent {
     /// So many bytes of about so many are done.
     Bytes {
         done: u64,
@@ -59,7 +59,7 @@ pub enum Event {
     Written(u64),
     /// The state of a step that has no end in sight.
     State(String),
-    Notice(Notice),
+    TransferNotice(TransferNotice),
     /// A procedure for several tenants is done with this one.
     Ended,
 }
@@ -67,7 +67,7 @@ pub enum Event {
 /// Something that an administrator should know, and that does not end the procedure.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum Notice {
+pub enum TransferNotice {
     #[error("warning: a second tenant makes cell {0:?} a shared one, where {SHUT_OUT}")]
     Shares(String),
     #[error(
@@ -114,7 +114,7 @@ pub trait Progress: Sync {
     /// Is called before each step. The step begins when this returns.
     async fn step(&self, _tenant: &str, _step: Step) {}
 
-    fn event(&self, _tenant: &str, _event: Event) {}
+    fn event(&self, _tenant: &str, _event: ProgressEvent) {}
 }
 
 /// A [`Progress`] that ignores everything.
@@ -131,22 +131,22 @@ impl Reporter<'_> {
         self.0.step(self.1, step).await;
     }
 
-    pub(super) fn event(self, event: Event) {
+    pub(super) fn event(self, event: ProgressEvent) {
         self.0.event(self.1, event);
     }
 
     pub(super) fn bytes(self, done: u64, total: u64) {
-        self.event(Event::Bytes { done, total });
+        self.event(ProgressEvent::Bytes { done, total });
     }
 
-    pub(super) fn notice(self, notice: Notice) {
-        self.event(Event::Notice(notice));
+    pub(super) fn notice(self, notice: TransferNotice) {
+        self.event(ProgressEvent::TransferNotice(notice));
     }
 }
 
 /// Warns if a new tenant of this name will make the cell a shared one.
 pub async fn warn_of_sharing(cell: &mut Reached, tenant: &str, progress: &dyn Progress) {
     if tenant != "default" && cell.would_shut_out().await {
-        Reporter(progress, tenant).notice(Notice::Shares(cell.cell.name.clone()));
+        Reporter(progress, tenant).notice(TransferNotice::Shares(cell.cell.name.clone()));
     }
 }

@@ -11,9 +11,9 @@ use tokio::sync::watch;
 
 use super::backup::{BackupReader, PastHistory};
 use super::error::TransferError;
-use super::progress::{Event, Notice, Progress, Reporter, Step};
+use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use super::settings::settle;
-use super::writer::{NewTenant, Writer, is_empty};
+use super::writer::{HistoryWriter, NewTenant, is_empty};
 use crate::fleet::CellClient;
 use crate::restore::FileHistory;
 use crate::selection::KeySelection;
@@ -50,8 +50,8 @@ pub async fn check_file(
     checked.await?
 }
 
-/// Restores a checked file, with the [`FileHistory::end`] that the caller chose. `keep_revisions` is
-/// that of `FinishRestore`.
+/// Restores a checked file, with the [`FileHistory::end`] that the caller chose. `keep_revisions`
+/// is that of `FinishRestore`.
 pub async fn from_file(
     cell: &mut CellClient,
     new: NewTenant,
@@ -62,7 +62,7 @@ pub async fn from_file(
 ) -> Result<api::Tenant, TransferError> {
     let name = new.name.clone();
     let report = Reporter(progress, &name);
-    let mut writer = Writer::begin(cell, new, file.source(), None, report).await?;
+    let mut writer = HistoryWriter::begin(cell, new, file.source(), None, report).await?;
     report.step(Step::Write).await;
     report.bytes(0, file.info().bytes);
     writer.write(&mut file).await?;
@@ -79,7 +79,7 @@ pub async fn from_backup(
     progress: &dyn Progress,
 ) -> Result<api::Tenant, TransferError> {
     let report = Reporter(progress, &new.name);
-    let mut writer = Writer::begin(cell, new.clone(), past.source(), past.former_source(), report).await?;
+    let mut writer = HistoryWriter::begin(cell, new.clone(), past.source(), past.former_source(), report).await?;
     let (tenant, PastEnd { profile, .. }) = write_and_open(&mut writer, &mut past).await?;
     if !with_settings {
         return Ok(tenant);
@@ -89,7 +89,7 @@ pub async fn from_backup(
 }
 
 pub(super) async fn write_and_open(
-    writer: &mut Writer<'_>,
+    writer: &mut HistoryWriter<'_>,
     past: &mut PastHistory,
 ) -> Result<(api::Tenant, PastEnd), TransferError> {
     writer.report.step(Step::Write).await;
@@ -119,7 +119,7 @@ pub async fn whole_cell(
         let (mut cell, report) = (cell.clone(), Reporter(progress, &name));
         let restored = match cell.tenant(&name).await.ok().flatten() {
             Some(tenant) if !is_empty(&tenant) => {
-                report.notice(Notice::HasData(name.clone()));
+                report.notice(TransferNotice::HasData(name.clone()));
                 Ok(tenant)
             }
             found => {
@@ -127,7 +127,7 @@ pub async fn whole_cell(
                 from_backup(&mut cell, new, backup.past(&name, Until::Seconds(seconds)), true, progress).await
             }
         };
-        report.event(Event::Ended);
+        report.event(ProgressEvent::Ended);
         (name, restored)
     };
     let mut results: Vec<_> = stream::iter(names).map(restore).buffer_unordered(TENANTS_TOGETHER).collect().await;

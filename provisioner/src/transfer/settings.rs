@@ -7,7 +7,7 @@ use tenure_admin_api::v1::{self as api, State};
 use tenure_storage::{Limit, Profile, TenantPhase};
 use tonic::{Code, Request};
 
-use super::progress::{Notice, Reporter};
+use super::progress::{Reporter, TransferNotice};
 use super::writer::NewTenant;
 use crate::cells::CellsError;
 use crate::fleet::{CellClient, retry};
@@ -36,7 +36,7 @@ pub(super) async fn settle(
         let trusted = match retry!(cell.set_trusted_ca(trust.clone())) {
             // Without its CAs, the cell's CA would open the tenant.
             Err(CellsError::Call { status, .. }) if status.code() == Code::InvalidArgument => {
-                report.notice(Notice::UnsafeCa(name.clone(), status.message().to_string()));
+                report.notice(TransferNotice::UnsafeCa(name.clone(), status.message().to_string()));
                 let mut metadata = tonic::metadata::MetadataMap::new();
                 metadata.insert(tenure_admin_api::RESTORED_METADATA, 1.into());
                 retry!(cell.set_trusted_ca(Request::from_parts(metadata.clone(), Default::default(), trust.clone())))

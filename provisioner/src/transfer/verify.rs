@@ -9,9 +9,9 @@ use tonic::Code;
 
 use super::backup::BackupReader;
 use super::error::TransferError;
-use super::progress::{Event, Notice, Progress, Reporter, Step};
+use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use super::restore::write_and_open;
-use super::writer::{NewTenant, Writer, cancel, is_other_source};
+use super::writer::{HistoryWriter, NewTenant, cancel, is_other_source};
 use crate::cells::{CellsError, Reached};
 use crate::fleet::{CellClient, call};
 
@@ -67,7 +67,7 @@ pub async fn verify(
     for name in &names {
         let report = Reporter(progress, name);
         let verified = verify_one(cell, backup, at_seconds, report).await;
-        report.event(Event::Ended);
+        report.event(ProgressEvent::Ended);
         all.push(verified.map_err(|error| TransferError::Verify(name.clone(), error.into()))?);
     }
     Ok(all)
@@ -91,12 +91,12 @@ async fn verify_one(
         let copy = format!("{name:.NAME_BYTES_MAX$}{COPY_INFIX}{number}");
         let labels = [(COPY_LABEL.to_string(), name.to_string())].into();
         let new = NewTenant { name: copy.clone(), labels, ..NewTenant::default() };
-        let mut writer = match Writer::begin(cell, new, source.clone(), None, report).await {
+        let mut writer = match HistoryWriter::begin(cell, new, source.clone(), None, report).await {
             Err(error)
                 if is_other_source(&error) || error.status().is_some_and(|of| of.code() == Code::AlreadyExists) =>
             {
                 if may_be_copy(cell, &copy).await {
-                    report.notice(Notice::OtherCopy(copy));
+                    report.notice(TransferNotice::OtherCopy(copy));
                 }
                 continue;
             }
@@ -110,7 +110,7 @@ async fn verify_one(
         let verified = verified.await;
         report.step(Step::DeleteCopy).await;
         if let Err(error) = delete_copy(writer.cell, &copy, writer.id).await {
-            report.notice(Notice::CopyStays(copy, error));
+            report.notice(TransferNotice::CopyStays(copy, error));
         }
         return verified;
     }

@@ -11,8 +11,8 @@ use tenure_storage::{HistoryEnd, Piece, Revision};
 use tokio::sync::mpsc;
 
 use super::error::TransferError;
-use super::history::History;
-use super::progress::{Event, Notice, Reporter, Step};
+use super::history::HistorySource;
+use super::progress::{ProgressEvent, Reporter, Step, TransferNotice};
 use crate::cells::{CellsError, Reached};
 use crate::fleet::{CellClient, call, retry};
 
@@ -28,7 +28,7 @@ pub struct NewTenant {
     pub name: String,
     pub limits: api::Limits,
     pub labels: HashMap<String, String>,
-    /// The history replaces the tenant of this name, which keeps its limits, labels and credentials.
+    /// The history replaces the tenant of this name, whose settings and credentials stay.
     pub replace: bool,
 }
 
@@ -43,7 +43,7 @@ pub(super) fn is_other_source(error: &CellsError) -> bool {
 }
 
 /// A history that a cell is receiving.
-pub(super) struct Writer<'a> {
+pub(super) struct HistoryWriter<'a> {
     pub(super) cell: &'a mut CellClient,
     pub(super) report: Reporter<'a>,
     request: api::BeginRestoreRequest,
@@ -55,7 +55,7 @@ pub(super) struct Writer<'a> {
     pub(super) is_own: bool,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> HistoryWriter<'a> {
     /// Begins a history, or continues the one of the same `source`. `former` are the bytes by which
     /// version 0.1.0 named that source, if they differ.
     pub(super) async fn begin(
@@ -75,7 +75,7 @@ impl<'a> Writer<'a> {
             }
             (begun, _) => begun?,
         };
-        Ok(Writer { cell, report, request, id: begun.id, after: position(begun.after), is_own: begun.began })
+        Ok(HistoryWriter { cell, report, request, id: begun.id, after: position(begun.after), is_own: begun.began })
     }
 
     pub(super) fn name(&self) -> String {
@@ -84,7 +84,7 @@ impl<'a> Writer<'a> {
 
     /// Writes what the cell lacks of a history. If that can never be read to its end, what the cell
     /// has is deleted.
-    pub(super) async fn write(&mut self, history: &mut impl History) -> Result<(), TransferError> {
+    pub(super) async fn write(&mut self, history: &mut impl HistorySource) -> Result<(), TransferError> {
         let mut failures = 0;
         loop {
             let (before, (sender, pieces)) = (self.after, mpsc::channel(PIECES_AHEAD));
@@ -143,7 +143,7 @@ impl<'a> Writer<'a> {
             let write = async { call!(cell.write_history(poll_fn(move |context| sending.poll_recv(context)))) };
             let (written, ()) = tokio::try_join!(write, feed)?;
             self.after = position(written.after).max(self.after);
-            self.report.event(Event::Written(sent));
+            self.report.event(ProgressEvent::Written(sent));
         }
         Ok(())
     }
@@ -169,7 +169,7 @@ impl<'a> Writer<'a> {
     /// Deletes what the cell has, and warns if the cell does not do it.
     pub(super) async fn discard(&mut self) {
         if let Err(error) = cancel(self.cell, self.id).await {
-            self.report.notice(Notice::HistoryStays(self.name(), error));
+            self.report.notice(TransferNotice::HistoryStays(self.name(), error));
         }
     }
 }

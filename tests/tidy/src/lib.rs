@@ -35,7 +35,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     ("tenure", &["storage", "raft-server", "cell", "admin/server", "etcd-shim"]),
     ("provisioner", &["libs/x509", "admin/api", "storage", "libs/archive", "libs/etcd-file", "libs/etcd-client"]),
-    ("operator", &["libs/x509", "admin/api", "libs/etcd-client", "provisioner"]),
+    ("operator", &["libs/x509", "admin/api", "libs/archive", "libs/etcd-client", "provisioner"]),
 ];
 
 /// The order of folders and files in a crate's `src`. Each may import those further right. Those in
@@ -65,10 +65,12 @@ const SAME_NAMES: &[(&str, &str)] = &[
     ("Client", "tenure's wraps cell's"),
     ("KeyValue", "the client's owns its bytes, storage's borrows them from a row"),
     ("Member", "tenure_provisioner's belongs to a cell that is still to be founded"),
+    ("Progress", "tenure_provisioner's follows a procedure, raft-server's a member's log"),
     ("Reached", "tenure_provisioner's is a cell that responded, storage's the result of a request for memory"),
     ("ReadError", "raft-server's fails to confirm a read, storage's to carry it out"),
     ("StartError", "raft-server's is one of the reasons in the builder's"),
     ("StateMachine", "raft-server's is the interface to the state, storage's the state"),
+    ("Step", "tenure_provisioner's is part of a procedure, storage's of a write"),
     ("Tenure", "tenure's wraps etcd-shim's"),
     ("TlsFiles", "tenure_provisioner's are those of a client, etcd-shim's those of a server"),
     ("Watcher", "tenure's wraps cell's"),

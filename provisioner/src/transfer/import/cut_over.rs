@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::follow::Following;
 use crate::transfer::error::TransferError;
-use crate::transfer::progress::{Notice, Step};
+use crate::transfer::progress::{Step, TransferNotice};
 
 /// Longest time for the watch to receive what the etcd had written before.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,18 +27,18 @@ impl Following<'_, '_> {
         let end = match self.end().await {
             Ok(end) => end,
             Err(TransferError::Etcd(error)) if error.may_pass() => {
-                self.report.notice(Notice::Retrying(error.to_string()));
+                self.report.notice(TransferNotice::Retrying(error.to_string()));
                 self.source.reconnect().await;
                 return Ok(None);
             }
             Err(error) => return Err(error),
         };
         if !self.has_all_until(end.revision).await {
-            self.report.notice(Notice::WatchLags);
+            self.report.notice(TransferNotice::WatchLags);
             return Ok(None);
         }
         if self.follower.followed().changed != changed {
-            self.report.notice(Notice::WrittenAgain);
+            self.report.notice(TransferNotice::WrittenAgain);
             return Ok(None);
         }
         let opened = self.writer.open(&end, keep_revisions).await?;

@@ -9,8 +9,8 @@ use super::report::Distance;
 use super::source::EtcdSource;
 use crate::import::{ChangeQueue, FollowError, Follower};
 use crate::transfer::error::TransferError;
-use crate::transfer::progress::{Event, Notice, Reporter};
-use crate::transfer::writer::{CALL_BYTES, Writer};
+use crate::transfer::progress::{ProgressEvent, Reporter, TransferNotice};
+use crate::transfer::writer::{CALL_BYTES, HistoryWriter};
 
 /// Time between two calls that are not full. Each is a line in the cell's audit log.
 const WRITE_PERIOD: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const IDLE_PERIOD: Duration = Duration::from_millis(100);
 /// An import whose base copy the cell has.
 pub(super) struct Following<'a, 'b> {
     pub(super) source: &'a mut EtcdSource,
-    pub(super) writer: &'a mut Writer<'b>,
+    pub(super) writer: &'a mut HistoryWriter<'b>,
     pub(super) report: Reporter<'b>,
     pub(super) follower: Follower,
     pub(super) queue: ChangeQueue,
@@ -61,7 +61,7 @@ impl Following<'_, '_> {
             }
             if !has_caught_up && distance.is_none() {
                 has_caught_up = true;
-                self.report.notice(silence.map_or(Notice::CaughtUp, |_| Notice::AwaitsSilence));
+                self.report.notice(silence.map_or(TransferNotice::CaughtUp, |_| TransferNotice::AwaitsSilence));
             }
             if is_due(looked_at, LOOK_PERIOD) {
                 self.look(&mut distance).await?;
@@ -109,11 +109,11 @@ impl Following<'_, '_> {
         match self.source.etcd.revision().await {
             Ok(revision) => {
                 distance.source_is_at(revision);
-                self.report.event(Event::State(distance.text()));
+                self.report.event(ProgressEvent::State(distance.text()));
             }
             Err(error) if error.may_pass() => {
                 let trouble = self.follower.trouble().unwrap_or(error.to_string());
-                self.report.event(Event::State(Notice::Retrying(trouble).to_string()));
+                self.report.event(ProgressEvent::State(TransferNotice::Retrying(trouble).to_string()));
                 self.source.reconnect().await;
             }
             Err(error) => return Err(error.into()),

@@ -25,8 +25,8 @@ use tenure_admin_api::v1 as api;
 use self::follow::{Base, Following};
 pub use self::source::EtcdSource;
 use super::error::TransferError;
-use super::progress::{Notice, Progress, Reporter, Step};
-use super::writer::{NewTenant, Writer};
+use super::progress::{Progress, Reporter, Step, TransferNotice};
+use super::writer::{HistoryWriter, NewTenant};
 use crate::fleet::CellClient;
 use crate::import::{ChangeQueue, FollowError, Follower, WatchStart};
 use crate::restore::FileHistory;
@@ -48,7 +48,7 @@ pub async fn import(
     let name = new.name.clone();
     let report = Reporter(progress, &name);
     let key = [format!("etcd {:x}", source.etcd.cluster_id).as_bytes(), &source.selection.source()].concat();
-    let mut writer = Writer::begin(cell, new, key, None, report).await?;
+    let mut writer = HistoryWriter::begin(cell, new, key, None, report).await?;
     loop {
         let read = read(&mut source, &writer).await;
         if read.is_err() && writer.after.main == 0 && writer.is_own {
@@ -66,7 +66,9 @@ pub async fn import(
         report.step(Step::Follow).await;
         let following = Following { source: &mut source, writer: &mut writer, report, follower, queue, base };
         match following.follow(silence, keep_revisions).await {
-            Err(TransferError::Follow(error @ FollowError::Compacted(_))) => report.notice(Notice::BeginsAgain(error)),
+            Err(TransferError::Follow(error @ FollowError::Compacted(_))) => {
+                report.notice(TransferNotice::BeginsAgain(error))
+            }
             ended => return ended,
         }
         writer.begin_again().await?;
@@ -77,7 +79,7 @@ pub async fn import(
 /// fetched after the watch has begun.
 async fn read(
     source: &mut EtcdSource,
-    writer: &Writer<'_>,
+    writer: &HistoryWriter<'_>,
 ) -> Result<(ChangeQueue, Follower, Option<Arc<FileHistory>>), TransferError> {
     let queue = ChangeQueue::create(&source.spool)?;
     if writer.after.main > 0 {

@@ -10,7 +10,7 @@ use crate::import::{ChangeQueue, Follower, SpoolError, WatchStart, fetch_snapsho
 use crate::restore::FileHistory;
 use crate::selection::KeySelection;
 use crate::transfer::error::TransferError;
-use crate::transfer::progress::{Notice, Reporter, Step};
+use crate::transfer::progress::{Reporter, Step, TransferNotice};
 use crate::transfer::restore::check_file;
 
 /// The etcd, and what is wanted of it.
@@ -44,7 +44,7 @@ impl EtcdSource {
             report.step(Step::FetchSnapshot).await;
             match fetch_snapshot(&self.etcd, &self.spool, &mut |done, total| report.bytes(done, total)).await {
                 Err(SpoolError::Etcd(error)) if error.may_pass() && retry.allows(&mut failures).await => {
-                    report.notice(Notice::Retrying(error.to_string()));
+                    report.notice(TransferNotice::Retrying(error.to_string()));
                     self.reconnect().await;
                 }
                 fetched => break fetched?,
@@ -54,7 +54,7 @@ impl EtcdSource {
         let history = check_file(&path, selection, self.allow_unreadable_values, report.1, report.0).await;
         let history = history.map_err(|error| TransferError::Snapshot(error.into()))?;
         if !history.info().has_hash {
-            report.notice(Notice::Unchecked("the etcd's snapshot".to_string()));
+            report.notice(TransferNotice::Unchecked("the etcd's snapshot".to_string()));
         }
         Ok(history)
     }
