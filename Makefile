@@ -20,6 +20,7 @@ ROCKSDB = $(ROCKSDB_LIB_DIR)/librocksdb.a
 CARGO = OPENSSL_NO_VENDOR=1 cargo
 # With this package selected, a part of the workspace is built with the features of the whole.
 SHARED = --locked -p tenure-features
+export PROPTEST_CASES = $(if $(TENURE_FULL),256,48)
 ARGS ?=
 FUZZ_SECONDS ?= 600
 
@@ -76,7 +77,7 @@ t: $(ROCKSDB) needs-nextest $(if $(filter tests,$(P)),programs)
 test: programs tools
 	$(MAKE) -o programs -o tools test-rust test-go
 
-# Every suite at full counts, beside a real etcd and with the faults, on the programs of `make dist`.
+# Every suite at full counts, beside a real etcd and with the faults, on the shipped programs.
 RELEASED = 99702b7
 test-release: dist programs tools $(CACHE)/released/$(RELEASED)/tenured
 	rm -rf $(CACHE)/shipped && mkdir $(CACHE)/shipped

@@ -53,8 +53,8 @@ func TestDeploy(t *testing.T) {
 }
 
 // A kube-apiserver accepts the commands that docs/operations/kubernetes.md gives for the
-// StatefulSet, in that order. No pods are created here. tests/tests/cells starts members with such
-// flags.
+// StatefulSet, in that order. No pods are created here. tests/tests/all/cells starts members with
+// such flags.
 func TestDeployIsOperated(t *testing.T) {
 	server := harness.StartTenured(t, nil)
 	cp := startControlPlane(t, "operated", "default", server.Endpoint())

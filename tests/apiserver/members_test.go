@@ -19,6 +19,7 @@ import (
 // show what the other acknowledges. Each has a watch cache of its own, and learns the other's
 // writes from tenured alone.
 func TestThreeMembers(t *testing.T) {
+	harness.FullOnly(t, "TestOperator runs a control plane on three members, and TestFault kills a leader")
 	cell := harness.StartCluster(t, harness.Tenured, 3, []string{"acme", "idle"})
 	idle := etcdClient(t, cell.Endpoints("idle")...)
 	idleBefore := revision(t, idle)
@@ -28,7 +29,7 @@ func TestThreeMembers(t *testing.T) {
 	}
 	started := []float64{startTime(t, both[0]), startTime(t, both[1])}
 
-	changes := harness.ByTier(8, 20)
+	changes := 20
 	l := startLoad(t, both, []kind{configMaps, leases})
 	l.waitForMore(t, changes)
 	survivors := slices.Clone(cell.Members)

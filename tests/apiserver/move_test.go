@@ -11,6 +11,7 @@ import (
 // members. The kube-apiserver knows the first cell alone, and is not restarted. Its clients write
 // all the time, and none of their requests fails.
 func TestMovedControlPlane(t *testing.T) {
+	harness.FullOnly(t, "TestMoveOfTenant moves a tenant under a checked load")
 	o := &operator{dir: t.TempDir()}
 	first := readme(t, "cell")
 	o.run(t, first)
@@ -22,7 +23,7 @@ func TestMovedControlPlane(t *testing.T) {
 	o.run(t, second.Replace(first))
 
 	w := startWriter(t, acme.controlPlane)
-	for range harness.ByTier(1, 5) {
+	for range 5 {
 		for _, cell := range []string{"second", "first"} {
 			w.waitForMore(t, 50)
 			t.Log(o.run(t, "tenurectl tenant move acme --to-cell "+cell+" 2>&1"))
@@ -31,12 +32,7 @@ func TestMovedControlPlane(t *testing.T) {
 	w.waitForMore(t, 50)
 	w.verify(t)
 	for _, failed := range w.failed {
-		report := t.Errorf
-		if !harness.Full && failed.took >= leaveTimeout/2 {
-			// Beside other tests a write may need longer than its connection has to leave.
-			report = t.Logf
-		}
-		report("a write failed after %v, others were %d: %v", failed.took, len(w.acked), failed.err)
+		t.Errorf("a write failed after %v, others were %d: %v", failed.took, len(w.acked), failed.err)
 	}
 	o.run(t, "tenurectl cell drain first --to-cell second")
 	if list := o.run(t, "tenurectl tenant list --cell first"); !strings.Contains(list, "moved") {

@@ -85,6 +85,7 @@ func TestControlPlaneMovesIn(t *testing.T) {
 // TestControlPlaneLeavesSharedEtcd takes one of two control planes out of the etcd that they share.
 // The other one goes on there.
 func TestControlPlaneLeavesSharedEtcd(t *testing.T) {
+	harness.FullOnly(t, "TestControlPlaneMovesIn imports a control plane, and TestImportOfPrefix a prefix")
 	etcd := harness.StartEtcd(t)
 	client := etcdClient(t, etcd.Endpoint())
 	share := func(name string) *controlPlane {
@@ -92,7 +93,7 @@ func TestControlPlaneLeavesSharedEtcd(t *testing.T) {
 		return startControlPlaneWith(t, name, name, flags, client)
 	}
 	stays, leaves := share("globex"), share("acme")
-	createMany(t, leaves, configMaps, "before", harness.ByTier(50, 500))
+	createMany(t, leaves, configMaps, "before", 500)
 	w := startWriter(t, stays)
 
 	tenured := harness.StartTenured(t, []string{"acme"})
@@ -100,7 +101,7 @@ func TestControlPlaneLeavesSharedEtcd(t *testing.T) {
 	var before map[string]string
 	prefix := []string{"--prefix", "/acme/", "--strip-prefix"}
 	moveIn(t, append([]string{"--endpoint", cell, "tenant", "import", "acme", "--from", etcd.Endpoint()}, prefix...), func() {
-		createMany(t, leaves, configMaps, "after", harness.ByTier(50, 500))
+		createMany(t, leaves, configMaps, "after", 500)
 		before = versions(listed(t, leaves, configMaps))
 		leaves.stop(syscall.SIGTERM)
 	})

@@ -13,14 +13,11 @@ func Built(t testing.TB, name string) string {
 }
 
 // Released returns the path of a program of the last release, in the directory TENURE_RELEASED.
-// Without that variable the small tier takes the program of this workspace.
 func Released(t testing.TB, name string) string {
 	t.Helper()
-	if dir := os.Getenv("TENURE_RELEASED"); dir != "" {
-		return existing(t, filepath.Join(dir, name))
-	}
-	if Full {
+	dir := os.Getenv("TENURE_RELEASED")
+	if dir == "" {
 		t.Fatal("TENURE_RELEASED is not set: run make test-release")
 	}
-	return Built(t, name)
+	return existing(t, filepath.Join(dir, name))
 }

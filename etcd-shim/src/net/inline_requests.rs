@@ -386,7 +386,8 @@ mod tests {
             let (replies, waiting): (Vec<_>, Vec<_>) = (0..4).map(|_| oneshot::channel::<()>()).unzip();
             let mut waiting = waiting.into_iter();
             let mut connection = std::pin::pin!(poll_fn(|_| {
-                for reply in waiting.by_ref() {
+                // Only the first request of a turn is kept however slow the machine is.
+                if let Some(reply) = waiting.next() {
                     let waits = short(&own, reply);
                     let request = async move {
                         waits.await;
@@ -409,8 +410,7 @@ mod tests {
             let waker = Waker::from(Arc::clone(&runtime));
             let mut driven = std::pin::pin!(in_a_turn(&own, poll_fn(|task| driver.poll(task, connection.as_mut()))));
             let mut poll = || assert!(driven.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-            poll();
-            poll();
+            (0..5).for_each(|_| poll());
             replies.into_iter().for_each(|reply| reply.send(()).unwrap());
             // As the runtime does: one turn for as long as the task is woken.
             while runtime.0.swap(0, Ordering::Relaxed) > 0 {

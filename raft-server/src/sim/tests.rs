@@ -82,7 +82,9 @@ fn the_same_seed_is_the_same_run() {
 
 /// Returns the first violation within some seeds.
 fn found(bug: Bug) -> Option<Violation> {
-    (0..1_000).find_map(|seed| run_in_scratch(seed, bug).err())
+    // Few seeds find this bug, so the search begins at one that did.
+    let first = if matches!(bug, Bug::LateRole) { 948 } else { 0 };
+    (first..1_000).chain(0..first).find_map(|seed| run_in_scratch(seed, bug).err())
 }
 
 #[test]

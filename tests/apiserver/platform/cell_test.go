@@ -99,6 +99,7 @@ func (m managed) underLoad(name string, change func()) {
 }
 
 func TestCellUnderLoad(t *testing.T) {
+	harness.FullOnly(t, "the plan's model test repairs, rolls and resizes cells")
 	k := startCluster(t).startKubelet()
 	// A founder that comes late joins the others.
 	k.held.Store("tenure-main-2", true)
@@ -107,7 +108,7 @@ func TestCellUnderLoad(t *testing.T) {
 	k.held.Clear()
 	m.awaitSettled(3)
 
-	m.awaitLooks("loaded", "Tenant", harness.ByTier(3, 5))
+	m.awaitLooks("loaded", "Tenant", 5)
 	writes := func() int {
 		const resources = "cells|tenants|secrets|configmaps|services|serviceaccounts|statefulsets|pods|persistentvolumeclaims|poddisruptionbudgets|networkpolicies"
 		return total(m.sh("kubectl get --raw /metrics"), `apiserver_request_total.*,resource="(?:`+resources+`)".*verb="(?:APPLY|PATCH|DELETE)"`)
@@ -126,7 +127,7 @@ func TestCellUnderLoad(t *testing.T) {
 		m.set(`"version": "missing"`)
 		m.awaitField("cell/main", ".status.votersUp", "^2/3$")
 		m.awaitField("-n loaded pods", "..containers[0].image", ":missing")
-		m.awaitLooks("loaded", "Cell", harness.ByTier(3, 5))
+		m.awaitLooks("loaded", "Cell", 5)
 		harness.Equal(t, "wrong images", strings.Count(m.field("-n loaded pods", "..containers[0].image"), ":missing"), 1)
 		m.set(`"version": "next"`)
 		m.awaitSettled(3)
@@ -148,6 +149,7 @@ func TestCellUnderLoad(t *testing.T) {
 }
 
 func TestCellKeepsData(t *testing.T) {
+	harness.FullOnly(t, "TestTenants runs a managed cell too")
 	m := startManaged(startCluster(t).startKubelet(), "kept", 1)
 	m.put(m.etcd("load"), "a")
 	m.set(`"members": 3, "storage": {"size": "200Gi"}`)

@@ -41,9 +41,10 @@ func (c *cluster) stored() map[string]stored {
 }
 
 // TestFiftyTenants has two operators that both lead, because each has a Lease of its own. They are
-// killed at random moments. The small tier has eight tenants.
+// killed at random moments.
 func TestFiftyTenants(t *testing.T) {
-	tenants := harness.ByTier(8, 50)
+	harness.FullOnly(t, "TestTenants reconciles a few")
+	tenants := 50
 	c, namespaces := startCluster(t), []string{"one", "two"}
 	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace one; kubectl create namespace two`)
 	c.awaitDefinitions()
@@ -88,7 +89,7 @@ func TestFiftyTenants(t *testing.T) {
 	killUntil("is:1:Active")
 	created, inEast := c.stored(), 0
 	harness.Equal(t, "tenants", len(created), tenants)
-	hosted := harness.Number(t, "TENURE_HOSTED", harness.ByTier(1, 2))
+	hosted := harness.Number(t, "TENURE_HOSTED", 2)
 	for name, tenant := range created {
 		inEast += strings.Count(tenant.Cell, "east")
 		c.put(c.etcd(name), "own/"+name)
@@ -98,8 +99,7 @@ func TestFiftyTenants(t *testing.T) {
 			apiserver.kill()
 		}
 	}
-	// A few tenants may all be placed before a cell reports the first of them.
-	if harness.Full && (inEast == 0 || inEast == tenants) {
+	if inEast == 0 || inEast == tenants {
 		t.Errorf("%d tenants are in one of two cells", inEast)
 	}
 

@@ -21,7 +21,7 @@ func blocks(page, language string) (code []string) {
 // TestPage gives the commands of docs/start/platform.md. `make test-packages` gives those for the
 // image.
 func TestPage(t *testing.T) {
-	harness.FullOnly(t, "TestCellUnderLoad rolls a cell too, and TestTenants hosts control planes")
+	harness.FullOnly(t, "TestTenants hosts control planes too")
 	c := startCluster(t).startKubelet()
 	for _, block := range blocks("start/platform.md", "sh") {
 		t.Log(c.sh("REGISTRY=registry.example VERSION=1\n%s", block))

@@ -29,7 +29,7 @@ const (
 // programs keep all processors busy. The members of an etcd are restarted in turn with those of a
 // tenured. If etcd's clients wait too long, the machine is too slow for this test.
 func TestMemberRestartsBesideBusyPrograms(t *testing.T) {
-	harness.FullOnly(t, "it needs the machine to itself, and TestRoll restarts members too")
+	harness.FullOnly(t, "it needs the machine to itself, and the page upgrade.md restarts members too")
 	var cells []*loginCell
 	for _, kind := range chosen(harness.Etcd, harness.Tenured) {
 		cells = append(cells, startLoginCell(t, kind))

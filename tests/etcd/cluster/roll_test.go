@@ -14,6 +14,7 @@ import (
 // TestFault. Clients that know all members must not notice. Both versions of tenurectl must work
 // before the roll and after each step of it.
 func TestRoll(t *testing.T) {
+	harness.FullOnly(t, "it needs the released programs, and the page upgrade.md rolls a cell too")
 	t.Parallel()
 	fault{members: 3, released: true, gentle: true, strike: roll}.run(t, harness.Tenured, 1)
 }

@@ -51,8 +51,8 @@ var memberMasks = []mask{
 }
 
 // Left out are snapshot save, because the client's suite restores snapshots, and downgrade, which
-// the server does not have (README.md). Members have their own test in cluster_test.go, users in
-// auth_test.go.
+// the server does not have (compatibility.md). Members have their own test in cluster_test.go,
+// users in auth_test.go.
 var maintenanceScenarios = []scenario{
 	{name: "endpoint status", masks: slices.Concat(tablePadding, statusMasks), steps: join(raised, inFormats(nil, "endpoint status"), fruit, inFormats(nil,
 		"endpoint status",

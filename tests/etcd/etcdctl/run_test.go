@@ -3,7 +3,7 @@
 // must be the same, line by line, with all revisions.
 //
 // Masks hide only that in which two correct servers must differ. Where Tenure differs on purpose
-// (docs/reference/compatibility.md) or lacks something (README.md), the command is left out, with a
+// (docs/reference/compatibility.md) or lacks something, the command is left out, with a
 // comment in its place.
 package etcdctl
 

@@ -164,7 +164,7 @@ page_move-in() {
 
 page_move-tenants() {
   openssl rand -hex 32 > backup.key
-  cell "${BACKUP[@]}"; acme; backed_up; another_cell; next 4; acme_is_whole
+  cell "${BACKUP[@]}"; acme; backed_up; another_cell; next 5; acme_is_whole
 }
 
 page_kubernetes() {

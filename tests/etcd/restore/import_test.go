@@ -70,6 +70,7 @@ func TestImport(t *testing.T) {
 	compacted = load.awaitMore()
 	_, err = client.Compact(harness.Context(t), compacted)
 	harness.Must(t, err)
+	load.awaitMore()
 	load.stop()
 	third.succeed()
 

@@ -159,7 +159,8 @@ fn a_range_response_is_what_prost_would_write() {
 #[test]
 fn what_is_large_leaves_in_parts_that_make_the_whole() {
     let mut source = Source::seeded(7);
-    let kvs: Vec<PlainKeyValue> = (0..3_000).map(|_| source.kv()).collect();
+    let kvs: Vec<PlainKeyValue> =
+        (0..if std::env::var_os("TENURE_FULL").is_some() { 3_000 } else { 200 }).map(|_| source.kv()).collect();
     for (more, count) in [(false, 0), (true, 3_001)] {
         let kvs = kvs.iter().map(stored).collect();
         let mut response = RangeResponse { header: source.header(), kvs, more, count };

@@ -55,7 +55,7 @@ async fn a_hundred_thousand_watches_on_one_connection() {
 async fn ten_thousand_idle_watch_streams() {
     let scene = Scene::open().await;
     let (mut connections, mut calls) = (Vec::new(), Vec::new());
-    for _ in 0..100 {
+    for _ in 0..small_or_full(25, 100) {
         let acme = Connection::open(scene.acme()).await;
         for number in 0..100 {
             let mut call = acme.call(WATCH).await.unwrap();
@@ -103,7 +103,7 @@ async fn watches_are_created_no_faster_than_their_client_reads() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_that_nobody_reads_cost_their_queue_and_lose_nothing() {
     const STREAMS: u64 = 16;
-    const PUTS: i64 = 256;
+    let puts: i64 = small_or_full(48, 256);
     let mut scene = Scene::open().await;
     let writer = Connection::open(scene.acme()).await;
     let mut unread = Vec::new();
@@ -119,8 +119,8 @@ async fn watches_that_nobody_reads_cost_their_queue_and_lose_nothing() {
         unread.push(call);
     }
     scene.measure_from_here();
-    // 256 MiB are written. The events have 512 MiB, because each also carries the previous value.
-    for number in 0..PUTS {
+    // The events have twice the bytes that are written, because each carries the previous value.
+    for number in 0..puts {
         let value = vec![b'a' + u8::try_from(number % 26).unwrap(); 1 << 20];
         writer.unary::<_, pb::PutResponse>(PUT, &put("w", value)).await.unwrap();
     }
@@ -133,12 +133,12 @@ async fn watches_that_nobody_reads_cost_their_queue_and_lose_nothing() {
     let mut late = unread.pop().unwrap();
     drop(unread);
     let mut seen = 0;
-    while seen < PUTS {
+    while seen < puts {
         let response: WatchResponse = soon("events", late.answers.message()).await.unwrap();
         seen += response.event_count() as i64;
         assert!(response.header.unwrap().revision > seen, "no event is missing in front of it");
     }
-    assert_eq!(seen, PUTS);
+    assert_eq!(seen, puts);
     scene.close(allowed).await;
 }
 
@@ -194,10 +194,10 @@ async fn watches_of_the_past_that_nobody_reads_are_bounded_in_bytes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watchers_of_a_revision_that_replaced_very_much_are_served_one_after_the_other() {
     const STREAMS: usize = 12;
-    const KEYS: usize = 200;
+    let keys = small_or_full(24, 200);
     let mut scene = Scene::open().await;
     let acme = Connection::open(scene.acme()).await;
-    fill(&acme, KEYS).await;
+    fill(&acme, keys).await;
     let watch = create(pb::WatchCreateRequest { prev_kv: true, ..watch_everything() });
     let mut unread = unread(scene.acme(), WATCH, &watch, STREAMS, false).await;
     for call in &mut unread {
@@ -213,7 +213,7 @@ async fn watchers_of_a_revision_that_replaced_very_much_are_served_one_after_the
     // A stream that was read makes way for the next one. The order is up to the server.
     let reads = unread.into_iter().map(|mut call| async move {
         let response: WatchResponse = soon("the delete", call.answers.message()).await.unwrap();
-        assert_eq!(response.event_count(), KEYS);
+        assert_eq!(response.event_count(), keys);
     });
     reads.collect::<JoinSet<()>>().join_all().await;
     scene.neighbour.works().await;

@@ -21,8 +21,7 @@ use super::fleet::{Steps, TestCell, new_tenant, stop_before};
 async fn with_etcd() -> (TestCell, EtcdAddress) {
     let cell = TestCell::start("--tenant-listen etcd=http://127.0.0.1:0").await;
     cell.filled("etcd").await;
-    let members = cell.member.cell().membership();
-    let endpoints = vec![members.members[0].tenant_urls[0].1.clone()];
+    let endpoints = vec![format!("http://{}", cell.member.addresses()[1])];
     (cell, EtcdAddress { endpoints, tls: Default::default(), user: None })
 }
 
@@ -39,7 +38,7 @@ async fn with_backup() -> (TestCell, BackupReader) {
         poll.tick().await;
         if let Ok(backup) = BackupReader::of_cell(cell.admin("cell").await).await
             && backup.until_seconds > written_seconds
-            && backup.past("acme", Until::Newest).profile().await.is_ok()
+            && backup.past("acme", Until::Seconds(backup.until_seconds - 1)).profile().await.is_ok()
         {
             return (cell, backup);
         }
