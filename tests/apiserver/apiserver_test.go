@@ -215,31 +215,22 @@ func listInPages(t *testing.T, cp *controlPlane, k kind, options metav1.ListOpti
 func watchFromNow(t *testing.T, cp *controlPlane, k kind) watch.Interface {
 	t.Helper()
 	now, err := k.of(cp).List(t.Context(), metav1.ListOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	events, err := k.of(cp).Watch(t.Context(), metav1.ListOptions{ResourceVersion: now.GetResourceVersion()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	return events
 }
 
 // remove deletes an object. For a namespace it also does the work of the namespace controller.
 func remove(t *testing.T, cp *controlPlane, k kind, name string) {
 	t.Helper()
-	if err := k.of(cp).Delete(t.Context(), name, metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, k.of(cp).Delete(t.Context(), name, metav1.DeleteOptions{}))
 	if k == namespaces {
 		namespace, err := cp.core.CoreV1().Namespaces().Get(t.Context(), name, metav1.GetOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		harness.Must(t, err)
 		namespace.Spec.Finalizers = nil
-		if _, err := cp.core.CoreV1().Namespaces().Finalize(t.Context(), namespace, metav1.UpdateOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = cp.core.CoreV1().Namespaces().Finalize(t.Context(), namespace, metav1.UpdateOptions{})
+		harness.Must(t, err)
 	}
 	if _, err := k.of(cp).Get(t.Context(), name, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 		t.Errorf("%s %s after its deletion: %v", k.Resource, name, err)
@@ -300,9 +291,8 @@ func testOnlyHere(t *testing.T, here, there *controlPlane) {
 		events := watchFromNow(t, there, k)
 		defer events.Stop()
 		name := "only-in-" + here.tenant
-		if _, err := k.of(here).Create(t.Context(), k.object(here, name), metav1.CreateOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := k.of(here).Create(t.Context(), k.object(here, name), metav1.CreateOptions{})
+		harness.Must(t, err)
 		remove(t, here, k, "object-2")
 		if _, err := k.of(there).Get(t.Context(), name, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 			t.Errorf("%s gets %s's %s: %v", there.tenant, here.tenant, k.Resource, err)
@@ -311,13 +301,10 @@ func testOnlyHere(t *testing.T, here, there *controlPlane) {
 			t.Errorf("%s lists %s's %s", there.tenant, here.tenant, k.Resource)
 		}
 		again, err := k.of(there).Get(t.Context(), "object-3", metav1.GetOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		harness.Must(t, err)
 		again.SetLabels(map[string]string{"seen-by": there.tenant})
-		if _, err := k.of(there).Update(t.Context(), again, metav1.UpdateOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = k.of(there).Update(t.Context(), again, metav1.UpdateOptions{})
+		harness.Must(t, err)
 		// An event of the neighbour would have come before this one.
 		select {
 		case event := <-events.ResultChan():
@@ -329,9 +316,7 @@ func testOnlyHere(t *testing.T, here, there *controlPlane) {
 		}
 		// The same check below Kubernetes.
 		answer, err := there.etcd.Get(t.Context(), "/registry/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
-		if err != nil {
-			t.Fatal(err)
-		}
+		harness.Must(t, err)
 		for _, kv := range answer.Kvs {
 			if strings.Contains(string(kv.Key), name) {
 				t.Errorf("%s's etcd holds %s", there.tenant, kv.Key)
@@ -340,9 +325,8 @@ func testOnlyHere(t *testing.T, here, there *controlPlane) {
 	}
 	// Restore the first object, so that the other direction starts from the same state.
 	for _, k := range []kind{configMaps, widgets} {
-		if _, err := k.of(here).Create(t.Context(), k.object(here, "object-2"), metav1.CreateOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := k.of(here).Create(t.Context(), k.object(here, "object-2"), metav1.CreateOptions{})
+		harness.Must(t, err)
 	}
 }
 
@@ -443,12 +427,9 @@ func testNeighbour(t *testing.T, server *harness.Server, acme, globex *controlPl
 func testCompaction(t *testing.T, server *harness.Server, both []*controlPlane) {
 	idle := etcdClient(t, server.Endpoints["idle"])
 	first, err := idle.Put(t.Context(), "history", "1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := idle.Put(t.Context(), "history", "2"); err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
+	_, err = idle.Put(t.Context(), "history", "2")
+	harness.Must(t, err)
 	old := make([]int64, len(both))
 	for i, cp := range both {
 		old[i] = revision(t, cp.etcd)

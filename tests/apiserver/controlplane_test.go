@@ -66,9 +66,7 @@ func startControlPlaneWith(t *testing.T, name, tenant string, flags []string, et
 	dir := t.TempDir()
 	private, public := serviceAccountKeys(t, dir)
 	tokens := filepath.Join(dir, "tokens.csv")
-	if err := os.WriteFile(tokens, []byte(token+`,admin,1,"system:masters"`+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, os.WriteFile(tokens, []byte(token+`,admin,1,"system:masters"`+"\n"), 0o600))
 	address := harness.FreeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
 	cp := &controlPlane{
@@ -110,31 +108,24 @@ func startControlPlaneWith(t *testing.T, name, tenant string, flags []string, et
 func (cp *controlPlane) connect(t *testing.T) {
 	t.Helper()
 	var err error
-	if cp.core, err = kubernetes.NewForConfig(cp.config); err != nil {
-		t.Fatal(err)
-	}
-	if cp.any, err = dynamic.NewForConfig(cp.config); err != nil {
-		t.Fatal(err)
-	}
-	if cp.crds, err = apiextensions.NewForConfig(cp.config); err != nil {
-		t.Fatal(err)
-	}
+	cp.core, err = kubernetes.NewForConfig(cp.config)
+	harness.Must(t, err)
+	cp.any, err = dynamic.NewForConfig(cp.config)
+	harness.Must(t, err)
+	cp.crds, err = apiextensions.NewForConfig(cp.config)
+	harness.Must(t, err)
 }
 
 // start runs the process and waits until it is ready. The process must not be running.
 func (cp *controlPlane) start(t *testing.T) {
 	t.Helper()
 	log, err := os.OpenFile(cp.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	defer log.Close()
 	cp.cmd = exec.Command(harness.Tool(t, "kube-apiserver"), cp.args...)
 	cp.cmd.Env, cp.cmd.Stdout, cp.cmd.Stderr = append(os.Environ(), harness.Tuning()...), log, log
 	cp.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cp.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, cp.cmd.Start())
 	cp.waitReady(t)
 }
 
@@ -157,9 +148,7 @@ func (cp *controlPlane) waitReady(t *testing.T) {
 func (cp *controlPlane) waitHealthy(t *testing.T, path string) {
 	t.Helper()
 	client, err := rest.HTTPClientFor(cp.config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	eventually(t, cp.name+"'s "+path, func(ctx context.Context) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, cp.config.Host+path, nil)
 		if err != nil {
@@ -181,9 +170,7 @@ func (cp *controlPlane) waitHealthy(t *testing.T, path string) {
 func (cp *controlPlane) metrics(t *testing.T) string {
 	t.Helper()
 	metrics, err := cp.core.RESTClient().Get().AbsPath("/metrics").DoRaw(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	return string(metrics)
 }
 
@@ -192,14 +179,10 @@ func (cp *controlPlane) metrics(t *testing.T) string {
 func (cp *controlPlane) served(t *testing.T) string {
 	t.Helper()
 	response, err := http.Get(cp.etcd.Endpoints()[0] + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	defer response.Body.Close()
 	metrics, err := io.ReadAll(response.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	return string(metrics)
 }
 
@@ -209,18 +192,14 @@ func revision(t *testing.T, etcd *clientv3.Client) int64 {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	answer, err := etcd.Get(ctx, "revision-probe")
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	return answer.Header.Revision
 }
 
 func etcdClient(t *testing.T, endpoints ...string) *clientv3.Client {
 	t.Helper()
 	etcd, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	t.Cleanup(func() { _ = etcd.Close() })
 	return etcd
 }
@@ -248,18 +227,12 @@ func eventually(t *testing.T, what string, check func(context.Context) error) {
 func serviceAccountKeys(t *testing.T, dir string) (private, public string) {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	publicBytes, err := x509.MarshalPKIXPublicKey(&key.PublicKey)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	write := func(name, kind string, bytes []byte) string {
 		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: bytes}), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		harness.Must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: bytes}), 0o600))
 		return path
 	}
 	private = write("service-account.key", "RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(key))

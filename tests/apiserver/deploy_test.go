@@ -39,9 +39,7 @@ func TestDeploy(t *testing.T) {
 	}
 	// The check can fail.
 	misspelt := objects[slices.Index(kinds, "StatefulSet")].DeepCopy()
-	if err := unstructured.SetNestedField(misspelt.Object, "tenure", "spec", "serviceNam"); err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, unstructured.SetNestedField(misspelt.Object, "tenure", "spec", "serviceNam"))
 	if err := dryRun(t, cp, misspelt); err == nil || !strings.Contains(err.Error(), "serviceNam") {
 		t.Errorf("a misspelt field was taken: %v", err)
 	}
@@ -61,13 +59,10 @@ func TestDeployIsOperated(t *testing.T) {
 	objects := kustomized(t, "../../deploy/kubernetes/base")
 	set := objects[slices.IndexFunc(objects, func(object *unstructured.Unstructured) bool { return object.GetKind() == "StatefulSet" })]
 	sets := cp.any.Resource(schema.GroupVersionResource{Group: "apps", Version: "v1", Resource: "statefulsets"}).Namespace("default")
-	if _, err := sets.Create(t.Context(), set, metav1.CreateOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := sets.Create(t.Context(), set, metav1.CreateOptions{})
+	harness.Must(t, err)
 	text, err := os.ReadFile("../../docs/operations/kubernetes.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	var given []string
 	for _, block := range strings.Split(string(text), "```sh kubernetes\n")[1:] {
 		commands, _, _ := strings.Cut(block, "```\n")
@@ -87,12 +82,8 @@ func TestDeployIsOperated(t *testing.T) {
 		o.run(t, kubectl+line)
 		now := &appsv1.StatefulSet{}
 		found, err := sets.Get(t.Context(), set.GetName(), metav1.GetOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(found.Object, now); err != nil {
-			t.Fatal(err)
-		}
+		harness.Must(t, err)
+		harness.Must(t, runtime.DefaultUnstructuredConverter.FromUnstructured(found.Object, now))
 		spec := now.Spec
 		forced := slices.ContainsFunc(spec.Template.Spec.Containers[0].Env, func(of corev1.EnvVar) bool { return of.Name == "ETCD_FORCE_NEW_CLUSTER" })
 		if pods := *spec.Replicas; forced && pods > 1 {
@@ -118,14 +109,10 @@ func kustomized(t *testing.T, dir string) []*unstructured.Unstructured {
 	}
 	read := func(name string) []byte {
 		text, err := os.ReadFile(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		harness.Must(t, err)
 		return text
 	}
-	if err := yaml.UnmarshalStrict(read("kustomization.yaml"), &list); err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, yaml.UnmarshalStrict(read("kustomization.yaml"), &list))
 	var objects []*unstructured.Unstructured
 	for _, name := range list.Resources {
 		for _, document := range strings.Split(string(read(name)), "\n---\n") {
@@ -149,9 +136,7 @@ func dryRun(t *testing.T, cp *controlPlane, object *unstructured.Unstructured) e
 		}[kind.Kind],
 	}
 	body, err := yaml.Marshal(object.Object)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	force := true

@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"tenure.dev/tests/harness"
 )
 
 // follower watches the load's objects of one kind through one apiserver, as an informer does. Where
@@ -35,9 +37,7 @@ type follower struct {
 func newFollower(t *testing.T, cp *controlPlane, k kind) *follower {
 	t.Helper()
 	now, err := k.of(cp).List(t.Context(), metav1.ListOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	return &follower{cp: cp, kind: k, seen: story{}, at: revisionOf(now.GetResourceVersion())}
 }
 

@@ -200,9 +200,7 @@ func plainClient(t *testing.T, cp *controlPlane) dynamic.Interface {
 		})
 	})
 	client, err := dynamic.NewForConfig(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	return client
 }
 

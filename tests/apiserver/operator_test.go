@@ -89,9 +89,7 @@ func TestOperatorIsTold(t *testing.T) {
 func readme(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	_, rest, found := strings.Cut(string(text), "```sh "+name+"\n")
 	block, _, closed := strings.Cut(rest, "```\n")
 	if !found || !closed {
@@ -114,14 +112,10 @@ func (o *operator) rotate(t *testing.T, acme *controlPlane) {
 		CertFile:      copied(t, filepath.Join(files, "client.crt")),
 		KeyFile:       copied(t, filepath.Join(files, "client.key")),
 	}.ClientConfig()
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	endpoint := "https://127.0.0.11:2379"
 	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, TLS: old, Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	t.Cleanup(func() { _ = etcd.Close() })
 	revision(t, etcd)
 
@@ -150,13 +144,9 @@ func (o *operator) rotate(t *testing.T, acme *controlPlane) {
 func copied(t *testing.T, path string) string {
 	t.Helper()
 	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	to := filepath.Join(t.TempDir(), filepath.Base(path))
-	if err := os.WriteFile(to, content, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, os.WriteFile(to, content, 0o600))
 	return to
 }
 
@@ -169,9 +159,7 @@ func inPod(t *testing.T, cp *controlPlane, printed string) {
 		t.Fatalf("want a Secret and a patch:\n%s", printed)
 	}
 	secret := &unstructured.Unstructured{}
-	if err := yaml.Unmarshal([]byte(documents[0]), &secret.Object); err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, yaml.Unmarshal([]byte(documents[0]), &secret.Object))
 	if err := dryRun(t, cp, secret); err != nil {
 		t.Errorf("the Secret: %v", err)
 	}
@@ -191,13 +179,9 @@ func inPod(t *testing.T, cp *controlPlane, printed string) {
 			Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: pod},
 		},
 	}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	patch, err := yaml.YAMLToJSON([]byte(documents[1]))
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	patched, err := deployments.Patch(t.Context(), "kube-apiserver", types.JSONPatchType, patch, metav1.PatchOptions{FieldValidation: "Strict"})
 	if err != nil {
 		t.Fatalf("the patch: %v\n%s", err, documents[1])
@@ -288,18 +272,14 @@ func (o *operator) start(t *testing.T, commands string) (said string, end func()
 		t.Fatalf("%s: %v\n%s", commands, err, tail(problems.Name(), 20))
 	}
 	text, err := os.ReadFile(out.Name())
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	return string(text), end
 }
 
 func pipe(t *testing.T) (read, write *os.File) {
 	t.Helper()
 	read, write, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	return read, write
 }
 
@@ -307,9 +287,7 @@ func pipe(t *testing.T) (read, write *os.File) {
 func create(t *testing.T, dir, pattern string) *os.File {
 	t.Helper()
 	file, err := os.CreateTemp(dir, pattern)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	t.Cleanup(func() { _ = file.Close() })
 	return file
 }

@@ -132,9 +132,7 @@ func moveIn(t *testing.T, args []string, meanwhile func()) {
 	said := create(t, t.TempDir(), "said")
 	follow.Stderr = said
 	follow.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := follow.Start(); err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, follow.Start())
 	eventually(t, "the import", func(context.Context) error {
 		if text := tail(said.Name(), 3); !strings.Contains(text, "has caught up") {
 			return errors.New(text)
@@ -167,9 +165,8 @@ func createServiceAccount(t *testing.T, cp *controlPlane) {
 	t.Helper()
 	mounts := false
 	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "default"}, AutomountServiceAccountToken: &mounts}
-	if _, err := cp.core.CoreV1().ServiceAccounts("default").Create(t.Context(), account, metav1.CreateOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := cp.core.CoreV1().ServiceAccounts("default").Create(t.Context(), account, metav1.CreateOptions{})
+	harness.Must(t, err)
 }
 
 // createMany creates objects whose names have this prefix.
@@ -203,18 +200,13 @@ func createMany(t *testing.T, cp *controlPlane, k kind, prefix string, count int
 func addUsers(t *testing.T, etcd *clientv3.Client) {
 	t.Helper()
 	_, err := etcd.UserAdd(t.Context(), "alice", "secret")
-	if err == nil {
-		_, err = etcd.RoleAdd(t.Context(), "reader")
-	}
-	if err == nil {
-		_, err = etcd.RoleGrantPermission(t.Context(), "reader", "/registry/", "/registry0", clientv3.PermissionType(clientv3.PermRead))
-	}
-	if err == nil {
-		_, err = etcd.UserGrantRole(t.Context(), "alice", "reader")
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
+	_, err = etcd.RoleAdd(t.Context(), "reader")
+	harness.Must(t, err)
+	_, err = etcd.RoleGrantPermission(t.Context(), "reader", "/registry/", "/registry0", clientv3.PermissionType(clientv3.PermRead))
+	harness.Must(t, err)
+	_, err = etcd.UserGrantRole(t.Context(), "alice", "reader")
+	harness.Must(t, err)
 }
 
 // sameStore compares what a kube-apiserver does not show: the hashes of two revisions, the users,
@@ -225,33 +217,21 @@ func sameStore(t *testing.T, etcd, tenant *clientv3.Client, revisions ...string)
 		all := map[string]string{}
 		for _, at := range revisions {
 			revision, err := strconv.ParseInt(at[strings.LastIndex(at, " ")+1:], 10, 64)
-			if err != nil {
-				t.Fatal(err)
-			}
+			harness.Must(t, err)
 			hash, err := client.HashKV(t.Context(), client.Endpoints()[0], revision)
-			if err != nil {
-				t.Fatal(err)
-			}
+			harness.Must(t, err)
 			all["hash of "+at] = fmt.Sprint(hash.Hash)
 		}
 		alice, err := client.UserGet(t.Context(), "alice")
-		if err != nil {
-			t.Fatal(err)
-		}
+		harness.Must(t, err)
 		reader, err := client.RoleGet(t.Context(), "reader")
-		if err != nil {
-			t.Fatal(err)
-		}
+		harness.Must(t, err)
 		all["alice"], all["reader"] = fmt.Sprint(alice.Roles), fmt.Sprint(reader.Perm)
 		granted, err := client.Leases(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		harness.Must(t, err)
 		for _, lease := range granted.Leases {
 			left, err := client.TimeToLive(t.Context(), lease.ID, clientv3.WithAttachedKeys())
-			if err != nil {
-				t.Fatal(err)
-			}
+			harness.Must(t, err)
 			if left.TTL > 600 {
 				slices.SortFunc(left.Keys, slices.Compare)
 				all[fmt.Sprint("lease ", lease.ID)] = fmt.Sprintf("%d %q", left.GrantedTTL, left.Keys)
@@ -279,9 +259,7 @@ func change(t *testing.T, cp *controlPlane, object unstructured.Unstructured) {
 func listed(t *testing.T, cp *controlPlane, k kind) *unstructured.UnstructuredList {
 	t.Helper()
 	list, err := k.of(cp).List(t.Context(), metav1.ListOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	return list
 }
 
@@ -298,9 +276,7 @@ func versions(list *unstructured.UnstructuredList) map[string]string {
 func eventsSince(t *testing.T, cp *controlPlane, version string, count int) []string {
 	t.Helper()
 	from, err := configMaps.of(cp).Watch(t.Context(), metav1.ListOptions{ResourceVersion: version})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	defer from.Stop()
 	var seen []string
 	for deadline := time.After(patience); len(seen) < count; {

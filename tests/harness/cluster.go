@@ -216,9 +216,7 @@ func (m *Member) MoveData() {
 	if output, err := exec.Command("cp", "-a", m.DataDir, dir).CombinedOutput(); err != nil {
 		m.t.Fatalf("%v: %s", err, output)
 	}
-	if err := os.RemoveAll(m.DataDir); err != nil {
-		m.t.Fatal(err)
-	}
+	Must(m.t, os.RemoveAll(m.DataDir))
 	m.DataDir = dir
 	m.setFlag("--data-dir", dir)
 }
@@ -335,9 +333,7 @@ func (m *Member) Resume() { m.signal(syscall.SIGCONT) }
 
 func (m *Member) signal(signal syscall.Signal) {
 	m.t.Helper()
-	if err := m.cmd.Process.Signal(signal); err != nil {
-		m.t.Fatal(err)
-	}
+	Must(m.t, m.cmd.Process.Signal(signal))
 }
 
 // Cut closes the connections between two members and lets them open no others.

@@ -21,9 +21,7 @@ func newFaults(t testing.TB, dir string) *Faults {
 	t.Helper()
 	f := &Faults{t: t, path: filepath.Join(dir, "faults")}
 	file, err := os.Create(f.path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	f.file = file
 	t.Cleanup(func() { _ = file.Close() })
 	f.Clear()
@@ -66,7 +64,6 @@ func (f *Faults) NoRoom(none bool) {
 
 func (f *Faults) set(place, value int64) {
 	f.t.Helper()
-	if _, err := f.file.WriteAt(binary.NativeEndian.AppendUint64(nil, uint64(value)), place*8); err != nil {
-		f.t.Fatal(err)
-	}
+	_, err := f.file.WriteAt(binary.NativeEndian.AppendUint64(nil, uint64(value)), place*8)
+	Must(f.t, err)
 }

@@ -171,18 +171,14 @@ func (s *Server) Start() {
 func (s *Server) Launch() {
 	s.t.Helper()
 	output, input, err := os.Pipe()
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	Must(s.t, err)
 	s.cmd = exec.Command(s.path, s.args...)
 	s.cmd.Stdout, s.cmd.Stderr = input, input
 	s.cmd.Env = slices.Concat(os.Environ(), Tuning(), s.env)
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	err = s.cmd.Start()
 	_ = input.Close()
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	Must(s.t, err)
 	s.ready = make(chan struct{})
 	go s.log.copy(output, s.ready)
 }
@@ -230,9 +226,7 @@ func (s *Server) Restart() {
 // Terminate sends SIGTERM and returns how the process ended.
 func (s *Server) Terminate() *os.ProcessState {
 	s.t.Helper()
-	if err := s.cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		s.t.Fatal(err)
-	}
+	Must(s.t, s.cmd.Process.Signal(syscall.SIGTERM))
 	_ = s.cmd.Wait()
 	return s.cmd.ProcessState
 }

@@ -176,9 +176,7 @@ func (s *clusterSession) start(t *testing.T) {
 	s.clients = s.cluster.Endpoints("default")
 	var err error
 	s.client, err = clientv3.New(clientv3.Config{Endpoints: s.clients, Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Must(t, err)
 	t.Cleanup(func() { _ = s.client.Close() })
 	if err := await(s.firstLeads); err != nil {
 		t.Fatalf("m1 of %s as the leader: %v", s.kind, err)
