@@ -112,7 +112,6 @@ func testObjects(t *testing.T, both []*controlPlane, prefix string) {
 // createWidgetDefinition creates the CRD, unless it exists, and waits until its objects are served.
 func createWidgetDefinition(t *testing.T, cp *controlPlane) {
 	t.Helper()
-	preserve := true
 	crd := &apiextensionsv1.CustomResourceDefinition{
 		ObjectMeta: metav1.ObjectMeta{Name: "widgets.tenure.dev"},
 		Spec: apiextensionsv1.CustomResourceDefinitionSpec{
@@ -122,7 +121,7 @@ func createWidgetDefinition(t *testing.T, cp *controlPlane) {
 			Versions: []apiextensionsv1.CustomResourceDefinitionVersion{{
 				Name: "v1", Served: true, Storage: true,
 				Schema: &apiextensionsv1.CustomResourceValidation{OpenAPIV3Schema: &apiextensionsv1.JSONSchemaProps{
-					Type: "object", XPreserveUnknownFields: &preserve,
+					Type: "object", XPreserveUnknownFields: new(true),
 				}},
 			}},
 		},
@@ -140,8 +139,7 @@ func createWidgetDefinition(t *testing.T, cp *controlPlane) {
 // five objects it leaves the last three.
 func exercise(t *testing.T, cp *controlPlane, k kind, prefix string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := harness.Context(t)
 	objects := k.of(cp)
 	must := func(object *unstructured.Unstructured, err error) *unstructured.Unstructured {
 		t.Helper()

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -178,20 +177,13 @@ func (cp *controlPlane) metrics(t *testing.T) string {
 // must be without TLS.
 func (cp *controlPlane) served(t *testing.T) string {
 	t.Helper()
-	response, err := http.Get(cp.etcd.Endpoints()[0] + "/metrics")
-	harness.Must(t, err)
-	defer response.Body.Close()
-	metrics, err := io.ReadAll(response.Body)
-	harness.Must(t, err)
-	return string(metrics)
+	return harness.Metrics(t, cp.etcd.Endpoints()[0])
 }
 
 // revision returns that of the tenant, read without any apiserver.
 func revision(t *testing.T, etcd *clientv3.Client) int64 {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	answer, err := etcd.Get(ctx, "revision-probe")
+	answer, err := etcd.Get(harness.Context(t), "revision-probe")
 	harness.Must(t, err)
 	return answer.Header.Revision
 }

@@ -1,7 +1,6 @@
 package apiserver
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"slices"
@@ -137,12 +136,9 @@ func dryRun(t *testing.T, cp *controlPlane, object *unstructured.Unstructured) e
 	}
 	body, err := yaml.Marshal(object.Object)
 	harness.Must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	force := true
-	_, err = cp.any.Resource(resource).Namespace("default").Patch(ctx, object.GetName(), "application/apply-patch+yaml", body,
+	_, err = cp.any.Resource(resource).Namespace("default").Patch(harness.Context(t), object.GetName(), "application/apply-patch+yaml", body,
 		metav1.PatchOptions{
-			DryRun: []string{metav1.DryRunAll}, FieldManager: "deploy", FieldValidation: "Strict", Force: &force,
+			DryRun: []string{metav1.DryRunAll}, FieldManager: "deploy", FieldValidation: "Strict", Force: new(true),
 		})
 	return err
 }

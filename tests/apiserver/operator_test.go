@@ -256,14 +256,11 @@ func (o *operator) start(t *testing.T, commands string) (said string, end func()
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	err := shell.Start()
 	_, _ = alive.Close(), theirs.Close()
-	var once sync.Once
-	end = func() {
-		once.Do(func() {
-			_ = ours.Close()
-			_, _ = io.ReadAll(gone)
-			_ = gone.Close()
-		})
-	}
+	end = sync.OnceFunc(func() {
+		_ = ours.Close()
+		_, _ = io.ReadAll(gone)
+		_ = gone.Close()
+	})
 	t.Cleanup(end)
 	if err == nil {
 		err = shell.Wait()

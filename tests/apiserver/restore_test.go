@@ -62,8 +62,8 @@ func TestControlPlaneMovesIn(t *testing.T) {
 		cp.stop(syscall.SIGTERM)
 	})
 	snapshot := filepath.Join(t.TempDir(), "snapshot.db")
-	run(t, harness.Tool(t, "etcdctl"), "--endpoints", etcd.Endpoint(), "snapshot", "save", snapshot)
-	run(t, harness.Built(t, "tenurectl"), "--endpoint", cell, "tenant", "restore", "copy", "--from", snapshot)
+	harness.Output(t, exec.Command(harness.Tool(t, "etcdctl"), "--endpoints", etcd.Endpoint(), "snapshot", "save", snapshot))
+	harness.Output(t, exec.Command(harness.Built(t, "tenurectl"), "--endpoint", cell, "tenant", "restore", "copy", "--from", snapshot))
 
 	for _, tenant := range []string{"acme", "copy"} {
 		cp.etcd = etcdClient(t, tenured.Endpoints[tenant])
@@ -142,7 +142,7 @@ func moveIn(t *testing.T, args []string, meanwhile func()) {
 	meanwhile()
 	_ = follow.Process.Signal(syscall.SIGINT)
 	_ = follow.Wait()
-	run(t, harness.Built(t, "tenurectl"), append(args, "--cut-over", "--silence", "1")...)
+	harness.Output(t, exec.Command(harness.Built(t, "tenurectl"), append(args, "--cut-over", "--silence", "1")...))
 }
 
 var (
@@ -163,8 +163,7 @@ func everything(t *testing.T, cp *controlPlane) map[kind]map[string]string {
 // createServiceAccount does the work of a controller: no pod is accepted without the account.
 func createServiceAccount(t *testing.T, cp *controlPlane) {
 	t.Helper()
-	mounts := false
-	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "default"}, AutomountServiceAccountToken: &mounts}
+	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "default"}, AutomountServiceAccountToken: new(false)}
 	_, err := cp.core.CoreV1().ServiceAccounts("default").Create(t.Context(), account, metav1.CreateOptions{})
 	harness.Must(t, err)
 }
@@ -292,11 +291,4 @@ func eventsSince(t *testing.T, cp *controlPlane, version string, count int) []st
 		}
 	}
 	return seen
-}
-
-func run(t *testing.T, program string, args ...string) {
-	t.Helper()
-	if said, err := exec.Command(program, args...).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", program, err, said)
-	}
 }

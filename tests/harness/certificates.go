@@ -34,9 +34,7 @@ func (c *certificates) anotherHost(member string) string {
 		init = append(init, "--add-members")
 	}
 	c.taken++
-	if output, err := exec.Command(Built(c.t, "tenurectl"), init...).CombinedOutput(); err != nil {
-		c.t.Fatalf("%v: %s", err, output)
-	}
+	Output(c.t, exec.Command(Built(c.t, "tenurectl"), init...))
 	return host
 }
 
@@ -54,9 +52,7 @@ func (c *certificates) flags(member string) []string {
 func CellFlags(t testing.TB) []string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "cell")
-	if output, err := exec.Command(Built(t, "tenurectl"), "cell", "init", "--out", dir, "--member", "m1=127.0.0.1").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, output)
-	}
+	Output(t, exec.Command(Built(t, "tenurectl"), "cell", "init", "--out", dir, "--member", "m1=127.0.0.1"))
 	server, ca := filepath.Join(dir, "m1", "server"), filepath.Join(dir, "ca")
 	return []string{
 		"--cert-file", server + ".crt", "--key-file", server + ".key", "--trusted-ca-file", ca + ".crt",

@@ -213,9 +213,7 @@ func (m *Member) addressOf(url string) string { return strings.TrimPrefix(url, m
 func (m *Member) MoveData() {
 	m.t.Helper()
 	dir := m.DataDir + "-copy"
-	if output, err := exec.Command("cp", "-a", m.DataDir, dir).CombinedOutput(); err != nil {
-		m.t.Fatalf("%v: %s", err, output)
-	}
+	Output(m.t, exec.Command("cp", "-a", m.DataDir, dir))
 	Must(m.t, os.RemoveAll(m.DataDir))
 	m.DataDir = dir
 	m.setFlag("--data-dir", dir)

@@ -1,8 +1,12 @@
 package harness
 
 import (
+	"bytes"
 	"context"
+	"io"
 	"iter"
+	"net/http"
+	"os/exec"
 	"testing"
 	"time"
 )
@@ -53,4 +57,27 @@ func Await(t testing.TB, what string, is func() bool) {
 		}
 	}
 	t.Fatalf("waited in vain for %s", what)
+}
+
+// Output returns the standard output of a command that must succeed.
+func Output(t testing.TB, cmd *exec.Cmd) string {
+	t.Helper()
+	var stdout, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if err := cmd.Run(); err != nil {
+		t.Fatalf("%v: %v\n%s%s", cmd, err, &stdout, &stderr)
+	}
+	return stdout.String()
+}
+
+// Metrics returns those of a server without TLS, in Prometheus' text format.
+func Metrics(t testing.TB, endpoint string) string {
+	t.Helper()
+	response, err := http.Get(endpoint + "/metrics")
+	Must(t, err)
+	defer response.Body.Close()
+	Equal(t, "code of /metrics", response.StatusCode, http.StatusOK)
+	metrics, err := io.ReadAll(response.Body)
+	Must(t, err)
+	return string(metrics)
 }

@@ -113,9 +113,7 @@ func RestoreEtcd(t testing.TB, snapshot string) *Server {
 	t.Helper()
 	s := newEtcd(t)
 	restore := exec.Command(Tool(t, "etcdutl"), "snapshot", "restore", snapshot, "--data-dir", s.DataDir)
-	if output, err := restore.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, output)
-	}
+	Output(t, restore)
 	s.Start()
 	return s
 }

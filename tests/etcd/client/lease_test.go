@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"testing"
 	"time"
 
@@ -42,10 +43,7 @@ func leaseGrant(t *testing.T, m *member, _ string) {
 	}
 	leases, err := m.Leases(harness.Context(t))
 	harness.Must(t, err)
-	found := false
-	for _, lease := range leases.Leases {
-		found = found || lease.ID == granted.ID
-	}
+	found := slices.ContainsFunc(leases.Leases, func(lease clientv3.LeaseStatus) bool { return lease.ID == granted.ID })
 	harness.Equal(t, "listed", found, true)
 	_, err = m.Grant(harness.Context(t), 9_000_000_001)
 	refused(t, err, rpctypes.ErrLeaseTTLTooLarge)

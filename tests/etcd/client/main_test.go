@@ -190,11 +190,7 @@ func fullHeader(t testing.TB, header *etcdserverpb.ResponseHeader, revision int6
 func repeat(size int) string { return strings.Repeat("v", size) }
 
 // sorted returns a sorted copy.
-func sorted(values []string) []string {
-	values = slices.Clone(values)
-	slices.Sort(values)
-	return values
-}
+func sorted(values []string) []string { return slices.Sorted(slices.Values(values)) }
 
 // only returns the key of a response of at most one; nil if there is none.
 func only(kvs []*mvccpb.KeyValue) *mvccpb.KeyValue {

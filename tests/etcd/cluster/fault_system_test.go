@@ -74,7 +74,7 @@ func fullDisk(f *faulty) {
 
 	leader, others := f.leader()
 	leader.Faults.FreeBytes(little)
-	await(f.t, "another leader", func() bool {
+	harness.Await(f.t, "another leader", func() bool {
 		status, err := statusOf(f.t, others[0])
 		return err == nil && status.Leader != 0 && status.Leader != idOf(f.t, leader)
 	})
@@ -112,7 +112,7 @@ func fullDisk(f *faulty) {
 // it is healthy.
 func (f *faulty) awaitHealth(m *harness.Member, reason string) {
 	f.t.Helper()
-	await(f.t, fmt.Sprintf("%s to say %q", m.Name, reason), func() bool {
+	harness.Await(f.t, fmt.Sprintf("%s to say %q", m.Name, reason), func() bool {
 		response, err := http.Get(m.Endpoint() + "/health")
 		if err != nil {
 			return false

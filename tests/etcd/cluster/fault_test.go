@@ -2,9 +2,7 @@ package cluster
 
 import (
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net/http"
 	"regexp"
 	"slices"
 	"testing"
@@ -144,7 +142,7 @@ func (f *faulty) writes(n int64) {
 	f.t.Helper()
 	for _, l := range f.loads {
 		until := l.done.Load() + n
-		await(f.t, fmt.Sprintf("%d more writes of tenant %s", n, l.tenant), func() bool { return l.done.Load() >= until })
+		harness.Await(f.t, fmt.Sprintf("%d more writes of tenant %s", n, l.tenant), func() bool { return l.done.Load() >= until })
 	}
 }
 
@@ -253,7 +251,7 @@ func partitionFollower(f *faulty) {
 	for range 2 {
 		m := f.follower()
 		f.Isolate(m)
-		f.awaitNoLeader(m)
+		awaitNoLeader(f.t, m)
 		f.some()
 		f.Heal()
 		leaderAmong(f.t, f.Members)
@@ -332,7 +330,7 @@ func catchUpBySnapshot(f *faulty) {
 	}
 	f.writes(100)
 	for i, l := range f.loads {
-		await(f.t, "a compaction of what the member had", func() bool { return l.compacted.Load() > before[i] })
+		harness.Await(f.t, "a compaction of what the member had", func() bool { return l.compacted.Load() > before[i] })
 	}
 	f.writes(150)
 	m.Start()
@@ -408,24 +406,10 @@ func (f *faulty) needs(m *harness.Member) {
 	f.some()
 }
 
-// awaitNoLeader waits until a member knows that it has no leader.
-func (f *faulty) awaitNoLeader(m *harness.Member) {
-	f.t.Helper()
-	await(f.t, m.Name+" to have no leader", func() bool {
-		status, err := statusOf(f.t, m)
-		return err == nil && status.Leader == 0
-	})
-}
-
 // gotSnapshot checks that the fault made this member receive a snapshot.
 func (f *faulty) gotSnapshot(m *harness.Member) {
 	f.t.Helper()
-	response, err := http.Get(m.Endpoint() + "/metrics")
-	harness.Must(f.t, err)
-	defer response.Body.Close()
-	metrics, err := io.ReadAll(response.Body)
-	harness.Must(f.t, err)
-	if !snapshotReceived.Match(metrics) {
+	if !snapshotReceived.MatchString(harness.Metrics(f.t, m.Endpoint())) {
 		f.t.Errorf("%s caught up without a snapshot, or does not count it in its metrics", m.Name)
 	}
 }

@@ -42,10 +42,7 @@ func maxLearners(t *testing.T, kind harness.Kind, learners int, flags []string) 
 		m.Join()
 	}
 	further := nobody(t)
-	oneMore := func(ctx context.Context) error {
-		_, err := client.MemberAddAsLearner(ctx, []string{further})
-		return err
-	}
+	oneMore := asking(client.MemberAddAsLearner, []string{further})
 	refusedAtLast(t, "one learner more", tooMany, oneMore)
 	harness.Equal(t, "members", len(list(t, client)), 1+learners)
 	for _, m := range c.Members[1:] {
@@ -60,10 +57,7 @@ func maxLearners(t *testing.T, kind harness.Kind, learners int, flags []string) 
 	promote(t, client, ids[0])
 	add(t, client, further, client.MemberAddAsLearner)
 	another := nobody(t)
-	refusedAtLast(t, "one learner more, after a promotion", tooMany, func(ctx context.Context) error {
-		_, err := client.MemberAddAsLearner(ctx, []string{another})
-		return err
-	})
+	refusedAtLast(t, "one learner more, after a promotion", tooMany, asking(client.MemberAddAsLearner, []string{another}))
 	harness.Equal(t, "members", len(list(t, client)), 2+learners)
 }
 
@@ -162,10 +156,7 @@ func cutOff(t *testing.T, kind harness.Kind, asks bool) {
 	others := without(c.Members, leader)
 	follower := others[0]
 	c.Isolate(follower)
-	await(t, follower.Name+" to have no leader", func() bool {
-		status, err := statusOf(t, follower)
-		return err == nil && status.Leader == 0
-	})
+	awaitNoLeader(t, follower)
 	if !asks {
 		standsAgain(t, kind, follower)
 	}
@@ -189,7 +180,7 @@ func standsAgain(t *testing.T, kind harness.Kind, m *harness.Member) {
 		status, err := statusOf(t, m)
 		harness.Must(t, err)
 		first := status.RaftTerm
-		await(t, m.Name+" to stand for election again", func() bool {
+		harness.Await(t, m.Name+" to stand for election again", func() bool {
 			status, err := statusOf(t, m)
 			return err == nil && status.RaftTerm > first
 		})
@@ -200,5 +191,5 @@ func standsAgain(t *testing.T, kind harness.Kind, m *harness.Member) {
 	// have been counted yet.
 	failures := func() float64 { return scrape(t, m).sum("etcd_network_peer_sent_failures_total") }
 	first := failures()
-	await(t, m.Name+" to stand for election again", func() bool { return failures() > first+2 })
+	harness.Await(t, m.Name+" to stand for election again", func() bool { return failures() > first+2 })
 }

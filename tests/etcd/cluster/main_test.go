@@ -18,6 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -129,7 +130,7 @@ func leadership(t testing.TB, members []*harness.Member) (*harness.Member, uint6
 	t.Helper()
 	var leader *harness.Member
 	var term uint64
-	await(t, "a leader that all know", func() bool {
+	harness.Await(t, "a leader that all know", func() bool {
 		leader = nil
 		known := map[[2]uint64]bool{}
 		for _, m := range members {
@@ -147,30 +148,18 @@ func leadership(t testing.TB, members []*harness.Member) (*harness.Member, uint6
 	return leader, term
 }
 
-// without returns members without those in except.
-func without(members []*harness.Member, except ...*harness.Member) []*harness.Member {
-	var rest []*harness.Member
-next:
-	for _, m := range members {
-		for _, other := range except {
-			if m == other {
-				continue next
-			}
-		}
-		rest = append(rest, m)
-	}
-	return rest
+// awaitNoLeader waits until a member knows that it has no leader.
+func awaitNoLeader(t testing.TB, m *harness.Member) {
+	t.Helper()
+	harness.Await(t, m.Name+" to have no leader", func() bool {
+		status, err := statusOf(t, m)
+		return err == nil && status.Leader == 0
+	})
 }
 
-// await repeats a check until it holds.
-func await(t testing.TB, what string, is func() bool) {
-	t.Helper()
-	awaitNoError(t, what, func() error {
-		if is() {
-			return nil
-		}
-		return errors.New("it is not so")
-	})
+// without returns members without those in except.
+func without(members []*harness.Member, except ...*harness.Member) []*harness.Member {
+	return slices.DeleteFunc(slices.Clone(members), func(m *harness.Member) bool { return slices.Contains(except, m) })
 }
 
 // awaitNoError repeats a call until it returns no error.
@@ -195,6 +184,14 @@ func mayPass(err error) bool {
 		code = ofEtcd.Code()
 	}
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
+}
+
+// asking returns a call with this argument, of which only the error matters.
+func asking[Argument, Answer any](call func(context.Context, Argument) (Answer, error), argument Argument) func(context.Context) error {
+	return func(ctx context.Context) error {
+		_, err := call(ctx, argument)
+		return err
+	}
 }
 
 // attempt makes a call that may be repeated.

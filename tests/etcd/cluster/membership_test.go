@@ -62,7 +62,7 @@ func TestMembership(t *testing.T) {
 		// change.
 		for _, other := range without(c.Members, m) {
 			of := newClient(t, other.Endpoint())
-			await(t, other.Name+" to know of "+m.Name, func() bool {
+			harness.Await(t, other.Name+" to know of "+m.Name, func() bool {
 				resp := answered(t, "member list of "+other.Name, func(ctx context.Context) (*clientv3.MemberListResponse, error) {
 					return of.MemberList(ctx, clientv3.WithSerializable())
 				})
@@ -73,10 +73,7 @@ func TestMembership(t *testing.T) {
 		asLearner(t, m)
 		harness.Equal(t, "members", shownMembers(t, c, client), "m1 voter, m2 voter, m3 voter, m4 learner")
 		promote(t, client, added.Member.ID)
-		refusedAtLast(t, "promotion of a voter", notLearner, func(ctx context.Context) error {
-			_, err := client.MemberPromote(ctx, added.Member.ID)
-			return err
-		})
+		refusedAtLast(t, "promotion of a voter", notLearner, asking(client.MemberPromote, added.Member.ID))
 		harness.Equal(t, "members", shownMembers(t, c, client), "m1 voter, m2 voter, m3 voter, m4 voter")
 
 		// First a follower is removed, then the leader, and the others elect a new one. Meanwhile
@@ -132,19 +129,10 @@ func writing(t *testing.T, client *clientv3.Client) func() int64 {
 // notReady checks the requests that a cluster refuses while it has a learner that never ran.
 func notReady(t *testing.T, voters []*harness.Member, client *clientv3.Client, id uint64) {
 	t.Helper()
-	refusedAtLast(t, "promotion of what never ran", notInSync, func(ctx context.Context) error {
-		_, err := client.MemberPromote(ctx, id)
-		return err
-	})
+	refusedAtLast(t, "promotion of what never ran", notInSync, asking(client.MemberPromote, id))
 	another := nobody(t)
-	refusedAtLast(t, "second learner", tooMany, func(ctx context.Context) error {
-		_, err := client.MemberAddAsLearner(ctx, []string{another})
-		return err
-	})
-	refusedAtLast(t, "peer URL that is taken", urlTaken, func(ctx context.Context) error {
-		_, err := client.MemberAdd(ctx, []string{voters[0].PeerURL})
-		return err
-	})
+	refusedAtLast(t, "second learner", tooMany, asking(client.MemberAddAsLearner, []string{another}))
+	refusedAtLast(t, "peer URL that is taken", urlTaken, asking(client.MemberAdd, []string{voters[0].PeerURL}))
 	refusedWhileLed(t, "leader to a learner", badTransferee, voters, func(ctx context.Context, leader *harness.Member) error {
 		_, err := newClient(t, leader.Endpoint()).MoveLeader(ctx, id)
 		return err
@@ -202,7 +190,7 @@ func removed(t *testing.T, client *clientv3.Client, id uint64) []*etcdserverpb.M
 // promote makes a running learner a voter as soon as it is in sync.
 func promote(t *testing.T, client *clientv3.Client, id uint64) {
 	t.Helper()
-	await(t, "the promotion of the learner", func() bool {
+	harness.Await(t, "the promotion of the learner", func() bool {
 		promoted, doubtful, err := settled(t, "the promotion", func(ctx context.Context) (*clientv3.MemberPromoteResponse, error) {
 			return client.MemberPromote(ctx, id)
 		})
@@ -229,10 +217,10 @@ func asLearner(t *testing.T, m *harness.Member) {
 	for what, call := range map[string]func(ctx context.Context) error{
 		"put":         func(ctx context.Context) error { _, err := client.Put(ctx, "learner", ""); return err },
 		"get":         func(ctx context.Context) error { _, err := client.Get(ctx, "key0"); return err },
-		"grant":       func(ctx context.Context) error { _, err := client.Grant(ctx, 60); return err },
+		"grant":       asking(client.Grant, 60),
 		"member list": func(ctx context.Context) error { _, err := client.MemberList(ctx); return err },
 		"compaction":  func(ctx context.Context) error { _, err := client.Compact(ctx, 2); return err },
-		"transfer":    func(ctx context.Context) error { _, err := client.MoveLeader(ctx, 1); return err },
+		"transfer":    asking(client.MoveLeader, 1),
 	} {
 		refusedAtLast(t, what+" of a learner", "etcdserver: rpc not supported for learner", call)
 	}
@@ -264,12 +252,12 @@ func TestMembershipRefused(t *testing.T) {
 			what, want string
 			call       func(ctx context.Context) error
 		}{
-			{"removal of an unknown one", notFound, func(ctx context.Context) error { _, err := client.MemberRemove(ctx, unknownID); return err }},
+			{"removal of an unknown one", notFound, asking(client.MemberRemove, unknownID)},
 			{"update of an unknown one", notFound, func(ctx context.Context) error {
 				_, err := client.MemberUpdate(ctx, unknownID, []string{another})
 				return err
 			}},
-			{"promotion of an unknown one", notFound, func(ctx context.Context) error { _, err := client.MemberPromote(ctx, unknownID); return err }},
+			{"promotion of an unknown one", notFound, asking(client.MemberPromote, unknownID)},
 			{"promotion of a voter", notLearner, func(ctx context.Context) error {
 				_, err := client.MemberPromote(ctx, followerID)
 				if fmt.Sprint(err) == notInSync {
@@ -317,7 +305,7 @@ func moved(t *testing.T, c *harness.Cluster, client *clientv3.Client, follower *
 	}
 	for _, m := range c.Members {
 		of := newClient(t, m.Endpoint())
-		await(t, "the new peer URL on "+m.Name, func() bool {
+		harness.Await(t, "the new peer URL on "+m.Name, func() bool {
 			for _, member := range list(t, of) {
 				if member.ID == id {
 					return fmt.Sprint(member.PeerURLs) == fmt.Sprint([]string{url})
@@ -337,9 +325,9 @@ func moved(t *testing.T, c *harness.Cluster, client *clientv3.Client, follower *
 func tooFew(t *testing.T, c *harness.Cluster, client *clientv3.Client, leader, follower, third *harness.Member) {
 	t.Helper()
 	another := nobody(t)
-	adding := func(ctx context.Context) error { _, err := client.MemberAdd(ctx, []string{another}); return err }
+	adding := asking(client.MemberAdd, []string{another})
 	followerID := idOf(t, follower)
-	removing := func(ctx context.Context) error { _, err := client.MemberRemove(ctx, followerID); return err }
+	removing := asking(client.MemberRemove, followerID)
 	thirdID := idOf(t, third)
 
 	healthy(t, c.Members, leader)
@@ -355,7 +343,7 @@ func tooFew(t *testing.T, c *harness.Cluster, client *clientv3.Client, leader, f
 
 	// The acknowledged changes count from now on: one of three members may be lost.
 	third.Kill()
-	await(t, "the leader to miss a member", func() bool { return taken(client, leader.PeerURL) == unhealthy })
+	harness.Await(t, "the leader to miss a member", func() bool { return taken(client, leader.PeerURL) == unhealthy })
 	refusedAtLast(t, "a new member while one is down", unhealthy, adding)
 	refusedAtLast(t, "removal of one of two that are up", unhealthy, removing)
 	// The member that is down may be removed.
@@ -446,10 +434,7 @@ func healthy(t *testing.T, members []*harness.Member, unmoved *harness.Member) {
 
 // taken returns the error for adding a URL that a member has already. The request changes nothing.
 func taken(client *clientv3.Client, url string) string {
-	return fmt.Sprint(attempt(func(ctx context.Context) error {
-		_, err := client.MemberAdd(ctx, []string{url})
-		return err
-	}))
+	return fmt.Sprint(attempt(asking(client.MemberAdd, []string{url})))
 }
 
 func list(t testing.TB, client *clientv3.Client) []*etcdserverpb.Member {
@@ -468,7 +453,7 @@ func inOrder(t testing.TB, members []*etcdserverpb.Member) {
 func idOf(t testing.TB, m *harness.Member) uint64 {
 	t.Helper()
 	var id uint64
-	await(t, "the status of "+m.Name, func() bool {
+	harness.Await(t, "the status of "+m.Name, func() bool {
 		status, err := statusOf(t, m)
 		if err == nil {
 			id = status.Header.MemberId

@@ -161,7 +161,7 @@ func (w *watched) inPeace() {
 		}
 	}
 	w.await(claims)
-	await(w.t, "one member to be leader, the one that all know", func() bool {
+	harness.Await(w.t, "one member to be leader, the one that all know", func() bool {
 		leader := leaderAmong(w.t, w.Members)
 		return !slices.ContainsFunc(w.Members, func(m *harness.Member) bool {
 			return (w.scrape(m).sum("etcd_server_is_leader") == 1) != (m == leader)

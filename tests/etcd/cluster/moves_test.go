@@ -194,7 +194,7 @@ func moveTo(t testing.TB, client *clientv3.Client, m *harness.Member, url string
 func lead(t testing.TB, members []*harness.Member, m *harness.Member) {
 	t.Helper()
 	id := idOf(t, m)
-	await(t, m.Name+" to lead", func() bool {
+	harness.Await(t, m.Name+" to lead", func() bool {
 		leader := leaderAmong(t, members)
 		if leader == m {
 			return true
@@ -202,7 +202,7 @@ func lead(t testing.TB, members []*harness.Member, m *harness.Member) {
 		client := newClient(t, leader.Endpoint())
 		defer client.Close()
 		// The request is refused if another member leads by now.
-		_ = attempt(func(ctx context.Context) error { _, err := client.MoveLeader(ctx, id); return err })
+		_ = attempt(asking(client.MoveLeader, id))
 		return false
 	})
 }

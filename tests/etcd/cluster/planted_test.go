@@ -62,11 +62,11 @@ func (plant plant) run(t *testing.T) {
 	l := startLoad(t, c, tenants[0], 1, options{pinned: true, patience: harness.Hang, dial: []grpc.DialOption{plant.dial(p)}})
 	writes := func(n int64) {
 		until := l.done.Load() + n
-		await(t, "more writes", func() bool { return l.done.Load() >= until })
+		harness.Await(t, "more writes", func() bool { return l.done.Load() >= until })
 	}
 	writes(50)
 	p.armed.Store(true)
-	await(t, "the wrong to be done", p.struck.Load)
+	harness.Await(t, "the wrong to be done", p.struck.Load)
 	writes(50)
 	l.finish()
 	last := l.lastWrite()

@@ -63,10 +63,7 @@ func quorumLost(t *testing.T, kind harness.Kind, led bool) {
 		_, err := etcdserverpb.NewKVClient(wireTo(t, left)).Put(harness.Context(t), &etcdserverpb.PutRequest{Key: []byte("underway")})
 		underway <- err
 	}()
-	await(t, "the last member to know that it has no leader", func() bool {
-		status, err := statusOf(t, left)
-		return err == nil && status.Leader == 0
-	})
+	awaitNoLeader(t, left)
 	harness.Equal(t, "error of a write that was on its way", fmt.Sprint(<-underway), "rpc error: code = Unavailable desc = etcdserver: request timed out")
 	wantErrors := []string{noLeader}
 	if kind == harness.Tenured {
@@ -350,10 +347,7 @@ func TestQuorumTakenByAddition(t *testing.T) {
 			}
 		}
 		check("while it leads")
-		await(t, "the member to know that it has no quorum", func() bool {
-			status, err := statusOf(t, first)
-			return err == nil && status.Leader == 0
-		})
+		awaitNoLeader(t, first)
 		check("without a leader")
 		second.Join()
 		put(t, client, "key", "value")

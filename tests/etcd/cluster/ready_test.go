@@ -79,10 +79,7 @@ func TestReadyz(t *testing.T) {
 		for _, other := range without(c.Members, left) {
 			other.Kill()
 		}
-		await(t, "the last member to know that it has no leader", func() bool {
-			status, err := statusOf(t, left)
-			return err == nil && status.Leader == 0
-		})
+		awaitNoLeader(t, left)
 		const noRead = "[-]linearizable_read failed: etcdserver: request timed out\n"
 		const leaderless = "[+]data_corruption ok\n[+]non_learner ok\n[+]serializable_read ok\n" + noRead + "\n"
 		checkAnswers(t, left, ofLive)

@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"bufio"
-	"net/http"
 	"regexp"
 	"slices"
 	"strconv"
@@ -52,15 +50,9 @@ var (
 // scrape reads the metrics of a member.
 func scrape(t testing.TB, m *harness.Member) exposition {
 	t.Helper()
-	response, err := http.Get(m.Endpoint() + "/metrics")
-	harness.Must(t, err)
-	defer response.Body.Close()
-	harness.Equal(t, "code of /metrics", response.StatusCode, http.StatusOK)
 	all := exposition{kinds: map[string]string{}}
 	family := ""
-	lines := bufio.NewScanner(response.Body)
-	for lines.Scan() {
-		line := lines.Text()
+	for line := range strings.SplitSeq(harness.Metrics(t, m.Endpoint()), "\n") {
 		if kind := kindLine.FindStringSubmatch(line); kind != nil {
 			family = kind[1]
 			all.kinds[family] = kind[2]
@@ -81,6 +73,5 @@ func scrape(t testing.TB, m *harness.Member) exposition {
 		}
 		all.samples = append(all.samples, sample{parts[1], family, labels, value})
 	}
-	harness.Must(t, lines.Err())
 	return all
 }

@@ -24,9 +24,7 @@ func TestMoveOfTenant(t *testing.T) {
 		t.Helper()
 		cmd := exec.Command(harness.Built(t, "tenurectl"), args...)
 		cmd.Env = []string{"TENURECTL_CONFIG=" + filepath.Join(dir, "cells.json")}
-		if output, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %v\n%s", cmd.Args, err, output)
-		}
+		harness.Output(t, cmd)
 	}
 	start := func(name string) *harness.Cluster {
 		cell := harness.StartCluster(t, harness.Tenured, 3, nil, append(harness.CellFlags(t), calm...)...)
@@ -54,7 +52,7 @@ func TestMoveOfTenant(t *testing.T) {
 	for range harness.ByTier(1, 5) {
 		for _, cell := range []string{"east", "west"} {
 			before := l.done.Load()
-			await(t, "more writes", func() bool { return l.done.Load() > before+harness.ByTier[int64](30, 100) })
+			harness.Await(t, "more writes", func() bool { return l.done.Load() > before+harness.ByTier[int64](30, 100) })
 			tenurectl("tenant", "move", "acme", "--to-cell", cell)
 		}
 	}

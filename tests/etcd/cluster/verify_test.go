@@ -87,7 +87,7 @@ func (l *load) equalHashes(revision int64) {
 		m := l.cluster.Members[i]
 		var resp *clientv3.HashKVResponse
 		// A member may have to catch up with the revision, and with the last compaction.
-		await(l.t, fmt.Sprintf("the hash of %s at revision %d of tenant %s", m.Name, revision, l.tenant), func() bool {
+		harness.Await(l.t, fmt.Sprintf("the hash of %s at revision %d of tenant %s", m.Name, revision, l.tenant), func() bool {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()
 			got, err := client.HashKV(ctx, client.Endpoints()[0], revision)

@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"tenure.dev/tests/etcd/history"
+	"tenure.dev/tests/harness"
 )
 
 // watcher records one watch, which its client resumes by itself.
@@ -141,7 +142,7 @@ func (l *load) broughtByAll() int64 {
 // endWatches waits until every watch has received the last revision, and ends them all.
 func (l *load) endWatches(last int64) {
 	for _, w := range l.watchers {
-		await(l.t, fmt.Sprintf("watch %s of tenant %s to reach revision %d", w.Name, l.tenant, last), func() bool { return w.done.Load() >= last })
+		harness.Await(l.t, fmt.Sprintf("watch %s of tenant %s to reach revision %d", w.Name, l.tenant, last), func() bool { return w.done.Load() >= last })
 	}
 	for _, w := range l.watchers {
 		w.cancel()

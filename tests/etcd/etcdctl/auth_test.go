@@ -20,7 +20,7 @@ func as(user string, lines ...string) []step {
 }
 
 var authScenarios = []scenario{
-	{name: "users and roles", flags: authFlags, masks: slices.Concat(tookMasks, []mask{remaining}), steps: join(inFormats(nil,
+	{name: "users and roles", flags: authFlags, masks: slices.Concat(tookMasks, []mask{remaining}), steps: slices.Concat(inFormats(nil,
 		"auth status",
 	), commands(
 		"auth enable",

@@ -1,6 +1,7 @@
 package etcdctl
 
 import (
+	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -29,21 +30,13 @@ func inFormats(message proto.Message, lines ...string) []step {
 	return steps
 }
 
-func join(parts ...[]step) []step {
-	var all []step
-	for _, part := range parts {
-		all = append(all, part...)
-	}
-	return all
-}
-
 // fruit makes the revisions 2 to 8.
 var fruit = commands(
 	"put apple red", "put banana yellow", "put cherry red", "put apple green", "put date ''", "put banana brown", "put app short",
 )
 
 var readScenarios = []scenario{
-	{name: "get in every format", steps: join(fruit, inFormats(&pb.RangeResponse{},
+	{name: "get in every format", steps: slices.Concat(fruit, inFormats(&pb.RangeResponse{},
 		"get apple",
 		"get nothing",
 		"get a --prefix",
@@ -72,7 +65,7 @@ var readScenarios = []scenario{
 		"get apple --hex -w json",
 		"get apple --hex -w fields",
 	))},
-	{name: "get in order", steps: join(fruit, inFormats(nil,
+	{name: "get in order", steps: slices.Concat(fruit, inFormats(nil,
 		"get '' --prefix --order=DESCEND",
 		"get '' --prefix --order=ASCEND --sort-by=KEY",
 		"get '' --prefix --order=DESCEND --sort-by=KEY --limit=2",
@@ -100,7 +93,7 @@ var readScenarios = []scenario{
 		"get '' --prefix --max-create-rev=3 --stream",
 		"get '' --prefix --order=DESCEND --stream",
 	))},
-	{name: "get that is refused", steps: join(fruit, commands(
+	{name: "get that is refused", steps: slices.Concat(fruit, commands(
 		"get",
 		"get ''",
 		"get '' -w json",
@@ -131,7 +124,7 @@ var readScenarios = []scenario{
 }
 
 var writeScenarios = []scenario{
-	{name: "put", steps: join(inFormats(&pb.PutResponse{},
+	{name: "put", steps: slices.Concat(inFormats(&pb.PutResponse{},
 		"put key one",
 		"put key two --prev-kv",
 		"put key --ignore-value --prev-kv",
@@ -165,7 +158,7 @@ var writeScenarios = []scenario{
 		{args: "get bytes -w json"},
 		{args: "get bytes -w fields"},
 	})},
-	{name: "request too large", steps: join([]step{
+	{name: "request too large", steps: slices.Concat([]step{
 		{args: "put kept 1"},
 		{args: "put at-the-limit", stdin: strings.Repeat("x", 1536*1024-64)},
 		{args: "get at-the-limit --keys-only"},
@@ -204,7 +197,7 @@ var writeScenarios = []scenario{
 		{args: "txn", stdin: "mod(\"a\") > \"0\"\nmod(\"a\") > \"0\"\nmod(\"a\") > \"0\"\n\n\n\n"},
 		{args: "get '' --prefix -w json"},
 	}},
-	{name: "del", steps: join(fruit, inFormats(&pb.DeleteRangeResponse{},
+	{name: "del", steps: slices.Concat(fruit, inFormats(&pb.DeleteRangeResponse{},
 		"del apple --prev-kv",
 		"del a --prefix --prev-kv",
 		"del banana cherry --range --prev-kv",
@@ -234,7 +227,7 @@ var writeScenarios = []scenario{
 		"del a --nonsense",
 		"del a -w table",
 	))},
-	{name: "compaction", steps: join(fruit, commands(
+	{name: "compaction", steps: slices.Concat(fruit, commands(
 		"compaction 4",
 		"get apple --rev=2",
 		"get apple --rev=2 -w json",

@@ -1,5 +1,7 @@
 package etcdctl
 
+import "slices"
+
 // remaining masks the time left of a lease of 100,000 s, which depends on the duration of the test.
 var (
 	remaining       = hide(`remaining\((100000|99\d\d\d)s\)`, "remaining(TTL)")
@@ -8,7 +10,7 @@ var (
 )
 
 var leaseScenarios = []scenario{
-	{name: "lease", masks: []mask{remaining, remainingFields, remainingJSON}, steps: join(inFormats(nil,
+	{name: "lease", masks: []mask{remaining, remainingFields, remainingJSON}, steps: slices.Concat(inFormats(nil,
 		"lease list",
 		"lease grant 100000",
 		"lease list",
@@ -47,7 +49,7 @@ var leaseScenarios = []scenario{
 		// All keys of the lease are deleted at one revision, in the order of the keys.
 		{args: "watch '' --prefix --rev=2 -w json", talk: []turn{{lines: 1}}},
 	})},
-	{name: "lease that is gone", steps: join(commands(
+	{name: "lease that is gone", steps: slices.Concat(commands(
 		"lease grant 100000",
 		"lease revoke $LEASE1",
 	), inFormats(nil,
@@ -92,7 +94,7 @@ var leaseScenarios = []scenario{
 		"lease nonsense",
 		"lease list -w table",
 	)},
-	{name: "lease that expires", steps: join(commands(
+	{name: "lease that expires", steps: slices.Concat(commands(
 		"lease grant 20",
 		"put a v --lease=$LEASE1",
 		"put b v --lease=$LEASE1",

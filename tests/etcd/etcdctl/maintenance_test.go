@@ -54,7 +54,7 @@ var memberMasks = []mask{
 // the server does not have (compatibility.md). Members have their own test in cluster_test.go,
 // users in auth_test.go.
 var maintenanceScenarios = []scenario{
-	{name: "endpoint status", masks: slices.Concat(tablePadding, statusMasks), steps: join(raised, inFormats(nil, "endpoint status"), fruit, inFormats(nil,
+	{name: "endpoint status", masks: slices.Concat(tablePadding, statusMasks), steps: slices.Concat(raised, inFormats(nil, "endpoint status"), fruit, inFormats(nil,
 		"endpoint status",
 		"endpoint status --cluster",
 	), commands(
@@ -63,14 +63,14 @@ var maintenanceScenarios = []scenario{
 		"endpoint status nonsense",
 		"endpoint nonsense",
 	))},
-	{name: "endpoint health", masks: slices.Concat(tablePadding, tookMasks), steps: join(inFormats(nil,
+	{name: "endpoint health", masks: slices.Concat(tablePadding, tookMasks), steps: slices.Concat(inFormats(nil,
 		"endpoint health",
 		"endpoint health --cluster",
 	), commands(
 		"endpoint health -w table",
 		"endpoint health -w protobuf",
 	))},
-	{name: "endpoint hashkv", masks: tablePadding, steps: join(commands("endpoint hashkv -w json"), fruit, inFormats(nil,
+	{name: "endpoint hashkv", masks: tablePadding, steps: slices.Concat(commands("endpoint hashkv -w json"), fruit, inFormats(nil,
 		"endpoint hashkv",
 		"endpoint hashkv --cluster",
 		"endpoint hashkv --rev=5",
@@ -84,7 +84,7 @@ var maintenanceScenarios = []scenario{
 	))},
 	// No key has a lease, because its id would be hashed too. No revision is that of a compaction,
 	// because etcd remembers the last ten hashes (docs/reference/compatibility.md).
-	{name: "endpoint hashkv of compacted history", steps: join(fruit, commands(
+	{name: "endpoint hashkv of compacted history", steps: slices.Concat(fruit, commands(
 		"del banana",
 		"put banana back",
 		"del cherry",
@@ -99,7 +99,7 @@ var maintenanceScenarios = []scenario{
 		"endpoint hashkv -w json",
 		"endpoint hashkv --rev=9 -w json",
 	))},
-	{name: "members", masks: slices.Concat(tablePadding, memberMasks), steps: join(inFormats(&pb.MemberListResponse{},
+	{name: "members", masks: slices.Concat(tablePadding, memberMasks), steps: slices.Concat(inFormats(&pb.MemberListResponse{},
 		"member list",
 		"member list --consistency=s",
 	), commands(
@@ -108,7 +108,7 @@ var maintenanceScenarios = []scenario{
 		"member list -w fields --hex",
 		"member nonsense",
 	))},
-	{name: "alarms, defrag and auth", masks: tookMasks, steps: join(inFormats(&pb.AlarmResponse{},
+	{name: "alarms, defrag and auth", masks: tookMasks, steps: slices.Concat(inFormats(&pb.AlarmResponse{},
 		"alarm list",
 		"alarm disarm",
 	), inFormats(&pb.AuthStatusResponse{},
@@ -128,7 +128,7 @@ var maintenanceScenarios = []scenario{
 	// Close to the quota etcd decides by an estimate that is up to 100 ms old. So the refused put
 	// is much too large for both. No refused request is invalid too, because then the two servers
 	// name different reasons (docs/reference/compatibility.md).
-	{name: "quota", flags: []string{"--quota-backend-bytes=1000000"}, masks: slices.Concat(tablePadding, statusMasks, tookMasks, alarmMasks), steps: join(raised, []step{
+	{name: "quota", flags: []string{"--quota-backend-bytes=1000000"}, masks: slices.Concat(tablePadding, statusMasks, tookMasks, alarmMasks), steps: slices.Concat(raised, []step{
 		{args: "put small 1"},
 		{args: "lease grant 100000"},
 		{args: "put large", stdin: strings.Repeat("x", 1200*1024)},

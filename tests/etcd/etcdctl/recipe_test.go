@@ -1,10 +1,12 @@
 package etcdctl
 
+import "slices"
+
 // recipeScenarios are what the client builds on leases, txns and watches. Its lock and elect do not
 // use the services Lock and Election.
 var recipeScenarios = []scenario{
 	// The owner's key consists of the lock's name and its lease, which no other output shows.
-	{name: "lock", masks: []mask{hide(`name/[0-9a-f]+`, "name/LEASE")}, steps: join(commands(
+	{name: "lock", masks: []mask{hide(`name/[0-9a-f]+`, "name/LEASE")}, steps: slices.Concat(commands(
 		"lock name echo held",
 		"lock name -- sh -c 'echo $ETCD_LOCK_KEY $ETCD_LOCK_REV'",
 		"lock name -- sh -c 'exit 7'",
@@ -16,7 +18,7 @@ var recipeScenarios = []scenario{
 		{args: "lock name --ttl=20", talk: []turn{{lines: 2}}},
 		{args: "lock name -w simple", talk: []turn{{lines: 2}, {run: "del name/ --prefix"}}},
 	}, commands("get '' --prefix -w json"))},
-	{name: "elect", masks: []mask{hide(`name/[0-9a-f]+`, "name/LEASE")}, steps: join([]step{
+	{name: "elect", masks: []mask{hide(`name/[0-9a-f]+`, "name/LEASE")}, steps: slices.Concat([]step{
 		{args: "elect name me", talk: []turn{{lines: 2}, {run: "put other 1"}}},
 		{args: "elect name me", talk: []turn{{lines: 2}, {run: "del name/ --prefix"}}},
 		{args: "elect --listen name", talk: []turn{
@@ -30,7 +32,7 @@ var recipeScenarios = []scenario{
 		"get '' --prefix -w json",
 	))},
 	// The mirror is on the same server, so the next command waits for each of its writes.
-	{name: "make-mirror", steps: join(fruit, []step{
+	{name: "make-mirror", steps: slices.Concat(fruit, []step{
 		{args: "make-mirror --prefix a --dest-prefix z/ $ENDPOINT", talk: []turn{
 			{ask: "get z/pple", told: "green", watchers: 1},
 			{run: "put avocado 1", ask: "get z/vocado", told: "1"},

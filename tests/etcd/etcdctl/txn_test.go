@@ -1,6 +1,10 @@
 package etcdctl
 
-import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+import (
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
 
 // txnInFormats runs a txn in every format. Each one sees the changes of those before it.
 func txnInFormats(stdin string) []step {
@@ -22,7 +26,7 @@ func conditions(conditions ...string) []step {
 
 var txnScenarios = []scenario{
 	// A condition on a lease and one with ">=" are left out, because this etcdctl crashes on them.
-	{name: "txn conditions", steps: join(fruit, conditions(
+	{name: "txn conditions", steps: slices.Concat(fruit, conditions(
 		`mod("apple") = "5"`, `mod("apple") = "2"`, `mod("apple") > "4"`, `mod("apple") > "5"`, `mod("apple") < "6"`, `mod("apple") < "5"`,
 		`mod("apple") != "5"`, `mod("apple") != "4"`, `m("apple") = "5"`,
 		`create("apple") = "2"`, `create("apple") > "2"`, `create("apple") < "3"`, `create("apple") != "3"`, `c("apple") = "2"`,
@@ -37,7 +41,7 @@ var txnScenarios = []scenario{
 	), []step{
 		{args: "get '' --prefix -w json"},
 	})},
-	{name: "txn branches", steps: join(fruit[:3], []step{
+	{name: "txn branches", steps: slices.Concat(fruit[:3], []step{
 		{args: "txn", stdin: "mod(\"apple\") = \"2\"\n\nput apple taken\nget apple\n\nget banana\n\n"},
 		{args: "txn", stdin: "mod(\"apple\") = \"2\"\n\nput apple taken\n\nget apple\ndel banana\n\n"},
 		{args: "txn", stdin: "value(\"cherry\") = \"red\"\n\nput cherry eaten\ndel apple --prev-kv\nput new key\n\n\n"},
@@ -61,7 +65,7 @@ var txnScenarios = []scenario{
 	})},
 	// A txn that deletes a key and then puts it with --ignore-value is left out, because it crashes
 	// etcd (docs/reference/compatibility.md).
-	{name: "txn that is refused", steps: join(fruit[:3], []step{
+	{name: "txn that is refused", steps: slices.Concat(fruit[:3], []step{
 		{args: "txn", stdin: "\nput twice 1\nput twice 2\n\n\n"},
 		{args: "txn", stdin: "\nput a 1\nput b 1\n\nput twice 1\nput twice 2\n\n"},
 		{args: "txn", stdin: "\nput twice 1\ndel t --prefix\n\n\n"},

@@ -1,7 +1,9 @@
 package etcdctl
 
+import "slices"
+
 var watchScenarios = []scenario{
-	{name: "watch what happens", steps: join(fruit, []step{
+	{name: "watch what happens", steps: slices.Concat(fruit, []step{
 		{args: "watch apple", talk: []turn{
 			{watchers: 1},
 			{run: "put apple live", lines: 3},
@@ -44,7 +46,7 @@ var watchScenarios = []scenario{
 		{args: "watch apple --rev=100", talk: []turn{{watchers: 1}, {run: "put apple early"}}},
 	}, commands("get '' --prefix -w json"))},
 
-	{name: "watch what has happened", steps: join(fruit, []step{
+	{name: "watch what has happened", steps: slices.Concat(fruit, []step{
 		{args: "watch apple --rev=2", talk: []turn{{lines: 6}, {run: "put apple late", lines: 3}}},
 		{args: "watch '' --prefix --rev=1 --prev-kv", talk: []turn{{lines: 30}, {run: "del date", lines: 5}, {run: "put date again", lines: 3}}},
 		{args: "watch banana date --rev=3", talk: []turn{{lines: 9}}},
@@ -60,7 +62,7 @@ var watchScenarios = []scenario{
 		{args: "watch '' --prefix --rev=6 --prev-kv", talk: []turn{{lines: 24}}},
 	})},
 
-	{name: "watch that runs a command", steps: join(fruit, []step{
+	{name: "watch that runs a command", steps: slices.Concat(fruit, []step{
 		{args: "watch apple --rev=2 -- sh -c 'echo $ETCD_WATCH_REVISION $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE'", talk: []turn{
 			{lines: 8},
 			{run: "put apple live", lines: 4},
@@ -74,7 +76,7 @@ var watchScenarios = []scenario{
 	// A progress response is for all watchers of the stream, and printed for each. No progress is
 	// requested before a watch in the past has printed its history, because etcd does not respond
 	// then (docs/reference/compatibility.md).
-	{name: "interactive watch", steps: join(fruit, []step{
+	{name: "interactive watch", steps: slices.Concat(fruit, []step{
 		{args: "watch -i", talk: []turn{
 			{say: "watch apple", watchers: 1},
 			{say: "progress", lines: 1},

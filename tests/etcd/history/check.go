@@ -1,7 +1,9 @@
 package history
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"sort"
 	"time"
 )
@@ -129,13 +131,9 @@ func (p *past) inOrder(op *Op, highest sign, ofMember *Op) {
 }
 
 func byCall(ops []*Op) []*Op {
-	ops = append([]*Op(nil), ops...)
-	sort.SliceStable(ops, func(i, j int) bool { return ops[i].Call < ops[j].Call })
-	return ops
+	return slices.SortedStableFunc(slices.Values(ops), func(a, b *Op) int { return cmp.Compare(a.Call, b.Call) })
 }
 
 func byReturn(ops []*Op) []*Op {
-	ops = append([]*Op(nil), ops...)
-	sort.SliceStable(ops, func(i, j int) bool { return ops[i].Return < ops[j].Return })
-	return ops
+	return slices.SortedStableFunc(slices.Values(ops), func(a, b *Op) int { return cmp.Compare(a.Return, b.Return) })
 }

@@ -135,7 +135,7 @@ func loseCell(t *testing.T, url string, credentials []string, is func(mood), moo
 	next := harness.StartTenured(t, []string{"acme"})
 	restore := newOperator(t, next).command("cell", "restore", "--backup", url, "--backup-key-file", key)
 	restore.Env = append(restore.Env, credentials...)
-	t.Log(output(t, restore))
+	t.Log(harness.Output(t, restore))
 	restored := newOperator(t, next)
 	tenant := restored.run("tenant", "get", "globex", "-o", "json")
 	for _, want := range []string{`"suspended"`, `"leases": 7`, `"team": "web"`} {

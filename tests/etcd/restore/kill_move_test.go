@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -79,15 +81,10 @@ func (f *fleet) serves(tenant string) string {
 // write must have a later revision than those before it.
 func writeAlways(t *testing.T, client *clientv3.Client) (end func() map[string]string) {
 	acked := map[string]string{}
-	ended, stop := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		for number, last := 0, int64(0); ; number++ {
-			select {
-			case <-stop:
-				return
-			default:
-			}
+	var writing sync.WaitGroup
+	var enough atomic.Bool
+	writing.Go(func() {
+		for number, last := 0, int64(0); !enough.Load(); number++ {
 			harness.Throttle()
 			key, value := fmt.Sprintf("key/%d", number%26), time.Now().String()
 			put, err := client.Put(harness.Context(t), key, value)
@@ -101,10 +98,10 @@ func writeAlways(t *testing.T, client *clientv3.Client) (end func() map[string]s
 			}
 			acked[key], last = value, put.Header.Revision
 		}
-	}()
+	})
 	return func() map[string]string {
-		close(stop)
-		<-ended
+		enough.Store(true)
+		writing.Wait()
 		return acked
 	}
 }

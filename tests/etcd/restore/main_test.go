@@ -56,7 +56,7 @@ func (o *operator) command(args ...string) *exec.Cmd {
 // run returns the standard output of a command that must succeed.
 func (o *operator) run(args ...string) string {
 	o.t.Helper()
-	return output(o.t, o.command(args...))
+	return harness.Output(o.t, o.command(args...))
 }
 
 // refused returns the message of a command that must end with exit status 1 and one line.
@@ -68,17 +68,6 @@ func (o *operator) refused(args ...string) string {
 		o.t.Errorf("tenurectl %s: want exit status 1 and one line, got %v\n%s", strings.Join(args, " "), err, said)
 	}
 	return string(said)
-}
-
-// output returns the standard output of a command that must succeed.
-func output(t testing.TB, cmd *exec.Cmd) string {
-	t.Helper()
-	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := cmd.Run(); err != nil {
-		t.Fatalf("%s: %v\n%s", strings.Join(cmd.Args, " "), err, stderr.String())
-	}
-	return stdout.String()
 }
 
 // arriving returns how many bytes each restore has written that has not ended, by the tenant's
@@ -278,6 +267,6 @@ func (a account) snapshot(t testing.TB) string {
 	}
 	cmd := exec.Command(harness.Tool(t, "etcdctl"), args...)
 	cmd.Env = []string{}
-	output(t, cmd)
+	harness.Output(t, cmd)
 	return file
 }

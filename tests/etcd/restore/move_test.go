@@ -41,7 +41,7 @@ func (f *fleet) command(args ...string) *exec.Cmd {
 
 func (f *fleet) must(args ...string) string {
 	f.t.Helper()
-	return output(f.t, f.command(args...))
+	return harness.Output(f.t, f.command(args...))
 }
 
 // TestMoveOfALargeValue moves a value that is larger than gRPC's default limit for a response.

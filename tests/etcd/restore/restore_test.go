@@ -59,7 +59,7 @@ func TestRestore(t *testing.T) {
 func sameHashes(t *testing.T, got, want string, first int64) {
 	t.Helper()
 	hash := func(file string, revision int64) string {
-		return output(t, exec.Command(harness.Tool(t, "etcdutl"), "hashkv", file, "--rev", fmt.Sprint(revision)))
+		return harness.Output(t, exec.Command(harness.Tool(t, "etcdutl"), "hashkv", file, "--rev", fmt.Sprint(revision)))
 	}
 	for revision := first; revision < first+300; revision += 60 {
 		harness.Equal(t, fmt.Sprintf("hash of revision %d", revision), hash(got, revision), hash(want, revision))
