@@ -53,7 +53,7 @@
 //! | [`transfer`] | tenants whose history comes from elsewhere |
 //! | `administration.rs`, [`client`] | tenants for operators; a tenant for an embedding program |
 //! | `cell.rs` | the handle of the open cell |
-//! | `config.rs`, [`settings`] | the settings of a cell; how a setting is declared, once |
+//! | `config.rs`, [`mod@settings`] | the settings of a cell; how a setting is declared, once |
 //! | `tenant/`, [`background`] | the handle of one tenant; the tasks |
 //! | [`member`] | the parts of one running member, and what applying a command changes there |
 //! | [`fairness`] | how tenants share a member's threads, memory and rates |

@@ -112,7 +112,7 @@ pub fn visit_flag<T>(
     visitor(Flag { group, name, kind: form.kind, doc, shown, set: &mut set });
 }
 
-/// Declares a struct of settings with their defaults and flags; see [`settings`](crate::settings).
+/// Declares a struct of settings with their defaults and flags; see [`mod@crate::settings`].
 #[macro_export]
 macro_rules! settings {
     (@default) => { Default::default() };

@@ -6,7 +6,7 @@
 //! - `health.rs` asks all members whether they are up.
 //! - `leader_calls.rs` asks the leader, and `peer_calls.rs` answers other members. The messages are
 //!   in `proto/cell.proto`.
-//! - [`urls`] checks the URLs of members.
+//! - [`crate::urls`] checks the URLs of members.
 //!
 //! Life of a change: any member accepts it, the leader checks it against the rules and proposes it,
 //! and raft's configuration and the list of members change in the same entry.

@@ -1,15 +1,15 @@
 //! etcd's command line: one or two dashes, `--f v`, `--f=v`, switches that stand alone, and
 //! `ETCD_*` variables.
 //!
-//! The settings themselves are declared where they act, with their flags. [`AllFlags`] holds all
+//! The settings themselves are declared where they act, with their flags. `AllFlags` holds all
 //! such structs, and a new setting needs no line here. This file decides which text each flag gets,
 //! fills the structs, and checks what several flags say together.
 //!
 //! Of equal flags the last one counts. A variable counts where its flag is not given, and an empty
-//! one says nothing. [A configuration file](crate::config::file) replaces them all.
+//! one says nothing. A configuration file replaces them all.
 //!
 //! Flags that only etcd has are accepted with a warning, or refused by name if the operator relies
-//! on their effect: see [`etcd_flags`](crate::config::etcd_flags). Every error is one line.
+//! on their effect: see `etcd_flags.rs`. Every error is one line.
 
 use std::collections::BTreeMap;
 use std::path::Path;
