@@ -26,6 +26,10 @@ const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time for a call. Members end calls earlier than that.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How often a connection with a call is checked while nothing arrives, and how long the member may
+/// take to respond. So a call to a member that hangs ends before its own timeout.
+const PING_PERIOD: Duration = Duration::from_secs(15);
+
 /// PEM files for TLS: the CA that the client trusts, its own certificate and its private key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TlsFiles {
@@ -72,7 +76,7 @@ pub(crate) async fn connect_with(
             let path = path.clone();
             async move { Ok::<_, std::io::Error>(TokioIo::new(UnixStream::connect(path).await?)) }
         });
-        let to = Endpoint::from_static("http://admin").connect_timeout(CONNECT_TIMEOUT).timeout(CALL_TIMEOUT);
+        let to = with_timeouts(Endpoint::from_static("http://admin"));
         return Ok(client(to.connect_with_connector(connector).await.map_err(failed)?));
     }
     Ok(client(tls_channel(endpoint, config).await?))
@@ -103,8 +107,12 @@ pub async fn tls_channel(
             Ok(TokioIo::new(stream))
         }
     });
-    let to = to.map_err(failed)?.connect_timeout(CONNECT_TIMEOUT).timeout(CALL_TIMEOUT);
-    to.connect_with_connector(connector).await.map_err(failed)
+    with_timeouts(to.map_err(failed)?).connect_with_connector(connector).await.map_err(failed)
+}
+
+fn with_timeouts(to: Endpoint) -> Endpoint {
+    let to = to.connect_timeout(CONNECT_TIMEOUT).timeout(CALL_TIMEOUT);
+    to.http2_keep_alive_interval(PING_PERIOD).keep_alive_timeout(PING_PERIOD)
 }
 
 fn transport_error(endpoint: &str, error: &tonic::transport::Error) -> ConnectError {

@@ -1,5 +1,7 @@
 //! Commands that move tenants to another cell while they serve.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use tenure_provisioner::cells::{Cell, CellsError};
@@ -67,9 +69,13 @@ pub(super) async fn drain(target: &Target, format: Format, name: &str, to_cell: 
         },
         || json!({ "cell": name, "tenants": Value::Array(left.iter().map(data).collect()) }),
     )?;
-    let errors: Vec<String> = staying.iter().map(|(tenant, error)| format!("move {tenant:?}: {error}")).collect();
+    let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (tenant, error) in &staying {
+        by_reason.entry(error.to_string()).or_default().push(format!("{tenant:?}"));
+    }
+    let errors: Vec<_> = by_reason.iter().map(|(why, tenants)| format!("move {}: {why}", tenants.join(", "))).collect();
     if !errors.is_empty() {
-        bail!("{} tenants stay, and the same command goes on: {}", errors.len(), errors.join("; "));
+        bail!("{} tenants stay, and the same command goes on: {}", staying.len(), errors.join("; "));
     }
     match left.iter().map(|of| of.connections).sum::<u64>() {
         0 => eprintln!("tenurectl: nobody uses cell {name:?} any more"),

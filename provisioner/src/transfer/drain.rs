@@ -23,7 +23,7 @@ const TENANTS_TOGETHER: usize = 2;
 #[derive(Debug, Default)]
 pub struct Drained {
     pub left: Vec<Left>,
-    /// The tenants that it still serves, each with the reason.
+    /// The tenants that it still serves or is about to, each with the reason.
     pub staying: Vec<(String, TransferError)>,
 }
 
@@ -58,8 +58,11 @@ pub async fn drain(
     report.event(ProgressEvent::Ended);
 
     let mut staying = complete_moves(from, others, progress).await?;
+    // Such a history would open in the drained cell, or find the tenant that it replaces gone.
+    let restores = from.restores().await?.into_iter();
+    staying.extend(restores.map(|restore| (restore.name.clone(), TransferError::Receiving(restore.name))));
     let mut tenants = from.tenants(api::ListTenantsRequest::default()).await?;
-    tenants.retain(|tenant| !tenant.is_elsewhere && tenant.name != "default");
+    tenants.retain(|of| !of.is_elsewhere && of.name != "default" && staying.iter().all(|(name, _)| *name != of.name));
     let from = &*from;
     let leave = |tenant: api::Tenant| async move {
         let left = leave(from.clone(), others, to, &tenant, progress).await;

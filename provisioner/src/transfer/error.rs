@@ -58,6 +58,8 @@ pub enum TransferError {
     GivenUp(CellsError),
     #[error("it came into the cell during the drain")]
     Newcomer,
+    #[error("it is being written into this cell: let that end, or run tenurectl tenant restore {0} --cancel")]
+    Receiving(String),
     #[error("its move into this cell is unfinished: repeat that move, with all cells up and known")]
     Awaited,
     #[error("the backup reaches until {} only", moment(.0 * 1_000))]

@@ -64,6 +64,11 @@ pub async fn move_tenant(
     if from.is_same_cell(to).await {
         return Err(TransferError::SameCell(from.cell.name.clone(), to.cell.name.clone()));
     }
+    // The old cell would refuse it too, but only after the new one has begun to receive it.
+    if tenant.name == "default" {
+        let refusal = tonic::Status::failed_precondition("tenant \"default\" belongs to the cell, and stays in it");
+        return Err(from.cell.call_error(refusal).into());
+    }
     warn_of_sharing(to, &tenant.name, progress).await;
     for _ in 1..ATTEMPTS_MAX {
         match attempt(from, to, tenant, report).await {

@@ -101,6 +101,7 @@ impl<'a> HistoryWriter<'a> {
             if !error.is_retryable() || !self.cell.retry.allows(&mut failures).await {
                 return Err(error);
             }
+            self.report.notice(TransferNotice::Retrying(error.cause().to_string()));
             tokio::join!(self.cell.reconnect(), history.reconnect());
             self.locate().await?;
             if self.after > before {

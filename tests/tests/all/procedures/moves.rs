@@ -88,6 +88,18 @@ async fn a_drain_does_not_overlook_a_tenant_that_has_just_come() {
 }
 
 #[tokio::test]
+async fn a_drain_waits_for_a_history_that_is_being_written() {
+    let (west, east) = &two_cells().await;
+    west.filled("acme").await;
+    let begin = api::BeginRestoreRequest { name: "acme".to_string(), replace: true, ..Default::default() };
+    west.admin("west").await.client.begin_restore(begin).await.unwrap();
+    let drained = drain(&mut west.admin("west").await, &[east.named("east")], None, &Silent).await.unwrap();
+    assert!(matches!(drained.staying[..], [(_, TransferError::Receiving(_))]), "{drained:?}");
+    moved(west, "west", east, "default", &Silent).await.unwrap_err();
+    assert_eq!((east.tenant("acme").await, east.unfinished().await.len()), (None, 0));
+}
+
+#[tokio::test]
 async fn a_move_continues_what_version_0_1_began() {
     let (west, east) = &two_cells().await;
     west.filled("acme").await;
