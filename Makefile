@@ -20,6 +20,7 @@ ROCKSDB = $(ROCKSDB_LIB_DIR)/librocksdb.a
 CARGO = OPENSSL_NO_VENDOR=1 cargo
 # With this package selected, a part of the workspace is built with the features of the whole.
 SHARED = --locked -p tenure-features
+export NEXTEST_PROFILE = $(if $(TENURE_FULL),full,default)
 export PROPTEST_CASES = $(if $(TENURE_FULL),256,48)
 ARGS ?=
 FUZZ_SECONDS ?= 600
@@ -82,7 +83,7 @@ RELEASED = 99702b7
 test-release: dist programs tools $(CACHE)/released/$(RELEASED)/tenured
 	rm -rf $(CACHE)/shipped && mkdir $(CACHE)/shipped
 	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(CACHE)/shipped --strip-components 1
-	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) NEXTEST_PROFILE=full \
+	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
 	  $(MAKE) -o programs -o tools TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
 
 # The programs of a released commit, as its own `make dist` compiles them.

@@ -12,7 +12,7 @@ LOGS=$(mktemp -d -t tenure-go-test.XXXX)
 # package `libraries`, whose clients it installs.
 test_module() {
   # The clusters of the operator mostly wait. Cells lose their leaders beside too many other tests.
-  local packages flags=(-p 2 -parallel 3 -timeout 20m)
+  local packages flags=(-p 3 -parallel 3 -timeout 20m)
   [ "$1" != apiserver ] || flags=(-p 2 -parallel 5 -timeout 20m)
   [ "${TENURE_FULL:-}" != 1 ] || flags=(-p 1 -parallel 2 -timeout 60m)
   mapfile -t packages < <(go list -C "$1" "${@:2}" | grep -v '/libraries$')

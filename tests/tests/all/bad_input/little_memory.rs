@@ -5,7 +5,6 @@ use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::{Connection, DEFAULT_WINDOW_BYTES, framed};
 use tenure_tests::server::Server;
-use tenure_tests::small_or_full;
 use tonic::Code;
 
 use super::scene::{MIB, RANGE, Scene, everything, soon};
@@ -25,7 +24,7 @@ async fn a_range_too_large_is_refused_again_and_again_and_its_pages_are_served()
     fill(&acme, 820).await;
     let sorted = pb::RangeRequest { sort_target: pb::range_request::SortTarget::Value.into(), ..everything() };
     // The reading threads take turns, and each has an arena of its own at first.
-    for all in [everything(), sorted].iter().cycle().take(small_or_full(2, 8)) {
+    for all in [everything(), sorted].iter().cycle().take(8) {
         let refusal = acme.unary::<_, RangeResponse>(RANGE, all).await.map(drop).unwrap_err();
         assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
         assert!(refusal.message().ends_with("vs. 419430400): read the range in pages, with a limit"), "{refusal}");
