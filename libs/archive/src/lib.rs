@@ -27,25 +27,19 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod cell_archive;
 mod error;
-mod expiry;
-mod format;
 mod keys;
-mod ledger;
 mod location;
 mod moment;
-mod past;
-mod places;
-mod section;
+mod v1;
 
-pub use crate::cell_archive::{Archive, CellArchive};
 pub use crate::error::ArchiveError;
-pub use crate::expiry::Keep;
-pub use crate::format::{About, Copy, Entry, Index, Lease, Sample, Section};
 pub use crate::keys::{KeyError, OperatorKeys};
-pub use crate::ledger::Ledger;
 pub use crate::moment::{ObjectMoment, show_time};
-pub use crate::past::{PastEnd, PastTenant};
-pub use crate::places::Until;
-pub use crate::section::next_section;
+pub use crate::v1::cell_archive::{Archive, CellArchive};
+pub use crate::v1::expiry::Keep;
+pub use crate::v1::format::{About, Copy, Entry, Index, Lease, Sample, Section};
+pub use crate::v1::ledger::Ledger;
+pub use crate::v1::past::{PastEnd, PastTenant};
+pub use crate::v1::places::Until;
+pub use crate::v1::section::next_section;

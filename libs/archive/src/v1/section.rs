@@ -3,7 +3,7 @@
 use tenure_storage::engine::Reader;
 use tenure_storage::{Fault, Pieces, Profile, Revision};
 
-use crate::format::{Lease, Section};
+use crate::v1::format::{Lease, Section};
 
 /// Bytes of history after which a section ends, and the rest is left to the next one. So memory
 /// holds no more of a tenant, however large it is.

@@ -14,10 +14,10 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tenure_storage::{HistoryEnd, LeaseId, PastChange, Piece, Profile, Revision};
 
-use crate::cell_archive::CellArchive;
 use crate::error::ArchiveError;
-use crate::format::{Entry, Section};
-use crate::places::Until;
+use crate::v1::cell_archive::CellArchive;
+use crate::v1::format::{Entry, Section};
+use crate::v1::places::Until;
 
 /// Sections that are read ahead.
 const SECTIONS_AHEAD: usize = 4;

@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use prost::Message as _;
 
 use crate::error::ArchiveError;
-use crate::format::{About, CHANGES_HEAD_BYTES, Index, Section, VERSION, changes_object, object, pack, unpack};
 use crate::keys::{KEY_BYTES, Key, OperatorKeys, random};
-use crate::ledger::Ledger;
 use crate::location;
 use crate::moment::{ObjectMoment, file_name, hour_name, time_name};
+use crate::v1::format::{About, CHANGES_HEAD_BYTES, Index, Section, VERSION, changes_object, object, pack, unpack};
+use crate::v1::ledger::Ledger;
 
 /// Objects that are read at the same time.
 pub(crate) const READS_TOGETHER: usize = 16;

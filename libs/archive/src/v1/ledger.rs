@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::format::{Entry, Index};
 use crate::moment::ObjectMoment;
+use crate::v1::format::{Entry, Index};
 
 /// The state of a cell's archive.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -2,11 +2,11 @@
 
 use futures::{StreamExt as _, TryStreamExt as _};
 
-use crate::cell_archive::CellArchive;
 use crate::error::ArchiveError;
-use crate::format::Copy;
-use crate::ledger::Ledger;
 use crate::moment::{ObjectMoment, file_name, hour_name};
+use crate::v1::cell_archive::CellArchive;
+use crate::v1::format::Copy;
+use crate::v1::ledger::Ledger;
 
 /// Seconds after which a copy without an end counts as abandoned.
 const ABANDONED_SECONDS: i64 = 24 * 60 * 60;

@@ -5,10 +5,10 @@ use std::ops::Range;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 
-use crate::cell_archive::{CellArchive, LAST, READS_TOGETHER, moment_of, place_of};
 use crate::error::ArchiveError;
-use crate::format::{Copy, Entry, Index};
 use crate::moment::{ObjectMoment, file_name, hour_name};
+use crate::v1::cell_archive::{CellArchive, LAST, READS_TOGETHER, moment_of, place_of};
+use crate::v1::format::{Copy, Entry, Index};
 
 /// Up to where a tenant's history is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
