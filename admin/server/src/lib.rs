@@ -27,7 +27,7 @@
 mod access;
 mod audit;
 mod backups;
-mod clones;
+mod jobs;
 mod convert;
 mod credentials;
 pub mod issuer;

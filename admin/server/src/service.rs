@@ -35,7 +35,7 @@ use tenure_storage::{AlarmKind, KeyRange, Labels, Limit, Profile, RangeRequest, 
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::audit::{AuditedCall, AuditedRequest, AuditedResponse};
-use crate::clones::Clones;
+use crate::jobs::Clones;
 use crate::convert::{hex, limits_of, tenant_limits, to_limits};
 use crate::issuer::IssuerFiles;
 use tenure_cell::archive::Archiving;
