@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::{PeerStats, Peers};
-use tenure_storage::{AuthRefusal, Refusal, RocksEngine, Rules, Store};
+use tenure_storage::{ArrivalRefusal, AuthRefusal, Refusal, RocksEngine, Rules, Store};
 use tokio::sync::Semaphore;
 
 use crate::error::CellError;
@@ -104,13 +104,21 @@ impl Cell {
 
     /// Waits for rules that allow something. The members of a new cell first have to find out that
     /// all of them know it.
-    pub(crate) async fn know_rules(&self, allow: fn(Rules) -> bool, refusal: Refusal) -> Result<(), CellError> {
+    pub(crate) async fn know_rules(&self, allow: impl Fn(Rules) -> bool, refusal: Refusal) -> Result<(), CellError> {
         let told = async {
             while !allow(self.0.store.rules()) {
                 tokio::time::sleep(LOOK_AT_RULES_PERIOD).await;
             }
         };
         tokio::time::timeout(self.0.request_timeout, told).await.map_err(|_| refusal.into())
+    }
+
+    /// Waits until the cell has a timeline, which it gets once all members know timelines.
+    ///
+    /// # Errors
+    /// [`ArrivalRefusal::NotCapable`] if that is not so in time.
+    pub async fn know_timeline(&self) -> Result<(), CellError> {
+        self.know_rules(|_| self.0.store.timeline().id != 0, ArrivalRefusal::NotCapable.into()).await
     }
 
     /// Returns the cost of hashing a password (`--bcrypt-cost`).

@@ -91,6 +91,11 @@ settings! {
         /// that has lost its majority for good.
         #[flag(Cluster, "force-new-cluster", switch())]
         pub force_new_cluster: bool = false,
+        /// With --force-new-cluster: raises the revision of every tenant by a billion and marks all
+        /// before it as compacted, so that clients which know later revisions read everything
+        /// again.
+        #[flag(Cluster, "force-new-cluster-bump-revision", switch())]
+        pub force_new_cluster_bump_revision: bool = false,
         /// Refuses changes of members that would endanger the quorum.
         #[flag(Cluster, "strict-reconfig-check", switch())]
         pub strict_reconfig_check: bool = true,
@@ -132,6 +137,10 @@ settings! {
         /// less far behind and has more objects.
         #[flag(Administration, "backup-interval", backup_interval())]
         pub backup_interval: Duration = BACKUP_INTERVAL_MAX,
+        /// Highest rate at which this member writes the histories of restores, clones, imports and
+        /// moves, all together. 0 sets no limit.
+        #[flag(Administration, "restore-bytes-per-second", number())]
+        pub restore_bytes_per_second: u64 = 0,
         /// Time that applying a batch of log entries may take. A longer one is counted and logged.
         #[flag(Logs, "warning-apply-duration", duration())]
         pub slow_apply: Duration = raft::Config::SLOW_APPLY_DEFAULT,

@@ -17,10 +17,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use tenure_archive::RAISED_REVISIONS;
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::{PeerIdentity, Peers, PeersConfig};
 use tenure_storage::apply::QUOTA_BYTES_DEFAULT;
-use tenure_storage::{Command, Fault, MembersCommand, Observer, Outcome, Refusal, RocksEngine, StateMachine, TenantId};
+use tenure_storage::{
+    Command, Fault, LifeCommand, MembersCommand, Observer, Outcome, Refusal, RocksEngine, StateMachine, TenantId,
+};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
@@ -28,7 +31,7 @@ use crate::background::auto_compaction::compact_old;
 use crate::background::disk_watch::watch_disk;
 use crate::background::expired_leases::revoke_expired;
 use crate::background::leadership::follow_leadership;
-use crate::background::{deleted_tenants, raise_rules};
+use crate::background::{deleted_tenants, raise_rules, reclaim};
 use crate::cell::Cell;
 use crate::config::{CellConfig, ClusterState, MemberNames};
 use crate::data_dir::{DataDir, DataDirError, First, Identity};
@@ -44,6 +47,7 @@ use crate::member::inner::Inner;
 use crate::member::lessor::Lessor;
 use crate::member::logins::{self, Logins};
 use crate::member::promotions::Promotions;
+use crate::member::retention::Retention;
 use crate::member::state_machine::{Background, CellObserver, CellStateMachine, load_leases};
 use crate::member::tenant_changes::TenantChanges;
 use crate::membership::bootstrap::{self, Beginning, BootstrapError};
@@ -170,7 +174,7 @@ impl Cell {
                     // Every member knows which tenants have rows left, because any may lead one
                     // day. Only the leader proposes.
                     Some(cell) if !cell.raft.status().is_leader => Err(CellError::NoLeader),
-                    Some(cell) => cell.propose(tenant, command).await?.result.map_err(CellError::from),
+                    Some(cell) => reclaim::step(&cell, tenant, command).await,
                     None => Err(CellError::Stopped),
                 })
                 .await;
@@ -203,6 +207,20 @@ impl Cell {
         }
         for name in [DEFAULT_TENANT].into_iter().chain(config.tenants.iter().map(String::as_str)) {
             self.create_tenant(name).await?;
+        }
+        if config.force_new_cluster {
+            self.fork(config.force_new_cluster_bump_revision).await.map_err(OpenError::SetUp)?;
+        }
+        Ok(())
+    }
+
+    /// Begins another timeline, because this member may lack what the lost ones had acknowledged.
+    async fn fork(&self, raises: bool) -> Result<(), CellError> {
+        // This member is alone, so the rules rise and the first timeline comes within a second.
+        while self.know_timeline().await.is_err() {}
+        let raise = raises.then_some(LifeCommand::Raise { by: RAISED_REVISIONS });
+        for command in [self.0.fork(true)].into_iter().chain(raise) {
+            self.0.propose(TenantId(0), command.into()).await?.result?;
         }
         Ok(())
     }
@@ -305,6 +323,7 @@ impl Opening {
         match set_up {
             Ok(()) => {
                 cell.0.logins.begin();
+                let _ = cell.0.retention.set_up_at.set(tokio::time::Instant::now());
                 cell.0.is_set_up.store(true, Ordering::Release);
                 Ok(cell)
             }
@@ -384,6 +403,7 @@ fn open_member(
     peers.attach(&raft);
     let turns = Arc::<Turns>::default();
     let inner = Inner {
+        retention: Retention::default(),
         server: Mutex::new(Some(server)),
         peers: peers.clone(),
         changing_members: tokio::sync::Mutex::default(),
@@ -391,6 +411,8 @@ fn open_member(
         strict_reconfig_check: config.strict_reconfig_check,
         peer_healthy_after: config.peer_healthy_after,
         backup_interval: config.backup_interval,
+        restore_bytes_per_second: config.restore_bytes_per_second,
+        next_piece_at: Mutex::new(tokio::time::Instant::now()),
         max_learners: config.max_learners,
         promotions: Promotions::default(),
         health: LastHealth::default(),

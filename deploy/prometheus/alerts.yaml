@@ -59,6 +59,19 @@ groups:
         annotations:
           summary: Writes of the last {{ $value }} s are not in the backup.
           description: tenurectl backup status says why. Operations, "Continuous backup".
+      - alert: TenureBackupFails
+        expr: min without (instance, pod) (tenure_backup_healthy{job=~".*tenure.*"}) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup cannot be written or checked, or it lacks what a restore needs.
+          description: tenurectl backup status says why. Operations, "Continuous backup".
+      - alert: TenureBackupLosesObjects
+        expr: sum without (instance, pod) (increase(tenure_backup_losses_total{job=~".*tenure.*"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The backup's store has lost or damaged objects.
+          description: tenurectl backup list shows what can still be restored. Operations, "Continuous backup".
       - alert: TenurePeerNotReached
         expr: etcd_network_active_peers{job=~".*tenure.*"} == 0
         for: 5m

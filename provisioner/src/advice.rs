@@ -92,13 +92,18 @@ fn of_text(text: &str) -> Option<&'static str> {
             "etcdserver: too many keys of one lease",
             "a lease has at most 20,000 keys here: let the source's clients use more leases, then take another snapshot",
         ),
-        ("etcdserver: request is too large", "say less at once: fewer or shorter labels"),
+        (
+            "etcdserver: request is too large",
+            "say less at once: fewer or shorter labels; if this is a restore, delete the key whose value has more than 16 MiB, and compact",
+        ),
         ("a tenant has at most", "take some away: tenurectl tenant labels NAME LABEL-"),
         (
             "too many certificates of this tenant are revoked one by one",
             "tenurectl tenant revoke NAME --all, then tenant credentials",
         ),
         ("another history is arriving", "tenurectl tenant restore NAME --cancel deletes it"),
+        ("the store of backups", "docs/operations/backup-store.md says what the members need"),
+        ("the backup has a damaged", "tenurectl backup list shows which moments can be restored"),
         ("there is no tenant", "tenurectl tenant list shows those there are"),
         (
             "etcdserver: mvcc: required revision",

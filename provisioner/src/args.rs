@@ -106,8 +106,8 @@ pub(crate) enum CellCommands {
         #[arg(long, value_name = "NAME")]
         to_cell: Option<String>,
     },
-    /// Restores all tenants of a cell that is gone, from its backup. An interrupted command goes on
-    /// when it is given again.
+    /// Restores a cell that is gone from its backup: its settings and all tenants. Exits with 1 if
+    /// anything is left out. An interrupted command goes on when it is given again.
     Restore(CellRestoreArgs),
 }
 
@@ -141,13 +141,14 @@ pub(crate) struct AccessArgs {
 #[derive(Args)]
 pub(crate) struct BackupArgs {
     /// Reads the backup in its store, for a cell that is gone: s3://BUCKET/PATH, gs://BUCKET/PATH,
-    /// az://CONTAINER/PATH or file:///DIRECTORY. Default: the cell reads its own backup.
+    /// az://CONTAINER/PATH or file:///DIRECTORY. `cell restore` needs it. For the other commands
+    /// the cell reads its own backup by default.
     #[arg(long, value_name = "URL", env = "TENURECTL_BACKUP", requires = "backup_key_file")]
     pub(crate) backup: Option<String>,
     /// File with the key of --backup.
     #[arg(long, value_name = "FILE", env = "TENURECTL_BACKUP_KEY_FILE")]
     pub(crate) backup_key_file: Option<PathBuf>,
-    /// Name of the cell in --backup, if several cells have their backups there.
+    /// Folder of the cell in --backup, if several cells have their backups there.
     #[arg(long, value_name = "NAME", requires = "backup")]
     pub(crate) backup_cell: Option<String>,
 }
@@ -160,11 +161,22 @@ pub(crate) struct CellRestoreArgs {
     pub(crate) at: Option<i64>,
     #[command(flatten)]
     pub(crate) backup: BackupArgs,
+    /// Keeps the tenants' revisions and histories. Only for clients that know no later revision
+    /// than the backup has. Default: revisions rise, so that all clients read everything again.
+    #[arg(long)]
+    pub(crate) keep_revisions: bool,
+    /// Also replaces tenants that have other data by now, which is lost.
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Takes the folder of --backup-cell although the cell went on in another one. Certificates
+    /// that were revoked there get in again.
+    #[arg(long, requires = "backup_cell")]
+    pub(crate) allow_stale: bool,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum BackupCommands {
-    /// Lists the tenants in the backup with the time of their newest copy, or all copies of one.
+    /// Lists the tenants in the backup, with their copies and the times that can be restored.
     List {
         /// Name of a tenant. Default: all tenants.
         name: Option<String>,
@@ -173,6 +185,20 @@ pub(crate) enum BackupCommands {
     },
     /// Shows until when the backup reaches; exits with 1 if it is not up to date.
     Status,
+    /// Shows which keys the backup needs, and when a replaced one can be removed.
+    Keys,
+    /// Makes the backup of a deleted tenant unreadable, for good. Exits with 1 if the store keeps
+    /// former versions that have to be deleted too.
+    Shred {
+        /// Name that the tenant had.
+        name: String,
+        /// Its UID, if several deleted tenants had that name.
+        #[arg(long)]
+        uid: Option<String>,
+        /// Confirms that the tenant cannot be restored afterwards.
+        #[arg(long, required = true)]
+        yes: bool,
+    },
     /// Restores tenants under another name, compares them with the present ones and deletes them
     /// again; exits with 1 if one differs.
     Verify {
@@ -413,9 +439,9 @@ pub(crate) struct RestoreArgs {
     /// limits, labels and credentials. Its clients then read everything again.
     #[arg(long)]
     pub(crate) replace: bool,
-    /// With --replace: keeps the revisions of the file. Only for clients that know none later than
-    /// those; others would miss changes.
-    #[arg(long, requires = "replace", conflicts_with = "bump_revision")]
+    /// Keeps the revisions of the file that replaces a tenant, or of a deleted tenant that comes
+    /// back. Only for clients that know none later than those; others would miss changes.
+    #[arg(long, conflicts_with = "bump_revision")]
     pub(crate) keep_revisions: bool,
     /// Raises the revision by this number, for clients that know later revisions than the file has.
     #[arg(long, value_name = "NUMBER", requires = "mark_compacted")]

@@ -213,6 +213,19 @@ pub fn tenant(cell: &str, tenant: &api::Tenant) -> Value {
         "revoked_serials": tenant.revoked_serials,
         "trusted_ca_pem": tenant.trusted_ca_pem,
         "served_by": tenant.served_by,
+        "uid": tenant.lineage.as_ref().map(|lineage| &lineage.uid),
+        "timeline": tenant.lineage.as_ref().map(timeline),
+    })
+}
+
+/// Returns the timeline of a tenant, and where it has forked.
+pub fn timeline(lineage: &api::Lineage) -> Value {
+    let fork = |value: Value| if lineage.parent.is_empty() { Value::Null } else { value };
+    json!({
+        "id": lineage.timeline,
+        "parent": fork(json!(lineage.parent)),
+        "fork_revision": fork(json!(lineage.fork_revision)),
+        "restored_to": Some(moment(lineage.restored_seconds.saturating_mul(1_000))).filter(|text| !text.is_empty()),
     })
 }
 

@@ -54,6 +54,8 @@ pub mod types;
 pub mod watch;
 
 pub use crate::apply::{Copier, NoObserver, Observer, StateMachine, TenantChange, next_second_ms};
+pub use crate::command::access::AccessCommand;
+pub use crate::command::life::{CellRecord, LifeCommand};
 pub use crate::command::reply;
 pub use crate::command::reply::{Outcome, Reply};
 pub use crate::command::{ArrivalCommand, Command, Envelope, MembersCommand, TenantCommand};
@@ -68,12 +70,16 @@ pub use crate::mvcc::history::{History, Record};
 pub use crate::mvcc::pieces::Pieces;
 pub use crate::mvcc::read::Sink;
 pub use crate::mvcc::txn::is_read_only;
-pub use crate::piece::{HistoryEnd, PastChange, Piece, PieceError};
+pub use crate::piece::{HistoryEnd, NamedLeases, PastChange, Piece, PieceError};
 pub use crate::quota::{put_cost, quota_cost};
 pub use crate::rules::Rules;
-pub use crate::store::{AppliedCounts, Arrival, HashKv, RangeSummary, Store, TenantReader, TenantState};
-pub use crate::tenant::access::{Access, AccessCommand, IssuedCertificate};
+pub use crate::store::{
+    AppliedCounts, Arrival, Capture, CapturedTenant, HashKv, Journal, LeaseChange, RangeSummary, Store, TenantReader,
+    TenantState,
+};
+pub use crate::tenant::access::{Access, IssuedCertificate};
 pub use crate::tenant::auth::{Auth, AuthCommand, AuthRefusal, Caller, Need, PermissionKind};
+pub use crate::tenant::lineage::{CellTimeline, Lineage};
 pub use crate::tenant::profile::{Labels, Limit, Profile, TenantLimits, TenantPhase};
 pub use crate::tenant::transit::{OtherCell, Transit};
 pub use crate::tenant::{auth, profile};

@@ -26,6 +26,8 @@
 //! What must hold: changes are in ascending order, all of them after the position that the piece
 //! names. A version is in stored form, as clients receive it ([`crate::key_value`]).
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::codec::{Decoder, Encoder};
@@ -148,6 +150,48 @@ impl HistoryEnd {
     /// [`PieceError`].
     pub fn decode(encoded: &Bytes) -> Result<HistoryEnd, PieceError> {
         decode_end(checked(encoded)?).map_err(|_| PieceError::Content)
+    }
+}
+
+/// The leases that the pieces of a history have named so far.
+///
+/// A history that ends before its source's present may have keys whose lease has ended since. Such
+/// a key would be attached to none, and stay for ever. So it gets a lease of ten seconds.
+#[derive(Debug, Default)]
+pub struct NamedLeases {
+    known: BTreeSet<LeaseId>,
+    /// Those that the source does not have.
+    ended: BTreeSet<LeaseId>,
+}
+
+impl NamedLeases {
+    const TTL_SECONDS: i64 = 10;
+
+    /// Adds the leases to a piece that its changes name and that no piece has granted. The ends of
+    /// leases are taken out, and kept for [`NamedLeases::ends`].
+    pub fn complete(&mut self, piece: &mut Piece) {
+        piece.leases.retain(|(id, ttl_seconds)| {
+            if *ttl_seconds > 0 {
+                self.known.insert(*id);
+                self.ended.remove(id);
+            } else {
+                self.ended.insert(*id);
+            }
+            *ttl_seconds > 0
+        });
+        for id in piece.changes.iter().filter_map(|change| Some(LeaseId(change.version()?.lease))) {
+            if id != LeaseId::NONE && self.known.insert(id) {
+                self.ended.insert(id);
+                piece.leases.push((id, Self::TTL_SECONDS));
+            }
+        }
+    }
+
+    /// Returns the pieces that end leases after the last change. A cell keeps those that still have
+    /// keys, until they expire.
+    pub fn ends(&mut self, after: Revision) -> Vec<Piece> {
+        let ended: Vec<_> = std::mem::take(&mut self.ended).into_iter().map(|id| (id, 0)).collect();
+        ended.chunks(PIECE_CHANGES).map(|ends| Piece { after, leases: ends.to_vec(), changes: Vec::new() }).collect()
     }
 }
 

@@ -48,8 +48,12 @@ impl Rules {
     /// The cell records how clients reach it ([`AccessCommand`](crate::AccessCommand)).
     const WITH_ACCESS: Rules = Rules(6);
 
+    /// Tenants and the cell have timelines, and the backup gets data before it is dropped
+    /// ([`LifeCommand`](crate::LifeCommand)). A lease that arrives again takes the new TTL.
+    const WITH_TIMELINES: Rules = Rules(7);
+
     /// Newest rules that this release knows.
-    pub const NEWEST: Rules = Rules::WITH_ACCESS;
+    pub const NEWEST: Rules = Rules::WITH_TIMELINES;
 
     /// Returns the rules with this number, or `None` if they belong to a later release.
     pub fn of_number(number: u32) -> Option<Rules> {
@@ -82,6 +86,12 @@ impl Rules {
     /// proposed, because earlier releases could not read it.
     pub fn have_access(self) -> bool {
         self >= Rules::WITH_ACCESS
+    }
+
+    /// Returns true if tenants and the cell have timelines. Until then no such command may be
+    /// proposed, because earlier releases could not read it.
+    pub fn have_timelines(self) -> bool {
+        self >= Rules::WITH_TIMELINES
     }
 
     fn are_bounded(self) -> bool {

@@ -77,7 +77,8 @@ pub async fn reconfigure<Q: prost::Message, A: prost::Message + Default>(
                     "etcdserver: member not found"
                     | "etcdserver: Peer URLs already exists"
                     | "etcdserver: can only promote a learner member" => return None,
-                    "etcdserver: can only promote a learner member which is in sync with leader" => {}
+                    "etcdserver: can only promote a learner member which is in sync with leader"
+                    | "etcdserver: request timed out, leader transfer took too long" => {}
                     _ => assert!(
                         matches!(status.code(), Code::Unavailable | Code::FailedPrecondition),
                         "{method}: {status:?}"

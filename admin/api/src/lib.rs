@@ -42,3 +42,7 @@ pub const RESTORED_METADATA: &str = "tenure-restored";
 /// Metadata of a `CancelRestore`: the id of the restore, in decimal. Another restore that has the
 /// name by now stays.
 pub const RESTORE_ID_METADATA: &str = "tenure-restore-id";
+
+/// Metadata of a `ReadBackup`: the `source` that `RestoreFromBackup` has found. The call then fails
+/// unless it reads exactly that history, and its profile has the tenant's lineage.
+pub const SOURCE_METADATA: &str = "tenure-source";

@@ -25,6 +25,8 @@ const READ_ONLY_CALLS: &[&str] = &[
     "GetCellStatus",
     "GetTenant",
     "GetUsage",
+    "ListBackup",
+    "ListBackupKeys",
     "ListCredentials",
     "ListRestores",
     "ListTenants",

@@ -338,7 +338,20 @@ requests! {
         words.add_limits(request.limits, &[]);
         words.add_labels(&request.labels);
     },
+    FinishWholeRestoreRequest(name) => |request, words| {
+        words.add("id", request.id);
+        words.add_if_set("replace_data", request.replace_data);
+    },
+    HashRestoreRequest => |request, words| words.add("id", request.id),
     GetBackupRequest(tenant),
+    ListBackupKeysRequest,
+    RestoreFromBackupRequest(tenant) => |request, words| {
+        words.add_if_set("at_revision", request.at_revision);
+        words.add_if_set("at_seconds", request.at_seconds);
+        words.add_if_set("id", request.id);
+    },
+    ShredTenantRequest(name) => |request, words| words.add_text("uid", &request.uid),
+    AdoptCellRequest => |request, words| words.add("records", request.records.len()),
     ReadBackupRequest(tenant) => |request, words| {
         words.add_if_set("at_revision", request.at_revision);
         words.add_if_set("at_seconds", request.at_seconds);
@@ -404,7 +417,12 @@ responses! {
         words.add("created", response.created);
         words.add("complete", response.tenant.is_some());
     },
+    FinishWholeRestoreResponse,
     GetBackupResponse,
+    ListBackupKeysResponse,
+    RestoreFromBackupResponse => |response, words| words.add("complete", response.is_done),
+    ShredTenantResponse => |response, words| words.add("uid", &response.uid),
+    AdoptCellResponse,
     HashTenantResponse,
     PauseTenantResponse,
     LetTenantGoResponse,

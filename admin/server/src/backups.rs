@@ -1,27 +1,37 @@
 //! The cell's backup, for administrators: what it has, and histories out of it.
 //!
 //! Every member reads the backup from its store, whoever writes it. A client that restores a tenant
-//! gets the history from here and writes it with the calls of `restore.rs`. So a restore is the
-//! same whether the history comes from a file, from the backup or from another cell.
+//! begins and finishes with the calls of `restore.rs`, and has this member write the history in
+//! between. So a restore is the same whether the history comes from a file, from the backup or from
+//! another cell.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt as _;
-use futures::stream::{self, BoxStream};
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
 use sha2::{Digest as _, Sha256};
-use tenure_admin_api::v1::{self as api, get_backup_response};
-use tenure_archive::{ArchiveError, Ledger, PastEnd, PastTenant, Until};
+use tenure_admin_api::v1::{self as api, get_backup_response, list_backup_keys_response};
+use tenure_archive::{ArchiveError, KeyUse, PastFacts, PastPart, SurveyedTenant, Until};
 use tenure_cell::archive::Archiving;
+use tenure_cell::error::CellError;
 use tenure_cell::now_ms;
-use tenure_storage::{KeyRange, RangeRequest, Revision};
+use tenure_storage::{ArrivalRefusal, KeyRange, RangeRequest, Refusal, Revision, TenantId};
+use tokio::time::{sleep, timeout};
 use tonic::Status;
+use tonic::metadata::{Ascii, MetadataValue};
 
+use crate::convert::to_lineage;
+use crate::jobs::JOB_WAIT;
 use crate::service::AdminCalls;
 
+/// Time between two looks at whether the backup is done with a deleted tenant.
+const RELEASE_LOOK_PERIOD: Duration = Duration::from_millis(100);
+
 /// Returns an error of the backup as administrators get it. The store may answer later.
-fn status_of(error: &ArchiveError) -> Status {
+fn status_of(error: ArchiveError) -> Status {
     let text = error.to_string();
     match error {
         ArchiveError::Store(_) => Status::unavailable(text),
@@ -40,13 +50,17 @@ fn status_of(error: &ArchiveError) -> Status {
 }
 
 /// Returns the moment that a request names.
-fn until_of(request: &api::ReadBackupRequest) -> Result<Until, Status> {
-    match (request.at_seconds, request.at_revision) {
+fn until_of(at_seconds: i64, at_revision: i64) -> Result<Until, Status> {
+    match (at_seconds, at_revision) {
         (0, 0) => Ok(Until::Newest),
         (seconds, 0) if seconds > 0 => Ok(Until::Seconds(seconds)),
         (0, revision) if revision > 0 => Ok(Until::Revision(revision)),
         _ => Err(Status::invalid_argument("want either at_seconds or at_revision, and more than 0")),
     }
+}
+
+fn other_history() -> Status {
+    Status::data_loss("the backup has changed since the restore began: give the command again")
 }
 
 impl AdminCalls {
@@ -56,59 +70,217 @@ impl AdminCalls {
     }
 
     pub(super) async fn get_backup(&self, request: api::GetBackupRequest) -> Result<api::GetBackupResponse, Status> {
+        self.describe_backup(request, false).await
+    }
+
+    pub(super) async fn list_backup(&self, request: api::GetBackupRequest) -> Result<api::GetBackupResponse, Status> {
+        self.describe_backup(request, true).await
+    }
+
+    async fn describe_backup(
+        &self,
+        request: api::GetBackupRequest,
+        with_times: bool,
+    ) -> Result<api::GetBackupResponse, Status> {
         let archiving = self.archiving()?;
-        let progress = archiving.progress();
-        let ledger = match request.without_tenants {
-            true => Ledger::default(),
-            false => archiving.archive.ledger().await.map_err(|error| status_of(&error))?,
+        let (backup, name) = (archiving.backup(), Some(request.tenant.as_str()).filter(|name| !name.is_empty()));
+        let unanswered = if request.without_tenants { archiving.check().await.err() } else { None };
+        let (tenants, in_store) = match request.without_tenants {
+            true => (Vec::new(), None),
+            false => (
+                backup.survey(name, with_times).await.map_err(status_of)?,
+                Some(backup.seconds().await.map_err(status_of)?[1]),
+            ),
         };
-        let mut tenants = Vec::new();
-        for entry in ledger.tenants.values().filter(|entry| request.tenant.is_empty() || entry.name == request.tenant) {
-            let mut copied_seconds: Vec<i64> = match request.tenant.is_empty() {
-                true => entry.copy.iter().map(|copy| copy.seconds).collect(),
-                false => {
-                    let copies = archiving.archive.copies(entry.id).await.map_err(|error| status_of(&error))?;
-                    copies.iter().map(|copy| copy.seconds).collect()
-                }
-            };
-            copied_seconds.reverse();
-            tenants.push(get_backup_response::Tenant {
-                name: entry.name.clone(),
-                id: entry.id,
-                since_seconds: entry.since_seconds,
-                deleted_seconds: entry.gone_seconds,
-                revision: entry.revision,
-                copied_seconds,
-            });
-        }
-        tenants.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+        let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
+        let describe = |tenant: SurveyedTenant| get_backup_response::Tenant {
+            name: tenant.name,
+            id: tenant.id,
+            since_seconds: tenant.since_seconds,
+            deleted_seconds: tenant.gone_seconds,
+            revision: tenant.revision,
+            copied_seconds: tenant
+                .copied_seconds
+                .into_iter()
+                .rev()
+                .take(if name.is_some() { usize::MAX } else { 1 })
+                .collect(),
+            folder: tenant.folder,
+            lineage: tenant.lineage.map(to_lineage),
+            restorable: tenant
+                .restorable
+                .map(|spans| get_backup_response::Restorable { spans: spans.into_iter().map(span).collect() }),
+        };
+        let progress = archiving.progress();
         Ok(api::GetBackupResponse {
-            cell: archiving.archive.name().to_string(),
-            until_seconds: ledger.until_seconds.max(progress.until_seconds),
-            tenants,
+            cell: backup.name().to_string(),
+            until_seconds: in_store.unwrap_or(progress.until_seconds),
+            tenants: tenants.into_iter().map(describe).collect(),
             is_writing: progress.is_writing,
             behind_seconds: if progress.is_writing { archiving.behind_seconds(now_ms() / 1_000) } else { 0 },
-            problem: progress.error.unwrap_or_default(),
+            problem: progress.error.or(unanswered).unwrap_or_default(),
             uncopied_tenants: progress.uncopied_tenants,
+            former_folders: backup.former_folders(),
         })
+    }
+
+    pub(super) async fn list_backup_keys(
+        &self,
+        _: api::ListBackupKeysRequest,
+    ) -> Result<api::ListBackupKeysResponse, Status> {
+        let archiving = self.archiving()?;
+        let describe = |KeyUse { id, position, objects, newest_seconds, folders }| list_backup_keys_response::Key {
+            id: if id == 0 { String::new() } else { format!("{id:08x}") },
+            position: u32::try_from(position).unwrap_or(u32::MAX),
+            objects,
+            folders,
+            newest_seconds,
+        };
+        let keys = archiving.backup().keys().await.map_err(status_of)?.into_iter().map(describe).collect();
+        Ok(api::ListBackupKeysResponse { keys, retention_seconds: archiving.keep().seconds })
     }
 
     pub(super) async fn read_backup(
         &self,
         request: api::ReadBackupRequest,
+        source: Option<MetadataValue<Ascii>>,
     ) -> Result<BoxStream<'static, Result<api::ReadBackupResponse, Status>>, Status> {
-        let (archive, until) = (&self.archiving()?.archive, until_of(&request)?);
-        let after = request.after.unwrap_or_default();
-        let after = Revision { main: after.revision, sub: after.sub };
-        let past = archive.past_of(&request.tenant, until, after).await.map_err(|error| status_of(&error))?;
-        let messages = stream::unfold(Some(past), async |past| {
-            let mut past = past?;
-            match next(&mut past).await {
-                Ok((message, is_last)) => Some((Ok(message), Some(past).filter(|_| !is_last))),
-                Err(error) => Some((Err(status_of(&error)), None)),
+        let (backup, until) = (self.archiving()?.backup(), until_of(request.at_seconds, request.at_revision)?);
+        let (found, after) =
+            (backup.find(&request.tenant, until).await.map_err(status_of)?, request.after.unwrap_or_default());
+        if source.as_ref().is_some_and(|source| *source != found.facts.source) {
+            return Err(other_history());
+        }
+        let parts = found.read(Revision { main: after.revision, sub: after.sub }, true).await.map_err(status_of)?;
+        let message = move |part| match part {
+            PastPart::Piece(piece) => api::ReadBackupResponse { piece: piece.encode().into(), ..Default::default() },
+            PastPart::End(past) => {
+                let profile = if source.is_some() { past.profile } else { past.profile.without_lineage() };
+                api::ReadBackupResponse {
+                    piece: Vec::new(),
+                    end: past.end.encode().into(),
+                    profile: profile.encode().into(),
+                }
             }
-        });
-        Ok(messages.boxed())
+        };
+        Ok(parts.map_ok(message).map_err(status_of).boxed())
+    }
+
+    pub(super) async fn restore_from_backup(
+        &self,
+        request: api::RestoreFromBackupRequest,
+    ) -> Result<api::RestoreFromBackupResponse, Status> {
+        let (cell, backup, asked) = (self.cell.clone(), self.archiving()?.backup(), request.clone());
+        let until = until_of(request.at_seconds, request.at_revision)?;
+        // The call that has found the tenant has read every index that this one needs.
+        let known =
+            self.restores.last(|(done, _)| request.id != 0 && done.source == request.source && done.end.is_empty());
+        let restore = async move {
+            let found = match known {
+                Some((_, found)) => found,
+                None => backup.find(&asked.tenant, until).await.map_err(status_of)?,
+            };
+            let PastFacts { source, newest, newest_revision, is_deleted, seconds, is_older } = found.facts.clone();
+            let newest_profile = newest.encode().into();
+            let mut done = api::RestoreFromBackupResponse {
+                is_done: true,
+                source,
+                newest_profile,
+                newest_revision,
+                is_deleted,
+                seconds,
+                is_older,
+                ..Default::default()
+            };
+            if asked.id == 0 {
+                return Ok((done, found));
+            }
+            if asked.source != done.source {
+                return Err(other_history());
+            }
+            cell.read_barrier().await?;
+            let arrival = cell.arrivals().into_iter().find(|arrival| arrival.id.0 == asked.id);
+            let arrival = arrival.ok_or_else(|| CellError::from(Refusal::from(ArrivalRefusal::NotFound)))?;
+            let parts = found.read(arrival.after, asked.keeps_history).await.map_err(status_of)?;
+            let pieces = parts.map_err(status_of).try_filter_map(|part| {
+                std::future::ready(Ok(match part {
+                    PastPart::Piece(piece) => Some(piece),
+                    PastPart::End(past) => {
+                        (done.end, done.profile) = (past.end.encode().into(), past.profile.encode().into());
+                        None
+                    }
+                }))
+            });
+            cell.write_pieces(arrival.id, pieces).await?;
+            Ok((done, found))
+        };
+        // A tenant is always found anew, because the backup may have changed.
+        let done = self.restores.run(request, |(done, _)| !done.end.is_empty(), restore).await?;
+        Ok(done.map(|(done, _)| done).unwrap_or_default())
+    }
+
+    pub(super) async fn shred_tenant(
+        &self,
+        request: api::ShredTenantRequest,
+    ) -> Result<api::ShredTenantResponse, Status> {
+        let (archiving, name, store) = (self.archiving()?, &request.name, self.cell.store());
+        self.cell.read_barrier().await?;
+        let is_kept = |(id, of): (TenantId, String)| of == *name && store.is_retired(id).unwrap_or(true);
+        let released = async {
+            while store.deleted_tenants().into_iter().any(is_kept) {
+                sleep(RELEASE_LOOK_PERIOD).await;
+            }
+        };
+        timeout(JOB_WAIT, released)
+            .await
+            .map_err(|_| Status::unavailable("the backup is still writing the tenant's last changes"))?;
+        let (backup, served) =
+            (archiving.backup(), self.cell.tenant(name).map(|tenant| tenant.profile().lineage(name).uid_text()));
+        let all = backup.readable(name).await.map_err(status_of)?;
+        let mut uids: Vec<String> = all.iter().map(|of| of.lineage.uid_text()).collect();
+        uids.retain(|uid| request.uid.is_empty() || uid.eq_ignore_ascii_case(request.uid.trim()));
+        uids.sort_unstable();
+        uids.dedup();
+        let is_served = served.as_ref().is_some_and(|served| uids.contains(served));
+        uids.retain(|uid| Some(uid) != served.as_ref());
+        let uid = match &uids[..] {
+            [uid] => uid.clone(),
+            [] if is_served => {
+                return Err(Status::failed_precondition(format!("tenant {name:?} exists: delete it first")));
+            }
+            [] => return Err(status_of(ArchiveError::NoTenant(name.clone()))),
+            several => {
+                return Err(Status::failed_precondition(format!(
+                    "several deleted tenants had this name: say which with its UID: {}",
+                    several.join(", ")
+                )));
+            }
+        };
+        let mut versioned_objects = Vec::new();
+        let doomed = all.iter().filter(|of| of.lineage.uid_text() == uid);
+        if let Some(of) = doomed.clone().find(|of| of.is_in_use) {
+            return Err(Status::failed_precondition(format!(
+                "another cell has written tenant {name:?} to {} within the last ten minutes: delete it there, or \
+                 wait if that cell is gone",
+                of.folder
+            )));
+        }
+        for of in doomed {
+            versioned_objects.extend(backup.shred(&of.folder, of.id).await.map_err(status_of)?);
+        }
+        Ok(api::ShredTenantResponse { uid, versioned_objects })
+    }
+
+    pub(super) async fn hash_restore(
+        &self,
+        request: api::HashRestoreRequest,
+    ) -> Result<api::HashTenantResponse, Status> {
+        let take = |(hash, keys): &mut (Sha256, u64), stored: &[u8]| {
+            add_key(hash, stored);
+            *keys += 1;
+        };
+        let (hash, keys) = self.cell.fold_arrived(TenantId(request.id), (Sha256::new(), 0), take).await?;
+        Ok(api::HashTenantResponse { sha256: hash.finalize().to_vec(), revision: 0, keys })
     }
 
     pub(super) async fn hash_tenant(&self, request: api::HashTenantRequest) -> Result<api::HashTenantResponse, Status> {
@@ -118,8 +290,7 @@ impl AdminCalls {
             let (mut hash, everything) = (Sha256::new(), KeyRange::From(Bytes::from_static(b"\0")));
             let range = RangeRequest { revision, ..RangeRequest::new(everything) };
             let found = reader.range_uncounted(&range, &mut |stored: &[u8]| {
-                hash.update((stored.len() as u64).to_le_bytes());
-                hash.update(stored);
+                add_key(&mut hash, stored);
                 ControlFlow::Continue(())
             })?;
             Ok((hash.finalize().to_vec(), found))
@@ -129,12 +300,7 @@ impl AdminCalls {
     }
 }
 
-/// Returns the next message of a history, and true with the last.
-async fn next(past: &mut PastTenant) -> Result<(api::ReadBackupResponse, bool), ArchiveError> {
-    if let Some(piece) = past.next_piece().await? {
-        return Ok((api::ReadBackupResponse { piece: piece.encode().into(), ..Default::default() }, false));
-    }
-    let PastEnd { end, profile } = past.end()?;
-    let (end, profile) = (end.encode().into(), profile.encode().into());
-    Ok((api::ReadBackupResponse { piece: Vec::new(), end, profile }, true))
+fn add_key(hash: &mut Sha256, stored: &[u8]) {
+    hash.update((stored.len() as u64).to_le_bytes());
+    hash.update(stored);
 }

@@ -178,15 +178,22 @@ impl AdminCalls {
     ) -> Result<api::SetTrustedCaResponse, Status> {
         let tenant = self.tenant(&request.tenant).await?;
         let certificates = trusted_ca(&request.ca_pem)?;
-        if !is_restored && !certificates.is_empty() {
-            let checked = check_usable(&certificates)
-                .and_then(|()| self.host.check_separate(&self.cell, tenant.name(), &certificates));
-            checked.map_err(|what| Status::invalid_argument(format!("ca_pem: {what}")))?;
+        if !is_restored {
+            self.check_ca(tenant.name(), &certificates)
+                .map_err(|what| Status::invalid_argument(format!("ca_pem: {what}")))?;
         }
         if tenant.profile().trusted_ca != certificates {
             self.cell.set_trusted_ca(&tenant, certificates).await?;
         }
         Ok(api::SetTrustedCaResponse { tenant: Some(self.describe(&tenant)) })
+    }
+
+    /// Checks that a tenant may be given these CAs. The error says why not.
+    pub(super) fn check_ca(&self, tenant: &str, certificates: &[Bytes]) -> Result<(), String> {
+        if certificates.is_empty() {
+            return Ok(());
+        }
+        check_usable(certificates).and_then(|()| self.host.check_separate(&self.cell, tenant, certificates))
     }
 }
 

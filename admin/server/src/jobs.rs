@@ -1,64 +1,79 @@
-//! Copies of tenants that this member makes.
+//! Work that may take longer than a call: copies of tenants, and restores from the backup.
 //!
-//! A copy may take longer than a call. So a task of its own makes it, and each call waits for the
-//! task for a while. A call at another member finds no task there and begins one, which goes on
-//! where the first one was. The cell takes each piece once, whoever sends it.
+//! A task of its own does it, and each call waits for the task for a while. A call at another
+//! member finds no task there and begins one, which goes on where the first one was. The cell takes
+//! each piece once, whoever sends it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_admin_api::v1 as api;
-use tenure_cell::transfer::NewClone;
-use tenure_cell::{Cell, Tenant};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use crate::convert::tenant_limits;
+/// How long a call waits for its job.
+pub(crate) const JOB_WAIT: Duration = Duration::from_secs(10);
 
-/// How long a copy is remembered after it is complete, for a client that lost the response or was
-/// about to ask again.
+/// How long a result is remembered, for a client that lost the response or was about to ask again.
 const KEEP: Duration = Duration::from_secs(5);
 
-/// Running copies, each with the request that began it. An entry exists while its task runs.
-#[derive(Clone, Default)]
-pub(crate) struct Clones(Arc<Mutex<Vec<(api::CloneTenantRequest, CloneOutcome)>>>);
-
 /// The result, once there is one.
-pub(super) type CloneOutcome = watch::Receiver<Option<Result<Tenant, Status>>>;
+type JobOutcome<T> = watch::Receiver<Option<Result<T, Status>>>;
 
-impl Clones {
-    /// Begins the copy, unless the same request has begun it. Another copy under the same name is
-    /// refused by the cell.
-    pub(super) fn begin(&self, cell: &Cell, from: Tenant, request: api::CloneTenantRequest) -> CloneOutcome {
-        let mut running = self.0.lock();
-        // A copy that was deleted or replaced since is no answer.
-        let is_gone = |of: &CloneOutcome| matches!(&*of.borrow(), Some(Ok(tenant)) if tenant.is_deleted());
-        if let Some((_, outcome)) = running.iter().find(|(begun, of)| *begun == request && !is_gone(of)) {
-            return outcome.clone();
-        }
-        let (ended, outcome) = watch::channel(None);
-        running.push((request.clone(), outcome.clone()));
-        drop(running);
-        let limits = tenant_limits(request.limits);
-        let new = NewClone {
-            name: request.name,
-            at_revision: Some(request.at_revision).filter(|revision| *revision != 0),
-            limits,
-            labels: request.labels.into_iter().collect(),
-            replace: request.replace,
-        };
-        let (cell, clones, entry) = (cell.clone(), self.clone(), outcome.clone());
-        tokio::spawn(async move {
-            let made = cell.clone_tenant(&from, new).await;
-            let is_made = made.is_ok();
-            ended.send_replace(Some(made.map_err(Status::from)));
-            if is_made {
-                sleep(KEEP).await;
+/// A job with the request that began it.
+type Job<Q, T> = (Q, JobOutcome<T>);
+
+/// Running jobs. An entry exists while its task runs.
+pub(crate) struct Jobs<Q, T>(Arc<Mutex<Vec<Job<Q, T>>>>);
+
+impl<Q, T> Default for Jobs<Q, T> {
+    fn default() -> Self {
+        Jobs(Arc::default())
+    }
+}
+
+impl<Q: PartialEq + Send + 'static, T: Clone + Send + Sync + 'static> Jobs<Q, T> {
+    /// Returns the newest of the remembered results that is wanted.
+    pub(crate) fn last(&self, is_wanted: impl Fn(&T) -> bool) -> Option<T> {
+        self.0
+            .lock()
+            .iter()
+            .rev()
+            .find_map(|(_, of)| of.borrow().as_ref()?.as_ref().ok().filter(|done| is_wanted(done)).cloned())
+    }
+
+    /// Begins the job, unless the same request has begun it. A result that is remembered counts
+    /// only if it `still_holds`. Returns `None` if the job does not end in time.
+    pub(crate) async fn run(
+        &self,
+        request: Q,
+        still_holds: impl Fn(&T) -> bool,
+        job: impl Future<Output = Result<T, Status>> + Send + 'static,
+    ) -> Result<Option<T>, Status> {
+        let mut outcome = {
+            let mut running = self.0.lock();
+            let counts =
+                |of: &JobOutcome<T>| of.borrow().as_ref().is_none_or(|ended| ended.as_ref().is_ok_and(&still_holds));
+            match running.iter().find(|(begun, of)| *begun == request && counts(of)) {
+                Some((_, outcome)) => outcome.clone(),
+                None => {
+                    let ((ended, outcome), all) = (watch::channel(None), Arc::clone(&self.0));
+                    running.push((request, outcome.clone()));
+                    tokio::spawn(async move {
+                        ended.send_replace(Some(job.await));
+                        sleep(KEEP).await;
+                        all.lock().retain(|(_, of)| !of.same_channel(&ended.subscribe()));
+                    });
+                    outcome
+                }
             }
-            clones.0.lock().retain(|(_, of)| !of.same_channel(&entry));
-        });
-        outcome
+        };
+        match timeout(JOB_WAIT, outcome.wait_for(Option::is_some)).await {
+            Ok(Ok(ended)) => ended.clone().transpose(),
+            // The task ended without a result, because the member stops.
+            Ok(Err(_)) => Err(Status::unavailable("etcdserver: server stopped")),
+            Err(_) => Ok(None),
+        }
     }
 }

@@ -11,9 +11,9 @@
 //! | `access.rs` | shared cells, stable addresses, read-only administrators |
 //! | `space.rs` | compacts a tenant and clears its alarms |
 //! | `restore.rs` | writes tenants whose history comes from elsewhere |
-//! | `backups.rs` | reads the cell's backup |
+//! | `backups.rs` | reads the cell's backup, restores from it, and shreds |
 //! | `moves.rs` | takes the steps by which a tenant changes its cell |
-//! | `clones.rs` | copies tenants, whether a client waits or not |
+//! | `jobs.rs` | copies and restores tenants, whether a client waits or not |
 //! | [`issuer`] | signs certificates for tenants and administrators |
 //! | `audit.rs` | logs each call and each refused connection |
 //! | `convert.rs` | converts between the API's messages and storage's values |
@@ -27,10 +27,10 @@
 mod access;
 mod audit;
 mod backups;
-mod jobs;
 mod convert;
 mod credentials;
 pub mod issuer;
+mod jobs;
 mod moves;
 mod restore;
 mod service;

@@ -31,8 +31,9 @@ impl AdminCalls {
                     Some((Ok(message), Some(reader)))
                 }
                 Ok(HistoryPart::End(end, profile)) => {
-                    let (end, profile) = (end.encode().into(), profile.encode().into());
-                    Some((Ok(api::ReadHistoryResponse { piece: Vec::new(), end, profile }), None))
+                    let (end, whole_profile) = (end.encode().into(), profile.encode().into());
+                    let profile = Profile::clone(&profile).without_lineage().encode().into();
+                    Some((Ok(api::ReadHistoryResponse { piece: Vec::new(), end, profile, whole_profile }), None))
                 }
                 Err(error) => Some((Err(error.into()), None)),
             }

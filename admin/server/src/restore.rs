@@ -4,26 +4,23 @@
 //! far it has come (`cell/src/transfer/`). So a client that was interrupted asks where to continue,
 //! at any member.
 //!
-//! What must hold: memory holds one piece of one call, however fast its client sends.
+//! What must hold: memory holds a megabyte of one call, however fast its client sends.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::pin::Pin;
 
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::StreamExt as _;
 use tenure_admin_api::v1::{self as api, list_restores_response};
-use tenure_cell::transfer::{BegunArrival, NewArrival};
-use tenure_storage::{Arrival, HistoryEnd, Piece, Revision, TenantId};
-use tokio::time::timeout;
+use tenure_archive::PastEnd;
+use tenure_cell::check_tenant_name;
+use tenure_cell::transfer::{BegunArrival, NewArrival, NewClone};
+use tenure_storage::{Arrival, CellRecord, HistoryEnd, Piece, Profile, Revision, TenantId};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Status, Streaming};
 
 use crate::audit::HistoryWritten;
 use crate::convert::tenant_limits;
 use crate::service::{AdminCalls, check_labels};
-
-/// How long a call waits for a copy of a tenant.
-const CLONE_WAIT: Duration = Duration::from_secs(10);
 
 /// Upper limit on the bytes that recognize a source.
 const SOURCE_BYTES_MAX: usize = 256;
@@ -49,35 +46,30 @@ impl AdminCalls {
         Ok(api::BeginRestoreResponse { id: id.0, after: Some(position(after)), began })
     }
 
-    /// Writes the pieces that the client sends. Returns what was written, also if some were not.
+    /// Writes the pieces that the client sends. Returns what has arrived, also if some was not
+    /// written.
     pub(super) async fn write_history(
         &self,
         messages: Streaming<api::WriteHistoryRequest>,
     ) -> (HistoryWritten, Result<api::WriteHistoryResponse, Status>) {
-        let (pieces, bytes, mut id) = (AtomicU64::new(0), AtomicU64::new(0), 0);
-        let write = |message: Result<api::WriteHistoryRequest, Status>| {
-            let given = message.and_then(|api::WriteHistoryRequest { id: of, piece }| {
-                id = if of == 0 { id } else { of };
-                let encoded = Bytes::from(piece);
-                let piece = Piece::decode(&encoded).map_err(|error| Status::invalid_argument(error.to_string()))?;
-                Ok((TenantId(id), piece, encoded.len() as u64))
-            });
-            let (pieces, bytes) = (&pieces, &bytes);
-            async move {
-                let (id, piece, piece_bytes) = given?;
-                let after = self.cell.write_history(id, vec![piece]).await?;
-                pieces.fetch_add(1, Ordering::Relaxed);
-                bytes.fetch_add(piece_bytes, Ordering::Relaxed);
-                Ok::<_, Status>(after)
+        let (mut pieces, mut bytes, mut id) = (0, 0, 0);
+        let mut messages = messages.peekable();
+        if let Some(Ok(first)) = Pin::new(&mut messages).peek().await {
+            id = first.id;
+        }
+        let decoded = messages.map(|message| {
+            let message = message?;
+            if message.id != id {
+                return Err(Status::invalid_argument("id: want the same in all messages of a call"));
             }
-        };
-        let last = messages.then(write).try_fold(Revision::default(), async |_, after| Ok(after)).await;
+            let encoded = Bytes::from(message.piece);
+            let piece = Piece::decode(&encoded).map_err(|error| Status::invalid_argument(error.to_string()))?;
+            (pieces, bytes) = (pieces + 1, bytes + encoded.len() as u64);
+            Ok::<_, Status>(piece)
+        });
+        let last = self.cell.write_pieces(TenantId(id), decoded).await;
         let of = self.cell.arrivals().into_iter().find(|arrival| arrival.id.0 == id);
-        let written = HistoryWritten {
-            tenant: of.map(|arrival| arrival.name).unwrap_or_default(),
-            pieces: pieces.into_inner(),
-            bytes: bytes.into_inner(),
-        };
+        let written = HistoryWritten { tenant: of.map(|arrival| arrival.name).unwrap_or_default(), pieces, bytes };
         (written, last.map(|after| api::WriteHistoryResponse { after: Some(position(after)) }))
     }
 
@@ -89,6 +81,37 @@ impl AdminCalls {
         let end = HistoryEnd::decode(&end.into()).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let tenant = self.cell.open_arrival(&name, TenantId(id), end, !keep_revisions).await?;
         Ok(api::FinishRestoreResponse { tenant: Some(self.describe(&tenant)) })
+    }
+
+    pub(super) async fn finish_whole_restore(
+        &self,
+        request: api::FinishWholeRestoreRequest,
+    ) -> Result<api::FinishWholeRestoreResponse, Status> {
+        let api::FinishWholeRestoreRequest { name, id, end, profile, replace_data } = request;
+        let end = HistoryEnd::decode(&end.into()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let profile = Profile::decode(profile.into())
+            .map_err(|_| Status::invalid_argument("profile: want that of RestoreFromBackup"))?;
+        check_labels(&profile.labels)?;
+        // Without its CAs, the cell's CA would open the tenant. So it gets them in any case.
+        let unsafe_ca = self.check_ca(&name, &profile.trusted_ca).err().unwrap_or_default();
+        let tenant = self.cell.open_whole(&name, TenantId(id), PastEnd { end, profile }, replace_data).await?;
+        Ok(api::FinishWholeRestoreResponse { tenant: Some(self.describe(&tenant)), unsafe_ca })
+    }
+
+    pub(super) async fn adopt_cell(&self, request: api::AdoptCellRequest) -> Result<api::AdoptCellResponse, Status> {
+        let is_named_well = |record: &CellRecord| match record {
+            CellRecord::Former(name) | CellRecord::Issued(name, _) | CellRecord::Tenant(name, _) => {
+                check_tenant_name(name).is_ok()
+            }
+            CellRecord::Defaults(_) | CellRecord::Access(_) | CellRecord::Folder(_) | _ => true,
+        };
+        let records =
+            request.records.into_iter().map(|record| CellRecord::decode(record.into()).ok().filter(is_named_well));
+        let records = records
+            .collect::<Option<_>>()
+            .ok_or_else(|| Status::invalid_argument("records: want those of a backup's catalog"))?;
+        self.cell.adopt(records).await?;
+        Ok(api::AdoptCellResponse {})
     }
 
     pub(super) async fn cancel_restore(
@@ -114,24 +137,25 @@ impl AdminCalls {
         if let Some(tenant) = self.cell.tenant(&request.name).filter(|_| !request.replace) {
             return Ok(api::CloneTenantResponse { tenant: Some(self.describe(&tenant)), created: false });
         }
-        let mut outcome = self.clones.begin(&self.cell, from, request);
-        let tenant = match timeout(CLONE_WAIT, outcome.wait_for(Option::is_some)).await {
-            Ok(Ok(ended)) => ended.clone().transpose()?,
-            // The task ended without a result, because the member stops.
-            Ok(Err(_)) => return Err(Status::unavailable("etcdserver: server stopped")),
-            Err(_) => None,
-        };
+        let api::CloneTenantRequest { name, at_revision, limits, labels, replace, from: _ } = request.clone();
+        let (at_revision, labels) = (Some(at_revision).filter(|revision| *revision != 0), labels.into_iter().collect());
+        let (cell, new) =
+            (self.cell.clone(), NewClone { name, at_revision, limits: tenant_limits(limits), labels, replace });
+        let copy = async move { Ok(cell.clone_tenant(&from, new).await?) };
+        // A copy that was deleted or replaced since is no answer.
+        let tenant = self.clones.run(request, |copy| !copy.is_deleted(), copy).await?;
         Ok(api::CloneTenantResponse { tenant: tenant.map(|tenant| self.describe(&tenant)), created: true })
     }
 
     pub(super) fn restores(&self) -> api::ListRestoresResponse {
-        let restore = |Arrival { id, name, after, source: _, usage, is_replacement }| list_restores_response::Restore {
+        let restore = |Arrival { id, name, after, source, usage, is_replacement }| list_restores_response::Restore {
             name,
             id: id.0,
             after: Some(position(after)),
             keys: usage.live_keys,
             stored_bytes: usage.total_bytes,
             replace: is_replacement,
+            source: source.into(),
         };
         api::ListRestoresResponse { restores: self.cell.arrivals().into_iter().map(restore).collect() }
     }

@@ -35,9 +35,9 @@ use tenure_storage::{AlarmKind, KeyRange, Labels, Limit, Profile, RangeRequest, 
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::audit::{AuditedCall, AuditedRequest, AuditedResponse};
-use crate::jobs::Clones;
-use crate::convert::{hex, limits_of, tenant_limits, to_limits};
+use crate::convert::{hex, limits_of, tenant_limits, to_limits, to_lineage, to_timeline};
 use crate::issuer::IssuerFiles;
+use crate::jobs::Jobs;
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
@@ -108,7 +108,9 @@ pub(super) struct AdminCalls {
     pub(super) issuer: Option<IssuerFiles>,
     pub(super) sharing: Sharing,
     started_at_ms: i64,
-    pub(super) clones: Clones,
+    pub(super) clones: Jobs<api::CloneTenantRequest, Tenant>,
+    pub(super) restores:
+        Jobs<api::RestoreFromBackupRequest, (api::RestoreFromBackupResponse, tenure_archive::FoundTenant)>,
 }
 
 /// Error for administrators while the member has not found a majority since it started.
@@ -118,8 +120,8 @@ impl AdminService {
     /// Creates the service. Without an issuer it signs no certificates.
     pub fn server(cell: Cell, host: impl Host, issuer: Option<IssuerFiles>, sharing: Sharing) -> AdminServer<Self> {
         issuer.iter().for_each(IssuerFiles::warn_of_key);
-        let (host, clones) = (Box::new(host), Clones::default());
-        let calls = AdminCalls { cell, host, issuer, sharing, started_at_ms: now_ms(), clones };
+        let (host, (clones, restores)) = (Box::new(host), Default::default());
+        let calls = AdminCalls { cell, host, issuer, sharing, started_at_ms: now_ms(), clones, restores };
         AdminServer::new(AdminService(Arc::new(calls))).max_decoding_message_size(tenure_admin_api::MESSAGE_BYTES_MAX)
     }
 
@@ -220,6 +222,7 @@ impl AdminCalls {
                 .and_then(Transit::served_by)
                 .map_or_else(Vec::new, |to| to.endpoints.clone()),
             is_elsewhere: tenant.reader().is_elsewhere(),
+            lineage: Some(to_lineage(profile.lineage(tenant.name()))),
         }
     }
 
@@ -459,6 +462,7 @@ impl AdminCalls {
             default_limits: Some(to_limits(default)),
             now_ms: now_ms(),
             problem: String::new(),
+            timeline: to_timeline(self.cell.store().timeline().id),
         }
     }
 
@@ -528,6 +532,13 @@ calls! {
     finish_restore(FinishRestoreRequest) -> FinishRestoreResponse = finish_restore,
     clone_tenant(CloneTenantRequest) -> CloneTenantResponse = clone_tenant,
     get_backup(GetBackupRequest) -> GetBackupResponse = get_backup,
+    list_backup(GetBackupRequest) -> GetBackupResponse = list_backup,
+    list_backup_keys(ListBackupKeysRequest) -> ListBackupKeysResponse = list_backup_keys,
+    restore_from_backup(RestoreFromBackupRequest) -> RestoreFromBackupResponse = restore_from_backup,
+    finish_whole_restore(FinishWholeRestoreRequest) -> FinishWholeRestoreResponse = finish_whole_restore,
+    shred_tenant(ShredTenantRequest) -> ShredTenantResponse = shred_tenant,
+    adopt_cell(AdoptCellRequest) -> AdoptCellResponse = adopt_cell,
+    hash_restore(HashRestoreRequest) -> HashTenantResponse = hash_restore,
     hash_tenant(HashTenantRequest) -> HashTenantResponse = hash_tenant,
     pause_tenant(PauseTenantRequest) -> PauseTenantResponse = pause_tenant,
     let_tenant_go(LetTenantGoRequest) -> LetTenantGoResponse = let_tenant_go,
@@ -621,9 +632,10 @@ calls! {
                 return Err(Status::unavailable(WAITS));
             }
             let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
+            let source = request.metadata().get(tenure_admin_api::SOURCE_METADATA).cloned();
             let request = request.into_inner();
             call.note_asked(&request);
-            self.0.read_backup(request).await.map(Response::new)
+            self.0.read_backup(request, source).await.map(Response::new)
         }
 
         type ReadHistoryStream = BoxStream<'static, Result<api::ReadHistoryResponse, Status>>;

@@ -1,27 +1,33 @@
-//! The archive as this member knows it: where it is, what is to be written, and how far it is.
+//! The archive as this member knows it: where it is, and how far it reaches.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_archive::{About, Archive, ArchiveError, CellArchive, Keep};
-use tenure_storage::{Engine, Store};
+use tenure_archive::writer::{Keeper, KeeperStatus, Sizes, Upkeep};
+use tenure_archive::{Archive, CellArchive, CellBackup, Keep};
+use tokio::time::{Instant, timeout};
 
-use super::samples::Samples;
-use crate::administration::now_ms;
+use super::leader::CellLeader;
 use crate::cell::Cell;
-use crate::tenant_name::DEFAULT_TENANT;
+use crate::member::inner::Inner;
+use crate::member::retention::CellKeeper;
+
+/// Age at which the last check of the store is too old for an administrator who asks, and how long
+/// that administrator waits for another.
+const CHECK_FRESH: Duration = Duration::from_secs(3);
+const CHECK_WAIT: Duration = Duration::from_secs(10);
 
 /// The archive that a member writes while it leads.
 pub struct Archiving {
+    /// The cell's folder when this member started. [`Archiving::backup`] follows forks.
     pub archive: CellArchive,
-    pub(super) about: About,
-    pub(super) keep: Keep,
-    /// Time between two objects of changes.
-    pub(super) interval: Duration,
-    /// Returns the seconds since 1970.
-    pub(super) clock: fn() -> i64,
-    pub(super) samples: Mutex<Samples>,
-    pub(super) progress: Mutex<ArchiveProgress>,
+    place: Archive,
+    keep: Keep,
+    cell: Weak<Inner>,
+    pub(super) keeper: Arc<CellKeeper>,
+    /// Since when this member leads, and the upkeep of its writer once that has begun.
+    pub(super) leading: Mutex<Option<(Instant, Option<Upkeep<CellLeader>>)>>,
 }
 
 /// How far this member has come with the archive.
@@ -29,14 +35,14 @@ pub struct Archiving {
 pub struct ArchiveProgress {
     /// True while this member writes the archive, because it leads.
     pub is_writing: bool,
-    /// All changes up to this second are in the archive; 0 = unknown.
+    /// Every tenant can be restored with all changes up to this second; 0 = unknown, or not so.
     pub until_seconds: i64,
-    /// Tenants that have no whole copy in the archive yet.
+    /// Tenants whose present cannot be restored, because they wait for a copy.
     pub uncopied_tenants: u64,
     /// Objects and bytes that this member has written.
     pub objects: u64,
     pub bytes: u64,
-    /// Why the last attempt failed. `None` after one that succeeded.
+    /// Why the last attempt failed, or what the store has lost. `None` if all is well.
     pub error: Option<String>,
     /// Attempts that failed.
     pub failures: u64,
@@ -44,56 +50,63 @@ pub struct ArchiveProgress {
 
 impl Archiving {
     pub(super) fn new(cell: &Cell, archive: &Archive, keep: Keep) -> Self {
-        let about = about(cell);
-        let archive = archive.of(&about);
-        let clock = || now_ms() / 1_000;
-        let interval = cell.0.backup_interval;
-        Archiving { archive, about, keep, interval, clock, samples: Mutex::default(), progress: Mutex::default() }
+        let mut sizes = Sizes::default();
+        sizes.quiet_seconds = 2 * cell.0.backup_interval.as_secs().cast_signed();
+        let keeper = Arc::new(Keeper::new(archive, keep, sizes));
+        let (place, of_start) = (archive.clone(), archive.named(&cell.0.folders().0));
+        Archiving { archive: of_start, place, keep, cell: Arc::downgrade(&cell.0), keeper, leading: Mutex::default() }
+    }
+
+    /// Returns the cell's backup, for reading. Nothing of it is cached.
+    pub fn backup(&self) -> CellBackup {
+        let (folder, former) =
+            self.cell.upgrade().map_or_else(|| (self.archive.name().to_string(), Vec::new()), |cell| cell.folders());
+        CellBackup::new(&self.place, &folder, &former)
+    }
+
+    pub fn keep(&self) -> Keep {
+        self.keep
+    }
+
+    /// Has the leader list the store, so that [`Archiving::progress`] tells what is there now.
+    ///
+    /// # Errors
+    /// Says that the store has not answered in time.
+    pub async fn check(&self) -> Result<(), String> {
+        let upkeep = self.leading.lock().as_ref().and_then(|(_, upkeep)| upkeep.clone());
+        let Some(upkeep) = upkeep else { return Ok(()) };
+        // It goes on without this caller, and a store that hangs fails it.
+        let checked = timeout(CHECK_WAIT, tokio::spawn(async move { upkeep.check(CHECK_FRESH).await })).await;
+        checked.map(drop).map_err(|_| format!("the store has not listed the backup within {} s", CHECK_WAIT.as_secs()))
     }
 
     pub fn progress(&self) -> ArchiveProgress {
-        self.progress.lock().clone()
-    }
-
-    /// Returns how many seconds the oldest change has waited that is not in the archive yet.
-    pub fn behind_seconds(&self, now_seconds: i64) -> i64 {
-        let until_seconds = self.progress.lock().until_seconds;
-        let oldest = self.samples.lock().first_change_after(until_seconds);
-        oldest.map_or(0, |oldest| (now_seconds - oldest).max(0))
-    }
-
-    /// Counts an object that was written.
-    pub(super) fn count(&self, bytes: u64) {
-        let mut progress = self.progress.lock();
-        progress.objects += 1;
-        progress.bytes += bytes;
-    }
-
-    /// Notes how an attempt to write ended.
-    pub(super) fn note(&self, result: Result<(), &ArchiveError>) {
-        let mut progress = self.progress.lock();
-        let error = result.err().map(ToString::to_string);
-        if error.is_some() {
-            progress.failures += 1;
+        let KeeperStatus { until_seconds, uncopied_tenants, objects, bytes, problem, failures, .. } =
+            self.keeper.status();
+        let is_writing = self.leading.lock().is_some();
+        ArchiveProgress {
+            is_writing,
+            until_seconds,
+            uncopied_tenants,
+            objects,
+            bytes,
+            error: problem.filter(|_| is_writing),
+            failures,
         }
-        // A store that is away fails each attempt in other words.
-        if let Some(error) = error.as_ref().filter(|_| progress.error.is_none()) {
-            tracing::warn!(%error, "write the backup; attempts go on");
-        } else if error.is_none() && progress.error.is_some() {
-            tracing::info!("the backup is written again");
-        }
-        progress.error = error;
     }
 
-    /// Adds the revisions of this second.
-    pub(super) fn sample<E: Engine>(&self, seconds: i64, store: &Store<E>) {
-        self.samples.lock().add(seconds, store.revisions());
+    /// Returns how many seconds the oldest change has waited that cannot be restored yet. The
+    /// monotonic clock measures it, so the argument has no effect.
+    pub fn behind_seconds(&self, _now_seconds: i64) -> i64 {
+        let behind = self.keeper.status().behind;
+        // Until its writer has begun, a new leader does not know what the last one has written.
+        let at_most =
+            self.leading.lock().as_ref().filter(|(_, upkeep)| upkeep.is_none()).map(|(since, _)| since.elapsed());
+        behind.min(at_most.unwrap_or(behind)).as_secs().cast_signed()
     }
-}
 
-/// Returns what the archive calls this cell. A cell that is made anew by the same flags was created
-/// at another time.
-fn about(cell: &Cell) -> About {
-    let created_ms = cell.tenant(DEFAULT_TENANT).map_or(0, |tenant| tenant.profile().created_at_ms);
-    About { cluster_id: cell.cluster_id(), created_seconds: created_ms / 1_000 }
+    /// Returns how often a tenant had to be copied because the store had lost or damaged an object.
+    pub fn losses(&self) -> u64 {
+        self.keeper.status().losses
+    }
 }

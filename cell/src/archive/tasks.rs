@@ -1,74 +1,127 @@
-//! The two tasks of the archive.
+//! The tasks of the archive: samples on every member, and on the leader the writer and its upkeep.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tokio::time::{Instant, sleep};
+use tenure_archive::writer::{BackupWriter, Upkeep, WriteError};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::archiving::Archiving;
-use super::writer::ArchiveWriter;
-use crate::cell::Cell;
+use super::leader::CellLeader;
 use crate::member::inner::Inner;
 
-/// A look at the revisions that ends later than this after the beginning of its second is dropped:
-/// it may show writes of the next one.
+/// A sample that would be taken later than this after the beginning of its second is left out,
+/// because it may show writes of the next one.
 const LATE: Duration = Duration::from_millis(500);
 
-/// Time between two removals of what has expired.
-const EXPIRY_PERIOD: Duration = Duration::from_secs(60 * 60);
+/// How long a sample waits until this member has everything that was acknowledged, and for how long
+/// a member samples without knowing that. Nothing is acknowledged during an election.
+const BARRIER_WAIT: Duration = Duration::from_millis(250);
+const TRUSTED: Duration = Duration::from_secs(5);
+
+/// Shortest time between two objects of changes, and between two looks at who leads.
+const SECOND: Duration = Duration::from_secs(1);
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
+
+/// Pause of the upkeep for each thousand objects that it lists, and at least. So it makes at most
+/// 5,760 requests a day for listings.
+const UPKEEP_PAUSE: Duration = Duration::from_secs(15);
+const UPKEEP_PAUSE_MIN: Duration = Duration::from_secs(30);
 
 fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Looks at the tenants' revisions at the beginning of each second.
+/// Captures the tenants at the beginning of each second.
 pub(super) async fn sample(cell: Weak<Inner>, archiving: Arc<Archiving>) {
+    let (mut confirmed_at, mut barrier) = (None::<Instant>, None);
     loop {
-        let since_second = Duration::from_nanos(u64::from(now().subsec_nanos()));
-        sleep(Duration::from_secs(1).saturating_sub(since_second)).await;
+        sleep(SECOND.saturating_sub(Duration::from_nanos(u64::from(now().subsec_nanos())))).await;
         let Some(cell) = cell.upgrade() else { return };
         let second = now().as_secs();
-        // Everything acknowledged before belongs to this second, whoever leads.
-        let is_current = cell.read_barrier().await.is_ok() && now() < Duration::from_secs(second) + LATE;
-        if let Some(second) = i64::try_from(second).ok().filter(|_| is_current) {
-            archiving.sample(second, &cell.store);
+        // A slow barrier goes on, so that a slow cell is still sampled.
+        let of = Arc::clone(&cell);
+        let waiting = barrier.get_or_insert_with(|| Box::pin(async move { of.read_barrier().await.is_ok() }));
+        if let Ok(is_confirmed) = timeout(BARRIER_WAIT, waiting).await {
+            (confirmed_at, barrier) = (is_confirmed.then(Instant::now).or(confirmed_at), None);
+        }
+        if confirmed_at.is_some_and(|at| at.elapsed() < TRUSTED) && now() < Duration::from_secs(second) + LATE {
+            let (keeper, leads) = (Arc::clone(&archiving.keeper), cell.lessor.led_term().is_some());
+            let sample = move || {
+                keeper.sample(second.cast_signed(), leads, || cell.store.capture()).map_err(|fault| cell.report(fault))
+            };
+            if !matches!(tokio::task::spawn_blocking(sample).await, Ok(Ok(()))) {
+                return;
+            }
         }
     }
 }
 
 /// Writes the archive while this member leads.
 pub(super) async fn write(cell: Weak<Inner>, archiving: Arc<Archiving>) {
-    let mut writer: Option<ArchiveWriter> = None;
-    let mut expired_at: Option<Instant> = None;
-    loop {
-        let began = Instant::now();
-        {
-            let Some(cell) = cell.upgrade().map(Cell) else { return };
-            let led = cell.0.lessor.led_term();
-            if writer.as_ref().is_some_and(|writer| Some(writer.term()) != led) {
-                writer = None;
-            }
-            archiving.progress.lock().is_writing = led.is_some();
-            if let Some(term) = led {
-                let written = async {
-                    if writer.is_none() {
-                        writer = Some(ArchiveWriter::begin(Arc::clone(&archiving), term).await?);
-                    }
-                    let writer = writer.as_mut().expect("it has begun");
-                    writer.write(&cell).await?;
-                    if expired_at.is_none_or(|at| at.elapsed() >= EXPIRY_PERIOD) {
-                        expired_at = Some(Instant::now());
-                        writer.expire(i64::try_from(now().as_secs()).unwrap_or(i64::MAX)).await?;
-                    }
-                    Ok(())
-                };
-                let written = written.await;
-                archiving.note(written.as_ref().copied());
-                if let (Err(_), Some(writer)) = (&written, &mut writer) {
-                    writer.repeat();
+    let led_term = || cell.upgrade().map(|cell| cell.lessor.led_term());
+    while let Some(led) = led_term() {
+        if let Some(term) = led {
+            *archiving.leading.lock() = Some((Instant::now(), None));
+            let ended = async {
+                while led_term() == Some(led) {
+                    sleep(LOOK_PERIOD).await;
                 }
+            };
+            tokio::select! {
+                _ = write_term(&cell, &archiving, term) => {}
+                () = ended => {}
             }
+            *archiving.leading.lock() = None;
+            archiving.keeper.note(None);
         }
-        sleep(archiving.interval.saturating_sub(began.elapsed()).max(Duration::from_secs(1))).await;
+        sleep(LOOK_PERIOD).await;
+    }
+}
+
+/// Returns when the cell has closed.
+async fn write_term(cell: &Weak<Inner>, archiving: &Archiving, term: u64) -> Option<()> {
+    let (keeper, mut has_fled) = (&archiving.keeper, false);
+    let (interval, wanted) = cell.upgrade().map(|cell| (cell.backup_interval, Arc::clone(&cell.retention.wanted)))?;
+    let set_upkeep = |upkeep| archiving.leading.lock().iter_mut().for_each(|(_, of)| *of = Option::clone(&upkeep));
+    loop {
+        let leader = CellLeader::new(&cell.upgrade()?, term);
+        let mut writer = match BackupWriter::begin(Arc::clone(keeper), leader, has_fled).await {
+            Ok(writer) => writer,
+            Err(error) => {
+                keeper.note(Some(error.to_string()));
+                sleep(interval).await;
+                continue;
+            }
+        };
+        let upkeep = writer.upkeep();
+        set_upkeep(Some(upkeep.clone()));
+        let rounds = async {
+            loop {
+                let began = Instant::now();
+                match writer.write().await {
+                    Err(WriteError::Forked) => return,
+                    written => keeper.note(written.err().map(|error| error.to_string())),
+                }
+                sleep(SECOND.saturating_sub(began.elapsed())).await;
+                // The first object of a member does not wait for the interval.
+                let pause = if keeper.status().objects == 0 { Duration::ZERO } else { interval };
+                let _ = timeout(pause.saturating_sub(began.elapsed()), wanted.notified()).await;
+            }
+        };
+        tokio::select! {
+            () = rounds => has_fled = true,
+            () = keep_up(&upkeep) => {}
+        }
+        set_upkeep(None);
+    }
+}
+
+async fn keep_up(upkeep: &Upkeep<CellLeader>) {
+    let mut pause = UPKEEP_PAUSE_MIN;
+    loop {
+        sleep(pause).await;
+        let pages = u32::try_from(upkeep.run().await.div_ceil(1_000)).unwrap_or(u32::MAX);
+        pause = UPKEEP_PAUSE_MIN.max(UPKEEP_PAUSE * pages);
     }
 }

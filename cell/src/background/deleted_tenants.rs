@@ -1,5 +1,7 @@
 //! Release of the space of deleted tenants.
 //!
+//! A cell that keeps a backup first keeps the tenant's rows, until the backup has its last changes.
+//!
 //! Each member has its engine release the space on its own disk, one tenant after the other. Once
 //! that is done on the leader, the leader proposes to forget the tenant. Then nothing is known of
 //! it any more, except that its id is not used again.
@@ -7,7 +9,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tenure_storage::{Refusal, TenantCommand, TenantId};
+use tenure_storage::{LifeCommand, Refusal, TenantCommand, TenantId};
 
 use crate::error::CellError;
 use crate::member::inner::Inner;
@@ -23,6 +25,11 @@ pub(crate) async fn clear(cell: Weak<Inner>, changes: Arc<TenantChanges>) {
         let tenant = changes.next_deleted().await;
         let Some(for_disk) = cell.upgrade() else { return };
         for_disk.tenants.write().retain(|_, parts| !parts.reader.is_deleted());
+        if for_disk.store.is_retired(tenant).map_err(|fault| for_disk.report(fault)).unwrap_or(false) {
+            // The tenant joins the queue again when its rows are dropped.
+            tokio::spawn(release(cell.clone(), tenant));
+            continue;
+        }
         let compacting = Arc::clone(&for_disk.compacting).read_owned().await;
         let cleared = tokio::task::spawn_blocking(move || {
             let cleared = for_disk.store.compact_tenant(tenant).map_err(|fault| for_disk.report(fault)).is_ok();
@@ -34,6 +41,22 @@ pub(crate) async fn clear(cell: Weak<Inner>, changes: Arc<TenantChanges>) {
             return;
         }
         tokio::spawn(forget(cell.clone(), tenant));
+    }
+}
+
+/// Waits until the rows of a tenant are dropped. Proposes it if this member leads, and the backup
+/// has the tenant's end.
+async fn release(cell: Weak<Inner>, tenant: TenantId) {
+    while let Some(cell) = cell.upgrade().filter(|cell| cell.store.is_retired(tenant).unwrap_or(false)) {
+        if cell.raft.status().is_leader && cell.retention.may_release(tenant) {
+            if let Err(error) = cell.propose(tenant, LifeCommand::Release.into()).await {
+                tracing::debug!(%tenant, %error, "drop the rows of a deleted tenant");
+            }
+        } else {
+            cell.retention.wanted.notify_one();
+        }
+        drop(cell);
+        tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
 

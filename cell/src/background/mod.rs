@@ -25,3 +25,4 @@ pub(crate) mod disk_watch;
 pub(crate) mod expired_leases;
 pub(crate) mod leadership;
 pub(crate) mod raise_rules;
+pub(crate) mod reclaim;

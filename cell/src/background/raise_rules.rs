@@ -8,7 +8,8 @@
 //! The command names the members that were asked, so that a member added in the meantime is asked
 //! first. It is proposed in the leader's own term or not at all.
 //!
-//! Once the newest rules of this release are in force, the task ends.
+//! The leader then gives the cell its first timeline. Once it has one, and the newest rules of this
+//! release are in force, the task ends.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::error::CellError;
 use crate::member::inner::Inner;
 use crate::proto::peer_call::Call;
 use crate::proto::{PeerAnswer, PeerCall, RulesAsked};
+use crate::tenant_name::DEFAULT_TENANT;
 
 /// Time between two attempts.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -37,7 +39,7 @@ pub(crate) async fn raise(cell: Weak<Inner>) {
     loop {
         attempts.tick().await;
         let Some(cell) = cell.upgrade() else { return };
-        if cell.store.rules() == Rules::NEWEST {
+        if cell.store.timeline().id != 0 && cell.store.rules() == Rules::NEWEST {
             return;
         }
         let Some(term) = cell.lessor.led_term() else { continue };
@@ -65,6 +67,18 @@ pub(crate) async fn raise(cell: Weak<Inner>) {
 /// up, if there is one.
 async fn attempt(cell: &Arc<Inner>, term: u64) -> Result<Option<u64>, CellError> {
     cell.read_barrier().await?;
+    let holds_up = if cell.store.rules() == Rules::NEWEST { None } else { raise_to_known(cell, term).await? };
+    // The first folder of the backup is named after that tenant's creation.
+    if cell.store.rules().have_timelines()
+        && cell.store.timeline().id == 0
+        && cell.store.tenant_id(DEFAULT_TENANT).is_some()
+    {
+        cell.propose_in(Some(term), TenantId(0), cell.fork(false).into()).await?;
+    }
+    Ok(holds_up)
+}
+
+async fn raise_to_known(cell: &Arc<Inner>, term: u64) -> Result<Option<u64>, CellError> {
     let members: Vec<u64> = cell.store.membership().members.iter().map(|member| member.id).collect();
     let mut known = Rules::NEWEST.number();
     for id in members.iter().copied().filter(|id| *id != cell.identity().member_id) {

@@ -22,8 +22,8 @@ use parking_lot::{Mutex, RwLock};
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::Peers;
 use tenure_storage::{
-    ArrivalCommand, Caller, Command, Envelope, Fault, Outcome, Refusal, RocksEngine, Store, TenantId, TenantReader,
-    Transit,
+    AccessCommand, ArrivalCommand, Caller, Command, Envelope, Fault, Outcome, Refusal, RocksEngine, Store, TenantId,
+    TenantReader, Transit,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -42,6 +42,7 @@ use crate::member::health::LastHealth;
 use crate::member::lessor::Lessor;
 use crate::member::logins::Logins;
 use crate::member::promotions::Promotions;
+use crate::member::retention::Retention;
 use crate::member::state_machine::Answer;
 use crate::member::tenant_changes::TenantChanges;
 use crate::tenant_name::DEFAULT_TENANT;
@@ -58,6 +59,7 @@ const CELL_LANE: u32 = 0;
 pub(crate) struct Inner {
     // Fields are dropped in this order. The lock of the data directory goes last, when this process
     // has no file in it open.
+    pub(crate) retention: Retention,
     pub(crate) server: Mutex<Option<raft::JoinGuard>>,
     pub(crate) peers: Peers,
     pub(crate) changing_members: tokio::sync::Mutex<()>,
@@ -65,6 +67,9 @@ pub(crate) struct Inner {
     pub(crate) strict_reconfig_check: bool,
     pub(crate) peer_healthy_after: Duration,
     pub(crate) backup_interval: Duration,
+    /// The rate of all histories that arrive through this member, and when the next piece is due.
+    pub(crate) restore_bytes_per_second: u64,
+    pub(crate) next_piece_at: Mutex<Instant>,
     pub(crate) max_learners: usize,
     pub(crate) promotions: Promotions,
     pub(crate) health: LastHealth,
@@ -165,6 +170,7 @@ impl Inner {
     /// Returns a command as it goes into the log, with its lane and its cost there.
     fn wrap(&self, tenant: TenantId, caller: Caller, command: Command) -> Result<(Bytes, u32, usize), CellError> {
         let lane = match &command {
+            Command::Access(AccessCommand::Life(_)) => tenant.0,
             Command::Tenant(_)
             | Command::Configure { .. }
             | Command::SetDefaults { .. }

@@ -29,6 +29,7 @@ pub mod lessor;
 pub mod logins;
 pub(crate) mod promotions;
 pub(crate) mod reclaim;
+pub(crate) mod retention;
 pub(crate) mod state_machine;
 pub(crate) mod tenant_changes;
 pub(crate) mod watch_delivery;

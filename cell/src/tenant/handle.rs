@@ -20,6 +20,9 @@ use crate::fairness::limits::in_force;
 use crate::fairness::usage::TenantUse;
 use crate::member::inner::{Inner, TenantParts};
 
+/// Time between two looks at a reclaim that the leader does.
+const RECLAIM_LOOK_PERIOD: Duration = Duration::from_millis(20);
+
 /// The credentials that a client presents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
@@ -183,7 +186,14 @@ impl Tenant {
     /// # Errors
     /// Those of [`Tenant::propose`], or its refusal.
     pub async fn reclaim(&self, revision: i64) -> Result<(), CellError> {
+        let cell = &self.0.cell;
         while self.reader().state().reclaimed_revision < revision {
+            // Only the leader knows how far the backup has come, so its steps are waited for.
+            if cell.store.timeline().is_backed_up() && cell.retention.is_on() && !self.is_deleted() {
+                self.read_barrier().await?;
+                tokio::time::sleep(RECLAIM_LOOK_PERIOD).await;
+                continue;
+            }
             let reply = self.propose(Command::Reclaim { rows_max: RECLAIM_ROWS_MAX }).await?.result?;
             if !matches!(reply, Reply::Reclaim { more: true }) {
                 break;

@@ -1,14 +1,20 @@
 //! The steps by which the history of a tenant arrives, for whoever has that history.
 
+use std::ops::ControlFlow;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::stream::{self, FuturesOrdered};
+use futures::{Stream, StreamExt as _};
+use tenure_archive::{PastEnd, batches};
 use tenure_storage::engine::Pacing;
+use tenure_storage::piece::PIECE_BYTES;
 use tenure_storage::{
-    Arrival, ArrivalCommand, ArrivalRefusal, Command, HistoryEnd, Labels, Outcome, Piece, Refusal, Reply, Revision,
-    Rules, TenantId, TenantLimits,
+    Arrival, ArrivalCommand, ArrivalRefusal, CellRecord, Command, HistoryEnd, Labels, LifeCommand, Outcome, Piece,
+    Refusal, Reply, Revision, Rules, TenantId, TenantLimits,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::administration::now_ms;
 use crate::cell::Cell;
@@ -16,16 +22,17 @@ use crate::error::CellError;
 use crate::tenant::handle::Tenant;
 use crate::tenant_name::{CreateTenantError, check_tenant_name};
 
-/// Pause after a piece, in multiples of the time that it took, while others write too.
-const PAUSES_BESIDE_OTHERS: u32 = 4;
+/// Bytes of one history that are in the log and not applied yet. Other tenants' writes wait behind
+/// them at most. A single piece may be larger.
+const FLYING_BYTES: usize = 1 << 20;
 
-/// Highest rates of one history while clients write: a third of what the engine writes then, and
-/// less while the engine is behind.
-const EVEN_BYTES_PER_SECOND: u32 = 8 << 20;
-const BEHIND_BYTES_PER_SECOND: u32 = 2 << 20;
+/// Beside clients' writes, a history pauses after so many bytes, and at most for so long. The
+/// engine flushes meanwhile, which would otherwise stop all writes once its buffers are full.
+const STRETCH_BYTES: usize = 4 << 20;
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Longest pause between two pieces.
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Rows that one step of pruning visits.
+const PRUNE_ROWS: u32 = 2_000;
 
 /// A tenant whose history is to arrive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,7 +75,7 @@ impl Cell {
             (true, None) => return Err(CellError::from(Refusal::TenantNotFound).into()),
         };
         let begin = ArrivalCommand::Begin { name, source, limits, labels, created_at_ms: now_ms(), replaces };
-        Ok(self.arrive(TenantId(0), begin).await?)
+        Ok(self.arrive(TenantId(0), begin.into()).await?)
     }
 
     /// Adds pieces, each of which continues the one before. Returns the position after the last.
@@ -77,23 +84,67 @@ impl Cell {
     /// [`ArrivalRefusal`], or if it is not known which pieces were written. Begin again then, which
     /// returns the position.
     pub async fn write_history(&self, id: TenantId, pieces: Vec<Piece>) -> Result<Revision, CellError> {
-        let mut after = Revision::default();
-        for piece in pieces {
-            // Others' writes wait while a piece is written. So there is one at a time, and then a
-            // pause, which is short if nobody else writes.
-            let of_bytes = Duration::from_secs(piece.stored_bytes() as u64);
-            let shortest = match self.0.store.pacing() {
-                Pacing::Free => Duration::ZERO,
-                Pacing::Even => of_bytes / EVEN_BYTES_PER_SECOND,
-                Pacing::Behind => of_bytes / BEHIND_BYTES_PER_SECOND,
-            };
-            let (began, before) = (Instant::now(), self.0.raft.status().commit_index);
-            after = self.arrive(id, ArrivalCommand::Write(piece)).await?.after;
-            let others = self.0.raft.status().commit_index.saturating_sub(before + 1);
-            let pause = if others > 0 { began.elapsed() * PAUSES_BESIDE_OTHERS } else { began.elapsed() / 4 };
-            sleep(pause.max(shortest.saturating_sub(began.elapsed())).min(PAUSE_MAX)).await;
+        self.write_pieces(id, stream::iter(pieces).map(Ok)).await
+    }
+
+    /// Does the same for pieces that come over time. Several are in the log at once, so that they
+    /// share its syncs.
+    ///
+    /// # Errors
+    /// Those of [`Cell::write_history`], or the first of `pieces`.
+    pub async fn write_pieces<E: From<CellError>>(
+        &self,
+        id: TenantId,
+        pieces: impl Stream<Item = Result<Piece, E>>,
+    ) -> Result<Revision, E> {
+        let (mut pieces, mut flying) = (pin!(pieces.fuse()), FuturesOrdered::new());
+        let (mut after, mut flying_bytes, mut failure) = (Revision::default(), 0, None);
+        let mut stretch = (Instant::now(), 0);
+        loop {
+            tokio::select! {
+                // A piece joins its lane when it is first polled, before the next one is taken.
+                biased;
+                Some((bytes, written)) = flying.next() => {
+                    let written: Result<BegunArrival, CellError> = written;
+                    (after, flying_bytes) = (written?.after, flying_bytes - bytes);
+                }
+                Some(piece) = pieces.next(), if flying_bytes < FLYING_BYTES && failure.is_none() => match piece {
+                    Ok(piece) => {
+                        // A piece without changes does not move the position, so the next one would
+                        // be taken even if it fails. That one waits for it.
+                        let bytes = if piece.changes.is_empty() { FLYING_BYTES } else { piece.stored_bytes() + PIECE_BYTES / 8 };
+                        self.throttle(piece.stored_bytes(), &mut stretch).await;
+                        flying_bytes += bytes;
+                        flying.push_back(async move { (bytes, self.arrive(id, ArrivalCommand::Write(piece).into()).await) });
+                    }
+                    Err(error) => failure = Some(error),
+                },
+                else => return failure.map_or(Ok(after), Err),
+            }
         }
-        Ok(after)
+    }
+
+    /// Waits until `--restore-bytes-per-second` allows so many more bytes. `stretch` has when the
+    /// last pause ended, and the bytes since.
+    async fn throttle(&self, bytes: usize, stretch: &mut (Instant, usize)) {
+        stretch.1 += bytes;
+        if stretch.1 >= STRETCH_BYTES {
+            if self.0.store.pacing() != Pacing::Free {
+                sleep((stretch.0.elapsed() * 3 / 4).min(PAUSE_MAX)).await;
+            }
+            *stretch = (Instant::now(), 0);
+        }
+        if self.0.restore_bytes_per_second > 0 {
+            let takes = Duration::from_secs_f64(bytes as f64 / self.0.restore_bytes_per_second as f64);
+            let due = {
+                let mut next = self.0.next_piece_at.lock();
+                // A timer is late by a millisecond or so, which must not lower the rate.
+                let due = (*next).max(Instant::now() - Duration::from_millis(10));
+                *next = due + takes;
+                due
+            };
+            sleep_until(due).await;
+        }
     }
 
     /// Makes a tenant of what has arrived. With `relist`, clients of the replaced tenant have to
@@ -108,11 +159,85 @@ impl Cell {
         end: HistoryEnd,
         relist: bool,
     ) -> Result<Tenant, CellError> {
-        self.open_with(name, id, ArrivalCommand::Open { end, relist }).await
+        let is_relisted = relist && self.tenant(name).is_some_and(|replaced| replaced.reader().revision() > 1);
+        self.prune(id, if is_relisted { end.revision } else { end.compact_revision }, end.revision).await?;
+        self.open_with(name, id, ArrivalCommand::Open { end, relist }.into()).await
+    }
+
+    /// Makes a tenant of what has arrived, with the settings and the UID that it had. It replaces a
+    /// tenant that has data only with `replaces_data`.
+    ///
+    /// # Errors
+    /// [`ArrivalRefusal`].
+    pub async fn open_whole(
+        &self,
+        name: &str,
+        id: TenantId,
+        past: PastEnd,
+        replaces_data: bool,
+    ) -> Result<Tenant, CellError> {
+        self.know_timeline().await?;
+        let PastEnd { end, profile } = past;
+        self.prune(id, end.compact_revision, end.revision).await?;
+        self.open_with(name, id, LifeCommand::Open { end, profile: profile.into(), replaces_data }.into()).await
+    }
+
+    /// Reclaims the changes that the source had compacted. Otherwise they would count against the
+    /// tenant's quota when it opens, and raise an alarm that it did not have.
+    async fn prune(&self, id: TenantId, compact_revision: i64, revision: i64) -> Result<(), CellError> {
+        let has_old = |arrival: &Arrival| {
+            arrival.id == id && arrival.usage.versions > arrival.usage.live_keys && arrival.after.main <= revision
+        };
+        let mut more = (1..=revision).contains(&compact_revision)
+            && self.0.store.rules().have_timelines()
+            && self.arrivals().iter().any(has_old);
+        while more {
+            let step = LifeCommand::Prune { compact_revision, rows_max: PRUNE_ROWS };
+            more = self.0.propose(id, step.into()).await?.result == Ok(Reply::Reclaim { more: true });
+        }
+        Ok(())
+    }
+
+    /// Adds what the cell lacks of another cell's own state, which that cell's backup has.
+    ///
+    /// # Errors
+    /// [`ArrivalRefusal::NotCapable`], or if it is not known how much was added. It can be
+    /// repeated.
+    pub async fn adopt(&self, records: Vec<CellRecord>) -> Result<(), CellError> {
+        self.know_timeline().await?;
+        for records in batches(records) {
+            self.0.propose(TenantId(0), LifeCommand::Adopt { records, are_later: false }.into()).await?.result?;
+        }
+        Ok(())
+    }
+
+    /// Passes the keys of a history that arrives to `take`, on a reading thread. Returns `state`.
+    ///
+    /// # Errors
+    /// [`ArrivalRefusal::NotFound`].
+    pub async fn fold_arrived<T: Send + 'static>(
+        &self,
+        id: TenantId,
+        mut state: T,
+        take: fn(&mut T, &[u8]),
+    ) -> Result<T, CellError> {
+        self.read_barrier().await?;
+        if self.arrivals().iter().all(|arrival| arrival.id != id) {
+            return Err(Refusal::from(ArrivalRefusal::NotFound).into());
+        }
+        let store = self.0.store.clone();
+        let read = move || {
+            let read = store.arrived_keys(id, &mut |stored: &[u8]| {
+                take(&mut state, stored);
+                ControlFlow::Continue(())
+            });
+            read.map(|()| state)
+        };
+        self.0.read_pool.run(id, read).await?.map_err(|fault| self.0.report(fault))
     }
 
     /// Makes a tenant of what has arrived, by this command.
-    pub(super) async fn open_with(&self, name: &str, id: TenantId, open: ArrivalCommand) -> Result<Tenant, CellError> {
+    pub(super) async fn open_with(&self, name: &str, id: TenantId, open: Command) -> Result<Tenant, CellError> {
         match self.arrive(id, open).await {
             // The reply to an earlier call may have been lost.
             Err(CellError::Refused(Refusal::Arrival(ArrivalRefusal::NotFound))) => {}
@@ -127,7 +252,7 @@ impl Cell {
     /// # Errors
     /// [`ArrivalRefusal::NotFound`].
     pub async fn cancel_arrival(&self, id: TenantId) -> Result<(), CellError> {
-        self.arrive(id, ArrivalCommand::Cancel).await.map(drop)
+        self.arrive(id, ArrivalCommand::Cancel.into()).await.map(drop)
     }
 
     /// Returns the tenants whose history arrives.
@@ -135,8 +260,8 @@ impl Cell {
         self.0.store.arrivals()
     }
 
-    async fn arrive(&self, id: TenantId, command: ArrivalCommand) -> Result<BegunArrival, CellError> {
-        let Outcome { result, .. } = self.0.propose(id, Command::Arrival(command)).await?;
+    async fn arrive(&self, id: TenantId, command: Command) -> Result<BegunArrival, CellError> {
+        let Outcome { result, .. } = self.0.propose(id, command).await?;
         let Reply::Arrival { id, after, began } = result? else { unreachable!("the reply to a step of an arrival") };
         Ok(BegunArrival { id, after, began })
     }

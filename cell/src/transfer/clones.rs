@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_storage::{
-    ArrivalRefusal, HistoryEnd, Labels, Piece, Pieces, Refusal, Revision, RocksPieces, TenantId, TenantLimits,
+    ArrivalRefusal, HistoryEnd, Labels, NamedLeases, Piece, Pieces, Refusal, Revision, RocksPieces, TenantLimits,
 };
 use tokio::time::sleep;
 
@@ -26,7 +26,7 @@ use crate::tenant_name::CreateTenantError;
 use crate::transfer::arrivals::{BegunArrival, NewArrival};
 
 /// Pieces that are read, and then written together.
-const PIECES_TOGETHER: usize = 8;
+const PIECES_TOGETHER: usize = 32;
 
 /// Pause before a read is tried again that found too many reads waiting.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -59,11 +59,11 @@ impl Cell {
         loop {
             self.read_barrier().await?;
             let begun = self.arrivals().into_iter().find(|arrival| arrival.name == new.name);
-            let begun_at = begun.as_ref().and_then(|arrival| revision_of(from.id(), &arrival.source));
+            let begun_at = begun.as_ref().and_then(|arrival| revision_of(from, &arrival.source));
             let revision = new.at_revision.or(begun_at).unwrap_or_else(|| from.reader().state().revision);
             let arrival = self.begin_arrival(NewArrival {
                 name: new.name.clone(),
-                source: source_of(from.id(), revision).into(),
+                source: source_of(from, revision).into(),
                 limits: new.limits.clone(),
                 labels: new.labels.clone(),
                 replace: new.replace,
@@ -91,13 +91,17 @@ impl Cell {
     async fn copy(&self, from: &Tenant, arrival: BegunArrival, revision: i64) -> Result<HistoryEnd, CellError> {
         let history = from.answered(from.reader().history())?;
         let pieces = Arc::new(Mutex::new(Pieces::until(history, arrival.after, revision)?));
+        // The leases are those of now, so some that the keys named then have ended.
+        let (mut named, mut after) = (NamedLeases::default(), arrival.after);
+        let is_past = revision < from.reader().revision();
         let mut read = next_pieces(from, &pieces).await?;
         while !read.is_empty() {
+            read.iter_mut().filter(|_| is_past).for_each(|piece| named.complete(piece));
             let written = self.write_history(arrival.id, read);
             let (written, next) = tokio::join!(written, next_pieces(from, &pieces));
-            let _: Revision = written?;
-            read = next?;
+            (after, read) = (written?, next?);
         }
+        self.write_history(arrival.id, named.ends(after)).await?;
         // Off the async threads: this may be the last view of a replaced state, and remove its
         // files.
         let end = tokio::task::spawn_blocking(move || pieces.lock().end()).await.map_err(|_| CellError::Stopped)?;
@@ -123,13 +127,14 @@ async fn next_pieces(from: &Tenant, pieces: &Arc<Mutex<RocksPieces>>) -> Result<
     Ok(read)
 }
 
-/// Names a copy of this tenant at this revision.
-fn source_of(from: TenantId, revision: i64) -> String {
-    format!("tenant {} {revision}", from.0)
+/// Names a copy of this tenant at this revision. A copy within the cell's log forks together with
+/// its source, so the id tells the source's history from all others.
+fn source_of(from: &Tenant, revision: i64) -> String {
+    format!("tenant {} {revision}", from.id().0)
 }
 
 /// Returns the revision at which a copy of this tenant was begun.
-fn revision_of(from: TenantId, source: &[u8]) -> Option<i64> {
+fn revision_of(from: &Tenant, source: &[u8]) -> Option<i64> {
     let revision = std::str::from_utf8(source).ok()?.rsplit(' ').next()?.parse().ok()?;
     (source_of(from, revision).as_bytes() == source).then_some(revision)
 }
@@ -181,6 +186,23 @@ mod tests {
         assert_eq!(copy.renew_lease(lease.id).await.unwrap(), 100, "its leases live");
         assert_eq!(copy.reader().lease_keys(lease.id).unwrap(), from.reader().lease_keys(lease.id).unwrap());
         assert_eq!(put(&copy, 2, LeaseId::NONE).await, revision + 1);
+        test.cell().stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_key_whose_lease_has_ended_since_gets_one_that_ends() {
+        let test = TestCell::open().await;
+        let from = test.tenant("other");
+        let mut revision = 0;
+        for id in [LeaseId(7), LeaseId(8)] {
+            from.grant_lease(id, 100).await.unwrap();
+            revision = put(&from, 1, id).await;
+            from.propose(Command::LeaseRevoke { id }).await.unwrap().result.unwrap();
+        }
+        let copy =
+            test.cell().clone_tenant(&from, NewClone { at_revision: Some(revision), ..named("copy") }).await.unwrap();
+        assert_eq!(copy.reader().leases().unwrap(), [(LeaseId(8), 10)]);
+        assert_eq!(copy.reader().lease_keys(LeaseId(8)).unwrap(), ["0001"]);
         test.cell().stop().await;
     }
 

@@ -11,8 +11,8 @@
 //!
 //! `moves.rs` has the steps by which a tenant changes its cell while it serves.
 //!
-//! What must hold: nobody can use a tenant before its history is whole. A large history must not be
-//! felt by other tenants, so its pieces join a lane of their own and take turns with all writes.
+//! What must hold: nobody can use a tenant before its history is whole. A large history must not
+//! stall other tenants, so its pieces join a lane of their own and take turns with all writes.
 
 mod arrivals;
 mod clones;

@@ -61,7 +61,9 @@ impl Cell {
         profile: Profile,
     ) -> Result<Tenant, CellError> {
         self.know_rules(Rules::have_moves, MoveRefusal::NotCapable.into()).await?;
-        self.open_with(name, id, ArrivalCommand::Await { end, profile: Box::new(profile) }).await
+        // Members without timelines could not read the command.
+        let profile = if self.0.store.rules().have_timelines() { profile } else { profile.without_lineage() };
+        self.open_with(name, id, ArrivalCommand::Await { end, profile: Box::new(profile) }.into()).await
     }
 
     /// Serves a tenant that the other cell has let go.

@@ -29,13 +29,17 @@ fn of_backup(out: &mut String, archiving: &Archiving) {
             gauge "tenure_backup_behind_seconds" = archiving.behind_seconds(now_ms() / 1_000),
                 "Seconds for which the oldest write has waited that is not in the backup";
             gauge "tenure_backup_uncopied_tenants" = progress.uncopied_tenants,
-                "Tenants that cannot be restored from the backup, because their first copy is not complete";
+                "Tenants that cannot be restored from the backup, because they wait for a copy";
+            gauge "tenure_backup_healthy" = u8::from(progress.error.is_none()),
+                "1 unless the last attempt to write or check the backup failed, or its store has lost what a restore needs";
         }
     }
     metric_table! {
         out,
         counter "tenure_backup_failures_total" = progress.failures,
             "Attempts of this member to write the backup that failed";
+        counter "tenure_backup_losses_total" = archiving.losses(),
+            "Times that this member had to copy a tenant because the store had lost or damaged an object";
         counter "tenure_backup_objects_total" = progress.objects,
             "Objects that this member has written to the backup";
         counter "tenure_backup_written_bytes_total" = progress.bytes,

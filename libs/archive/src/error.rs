@@ -12,7 +12,7 @@ pub enum ArchiveError {
     Url(String),
     #[error(transparent)]
     Key(#[from] KeyError),
-    #[error("the store of backups does not do it: {0}")]
+    #[error("the store of backups does not do it: {}", with_causes(.0))]
     Store(#[from] object_store::Error),
     /// The object exists.
     #[error("the backup of this cell was made with another key than the one given: add that key to the key file")]
@@ -37,4 +37,11 @@ pub enum ArchiveError {
     /// The store could not be reached for so long that the tenant had compacted what was missing.
     #[error("the backup has no changes between {} and {}: take another moment", show_time(*.0), show_time(*.1))]
     Gap(i64, i64),
+}
+
+/// Returns an error with those of its causes that its own text leaves out. Without them an
+/// untrusted certificate and a closed port are both "error sending request".
+fn with_causes(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string);
+    causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
 }

@@ -1,8 +1,9 @@
 //! Keys of the archive, and sealing with them.
 //!
-//! The operator's key seals what tells of all tenants, and a data key for each tenant. A tenant's
-//! history is sealed with its data key alone. So whoever deletes the object with a data key makes
-//! all copies of that tenant unreadable, wherever they are.
+//! A tenant's history is sealed with a data key of its own, which is a hash of the operator's key
+//! and of the tenant's salt. So whoever deletes the salt makes that history unreadable, wherever it
+//! is, and a replaced key opens nothing that is written later. Format 1 has no salts, and stores
+//! each data key sealed with the operator's.
 //!
 //! Sealed bytes are a random nonce and the output of AES-256-GCM. The place of the object goes into
 //! the tag, so nobody without a key can pass one object off as another.
@@ -10,11 +11,16 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use bytes::Bytes;
+use prost::Message;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 /// Length of a key in bytes.
 pub(crate) const KEY_BYTES: usize = 32;
+
+/// Upper limit on the unpacked bytes of a message.
+const UNPACKED_BYTES_MAX: usize = 1 << 30;
 
 /// Reason why a file holds no key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,11 +36,21 @@ pub enum KeyError {
 }
 
 /// A key that seals and opens.
-pub(crate) struct Key(LessSafeKey);
+pub(crate) struct Key(LessSafeKey, hmac::Key);
 
 impl Key {
     pub(crate) fn new(bytes: &[u8; KEY_BYTES]) -> Self {
-        Key(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, bytes).expect("the length is that of the algorithm")))
+        let key = UnboundKey::new(&AES_256_GCM, bytes).expect("the length is that of the algorithm");
+        Key(LessSafeKey::new(key), hmac::Key::new(hmac::HMAC_SHA256, bytes))
+    }
+
+    fn hash(&self, purpose: &str, salt: &[u8]) -> [u8; KEY_BYTES] {
+        hmac::sign(&self.1, &[purpose.as_bytes(), salt].concat()).as_ref().try_into().expect("SHA-256 has 32 bytes")
+    }
+
+    /// Returns the number by which names of objects tell their key. It is never 0.
+    fn id(&self) -> u32 {
+        u32::from_be_bytes(*self.hash("tenure key id", &[]).first_chunk().expect("it is longer")).max(1)
     }
 
     /// Seals `plain` for the object at this place.
@@ -60,6 +76,18 @@ impl Key {
     }
 }
 
+/// Packs a message before it is sealed.
+pub(crate) fn pack(message: &impl Message) -> Vec<u8> {
+    zstd::bulk::compress(&message.encode_to_vec(), zstd::DEFAULT_COMPRESSION_LEVEL).expect("memory is there")
+}
+
+/// Reads what [`pack`] wrote. `None`: the bytes are nothing of that kind.
+pub(crate) fn unpack<M: Message + Default>(packed: &[u8]) -> Option<M> {
+    let length = usize::try_from(zstd::zstd_safe::get_frame_content_size(packed).ok()??).ok()?;
+    let encoded = zstd::bulk::decompress(packed, length.min(UNPACKED_BYTES_MAX)).ok()?;
+    M::decode(Bytes::from(encoded)).ok()
+}
+
 /// Returns random bytes of the system.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
@@ -68,7 +96,7 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
 }
 
 /// The operator's keys. The first seals. All of them open, so that a key can be replaced.
-pub struct OperatorKeys(Vec<Key>);
+pub struct OperatorKeys(Vec<(Key, u32)>);
 
 impl std::fmt::Debug for OperatorKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -86,22 +114,44 @@ impl OperatorKeys {
     pub fn parse(content: &[u8]) -> Result<Self, KeyError> {
         let text = match (text_of(content), content.try_into()) {
             (Some(text), _) => text,
-            (None, Ok(raw)) => return Ok(OperatorKeys(vec![Key::new(raw)])),
+            (None, Ok(raw)) => return Ok(OperatorKeys::of(vec![Key::new(raw)])),
             (None, Err(_)) => return Err(KeyError::NoText),
         };
         let lines = text.lines().map(str::trim).enumerate();
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let keys = lines.map(|(number, line)| key_of(line).ok_or(KeyError::Line(number + 1)));
         let keys = keys.collect::<Result<Vec<Key>, KeyError>>()?;
-        if keys.is_empty() { Err(KeyError::Empty) } else { Ok(OperatorKeys(keys)) }
+        if keys.is_empty() { Err(KeyError::Empty) } else { Ok(OperatorKeys::of(keys)) }
+    }
+
+    fn of(keys: Vec<Key>) -> Self {
+        OperatorKeys(keys.into_iter().map(|key| (key.id(), key)).map(|(id, key)| (key, id)).collect())
+    }
+
+    pub(crate) fn ids(&self) -> impl DoubleEndedIterator<Item = u32> + ExactSizeIterator {
+        self.0.iter().map(|(_, id)| *id)
+    }
+
+    /// Returns the id of the key that seals.
+    pub(crate) fn first(&self) -> u32 {
+        self.0[0].1
+    }
+
+    pub(crate) fn has(&self, id: u32) -> bool {
+        self.ids().any(|of| of == id)
+    }
+
+    /// Returns the key that a salt makes of the key with this id.
+    pub(crate) fn derive(&self, id: u32, salt: &[u8]) -> Option<Key> {
+        self.0.iter().find(|(_, of)| *of == id).map(|(key, _)| Key::new(&key.hash("tenure data key", salt)))
     }
 
     pub(crate) fn seal(&self, place: &str, plain: &[u8]) -> Vec<u8> {
-        self.0[0].seal(place, plain)
+        self.0[0].0.seal(place, plain)
     }
 
     pub(crate) fn open(&self, place: &str, sealed: &[u8]) -> Option<Bytes> {
-        self.0.iter().find_map(|key| key.open(place, sealed)).map(Bytes::from)
+        self.0.iter().find_map(|(key, _)| key.open(place, sealed)).map(Bytes::from)
     }
 }
 

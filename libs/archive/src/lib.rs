@@ -1,45 +1,52 @@
-//! Backups of a cell in an object store, and how they are read.
+//! Backups of a cell in an object store: how they are written, and how they are read.
 //!
-//! An *archive* holds copies of a cell's tenants and all changes since, so that a tenant can be
-//! brought back as it was at any second. The cell's leader writes it (`cell/src/archive/`). Whoever
-//! has the place and the key reads it: a member, or `tenurectl` when the cell is gone.
+//! A backup holds copies of a cell's tenants and all changes since, so that a tenant can be brought
+//! back as it was at any second. The cell's leader writes it. Whoever has the place and the key
+//! reads it: a member, or `tenurectl` when the cell is gone.
 //!
-//! | object | content |
+//! | part | what it does |
 //! |---|---|
-//! | `CELL/about` | which cell it is; tells whether a key fits |
-//! | `CELL/keys/TENANT` | the data key of a tenant, sealed with the operator's key |
-//! | `CELL/copies/TENANT/MOMENT/PART` | a tenant's whole history; the last part ends in `-last` |
-//! | `CELL/changes/HOUR/MOMENT` | an [`Index`], and for each tenant that changed a [`Section`] |
-//!
-//! Life of a tenant's history in the archive: a copy of it, then a section in the changes every few
-//! seconds, until a later copy makes these unnecessary. [`PastTenant`] puts copy and sections
-//! together again, up to a moment, in the pieces that a cell takes.
+//! | [`CellBackup`] | finds a tenant at a moment in either format, lists moments, shreds |
+//! | [`writer`] | writes format 2, checks it, and lets it expire |
+//! | `v2/` | the objects of format 2, and how they are read |
+//! | `v1/` | [`CellArchive`] and format 1, which version 0.1.0 writes |
+//! | `sim/` | the simulation of a tenant's life, with a model and planted bugs |
 //!
 //! What must hold:
 //!
-//! - Objects are never changed. Each has its leader's term in its name, so two leaders write
-//!   different ones. What a former leader writes late repeats what is known, and readers skip it.
-//! - A section names the change after which it continues. A reader notices if something is missing.
-//! - Whoever has the store but no key learns how much there is, and nothing else.
+//! - A restore gives a state that the tenant really had, or it is refused.
+//! - Each timeline of a cell has a folder of its own, so that no two histories are joined.
+//! - Whoever has the store but no key learns how much there is and when, and nothing else.
 //!
-//! Left out: the archive has no state but the store's, so any number of readers may use it at any
+//! Left out: a backup has no state but the store's, so any number of readers may use it at any
 //! time.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod backup;
+mod bug;
 mod error;
 mod keys;
 mod location;
 mod moment;
+#[cfg(test)]
+mod sim;
+mod survey;
 mod v1;
+mod v2;
+mod wanted;
+pub mod writer;
 
+pub use crate::backup::{CellBackup, FoundTenant, PastFacts};
 pub use crate::error::ArchiveError;
 pub use crate::keys::{KeyError, OperatorKeys};
+pub use crate::location::BackupPlace;
 pub use crate::moment::{ObjectMoment, show_time};
+pub use crate::survey::{KeyUse, ReadableTenant, SurveyedTenant};
 pub use crate::v1::cell_archive::{Archive, CellArchive};
-pub use crate::v1::expiry::Keep;
 pub use crate::v1::format::{About, Copy, Entry, Index, Lease, Sample, Section};
 pub use crate::v1::ledger::Ledger;
-pub use crate::v1::past::{PastEnd, PastTenant};
-pub use crate::v1::places::Until;
+pub use crate::v1::past::PastTenant;
 pub use crate::v1::section::next_section;
+pub use crate::v2::names::folder_name;
+pub use crate::wanted::{COPY_INFIX, COPY_LABEL, Keep, PastEnd, PastPart, PastParts, RAISED_REVISIONS, Until, batches};

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
 use url::Url;
 
 use crate::error::ArchiveError;
+use crate::keys::OperatorKeys;
+use crate::v2::folder::{Damages, Folder};
 
 /// How long a request that a store refuses or does not answer is repeated, with growing pauses.
 /// Who needs the result repeats the whole after that.
@@ -19,6 +21,57 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Longest pause between two attempts. A store that is back is soon used again.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// A store, the path of the backups in it, and the keys. [`Archive`](crate::Archive) has one.
+#[derive(Clone, Debug)]
+pub struct BackupPlace {
+    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) path: Path,
+    pub(crate) keys: Arc<OperatorKeys>,
+    pub(crate) damages: Damages,
+}
+
+impl BackupPlace {
+    pub(crate) fn folder(&self, name: &str) -> Folder {
+        let BackupPlace { store, path, keys, damages } = self.clone();
+        Folder { store, path: path.join(name), name: name.to_string(), keys, damages }
+    }
+}
+
+impl AsRef<BackupPlace> for BackupPlace {
+    fn as_ref(&self) -> &BackupPlace {
+        self
+    }
+}
+
+/// Returns the settings of S3 in the environment, with those that `object_store` does not read.
+fn s3() -> Result<AmazonS3Builder, object_store::Error> {
+    let mut builder = AmazonS3Builder::from_env();
+    // A bucket with Object Lock refuses an object that comes without a checksum.
+    match std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION") {
+        Ok(when) if when.eq_ignore_ascii_case("when_required") => {}
+        _ if builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_some() => {}
+        _ => builder = builder.with_checksum_algorithm(Checksum::SHA256),
+    }
+    let Some(path) = std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty()) else { return Ok(builder) };
+    let wrong = |why: String| object_store::Error::Generic {
+        store: "S3",
+        source: format!("AWS_CA_BUNDLE={}: {why}", path.display()).into(),
+    };
+    let certificates = Certificate::from_pem_bundle(&std::fs::read(&path).map_err(|error| wrong(error.to_string()))?)?;
+    if certificates.is_empty() {
+        return Err(wrong("it has no certificate in PEM".to_string()));
+    }
+    // These options replace those that the builder has read.
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        Some((
+            name.to_str()?.strip_prefix("AWS_")?.to_ascii_lowercase().parse::<ClientConfigKey>().ok()?,
+            value.into_string().ok()?,
+        ))
+    });
+    let options = variables.fold(ClientOptions::new(), |options, (name, value)| options.with_config(name, value));
+    Ok(builder.with_client_options(certificates.into_iter().fold(options, ClientOptions::with_root_certificate)))
+}
 
 /// Opens the store, and returns it with the path in it. Credentials come from the environment, by
 /// the names that the stores' own tools use.
@@ -29,9 +82,9 @@ pub(crate) fn open(text: &str) -> Result<(Arc<dyn ObjectStore>, Path), ArchiveEr
     let url = Url::parse(text.trim()).map_err(|_| wrong())?;
     let has_bucket = url.host_str().is_some_and(|host| !host.is_empty());
     let backoff = BackoffConfig { max_backoff: PAUSE_MAX, ..BackoffConfig::default() };
-    let retry = RetryConfig { backoff, max_retries: usize::MAX, retry_timeout: RETRY_TIMEOUT };
+    let retry = RetryConfig { backoff, max_retries: 1_000, retry_timeout: RETRY_TIMEOUT };
     let store: Arc<dyn ObjectStore> = match url.scheme() {
-        "s3" if has_bucket => Arc::new(AmazonS3Builder::from_env().with_url(url.as_str()).with_retry(retry).build()?),
+        "s3" if has_bucket => Arc::new(s3()?.with_url(url.as_str()).with_retry(retry).build()?),
         "gs" if has_bucket => {
             Arc::new(GoogleCloudStorageBuilder::from_env().with_url(url.as_str()).with_retry(retry).build()?)
         }

@@ -19,7 +19,8 @@ use crate::proto::etcdserverpb::{
     AuthRoleListRequest, AuthStatusRequest, AuthUserListRequest, AuthenticateRequest, LeaseLeasesRequest,
     LeaseTimeToLiveRequest, RangeRequest, SnapshotRequest, SnapshotResponse, StatusRequest, WatchCreateRequest,
 };
-use crate::watch::{EtcdEvents, EtcdWatch};
+use crate::proto::mvccpb::KeyValue;
+use crate::watch::{EtcdChange, EtcdEvents, EtcdWatch};
 
 /// Longest time for a call that returns one message. etcd gives up after 7 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -110,6 +111,33 @@ impl Etcd {
         let mut client = KvClient::new(self.channel.clone());
         let read = self.within(client.range(self.request(request))).await?;
         Ok(read.header.unwrap_or_default().revision)
+    }
+
+    /// Returns up to `limit` keys from `from` on, as they were at a revision. An empty `end` stands
+    /// for none.
+    ///
+    /// # Errors
+    /// [`EtcdError`].
+    pub async fn keys(
+        &self,
+        (from, end): (Bytes, Bytes),
+        revision: i64,
+        limit: usize,
+    ) -> Result<Vec<EtcdChange>, EtcdError> {
+        let (range_end, limit) =
+            (if end.is_empty() { Bytes::from_static(b"\0") } else { end }, limit.try_into().unwrap_or(i64::MAX));
+        let request = RangeRequest { key: from, range_end, revision, limit, ..RangeRequest::default() };
+        let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
+        let put = |KeyValue { key, create_revision, mod_revision, version, value, lease }| EtcdChange {
+            is_deletion: false,
+            key,
+            create_revision,
+            mod_revision,
+            version,
+            value,
+            lease,
+        };
+        Ok(self.within(client.range(self.request(request))).await?.kvs.into_iter().map(put).collect())
     }
 
     /// Returns the ids of all leases.

@@ -81,10 +81,16 @@ impl EtcdFile {
         let has_hash = match bytes % IMAGE_UNIT_BYTES {
             0 => false,
             HASH_BYTES => true,
+            // The end of the hash is missing.
+            behind @ ..HASH_BYTES => {
+                return Err(FileError::Truncated { bytes, expected_bytes: bytes - behind + HASH_BYTES });
+            }
             behind => {
-                // The end of the hash is missing.
-                let expected_bytes = bytes - behind + if behind < HASH_BYTES { HASH_BYTES } else { IMAGE_UNIT_BYTES };
-                return Err(FileError::Truncated { bytes, expected_bytes });
+                let text = format!(
+                    "it has {} bytes more than a snapshot, behind its end: copy or save it again",
+                    behind - HASH_BYTES
+                );
+                return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text).into());
             }
         };
         let image_bytes = if has_hash { bytes - HASH_BYTES } else { bytes };

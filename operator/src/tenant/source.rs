@@ -9,7 +9,7 @@ use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::transfer::backup::{BackupReader, PastHistory, Until};
 use tenure_provisioner::transfer::clone::clone_tenant;
-use tenure_provisioner::transfer::restore::from_backup;
+use tenure_provisioner::transfer::restore::{Comeback, from_backup};
 use tenure_provisioner::transfer::{NewTenant, Silent, TransferError};
 use tokio::time::timeout;
 use tonic::Code;
@@ -77,7 +77,7 @@ pub(super) async fn find(
 
 /// Returns a tenant as it was at a second, with the namespace that it had.
 async fn in_backup(link: &CellLink, tenant: &str, seconds: i64) -> Result<(Option<String>, FirstData), TransferError> {
-    let mut past = BackupReader::of_cell((**link).clone()).await?.past(tenant, Until::Seconds(seconds));
+    let mut past = BackupReader::of_cell((**link).clone()).await?.past(tenant, Until::Seconds(seconds)).await?;
     Ok((past.profile().await?.labels.remove(NAMESPACE_LABEL), FirstData::Backup(Box::new(past))))
 }
 
@@ -98,6 +98,8 @@ pub(super) async fn create(
             let cloned = timeout(CLONE_WAIT, clone_tenant(link, &from, at_revision, new, &Silent)).await;
             cloned.map_err(|_| Problem::new("Creating", "the source is being copied"))??
         }
-        FirstData::Backup(past) => from_backup(link, new, *past, false, &Silent).await?,
+        FirstData::Backup(mut past) => {
+            from_backup(link, new, &mut past, Comeback::Data { raises: false }, &Silent).await?
+        }
     })
 }

@@ -76,6 +76,8 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
         Commands::Backup(command) => match command {
             BackupCommands::List { name, backup } => backup::list(target, format, name, &backup).await,
             BackupCommands::Status => backup::status(target, format).await,
+            BackupCommands::Keys => backup::keys::list(target, format).await,
+            BackupCommands::Shred { name, uid, yes: _ } => backup::keys::shred(target, format, name, uid).await,
             BackupCommands::Verify { names, at, backup } => backup::verify(target, format, names, at, &backup).await,
         },
         Commands::Top(args) => top::run(target, format, &args).await,

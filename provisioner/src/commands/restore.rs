@@ -13,17 +13,22 @@ use tenure_provisioner::output::Format;
 use tenure_provisioner::transfer::backup::BackupReader;
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::import::{self, EtcdSource};
+use tenure_provisioner::transfer::restore::Comeback;
 use tenure_provisioner::transfer::{NewTenant, TransferNotice, is_empty, restore};
 
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
-use crate::commands::backup::in_store;
+use crate::commands::backup::store::in_store;
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
 use crate::commands::tenant::{home_of_new, read_labels};
 use crate::commands::terminal::Terminal;
 use crate::target::Target;
 
 pub(super) async fn restore(target: &Target, format: Format, name: String, args: RestoreArgs) -> anyhow::Result<()> {
+    if args.new_name.as_ref() == Some(&name) && !args.replace && target.tenant_if_any(&name).await?.is_some() {
+        bail!("--as {name} names the tenant itself: take another name, or leave --as out to replace it");
+    }
     let (cell, tenant) = match (args.at, args.at_revision) {
+        (None, Some(revision @ ..1)) => bail!("--at-revision {revision}: want a revision from 1 on"),
         (Some(seconds), _) => from_backup(target, &name, Until::Seconds(seconds), &args).await?,
         (None, Some(revision)) => rewind(target, &name, revision, &args).await?,
         (None, None) if args.cancel => return cancel(target, format, name).await,
@@ -60,19 +65,27 @@ async fn from_backup(
     args: &RestoreArgs,
 ) -> anyhow::Result<(CellClient, api::Tenant)> {
     let to = args.new_name.as_deref().unwrap_or(name);
-    let existed = target.tenant_if_any(to).await?.is_some();
+    let present = target.tenant_if_any(to).await?.map(|(_, tenant)| tenant);
     // A tenant that goes back in time replaces itself.
-    let (mut cell, replace) = home(target, to, existed && (args.replace || to == name)).await?;
-    let backup = match in_store(&args.backup).await? {
-        Some(archive) => BackupReader::in_store(archive).await?,
+    let (mut cell, replace) = home(target, to, present.is_some() && (args.replace || to == name)).await?;
+    let backup = match in_store(&args.backup, None, false).await? {
+        Some(backup) => BackupReader::in_store(backup).await?,
         // A deleted tenant is looked for in the cell where it is to be restored.
         None => {
             BackupReader::of_cell(target.tenant(name).await.map_or_else(|_| cell.clone(), |(of, _)| of.into())).await?
         }
     };
-    let (new, past) = (new_tenant(to, &args.limits, &args.labels, replace)?, backup.past(name, until));
-    let tenant = restore::from_backup(&mut cell, new, past, !existed && to == name, &Terminal::default()).await;
-    Ok((cell, tenant.with_context(|| format!("restore {name:?} from the backup"))?))
+    let new = new_tenant(to, &args.limits, &args.labels, replace)?;
+    let restore = async {
+        let mut past = backup.past(name, until).await?;
+        let comeback = match to == name {
+            true => Comeback::under_own_name(present.as_ref(), &past, args.keep_revisions, args.replace)?,
+            false => Comeback::Data { raises: false },
+        };
+        restore::from_backup(&mut cell, new, &mut past, comeback, &Terminal::default()).await
+    };
+    let tenant = restore.await.with_context(|| format!("restore {name:?} from the backup"))?;
+    Ok((cell, tenant))
 }
 
 /// Returns a tenant to an earlier revision: by a copy of its own history, or from the backup if
@@ -88,9 +101,6 @@ async fn rewind(
         && let (cell, tenant) = target.tenant(name).await?
         && tenant.usage.as_ref().is_some_and(|usage| revision >= usage.compact_revision)
     {
-        if revision < 1 {
-            bail!("--at-revision {revision}: want a revision from 1 on");
-        }
         let (mut cell, new) =
             (cell.into(), NewTenant { name: name.to_string(), replace: true, ..NewTenant::default() });
         let tenant = clone_tenant(&mut cell, &tenant, revision, new, &Terminal::default()).await?;

@@ -200,7 +200,7 @@ impl Watcher {
     }
 }
 
-fn past_change(at: Revision, change: &EtcdChange) -> PastChange {
+pub(crate) fn past_change(at: Revision, change: &EtcdChange) -> PastChange {
     let EtcdChange { is_deletion, key, create_revision, mod_revision, version, value, lease } = change;
     let stored = if *is_deletion {
         key.clone()

@@ -25,6 +25,7 @@ mod follower;
 mod queue;
 mod spool;
 
+pub(crate) use follower::past_change;
 pub use follower::{FollowError, Followed, Follower, WatchStart};
 pub use queue::{ChangeQueue, pieces_of};
 pub use spool::{SpoolError, fetch_snapshot, path_of};

@@ -1,16 +1,17 @@
-//! Where a backup is read: through its cell, or in its store if the cell is gone.
-
-use std::collections::BTreeSet;
+//! Where a backup is read: by its cell, or in its store if the cell is gone.
 
 use futures::TryStreamExt as _;
 use tenure_admin_api::v1 as api;
 pub use tenure_archive::Until;
-use tenure_archive::{ArchiveError, CellArchive, PastEnd};
-use tenure_storage::{Piece, Profile, Revision};
+use tenure_archive::{ArchiveError, CellBackup, FoundTenant, PastEnd, PastFacts, PastPart};
+use tenure_storage::{HistoryEnd, Piece, Profile, Revision};
 use tokio::sync::mpsc::{self, Sender};
+use tonic::{Code, Status};
 
 use super::error::TransferError;
 use super::history::{HistorySource, relay, wire_position};
+use super::progress::{Step, TransferNotice};
+use super::writer::HistoryWriter;
 use crate::cells::CellsError;
 use crate::fleet::{CellClient, call};
 
@@ -26,107 +27,248 @@ pub struct BackupReader {
 #[derive(Clone)]
 enum Via {
     Cell(Box<CellClient>),
-    Store(CellArchive),
+    Store(CellBackup),
 }
 
 impl BackupReader {
     /// Opens the backup that this cell keeps.
     pub async fn of_cell(mut cell: CellClient) -> Result<Self, CellsError> {
-        let backup = call!(cell.get_backup(api::GetBackupRequest::default()))?;
+        let backup =
+            call!(cell.get_backup(api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false }))?;
         Ok(BackupReader { via: Via::Cell(Box::new(cell)), name: backup.cell, until_seconds: backup.until_seconds })
     }
 
-    /// Opens a backup without its cell.
-    pub async fn in_store(archive: CellArchive) -> Result<Self, ArchiveError> {
-        let (name, until_seconds) = (archive.name().to_string(), archive.ledger().await?.until_seconds);
-        Ok(BackupReader { via: Via::Store(archive), name, until_seconds })
+    /// Reads a backup without its cell.
+    pub async fn in_store(backup: CellBackup) -> Result<Self, ArchiveError> {
+        let (name, [_, until_seconds, _]) = (backup.name().to_string(), backup.seconds().await?);
+        Ok(BackupReader { via: Via::Store(backup), name, until_seconds })
     }
 
-    /// Returns the names of the tenants at that second. A cell returns those that exist now.
-    pub(super) async fn tenants(&self, seconds: i64) -> Result<BTreeSet<String>, TransferError> {
+    /// Returns the names of the tenants at that second. A cell returns those that it has now and
+    /// had then, so that one is among them that its backup lacks.
+    pub(super) async fn tenants(&self, seconds: i64) -> Result<Vec<String>, TransferError> {
         Ok(match self.via.clone() {
             Via::Cell(mut cell) => {
-                let all = call!(cell.get_backup(api::GetBackupRequest::default()))?.tenants;
-                all.into_iter().filter(|tenant| tenant.deleted_seconds == 0).map(|tenant| tenant.name).collect()
+                let all = cell.tenants(api::ListTenantsRequest::default()).await?.into_iter();
+                all.filter(|of| !of.is_elsewhere && of.created_at_ms / 1_000 < seconds).map(|of| of.name).collect()
             }
-            Via::Store(archive) => {
-                let ledger = archive.ledger().await?;
-                let names = ledger.tenants.values().map(|entry| entry.name.clone());
-                names.filter(|name| ledger.named(name, Some(seconds)).is_some()).collect()
-            }
+            Via::Store(backup) => backup.tenants(Some(seconds)).await?.into_iter().collect(),
         })
     }
 
-    /// Returns a tenant as it was.
-    pub fn past(&self, tenant: &str, until: Until) -> PastHistory {
-        let (at_seconds, at_revision) = match until {
-            Until::Newest => (self.until_seconds, None),
-            Until::Seconds(seconds) => (seconds, None),
-            Until::Revision(revision) => (0, Some(revision)),
+    /// Finds a tenant as it was. Nothing is written for that.
+    pub async fn past(&self, tenant: &str, until: Until) -> Result<PastHistory, TransferError> {
+        let (backup, tenant, facts) = (self.clone(), tenant.to_string(), PastFacts::default());
+        let mut past = PastHistory {
+            backup,
+            tenant,
+            until,
+            facts,
+            reading: Reading::Relayed,
+            keeps_history: true,
+            is_shut: false,
+            end: None,
         };
-        PastHistory { backup: self.clone(), tenant: tenant.to_string(), at_seconds, at_revision, end: None }
+        past.find().await?;
+        Ok(past)
     }
 }
 
 /// A tenant as it was at a second, or at a revision.
 pub struct PastHistory {
     backup: BackupReader,
-    tenant: String,
-    at_seconds: i64,
-    at_revision: Option<i64>,
+    pub(super) tenant: String,
+    until: Until,
+    pub facts: PastFacts,
+    reading: Reading,
+    /// False if the tenant is going to be compacted as it opens.
+    pub(super) keeps_history: bool,
+    /// The tenant opens suspended.
+    pub(super) is_shut: bool,
     end: Option<PastEnd>,
 }
 
+enum Reading {
+    /// This program reads the store.
+    Found(Box<FoundTenant>),
+    /// The cell that keeps the backup can write the history by itself.
+    ByCell,
+    /// That cell sends the history, as version 0.1.0 does.
+    Relayed,
+}
+
+/// Returns whether another attempt may find a way around a damaged object, or another copy.
+pub(super) fn is_damaged(error: &TransferError) -> bool {
+    matches!(error.cause(), TransferError::Store(ArchiveError::Damaged(_)))
+        || error.status().is_some_and(|status| status.code() == Code::DataLoss)
+}
+
 impl PastHistory {
+    fn request(&self) -> api::RestoreFromBackupRequest {
+        let (at_seconds, at_revision) = match self.until {
+            Until::Newest => (0, 0),
+            Until::Seconds(seconds) => (seconds, 0),
+            Until::Revision(revision) => (0, revision),
+        };
+        api::RestoreFromBackupRequest { tenant: self.tenant.clone(), at_seconds, at_revision, ..Default::default() }
+    }
+
+    /// Finds out what the backup has for the moment.
+    async fn find(&mut self) -> Result<(), TransferError> {
+        let request = self.request();
+        let cell = match &mut self.backup.via {
+            Via::Store(backup) => {
+                let found = backup.find(&self.tenant, self.until).await?;
+                (self.facts, self.reading) = (found.facts.clone(), Reading::Found(found.into()));
+                return Ok(());
+            }
+            Via::Cell(cell) => cell,
+        };
+        match until_done(cell, &request).await {
+            Ok(found) => {
+                let newest = Profile::decode(found.newest_profile.into()).map_err(|_| newer())?;
+                let api::RestoreFromBackupResponse { source, newest_revision, is_deleted, seconds, is_older, .. } =
+                    found;
+                (self.facts, self.reading) =
+                    (PastFacts { source, newest, newest_revision, is_deleted, seconds, is_older }, Reading::ByCell);
+            }
+            Err(status) if status.code() == Code::Unimplemented => {
+                let all = call!(
+                    cell.get_backup(api::GetBackupRequest { tenant: self.tenant.clone(), without_tenants: false })
+                )?
+                .tenants;
+                self.until =
+                    if self.until == Until::Newest { Until::Seconds(self.backup.until_seconds) } else { self.until };
+                // Only the end of the history has the settings. Its pieces are dropped.
+                self.send(Revision { main: i64::MAX, sub: 0 }, mpsc::channel(1).0).await?;
+                self.facts = PastFacts {
+                    source: format!("backup {} {} {:?}", self.backup.name, self.tenant, self.until),
+                    newest: self.end.take().expect("a history that was sent has an end").profile,
+                    newest_revision: all.iter().map(|of| of.revision).max().unwrap_or(0),
+                    is_deleted: all.iter().all(|of| of.deleted_seconds != 0),
+                    seconds: request.at_seconds,
+                    is_older: false,
+                };
+            }
+            Err(status) => return Err(TransferError::Backup(status)),
+        }
+        Ok(())
+    }
+
+    /// Does the same on the backup as it is now.
+    pub(super) async fn find_again(&mut self) -> Result<(), TransferError> {
+        if let Via::Store(backup) = &mut self.backup.via {
+            *backup = backup.again();
+        }
+        self.find().await
+    }
+
     /// Returns the settings that the tenant had. That reads its whole history in the backup, so a
     /// damaged one is found before anything is written.
     pub async fn profile(&mut self) -> Result<Profile, TransferError> {
-        // The leases are sent whatever the position is, and are dropped here.
-        let (nobody, _) = mpsc::channel(1);
-        self.send(Revision { main: i64::MAX, sub: 0 }, nobody).await?;
-        Ok(self.take_end().profile)
+        self.send(Revision { main: i64::MAX, sub: 0 }, mpsc::channel(1).0).await?;
+        Ok(self.end.take().expect("a history that was sent has an end").profile)
     }
 
-    /// Returns what completes the history, after all of it was sent.
-    pub(super) fn take_end(&mut self) -> PastEnd {
-        self.end.take().expect("a history that was sent has an end")
-    }
-
-    /// Returns the bytes by which a cell recognizes this history. Cells store them, so they must
-    /// not change.
+    /// Returns the bytes by which a cell recognizes this history.
     pub(super) fn source(&self) -> Vec<u8> {
-        let (unit, at) = self.at_revision.map_or(("Seconds", self.at_seconds), |revision| ("Revision", revision));
-        format!("backup {} {} {unit}({at})", self.backup.name, self.tenant).into_bytes()
+        let is_compacted = !self.keeps_history && !matches!(self.reading, Reading::Relayed);
+        format!("{}{}", self.facts.source, if is_compacted { " compacted" } else { "" }).into_bytes()
     }
 
-    /// Returns how the operator of version 0.1.0 named this history.
-    pub(super) fn former_source(&self) -> Option<String> {
-        let is_possible = matches!(self.backup.via, Via::Cell(_)) && self.at_revision.is_none();
-        is_possible.then(|| format!("backup {} {}", self.tenant, self.at_seconds))
+    /// Returns whether another source is an earlier attempt at the same restore. It may have read
+    /// another copy, or was begun by version 0.1.0, so it cannot be continued.
+    pub(super) fn repeats(&self, other: &[u8]) -> bool {
+        let (other, name) = (String::from_utf8_lossy(other), &self.tenant);
+        let uid = format!("{:032x}", self.facts.newest.lineage(name).uid);
+        let words: Vec<&str> = other.split(' ').collect();
+        let is_same_moment = self.until == Until::Newest || words.contains(&format!("{:?}", self.until).as_str());
+        let of_operator = matches!(self.until, Until::Seconds(seconds) if other == format!("backup {name} {seconds}"));
+        of_operator
+            || (words[0] == "backup" && words.get(2).is_some_and(|of| [&uid[..], name].contains(of)) && is_same_moment)
+    }
+
+    /// Writes the history, and returns what completes it.
+    pub(super) async fn write(&mut self, writer: &mut HistoryWriter<'_>) -> Result<PastEnd, TransferError> {
+        writer.report.step(Step::Write).await;
+        let is_own = match (&self.reading, &self.backup.via) {
+            (Reading::ByCell, Via::Cell(cell)) => cell.is_same_cell(writer.cell).await,
+            _ => false,
+        };
+        if !is_own {
+            writer.write(self).await?;
+            return Ok(self.end.take().expect("a history that was sent has an end"));
+        }
+        let (source, keeps_history) = (self.facts.source.clone(), self.keeps_history);
+        let (request, mut failures) =
+            (api::RestoreFromBackupRequest { id: writer.id, source, keeps_history, ..self.request() }, 0);
+        loop {
+            let error = match until_done(writer.cell, &request).await {
+                Ok(done) => {
+                    let end = HistoryEnd::decode(&done.end.into()).map_err(|_| newer())?;
+                    return Ok(PastEnd { end, profile: Profile::decode(done.profile.into()).map_err(|_| newer())? });
+                }
+                Err(status) => TransferError::Backup(status),
+            };
+            if !error.is_retryable() {
+                writer.discard().await;
+                return Err(error);
+            }
+            if !writer.cell.retry.allows(&mut failures).await {
+                return Err(TransferError::Interrupted(error.into()));
+            }
+            writer.report.notice(TransferNotice::Retrying(error.to_string()));
+            writer.cell.reconnect().await;
+        }
+    }
+}
+
+fn newer() -> TransferError {
+    TransferError::Backup(Status::failed_precondition("the cell is of a newer version than this program"))
+}
+
+/// Repeats a call until the cell has done what it goes on with between two calls.
+async fn until_done(
+    cell: &mut CellClient,
+    request: &api::RestoreFromBackupRequest,
+) -> Result<api::RestoreFromBackupResponse, Status> {
+    loop {
+        let answer = cell.client.restore_from_backup(request.clone()).await?.into_inner();
+        if answer.is_done {
+            return Ok(answer);
+        }
     }
 }
 
 impl HistorySource for PastHistory {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
-        let (tenant, at_seconds) = (self.tenant.clone(), self.at_seconds);
-        self.end = Some(match &mut self.backup.via {
-            Via::Store(archive) => {
-                let until = self.at_revision.map_or(Until::Seconds(at_seconds), Until::Revision);
-                let mut past = archive.past_of(&tenant, until, after).await?;
-                while let Some(piece) = past.next_piece().await? {
-                    let _ = pieces.send(piece).await;
+        let api::RestoreFromBackupRequest { tenant, at_seconds, at_revision, .. } = self.request();
+        match (&self.reading, &mut self.backup.via) {
+            (Reading::Found(found), _) => {
+                let mut parts = found.read(after, self.keeps_history).await?;
+                while let Some(part) = parts.try_next().await? {
+                    match part {
+                        PastPart::Piece(piece) => _ = pieces.send(piece).await,
+                        PastPart::End(end) => self.end = Some(*end),
+                    }
                 }
-                past.end()?
             }
-            Via::Cell(cell) => {
-                let (at_revision, after) = (self.at_revision.unwrap_or(0), Some(wire_position(after)));
-                let messages =
-                    cell.client.read_backup(api::ReadBackupRequest { tenant, at_seconds, at_revision, after });
-                let messages = messages.await.map_err(TransferError::Backup)?.into_inner();
+            (Reading::ByCell | Reading::Relayed, Via::Cell(cell)) => {
+                let mut request = tonic::Request::new(api::ReadBackupRequest {
+                    tenant,
+                    at_seconds,
+                    at_revision,
+                    after: Some(wire_position(after)),
+                });
+                if let (Reading::ByCell, Ok(source)) = (&self.reading, self.facts.source.parse()) {
+                    request.metadata_mut().insert(tenure_admin_api::SOURCE_METADATA, source);
+                }
+                let messages = cell.client.read_backup(request).await.map_err(TransferError::Backup)?.into_inner();
                 let messages = messages.map_ok(|of| [of.piece, of.end, of.profile]);
-                relay(messages, &pieces, |_| {}).await.map_err(TransferError::Backup)?
+                self.end = Some(relay(messages, &pieces, |_| {}).await.map_err(TransferError::Backup)?);
             }
-        });
+            (Reading::ByCell | Reading::Relayed, Via::Store(_)) => unreachable!("a store is read by this program"),
+        }
         Ok(())
     }
 

@@ -64,6 +64,35 @@ pub enum TransferError {
     Awaited,
     #[error("the backup reaches until {} only", moment(.0 * 1_000))]
     BackupEnds(i64),
+    #[error(
+        "the newest whole moment of the backup is {}; it has objects until {}, and lacks some in between: if it is a \
+         replica, give the command again with --replace once that has caught up",
+        moment(.whole * 1_000), moment(.written * 1_000)
+    )]
+    BackupIncomplete { whole: i64, written: i64 },
+    #[error("{name:?} is back as of {} only, because the backup lacks an object that later moments need", moment(.at * 1_000))]
+    Older { name: String, at: i64 },
+    #[error("the cell's own state (limits, address, former names, forwarding) is not restored: {0}")]
+    NotAdopted(CellsError),
+    #[error(
+        "the clients of {0:?}, which had moved to another cell, are not proxied, because this cell has or had a tenant of that name"
+    )]
+    NotForwarded(String),
+    #[error("the cell has a tenant of this name with other data: stop its clients, and replace it with --replace")]
+    HasData,
+    #[error("it has moved to another cell since: restore it there, with tenant restore --backup")]
+    HasLeft,
+    #[error(
+        "at that moment the name belonged to another tenant (UID {0}), whose data the present one's clients must not \
+         get: restore it under another name with --as, or say --replace"
+    )]
+    OtherUid(String),
+    #[error("restore {0:?}: {1}")]
+    Restore(String, #[source] Box<TransferError>),
+    #[error("the tenant has gone back in time during the move: give the command again")]
+    Forked,
+    #[error("{0}")]
+    Differs(String),
     #[error("the backup has no tenant as of {}", moment(.0 * 1_000))]
     BackupEmpty(i64),
     #[error(
@@ -87,9 +116,11 @@ impl TransferError {
     /// Returns the error without those that only add to its text.
     pub fn cause(&self) -> &TransferError {
         match self {
-            Self::Snapshot(cause) | Self::Interrupted(cause) | Self::Unfinished(_, cause) | Self::Verify(_, cause) => {
-                cause.cause()
-            }
+            Self::Snapshot(cause)
+            | Self::Interrupted(cause)
+            | Self::Unfinished(_, cause)
+            | Self::Verify(_, cause)
+            | Self::Restore(_, cause) => cause.cause(),
             cause => cause,
         }
     }

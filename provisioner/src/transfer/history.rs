@@ -63,23 +63,46 @@ pub(super) struct LiveHistory {
     leases: BTreeSet<LeaseId>,
     /// What was read last.
     pub(super) end: Option<PastEnd>,
+    /// The last change of that history, and the revision at which it ended.
+    reached: Option<(Revision, i64)>,
 }
 
 impl LiveHistory {
     pub(super) fn new(cell: &CellClient, tenant: &str) -> Self {
-        LiveHistory { cell: cell.clone(), tenant: tenant.to_string(), leases: BTreeSet::new(), end: None }
+        LiveHistory {
+            cell: cell.clone(),
+            tenant: tenant.to_string(),
+            leases: BTreeSet::new(),
+            end: None,
+            reached: None,
+        }
     }
 
     async fn read(&mut self, mut after: Revision, pieces: &Sender<Piece>) -> Result<(), Status> {
-        let request = api::ReadHistoryRequest { name: self.tenant.clone(), after: Some(wire_position(after)) };
+        // A restore raises revisions without changes, and counts those as compacted. A cell refuses
+        // to read from before them.
+        let known = self.reached.filter(|(last, _)| *last == after && after != Revision::default());
+        let from = known.map_or(after, |(_, main)| Revision { main, sub: u32::MAX });
+        let request = api::ReadHistoryRequest { name: self.tenant.clone(), after: Some(wire_position(from)) };
         let messages = self.cell.client.read_history(request).await?.into_inner();
         let mut present = BTreeSet::new();
-        let note = |piece: &Piece| {
+        let note = |piece: &mut Piece| {
             present.extend(piece.leases.iter().map(|(id, _)| *id));
             self.leases.extend(piece.leases.iter().map(|(id, _)| *id));
+            piece.after = after;
             after = piece.last();
         };
-        self.end = Some(relay(messages.map_ok(|of| [of.piece, of.end, of.profile]), pieces, note).await?);
+        self.end = Some(
+            relay(
+                messages.map_ok(|of| {
+                    [of.piece, of.end, if of.whole_profile.is_empty() { of.profile } else { of.whole_profile }]
+                }),
+                pieces,
+                note,
+            )
+            .await?,
+        );
+        self.reached = self.end.as_ref().map(|past| (after, past.end.revision));
         let ended =
             Piece { after, leases: self.leases.difference(&present).map(|id| (*id, 0)).collect(), changes: Vec::new() };
         for piece in pieces_of(&ended, after) {
@@ -108,7 +131,7 @@ pub(super) fn wire_position(at: Revision) -> api::Position {
 pub(super) async fn relay(
     mut messages: impl Stream<Item = Result<[Vec<u8>; 3], Status>> + Unpin,
     pieces: &Sender<Piece>,
-    mut note: impl FnMut(&Piece),
+    mut note: impl FnMut(&mut Piece),
 ) -> Result<PastEnd, Status> {
     let damaged = || Status::data_loss("the history is damaged, or of a newer version than this program");
     while let Some([piece, end, profile]) = messages.next().await.transpose()? {
@@ -116,8 +139,8 @@ pub(super) async fn relay(
             let end = HistoryEnd::decode(&end.into()).map_err(|_| damaged())?;
             return Ok(PastEnd { end, profile: Profile::decode(profile.into()).map_err(|_| damaged())? });
         }
-        let piece = Piece::decode(&piece.into()).map_err(|_| damaged())?;
-        note(&piece);
+        let mut piece = Piece::decode(&piece.into()).map_err(|_| damaged())?;
+        note(&mut piece);
         let _ = pieces.send(piece).await;
     }
     Err(Status::unavailable("the connection to the cell was lost"))

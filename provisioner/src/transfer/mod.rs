@@ -1,5 +1,5 @@
-//! The procedures that bring a tenant's data into a cell, or out of it: [`restore`], [`import`],
-//! [`clone`], [`moves`], [`drain`] and [`verify`].
+//! The procedures that bring a tenant's data into a cell, or out of it: [`restore`], [`cell`],
+//! [`import`], [`clone`], [`moves`], [`drain`] and [`verify`].
 //!
 //! Each is a list of [`Step`]s. It tells its [`Progress`] before each step, and waits for it. So a
 //! test can act between two steps, or drop the procedure there as if its process had been killed.
@@ -8,10 +8,10 @@
 //! backup (`history.rs`, [`backup`]). The receiving cell keeps how far it has come.
 //!
 //! What must hold: a procedure keeps no state outside the cells. So it goes on at another member,
-//! and whoever runs it again continues it. The exception is a restore that stops after
-//! [`Step::Open`], because its tenant then exists and is not given its settings any more.
+//! and whoever runs it again continues it.
 
 pub mod backup;
+pub mod cell;
 pub mod clone;
 pub mod drain;
 mod error;
@@ -20,7 +20,6 @@ pub mod import;
 pub mod moves;
 mod progress;
 pub mod restore;
-mod settings;
 pub mod verify;
 mod writer;
 

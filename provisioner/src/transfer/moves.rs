@@ -101,7 +101,19 @@ async fn attempt(
     // Cells that were made by the same flags have the same id, so the tenant's age counts too.
     let source = format!("move {:x} {} {}", from.status.cluster_id, tenant.id, tenant.created_at_ms);
     let former = format!("move {} {}", from.cell.name, tenant.id);
-    let mut writer = HistoryWriter::begin(to, new, source.into_bytes(), Some(former), report).await?;
+    // A tenant that has forked gives its revisions out again, with other changes.
+    let forked = tenant.lineage.as_ref().filter(|lineage| !lineage.parent.is_empty());
+    let mut writer = match forked {
+        None => HistoryWriter::begin(to, new, source.into_bytes(), Some(former), report).await?,
+        Some(api::Lineage { uid, timeline, .. }) => {
+            let is_earlier = |other: &[u8]| {
+                [&source, &former].iter().any(|of| other == of.as_bytes())
+                    || other.starts_with(format!("move {uid} ").as_bytes())
+            };
+            let source = format!("move {uid} {timeline} {:x} {}", from.status.cluster_id, tenant.id);
+            HistoryWriter::begin_in_place_of(to, new, source.into_bytes(), is_earlier, report).await?
+        }
+    };
 
     report.step(Step::Write).await;
     report.bytes(0, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
@@ -126,7 +138,7 @@ async fn attempt(
         (go.number, began) = (rand::random(), Instant::now());
         call!(from.pause_tenant(pause(go.number, false)))
     })?;
-    if let Err(error) = write_rest(&mut writer, &mut history).await {
+    if let Err(error) = write_rest(&mut writer, &mut history, tenant).await {
         // Without this the old cell goes on by itself, some seconds later.
         let _ = from.client.pause_tenant(pause(go.number, true)).await;
         return Err(error);
@@ -162,11 +174,21 @@ async fn prepare(to: &mut CellClient, name: &str) -> Result<api::LetTenantGoRequ
 }
 
 /// Writes the rest of a paused tenant, which the new cell then has whole.
-async fn write_rest(writer: &mut HistoryWriter<'_>, history: &mut LiveHistory) -> Result<(), TransferError> {
+async fn write_rest(
+    writer: &mut HistoryWriter<'_>,
+    history: &mut LiveHistory,
+    tenant: &api::Tenant,
+) -> Result<(), TransferError> {
     writer.report.step(Step::WriteRest).await;
     writer.write(history).await?;
     writer.report.step(Step::Await).await;
     let PastEnd { end, profile } = history.end.take().expect("a history that was sent has an end");
+    let timeline = format!("{:016x}", profile.lineage(&tenant.name).timeline);
+    if tenant.lineage.as_ref().is_some_and(|begun| begun.timeline != timeline) {
+        writer.discard().await;
+        return Err(TransferError::Forked);
+    }
+    let profile = if writer.cell.status.timeline.is_empty() { profile.without_lineage() } else { profile };
     let (end, profile) = (end.encode().into(), profile.encode().into());
     let (request, to) =
         (api::AwaitTenantRequest { name: writer.name(), id: writer.id, end, profile }, &mut *writer.cell);

@@ -26,8 +26,8 @@ pub enum Step {
     CutOver,
     /// Opens the tenant for its clients.
     Open,
-    /// Gives a restored tenant the settings that it had.
-    Settle,
+    /// Gives a rebuilt cell the state that the lost one had beside its tenants.
+    Adopt,
     /// Gets from the new cell what the old one needs to proxy clients to it.
     Prepare,
     /// Lets the tenant's writes wait.
@@ -82,8 +82,18 @@ pub enum TransferNotice {
          you replace that CA or delete the tenant"
     )]
     UnsafeCa(String, String),
-    #[error("{0:?} has data already, and stays as it is")]
-    HasData(String),
+    #[error("{0:?} is back already, and stays as it is")]
+    IsBack(String),
+    #[error("{0:?} was deleted, or had another tenant in its place: it needs new credentials")]
+    NeedsCredentials(String),
+    #[error("{0:?} was created after that moment, and is not restored")]
+    CreatedLater(String),
+    #[error("{0:?} had moved to another cell: its clients are proxied there again")]
+    Forwarded(String),
+    #[error("warning: this cell cannot compare the copy with the etcd, because a member runs version 0.1.0")]
+    NotCompared,
+    #[error("{0}: the import begins again")]
+    OtherHistory(String),
     #[error("warning: {0:?} is the copy of another verification, and stays; if none runs, {how}", how = how_to_delete(.0))]
     OtherCopy(String),
     #[error("warning: {1}; {how}", how = how_to_delete(.0))]

@@ -3,26 +3,25 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use futures::{StreamExt as _, stream};
+use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
-use tenure_archive::{PastEnd, Until};
-use tenure_storage::{HistoryEnd, Revision};
+use tenure_archive::PastFacts;
+use tenure_storage::{HistoryEnd, Limit, Revision, TenantPhase};
 use tokio::sync::watch;
 
-use super::backup::{BackupReader, PastHistory};
+use super::backup::{PastHistory, is_damaged};
 use super::error::TransferError;
-use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
-use super::settings::settle;
+use super::progress::{Progress, Reporter, Step, TransferNotice};
 use super::writer::{HistoryWriter, NewTenant, is_empty};
-use crate::fleet::CellClient;
+use crate::fleet::{CellClient, retry};
 use crate::restore::FileHistory;
 use crate::selection::KeySelection;
 
-/// The steps of a restore. Only a file is checked, and only a backup has settings.
-pub const STEPS: [Step; 5] = [Step::Check, Step::Begin, Step::Write, Step::Open, Step::Settle];
+/// The steps of a restore. Only a file is checked.
+pub const STEPS: [Step; 4] = [Step::Check, Step::Begin, Step::Write, Step::Open];
 
-/// Tenants of one cell that are restored at the same time.
-const TENANTS_TOGETHER: usize = 4;
+/// Damaged objects after which a restore gives up.
+const DAMAGES_MAX: usize = 4;
 
 /// Opens a file for `tenant`, and checks all of it that can be checked before anything is written.
 pub async fn check_file(
@@ -69,68 +68,97 @@ pub async fn from_file(
     Ok(writer.open(end, keep_revisions).await?)
 }
 
-/// Restores a tenant as it was. `with_settings` also gives it the limits, labels, CAs, revocations
-/// and state that it had.
+/// What a tenant out of a backup becomes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Comeback {
+    /// Another tenant, or the data of the one that it replaces, whose settings stay. `raises` is
+    /// for clients that may know higher revisions than the replaced tenant has.
+    Data { raises: bool },
+    /// Itself, with its UID and its settings. Limits and labels of the new tenant come first.
+    Whole { raises: bool, replaces_data: bool },
+}
+
+impl Comeback {
+    /// Decides how a tenant comes back under its own name. `present` has that name now, and gives
+    /// way to another tenant's data only if it is empty or with `replaces_other`.
+    pub fn under_own_name(
+        present: Option<&api::Tenant>,
+        past: &PastHistory,
+        keeps_revisions: bool,
+        replaces_other: bool,
+    ) -> Result<Self, TransferError> {
+        let (facts, whole) = (&past.facts, Comeback::Whole { raises: !keeps_revisions, replaces_data: false });
+        let Some(present) = present else { return Ok(whole) };
+        let is_behind = present.usage.as_ref().is_some_and(|usage| usage.revision < facts.newest_revision);
+        match is_same(present, facts) {
+            false if is_empty(present) && !facts.is_deleted => Ok(whole),
+            false if !replaces_other => Err(TransferError::OtherUid(facts.newest.lineage(&past.tenant).uid_text())),
+            false | true => Ok(Comeback::Data { raises: is_behind && !keeps_revisions }),
+        }
+    }
+}
+
+/// Returns whether a tenant is the one in a backup. Version 0.1.0 tells only when it was created.
+pub(super) fn is_same(tenant: &api::Tenant, facts: &PastFacts) -> bool {
+    let uid = facts.newest.lineage(&tenant.name).uid_text();
+    tenant.lineage.as_ref().map_or(tenant.created_at_ms == facts.newest.created_at_ms, |lineage| lineage.uid == uid)
+}
+
+/// Restores a tenant as it was. If an object turns out to be damaged, it takes another way to the
+/// same moment, if the backup has one.
 pub async fn from_backup(
     cell: &mut CellClient,
     new: NewTenant,
-    mut past: PastHistory,
-    with_settings: bool,
+    past: &mut PastHistory,
+    comeback: Comeback,
     progress: &dyn Progress,
 ) -> Result<api::Tenant, TransferError> {
-    let report = Reporter(progress, &new.name);
-    let mut writer = HistoryWriter::begin(cell, new.clone(), past.source(), past.former_source(), report).await?;
-    let (tenant, PastEnd { profile, .. }) = write_and_open(&mut writer, &mut past).await?;
-    if !with_settings {
-        return Ok(tenant);
+    for _ in 1..DAMAGES_MAX {
+        match attempt(cell, &new, past, comeback, Reporter(progress, &new.name)).await {
+            Err(error) if is_damaged(&error) => past.find_again().await.map_err(|_| error)?,
+            restored => return restored,
+        }
     }
-    report.step(Step::Settle).await;
-    Ok(settle(cell, &new, &profile, report).await?)
+    attempt(cell, &new, past, comeback, Reporter(progress, &new.name)).await
 }
 
-pub(super) async fn write_and_open(
-    writer: &mut HistoryWriter<'_>,
+async fn attempt(
+    cell: &mut CellClient,
+    new: &NewTenant,
     past: &mut PastHistory,
-) -> Result<(api::Tenant, PastEnd), TransferError> {
-    writer.report.step(Step::Write).await;
-    writer.write(past).await?;
-    let end = past.take_end();
-    Ok((writer.open(&end.end, false).await?, end))
-}
-
-/// Restores all tenants of a backup with their settings, as they were at a second or at its end.
-/// Returns the result for each, by its name. A tenant that has data stays, so that this can be
-/// repeated.
-pub async fn whole_cell(
-    cell: &CellClient,
-    backup: &BackupReader,
-    at_seconds: Option<i64>,
-    progress: &dyn Progress,
-) -> Result<Vec<(String, Result<api::Tenant, TransferError>)>, TransferError> {
-    let seconds = at_seconds.unwrap_or(backup.until_seconds);
-    if seconds > backup.until_seconds {
-        return Err(TransferError::BackupEnds(backup.until_seconds));
-    }
-    let names = backup.tenants(seconds).await?;
-    if names.is_empty() {
-        return Err(TransferError::BackupEmpty(seconds));
-    }
-    let restore = |name: String| async move {
-        let (mut cell, report) = (cell.clone(), Reporter(progress, &name));
-        let restored = match cell.tenant(&name).await.ok().flatten() {
-            Some(tenant) if !is_empty(&tenant) => {
-                report.notice(TransferNotice::HasData(name.clone()));
-                Ok(tenant)
+    comeback: Comeback,
+    report: Reporter<'_>,
+) -> Result<api::Tenant, TransferError> {
+    let (Comeback::Data { raises } | Comeback::Whole { raises, .. }) = comeback;
+    let is_relisted =
+        new.replace && retry!(cell, cell.tenant(&new.name).await)?.is_some_and(|present| !is_empty(&present));
+    past.keeps_history = !raises && !is_relisted;
+    let mut writer =
+        HistoryWriter::begin_in_place_of(cell, new.clone(), past.source(), |other| past.repeats(other), report).await?;
+    let mut end = past.write(&mut writer).await?;
+    let cell = &mut *writer.cell;
+    past.facts.come_back(&mut end, raises, retry!(cell.get_cell(api::GetCellRequest {}))?.now_ms);
+    let opened = match comeback {
+        Comeback::Data { .. } => writer.open(&end.end, false).await,
+        Comeback::Whole { replaces_data, .. } => {
+            for limit in Limit::ALL {
+                let given =
+                    TENANT_LIMITS.iter().find(|of| of.name == limit.name()).and_then(|of| (of.get)(&new.limits));
+                end.profile.limits.set(limit, given.or(end.profile.limits.get(limit)));
             }
-            found => {
-                let new = NewTenant { name: name.clone(), replace: found.is_some(), ..NewTenant::default() };
-                from_backup(&mut cell, new, backup.past(&name, Until::Seconds(seconds)), true, progress).await
+            if past.is_shut {
+                end.profile.phase = TenantPhase::Suspended;
             }
-        };
-        report.event(ProgressEvent::Ended);
-        (name, restored)
+            end.profile.labels.extend(new.labels.clone());
+            writer.open_whole(end, replaces_data).await.inspect(|tenant| {
+                if tenant.credentials_valid_from_ms > past.facts.newest.credentials_valid_from_ms {
+                    report.notice(TransferNotice::NeedsCredentials(tenant.name.clone()));
+                }
+            })
+        }
     };
-    let mut results: Vec<_> = stream::iter(names).map(restore).buffer_unordered(TENANTS_TOGETHER).collect().await;
-    results.sort_by(|(one, _), (other, _)| one.cmp(other));
-    Ok(results)
+    if opened.as_ref().is_err_and(|error| !error.is_retryable()) {
+        writer.discard().await;
+    }
+    Ok(opened?)
 }

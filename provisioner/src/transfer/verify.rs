@@ -4,13 +4,12 @@
 //! by its id. The names are not random, because a cell keeps each name that a tenant ever had.
 
 use tenure_admin_api::v1 as api;
-use tenure_archive::Until;
+use tenure_archive::{COPY_INFIX, COPY_LABEL, Until};
 use tonic::Code;
 
 use super::backup::BackupReader;
 use super::error::TransferError;
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
-use super::restore::write_and_open;
 use super::writer::{HistoryWriter, NewTenant, cancel, is_other_source};
 use crate::cells::{CellsError, Reached};
 use crate::fleet::{CellClient, call};
@@ -18,14 +17,8 @@ use crate::fleet::{CellClient, call};
 /// The steps for each tenant.
 pub const STEPS: [Step; 5] = [Step::Begin, Step::Write, Step::Open, Step::Compare, Step::DeleteCopy];
 
-/// Stands between the tenant's name and a number in the name of a copy.
-const COPY_INFIX: &str = "-tenure-verify-";
-
 /// Longest part of a tenant's name that leaves room for [`COPY_INFIX`] and a number.
 const NAME_BYTES_MAX: usize = 43;
-
-/// Label of a copy, with the whole name of its tenant.
-const COPY_LABEL: &str = "tenure.dev/verifies";
 
 /// A tenant that was restored.
 #[derive(Debug)]
@@ -63,6 +56,9 @@ pub async fn verify(
             }
         }
     }
+    if names.is_empty() {
+        return Err(TransferError::BackupEmpty(at_seconds));
+    }
     let mut all = Vec::new();
     for name in &names {
         let report = Reporter(progress, name);
@@ -85,6 +81,7 @@ async fn verify_one(
     report: Reporter<'_>,
 ) -> Result<Verified, TransferError> {
     let name = report.1;
+    let mut past = backup.past(name, Until::Seconds(at_seconds)).await?;
     // No other run has this source, so none continues this copy, and this one continues none.
     let source = format!("verify {:x}", rand::random::<u128>()).into_bytes();
     for number in 1..=u16::MAX {
@@ -103,7 +100,8 @@ async fn verify_one(
             writer => writer?,
         };
         let verified = async {
-            write_and_open(&mut writer, &mut backup.past(name, Until::Seconds(at_seconds))).await?;
+            let end = past.write(&mut writer).await?;
+            writer.open(&end.end, false).await?;
             report.step(Step::Compare).await;
             Ok(compare(writer.cell, name, &copy).await?)
         };
@@ -138,7 +136,11 @@ async fn compare(cell: &mut Reached, name: &str, copy: &str) -> Result<Verified,
         Ok(answer) if answer.get_ref().sha256 == of_copy.sha256 => Comparison::Equal,
         Ok(_) => Comparison::Different,
         Err(status) if status.code() == Code::NotFound => Comparison::TenantGone,
-        Err(status) if status.code() == Code::OutOfRange => Comparison::Compacted,
+        Err(status) if status.code() == Code::OutOfRange && status.message().contains("compacted") => {
+            Comparison::Compacted
+        }
+        // The backup has a revision that the tenant has not reached.
+        Err(status) if status.code() == Code::OutOfRange => Comparison::Different,
         Err(status) => return Err(cell.cell.call_error(status)),
     };
     Ok(Verified { tenant: name.to_string(), keys: of_copy.keys, revision: of_copy.revision, comparison })

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use futures::stream::poll_fn;
 use tenure_admin_api::v1 as api;
+use tenure_archive::PastEnd;
 use tenure_storage::{HistoryEnd, Piece, Revision};
 use tokio::sync::mpsc;
 
@@ -20,7 +21,7 @@ use crate::fleet::{CellClient, call, retry};
 pub(super) const CALL_BYTES: u64 = 8 << 20;
 
 /// Pieces that are read ahead of the connection. The source waits while there are so many.
-const PIECES_AHEAD: usize = 8;
+const PIECES_AHEAD: usize = 32;
 
 /// The tenant that a history becomes.
 #[derive(Clone, Debug, Default)]
@@ -76,6 +77,24 @@ impl<'a> HistoryWriter<'a> {
             (begun, _) => begun?,
         };
         Ok(HistoryWriter { cell, report, request, id: begun.id, after: position(begun.after), is_own: begun.began })
+    }
+
+    /// Begins a history as [`HistoryWriter::begin`] does. An unfinished one under the same name is
+    /// deleted first if its source is another, and `gives_way`.
+    pub(super) async fn begin_in_place_of(
+        cell: &'a mut CellClient,
+        new: NewTenant,
+        source: Vec<u8>,
+        gives_way: impl Fn(&[u8]) -> bool,
+        report: Reporter<'a>,
+    ) -> Result<Self, CellsError> {
+        let is_stale = |of: &api::list_restores_response::Restore| {
+            of.name == new.name && (of.source != source || of.replace != new.replace) && gives_way(&of.source)
+        };
+        if let Some(stale) = retry!(cell, cell.restores().await)?.into_iter().find(is_stale) {
+            retry!(cell, cancel(cell, stale.id).await)?;
+        }
+        Self::begin(cell, new, source, None, report).await
     }
 
     pub(super) fn name(&self) -> String {
@@ -156,6 +175,42 @@ impl<'a> HistoryWriter<'a> {
             api::FinishRestoreRequest { name: self.name(), id: self.id, end: end.encode().into(), keep_revisions };
         let cell = &mut *self.cell;
         Ok(retry!(cell.finish_restore(request.clone()))?.tenant.unwrap_or_default())
+    }
+
+    /// Opens the tenant with the settings and the UID that it had, in one step.
+    pub(super) async fn open_whole(&mut self, past: PastEnd, replace_data: bool) -> Result<api::Tenant, CellsError> {
+        self.report.step(Step::Open).await;
+        let (name, id, end, cell) = (self.name(), self.id, past.end.encode().to_vec(), &mut *self.cell);
+        let request = api::FinishWholeRestoreRequest {
+            name: name.clone(),
+            id,
+            end: end.clone(),
+            profile: past.profile.encode().into(),
+            replace_data,
+        };
+        let is_too_old = |status: &tonic::Status| {
+            status.code() == tonic::Code::Unimplemented || status.message().starts_with("some members run a release")
+        };
+        let opened = match retry!(cell.finish_whole_restore(request.clone())) {
+            // Version 0.1.0 opens a tenant with its settings only as the end of a move.
+            Err(error) if error.status().is_some_and(is_too_old) => {
+                let request = api::AwaitTenantRequest {
+                    name: name.clone(),
+                    id,
+                    end,
+                    profile: past.profile.without_lineage().encode().into(),
+                };
+                retry!(cell.await_tenant(request.clone()))?;
+                return Ok(retry!(cell.serve_tenant(api::ServeTenantRequest { name: name.clone() }))?
+                    .tenant
+                    .unwrap_or_default());
+            }
+            opened => opened?,
+        };
+        if !opened.unsafe_ca.is_empty() {
+            self.report.notice(TransferNotice::UnsafeCa(name, opened.unsafe_ca));
+        }
+        Ok(opened.tenant.unwrap_or_default())
     }
 
     /// Deletes what the cell has, and begins from nothing.

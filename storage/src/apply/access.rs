@@ -2,12 +2,14 @@
 
 use super::pending::{Notice, Pending};
 use super::registry::Registry;
+use crate::command::access::AccessCommand;
+use crate::command::reply::Reply;
 use crate::engine::{Family, Reader};
 use crate::error::Refusal;
 use crate::key::meta;
 use crate::limits::ISSUED_CERTIFICATES_MAX;
 use crate::mvcc::write::Step;
-use crate::tenant::access::{Access, AccessCommand, IssuedCertificate};
+use crate::tenant::access::{Access, IssuedCertificate};
 use crate::types::TenantId;
 
 impl Registry {
@@ -16,7 +18,7 @@ impl Registry {
         pending: &mut Pending<R>,
         id: TenantId,
         command: AccessCommand,
-    ) -> Step<()> {
+    ) -> Step<Reply> {
         match command {
             AccessCommand::SetShared(stays_shared) => {
                 self.set_access(pending, Access { stays_shared, ..self.access.clone() })
@@ -36,9 +38,11 @@ impl Registry {
                 }
                 all.push(new);
                 pending.overlay.put(Family::Meta, key, IssuedCertificate::encode_all(&all));
+                pending.notices.push(Notice::Recorded);
             }
+            AccessCommand::Life(command) => return self.change_life(pending, id, *command),
         }
-        Ok(Ok(()))
+        Ok(Ok(Reply::Configure))
     }
 
     /// Forgets the certificates of a tenant that is about to be deleted. The cell stays shared:
@@ -50,7 +54,7 @@ impl Registry {
         }
     }
 
-    fn set_access<R: Reader>(&mut self, pending: &mut Pending<R>, access: Access) {
+    pub(super) fn set_access<R: Reader>(&mut self, pending: &mut Pending<R>, access: Access) {
         if access != self.access {
             pending.overlay.put(Family::Meta, meta::access_key(), access.encode());
             self.access = access;

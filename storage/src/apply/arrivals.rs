@@ -29,6 +29,7 @@ use crate::limits::{ARRIVING_REVISION_MAX, TENANTS_MAX};
 use crate::mvcc::write::{Step, Writer, accept};
 use crate::piece::{HistoryEnd, Piece};
 use crate::tenant::auth::Auth;
+use crate::tenant::lineage::Lineage;
 use crate::tenant::profile::Profile;
 use crate::tenant::transit::Transit;
 use crate::types::{LeaseId, Revision, TenantId};
@@ -53,9 +54,13 @@ impl Registry {
                 Ok(self.begin_arrival(pending, name, source, profile, replaces))
             }
             ArrivalCommand::Write(piece) => self.write_piece(pending, id, &piece),
-            ArrivalCommand::Open { end, relist } => self.open_arrival(pending, id, end, Opening::Restored { relist }),
+            ArrivalCommand::Open { end, relist } => {
+                self.open_arrival(pending, id, end, ArrivalOpening::Restored { relist })
+            }
             ArrivalCommand::Await { .. } if !self.cell.rules.have_moves() => Ok(Err(MoveRefusal::NotCapable.into())),
-            ArrivalCommand::Await { end, profile } => self.open_arrival(pending, id, end, Opening::Moved { profile }),
+            ArrivalCommand::Await { end, profile } => {
+                self.open_arrival(pending, id, end, ArrivalOpening::Moved { profile })
+            }
             ArrivalCommand::Cancel => Ok(self.cancel_arrival(pending, id)),
         }
     }
@@ -99,7 +104,9 @@ impl Registry {
     /// Adds a piece. If it is refused, nothing has changed.
     fn write_piece<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId, piece: &Piece) -> Step<Reply> {
         let Some(arrival) = self.arrivals.get_mut(&id) else { return Ok(Err(ArrivalRefusal::NotFound.into())) };
-        if piece.after != arrival.after {
+        // A history that was pruned is complete, but for its leases.
+        let is_pruned = piece.changes.first().is_some_and(|first| first.at.main <= arrival.tenant.compact_revision);
+        if piece.after != arrival.after || is_pruned {
             return Ok(Err(ArrivalRefusal::NotNext { after: arrival.after }.into()));
         }
         let mut row = arrival.tenant.clone();
@@ -116,12 +123,12 @@ impl Registry {
         Ok(Ok(Reply::Arrival { id, after: arrival.after, began: false }))
     }
 
-    fn open_arrival<R: Reader>(
+    pub(super) fn open_arrival<R: Reader>(
         &mut self,
         pending: &mut Pending<R>,
         id: TenantId,
         end: HistoryEnd,
-        opening: Opening,
+        opening: ArrivalOpening,
     ) -> Step<Reply> {
         let Some(arrival) = self.arrivals.get(&id) else { return Ok(Err(ArrivalRefusal::NotFound.into())) };
         let after = arrival.after;
@@ -130,7 +137,7 @@ impl Registry {
         if !revisions.contains(&end.revision) || !(-1..=end.revision).contains(&end.compact_revision) {
             return Ok(Err(ArrivalRefusal::WrongEnd.into()));
         }
-        (row.revision, row.compact_revision) = (end.revision, end.compact_revision);
+        (row.revision, row.compact_revision) = (end.revision, end.compact_revision.max(row.compact_revision));
         let row_of = |auth: &Auth| auth.encode().filter(|_| !auth.has_too_many_permissions());
         let auth_row = end.auth.as_ref().map(|auth| row_of(auth).ok_or(AuthRefusal::TooMany)).transpose();
         let auth_row = match auth_row {
@@ -145,23 +152,68 @@ impl Registry {
         }
         let replaces = arrival.replaces;
         let replaced = replaces.map(|replaced| &self.tenants[&replaced]);
-        // Clients of an empty tenant have read nothing.
-        let is_used = replaced.is_some_and(|replaced| replaced.row.revision > TenantRow::new(String::new()).revision);
+        let is_used = replaced.is_some_and(|replaced| !replaced.is_empty());
+        let relist = |row: &mut TenantRow, replaced: &Registered| {
+            // Those that have read everything watch from the next revision on.
+            row.revision = row.revision.max(replaced.row.revision + 1) + 1;
+            row.compact_revision = row.revision;
+        };
         let profile = match (opening, replaced) {
-            (Opening::Restored { .. }, None) => new_profile(pending, id, &row.name)?,
-            (Opening::Restored { .. }, Some(replaced)) if replaced.profile.transit.is_some() => {
+            (ArrivalOpening::Restored { .. }, None) => {
+                let mut profile = new_profile(pending, id, &row.name)?;
+                self.identify(id, &mut profile);
+                profile
+            }
+            (ArrivalOpening::Restored { .. } | ArrivalOpening::Whole { .. }, Some(replaced))
+                if replaced.profile.transit.is_some() =>
+            {
                 return Ok(Err(Refusal::Moved));
             }
-            (Opening::Restored { relist }, Some(replaced)) => {
-                if relist && is_used {
-                    // Those that have read everything watch from the next revision on.
-                    let next = replaced.row.revision + 1;
-                    row.revision = row.revision.max(next) + 1;
-                    row.compact_revision = row.revision;
-                }
-                Profile::clone(&replaced.profile)
+            (ArrivalOpening::Whole { replaces_data: false, .. }, _) if is_used => {
+                return Ok(Err(ArrivalRefusal::TenantExists.into()));
             }
-            (Opening::Moved { profile }, replaced) => {
+            (ArrivalOpening::Whole { mut profile, .. }, replaced) => {
+                let had = profile.lineage(&row.name);
+                let lineage = had.forked(self.seed(id), had.fork_revision);
+                profile.lineage = Some(Lineage { restored_seconds: had.restored_seconds, ..lineage });
+                let former = pending.overlay.get(Family::Meta, &meta::former_key(&row.name))?;
+                let was_deleted_here = former.is_some_and(|mark| mark.is_empty());
+                match replaced {
+                    Some(replaced) if replaced.profile.lineage(&row.name).uid == had.uid => {
+                        profile.take_guards(&replaced.profile);
+                    }
+                    Some(replaced) => {
+                        let mut guards = Profile::clone(&replaced.profile);
+                        // It was created in this tenant's place, and refuses its certificates only
+                        // because of that.
+                        if !was_deleted_here && guards.credentials_valid_from_ms == next_second_ms(guards.created_at_ms)
+                        {
+                            guards.credentials_valid_from_ms = 0;
+                        }
+                        profile.add_revocations(&guards);
+                    }
+                    // A tenant of this name was deleted here, and its certificates stay refused.
+                    None if was_deleted_here => {
+                        profile.revoke_before(new_profile(pending, id, &row.name)?.credentials_valid_from_ms);
+                    }
+                    None => {}
+                }
+                if let Some(replaced) = replaced.filter(|_| is_used) {
+                    relist(&mut row, replaced);
+                }
+                *profile
+            }
+            (ArrivalOpening::Restored { relist: relists }, Some(replaced)) => {
+                if relists && is_used {
+                    relist(&mut row, replaced);
+                }
+                let mut profile = Profile::clone(&replaced.profile);
+                if self.timeline.id != 0 {
+                    profile.lineage = Some(profile.lineage(&row.name).forked(self.seed(id), end.revision));
+                }
+                profile
+            }
+            (ArrivalOpening::Moved { profile }, replaced) => {
                 let transit = replaced.and_then(|replaced| replaced.profile.transit.as_ref());
                 if is_used && !transit.is_some_and(Transit::is_elsewhere) {
                     return Ok(Err(ArrivalRefusal::TenantExists.into()));
@@ -208,9 +260,11 @@ impl Registry {
 }
 
 /// How an arrival becomes a tenant.
-enum Opening {
+pub(super) enum ArrivalOpening {
     /// At once. See [`ArrivalCommand::Open`].
     Restored { relist: bool },
+    /// At once, with the settings that it had. See [`LifeCommand::Open`](crate::LifeCommand::Open).
+    Whole { profile: Box<Profile>, replaces_data: bool },
     /// When another cell lets it go.
     Moved { profile: Box<Profile> },
 }
@@ -235,10 +289,7 @@ fn write_all<R: Reader>(writer: &mut Writer<'_, R>, piece: &Piece) -> Step<()> {
             writer.end_lease(*lease)?;
             continue;
         }
-        // The leases of a piece that was interrupted may come again in another one.
-        if !writer.lease_exists(*lease)? {
-            accept!(writer.grant(*lease, *ttl_seconds));
-        }
+        accept!(writer.arrive_lease(*lease, *ttl_seconds));
     }
     let mut last = piece.after;
     for change in &piece.changes {

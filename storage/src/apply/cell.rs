@@ -22,7 +22,7 @@ impl Registry {
         let mut defaults = TenantLimits::clone(&self.defaults);
         defaults.change(limits);
         if defaults != *self.defaults {
-            pending.overlay.put(Family::Meta, meta::defaults_key(), meta::encode_defaults(&defaults));
+            pending.overlay.put(Family::Meta, meta::defaults_key(), defaults.encode_row());
             self.defaults = Arc::new(defaults);
             pending.notices.push(Notice::Defaults);
         }

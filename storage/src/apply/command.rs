@@ -14,6 +14,7 @@ use crate::mvcc::write::{Step, Writer, accept, attached_keys};
 use crate::mvcc::{compact, txn};
 use crate::quota::{db_size_bytes, exceeds_quota};
 use crate::rules::Rules;
+use crate::store::LeaseChange;
 use crate::tenant::auth::{Auth, Caller, Need};
 use crate::tenant::profile::{Profile, TenantPhase};
 use crate::types::{Alarm, AlarmKind, KeyRange, LeaseId, TenantId};
@@ -30,6 +31,8 @@ pub(super) struct Quota {
 /// One command of one tenant, while it runs.
 pub(super) struct Execution<'a, R> {
     pub(super) pending: &'a mut Pending<R>,
+    /// The raft index of the command.
+    pub(super) index: u64,
     pub(super) tenant: TenantId,
     /// The tenant's users, and the caller. `None` if users are not enabled.
     pub(super) who: Option<(&'a Auth, &'a Caller)>,
@@ -72,17 +75,19 @@ impl<R: Reader> Execution<'_, R> {
             Command::Txn(request) => self.change(|writer| Ok(txn::txn(writer, &request)?.map(Reply::Txn))),
             Command::LeaseGrant { id, ttl_seconds } => {
                 accept!(self.change(|writer| writer.grant(id, ttl_seconds)));
+                self.note_lease(id, ttl_seconds, true);
                 self.pending.notices.push(Notice::LeaseGranted { tenant: self.tenant, id, ttl_seconds });
                 Ok(Ok(Reply::LeaseGrant { id, ttl_seconds }))
             }
             Command::LeaseRevoke { id } => {
-                accept!(self.change(|writer| writer.revoke(id)));
+                let ttl_seconds = accept!(self.change(|writer| writer.revoke(id)));
+                self.note_lease(id, ttl_seconds, false);
                 self.pending.notices.push(Notice::LeaseRevoked { tenant: self.tenant, id });
                 Ok(Ok(Reply::LeaseRevoke))
             }
             Command::Compact { revision } => Ok(self.compact(revision)),
             Command::Reclaim { rows_max } => {
-                let more = compact::reclaim(&mut self.pending.overlay, self.tenant, self.row, rows_max)?;
+                let more = compact::reclaim(&mut self.pending.overlay, self.tenant, self.row, i64::MAX, rows_max)?;
                 if !more {
                     self.pending.notices.push(Notice::Reclaimed(self.tenant));
                 }
@@ -104,6 +109,10 @@ impl<R: Reader> Execution<'_, R> {
             | Command::Auth(_)
             | Command::Arrival(_) => unreachable!("these change the registry"),
         }
+    }
+
+    fn note_lease(&mut self, id: LeaseId, ttl_seconds: i64, is_grant: bool) {
+        self.pending.leases.push(LeaseChange { index: self.index, tenant: self.tenant, id, ttl_seconds, is_grant });
     }
 
     /// Checks the caller's permission. A caller that attaches a key to a lease, or revokes the

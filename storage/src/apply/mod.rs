@@ -14,14 +14,15 @@
 //! the rest of the member to the [`Observer`]. Readers learn earlier, before the write, that a
 //! tenant is deleted or that its users have changed.
 //!
-//! Parts: `registry` is the part of the state that is kept in memory. `cell`, `members` and
-//! `tenants` are the commands that change it. `command` runs all other commands, and
+//! Parts: `registry` is the part of the state that is kept in memory. `cell`, `members`, `life`
+//! and `tenants` are the commands that change it. `command` runs all other commands, and
 //! `mvcc/write.rs` changes the keys for it. `pending` collects what a batch changes and publishes.
 
 mod access;
 mod arrivals;
 mod cell;
 mod command;
+mod life;
 mod members;
 mod observer;
 mod pending;
@@ -48,7 +49,7 @@ use crate::key::meta::{self, ArrivalRow, CellRow, TenantRow};
 use crate::mvcc::overlay::Overlay;
 use crate::quota::quota_bytes;
 pub use crate::quota::{LEASE_COST_BYTES, QUOTA_BYTES_DEFAULT, exceeds_quota};
-use crate::store::{Arrival, Store, StoreShared, StoredTenant};
+use crate::store::{Arrival, Journal, LeaseChange, Store, StoreShared, StoredTenant};
 use crate::tenant::profile::Limit;
 use crate::types::TenantId;
 
@@ -99,6 +100,7 @@ impl<E: Engine> StateMachine<E> {
         let shared = &self.store.shared;
         shared.show_cell(&self.registry.cell);
         self.show_access();
+        shared.timeline.store(Arc::new(self.registry.timeline.clone()));
         shared.retain(|id| self.registry.tenants.contains_key(&id));
         for (id, Registered { row, profile, auth }) in &self.registry.tenants {
             match shared.tenant(*id) {
@@ -164,6 +166,9 @@ impl<E: Engine> StateMachine<E> {
         // published. The copy may lack some of the tenants published now. Reads of those are
         // refused meanwhile, and are no fault.
         let replacing = OnceCell::new();
+        // The next capture learns that changes are missing in the journal.
+        let mut journal = self.store.shared.journal.lock();
+        *journal = None;
         self.store.engine.replace(dir, &|row| {
             let key = meta::cell_key();
             let stored = row(Family::Meta, &key)?.map(CellRow::decode).transpose()?;
@@ -175,6 +180,7 @@ impl<E: Engine> StateMachine<E> {
                 Some(_) | None => Err(Fault::Corrupt { what: "copy of the state", key }),
             }
         })?;
+        drop(journal);
         self.store.shared.counts.written();
         self.registry = Registry::load(&self.store.engine.view())?;
         self.show_registry();
@@ -235,7 +241,12 @@ impl<E: Engine> StateMachine<E> {
     ) -> Result<usize, Fault> {
         assert!(!entries.is_empty(), "a round has an entry");
         let engine = Arc::clone(&self.store.engine);
-        let mut pending = Pending { overlay: Overlay::new(engine.view()), dirty: BTreeSet::new(), notices: Vec::new() };
+        let mut pending = Pending {
+            overlay: Overlay::new(engine.view()),
+            dirty: BTreeSet::new(),
+            notices: Vec::new(),
+            leases: Vec::new(),
+        };
         let mut applied = 0;
         for (place, (index, commands)) in entries.iter().enumerate() {
             if place > 0 && pending.overlay.written_bytes() >= ROUND_BYTES {
@@ -260,7 +271,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     fn write<R: Reader>(&mut self, pending: Pending<R>) -> Result<(), Fault> {
-        let Pending { overlay, dirty, notices } = pending;
+        let Pending { overlay, dirty, notices, leases } = pending;
         let mut batch = overlay.into_batch();
         for tenant in &dirty {
             batch.put(Family::Meta, meta::tenant_key(*tenant), self.registry.tenants[tenant].row.encode());
@@ -281,6 +292,9 @@ impl<E: Engine> StateMachine<E> {
         }
         batch.put(Family::Meta, meta::cell_key(), self.registry.cell.encode());
         let counts = &self.store.shared.counts;
+        if notices.iter().any(|notice| matches!(notice, Notice::Raised { .. })) {
+            counts.forget_live();
+        }
         counts.announce(notices.iter().filter_map(|notice| match notice {
             Notice::Revision { tenant, revision, changes } => Some((*tenant, *revision, &changes.events[..])),
             Notice::Tenant(..)
@@ -295,9 +309,18 @@ impl<E: Engine> StateMachine<E> {
             | Notice::Arrivals
             | Notice::MembersChanged
             | Notice::Access
+            | Notice::Raised { .. }
+            | Notice::Timeline
+            | Notice::Recorded
             | Notice::Defaults => None,
         }))?;
+        let mut journal = self.store.shared.journal.lock();
         self.store.engine.write(&batch)?;
+        if let Some(journal) = journal.as_mut() {
+            note(journal, &dirty, &notices, leases);
+        }
+        journal.take_if(|journal| journal.is_full());
+        drop(journal);
         let arrival = notices.iter().any(|notice| matches!(notice, Notice::Arrivals));
         self.store.engine.note_writers(Writers { arrival, clients: !dirty.is_empty() });
         counts.written();
@@ -318,7 +341,10 @@ impl<E: Engine> StateMachine<E> {
         }
         // A tenant that replaces another one comes first, so that nobody misses its name.
         notices.sort_by_key(|notice| {
-            (matches!(notice, Notice::Revision { .. }), !matches!(notice, Notice::Created { .. }))
+            (
+                matches!(notice, Notice::Revision { .. } | Notice::Raised { .. }),
+                !matches!(notice, Notice::Created { .. }),
+            )
         });
         for notice in notices {
             match notice {
@@ -341,6 +367,9 @@ impl<E: Engine> StateMachine<E> {
                         self.observer.delivery_pending(tenant);
                     }
                 }
+                Notice::Raised { tenant, revision } => {
+                    _ = shared.tenant(tenant).map(|known| known.hub.skip_to(revision))
+                }
                 Notice::LeaseGranted { tenant, id, ttl_seconds } => {
                     shared.tenant(tenant).inspect(|known| known.applied.lock().leases_granted += 1);
                     self.observer.lease_granted(tenant, id, ttl_seconds);
@@ -360,6 +389,8 @@ impl<E: Engine> StateMachine<E> {
                 Notice::MembersChanged => self.show_members(),
                 Notice::Access => self.show_access(),
                 Notice::Defaults => self.show_defaults(),
+                Notice::Timeline => shared.timeline.store(Arc::new(self.registry.timeline.clone())),
+                Notice::Recorded => {}
             }
         }
     }
@@ -422,8 +453,7 @@ impl<E: Engine> StateMachine<E> {
                 Ok(Outcome { revision: 0, result: Ok(Reply::Configure) })
             }
             Command::Access(command) => {
-                let result = self.registry.change_access(pending, tenant, command)?;
-                Ok(Outcome { revision: 0, result: result.map(|()| Reply::Configure) })
+                Ok(Outcome { revision: 0, result: self.registry.change_access(pending, tenant, command)? })
             }
             Command::RaiseRules { number, members } => {
                 let result = self.registry.raise_rules(number, &members)?;
@@ -450,10 +480,10 @@ impl<E: Engine> StateMachine<E> {
                 let of = |limit| profile.limits.get(limit).or_else(|| self.registry.defaults.get(limit));
                 let limit_bytes = quota_bytes(of(Limit::StoredBytes), self.registry.cell.quota_bytes);
                 let (quota, leases_max) = (Quota { limit_bytes, member_id }, of(Limit::Leases));
-                let rules = self.registry.cell.rules;
+                let CellRow { rules, applied_index: index, .. } = self.registry.cell;
                 let who = auth.as_deref().filter(|auth| auth.enabled).map(|auth| (auth, &caller));
                 let mut execution =
-                    Execution { pending, tenant, who, row, profile, quota, rules, leases_max, capture_prev };
+                    Execution { pending, index, tenant, who, row, profile, quota, rules, leases_max, capture_prev };
                 let result = execution.run(command)?;
                 Ok(Outcome { revision: execution.row.revision, result })
             }
@@ -486,5 +516,18 @@ impl<E: Engine> StateMachine<E> {
     /// Same as [`StateMachine::apply`].
     pub fn begin_flush(&mut self) -> Result<(), Fault> {
         self.store.engine.begin_flush()
+    }
+}
+
+/// Adds the changes of a batch to the journal.
+fn note(journal: &mut Journal, dirty: &BTreeSet<TenantId>, notices: &[Notice], leases: Vec<LeaseChange>) {
+    journal.leases.extend(leases);
+    dirty.iter().for_each(|tenant| _ = journal.tenants.entry(*tenant).or_default());
+    for notice in notices {
+        if let Notice::Created { tenant, .. } | Notice::Tenant(tenant, _) | Notice::Auth(tenant) = notice {
+            journal.tenants.insert(*tenant, true);
+        }
+        journal.is_cell_changed |=
+            matches!(notice, Notice::Tenant(..) | Notice::Defaults | Notice::Access | Notice::Recorded);
     }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::observer::TenantChange;
 use crate::mvcc::overlay::Overlay;
+use crate::store::LeaseChange;
 use crate::types::{Changes, LeaseId, TenantId};
 
 /// An apply batch before it is written.
@@ -14,6 +15,8 @@ pub(super) struct Pending<R> {
     /// Tenants whose counters changed. All of them exist.
     pub(super) dirty: BTreeSet<TenantId>,
     pub(super) notices: Vec<Notice>,
+    /// For the journal. Unlike notices they stay if their tenant is deleted.
+    pub(super) leases: Vec<LeaseChange>,
 }
 
 /// A fact that is published when the engine has the batch.
@@ -32,6 +35,11 @@ pub(super) enum Notice {
         tenant: TenantId,
         revision: i64,
         changes: Changes,
+    },
+    /// The tenant's revision has jumped to this one, without events.
+    Raised {
+        tenant: TenantId,
+        revision: i64,
     },
     LeaseGranted {
         tenant: TenantId,
@@ -59,6 +67,9 @@ pub(super) enum Notice {
     Defaults,
     /// The cell's [`Access`](crate::Access) changed.
     Access,
+    Timeline,
+    /// Rows of the cell changed that are not kept in memory.
+    Recorded,
 }
 
 impl Notice {
@@ -69,13 +80,19 @@ impl Notice {
             | Notice::Tenant(tenant, _)
             | Notice::Forgotten(tenant)
             | Notice::Revision { tenant, .. }
+            | Notice::Raised { tenant, .. }
             | Notice::LeaseGranted { tenant, .. }
             | Notice::LeaseRevoked { tenant, .. }
             | Notice::LoggedIn { tenant, .. }
             | Notice::Auth(tenant)
             | Notice::ReclaimPending(tenant)
             | Notice::Reclaimed(tenant) => Some(*tenant),
-            Notice::Arrivals | Notice::MembersChanged | Notice::Defaults | Notice::Access => None,
+            Notice::Arrivals
+            | Notice::MembersChanged
+            | Notice::Defaults
+            | Notice::Access
+            | Notice::Timeline
+            | Notice::Recorded => None,
         }
     }
 }

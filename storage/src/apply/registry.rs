@@ -1,6 +1,6 @@
 //! Registry of the cell, its members and its tenants: the rows of the family meta, kept in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use crate::quota::QUOTA_BYTES_DEFAULT;
 use crate::rules::Rules;
 use crate::tenant::access::Access;
 use crate::tenant::auth::Auth;
+use crate::tenant::lineage::CellTimeline;
 use crate::tenant::profile::{Profile, TenantLimits};
 use crate::types::{Membership, TenantId};
 
@@ -23,11 +24,14 @@ pub(super) struct Registry {
     pub(super) names: BTreeMap<String, TenantId>,
     /// Deleted tenants whose space is not reclaimed yet, with their former names.
     pub(super) deleted: BTreeMap<TenantId, String>,
+    /// Those of them whose rows are kept until the backup has them.
+    pub(super) retired: BTreeSet<TenantId>,
     /// Tenants whose history arrives, and which nobody can use yet.
     pub(super) arrivals: BTreeMap<TenantId, ArrivalRow>,
     pub(super) membership: Membership,
     pub(super) defaults: Arc<TenantLimits>,
     pub(super) access: Access,
+    pub(super) timeline: CellTimeline,
 }
 
 /// One tenant's rows.
@@ -48,6 +52,11 @@ impl Registered {
     pub(super) fn new(row: TenantRow) -> Self {
         Registered { row, profile: Arc::default(), auth: None }
     }
+
+    /// Returns true if no key was ever written, so that clients have read nothing.
+    pub(super) fn is_empty(&self) -> bool {
+        self.row.revision == TenantRow::new(String::new()).revision
+    }
 }
 
 impl Registry {
@@ -58,10 +67,13 @@ impl Registry {
             registry.cell = CellRow::decode(stored)?;
         }
         if let Some(stored) = view.get(Family::Meta, &meta::defaults_key())? {
-            registry.defaults = Arc::new(meta::decode_defaults(stored)?);
+            registry.defaults = Arc::new(TenantLimits::decode_row(stored)?);
         }
         if let Some(stored) = view.get(Family::Meta, &meta::access_key())? {
             registry.access = Access::decode(stored)?;
+        }
+        if let Some(stored) = view.get(Family::Meta, &meta::timeline_key())? {
+            registry.timeline = CellTimeline::decode(stored)?;
         }
         let bounds = meta::all_bounds();
         let mut cursor = view.cursor(Family::Meta, &bounds.lower, &bounds.upper)?;
@@ -71,14 +83,14 @@ impl Registry {
                 registry.names.insert(row.name.clone(), id);
                 registry.tenants.insert(id, Registered::new(row));
             }
-            // This row follows the tenant's own row.
-            if let Some(id) = meta::decode_profile_key(key) {
+            // This row follows the tenant's own row, and those of the cell.
+            if let Some(id) = meta::decode_profile_key(key).filter(|id| !registry.retired.contains(id)) {
                 let profile = Profile::decode(Bytes::copy_from_slice(value))?;
                 let tenant = registry.tenants.get_mut(&id);
                 let damaged = || Fault::Corrupt { what: "profile of no tenant", key: key.to_vec() };
                 tenant.ok_or_else(damaged)?.profile = Arc::new(profile);
             }
-            if let Some(id) = meta::decode_auth_key(key) {
+            if let Some(id) = meta::decode_auth_key(key).filter(|id| !registry.retired.contains(id)) {
                 let auth = Auth::decode(Bytes::copy_from_slice(value))?;
                 let tenant = registry.tenants.get_mut(&id);
                 let damaged = || Fault::Corrupt { what: "users of no tenant", key: key.to_vec() };
@@ -97,6 +109,7 @@ impl Registry {
                     let damaged = |_| Fault::Corrupt { what: "name of a deleted tenant", key: key.to_vec() };
                     registry.deleted.insert(id, name.map_err(damaged)?.to_string());
                 }
+                Some(CellKey::Retired(id)) => _ = registry.retired.insert(id),
                 None => {}
             }
             cursor.advance()?;

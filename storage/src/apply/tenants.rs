@@ -16,6 +16,7 @@ use crate::key::meta::{self, TenantRow};
 use crate::limits::{OTHER_CELL_BYTES_MAX, TENANTS_MAX};
 use crate::mvcc::write::Step;
 use crate::tenant::auth::{Auth, AuthCommand, Caller, Need};
+use crate::tenant::lineage::Lineage;
 use crate::tenant::profile::{Profile, TenantPhase};
 use crate::tenant::transit::Transit;
 use crate::types::TenantId;
@@ -40,12 +41,14 @@ impl Registry {
                 if pending.overlay.get(Family::Meta, &meta::former_key(&name))?.is_some() {
                     profile.credentials_valid_from_ms = next_second_ms(created_at_ms);
                 }
+                self.identify(TenantId(self.cell.next_tenant), &mut profile);
                 self.create_tenant(pending, name, profile)
             }
             TenantCommand::Delete => {
                 self.end_access(pending, id);
                 self.delete_tenant(pending, id)
             }
+            TenantCommand::Forget if self.retired.contains(&id) => Err(Refusal::TenantNotFound),
             TenantCommand::Forget => match self.deleted.remove(&id) {
                 None => Err(Refusal::TenantNotFound),
                 Some(_) => {
@@ -71,16 +74,16 @@ impl Registry {
             | TenantCommand::RevokeSerial { .. }
             | TenantCommand::RevokeBefore { .. }
             | TenantCommand::SetTrustedCa { .. } => {
-                let Some(tenant) = self.tenants.get_mut(&id) else { return Ok(Err(Refusal::TenantNotFound)) };
+                let Some(tenant) = self.tenants.get(&id) else { return Ok(Err(Refusal::TenantNotFound)) };
                 let mut profile = Profile::clone(&tenant.profile);
                 if let Err(refusal) = change_profile(&mut profile, command) {
                     return Ok(Err(refusal));
                 }
-                if profile != *tenant.profile {
-                    pending.overlay.put(Family::Meta, meta::profile_key(id), profile.encode());
-                    tenant.profile = Arc::new(profile);
-                    pending.notices.push(Notice::Tenant(id, TenantChange::Profile));
+                if profile.trusted_ca != tenant.profile.trusted_ca && self.timeline.id != 0 {
+                    let lineage = profile.lineage(&tenant.row.name);
+                    profile.lineage = Some(Lineage { ca_changes: lineage.ca_changes.saturating_add(1), ..lineage });
                 }
+                self.set_profile(pending, id, profile);
                 Ok((id, false))
             }
         })
@@ -123,15 +126,27 @@ impl Registry {
         // Earlier changes of the same batch no longer matter to anyone.
         pending.dirty.remove(&id);
         pending.overlay.put(Family::Meta, meta::former_key(&row.name), Bytes::new());
-        self.clear_tenant(pending, id, row.name);
+        if self.timeline.is_backed_up() {
+            // Readers find no row. The others stay until `LifeCommand::Release`.
+            pending.overlay.delete(Family::Meta, meta::tenant_key(id));
+            pending.overlay.put(Family::Meta, meta::retired_key(id), row.encode());
+            self.retired.insert(id);
+            self.mark_deleted(pending, id, row.name);
+        } else {
+            self.clear_tenant(pending, id, row.name);
+        }
         Ok((id, false))
     }
 
     /// Deletes all rows of a tenant that is no longer in the registry, and has its space released.
     pub(super) fn clear_tenant<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId, name: String) {
-        pending.notices.retain(|notice| notice.tenant() != Some(id));
         let bounds = key::tenant_bounds(id);
         pending.overlay.clear_range(bounds.lower, bounds.upper);
+        self.mark_deleted(pending, id, name);
+    }
+
+    fn mark_deleted<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId, name: String) {
+        pending.notices.retain(|notice| notice.tenant() != Some(id));
         pending.overlay.put(Family::Meta, meta::deleted_key(id), Bytes::from(name.clone().into_bytes()));
         self.deleted.insert(id, name);
         pending.notices.push(Notice::Tenant(id, TenantChange::Deleted));
@@ -200,7 +215,7 @@ fn change_profile(profile: &mut Profile, command: TenantCommand) -> Result<(), R
         }
         TenantCommand::RevokeSerial { serial, ends_at_ms, now_ms } => profile.revoke(serial, ends_at_ms, now_ms),
         TenantCommand::RevokeBefore { valid_from_ms } => {
-            profile.credentials_valid_from_ms = profile.credentials_valid_from_ms.max(valid_from_ms);
+            profile.revoke_before(valid_from_ms);
             Ok(())
         }
         TenantCommand::SetTrustedCa { certificates } => {

@@ -8,12 +8,12 @@
 
 use bytes::Bytes;
 
+use super::access::AccessCommand;
 use super::envelope::{ArrivalCommand, Command, Envelope, MembersCommand, TenantCommand};
 use crate::codec::{Decoder, Encoder};
 use crate::error::Fault;
 use crate::limits::TXN_DEPTH_MAX;
 use crate::piece::{HistoryEnd, Piece};
-use crate::tenant::access::AccessCommand;
 use crate::tenant::auth::{AuthCommand, Caller, PermissionKind};
 use crate::tenant::profile::{self, Limit, Profile, TenantLimits, TenantPhase};
 use crate::tenant::transit::OtherCell;

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 
+use super::access::AccessCommand;
+use super::life::LifeCommand;
 use crate::piece::{HistoryEnd, Piece};
-use crate::tenant::access::AccessCommand;
 use crate::tenant::auth::{AuthCommand, Caller};
 use crate::tenant::profile::{Labels, Limit, Profile, TenantLimits, TenantPhase};
 use crate::tenant::transit::OtherCell;
@@ -83,6 +84,18 @@ pub enum Command {
     Arrival(ArrivalCommand),
     /// Changes how clients reach the cell.
     Access(AccessCommand),
+}
+
+impl From<ArrivalCommand> for Command {
+    fn from(command: ArrivalCommand) -> Self {
+        Command::Arrival(command)
+    }
+}
+
+impl From<LifeCommand> for Command {
+    fn from(command: LifeCommand) -> Self {
+        Command::Access(AccessCommand::Life(Box::new(command)))
+    }
 }
 
 /// A step of an arrival: a tenant whose history is written before anybody can use it. The

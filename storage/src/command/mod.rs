@@ -5,9 +5,11 @@
 //! bytes of the log. [`cost_bytes`] estimates its work, for batching. `apply` runs it on every
 //! member. Only the member that proposed it keeps the [`reply::Outcome`].
 
+pub(crate) mod access;
 mod cost;
 mod encoding;
 mod envelope;
+pub(crate) mod life;
 pub mod reply;
 
 pub use self::cost::cost_bytes;

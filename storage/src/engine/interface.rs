@@ -1,6 +1,7 @@
 //! Interface of an engine: reads, cursors, and the guarantees of writes and copies.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -25,6 +26,21 @@ pub trait Reader {
     /// # Errors
     /// Same as [`Reader::get`].
     fn cursor(&self, family: Family, lower: &[u8], upper: &[u8]) -> Result<Self::Cursor<'_>, Fault>;
+}
+
+impl<R: Reader> Reader for Arc<R> {
+    type Cursor<'a>
+        = R::Cursor<'a>
+    where
+        R: 'a;
+
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        R::get(self, family, key)
+    }
+
+    fn cursor(&self, family: Family, lower: &[u8], upper: &[u8]) -> Result<Self::Cursor<'_>, Fault> {
+        R::cursor(self, family, lower, upper)
+    }
 }
 
 /// A position in an ordered range. It only moves forward.

@@ -6,7 +6,6 @@ use super::{Bounds, CELL, PREFIX_LEN, prefix};
 use crate::codec::{Decoder, Encoder};
 use crate::error::Fault;
 use crate::rules::Rules;
-use crate::tenant::profile::TenantLimits;
 use crate::types::{Alarm, AlarmKind, Member, Revision, TenantId, Usage};
 
 const TAG_TENANT: u8 = 1;
@@ -22,7 +21,13 @@ const TAG_ARRIVAL: u8 = 10;
 const TAG_ARRIVING_PROFILE: u8 = 11;
 const TAG_ACCESS: u8 = 12;
 const TAG_ISSUED: u8 = 13;
+const TAG_TIMELINE: u8 = 14;
+const TAG_RETIRED: u8 = 15;
 const ROW_VERSION: u8 = 1;
+
+/// Value at a [`former_key`] if the tenant was one of another cell, whose backup this cell has
+/// adopted. That tenant may still be restored here, with its certificates.
+pub(crate) const ADOPTED: &[u8] = &[1];
 
 /// A tenant's row: its name and all its counters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -223,7 +228,18 @@ pub(crate) fn deleted_key(tenant: TenantId) -> Vec<u8> {
     with_id(TAG_DELETED, u64::from(tenant.0))
 }
 
-/// Key of the row that records that a tenant with this name was deleted. The value is empty.
+/// Key of the [`TenantRow`] of a deleted tenant, while its other rows are kept for the backup.
+pub(crate) fn retired_key(tenant: TenantId) -> Vec<u8> {
+    with_id(TAG_RETIRED, u64::from(tenant.0))
+}
+
+/// Key of the cell's [`CellTimeline`](crate::CellTimeline).
+pub(crate) fn timeline_key() -> Vec<u8> {
+    prefix(CELL, TAG_TIMELINE, 0)
+}
+
+/// Key of the row that records that a tenant with this name was deleted. The value is empty, or
+/// [`ADOPTED`].
 pub(crate) fn former_key(name: &str) -> Vec<u8> {
     with_name(TAG_FORMER, name)
 }
@@ -238,6 +254,14 @@ pub(crate) fn access_key() -> Vec<u8> {
     prefix(CELL, TAG_ACCESS, 0)
 }
 
+pub(crate) fn decode_former_key(key: &[u8]) -> Option<String> {
+    String::from_utf8(key.strip_prefix(&former_key("")[..])?.to_vec()).ok()
+}
+
+pub(crate) fn decode_issued_key(key: &[u8]) -> Option<String> {
+    String::from_utf8(key.strip_prefix(&issued_key("")[..])?.to_vec()).ok()
+}
+
 fn with_name(tag: u8, name: &str) -> Vec<u8> {
     let mut key = prefix(CELL, tag, name.len());
     key.extend_from_slice(name.as_bytes());
@@ -247,23 +271,6 @@ fn with_name(tag: u8, name: &str) -> Vec<u8> {
 /// Key of the default limits of tenants. There is no such row if none was ever set.
 pub(crate) fn defaults_key() -> Vec<u8> {
     prefix(CELL, TAG_DEFAULTS, 0)
-}
-
-pub(crate) fn encode_defaults(limits: &TenantLimits) -> Bytes {
-    let mut w = Encoder::with_capacity(32);
-    w.u8(ROW_VERSION);
-    limits.encode(&mut w);
-    w.finish()
-}
-
-pub(crate) fn decode_defaults(stored: Bytes) -> Result<TenantLimits, Fault> {
-    let mut r = Decoder::new(stored, "default limits");
-    if r.u8()? != ROW_VERSION {
-        return Err(r.corrupt("default limits version"));
-    }
-    let limits = TenantLimits::decode(&mut r)?;
-    r.end()?;
-    Ok(limits)
 }
 
 /// Key of the row of a member of the cell.
@@ -287,6 +294,7 @@ pub(crate) enum CellKey {
     Member(u64),
     Removed(u64),
     Deleted(TenantId),
+    Retired(TenantId),
 }
 
 /// Returns `None` for every other row.
@@ -298,6 +306,7 @@ pub(crate) fn decode_cell_key(key: &[u8]) -> Option<CellKey> {
         (true, TAG_MEMBER) => Some(CellKey::Member(id)),
         (true, TAG_REMOVED) => Some(CellKey::Removed(id)),
         (true, TAG_DELETED) => Some(CellKey::Deleted(TenantId(u32::try_from(id).ok()?))),
+        (true, TAG_RETIRED) => Some(CellKey::Retired(TenantId(u32::try_from(id).ok()?))),
         (true | false, _) => None,
     }
 }

@@ -25,6 +25,10 @@
 //! | meta | 9 | nothing | changes of users and roles |
 //! | meta | 10 | nothing | pieces of history that arrive |
 //! | meta | 11 | nothing | an operator |
+//! | meta | 12 | nothing, tenant 0 only | an operator |
+//! | meta | 13 | name (raw), tenant 0 only | signing of a certificate |
+//! | meta | 14 | nothing, tenant 0 only | forks, the writer of the backup |
+//! | meta | 15 | tenant id (u64), tenant 0 only | deletion of a tenant |
 //!
 //! Values:
 //!
@@ -46,6 +50,10 @@
 //! | meta | 9 | [`Auth`](crate::Auth): users and roles |
 //! | meta | 10 | [`meta::ArrivalRow`]: a tenant whose history arrives, and how far it has |
 //! | meta | 11 | the profile that the arriving tenant will have |
+//! | meta | 12 | [`Access`](crate::Access) |
+//! | meta | 13 | the certificates that were signed for a tenant |
+//! | meta | 14 | [`CellTimeline`](crate::CellTimeline) |
+//! | meta | 15 | the row of a deleted tenant, until the backup has its end |
 //!
 //! The user key is escaped only where a revision follows it. With raw bytes next to a number, `"a"`
 //! at a high revision would sort after `"a\0"`.

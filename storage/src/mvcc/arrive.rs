@@ -61,6 +61,21 @@ impl<R: Reader> Writer<'_, R> {
         Ok(Ok(()))
     }
 
+    /// Grants a lease. The leases of a piece that was interrupted may come again in another one,
+    /// and the source may have granted an id again, with another TTL.
+    pub(crate) fn arrive_lease(&mut self, id: LeaseId, ttl_seconds: i64) -> Step<()> {
+        let key = lease::grant_key(self.tenant, id);
+        let Some(stored) = self.overlay.get(Family::Lease, &key)? else { return self.grant(id, ttl_seconds) };
+        if self.rules.have_timelines() {
+            self.overlay.put(
+                Family::Lease,
+                key,
+                lease::Grant { ttl_seconds, ..lease::Grant::decode(stored)? }.encode(),
+            );
+        }
+        Ok(Ok(()))
+    }
+
     /// Removes a lease that has ended at the source. A lease that still has keys stays, and ends by
     /// its TTL.
     pub(crate) fn end_lease(&mut self, id: LeaseId) -> Result<(), Fault> {

@@ -21,17 +21,19 @@ use crate::key::{head, rev, version};
 use crate::mvcc::overlay::Overlay;
 use crate::types::{Revision, TenantId};
 
-/// Runs one step. Returns true if rows are left.
+/// Runs one step, which leaves the changes after `until` alone. Returns true if another step has
+/// rows to visit.
 pub(crate) fn reclaim<R: Reader>(
     overlay: &mut Overlay<R>,
     tenant: TenantId,
     row: &mut TenantRow,
+    until: i64,
     rows_max: u32,
 ) -> Result<bool, Fault> {
     if row.reclaimed_revision == row.compact_revision {
         return Ok(false);
     }
-    let rows = read_rows(overlay, tenant, row, rows_max as usize)?;
+    let rows = read_rows(overlay, tenant, row, until, rows_max as usize)?;
     let more = rows.len() == rows_max as usize && rows_max > 0;
     for (at, change) in &rows {
         if let Some(previous) = change.previous {
@@ -42,7 +44,7 @@ pub(crate) fn reclaim<R: Reader>(
         }
         row.reclaim_cursor = Revision { main: at.main, sub: at.sub + 1 };
     }
-    if !more {
+    if !more && until >= row.compact_revision {
         row.reclaimed_revision = row.compact_revision;
         row.reclaim_cursor = Revision { main: row.compact_revision.max(0), sub: 0 };
     }
@@ -53,6 +55,7 @@ fn read_rows<R: Reader>(
     overlay: &Overlay<R>,
     tenant: TenantId,
     row: &TenantRow,
+    until: i64,
     rows_max: usize,
 ) -> Result<Vec<(Revision, rev::Row)>, Fault> {
     let bounds = rev::bounds_from(tenant, row.reclaim_cursor);
@@ -60,7 +63,7 @@ fn read_rows<R: Reader>(
     let mut rows = Vec::new();
     while let Some((key, value)) = cursor.entry() {
         let at = rev::decode_key(key)?;
-        if at.main > row.compact_revision || rows.len() == rows_max {
+        if at.main > row.compact_revision.min(until) || rows.len() == rows_max {
             break;
         }
         rows.push((at, rev::Row::decode(bytes::Bytes::copy_from_slice(value))?));

@@ -49,6 +49,11 @@ impl<V: Reader> Pieces<V> {
         Ok(Pieces { until: revision, ..Pieces::new(history, after) })
     }
 
+    /// Reads the changes after this position and up to this revision, and no leases.
+    pub(crate) fn of_changes(history: History<V>, after: Revision, until: i64) -> Self {
+        Pieces { history, leases_after: None, after, until, is_complete: false }
+    }
+
     /// Returns the revision at which the history ends.
     pub fn revision(&self) -> i64 {
         self.until

@@ -343,17 +343,18 @@ impl<'a, R: Reader> Writer<'a, R> {
     }
 
     /// Removes a lease, and its keys in ascending order in the same revision.
-    pub(crate) fn revoke(&mut self, id: LeaseId) -> Step<()> {
-        if !self.lease_exists(id)? {
+    /// Returns the TTL that the lease had.
+    pub(crate) fn revoke(&mut self, id: LeaseId) -> Step<i64> {
+        let Some(stored) = self.overlay.get(Family::Lease, &lease::grant_key(self.tenant, id))? else {
             return Ok(Err(Refusal::LeaseNotFound(id)));
-        }
+        };
         self.overlay.delete(Family::Lease, lease::grant_key(self.tenant, id));
         self.row.usage.leases -= 1;
         for key in attached_keys(self.overlay, self.tenant, id)? {
             let live = self.live(&key)?.expect("an attached key exists");
             self.delete(&key, live, false)?;
         }
-        Ok(Ok(()))
+        Ok(Ok(Grant::decode(stored)?.ttl_seconds))
     }
 }
 

@@ -7,8 +7,9 @@
 //!
 //! `tenant` and `shared` hold what `apply` has published in memory. It serves headers, quotas and
 //! metrics ([`TenantReader::state`]), and lags the engine by one batch at most. `counts` remembers
-//! the counts of ranges.
+//! the counts of ranges. `capture` is the read side of the backup.
 
+mod capture;
 mod counts;
 mod reader;
 mod shared;
@@ -18,6 +19,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+
+pub use self::capture::{Capture, CapturedTenant, Journal, LeaseChange};
 pub use self::reader::{HashKv, RangeSummary, TenantReader};
 pub(crate) use self::shared::StoreShared;
 pub(crate) use self::tenant::StoredTenant;
@@ -25,12 +29,13 @@ pub use self::tenant::{AppliedCounts, Arrival, TenantState};
 use crate::engine::{Engine, Family, Pacing};
 use crate::error::Fault;
 use crate::key;
-use crate::mvcc::read;
+use crate::mvcc::read::{self, KeysAt, Sink};
 use crate::rules::Rules;
 use crate::tenant::access::{Access, IssuedCertificate};
+use crate::tenant::lineage::CellTimeline;
 use crate::tenant::profile::TenantLimits;
 use crate::tenant::transit::Transit;
-use crate::types::{Membership, TenantId};
+use crate::types::{KeyRange, Membership, TenantId};
 
 /// The state of all tenants, for reading. Cheap to clone.
 pub struct Store<E> {
@@ -89,6 +94,34 @@ impl<E: Engine> Store<E> {
         self.shared.deleted.read().contains_key(&tenant)
     }
 
+    /// Returns true if the rows of a deleted tenant are kept for the backup. Reads one row.
+    ///
+    /// # Errors
+    /// Any [`Fault`] stops this member.
+    pub fn is_retired(&self, tenant: TenantId) -> Result<bool, Fault> {
+        Ok(self.engine.latest(Family::Meta, &key::meta::retired_key(tenant))?.is_some())
+    }
+
+    /// Returns the cell's timeline, after the last published batch. Reads memory only.
+    pub fn timeline(&self) -> Arc<CellTimeline> {
+        self.shared.timeline.load_full()
+    }
+
+    /// Returns a view of all tenants, and what has changed since the last call. The second is
+    /// `None` if that is not known. Waits while the engine takes a batch. For one caller alone.
+    pub fn capture(&self) -> (Capture<E::View<'_>>, Option<Journal>) {
+        let mut journal = self.shared.journal.lock();
+        (Capture(Arc::new(self.engine.view())), journal.replace(Journal::default()))
+    }
+
+    /// Passes the keys of a history that arrives to `sink`, as they are after its last change.
+    ///
+    /// # Errors
+    /// Any [`Fault`] stops this member.
+    pub fn arrived_keys(&self, tenant: TenantId, sink: &mut dyn Sink) -> Result<(), Fault> {
+        KeysAt { reader: &self.engine.view(), tenant, at: read::NEWEST }.visit(&KeyRange::From(Bytes::new()), sink)
+    }
+
     /// Returns the deleted tenants whose space is still being reclaimed, with their former names.
     pub fn deleted_tenants(&self) -> BTreeMap<TenantId, String> {
         self.shared.deleted.read().clone()
@@ -106,7 +139,7 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// Any [`Fault`] stops this member. [`Fault::Corrupt`]: the tenant still exists.
     pub fn compact_tenant(&self, tenant: TenantId) -> Result<(), Fault> {
-        if read::tenant_row(&self.engine.view(), tenant)?.is_some() {
+        if read::tenant_row(&self.engine.view(), tenant)?.is_some() || self.is_retired(tenant)? {
             return Err(Fault::Corrupt { what: "the row of a deleted tenant", key: tenant.0.to_be_bytes().to_vec() });
         }
         let bounds = key::tenant_bounds(tenant);

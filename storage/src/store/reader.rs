@@ -208,7 +208,8 @@ impl<E: Engine> TenantReader<E> {
         let Some(head) = engine.latest(Family::Head, &head::encode_key(tenant, key))? else { return Ok(None) };
         let head = Head::decode(head)?;
         let is_newer = head.at.main > revision || self.tenant.shown.load(Ordering::Acquire) > revision;
-        if head.tombstone || is_newer {
+        // The rows of a deleted tenant may be kept for the backup.
+        if head.tombstone || is_newer || self.is_deleted() {
             return Ok(None);
         }
         let stored = engine.latest(Family::Kv, &version::encode(tenant, key, head.at, false))?;

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 
-use parking_lot::RwLock;
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, RwLock};
 
+use super::capture::Journal;
 use super::counts::Counts;
 use super::tenant::{Arrival, StoredTenant};
 use crate::key::meta::CellRow;
 use crate::tenant::access::Access;
+use crate::tenant::lineage::CellTimeline;
 use crate::tenant::profile::TenantLimits;
 use crate::types::{Membership, TenantId};
 
@@ -22,6 +25,9 @@ pub(crate) struct StoreShared {
     pub(crate) membership: RwLock<Arc<Membership>>,
     pub(crate) defaults: RwLock<Arc<TenantLimits>>,
     pub(crate) access: RwLock<Access>,
+    pub(crate) timeline: ArcSwap<CellTimeline>,
+    /// `None` before the first capture, and after changes that it does not have.
+    pub(crate) journal: Mutex<Option<Journal>>,
     pub(crate) counts: Counts,
     /// Deleted tenants whose space is not reclaimed yet, with their former names.
     pub(crate) deleted: RwLock<BTreeMap<TenantId, String>>,
@@ -50,6 +56,8 @@ impl StoreShared {
             membership: RwLock::default(),
             defaults: RwLock::default(),
             access: RwLock::default(),
+            timeline: ArcSwap::default(),
+            journal: Mutex::default(),
             counts: Counts::default(),
             deleted: RwLock::default(),
             arrivals: RwLock::default(),

@@ -35,16 +35,6 @@ pub struct IssuedCertificate {
     pub not_after_ms: i64,
 }
 
-/// A change of how clients reach the cell.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum AccessCommand {
-    SetShared(bool),
-    SetClientUrls(Vec<String>),
-    /// Records a certificate of the envelope's tenant.
-    Record(IssuedCertificate),
-}
-
 fn encode_row(write: impl FnOnce(&mut Encoder)) -> Bytes {
     let mut w = Encoder::with_capacity(128);
     w.u8(ROW_VERSION);
@@ -76,7 +66,7 @@ impl Access {
 }
 
 impl IssuedCertificate {
-    fn encode(&self, w: &mut Encoder) {
+    pub(crate) fn encode(&self, w: &mut Encoder) {
         w.bytes(&self.serial);
         w.bytes(self.user.as_bytes());
         w.bytes(self.uri.as_bytes());
@@ -84,7 +74,7 @@ impl IssuedCertificate {
         w.i64(self.not_after_ms);
     }
 
-    fn decode(r: &mut Decoder) -> Result<Self, Fault> {
+    pub(crate) fn decode(r: &mut Decoder) -> Result<Self, Fault> {
         let (serial, user, uri) = (r.bytes()?, r.string()?, r.string()?);
         Ok(IssuedCertificate { serial, user, uri, not_before_ms: r.i64()?, not_after_ms: r.i64()? })
     }
@@ -99,33 +89,5 @@ impl IssuedCertificate {
     /// Reads the row of one tenant. `None`: it has no such row.
     pub(crate) fn decode_all(stored: Option<Bytes>) -> Result<Vec<Self>, Fault> {
         stored.map_or(Ok(Vec::new()), |stored| decode_row(stored, |r| r.list(Self::decode)))
-    }
-}
-
-impl AccessCommand {
-    pub(crate) fn encode(&self, w: &mut Encoder) {
-        match self {
-            AccessCommand::SetShared(is_shared) => {
-                w.u8(1);
-                w.u8(u8::from(*is_shared));
-            }
-            AccessCommand::SetClientUrls(urls) => {
-                w.u8(2);
-                w.strings(urls);
-            }
-            AccessCommand::Record(certificate) => {
-                w.u8(3);
-                certificate.encode(w);
-            }
-        }
-    }
-
-    pub(crate) fn decode(r: &mut Decoder) -> Result<Self, Fault> {
-        Ok(match r.u8()? {
-            1 => AccessCommand::SetShared(r.bool()?),
-            2 => AccessCommand::SetClientUrls(r.list(Decoder::string)?),
-            3 => AccessCommand::Record(IssuedCertificate::decode(r)?),
-            _ => return Err(r.corrupt("access command kind, or one of a later release")),
-        })
     }
 }

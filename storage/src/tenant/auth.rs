@@ -479,7 +479,7 @@ impl Auth {
         w.finish()
     }
 
-    pub(crate) fn decode(stored: Bytes) -> Result<Self, Fault> {
+    pub fn decode(stored: Bytes) -> Result<Self, Fault> {
         let mut r = Decoder::new(stored, "users and roles");
         if r.u8()? != ROW_VERSION {
             return Err(r.corrupt("version of users and roles"));

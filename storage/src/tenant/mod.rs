@@ -6,5 +6,6 @@
 
 pub(crate) mod access;
 pub mod auth;
+pub(crate) mod lineage;
 pub mod profile;
 pub(crate) mod transit;

@@ -14,11 +14,15 @@ use bytes::Bytes;
 use crate::codec::{Decoder, Encoder};
 use crate::error::{Fault, Refusal};
 use crate::limits::{LABELS_MAX, REVOKED_SERIALS_MAX};
+use crate::tenant::lineage::Lineage;
 use crate::tenant::transit::Transit;
 
-/// The second version adds the tenant's own CAs, the third its way to another cell. A profile is
-/// written in the first version that has all of it, which older members can read too.
-const PROFILE_VERSIONS: [u8; 3] = [1, 2, 3];
+/// The second version adds the tenant's own CAs, the third its way to another cell, the fourth its
+/// lineage. A profile is written in the first version that has all of it, which older members can
+/// read too.
+const PROFILE_VERSIONS: [u8; 4] = [1, 2, 3, 4];
+
+const DEFAULTS_VERSION: u8 = 1;
 
 /// Operating phase of a tenant. The numbers are persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -160,6 +164,24 @@ impl TenantLimits {
         let limits = r.list(|r| Ok((Limit::decode(r)?, r.varint()?)))?;
         Ok(TenantLimits(limits.into_iter().collect()))
     }
+
+    /// Returns the row of a cell's default limits.
+    pub(crate) fn encode_row(&self) -> Bytes {
+        let mut w = Encoder::with_capacity(32);
+        w.u8(DEFAULTS_VERSION);
+        self.encode(&mut w);
+        w.finish()
+    }
+
+    pub(crate) fn decode_row(stored: Bytes) -> Result<TenantLimits, Fault> {
+        let mut r = Decoder::new(stored, "default limits");
+        if r.u8()? != DEFAULTS_VERSION {
+            return Err(r.corrupt("default limits version"));
+        }
+        let limits = TenantLimits::decode(&mut r)?;
+        r.end()?;
+        Ok(limits)
+    }
 }
 
 /// Labels that operators choose freely, by name.
@@ -207,6 +229,9 @@ pub struct Profile {
     pub trusted_ca: Vec<Bytes>,
     /// `None`: this cell serves the tenant, and no move is under way.
     pub transit: Option<Transit>,
+    /// `None` for a tenant that was created before its cell had a timeline, and has not forked
+    /// since. [`Profile::lineage`] has that of every tenant.
+    pub lineage: Option<Lineage>,
     /// The cell's default limits, published to readers together with the tenant's own. Not part of
     /// the stored profile.
     pub(crate) defaults: Arc<TenantLimits>,
@@ -231,6 +256,53 @@ impl Profile {
     /// validity.
     pub fn is_revoked(&self, serial: &[u8], not_before_ms: i64) -> bool {
         not_before_ms < self.credentials_valid_from_ms || self.revoked.contains_key(serial)
+    }
+
+    /// Returns the lineage of the tenant with this name and profile.
+    pub fn lineage(&self, name: &str) -> Lineage {
+        self.lineage.unwrap_or_else(|| Lineage::derived(name, self.created_at_ms))
+    }
+
+    /// Returns the profile with the lineage of the tenant that has this name.
+    #[must_use]
+    pub fn with_lineage(self, name: &str) -> Self {
+        Profile { lineage: Some(self.lineage(name)), ..self }
+    }
+
+    /// Returns the profile as members and programs without timelines can read it.
+    #[must_use]
+    pub fn without_lineage(self) -> Self {
+        Profile { lineage: None, ..self }
+    }
+
+    /// Returns true if the tenant has moved to another cell.
+    pub fn has_left(&self) -> bool {
+        matches!(self.transit, Some(Transit::Moved { .. }))
+    }
+
+    /// Refuses the certificates whose validity began before this time.
+    pub fn revoke_before(&mut self, valid_from_ms: i64) {
+        self.credentials_valid_from_ms = self.credentials_valid_from_ms.max(valid_from_ms);
+    }
+
+    /// Also refuses the certificates that the other profile refuses.
+    pub fn add_revocations(&mut self, other: &Profile) {
+        self.revoke_before(other.credentials_valid_from_ms);
+        self.revoked.extend(other.revoked.iter().map(|(serial, ends_at_ms)| (serial.clone(), *ends_at_ms)));
+    }
+
+    /// Takes over who gets in from a later profile of the same tenant: its revocations, its CAs
+    /// unless these were set more often, and its phase unless that would allow more.
+    pub fn take_guards(&mut self, later: &Profile) {
+        self.add_revocations(later);
+        let changes = |of: &Profile| of.lineage.map_or(0, |lineage| lineage.ca_changes);
+        if changes(later) >= changes(self) {
+            self.trusted_ca.clone_from(&later.trusted_ca);
+            self.lineage.iter_mut().for_each(|lineage| lineage.ca_changes = changes(later));
+        }
+        if later.phase.number() > self.phase.number() {
+            self.phase = later.phase;
+        }
     }
 
     /// Adds and removes labels.
@@ -269,6 +341,7 @@ impl Profile {
     pub fn encode(&self) -> Bytes {
         let mut w = Encoder::with_capacity(64);
         let version = match (&self.transit, self.trusted_ca.is_empty()) {
+            _ if self.lineage.is_some() => 3,
             (Some(_), _) => 2,
             (None, false) => 1,
             (None, true) => 0,
@@ -286,6 +359,9 @@ impl Profile {
         }
         if version > 0 {
             encode_certificates(&mut w, &self.trusted_ca);
+        }
+        if let Some(lineage) = &self.lineage {
+            lineage.encode(&mut w);
         }
         if let Some(transit) = &self.transit {
             transit.encode(&mut w);
@@ -311,7 +387,11 @@ impl Profile {
             credentials_valid_from_ms: r.i64()?,
             revoked: r.list(|r| Ok((Bytes::copy_from_slice(&r.bytes()?), r.i64()?)))?.into_iter().collect(),
             trusted_ca: if version >= PROFILE_VERSIONS[1] { decode_certificates(&mut r)? } else { Vec::new() },
-            transit: if version >= PROFILE_VERSIONS[2] { Some(Transit::decode(&mut r)?) } else { None },
+            lineage: if version >= PROFILE_VERSIONS[3] { Some(Lineage::decode(&mut r)?) } else { None },
+            transit: match version == PROFILE_VERSIONS[2] || (version > PROFILE_VERSIONS[2] && !r.is_empty()) {
+                true => Some(Transit::decode(&mut r)?),
+                false => None,
+            },
             defaults: Arc::default(),
         };
         r.end()?;
@@ -356,6 +436,10 @@ mod tests {
         ] {
             let moving = Profile { transit: Some(transit), ..profile.clone() };
             assert_eq!(Profile::decode(moving.encode()).unwrap(), moving);
+            for mut profile in [moving, profile.clone()] {
+                profile.lineage = Some(Lineage::new(7).forked(8, 9));
+                assert_eq!(Profile::decode(profile.encode()).unwrap(), profile);
+            }
         }
         assert_eq!(Profile::decode(Profile::default().encode()).unwrap(), Profile::default());
         let mut longer = profile.encode().to_vec();

@@ -252,6 +252,8 @@ const WITHOUT_DATA: &[&str] = &[
     "completion",
     "tenant import",
     "backup verify",
+    "backup keys",
+    "backup shred",
 ];
 
 /// The subcommands that `--help` lists for a command.

@@ -87,7 +87,9 @@ const FILES_BESIDE_MAX: usize = 14;
 
 /// Root of the tree to look at: `TIDY_ROOT`, or the workspace of this test.
 fn root() -> PathBuf {
-    std::env::var_os("TIDY_ROOT").unwrap_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../..").into()).into()
+    // Clones share what is compiled, so the directory is that of the run.
+    let of_cargo = || std::env::var("CARGO_MANIFEST_DIR").expect("cargo runs the test") + "/../..";
+    std::env::var("TIDY_ROOT").unwrap_or_else(|_| of_cargo()).into()
 }
 
 /// Fails with all violations of a rule, so that one run shows everything there is to mend.

@@ -118,6 +118,9 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
     };
     let profile = Profile::default().encode().to_vec();
     let arrive = api::AwaitTenantRequest { name: s("hooli"), id: 9, end: end.clone(), profile };
+    let back = api::RestoreFromBackupRequest { tenant: s("hooli"), at_seconds: 7, id: 9, ..Default::default() };
+    let whole = api::FinishWholeRestoreRequest { name: s("hooli"), id: 9, replace_data: true, ..Default::default() };
+    let shred = api::ShredTenantRequest { name: s("hooli"), uid: s("4a") };
     vec![
         case("CreateTenant", &create("acme"), "acme", r#"leases=5 label="team":"a b""#, "OK"),
         case("CreateTenant", &create("Acme"), "Acme", r#"leases=5 label="team":"a b""#, "InvalidArgument"),
@@ -234,6 +237,20 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("AwaitTenant", &arrive, "hooli", "id=9", "NotFound"),
         case("ServeTenant", &api::ServeTenantRequest { name: s("hooli") }, "hooli", "", "OK"),
         case("GetBackup", &api::GetBackupRequest::default(), "", "", "FailedPrecondition"),
+        case("ListBackup", &api::GetBackupRequest::default(), "", "", "FailedPrecondition"),
+        case("ListBackupKeys", &api::ListBackupKeysRequest {}, "", "", "FailedPrecondition"),
+        case("RestoreFromBackup", &back, "hooli", "at_seconds=7 id=9", "FailedPrecondition"),
+        case("HashRestore", &api::HashRestoreRequest { id: 9 }, "", "id=9", "NotFound"),
+        case("FinishWholeRestore", &whole, "hooli", "id=9 replace_data=true", "InvalidArgument"),
+        case("ShredTenant", &shred, "hooli", r#"uid="4a""#, "FailedPrecondition"),
+        case("AdoptCell", &api::AdoptCellRequest::default(), "", "records=0", "OK"),
+        case(
+            "AdoptCell",
+            &api::AdoptCellRequest { records: vec![b"torn".to_vec()] },
+            "",
+            "records=1",
+            "InvalidArgument",
+        ),
         case(
             "ReadBackup",
             &api::ReadBackupRequest { tenant: s("hooli"), at_seconds: 7, ..Default::default() },

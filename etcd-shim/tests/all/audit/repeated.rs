@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use prost::Message;
 use tenure_admin_api::v1::{self as api, State};
-use tenure_etcd_shim::storage::{HistoryEnd, Profile};
+use tenure_etcd_shim::storage::{CellRecord, HistoryEnd, Profile};
 use tonic::Code;
 
 use super::office::{Office, SERVICE, history, methods};
@@ -25,8 +25,9 @@ enum Again {
     Refused(Code),
 }
 
-/// Methods that only read, and return a stream or need a cell with a backup: tests/etcd/restore.
-const READING: [&str; 3] = ["GetBackup", "ReadBackup", "ReadHistory"];
+/// Methods that return a stream or need a cell with a backup: tests/etcd/restore.
+const ELSEWHERE: [&str; 7] =
+    ["GetBackup", "ListBackup", "ListBackupKeys", "ReadBackup", "ReadHistory", "RestoreFromBackup", "ShredTenant"];
 
 struct Case {
     method: &'static str,
@@ -72,7 +73,9 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
     let go = api::LetTenantGoRequest { name: hooli(), number: 7, endpoints, ..Default::default() };
     let (name, profile) = ("umbrella".to_string(), Profile::default().encode().to_vec());
     let end = HistoryEnd { revision: 1, compact_revision: -1, auth: None }.encode().to_vec();
-    let arrive = api::AwaitTenantRequest { name, id: 6, end, profile };
+    let arrive = api::AwaitTenantRequest { name, id: 6, end: end.clone(), profile: profile.clone() };
+    let whole = api::FinishWholeRestoreRequest { name: "stark".to_string(), id: 7, end, profile, replace_data: false };
+    let adopt = api::AdoptCellRequest { records: vec![CellRecord::Former("wayne".to_string()).encode().to_vec()] };
     vec![
         case("CreateTenant", &create, Again::NotThisCall),
         case("GetTenant", &api::GetTenantRequest { name: acme() }, Again::Same),
@@ -116,6 +119,10 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         case("BeginRestore", &begin("umbrella"), Again::NotThisCall),
         case("AwaitTenant", &arrive, Again::Same),
         case("ServeTenant", &api::ServeTenantRequest { name: "umbrella".to_string() }, Again::Same),
+        case("BeginRestore", &begin("stark"), Again::NotThisCall),
+        case("HashRestore", &api::HashRestoreRequest { id: 7 }, Again::Same),
+        case("FinishWholeRestore", &whole, Again::Same),
+        case("AdoptCell", &adopt, Again::Same),
     ]
 }
 
@@ -151,7 +158,9 @@ fn read(method: &str, answer: &[u8]) -> (String, Option<bool>) {
         "PrepareMove" => plain(text::<api::PrepareMoveResponse>(answer, |_| ())),
         "AwaitTenant" => plain(text::<api::AwaitTenantResponse>(answer, |_| ())),
         "ServeTenant" => plain(text::<api::ServeTenantResponse>(answer, |_| ())),
-        "HashTenant" => plain(text::<api::HashTenantResponse>(answer, |_| ())),
+        "FinishWholeRestore" => plain(text::<api::FinishWholeRestoreResponse>(answer, |_| ())),
+        "AdoptCell" => plain(text::<api::AdoptCellResponse>(answer, |_| ())),
+        "HashTenant" | "HashRestore" => plain(text::<api::HashTenantResponse>(answer, |_| ())),
         "ListRestores" => plain(text::<api::ListRestoresResponse>(answer, |_| ())),
         "GetTenant" | "CompactTenant" | "DisarmTenant" => plain(text::<api::GetTenantResponse>(answer, |_| ())),
         "ListTenants" => plain(text::<api::ListTenantsResponse>(answer, |_| ())),
@@ -202,7 +211,7 @@ impl Office {
 async fn a_call_may_be_repeated() {
     let office = Office::open().await;
     let cases = cases(crate::client::Authority::new().certificate.pem(), office.now_ms().await);
-    let covered = cases.iter().map(|case| case.method).chain(READING);
+    let covered = cases.iter().map(|case| case.method).chain(ELSEWHERE);
     let covered: BTreeSet<String> = covered.map(str::to_string).collect();
     assert_eq!(covered, methods());
     for Case { method, message, again } in cases {

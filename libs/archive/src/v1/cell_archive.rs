@@ -5,18 +5,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use futures::future::try_join_all;
+use futures::future::join_all;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode};
 use parking_lot::Mutex;
 use prost::Message as _;
 
 use crate::error::ArchiveError;
-use crate::keys::{KEY_BYTES, Key, OperatorKeys, random};
-use crate::location;
+use crate::keys::{KEY_BYTES, Key, OperatorKeys, pack, random, unpack};
+use crate::location::{self, BackupPlace};
 use crate::moment::{ObjectMoment, file_name, hour_name, time_name};
-use crate::v1::format::{About, CHANGES_HEAD_BYTES, Index, Section, VERSION, changes_object, object, pack, unpack};
+use crate::v1::format::{About, CHANGES_HEAD_BYTES, Copy, Entry, Index, Section, VERSION, changes_object, object};
 use crate::v1::ledger::Ledger;
+use crate::v2::folder::Folder;
+use crate::v2::head::FolderHead;
+use crate::v2::messages::Listed;
+use crate::v2::names::parse_folder;
 
 /// Objects that are read at the same time.
 pub(crate) const READS_TOGETHER: usize = 16;
@@ -32,13 +36,15 @@ pub(crate) const LAST: &str = "-last";
 
 /// A place for the archives of cells.
 #[derive(Clone, Debug)]
-pub struct Archive {
-    store: Arc<dyn ObjectStore>,
-    path: Path,
-    keys: Arc<OperatorKeys>,
+pub struct Archive(BackupPlace);
+
+impl AsRef<BackupPlace> for Archive {
+    fn as_ref(&self) -> &BackupPlace {
+        &self.0
+    }
 }
 
-/// The archive of one cell. Cheap to clone.
+/// The archive of one cell. Cheap to clone. It reads both formats, and writes format 1.
 #[derive(Clone, Debug)]
 pub struct CellArchive {
     pub(crate) store: Arc<dyn ObjectStore>,
@@ -46,6 +52,8 @@ pub struct CellArchive {
     name: String,
     keys: Arc<OperatorKeys>,
     data_keys: Arc<Mutex<HashMap<u32, Arc<Key>>>>,
+    /// The same folder, if it has format 2.
+    pub(crate) second: Option<Folder>,
 }
 
 impl std::fmt::Debug for Key {
@@ -61,7 +69,7 @@ impl Archive {
     /// [`ArchiveError::Url`], [`ArchiveError::Store`] for settings that contradict each other.
     pub fn open(url: &str, keys: OperatorKeys) -> Result<Self, ArchiveError> {
         let (store, path) = location::open(url)?;
-        Ok(Archive { store, path, keys: Arc::new(keys) })
+        Ok(Archive(BackupPlace { store, path, keys: Arc::new(keys), damages: Arc::default() }))
     }
 
     /// Returns the names of the cells that have an archive here.
@@ -69,19 +77,14 @@ impl Archive {
     /// # Errors
     /// [`ArchiveError::Store`].
     pub async fn cells(&self) -> Result<Vec<String>, ArchiveError> {
-        let listed = self.store.list_with_delimiter(Some(&self.path)).await?;
-        Ok(listed.common_prefixes.iter().map(|path| file_name(path).to_string()).collect())
+        let listed = self.0.store.list_with_delimiter(Some(&self.0.path)).await?;
+        let names = listed.common_prefixes.iter().map(|path| file_name(path).to_string());
+        Ok(names.filter(|name| parse_folder(name).is_some()).collect())
     }
 
     /// Returns the archive of the cell with this name.
     pub fn named(&self, name: &str) -> CellArchive {
-        CellArchive {
-            store: Arc::clone(&self.store),
-            path: self.path.clone().join(name),
-            name: name.to_string(),
-            keys: Arc::clone(&self.keys),
-            data_keys: Arc::default(),
-        }
+        CellArchive::of_place(&self.0, name)
     }
 
     /// Returns the archive of this cell. A cell that is made anew by the same command has another
@@ -92,6 +95,17 @@ impl Archive {
 }
 
 impl CellArchive {
+    pub(crate) fn of_place(place: &BackupPlace, name: &str) -> Self {
+        let Folder { store, path, name, keys, .. } = place.folder(name);
+        let second = parse_folder(&name).and_then(|(_, _, tail)| tail).map(|_| place.folder(&name));
+        CellArchive { store, path, name, keys, data_keys: Arc::default(), second }
+    }
+
+    /// Reads the newest state of a folder that has format 2.
+    pub(crate) async fn head(&self, folder: &Folder, places: &[&str]) -> Result<FolderHead, ArchiveError> {
+        FolderHead::read(folder, places).await?.map_err(|_| ArchiveError::NoCell(self.name.clone()))
+    }
+
     /// Returns the name of the cell here.
     pub fn name(&self) -> &str {
         &self.name
@@ -148,6 +162,9 @@ impl CellArchive {
     /// # Errors
     /// [`ArchiveError::NoCell`], [`ArchiveError::OtherKey`], [`ArchiveError::Store`].
     pub async fn about(&self) -> Result<About, ArchiveError> {
+        if let (Some(folder), Some((cluster_id, created_seconds, _))) = (&self.second, parse_folder(&self.name)) {
+            return self.head(folder, &["changes"]).await.map(|_| About { cluster_id, created_seconds });
+        }
         let found = self.get("about").await?.ok_or_else(|| ArchiveError::NoCell(self.name.clone()))?;
         self.read_about(&found)
     }
@@ -306,6 +323,12 @@ impl CellArchive {
     /// # Errors
     /// [`ArchiveError`].
     pub async fn ledger(&self) -> Result<Ledger, ArchiveError> {
+        if let Some(folder) = &self.second {
+            return match self.head(folder, &[""]).await {
+                Err(ArchiveError::NoCell(_)) => Ok(Ledger::default()),
+                head => Ok(ledger_of(&head?)),
+            };
+        }
         let mut names = Vec::new();
         for hour in self.hours().await?.iter().rev() {
             let mut of_hour = self.changes_of(hour).await?;
@@ -318,9 +341,12 @@ impl CellArchive {
         }
         let mut ledger = Ledger::default();
         for names in names.chunks(READS_TOGETHER) {
-            let indexes = try_join_all(names.iter().map(|name| self.index(name))).await?;
-            for (name, (index, _)) in names.iter().zip(indexes) {
-                ledger.add(moment_of(name).expect("others were left out"), index);
+            for (name, index) in names.iter().zip(join_all(names.iter().map(|name| self.index(name))).await) {
+                match index {
+                    // The moments before a damaged object can still be restored.
+                    Err(ArchiveError::Damaged(_)) if ledger.newest.is_some() => return Ok(ledger),
+                    index => ledger.add(moment_of(name).expect("others were left out"), index?.0),
+                }
             }
         }
         Ok(ledger)
@@ -342,6 +368,23 @@ impl CellArchive {
         let packed = key.open(&section_place(place, tenant), &sealed);
         packed.and_then(|packed| unpack(&packed)).ok_or_else(|| ArchiveError::Damaged(place.to_string()))
     }
+}
+
+/// Describes a folder of format 2 in the terms of format 1.
+fn ledger_of(head: &FolderHead) -> Ledger {
+    let entry = |listed: &Listed| Entry {
+        id: listed.id,
+        name: listed.name.clone(),
+        since_seconds: listed.since_seconds,
+        gone_seconds: listed.gone_seconds,
+        revision: listed.revision,
+        copy: head.chain.present_copy(&head.inventory, &head.folder.keys, listed).as_ref().map(Copy::of),
+        changed_bytes: listed.changed_bytes,
+        ..Entry::default()
+    };
+    let newest = ObjectMoment { seconds: head.last.until, term: head.last.last >> 32, number: 0 };
+    let tenants = head.tenants.values().map(|listed| (listed.id, entry(listed))).collect();
+    Ledger { until_seconds: head.last.until, newest: Some(newest), tenants }
 }
 
 /// Returns what follows the version of an object.

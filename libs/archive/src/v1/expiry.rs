@@ -7,18 +7,10 @@ use crate::moment::{ObjectMoment, file_name, hour_name};
 use crate::v1::cell_archive::CellArchive;
 use crate::v1::format::Copy;
 use crate::v1::ledger::Ledger;
+use crate::wanted::Keep;
 
 /// Seconds after which a copy without an end counts as abandoned.
 const ABANDONED_SECONDS: i64 = 24 * 60 * 60;
-
-/// What stays.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keep {
-    /// Every moment of so many last seconds can be restored.
-    pub seconds: i64,
-    /// So many copies of each tenant stay, however old they are.
-    pub copies: usize,
-}
 
 impl CellArchive {
     /// Removes what is older than `keep` wants. Returns the deleted tenants of which nothing is

@@ -12,9 +12,6 @@ pub(crate) const VERSION: u8 = 1;
 /// Bytes before the sealed index of an object of changes: the version and the index's length.
 pub(crate) const CHANGES_HEAD_BYTES: usize = 5;
 
-/// Upper limit on the unpacked bytes of a section.
-const UNPACKED_BYTES_MAX: usize = 1 << 30;
-
 /// What the archive of a cell says about its cell.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct About {
@@ -133,18 +130,6 @@ pub struct Lease {
     pub id: i64,
     #[prost(int64, tag = "2")]
     pub ttl_seconds: i64,
-}
-
-/// Packs a message before it is sealed.
-pub(crate) fn pack(message: &impl Message) -> Vec<u8> {
-    zstd::bulk::compress(&message.encode_to_vec(), zstd::DEFAULT_COMPRESSION_LEVEL).expect("memory is there")
-}
-
-/// Reads what [`pack`] wrote. `None`: the bytes are nothing of that kind.
-pub(crate) fn unpack<M: Message + Default>(packed: &[u8]) -> Option<M> {
-    let length = usize::try_from(zstd::zstd_safe::get_frame_content_size(packed).ok()??).ok()?;
-    let encoded = zstd::bulk::decompress(packed, length.min(UNPACKED_BYTES_MAX)).ok()?;
-    M::decode(Bytes::from(encoded)).ok()
 }
 
 /// Returns an object of one sealed message.

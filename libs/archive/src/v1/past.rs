@@ -12,12 +12,14 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tenure_storage::{HistoryEnd, LeaseId, PastChange, Piece, Profile, Revision};
+use tenure_storage::{HistoryEnd, LeaseId, NamedLeases, PastChange, Piece, Profile, Revision};
 
 use crate::error::ArchiveError;
 use crate::v1::cell_archive::CellArchive;
 use crate::v1::format::{Entry, Section};
-use crate::v1::places::Until;
+use crate::v1::ledger::Ledger;
+use crate::v2::replay::replay;
+use crate::wanted::{PastEnd, PastPart, PastParts, Until};
 
 /// Sections that are read ahead.
 const SECTIONS_AHEAD: usize = 4;
@@ -25,6 +27,14 @@ const SECTIONS_AHEAD: usize = 4;
 /// A tenant as it was at some moment.
 pub struct PastTenant {
     entry: Entry,
+    parts: PastParts,
+    end: Option<PastEnd>,
+}
+
+/// Joins the sections of format 1.
+struct Joiner {
+    entry: Entry,
+    named: NamedLeases,
     until: Until,
     sections: BoxStream<'static, Result<Section, ArchiveError>>,
     /// Last change that was taken, or the end of the last section that was whole.
@@ -39,20 +49,23 @@ pub struct PastTenant {
     seconds: i64,
 }
 
-/// What completes a history, and the tenant's settings then.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PastEnd {
-    pub end: HistoryEnd,
-    pub profile: Profile,
-}
-
 impl CellArchive {
     /// Finds the tenant that had this name at a moment, as [`CellArchive::past`] does.
     ///
     /// # Errors
     /// [`ArchiveError`].
     pub async fn past_of(&self, name: &str, until: Until, after: Revision) -> Result<PastTenant, ArchiveError> {
-        let ledger = self.ledger().await?;
+        let (entry, until) = self.resolve(&self.ledger().await?, name, until).await?;
+        self.past(&entry, until, after).await
+    }
+
+    /// Returns the tenant that had this name at a moment, and what is to be read of it.
+    pub(crate) async fn resolve(
+        &self,
+        ledger: &Ledger,
+        name: &str,
+        until: Until,
+    ) -> Result<(Entry, Until), ArchiveError> {
         let seconds = match until {
             Until::Seconds(seconds) if seconds > ledger.until_seconds => {
                 return Err(ArchiveError::TooNew(ledger.until_seconds));
@@ -68,14 +81,20 @@ impl CellArchive {
                 _ => ArchiveError::NoTenant(name.to_string()),
             });
         };
-        match self.past(entry, until, after).await {
-            // A first copy has the date of the next second, which the archive of a lost cell never
-            // reaches. Whoever asks for the archive's end wants all that there is.
-            Err(ArchiveError::TooOld { seconds, .. }) if seconds == ledger.until_seconds => {
-                self.past(entry, Until::Newest, after).await
-            }
-            found => found,
-        }
+        // A first copy has the date of the next second, which the archive of a lost cell never
+        // reaches. Whoever asks for the archive's end wants all that there is.
+        let is_end = seconds == Some(ledger.until_seconds);
+        let is_early = is_end && self.copies(entry.id).await?.iter().all(|copy| copy.seconds > ledger.until_seconds);
+        Ok((entry.clone(), if is_early { Until::Newest } else { until }))
+    }
+
+    /// Returns the profile in a tenant's newest copy.
+    pub(crate) async fn profile_of(&self, entry: &Entry) -> Result<Profile, ArchiveError> {
+        let key = self.data_key(entry.id, false).await?.ok_or_else(|| ArchiveError::Shredded(entry.name.clone()))?;
+        let copy = self.copies(entry.id).await?.pop().ok_or_else(|| ArchiveError::NoTenant(entry.name.clone()))?;
+        let last = self.parts(entry.id, &copy.name).await?.pop().expect("a whole copy has a part");
+        let section = self.section(&key, entry.id, &last.object, None).await?;
+        Profile::decode(section.profile).map_err(|_| ArchiveError::Damaged(last.object))
     }
 
     /// Finds the tenant as it was. Its pieces begin after the change at `after`.
@@ -84,6 +103,12 @@ impl CellArchive {
     /// [`ArchiveError`].
     pub async fn past(&self, entry: &Entry, until: Until, after: Revision) -> Result<PastTenant, ArchiveError> {
         let shredded = || ArchiveError::Shredded(entry.name.clone());
+        if let Some(folder) = &self.second {
+            let (head, salt) = (self.head(folder, &[""]).await?, folder.salt(entry.id).await?.ok_or_else(shredded)?);
+            let tenant = head.tenants.get(&entry.id).ok_or_else(|| ArchiveError::NoTenant(entry.name.clone()))?;
+            let parts = replay(folder, salt, head.plan(tenant, &head.inventory, until, &salt).await?, after, true);
+            return Ok(PastTenant { entry: entry.clone(), parts, end: None });
+        }
         let key = self.data_key(entry.id, false).await?.ok_or_else(shredded)?;
         let places = self.places(entry, until).await?;
         let (archive, tenant) = (self.clone(), entry.id);
@@ -91,17 +116,26 @@ impl CellArchive {
             let (archive, key) = (archive.clone(), Arc::clone(&key));
             async move { archive.section(&key, tenant, &place.object, place.range).await }
         });
-        Ok(PastTenant {
+        let joiner = Joiner {
             entry: entry.clone(),
+            named: NamedLeases::default(),
             until,
-            sections: sections.buffered(SECTIONS_AHEAD).boxed(),
+            sections: sections.buffered(SECTIONS_AHEAD).fuse().boxed(),
             at: Revision::default(),
             after,
             leases: BTreeMap::new(),
             ready: VecDeque::new(),
             end: None,
             seconds: entry.since_seconds,
-        })
+        };
+        let parts = stream::try_unfold(Some(joiner), |joiner| async move {
+            let Some(mut joiner) = joiner else { return Ok(None) };
+            Ok(Some(match joiner.next_piece().await? {
+                Some(piece) => (PastPart::Piece(piece), Some(joiner)),
+                None => (PastPart::End(joiner.end.clone().ok_or_else(|| joiner.damaged())?.into()), None),
+            }))
+        });
+        Ok(PastTenant { entry: entry.clone(), parts: parts.boxed(), end: None })
     }
 }
 
@@ -116,11 +150,15 @@ impl PastTenant {
     /// # Errors
     /// [`ArchiveError`]. The history cannot be completed then.
     pub async fn next_piece(&mut self) -> Result<Option<Piece>, ArchiveError> {
-        while self.ready.is_empty() {
-            let Some(section) = self.sections.try_next().await? else { return Ok(None) };
-            self.take(section)?;
+        while self.end.is_none()
+            && let Some(part) = self.parts.try_next().await?
+        {
+            match part {
+                PastPart::Piece(piece) => return Ok(Some(piece)),
+                PastPart::End(end) => self.end = Some(*end),
+            }
         }
-        Ok(self.ready.pop_front())
+        Ok(None)
     }
 
     /// Returns what completes the history, once there are no more pieces.
@@ -128,7 +166,25 @@ impl PastTenant {
     /// # Errors
     /// [`ArchiveError::Damaged`].
     pub fn end(&self) -> Result<PastEnd, ArchiveError> {
-        self.end.clone().ok_or_else(|| self.damaged())
+        self.end.clone().ok_or_else(|| ArchiveError::Damaged(format!("copies/{:08x}", self.entry.id)))
+    }
+
+    pub(crate) fn into_parts(self) -> PastParts {
+        self.parts
+    }
+}
+
+impl Joiner {
+    async fn next_piece(&mut self) -> Result<Option<Piece>, ArchiveError> {
+        while self.ready.is_empty() {
+            let Some(section) = self.sections.try_next().await? else {
+                self.ready.extend(self.named.ends(self.after));
+                break;
+            };
+            self.take(section)?;
+            self.ready.iter_mut().for_each(|piece| self.named.complete(piece));
+        }
+        Ok(self.ready.pop_front())
     }
 
     fn damaged(&self) -> ArchiveError {

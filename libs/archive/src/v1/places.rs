@@ -9,16 +9,8 @@ use crate::error::ArchiveError;
 use crate::moment::{ObjectMoment, file_name, hour_name};
 use crate::v1::cell_archive::{CellArchive, LAST, READS_TOGETHER, moment_of, place_of};
 use crate::v1::format::{Copy, Entry, Index};
-
-/// Up to where a tenant's history is wanted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Until {
-    /// As far as the archive goes.
-    Newest,
-    /// As the tenant was at this second since 1970.
-    Seconds(i64),
-    Revision(i64),
-}
+use crate::v2::chain::{WholeCopy, whole_copies};
+use crate::wanted::Until;
 
 /// A section of a tenant's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +31,11 @@ impl CellArchive {
             Until::Revision(wanted) => wanted > copy.revision,
             Until::Newest | Until::Seconds(_) => entry.leases_checksum != 0,
         };
-        if copy.revision < entry.revision || has_more {
+        // A copy that stays beyond the retention has no changes after it any more.
+        let is_alone = until == Until::Revision(copy.revision)
+            || (until == Until::Seconds(copy.seconds)
+                && self.hours().await?.first().is_none_or(|first| *first > hour_name(copy.seconds)));
+        if !is_alone && (copy.revision < entry.revision || has_more) {
             self.changes_since(entry, &copy, until, &mut places).await?;
         }
         Ok(places)
@@ -71,6 +67,10 @@ impl CellArchive {
     /// # Errors
     /// [`ArchiveError::Store`].
     pub async fn copies(&self, tenant: u32) -> Result<Vec<Copy>, ArchiveError> {
+        if let Some(folder) = &self.second {
+            let listed = folder.list(&[&format!("copies/{tenant:08x}")]).await?;
+            return Ok(whole_copies(&listed, tenant).map(|copy| Copy::of(&copy)).collect());
+        }
         let objects = self.store.list(Some(&self.at(&format!("copies/{tenant:08x}"))));
         let mut copies: Vec<Copy> = objects
             .try_filter_map(|object| async move {
@@ -96,11 +96,12 @@ impl CellArchive {
     }
 
     /// Returns the parts of a copy.
-    async fn parts(&self, tenant: u32, copy: &str) -> Result<Vec<SectionPlace>, ArchiveError> {
+    pub(crate) async fn parts(&self, tenant: u32, copy: &str) -> Result<Vec<SectionPlace>, ArchiveError> {
         let folder = format!("copies/{tenant:08x}/{copy}");
         let objects = self.store.list(Some(&self.at(&folder)));
         let mut names: Vec<String> =
             objects.map_ok(|object| file_name(&object.location).to_string()).try_collect().await?;
+        names.retain(|name| u32::from_str_radix(name.trim_end_matches(LAST), 16).is_ok());
         names.sort_unstable();
         let is_whole = names.iter().enumerate().all(|(number, name)| {
             let is_last = number + 1 == names.len();
@@ -176,6 +177,15 @@ impl Copy {
     /// Returns a copy that begins now, of a tenant at this revision.
     pub fn named(moment: ObjectMoment, revision: i64) -> Self {
         Copy { name: format!("{}-{revision}", moment.name()), seconds: moment.seconds, revision, bytes: 0 }
+    }
+
+    pub(crate) fn of(copy: &WholeCopy) -> Self {
+        Copy {
+            name: format!("{:016x}", copy.name.number),
+            seconds: copy.name.seconds,
+            revision: copy.name.revision,
+            bytes: copy.bytes(),
+        }
     }
 
     fn parse(name: &str) -> Option<Self> {

@@ -3,16 +3,21 @@
 //! A cell reads its own backup. With `--backup` the commands read the store themselves, which needs
 //! no cell.
 
+pub(super) mod keys;
+pub(super) mod store;
+
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use tenure_admin_api::v1::{self as api, get_backup_response};
-use tenure_archive::{Archive, CellArchive, Copy, OperatorKeys};
+use tenure_archive::SurveyedTenant;
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
 use tenure_provisioner::transfer::backup::BackupReader;
-use tenure_provisioner::transfer::restore::whole_cell;
+use tenure_provisioner::transfer::cell::{Rebuild, Rebuilt, whole_cell};
 use tenure_provisioner::transfer::verify::{self, Comparison, Verified};
+use tonic::Code;
 
+use self::store::in_store;
 use crate::args::{BackupArgs, CellRestoreArgs};
 use crate::commands::print::{print_as, warn_of_quota};
 use crate::commands::terminal::Terminal;
@@ -33,36 +38,48 @@ pub(super) async fn list(
     args: &BackupArgs,
 ) -> anyhow::Result<()> {
     let name = name.unwrap_or_default();
-    let (cell, backup) = match in_store(args).await? {
-        Some(archive) => {
-            let ledger = archive.ledger().await?;
-            let mut tenants = Vec::new();
-            for entry in ledger.tenants.values().filter(|entry| name.is_empty() || entry.name == name) {
-                let copies: Vec<Copy> = if name.is_empty() {
-                    entry.copy.iter().cloned().collect()
-                } else {
-                    archive.copies(entry.id).await?
-                };
-                tenants.push(get_backup_response::Tenant {
-                    name: entry.name.clone(),
-                    id: entry.id,
-                    since_seconds: entry.since_seconds,
-                    deleted_seconds: entry.gone_seconds,
-                    revision: entry.revision,
-                    copied_seconds: copies.iter().rev().map(|copy| copy.seconds).collect(),
-                });
-            }
-            tenants.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
-            let cell = archive.name().to_string();
-            let until_seconds = ledger.until_seconds;
+    let (cell, backup) = match in_store(args, None, false).await? {
+        Some(backup) => {
+            let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
+            let describe = |tenant: SurveyedTenant| get_backup_response::Tenant {
+                name: tenant.name,
+                id: tenant.id,
+                since_seconds: tenant.since_seconds,
+                deleted_seconds: tenant.gone_seconds,
+                revision: tenant.revision,
+                copied_seconds: tenant
+                    .copied_seconds
+                    .into_iter()
+                    .rev()
+                    .take(if name.is_empty() { 1 } else { usize::MAX })
+                    .collect(),
+                folder: tenant.folder,
+                lineage: tenant.lineage.map(|of| api::Lineage {
+                    uid: of.uid_text(),
+                    timeline: format!("{:016x}", of.timeline),
+                    ..Default::default()
+                }),
+                restorable: tenant
+                    .restorable
+                    .map(|spans| get_backup_response::Restorable { spans: spans.into_iter().map(span).collect() }),
+            };
+            let tenants = backup
+                .survey(Some(name.as_str()).filter(|name| !name.is_empty()), true)
+                .await?
+                .into_iter()
+                .map(describe)
+                .collect();
+            let (cell, [_, until_seconds, _]) = (backup.name().to_string(), backup.seconds().await?);
             (cell.clone(), api::GetBackupResponse { cell, until_seconds, tenants, ..Default::default() })
         }
         None => {
-            let mut cell = target.only_cell().await?;
-            let answer =
-                cell.client.get_backup(api::GetBackupRequest { tenant: name.clone(), ..Default::default() }).await;
-            let answer = answer.map_err(|status| cell.cell.call_error(status))?;
-            (cell.cell.name.clone(), answer.into_inner())
+            let (mut cell, request) =
+                (target.only_cell().await?, api::GetBackupRequest { tenant: name.clone(), without_tenants: false });
+            let answer = match cell.client.list_backup(request.clone()).await {
+                Err(status) if status.code() == Code::Unimplemented => cell.client.get_backup(request).await,
+                answer => answer,
+            };
+            (cell.cell.name.clone(), answer.map_err(|status| cell.cell.call_error(status))?.into_inner())
         }
     };
     if !name.is_empty() && backup.tenants.is_empty() {
@@ -72,12 +89,21 @@ pub(super) async fn list(
         let copied: Vec<String> = tenant.copied_seconds.iter().map(|seconds| time(*seconds)).collect();
         let since = if tenant.copied_seconds.is_empty() { String::new() } else { time(tenant.since_seconds) };
         let (name, revision) = (tenant.name.clone(), tenant.revision.to_string());
-        vec![cell.clone(), name, revision, since, time(tenant.deleted_seconds), copied.join(" ")]
+        let span =
+            |span: &get_backup_response::Span| format!("{}..{}", time(span.from_seconds), time(span.until_seconds));
+        let restorable = tenant.restorable.as_ref().map_or("unknown".to_string(), |of| {
+            match of.spans.iter().map(span).collect::<Vec<_>>() {
+                none if none.is_empty() => "nothing".to_string(),
+                spans => spans.join(" "),
+            }
+        });
+        let uid = tenant.lineage.as_ref().map_or_else(String::new, |lineage| lineage.uid.clone());
+        vec![cell.clone(), name, revision, since, time(tenant.deleted_seconds), copied.join(" "), uid, restorable]
     };
     let rows = || backup.tenants.iter().map(row).collect::<Vec<_>>();
     print_as(
         format,
-        || output::table(&["CELL", "TENANT", "REVISION", "SINCE", "DELETED", "COPIED"], &rows()),
+        || output::table(&["CELL", "TENANT", "REVISION", "SINCE", "DELETED", "COPIED", "UID", "RESTORABLE"], &rows()),
         || {
             let until = time(backup.until_seconds);
             json!({ "cell": cell, "backup": backup.cell, "until": until, "tenants": tenants_data(&backup) })
@@ -86,6 +112,7 @@ pub(super) async fn list(
 }
 
 fn tenants_data(backup: &api::GetBackupResponse) -> Value {
+    let span = |span: &get_backup_response::Span| json!({ "from": time(span.from_seconds), "until": time(span.until_seconds) });
     let data = |tenant: &get_backup_response::Tenant| {
         json!({
             "name": tenant.name,
@@ -94,6 +121,10 @@ fn tenants_data(backup: &api::GetBackupResponse) -> Value {
             "since": time(tenant.since_seconds),
             "deleted": time(tenant.deleted_seconds),
             "copied": tenant.copied_seconds.iter().map(|seconds| time(*seconds)).collect::<Vec<_>>(),
+            "backup": tenant.folder,
+            "uid": tenant.lineage.as_ref().map(|lineage| &lineage.uid),
+            "timeline": tenant.lineage.as_ref().map(|lineage| &lineage.timeline),
+            "restorable": tenant.restorable.as_ref().map(|of| of.spans.iter().map(span).collect::<Vec<_>>()),
         })
     };
     Value::Array(backup.tenants.iter().map(data).collect())
@@ -116,8 +147,11 @@ pub(super) async fn status(target: &Target, format: Format) -> anyhow::Result<()
         (None, None) => return None.context("no member answers"),
     };
     let problem = match (state.problem.as_str(), state.behind_seconds) {
-        (_, _) if !state.is_writing => "none of the members that answer writes it: ask the leader".to_string(),
+        (_, _) if !state.is_writing => {
+            "none of the members that answer writes it: ask the leader, and see that it has --backup".to_string()
+        }
         ("", behind) if behind > BEHIND_SECONDS_MAX => format!("it is {behind} s behind"),
+        ("", _) if state.until_seconds == 0 => "it does not have all tenants yet".to_string(),
         (problem, _) => problem.to_string(),
     };
     let row = || {
@@ -135,50 +169,36 @@ pub(super) async fn status(target: &Target, format: Format) -> anyhow::Result<()
                 "behind_seconds": state.behind_seconds,
                 "uncopied_tenants": state.uncopied_tenants,
                 "problem": problem,
+                "former_backups": state.former_folders,
             })
         },
     )?;
     if problem.is_empty() { Ok(()) } else { bail!("the backup is not up to date: {problem}") }
 }
 
-/// Opens the store that the flags name, or returns `None` if they name none.
-pub(super) async fn in_store(args: &BackupArgs) -> anyhow::Result<Option<CellArchive>> {
-    let Some(url) = &args.backup else {
-        return Ok(None);
-    };
-    let path = args.backup_key_file.as_ref().context("say with which key: --backup-key-file FILE")?;
-    let content = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
-    let keys = OperatorKeys::parse(&content).with_context(|| path.display().to_string())?;
-    let archive = Archive::open(url, keys)?;
-    let cells = archive.cells().await?;
-    let name = match (&args.backup_cell, cells.as_slice()) {
-        (Some(name), _) => name.clone(),
-        (None, [only]) => only.clone(),
-        (None, []) => bail!("there is no backup at {url}"),
-        (None, several) => {
-            bail!("there are backups of several cells at {url}: say which with --backup-cell: {}", several.join(", "))
-        }
-    };
-    let archive = archive.named(&name);
-    archive.about().await?;
-    Ok(Some(archive))
-}
-
-/// Restores all tenants of a cell that is gone.
+/// Restores a cell that is gone.
 pub(super) async fn restore_cell(target: &Target, format: Format, args: CellRestoreArgs) -> anyhow::Result<()> {
-    let archive = in_store(&args.backup).await?.context("say where the backup is: --backup URL")?;
-    let (backup, cell) = (BackupReader::in_store(archive).await?, CellClient::from(target.only_cell().await?));
-    let results = whole_cell(&cell, &backup, args.at, &Terminal::default()).await?;
-    let (name, tenants) = (&cell.cell.name, || results.iter().flat_map(|(_, result)| result));
-    tenants().for_each(warn_of_quota);
-    let rows = || tenants().map(|tenant| tenant_row(name, tenant)).collect::<Vec<_>>();
-    let all = || tenants().map(|tenant| output::tenant(name, tenant)).collect();
-    print_as(format, || output::table(&TENANT_HEAD, &rows()), all)?;
-    let errors =
-        results.iter().filter_map(|(name, result)| Some(format!("restore {name:?}: {}", result.as_ref().err()?)));
-    match errors.collect::<Vec<_>>().as_slice() {
+    let mut cell = CellClient::from(target.only_cell().await?);
+    // The new cell may write its own backup to the same place.
+    let own = cell.client.get_backup(api::GetBackupRequest { without_tenants: true, ..Default::default() }).await;
+    let own = own.ok().map(|own| own.into_inner().cell);
+    let backup = in_store(&args.backup, own.as_deref(), !args.allow_stale)
+        .await?
+        .context("say where the backup is: --backup URL")?;
+    let how = Rebuild { at_seconds: args.at, keeps_revisions: args.keep_revisions, replaces_data: args.replace };
+    let Rebuilt { seconds, tenants, left_out } = whole_cell(&cell, &backup, how, &Terminal::default()).await?;
+    eprintln!("tenurectl: {} tenants are back from {}, as of {}", tenants.len(), backup.name(), time(seconds));
+    let name = &cell.cell.name;
+    tenants.iter().for_each(warn_of_quota);
+    let rows = || tenants.iter().map(|tenant| tenant_row(name, tenant)).collect::<Vec<_>>();
+    print_as(
+        format,
+        || output::table(&TENANT_HEAD, &rows()),
+        || tenants.iter().map(|tenant| output::tenant(name, tenant)).collect(),
+    )?;
+    match left_out.iter().map(ToString::to_string).collect::<Vec<_>>().as_slice() {
         [] => Ok(()),
-        some => bail!("{} tenants are not restored, and the same command goes on: {}", some.len(), some.join("; ")),
+        some => bail!("not everything is restored, and the same command goes on: {}", some.join("; ")),
     }
 }
 
@@ -192,8 +212,8 @@ pub(super) async fn verify(
 ) -> anyhow::Result<()> {
     let mut cell = CellClient::from(target.only_cell().await?);
     verify::check(&mut cell).await?;
-    let backup = match in_store(args).await? {
-        Some(archive) => BackupReader::in_store(archive).await?,
+    let backup = match in_store(args, None, false).await? {
+        Some(backup) => BackupReader::in_store(backup).await?,
         None => BackupReader::of_cell(cell.clone()).await?,
     };
     let seconds = at.unwrap_or(backup.until_seconds);

@@ -7,8 +7,10 @@ use tenure_admin_api::v1 as api;
 use tenure_etcd_client::UsersState;
 use tenure_storage::{Auth, HistoryEnd, LeaseId, Piece};
 use tokio::time::Instant;
+use tonic::Code;
 
 use super::follow::Following;
+use crate::fleet::retry;
 use crate::transfer::error::TransferError;
 use crate::transfer::progress::{Step, TransferNotice};
 
@@ -37,6 +39,18 @@ impl Following<'_, '_> {
             self.report.notice(TransferNotice::WatchLags);
             return Ok(None);
         }
+        match self.compare(end.revision).await {
+            // The etcd compacts on, and the next attempt takes its revision of then.
+            Err(TransferError::Etcd(error)) if error.may_pass() || error.to_string().contains("has been compacted") => {
+                self.report.notice(TransferNotice::Retrying(error.to_string()));
+                return Ok(None);
+            }
+            // Later changes explain a difference.
+            Err(TransferError::Differs(_)) if self.follower.followed().changed != changed || self.queue.bytes() > 0 => {
+                return Ok(None);
+            }
+            compared => compared?,
+        }
         if self.follower.followed().changed != changed {
             self.report.notice(TransferNotice::WrittenAgain);
             return Ok(None);
@@ -51,6 +65,28 @@ impl Following<'_, '_> {
             return Err(TransferError::WrittenAfterCutOver(missing));
         }
         Ok(Some(opened))
+    }
+
+    /// Checks that the cell has the keys which the etcd has at this revision. Two etcds can have
+    /// one cluster id, and an etcd can be restored from a snapshot, so only their content tells.
+    async fn compare(&mut self, revision: i64) -> Result<(), TransferError> {
+        let (id, cell) = (self.writer.id, &mut *self.writer.cell);
+        let (copy, etcd) = tokio::join!(
+            async { retry!(cell.hash_restore(api::HashRestoreRequest { id })) },
+            self.source.hash(revision)
+        );
+        match copy {
+            Err(error) if error.status().is_some_and(|status| status.code() == Code::Unimplemented) => {
+                self.report.notice(TransferNotice::NotCompared)
+            }
+            copy if copy.as_ref().is_ok_and(|copy| etcd.as_ref().is_ok_and(|etcd| *etcd != copy.sha256)) => {
+                return Err(TransferError::Differs(format!(
+                    "what has arrived is not what the etcd has at revision {revision}, so that is another etcd or was restored"
+                )));
+            }
+            copy => _ = (copy?, etcd?),
+        }
+        Ok(())
     }
 
     /// Waits until the watch has received everything up to this revision. Returns false if it does

@@ -106,7 +106,14 @@ impl Following<'_, '_> {
 
     /// Shows how far the copy is behind.
     async fn look(&mut self, distance: &mut Distance) -> Result<(), TransferError> {
+        // Read first, so that the etcd's own revision cannot be lower.
+        let known = self.follower.followed().revision.max(self.writer.after.main);
         match self.source.etcd.revision().await {
+            Ok(revision) if revision < known => {
+                return Err(TransferError::Differs(format!(
+                    "the etcd is at revision {revision} and the copy at {known}, so that is another etcd or was restored"
+                )));
+            }
             Ok(revision) => {
                 distance.source_is_at(revision);
                 self.report.event(ProgressEvent::State(distance.text()));

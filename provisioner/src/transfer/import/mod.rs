@@ -9,8 +9,9 @@
 //!
 //! 1. Nothing was written for some seconds, and the cell has all changes.
 //! 2. The leases, and the users and roles, become those of the etcd.
-//! 3. The tenant is opened with the revision and the compact revision of the etcd.
-//! 4. A write to the etcd since then is reported, because the tenant lacks it.
+//! 3. A hash of all keys is compared with the etcd's. If it differs, the import begins again.
+//! 4. The tenant is opened with the revision and the compact revision of the etcd.
+//! 5. A write to the etcd since then is reported, because the tenant lacks it.
 
 mod cut_over;
 mod follow;
@@ -49,6 +50,7 @@ pub async fn import(
     let report = Reporter(progress, &name);
     let key = [format!("etcd {:x}", source.etcd.cluster_id).as_bytes(), &source.selection.source()].concat();
     let mut writer = HistoryWriter::begin(cell, new, key, None, report).await?;
+    let mut has_differed = false;
     loop {
         let read = read(&mut source, &writer).await;
         if read.is_err() && writer.after.main == 0 && writer.is_own {
@@ -68,6 +70,10 @@ pub async fn import(
         match following.follow(silence, keep_revisions).await {
             Err(TransferError::Follow(error @ FollowError::Compacted(_))) => {
                 report.notice(TransferNotice::BeginsAgain(error))
+            }
+            // A second difference has a cause that another copy would not remove.
+            Err(TransferError::Differs(how)) if !std::mem::replace(&mut has_differed, true) => {
+                report.notice(TransferNotice::OtherHistory(how))
             }
             ended => return ended,
         }

@@ -3,15 +3,23 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use sha2::{Digest as _, Sha256};
 use tenure_etcd_client::{Etcd, EtcdAddress, EtcdError};
+use tenure_storage::{PastChange, Revision};
 
 use crate::fleet::RetryPolicy;
-use crate::import::{ChangeQueue, Follower, SpoolError, WatchStart, fetch_snapshot, path_of};
+use crate::import::{ChangeQueue, FollowError, Follower, SpoolError, WatchStart, fetch_snapshot, past_change, path_of};
 use crate::restore::FileHistory;
 use crate::selection::KeySelection;
 use crate::transfer::error::TransferError;
 use crate::transfer::progress::{Reporter, Step, TransferNotice};
 use crate::transfer::restore::check_file;
+
+/// Bytes that one read of the etcd's keys aims at. An etcd counts all further keys for each read,
+/// so pages must not be small.
+const PAGE_BYTES: usize = 16 << 20;
+const PAGE_KEYS_MIN: usize = 16;
+const PAGE_KEYS_MAX: usize = 20_000;
 
 /// The etcd, and what is wanted of it.
 pub struct EtcdSource {
@@ -57,6 +65,32 @@ impl EtcdSource {
             report.notice(TransferNotice::Unchecked("the etcd's snapshot".to_string()));
         }
         Ok(history)
+    }
+
+    /// Returns the hash that `HashRestore` gives for the selected keys at a revision.
+    pub(super) async fn hash(&self, revision: i64) -> Result<Vec<u8>, TransferError> {
+        let prefix = &self.selection.prefix;
+        let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
+        end.last_mut().into_iter().for_each(|last| *last += 1);
+        let (mut from, mut limit, mut hash) =
+            (if prefix.is_empty() { vec![0].into() } else { prefix.clone() }, PAGE_KEYS_MIN, Sha256::new());
+        loop {
+            let page = self.etcd.keys((from, end.clone().into()), revision, limit).await?;
+            let mut bytes = 1;
+            for key in &page {
+                let selected = self.selection.select(past_change(Revision::default(), key));
+                if let Some(PastChange { stored, .. }) =
+                    selected.map_err(|_| FollowError::Selection(key.mod_revision))?
+                {
+                    hash.update((stored.len() as u64).to_le_bytes());
+                    hash.update(&stored);
+                    bytes += stored.len();
+                }
+            }
+            let Some(last) = page.last().filter(|_| page.len() == limit) else { return Ok(hash.finalize().to_vec()) };
+            from = [&last.key[..], &[0]].concat().into();
+            limit = (PAGE_BYTES / bytes.div_ceil(limit)).clamp(PAGE_KEYS_MIN, (4 * limit).min(PAGE_KEYS_MAX));
+        }
     }
 
     /// Connects to a member that answers. Without one the old connection stays.

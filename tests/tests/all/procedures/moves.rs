@@ -6,12 +6,13 @@ use futures::future::join_all;
 use tenure_admin_api::v1 as api;
 use tenure_cell::client::WatchOptions;
 use tenure_provisioner::fleet::placement::{Order, PlaceError, UNSCHEDULABLE_LABEL, choose};
+use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::drain::{self, drain};
 use tenure_provisioner::transfer::moves::{self, Moved, complete, move_tenant};
-use tenure_provisioner::transfer::{Progress, Silent, Step, TransferError};
+use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step, TransferError};
 use tenure_storage::{DeleteRangeRequest, KeyRange, RangeRequest};
 
-use super::fleet::{Steps, TestCell, stop_before};
+use super::fleet::{Steps, TestCell, new_tenant, stop_before};
 
 async fn two_cells() -> (TestCell, TestCell) {
     tokio::join!(TestCell::start(""), TestCell::start(""))
@@ -160,6 +161,17 @@ async fn a_move_begins_again_if_a_compaction_overtakes_it() {
     assert!(steps.taken().iter().filter(|step| **step == Step::Begin).count() > 1);
     let there = east.member.client("acme").unwrap();
     assert!(there.get("a").await.unwrap().is_none() && there.get("late").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_tenant_moves_that_was_not_written_to_since_it_went_back() {
+    let (west, east) = &two_cells().await;
+    west.filled("acme").await;
+    let (from, new) = (west.tenant("acme").await.unwrap(), NewTenant { replace: true, ..new_tenant("acme") });
+    clone_tenant(&mut west.admin("west").await, &from, 3, new, &Silent).await.unwrap();
+    let content = west.content("acme").await;
+    let there = moved(west, "west", east, "acme", &Silent).await.unwrap().tenant;
+    assert_eq!((east.content("acme").await, there.lineage.unwrap().uid), (content, from.lineage.unwrap().uid));
 }
 
 #[tokio::test]

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use tenure_admin_api::v1 as api;
-use tenure_archive::{Archive, OperatorKeys};
+use tenure_archive::{Archive, CellBackup, OperatorKeys};
 use tenure_etcd_client::{Etcd, EtcdAddress};
 use tenure_provisioner::import::{fetch_snapshot, path_of};
 use tenure_provisioner::selection::KeySelection;
 use tenure_provisioner::transfer::backup::{BackupReader, Until};
+use tenure_provisioner::transfer::cell::{Rebuild, whole_cell};
 use tenure_provisioner::transfer::clone::{self, clone_tenant};
 use tenure_provisioner::transfer::import::{self, EtcdSource};
-use tenure_provisioner::transfer::restore::{self, check_file, from_backup, from_file, whole_cell};
+use tenure_provisioner::transfer::restore::{self, Comeback, check_file, from_backup, from_file};
 use tenure_provisioner::transfer::verify::{self, Comparison, verify};
 use tenure_provisioner::transfer::{Progress, Silent, Step};
 
@@ -38,24 +39,24 @@ async fn with_backup() -> (TestCell, BackupReader) {
         poll.tick().await;
         if let Ok(backup) = BackupReader::of_cell(cell.admin("cell").await).await
             && backup.until_seconds > written_seconds
-            && backup.past("acme", Until::Seconds(backup.until_seconds - 1)).profile().await.is_ok()
+            && backup.past("acme", Until::Seconds(backup.until_seconds - 1)).await.is_ok()
         {
             return (cell, backup);
         }
     }
 }
 
-async fn in_store(cell: &TestCell) -> BackupReader {
+async fn in_store(cell: &TestCell) -> CellBackup {
     let keys = OperatorKeys::parse(&std::fs::read(cell.dir.path().join("key")).unwrap()).unwrap();
     let archive = Archive::open(&format!("file://{}/backup", cell.dir.path().display()), keys).unwrap();
-    BackupReader::in_store(archive.named(&archive.cells().await.unwrap()[0])).await.unwrap()
+    CellBackup::open(&archive, &archive.cells().await.unwrap()[0]).await.unwrap()
 }
 
 #[tokio::test]
 async fn a_restore_of_a_file_goes_on_after_any_step() {
     let (cell, address) = &with_etcd().await;
     let file = fetch_snapshot(&Etcd::connect(address).await.unwrap(), cell.dir.path(), &mut |_, _| {}).await.unwrap();
-    for step in restore::STEPS.into_iter().filter(|step| *step != Step::Settle) {
+    for step in restore::STEPS {
         let name = &format!("{step:?}").to_lowercase();
         let run = async |progress: &dyn Progress| {
             let file = check_file(&path_of(&file), KeySelection::default(), false, name, progress).await?;
@@ -93,9 +94,11 @@ async fn an_import_goes_on_after_any_step() {
 #[tokio::test]
 async fn a_restore_from_the_backup_is_continued_by_anybody() {
     let (cell, backup) = &with_backup().await;
-    let (until, stored) = (Until::Seconds(backup.until_seconds), in_store(cell).await);
+    let (until, stored) =
+        (Until::Seconds(backup.until_seconds), BackupReader::in_store(in_store(cell).await).await.unwrap());
     let run = async |name: &str, backup: &BackupReader, progress: &dyn Progress| {
-        from_backup(&mut cell.admin("cell").await, new_tenant(name), backup.past("acme", until), true, progress).await
+        let (mut past, comeback) = (backup.past("acme", until).await?, Comeback::Data { raises: false });
+        from_backup(&mut cell.admin("cell").await, new_tenant(name), &mut past, comeback, progress).await
     };
     for step in [Step::Begin, Step::Write, Step::Open] {
         let (name, steps) = (&format!("{step:?}").to_lowercase(), Steps::default());
@@ -104,7 +107,7 @@ async fn a_restore_from_the_backup_is_continued_by_anybody() {
         assert_eq!(steps.taken(), restore::STEPS[1..]);
         assert_eq!(cell.content(name).await, cell.content("acme").await, "{step:?}");
     }
-    // What `tenurectl` and the operator of version 0.1.0 began.
+    // What `tenurectl` and the operator of version 0.1.0 began gives way.
     let mut admin = cell.admin("cell").await;
     let of = admin.client.get_backup(api::GetBackupRequest::default()).await.unwrap().into_inner().cell;
     let seconds = backup.until_seconds;
@@ -112,8 +115,9 @@ async fn a_restore_from_the_backup_is_continued_by_anybody() {
         [("ctl", format!("backup {of} acme Seconds({seconds})")), ("op", format!("backup acme {seconds}"))]
     {
         let begin = api::BeginRestoreRequest { name: name.to_string(), source: source.into(), ..Default::default() };
-        let id = admin.client.begin_restore(begin).await.unwrap().into_inner().id;
-        assert_eq!(run(name, backup, &Silent).await.unwrap().id, id);
+        admin.client.begin_restore(begin).await.unwrap();
+        run(name, backup, &Silent).await.unwrap();
+        assert_eq!(cell.content(name).await, cell.content("acme").await, "{name}");
     }
     assert_eq!(cell.unfinished().await.first(), None);
 }
@@ -122,11 +126,17 @@ async fn a_restore_from_the_backup_is_continued_by_anybody() {
 async fn a_whole_cell_comes_back_and_keeps_what_is_back_already() {
     let ((old, _), new) = &tokio::join!(with_backup(), TestCell::start(""));
     let (backup, admin) = (in_store(old).await, new.admin("new").await);
-    stop_before(Step::Open, async |progress| whole_cell(&admin, &backup, None, progress).await).await;
-    assert!(whole_cell(&admin, &backup, None, &Silent).await.unwrap().iter().all(|(_, restored)| restored.is_ok()));
+    let run = async |progress: &dyn Progress| whole_cell(&admin, &backup, Rebuild::default(), progress).await;
+    for step in [Step::Adopt, Step::Begin, Step::Write, Step::Open] {
+        stop_before(step, run).await;
+        assert_eq!(new.tenant("acme").await, None, "{step:?}");
+    }
+    assert!(run(&Silent).await.unwrap().left_out.is_empty());
     assert_eq!(new.content("acme").await, old.content("acme").await);
+    let [was, is] = [old.tenant("acme").await, new.tenant("acme").await].map(|of| of.unwrap().lineage.unwrap());
+    assert_eq!((is.uid, is.parent), (was.uid, was.timeline));
     new.member.client("acme").unwrap().put("since", "").await.unwrap();
-    whole_cell(&admin, &backup, None, &Silent).await.unwrap();
+    assert!(run(&Silent).await.unwrap().left_out.is_empty());
     assert!(new.member.client("acme").unwrap().get("since").await.unwrap().is_some());
 }
 

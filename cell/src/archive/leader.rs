@@ -1,0 +1,101 @@
+//! What the writer of the backup needs of the member that leads.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure_archive::writer::Leader;
+use tenure_storage::{CellTimeline, Engine, Fault, LifeCommand, RocksEngine, TenantId};
+
+use crate::error::CellError;
+use crate::member::inner::Inner;
+
+/// Pause before a read is tried again that found too many reads waiting.
+const PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct CellLeader {
+    cell: Weak<Inner>,
+    term: u64,
+    /// What holds once the cell has closed.
+    timeline: Arc<CellTimeline>,
+    first_folders: (String, Vec<String>),
+}
+
+impl CellLeader {
+    pub(super) fn new(cell: &Arc<Inner>, term: u64) -> Self {
+        CellLeader {
+            cell: Arc::downgrade(cell),
+            term,
+            timeline: cell.store.timeline(),
+            first_folders: cell.first_folders(),
+        }
+    }
+
+    fn cell(&self) -> Result<Arc<Inner>, String> {
+        self.cell.upgrade().ok_or_else(|| CellError::Stopped.to_string())
+    }
+
+    async fn commit(&self, command: Option<LifeCommand>) -> Result<(), String> {
+        let cell = self.cell()?;
+        let committed = match command {
+            Some(command) => {
+                cell.propose_in(Some(self.term), TenantId(0), command.into()).await.map(|of| of.result.is_ok())
+            }
+            None => cell.leads_still(self.term).await,
+        };
+        match committed {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(CellError::LeaderChanged.to_string()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+impl Leader for CellLeader {
+    type View = <RocksEngine as Engine>::View<'static>;
+
+    fn term(&self) -> u64 {
+        self.term
+    }
+
+    fn timeline(&self) -> Arc<CellTimeline> {
+        self.cell.upgrade().map_or_else(|| Arc::clone(&self.timeline), |cell| cell.store.timeline())
+    }
+
+    fn first_folders(&self) -> (String, Vec<String>) {
+        self.first_folders.clone()
+    }
+
+    async fn propose(&self, command: Option<LifeCommand>) -> Result<(), String> {
+        self.commit(command).await
+    }
+
+    async fn fork(&self) -> Result<(), String> {
+        let cell = self.cell()?;
+        if !cell.store.rules().have_timelines() {
+            return Err("the backup is another cell's, and some members run a release without timelines: upgrade them"
+                .to_string());
+        }
+        self.commit(Some(cell.fork(true))).await
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        tenant: TenantId,
+        read: impl FnOnce() -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, String> {
+        let (cell, read) = (self.cell()?, Arc::new(Mutex::new(Some(read))));
+        loop {
+            let read = Arc::clone(&read);
+            match cell
+                .read_pool
+                .run(tenant, move || read.lock().take().expect("a read that was refused has not run")())
+                .await
+            {
+                Ok(read) => return read.map_err(|fault| cell.report(fault).to_string()),
+                Err(CellError::TooManyRequests) => tokio::time::sleep(PAUSE).await,
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+    }
+}

@@ -1,0 +1,475 @@
+//! The backup of a cell as restores see it: its folder and the former ones, in either format.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use tenure_storage::{CellRecord, Profile, Revision, Transit, next_second_ms};
+use tokio::sync::OnceCell;
+
+use crate::bug::PlantedBug;
+use crate::error::ArchiveError;
+use crate::location::BackupPlace;
+use crate::v1::cell_archive::CellArchive;
+use crate::v1::format::Entry;
+use crate::v1::ledger::Ledger;
+use crate::v2::head::FolderHead;
+use crate::v2::messages::Listed;
+use crate::v2::names::{ChainLink, parse_folder};
+use crate::v2::reach::Plan;
+use crate::v2::replay::replay;
+use crate::wanted::{PastEnd, PastPart, PastParts, RAISED_REVISIONS, Until};
+
+/// The newest state of one folder.
+#[expect(clippy::large_enum_variant, reason = "each is in an `Arc` of its own")]
+pub(crate) enum FolderState {
+    First(CellArchive, Ledger),
+    Second(Box<FolderHead>),
+    Empty,
+}
+
+/// A cell's backup. Each folder is as it was when it was first needed. Cheap to clone.
+#[derive(Clone)]
+pub struct CellBackup {
+    pub(crate) place: BackupPlace,
+    /// The cell's own folder, and then the former ones.
+    pub(crate) folders: Arc<Vec<(String, OnceCell<Arc<FolderState>>)>>,
+}
+
+/// A tenant that can be restored as it was asked for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PastFacts {
+    /// Tells this history from all others, so that an interrupted restore continues only itself.
+    pub source: String,
+    /// The newest settings that the backup has of the tenant's UID, with its lineage.
+    pub newest: Profile,
+    /// The highest revision that the backup has of that UID.
+    pub newest_revision: i64,
+    pub is_deleted: bool,
+    /// The second as of which it comes back; 0 if a revision was asked for.
+    pub seconds: i64,
+    /// The backup knows of later changes.
+    pub is_older: bool,
+}
+
+impl PastFacts {
+    /// Prepares the end of a history for a tenant that comes back under its own name. With `raises`
+    /// its clients have to read everything again, whichever revision they have seen.
+    pub fn come_back(&self, past: &mut PastEnd, raises: bool, now_ms: i64) {
+        if raises {
+            let raised = past.end.revision.max(self.newest_revision).saturating_add(RAISED_REVISIONS.into());
+            (past.end.revision, past.end.compact_revision) = (raised, raised);
+        }
+        // Neither its own certificates open it, nor those of a later tenant of its name.
+        if self.is_deleted {
+            past.profile.revoke_before(next_second_ms(now_ms));
+        }
+    }
+}
+
+/// The same, and where its history is.
+#[derive(Clone)]
+pub struct FoundTenant {
+    pub facts: PastFacts,
+    name: String,
+    state: Arc<FolderState>,
+    history: Located,
+    /// The end of the history has the newest settings, and the facts only those of its copy.
+    ends_with_newest: bool,
+}
+
+#[derive(Clone)]
+enum Located {
+    First { entry: Entry, until: Until, is_newest: bool },
+    Second(Plan),
+}
+
+impl FolderState {
+    async fn read(place: &BackupPlace, name: &str) -> Result<Self, ArchiveError> {
+        if parse_folder(name).is_some_and(|(_, _, tail)| tail.is_some()) {
+            return Ok(FolderHead::read(&place.folder(name), &["changes"])
+                .await?
+                .map_or(Self::Empty, |head| Self::Second(head.into())));
+        }
+        let archive = CellArchive::of_place(place, name);
+        match archive.about().await {
+            // A lifecycle rule may have taken that object alone.
+            Ok(_) | Err(ArchiveError::NoCell(_)) => {}
+            Err(error) => return Err(error),
+        }
+        let ledger = archive.ledger().await?;
+        Ok(if ledger.newest.is_none() { Self::Empty } else { Self::First(archive, ledger) })
+    }
+
+    pub(crate) fn until_seconds(&self) -> Option<i64> {
+        match self {
+            Self::First(_, ledger) => Some(ledger.until_seconds),
+            Self::Second(head) => Some(head.last.until),
+            Self::Empty => None,
+        }
+    }
+
+    /// Returns the first second that a folder of format 2 has.
+    pub(crate) fn since_seconds(&self) -> Option<i64> {
+        let Self::Second(head) = self else { return None };
+        head.chain.links().next().map(|first| first.era)
+    }
+
+    /// Returns each tenant's name, and from when until when it was there.
+    pub(crate) fn lives(&self) -> Vec<(&str, i64, i64)> {
+        match self {
+            Self::First(_, ledger) => {
+                ledger.tenants.values().map(|of| (&of.name[..], of.since_seconds, of.gone_seconds)).collect()
+            }
+            Self::Second(head) => {
+                head.tenants.values().map(|of| (&of.name[..], of.since_seconds, of.gone_seconds)).collect()
+            }
+            Self::Empty => Vec::new(),
+        }
+    }
+}
+
+impl CellBackup {
+    /// Names the backup of a cell that knows its former folders. Reads nothing yet.
+    pub fn new(archive: &impl AsRef<BackupPlace>, folder: &str, former: &[String]) -> Self {
+        let names = [folder.to_string()].into_iter().chain(former.iter().cloned());
+        CellBackup {
+            place: archive.as_ref().clone(),
+            folders: Arc::new(names.map(|name| (name, OnceCell::new())).collect()),
+        }
+    }
+
+    /// Opens the backup in a folder, which names the former ones.
+    ///
+    /// # Errors
+    /// [`ArchiveError::NoCell`], [`ArchiveError::OtherKey`], [`ArchiveError::Store`].
+    pub async fn open(archive: &impl AsRef<BackupPlace>, folder: &str) -> Result<Self, ArchiveError> {
+        let state = FolderState::read(archive.as_ref(), folder).await?;
+        let backup = match &state {
+            FolderState::First(..) => CellBackup::new(archive, folder, &[]),
+            FolderState::Second(head) => CellBackup::new(archive, folder, &head.catalog.former_folders),
+            FolderState::Empty => return Err(ArchiveError::NoCell(folder.to_string())),
+        };
+        let _ = backup.folders[0].1.set(Arc::new(state));
+        Ok(backup)
+    }
+
+    /// Returns the same backup, as it is from now on. It leaves out what was found damaged.
+    pub fn again(&self) -> Self {
+        CellBackup::new(&self.place, self.name(), &self.former_folders())
+    }
+
+    pub fn name(&self) -> &str {
+        &self.folders[0].0
+    }
+
+    pub fn former_folders(&self) -> Vec<String> {
+        self.folders[1..].iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(crate) async fn state(&self, at: usize) -> Result<Arc<FolderState>, ArchiveError> {
+        let (name, state) = &self.folders[at];
+        let read = async || match FolderState::read(&self.place, name).await {
+            // Its key was retired.
+            Err(ArchiveError::OtherKey) if at > 0 => Ok(Arc::new(FolderState::Empty)),
+            read => read.map(Arc::new),
+        };
+        state.get_or_try_init(read).await.cloned()
+    }
+
+    /// Returns the first and the last second of the cell's own folder, and the last one of which it
+    /// has an object, whole or not. Each is 0 if it is not known.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn seconds(&self) -> Result<[i64; 3], ArchiveError> {
+        let state = self.state(0).await?;
+        let until = state.until_seconds().unwrap_or(0);
+        let written = if let FolderState::Second(head) = &*state { head.written_until() } else { until };
+        Ok([state.since_seconds().unwrap_or(0), until, written])
+    }
+
+    /// Returns whether the objects after the last whole second may have a tenant's settings or the
+    /// cell's own state. An earlier moment needs those too, because they say who is shut out.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn may_lack_settings(&self) -> Result<bool, ArchiveError> {
+        let FolderState::Second(head) = &*self.state(0).await? else { return Ok(false) };
+        let mut later = head.inventory.links.iter().map(|link| link.name).filter(|link| link.last > head.last.last);
+        let follow = |before: u64, link: ChainLink| (link.previous <= before && !link.has_catalog).then_some(link.last);
+        Ok(later.try_fold(head.last.last, follow).is_none())
+    }
+
+    /// Returns the names of the tenants that the cell served at a second, or at the backup's end.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn tenants(&self, seconds: Option<i64>) -> Result<BTreeSet<String>, ArchiveError> {
+        for at in 0..self.folders.len() {
+            let state = self.state(at).await?;
+            let is_there = |(_, since, gone): &(&str, i64, i64)| {
+                seconds.map_or(*gone == 0, |at| *since <= at && (*gone == 0 || at < *gone))
+            };
+            let names: BTreeSet<String> =
+                state.lives().into_iter().filter(is_there).map(|(name, ..)| name.to_string()).collect();
+            if !names.is_empty() {
+                return Ok(names);
+            }
+        }
+        Ok(BTreeSet::new())
+    }
+
+    /// Returns the cell's own state at the backup's end, and its folders.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn records(&self) -> Result<Vec<CellRecord>, ArchiveError> {
+        let mut records = match &*self.state(0).await? {
+            FolderState::Second(head) => head.records()?,
+            // Format 1 has no more of the cell than the names of its deleted tenants.
+            state @ (FolderState::First(..) | FolderState::Empty) => {
+                let mut is_gone = BTreeMap::new();
+                state.lives().into_iter().for_each(|(name, _, gone)| *is_gone.entry(name).or_insert(true) &= gone != 0);
+                is_gone
+                    .into_iter()
+                    .filter(|(_, is_gone)| *is_gone)
+                    .map(|(name, _)| CellRecord::Former(name.to_string()))
+                    .collect()
+            }
+        };
+        records.extend(self.folders.iter().map(|(name, _)| CellRecord::Folder(name.clone())));
+        Ok(records)
+    }
+
+    /// Finds the tenant that had this name at a moment.
+    ///
+    /// # Errors
+    /// [`ArchiveError`], which says what the backup has instead.
+    pub async fn find(&self, name: &str, until: Until) -> Result<FoundTenant, ArchiveError> {
+        let mut backup = self.clone();
+        // Each attempt that meets a damaged object lets the next one leave it out.
+        for _ in 0..8 {
+            let known = self.place.damages.lock().len();
+            match backup.find_once(name, until).await {
+                Err(ArchiveError::Damaged(place))
+                    if self.place.damages.lock().len() != known || place.starts_with("changes/") =>
+                {
+                    backup = self.again()
+                }
+                found => return found,
+            }
+        }
+        backup.find_once(name, until).await
+    }
+
+    async fn find_once(&self, name: &str, until: Until) -> Result<FoundTenant, ArchiveError> {
+        let (mut refusal, mut before, mut uid) = (None, i64::MAX, None);
+        for at in 0..self.folders.len() {
+            let state = self.state(at).await?;
+            let found = match &*state {
+                FolderState::First(archive, ledger) => find_first(archive, ledger, name, until).await,
+                // What a former timeline has after the fork is not this cell's past.
+                FolderState::Second(_) if matches!(until, Until::Seconds(seconds) if seconds >= before) => continue,
+                FolderState::Second(head) => find_second(head, name, until, &mut uid).await,
+                FolderState::Empty => continue,
+            };
+            before = before.min(state.since_seconds().unwrap_or(i64::MAX));
+            let is_other = |(facts, _): &Match| uid.is_some_and(|uid| uid != facts.newest.lineage(name).uid);
+            match found {
+                Ok(found) if is_other(&found) => {}
+                Ok((mut facts, history)) => {
+                    facts.source = format!("backup {} {}", self.folders[at].0, facts.source);
+                    facts.is_older |= at > 0 && refusal.is_some();
+                    let ends_with_newest = matches!(history, Located::First { is_newest: true, .. });
+                    let mut found = FoundTenant { facts, name: name.to_string(), state, history, ends_with_newest };
+                    for later in (0..=at).rev() {
+                        found.learn_from(&*self.state(later).await?)?;
+                    }
+                    return Ok(found);
+                }
+                Err(error @ ArchiveError::Store(_)) => return Err(error),
+                Err(ArchiveError::Damaged(place)) if place.starts_with("changes/") => {
+                    return Err(ArchiveError::Damaged(place));
+                }
+                Err(ArchiveError::NoTenant(_)) => {}
+                // A former folder knows better what the oldest moment is.
+                Err(error @ ArchiveError::TooOld { .. }) if matches!(refusal, Some(ArchiveError::TooOld { .. })) => {
+                    refusal = Some(error)
+                }
+                Err(ArchiveError::TooNew(last)) if matches!(refusal, Some(ArchiveError::TooOld { .. })) => {
+                    refusal = refusal.map(|of| {
+                        if let ArchiveError::TooOld { oldest, .. } = of { ArchiveError::Gap(last, oldest) } else { of }
+                    });
+                }
+                Err(error) => refusal = refusal.or(Some(error)),
+            }
+        }
+        Err(refusal.unwrap_or_else(|| ArchiveError::NoTenant(name.to_string())))
+    }
+}
+
+type Match = (PastFacts, Located);
+
+async fn find_first(archive: &CellArchive, ledger: &Ledger, name: &str, until: Until) -> Result<Match, ArchiveError> {
+    let (entry, until) = archive.resolve(ledger, name, until).await?;
+    let (mut newest, of_name) = (archive.profile_of(&entry).await?, ledger.named(name, None).unwrap_or(&entry));
+    // A restore in place gave the same tenant another id.
+    let later = archive.profile_of(of_name).await.ok().filter(|later| later.created_at_ms == newest.created_at_ms);
+    let last = if later.is_some() { of_name } else { &entry };
+    newest = later.unwrap_or(newest);
+    let seconds = if let Until::Seconds(seconds) = until { seconds } else { 0 };
+    let is_newest = last.id == entry.id && (until == Until::Newest || seconds == ledger.until_seconds);
+    if !is_newest {
+        let read = async {
+            let mut past = archive.past(last, Until::Newest, Revision { main: i64::MAX, sub: 0 }).await?;
+            while past.next_piece().await?.is_some() {}
+            past.end()
+        };
+        match read.await {
+            Ok(end) => newest = end.profile,
+            Err(error @ ArchiveError::Store(_)) => return Err(error),
+            // A later object that is damaged does not cost this moment.
+            Err(_) => {}
+        }
+    }
+    let at = if until == Until::Newest { Until::Seconds(ledger.until_seconds) } else { until };
+    let facts = PastFacts {
+        // Version 0.1.0 named a history in this way, and may have begun it.
+        source: format!("{name} {at:?}"),
+        newest: Profile::with_lineage(newest, name),
+        newest_revision: last.revision,
+        is_deleted: last.gone_seconds != 0,
+        seconds: if until == Until::Newest { ledger.until_seconds } else { seconds },
+        is_older: false,
+    };
+    Ok((facts, Located::First { entry: entry.clone(), until, is_newest }))
+}
+
+async fn find_second(
+    head: &FolderHead,
+    name: &str,
+    until: Until,
+    wanted_uid: &mut Option<u128>,
+) -> Result<Match, ArchiveError> {
+    let (mut refusal, mut is_explained) = (None, false);
+    // Ids ascend in time.
+    for tenant in head.tenants.values().rev().filter(|tenant| tenant.name == name) {
+        // Another tenant of this name had the same revisions, with other content.
+        let uid = head.profile(tenant)?.lineage(name).uid;
+        if matches!(until, Until::Revision(_)) && *wanted_uid.get_or_insert(uid) != uid {
+            continue;
+        }
+        if head.succeeded_at(tenant).map(Until::Seconds) == Some(until) {
+            continue;
+        }
+        let copies = head.folder.list(&[&format!("copies/{:08x}", tenant.id), "changes/damaged"]).await?;
+        let planned = match head.folder.salt(tenant.id).await? {
+            Some(salt) => head.plan(tenant, &copies, until, &salt).await,
+            None => Err(ArchiveError::Shredded(name.to_string())),
+        };
+        match (planned, until) {
+            (Ok(plan), _) => {
+                let (profile, copy) = (Profile::with_lineage(head.profile(tenant)?, name), plan.copy.name);
+                let at = plan.revision.map_or(Until::Seconds(plan.seconds), Until::Revision);
+                let source = format!("{uid:032x} {} {:x} {at:?}", tenant.id, copy.number);
+                let facts = PastFacts {
+                    source,
+                    newest: profile,
+                    seconds: plan.seconds,
+                    is_older: !plan.is_newest,
+                    ..PastFacts::default()
+                };
+                return Ok((facts, Located::Second(plan)));
+            }
+            (Err(error @ (ArchiveError::NoRevision(_) | ArchiveError::Shredded(_))), Until::Revision(_)) => {
+                refusal = refusal.or(Some(error))
+            }
+            (Err(error @ ArchiveError::Store(_)), _) => return Err(error),
+            (Err(ArchiveError::Damaged(place)), _) if place.starts_with("changes/") => {
+                return Err(ArchiveError::Damaged(place));
+            }
+            // An earlier tenant of this name may have been there, or the clock was set back since.
+            (Err(_), Until::Seconds(_)) if is_explained => {}
+            (Err(error), Until::Seconds(seconds)) => {
+                is_explained = seconds >= tenant.since_seconds;
+                refusal = Some(match (error, refusal) {
+                    (ArchiveError::TooNew(gone), Some(ArchiveError::TooOld { oldest, .. })) => {
+                        ArchiveError::Gap(gone, oldest)
+                    }
+                    (error, _) => error,
+                });
+            }
+            (Err(error), _) => return Err(error),
+        }
+    }
+    Err(refusal.unwrap_or_else(|| ArchiveError::NoTenant(name.to_string())))
+}
+
+impl FoundTenant {
+    /// Takes over the newest that a folder has of the same tenant.
+    fn learn_from(&mut self, state: &FolderState) -> Result<(), ArchiveError> {
+        let FolderState::Second(head) = state else { return Ok(()) };
+        let (facts, name) = (&mut self.facts, &self.name);
+        // A tenant that was deleted leaves only its name once its moments have expired.
+        facts.is_deleted |= head.catalog.has_forgotten
+            && (head.catalog.records.contains(&CellRecord::Former(name.clone()).encode())
+                || head.tenants.values().any(|tenant| tenant.name == *name));
+        for tenant in head.tenants.values().filter(|tenant: &&Listed| tenant.name == *name) {
+            let mut later = Profile::with_lineage(head.profile(tenant)?, name);
+            if later.lineage(name).uid == facts.newest.lineage(name).uid {
+                later.add_revocations(&facts.newest);
+                (facts.is_deleted, facts.newest_revision) =
+                    (tenant.is_gone() && !later.has_left(), facts.newest_revision.max(tenant.revision));
+                (facts.newest, self.ends_with_newest) = (later, false);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the history after the change at `after`. Its end has the tenant's settings of then,
+    /// but lets nobody in who was shut out later. Without `keeps_history` it may be compacted.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn read(&self, after: Revision, keeps_history: bool) -> Result<PastParts, ArchiveError> {
+        let parts = match (&*self.state, &self.history) {
+            (FolderState::First(archive, _), Located::First { entry, until, .. }) => {
+                archive.past(entry, *until, after).await?.into_parts()
+            }
+            (FolderState::Second(head), Located::Second(plan)) => {
+                let salt = head
+                    .folder
+                    .salt(plan.copy.name.tenant)
+                    .await?
+                    .ok_or_else(|| ArchiveError::Shredded(self.name.clone()))?;
+                replay(&head.folder, salt, plan.clone(), after, keeps_history)
+            }
+            _ => unreachable!("a history is located in the format of its folder"),
+        };
+        let (facts, name, ends_with_newest) = (self.facts.clone(), self.name.clone(), self.ends_with_newest);
+        let has_one_uid = matches!(self.history, Located::Second(_));
+        let guard = move |part: Result<PastPart, ArchiveError>| {
+            let mut part = part?;
+            if let PastPart::End(past) = &mut part {
+                let (profile, mut lineage) = (&mut past.profile, facts.newest.lineage(&name));
+                // A cell that went back in time while it saw an empty store gave the id out again.
+                if has_one_uid && profile.lineage(&name).uid != lineage.uid {
+                    return Err(ArchiveError::NoTenant(name.clone()));
+                }
+                lineage.restored_seconds = facts.seconds;
+                (lineage.timeline, lineage.fork_revision) = (profile.lineage(&name).timeline, past.end.revision);
+                profile.lineage = Some(lineage);
+                profile.transit.take_if(|transit| {
+                    !matches!(transit, Transit::Awaited { .. })
+                        || !matches!(facts.newest.transit, Some(Transit::Awaited { .. }))
+                });
+                if !ends_with_newest && !PlantedBug::GuardsOfThen.is_planted() {
+                    profile.take_guards(&facts.newest);
+                }
+            }
+            Ok(part)
+        };
+        Ok(parts.map(guard).boxed())
+    }
+}

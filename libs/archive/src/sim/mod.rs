@@ -1,0 +1,59 @@
+//! A deterministic simulation of tenants' lives: cells with real storage, the real writer and real
+//! restores, on a virtual clock and an object store in memory.
+//!
+//! A seed draws what clients and operators do (`world.rs`), and what happens to members
+//! (`cell.rs`), clocks and the store (`store.rs`). A plain model records what each tenant held in
+//! each second, and the promises are checked against it with restores (`model.rs`). A failure
+//! prints its seed and its steps.
+//!
+//! Periods are scaled down, so that 200 seconds have what weeks have: copies, packs and expiry.
+//! `TENURE_SIM_FIRST` and `TENURE_SIM_SEEDS` choose the seeds.
+//!
+//! Left out: raft, whose log is a list here, and gRPC. `tests/tests` stops the procedures of
+//! `tenurectl` at each step, on real members.
+
+mod cell;
+mod model;
+mod store;
+mod world;
+
+use std::ops::Range;
+
+use self::world::World;
+use crate::bug::{PLANTED, PlantedBug};
+
+/// Returns the broken promise with the steps that led there.
+fn run(seed: u64) -> Result<(), String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let mut world = World::new(seed);
+        let result = world.live().await;
+        result.map_err(|broken| format!("seed {seed}: {broken}\n{}", world.steps.join("\n")))
+    })
+}
+
+fn seeds() -> Range<u64> {
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let first = number("TENURE_SIM_FIRST").unwrap_or(0);
+    first
+        ..first
+            .saturating_add(number("TENURE_SIM_SEEDS").map_or(200, |seeds| if seeds == 0 { u64::MAX } else { seeds }))
+}
+
+#[test]
+fn no_seed_breaks_a_promise() {
+    let broken: Vec<String> = seeds().filter_map(|seed| run(seed).err()).take(8).collect();
+    assert!(broken.is_empty(), "{}", broken.join("\n\n"));
+}
+
+#[test]
+fn every_planted_bug_is_found() {
+    use PlantedBug::{
+        DropFirst, GuardsOfThen, IgnoreForks, OverlookHoles, SettingsNeedRevision, TrustClock, TrustMemory,
+    };
+    for bug in [IgnoreForks, SettingsNeedRevision, TrustMemory, TrustClock, DropFirst, GuardsOfThen, OverlookHoles] {
+        PLANTED.set(Some(bug));
+        let found = (0..200).find_map(|seed| run(seed).err());
+        eprintln!("{bug:?}: {}", found.expect("the bug is found").lines().next().unwrap());
+    }
+}

@@ -1,0 +1,149 @@
+//! An object store in memory that is slow, goes away, and applies writes that it has failed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Mood {
+    #[default]
+    Well,
+    Slow,
+    Away,
+    /// A write fails, and its object appears some seconds later.
+    Late,
+}
+
+/// Each with the second at which it was written.
+pub(super) type Objects = BTreeMap<Path, (Bytes, u64)>;
+
+#[derive(Debug)]
+pub(super) struct Bucket {
+    pub(super) objects: Objects,
+    pub(super) mood: Mood,
+    /// How far the store's own clock is ahead, as that of a directory on the leader's disk may be.
+    pub(super) ahead_seconds: u64,
+    began: Instant,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct SimStore(pub(super) Arc<Mutex<Bucket>>);
+
+impl SimStore {
+    pub(super) fn with(objects: Objects) -> Self {
+        SimStore(Arc::new(Mutex::new(Bucket { objects, mood: Mood::Well, ahead_seconds: 0, began: Instant::now() })))
+    }
+
+    fn insert(&self, path: Path, content: Bytes) {
+        let mut bucket = self.0.lock();
+        let seconds = bucket.began.elapsed().as_secs() + bucket.ahead_seconds;
+        bucket.objects.insert(path, (content, seconds));
+    }
+
+    async fn answer(&self) -> Result<()> {
+        let mood = self.0.lock().mood;
+        match mood {
+            Mood::Well | Mood::Late => {}
+            Mood::Slow => sleep(Duration::from_millis(300)).await,
+            Mood::Away => {
+                sleep(Duration::from_millis(100)).await;
+                return Err(away());
+            }
+        }
+        Ok(())
+    }
+}
+
+fn away() -> Error {
+    Error::Generic { store: "sim", source: "away".into() }
+}
+
+fn meta(path: &Path, (content, seconds): &(Bytes, u64)) -> ObjectMeta {
+    let last_modified = (UNIX_EPOCH + Duration::from_secs(*seconds)).into();
+    ObjectMeta { location: path.clone(), last_modified, size: content.len() as u64, e_tag: None, version: None }
+}
+
+impl std::fmt::Display for SimStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("sim")
+    }
+}
+
+#[async_trait::async_trait]
+impl ObjectStore for SimStore {
+    async fn put_opts(&self, path: &Path, payload: PutPayload, _: PutOptions) -> Result<PutResult> {
+        self.answer().await?;
+        let (store, path, content) = (self.clone(), path.clone(), Bytes::from(payload));
+        if self.0.lock().mood == Mood::Late && !path.as_ref().contains("/keys/") {
+            tokio::spawn(async move {
+                sleep(Duration::from_secs(4)).await;
+                store.insert(path, content);
+            });
+            return Err(away());
+        }
+        self.insert(path, content);
+        Ok(PutResult { e_tag: None, version: None, extensions: Default::default() })
+    }
+
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        self.answer().await?;
+        let missing = || Error::NotFound { path: path.to_string(), source: "missing".into() };
+        let object = self.0.lock().objects.get(path).cloned().ok_or_else(missing)?;
+        let all = object.0.len() as u64;
+        let range = options.range.map_or(Ok(0..all), |range| range.as_range(all)).map_err(|_| away())?;
+        let content = object.0.slice(usize::try_from(range.start).unwrap()..usize::try_from(range.end).unwrap());
+        let payload = GetResultPayload::Stream(stream::iter([Ok(content)]).boxed());
+        Ok(GetResult {
+            payload,
+            meta: meta(path, &object),
+            range,
+            attributes: Default::default(),
+            extensions: Default::default(),
+        })
+    }
+
+    fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        let store = self.clone();
+        let delete = move |path: Path| {
+            let mut bucket = store.0.lock();
+            let deleted = (bucket.mood != Mood::Away).then(|| bucket.objects.remove(&path));
+            std::future::ready(deleted.map(|_| path).ok_or_else(away))
+        };
+        paths.and_then(delete).boxed()
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let (store, prefix) = (self.clone(), format!("{}/", prefix.unwrap()));
+        let listed = async move {
+            store.answer().await?;
+            let bucket = store.0.lock();
+            let below = bucket.objects.iter().filter(|(path, _)| path.as_ref().starts_with(&prefix));
+            Ok::<_, Error>(stream::iter(below.map(|(path, object)| Ok(meta(path, object))).collect::<Vec<_>>()))
+        };
+        stream::once(listed).try_flatten().boxed()
+    }
+
+    /// Only format 1 lists in this way, and the simulation has none of it.
+    async fn list_with_delimiter(&self, _: Option<&Path>) -> Result<ListResult> {
+        Ok(ListResult { common_prefixes: Vec::new(), objects: Vec::new(), extensions: Default::default() })
+    }
+
+    async fn put_multipart_opts(&self, _: &Path, _: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
+        unreachable!("the backup writes each object at once")
+    }
+
+    async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {
+        unreachable!("the backup copies no object")
+    }
+}

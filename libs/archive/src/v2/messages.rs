@@ -1,0 +1,171 @@
+//! Contents of the objects. The messages are protobuf, so a later release may add fields.
+
+use bytes::Bytes;
+use prost::Message;
+
+/// Version of the format, the first byte of each object.
+pub(crate) const VERSION: u8 = 2;
+
+/// What an object of changes or a pack holds. The rows' bytes follow it in their order, and then
+/// the catalog.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Contents {
+    /// The raft index up to which the chain has all commands.
+    #[prost(uint64, tag = "1")]
+    pub(crate) applied_index: u64,
+    /// The cell's log has recorded the object's number.
+    #[prost(bool, tag = "2")]
+    pub(crate) is_announced: bool,
+    /// Ordered by tenant, then by number.
+    #[prost(message, repeated, tag = "3")]
+    pub(crate) rows: Vec<SectionRow>,
+}
+
+/// Sections of one tenant that follow each other. Each is its object's number (8 bytes), its length
+/// (4 bytes), both little endian, and a sealed [`Segment`].
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct SectionRow {
+    #[prost(uint32, tag = "1")]
+    pub(crate) tenant: u32,
+    /// The object with the tenant's section before, or the odd number of a copy that begins anew.
+    #[prost(uint64, tag = "2")]
+    pub(crate) follows: u64,
+    /// The objects of the first and of the last section.
+    #[prost(uint64, tag = "3")]
+    pub(crate) first: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) last: u64,
+    /// Earlier seconds do not need these sections.
+    #[prost(int64, tag = "5")]
+    pub(crate) from_seconds: i64,
+    /// The tenant's revision and compact revision after them.
+    #[prost(int64, tag = "6")]
+    pub(crate) revision: i64,
+    #[prost(int64, tag = "7")]
+    pub(crate) compact_revision: i64,
+    /// Checksum of its profile, its users and the number of its leases after them.
+    #[prost(fixed32, tag = "8")]
+    pub(crate) digest: u32,
+    /// Seconds at which the tenant's state was not recorded.
+    #[prost(message, repeated, tag = "9")]
+    pub(crate) unknown: Vec<Seconds>,
+    /// Length of the changes before compression.
+    #[prost(uint64, tag = "10")]
+    pub(crate) changed_bytes: u64,
+    /// Length and CRC-32 of the sections.
+    #[prost(uint64, tag = "11")]
+    pub(crate) bytes: u64,
+    #[prost(fixed32, tag = "12")]
+    pub(crate) checksum: u32,
+}
+
+/// Both ends belong to it.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Seconds {
+    #[prost(int64, tag = "1")]
+    pub(crate) from: i64,
+    #[prost(int64, tag = "2")]
+    pub(crate) until: i64,
+}
+
+/// All tenants, and the cell's own state.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Catalog {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) tenants: Vec<Listed>,
+    /// Each is a [`tenure_storage::CellRecord`].
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub(crate) records: Vec<Bytes>,
+    /// The folders that have the cell's past, the newest first.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) former_folders: Vec<String>,
+    /// Tenants that had ended may be missing, because they have expired or the store lost them.
+    #[prost(bool, tag = "4")]
+    pub(crate) has_forgotten: bool,
+}
+
+/// A tenant under one id. A restore in place gives the same UID another id.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Listed {
+    #[prost(uint32, tag = "1")]
+    pub(crate) id: u32,
+    #[prost(string, tag = "2")]
+    pub(crate) name: String,
+    /// Its newest profile, as a cell stores it.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(crate) profile: Bytes,
+    #[prost(int64, tag = "4")]
+    pub(crate) since_seconds: i64,
+    /// When it was found deleted, replaced or moved, with the era and the object; 0 = it is there.
+    #[prost(int64, tag = "5")]
+    pub(crate) gone_seconds: i64,
+    #[prost(int64, tag = "6")]
+    pub(crate) gone_era: i64,
+    #[prost(uint64, tag = "7")]
+    pub(crate) gone_number: u64,
+    /// Earlier copies were sealed with a salt that is lost.
+    #[prost(uint64, tag = "8")]
+    pub(crate) salted_since: u64,
+    /// No sections lead from earlier copies to the present.
+    #[prost(uint64, tag = "9")]
+    pub(crate) begun: u64,
+    /// These are those of its last [`SectionRow`].
+    #[prost(uint64, tag = "10")]
+    pub(crate) last: u64,
+    #[prost(int64, tag = "11")]
+    pub(crate) revision: i64,
+    #[prost(fixed32, tag = "12")]
+    pub(crate) digest: u32,
+    /// Length of the changes since its last copy.
+    #[prost(uint64, tag = "13")]
+    pub(crate) changed_bytes: u64,
+}
+
+impl Listed {
+    /// Adds a row, unless it is known.
+    pub(crate) fn add(&mut self, row: &SectionRow) {
+        if row.last > self.last {
+            (self.last, self.revision, self.digest) = (row.last, row.revision, row.digest);
+            self.changed_bytes += row.changed_bytes;
+            if row.follows % 2 == 1 {
+                self.begun = row.follows;
+            }
+        }
+    }
+
+    pub(crate) fn is_gone(&self) -> bool {
+        self.gone_number != 0
+    }
+}
+
+/// A section, or a part of a copy. The changes of its marks may go on in the next one.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Segment {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) marks: Vec<SecondMark>,
+    /// In the form of docs/reference/history-format.md, without leases.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub(crate) pieces: Vec<Bytes>,
+}
+
+/// A tenant's state from one second on.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct SecondMark {
+    #[prost(int64, tag = "1")]
+    pub(crate) seconds: i64,
+    #[prost(int64, tag = "2")]
+    pub(crate) revision: i64,
+    #[prost(sint64, tag = "3")]
+    pub(crate) compact_revision: i64,
+    /// As a cell stores it. Empty: the profile and the users are those of before.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) profile: Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(crate) auth: Bytes,
+    /// True if `leases` has all leases. Otherwise it has their changes, in order.
+    #[prost(bool, tag = "6")]
+    pub(crate) has_all_leases: bool,
+    /// Pairs of an id and a TTL in seconds, which is 0 if the lease has ended.
+    #[prost(sint64, repeated, tag = "7")]
+    pub(crate) leases: Vec<i64>,
+}

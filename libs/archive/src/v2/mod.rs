@@ -1,0 +1,24 @@
+//! Format 2 (docs/reference/backup-format.md), and how it is read.
+//!
+//! The objects of changes form a chain, because each names the one before it. The sections of one
+//! tenant form a chain too. A moment can be restored if a whole copy of the tenant precedes it, and
+//! no section is missing in between.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `names.rs`, `messages.rs` | what the names of objects say, and what is in them |
+//! | `folder.rs` | lists, reads and writes single objects |
+//! | `chain.rs` | orders the listed objects, and finds the missing ones |
+//! | `head.rs` | reads what the newest objects say of each tenant |
+//! | `reach.rs` | decides which moments can be restored, and from which sections |
+//! | `replay.rs` | joins a copy and sections into pieces |
+//!
+//! What must hold: a list of moments and a restore decide by the same code, from the store alone.
+
+pub(crate) mod chain;
+pub(crate) mod folder;
+pub(crate) mod head;
+pub(crate) mod messages;
+pub(crate) mod names;
+pub(crate) mod reach;
+pub(crate) mod replay;

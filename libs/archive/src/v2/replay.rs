@@ -1,0 +1,260 @@
+//! Joins a copy and its sections into the pieces that a cell takes.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tenure_storage::{Auth, HistoryEnd, LeaseId, NamedLeases, PastChange, Piece, Profile, Revision};
+
+use super::folder::{Folder, Salt, frames, offload, open, section_label};
+use super::messages::{SecondMark, Segment};
+use super::reach::Plan;
+use crate::error::ArchiveError;
+use crate::keys::Key;
+use crate::wanted::{PastEnd, PastPart, PastParts};
+
+/// Bytes of objects that are read ahead, and the most requests for that.
+const AHEAD_BYTES: u64 = 8 << 20;
+const AHEAD_MAX: usize = 16;
+
+/// Bytes of compacted changes that wait for a later change of their key.
+const WINDOW_BYTES: usize = 4 << 20;
+
+/// A sealed [`Segment`].
+struct Sealed {
+    place: String,
+    label: String,
+    key: Arc<Key>,
+    content: Bytes,
+    /// `None` for a part of the copy.
+    until_seconds: Option<i64>,
+}
+
+/// Returns the pieces after the change at `after`. Without `keeps_history` the tenant comes back
+/// compacted, which saves writing most of its changes.
+pub(crate) fn replay(folder: &Folder, salt: Salt, plan: Plan, after: Revision, keeps_history: bool) -> PastParts {
+    let Plan { copy, rows, revision, compact_revision, .. } = plan;
+    let (tenant, copied) = (copy.name.tenant, copy.name.number);
+    let ahead = |longest: Option<u64>| {
+        usize::try_from(AHEAD_BYTES / longest.unwrap_or(1).max(1)).unwrap_or(AHEAD_MAX).clamp(1, AHEAD_MAX)
+    };
+    let parts_ahead = ahead(copy.parts.iter().map(|part| part.bytes).max());
+    let rows_ahead = ahead(rows.iter().map(|row| row.range.end - row.range.start).max());
+    let of_parts = folder.clone();
+    let parts = stream::iter(copy.parts).map(move |part| {
+        let folder = of_parts.clone();
+        async move {
+            let (key, content) = (Arc::new(folder.key(part.copy.key, &salt)?), folder.part(part).await?);
+            Ok::<_, ArchiveError>(Sealed {
+                place: part.place(),
+                label: part.label(),
+                key,
+                content,
+                until_seconds: None,
+            })
+        }
+    });
+    let of_rows = folder.clone();
+    let sections = stream::iter(rows).map(move |row| {
+        let folder = of_rows.clone();
+        async move {
+            let (place, key) = (row.link.place(), Arc::new(folder.key(row.link.key, &salt)?));
+            let content = match row.read {
+                Some(read) => read,
+                None => folder.read(place.clone(), row.range).await?,
+            };
+            if crc32fast::hash(&content) != row.checksum {
+                return Err(folder.damaged(place, tenant));
+            }
+            let until_seconds = Some(row.until_seconds);
+            Ok(stream::iter(frames(content).filter(move |(number, _)| *number > copied).map(
+                move |(number, content)| {
+                    Ok(Sealed {
+                        place: place.clone(),
+                        label: section_label(tenant, number),
+                        key: Arc::clone(&key),
+                        content,
+                        until_seconds,
+                    })
+                },
+            )))
+        }
+    });
+    let all = parts.buffered(parts_ahead).chain(sections.buffered(rows_ahead).try_flatten()).boxed();
+    let compacted = if keeps_history { compact_revision } else { i64::MAX };
+    let joiner = Joiner { wanted_revision: revision, compacted, sent: after, ..Joiner::default() };
+    let folder = folder.clone();
+    let next = move |(mut all, mut joiner, folder): (
+        BoxStream<'static, Result<Sealed, ArchiveError>>,
+        Box<Joiner>,
+        Folder,
+    )| async move {
+        while joiner.ready.is_empty() && !joiner.has_ended {
+            let Some(sealed) = all.try_next().await? else {
+                joiner.end().ok_or_else(|| ArchiveError::Damaged(format!("copies/{tenant:08x}")))?;
+                break;
+            };
+            let (place, of) = (sealed.place.clone(), if sealed.until_seconds.is_some() { tenant } else { 0 });
+            let taken;
+            (taken, joiner) = offload(sealed.content.len(), move || (joiner.take(&sealed), joiner)).await;
+            taken.ok_or_else(|| folder.damaged(place, of))?;
+            if let Some(revision) = revision.filter(|revision| *revision < joiner.copy_compact_revision) {
+                return Err(ArchiveError::NoRevision(revision));
+            }
+        }
+        Ok(joiner.ready.pop_front().map(|part| (part, (all, joiner, folder))))
+    };
+    stream::try_unfold((all, Box::new(joiner), folder), next).boxed()
+}
+
+#[derive(Default)]
+struct Joiner {
+    wanted_revision: Option<i64>,
+    /// A change up to this revision makes the earlier versions of its key unnecessary.
+    compacted: i64,
+    copy_compact_revision: i64,
+    /// The last wanted mark, with the last profile and users.
+    mark: SecondMark,
+    /// A mark was not wanted, so no later one is.
+    is_cut: bool,
+    leases: BTreeMap<i64, i64>,
+    named: NamedLeases,
+    /// The last change that was taken, and the last one that the cell has or gets.
+    taken: Revision,
+    sent: Revision,
+    window: BTreeMap<Revision, PastChange>,
+    newest: HashMap<Bytes, Revision>,
+    window_bytes: usize,
+    open: Piece,
+    ready: VecDeque<PastPart>,
+    has_ended: bool,
+}
+
+impl Joiner {
+    /// Returns `None` if the content is damaged.
+    fn take(&mut self, sealed: &Sealed) -> Option<()> {
+        let segment: Segment = open(&sealed.key, &sealed.label, &sealed.content)?;
+        for mark in segment.marks {
+            match sealed.until_seconds {
+                None => self.copy_compact_revision = mark.compact_revision,
+                Some(_) if self.is_cut => break,
+                Some(until) => {
+                    self.is_cut =
+                        mark.seconds > until || self.wanted_revision.is_some_and(|wanted| mark.revision > wanted);
+                }
+            }
+            if !self.is_cut {
+                self.apply(mark);
+            } else if self.wanted_revision.is_some() {
+                // The revision lies within this second, and its keys may name these leases.
+                for grant in mark.leases.chunks_exact(2).filter(|pair| pair[1] > 0) {
+                    self.open.leases.push((LeaseId(grant[0]), grant[1]));
+                    self.close_if(Piece::is_full);
+                }
+            }
+        }
+        let last = self.wanted_revision.unwrap_or(self.mark.revision);
+        for piece in &segment.pieces {
+            for change in Piece::decode(piece).ok()?.changes {
+                if change.at.main > last || change.at <= self.taken {
+                    continue;
+                }
+                self.taken = change.at;
+                if sealed.until_seconds.is_some() && change.at.main <= self.compacted {
+                    self.hold(change)?;
+                } else {
+                    self.flush();
+                    self.send(change);
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn apply(&mut self, mut mark: SecondMark) {
+        let pairs = std::mem::take(&mut mark.leases);
+        let ended = if mark.has_all_leases { self.leases.keys().map(|id| (*id, 0)).collect() } else { Vec::new() };
+        for (id, ttl_seconds) in ended.into_iter().chain(pairs.chunks_exact(2).map(|pair| (pair[0], pair[1]))) {
+            match ttl_seconds {
+                0 => self.leases.remove(&id),
+                _ => self.leases.insert(id, ttl_seconds),
+            };
+            self.open.leases.push((LeaseId(id), ttl_seconds));
+            self.close_if(Piece::is_full);
+        }
+        if mark.profile.is_empty() {
+            (mark.profile, mark.auth) = (self.mark.profile.clone(), self.mark.auth.clone());
+        } else {
+            // Copied, because they would keep their section in memory.
+            (mark.profile, mark.auth) = (Bytes::copy_from_slice(&mark.profile), Bytes::copy_from_slice(&mark.auth));
+        }
+        self.mark = mark;
+    }
+
+    /// Keeps a compacted change back, because a later one of its key may replace it.
+    fn hold(&mut self, mut change: PastChange) -> Option<()> {
+        change.stored = Bytes::copy_from_slice(&change.stored);
+        let key = match change.is_tombstone {
+            true => &change.stored[..],
+            false => tenure_storage::key_value::KeyValue::decode(&change.stored).ok()?.key,
+        };
+        let cost = |change: &PastChange| change.stored.len() + 128;
+        if let Some(replaced) =
+            self.newest.insert(Bytes::copy_from_slice(key), change.at).and_then(|at| self.window.remove(&at))
+        {
+            self.window_bytes -= cost(&replaced);
+        }
+        self.window_bytes += cost(&change);
+        self.window.insert(change.at, change);
+        if self.window_bytes >= WINDOW_BYTES {
+            self.flush();
+        }
+        Some(())
+    }
+
+    fn flush(&mut self) {
+        if !self.window.is_empty() {
+            (self.newest, self.window_bytes) = (HashMap::new(), 0);
+            std::mem::take(&mut self.window).into_values().for_each(|change| self.send(change));
+        }
+    }
+
+    fn send(&mut self, change: PastChange) {
+        self.open.changes.push(change);
+        self.close_if(Piece::is_full);
+    }
+
+    fn close_if(&mut self, is_due: impl Fn(&Piece) -> bool) {
+        if !is_due(&self.open) {
+            return;
+        }
+        let mut piece = std::mem::take(&mut self.open);
+        // Also the changes that the cell has may have named leases, which have to end.
+        self.named.complete(&mut piece);
+        piece.changes.retain(|change| change.at > self.sent);
+        piece.after = self.sent;
+        self.sent = piece.last();
+        if !piece.changes.is_empty() || !piece.leases.is_empty() {
+            self.ready.push_back(PastPart::Piece(piece));
+        }
+    }
+
+    fn end(&mut self) -> Option<()> {
+        self.flush();
+        self.close_if(|_| true);
+        self.ready.extend(self.named.ends(self.sent).into_iter().map(PastPart::Piece));
+        let revision = self.wanted_revision.unwrap_or(self.mark.revision);
+        let compact_revision =
+            self.mark.compact_revision.max(self.copy_compact_revision).max(self.compacted).min(revision);
+        let auth = Some(self.mark.auth.clone()).filter(|auth| !auth.is_empty()).map(Auth::decode).transpose().ok()?;
+        let profile = Profile::decode(self.mark.profile.clone()).ok()?;
+        self.ready.push_back(PastPart::End(Box::new(PastEnd {
+            end: HistoryEnd { revision, compact_revision, auth },
+            profile,
+        })));
+        self.has_ended = true;
+        Some(())
+    }
+}

@@ -1,0 +1,68 @@
+//! What a reader asks of a backup in any format, and what it gets.
+
+use futures::stream::BoxStream;
+use tenure_storage::{CellRecord, HistoryEnd, Piece, Profile};
+
+use crate::error::ArchiveError;
+
+/// What a tenant's revision rises by when it goes back in time and no live tenant tells how far its
+/// clients have come. etcd's guide to recovery names the same.
+pub const RAISED_REVISIONS: u32 = 1_000_000_000;
+
+/// The copy that a verification makes has this in its name, and this label. A backup leaves it out,
+/// because it would keep the tenant's data under another salt.
+pub const COPY_INFIX: &str = "-tenure-verify-";
+pub const COPY_LABEL: &str = "tenure.dev/verifies";
+
+/// Bytes of records after which a command ends.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Divides the records of a cell into as many as fit one command.
+pub fn batches(records: Vec<CellRecord>) -> Vec<Vec<CellRecord>> {
+    let (mut batches, mut bytes) = (Vec::<Vec<CellRecord>>::new(), BATCH_BYTES);
+    for record in records {
+        if bytes >= BATCH_BYTES {
+            bytes = 0;
+            batches.push(Vec::new());
+        }
+        bytes += record.encode().len();
+        batches.last_mut().expect("there is one").push(record);
+    }
+    batches
+}
+
+/// Up to where a tenant's history is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// As far as the archive goes.
+    Newest,
+    /// As the tenant was at this second since 1970.
+    Seconds(i64),
+    Revision(i64),
+}
+
+/// What completes a history, and the tenant's settings then.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PastEnd {
+    pub end: HistoryEnd,
+    pub profile: Profile,
+}
+
+/// A part of a history. The end comes last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PastPart {
+    Piece(Piece),
+    End(Box<PastEnd>),
+}
+
+/// A tenant as it was. After an error the history cannot be completed.
+pub type PastParts = BoxStream<'static, Result<PastPart, ArchiveError>>;
+
+/// What stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keep {
+    /// Every moment of so many last seconds can be restored.
+    pub seconds: i64,
+    /// So many copies of each tenant stay, however old they are.
+    pub copies: usize,
+}

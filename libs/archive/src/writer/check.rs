@@ -1,0 +1,114 @@
+//! Compares a listing of the store with what the writer believes. A tenant whose present cannot be
+//! restored counts as uncopied from then on, and the writer copies it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::keeper::{Known, Uncopied};
+use super::session::{Leader, Upkeep};
+use crate::bug::PlantedBug;
+use crate::error::ArchiveError;
+use crate::v2::chain::Chain;
+use crate::v2::folder::Inventory;
+use crate::v2::messages::VERSION;
+
+impl<L: Leader> Upkeep<L> {
+    /// Checks the store, unless a check has begun within `fresh`. The result is in the status.
+    pub async fn check(&self, fresh: Duration) {
+        let mut checked_at = self.0.checked_at.lock().await;
+        if checked_at.is_none_or(|at| at.elapsed() >= fresh) {
+            self.check_at(&mut checked_at).await;
+        }
+    }
+
+    pub(super) async fn check_at(&self, checked_at: &mut Option<Instant>) -> Option<(Inventory, Chain)> {
+        let (began, checked) = (Instant::now(), self.compare().await);
+        let error = match &checked {
+            Ok((_, chain)) => self.probe(chain).await.err().map(|error| format!("read the backup: {error}")),
+            Err(error) => Some(format!("check the backup: {error}")),
+        };
+        (*checked_at, self.0.known.lock().check_error) = (Some(began), error);
+        checked.ok()
+    }
+
+    /// Reads a byte of the newest object, and of the last one that could not be read. A store may
+    /// list what it does not return, because of a policy, a key of its own or an archive tier.
+    async fn probe(&self, chain: &Chain) -> Result<(), ArchiveError> {
+        let unreadable = self.0.known.lock().unreadable.clone();
+        for place in [chain.last().map(|link| link.place()), unreadable].into_iter().flatten() {
+            if let Err(error @ ArchiveError::Store(_)) = self.0.folder.read(place, 0..1).await {
+                return Err(error);
+            }
+        }
+        self.0.known.lock().unreadable = None;
+        Ok(())
+    }
+
+    async fn compare(&self) -> Result<(Inventory, Chain), ArchiveError> {
+        let (session, folder) = (&*self.0, &self.0.folder);
+        // Only what was written before the listing has to be in it.
+        let (head, believed) = {
+            let known = session.known.lock();
+            (known.head, known.tenants.clone())
+        };
+        let mut inventory = folder.list(&[""]).await?;
+        let last = head.map_or(0, |head| head.last);
+        let chain = Chain::of(&inventory, &folder.keys, last);
+        if PlantedBug::TrustMemory.is_planted() {
+            return Ok((inventory, chain));
+        }
+        if !inventory.has_about {
+            folder.put("about", Bytes::from_static(&[VERSION])).await?;
+        }
+        for id in believed.keys().filter(|id| !inventory.salts.contains(id)).copied().collect::<Vec<_>>() {
+            // The salt of a tenant that is gone was deleted on purpose.
+            let is_there = |known: &Known| {
+                known.tenants.get(&id).is_some_and(|tracked| !tracked.listed.is_gone() || tracked.copy.is_err())
+            };
+            let salt = Some(session.known.lock())
+                .filter(|known| is_there(known))
+                .and_then(|known| known.salts.get(&id).copied());
+            if let Some(salt) = salt {
+                folder.put_salt(id, &salt).await?;
+                inventory.salts.insert(id);
+            }
+        }
+        let (timeline, mut known) = (session.leader.timeline(), session.known.lock());
+        let is_foreign = |number: u64| {
+            number > session.first && timeline.is_backed_up() && !timeline.continues(number) && number > last
+        };
+        known.is_shared |= inventory.links.last().is_some_and(|newest| is_foreign(newest.name.last))
+            && !PlantedBug::IgnoreForks.is_planted();
+        known.packs = chain.links().filter(|link| link.is_pack).map(|link| link.last).collect();
+        let before = [0].into_iter().chain(chain.links().map(|link| link.last));
+        let missing = chain.links().zip(before).filter(|(link, before)| link.previous != *before);
+        known.last_missing = missing.last().map_or(0, |(link, _)| link.previous);
+        let catalog = inventory.links.iter().rfind(|link| {
+            link.name.has_catalog && link.is_whole && link.name.last <= last && !chain.is_void(link.name.last)
+        });
+        let is_whole = catalog.is_some_and(|catalog| chain.hole_after(catalog.name.last).is_none())
+            && chain.last().is_some_and(|link| link.last == last);
+        known.is_cut_off = head.is_some() && !is_whole;
+        known.wants_catalog |= known.is_cut_off;
+        let next = known.head.map_or(session.first - 1, |head| head.last + 1);
+        for (id, tracked) in believed.iter().filter(|(_, tracked)| head.is_some() && !tracked.listed.is_gone()) {
+            let is_lost = chain.present_copy(&inventory, &folder.keys, &tracked.listed).is_none();
+            if let Some(now) = known
+                .tenants
+                .get_mut(id)
+                .filter(|now| is_lost && tracked.copy.is_ok() && now.copy.is_ok() && !now.listed.is_gone())
+            {
+                tracing::warn!(
+                    tenant = now.listed.name,
+                    "the store has lost or damaged an object of the backup: the tenant is copied again"
+                );
+                now.copy = Err(Uncopied::new(0, next, true));
+                session.keeper.done.lock().losses += 1;
+            }
+        }
+        drop(known);
+        Ok((inventory, chain))
+    }
+}

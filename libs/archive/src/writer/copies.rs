@@ -1,0 +1,224 @@
+//! Whole copies of tenants, with which a restore begins.
+//!
+//! A copy is read from the capture of the round in which it was begun, however long it waits for
+//! its turn. Meanwhile the tenant's sections go on, so all seconds since can be restored once the
+//! copy's last part is in the store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tenure_storage::engine::Reader;
+use tenure_storage::{Capture, Fault, LeaseChange, Pieces, Revision, TenantId};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use super::keeper::{Known, Tracked};
+use super::samples::TenantSample;
+use super::session::{Leader, Session, WriteError};
+use crate::v2::folder::{Salt, seal};
+use crate::v2::messages::{SecondMark, Segment, VERSION};
+use crate::v2::names::{CopyName, CopyPart};
+
+/// Copies that are made at the same time.
+const COPIES_TOGETHER: usize = 4;
+
+/// Copies that may wait before one is begun which is not needed yet. Each keeps its capture.
+const WAITING_MAX: usize = 32;
+
+/// What reading one pack costs a restore, in bytes of changes. A small tenant is copied after 170
+/// packs at the latest, so that its restore makes fewer than 500 requests.
+const PACK_COST_BYTES: u64 = 192 << 10;
+
+/// A tenant as it was in a second, and a later capture that has its keys.
+pub(super) struct PastState<V> {
+    pub(super) capture: Capture<V>,
+    pub(super) id: TenantId,
+    pub(super) seconds: i64,
+    pub(super) sample: Arc<TenantSample>,
+    /// The changes of its leases between that second and the capture.
+    pub(super) later_leases: Vec<LeaseChange>,
+}
+
+impl TenantSample {
+    pub(super) fn mark(&self, seconds: i64, with_settings: bool) -> SecondMark {
+        let (profile, auth) =
+            if with_settings { (self.profile.encode(), self.auth.clone()) } else { Default::default() };
+        SecondMark {
+            seconds,
+            revision: self.revision,
+            compact_revision: self.compact_revision,
+            profile,
+            auth,
+            ..SecondMark::default()
+        }
+    }
+}
+
+impl<V: Reader> PastState<V> {
+    /// Returns a mark that needs none before it.
+    pub(super) fn whole_mark(&self) -> Result<SecondMark, Fault> {
+        let mut leases: BTreeMap<_, _> = self.capture.leases(self.id)?.into_iter().collect();
+        for change in self.later_leases.iter().rev() {
+            match change.is_grant {
+                true => leases.remove(&change.id),
+                false => leases.insert(change.id, change.ttl_seconds),
+            };
+        }
+        let leases = leases.into_iter().flat_map(|(id, ttl_seconds)| [id.0, ttl_seconds]).collect();
+        Ok(SecondMark { has_all_leases: true, leases, ..self.sample.mark(self.seconds, true) })
+    }
+}
+
+/// Moves pieces into a segment until it has `bytes_max`. Returns their length. The pieces are gone
+/// once all are read.
+pub(super) fn next_segment<V: Reader>(
+    pieces: &mut Option<Pieces<V>>,
+    segment: &mut Segment,
+    bytes_max: usize,
+) -> Result<u64, Fault> {
+    let mut bytes = 0;
+    while let Some(open) = pieces.as_mut().filter(|_| bytes < bytes_max) {
+        match open.next_piece()?.map(|piece| piece.encode()) {
+            Some(piece) => {
+                bytes += piece.len();
+                segment.pieces.push(piece);
+            }
+            None => *pieces = None,
+        }
+    }
+    Ok(bytes as u64)
+}
+
+/// The copies that are being made. They end when this is dropped.
+pub(super) struct Copies<L: Leader> {
+    session: Arc<Session<L>>,
+    turns: Arc<Semaphore>,
+    running: JoinSet<Result<(), WriteError>>,
+}
+
+impl<L: Leader> Copies<L> {
+    pub(super) fn new(session: Arc<Session<L>>) -> Self {
+        Copies { session, turns: Arc::new(Semaphore::new(COPIES_TOGETHER)), running: JoinSet::new() }
+    }
+
+    /// Returns the tenants that are to be copied now, those that cannot be restored first.
+    pub(super) fn due(&self, known: &Known, now_seconds: i64) -> Vec<TenantId> {
+        let (keeper, key) = (&self.session.keeper, self.session.folder.keys.first());
+        let is_worth_it = |Tracked { listed, copy, .. }: &&Tracked| {
+            let Some((copy, bytes)) = copy.ok().filter(|_| !listed.is_gone()) else { return false };
+            let has_changed = listed.last > copy.number + 1;
+            // A resting tenant is copied too, so that no lifecycle rule of the store takes its
+            // copy.
+            let seconds_max = if has_changed {
+                keeper.sizes.copy_seconds
+            } else {
+                keeper.sizes.copy_seconds.max(keeper.keep.seconds)
+            };
+            let packs = known.packs.iter().filter(|last| (copy.number..listed.last).contains(last)).count() as u64;
+            // What a restore reads is at most three times the copy then.
+            let is_far = listed.changed_bytes + packs * PACK_COST_BYTES > keeper.sizes.changes_bytes.max(2 * bytes);
+            // A listing cannot tell whether a missing object matters once the tenant changes again.
+            copy.number < known.last_missing
+                || copy.key != key
+                || (now_seconds - copy.seconds).abs() >= seconds_max
+                || (has_changed && is_far)
+        };
+        let idle = || known.tenants.values().filter(|tracked| tracked.copying.is_none());
+        let optional = idle().filter(is_worth_it).take(WAITING_MAX.saturating_sub(self.running.len()));
+        idle()
+            .filter(|tracked| tracked.copy.is_err())
+            .chain(optional)
+            .map(|tracked| TenantId(tracked.listed.id))
+            .collect()
+    }
+
+    /// Begins a copy with this number and era.
+    pub(super) fn begin(
+        &mut self,
+        known: &mut Known,
+        state: PastState<L::View>,
+        (number, era): (u64, i64),
+        salt: Salt,
+    ) {
+        let tenant = state.id.0;
+        let Some(tracked) = known.tenants.get_mut(&tenant) else { return };
+        (tracked.copying, tracked.listed.changed_bytes) = (Some(number), 0);
+        let (key, seconds, revision) = (self.session.folder.keys.first(), state.seconds, state.sample.revision);
+        let name = CopyName { tenant, number, era, seconds, key, revision };
+        let (session, turns) = (Arc::clone(&self.session), Arc::clone(&self.turns));
+        self.running.spawn(async move {
+            let _turn = turns.acquire().await;
+            let written = write(&session, state, name, salt).await;
+            if let Some(tracked) = session.known.lock().tenants.get_mut(&tenant) {
+                tracked.copying.take_if(|copying| *copying == number);
+                let needed = tracked.copy.map_or_else(|uncopied| uncopied.number, |(copy, _)| copy.number);
+                let is_enough = number >= needed || number == tracked.listed.gone_number;
+                if let Some(bytes) = written.as_ref().ok().copied().flatten().filter(|_| is_enough) {
+                    tracked.copy = Ok((name, bytes));
+                }
+            }
+            written.map(drop)
+        });
+    }
+
+    /// Returns why a copy has failed since the last call. The others end then too, so that their
+    /// captures do not wait for a store that is away. All are due again.
+    pub(super) fn reap(&mut self) -> Result<(), WriteError> {
+        while let Some(ended) = self.running.try_join_next() {
+            if let Err(error) = ended.unwrap_or_else(|panic| Err(WriteError::Cell(panic.to_string()))) {
+                self.running = JoinSet::new();
+                self.session.known.lock().tenants.values_mut().for_each(|tracked| tracked.copying = None);
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Writes the parts of a copy, and returns their length. `None`: the tenant has reclaimed changes
+/// that the copy needs, or has another salt.
+async fn write<L: Leader>(
+    session: &Session<L>,
+    state: PastState<L::View>,
+    copy: CopyName,
+    salt: Salt,
+) -> Result<Option<u64>, WriteError> {
+    let (folder, id) = (&session.folder, state.id);
+    let opened = session.leader.read(id, move || {
+        let Some(now) = state.capture.tenant(id)?.filter(|now| now.reclaimed_revision <= copy.revision) else {
+            return Ok(None);
+        };
+        let mut mark = state.whole_mark()?;
+        if now.reclaimed_revision > 0 {
+            mark.compact_revision = mark.compact_revision.max(now.reclaimed_revision);
+        }
+        Ok(Some((state.capture.changes(id, (Revision::default(), copy.revision), mark.compact_revision)?, mark)))
+    });
+    let Some((mut pieces, mark)) = opened.await.map_err(WriteError::Cell)? else { return Ok(None) };
+    if !session.confirm_salt(copy.tenant, Some(salt)).await? {
+        return Ok(None);
+    }
+    if copy.number.is_multiple_of(2) {
+        // This keeps the salt as young as the copy. A store that replaces no object keeps the old.
+        let _ = folder.put_salt(copy.tenant, &salt).await;
+    }
+    let (key, bytes_max) = (Arc::new(folder.key(copy.key, &salt)?), session.keeper.sizes.section_bytes);
+    let (mut marks, mut bytes) = (vec![mark], 0);
+    for number in 0.. {
+        let (key, mut segment) = (Arc::clone(&key), Segment { marks: std::mem::take(&mut marks), pieces: Vec::new() });
+        let read = session.leader.read(id, move || {
+            next_segment(&mut pieces, &mut segment, bytes_max)?;
+            let part = CopyPart { copy, number, is_last: pieces.is_none(), ..CopyPart::default() };
+            let content = [&[VERSION][..], &seal(&key, &part.label(), &segment)].concat();
+            Ok((CopyPart { bytes: content.len() as u64, checksum: crc32fast::hash(&content), ..part }, content, pieces))
+        });
+        let (part, content, rest) = read.await.map_err(WriteError::Cell)?;
+        folder.put(&part.place(), content.into()).await?;
+        session.keeper.count(part.bytes);
+        (bytes, pieces) = (bytes + part.bytes, rest);
+        if part.is_last {
+            break;
+        }
+    }
+    Ok(Some(bytes))
+}

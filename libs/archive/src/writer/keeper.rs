@@ -1,0 +1,258 @@
+//! What a member knows of the backup, whether it leads or not.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure_storage::engine::Reader;
+use tenure_storage::{Capture, Fault, Journal, TenantId};
+use tokio::time::Instant;
+
+use super::samples::{STEP_SECONDS_MAX, Samples, read_second};
+use crate::bug::PlantedBug;
+use crate::location::BackupPlace;
+use crate::v2::folder::Salt;
+use crate::v2::messages::Listed;
+use crate::v2::names::{ChainLink, CopyName};
+use crate::wanted::Keep;
+
+/// When objects end, and when tenants are copied. The simulation makes all of them small.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Sizes {
+    /// Seconds after which an object is written though nothing has changed, so that the backup
+    /// tells until when that was so.
+    pub quiet_seconds: i64,
+    /// Bytes of history after which a section or a part of a copy ends. So memory holds no more of
+    /// a tenant, however large it is.
+    pub(crate) section_bytes: usize,
+    /// Objects and bytes of one pack. A catalog is written twice as often.
+    pub(crate) pack_objects: usize,
+    pub(crate) pack_bytes: u64,
+    /// Seconds for which objects stay beside their pack, for readers and replicas that are behind.
+    pub(crate) packed_seconds: i64,
+    /// Seconds after which a tenant that has changed is copied again.
+    pub(crate) copy_seconds: i64,
+    /// Cost of the changes since a copy that never makes another one worth its while, in bytes.
+    pub(crate) changes_bytes: u64,
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Sizes {
+            quiet_seconds: 10,
+            section_bytes: 4 << 20,
+            pack_objects: 128,
+            pack_bytes: 32 << 20,
+            packed_seconds: 60 * 60,
+            copy_seconds: 24 * 60 * 60,
+            changes_bytes: 32 << 20,
+        }
+    }
+}
+
+/// The state of the backup, as its writer knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeeperStatus {
+    /// Every tenant can be restored with all writes before this second; 0 = that is not so.
+    pub until_seconds: i64,
+    /// How long the oldest write has waited that cannot be restored.
+    pub behind: Duration,
+    /// Tenants whose present cannot be restored, because they wait for a copy.
+    pub uncopied_tenants: u64,
+    pub problem: Option<String>,
+    /// What this member has done since it started.
+    pub objects: u64,
+    pub bytes: u64,
+    pub failures: u64,
+    /// Times that a tenant had to be copied because the store had lost or damaged an object.
+    pub losses: u64,
+}
+
+/// What the writer of this term knows.
+#[derive(Default)]
+pub(super) struct Known {
+    pub(super) head: Option<ChainLink>,
+    pub(super) applied_index: u64,
+    pub(super) tenants: BTreeMap<u32, Tracked>,
+    pub(super) salts: HashMap<u32, Salt>,
+    pub(super) wants_catalog: bool,
+    pub(super) has_forgotten: bool,
+    /// Readers cannot reach the newest object until there is another catalog.
+    pub(super) is_cut_off: bool,
+    /// Another cell writes into the folder.
+    pub(super) is_shared: bool,
+    /// The last numbers of the packs.
+    pub(super) packs: Vec<u64>,
+    /// The last object that the chain lacks; 0 = none.
+    pub(super) last_missing: u64,
+    pub(super) check_error: Option<String>,
+    /// An object that the store has refused to return.
+    pub(super) unreadable: Option<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct Tracked {
+    pub(super) listed: Listed,
+    /// The copy from which its present can be restored, with its length.
+    pub(super) copy: Result<(CopyName, u64), Uncopied>,
+    /// The number of the copy that is being made.
+    pub(super) copying: Option<u64>,
+}
+
+/// Why and since when a tenant waits for a copy.
+#[derive(Clone, Copy)]
+pub(super) struct Uncopied {
+    pub(super) since: Instant,
+    /// The second up to which the backup has it.
+    pub(super) until_seconds: i64,
+    /// An earlier copy does not help.
+    pub(super) number: u64,
+    pub(super) is_loss: bool,
+}
+
+impl Uncopied {
+    pub(super) fn new(until_seconds: i64, number: u64, is_loss: bool) -> Self {
+        Uncopied { since: Instant::now(), until_seconds, number, is_loss }
+    }
+}
+
+/// The backup as one member keeps it.
+pub struct Keeper<V> {
+    pub(super) place: BackupPlace,
+    pub(super) keep: Keep,
+    pub(super) sizes: Sizes,
+    pub(super) samples: Mutex<Samples>,
+    /// The view of the newest sample, while this member leads. It is locked after `samples`.
+    pub(super) capture: Mutex<Option<Capture<V>>>,
+    /// That of the running writer.
+    pub(super) known: Mutex<Option<Arc<Mutex<Known>>>>,
+    /// The counters, and why the last attempt to write failed.
+    pub(super) done: Mutex<KeeperStatus>,
+    sampled_at: Mutex<Instant>,
+}
+
+impl<V: Reader> Keeper<V> {
+    pub fn new(archive: &impl AsRef<BackupPlace>, keep: Keep, sizes: Sizes) -> Self {
+        let (samples, capture, known, done) = Default::default();
+        Keeper {
+            place: archive.as_ref().clone(),
+            keep,
+            sizes,
+            samples,
+            capture,
+            known,
+            done,
+            sampled_at: Instant::now().into(),
+        }
+    }
+
+    /// Records the state at the beginning of a second. `capture` is [`Store::capture`]. Reads the
+    /// disk.
+    ///
+    /// # Errors
+    /// Any [`Fault`] stops this member.
+    ///
+    /// [`Store::capture`]: tenure_storage::Store::capture
+    pub fn sample(
+        &self,
+        seconds: i64,
+        leads: bool,
+        capture: impl FnOnce() -> (Capture<V>, Option<Journal>),
+    ) -> Result<(), Fault> {
+        // A clock that was set back a little repeats seconds.
+        if self.samples.lock().last_seconds.is_some_and(|last| (0..STEP_SECONDS_MAX).contains(&(last - seconds))) {
+            return Ok(());
+        }
+        let (capture, journal) = capture();
+        let continues = journal.is_some();
+        let second = read_second(seconds, (&capture, journal), |id| self.samples.lock().now.get(&id).cloned())?;
+        *self.sampled_at.lock() = second.taken_at;
+        let mut samples = self.samples.lock();
+        samples.add(second, continues, leads);
+        let replaced = std::mem::replace(&mut *self.capture.lock(), leads.then_some(capture));
+        drop(samples);
+        drop(replaced);
+        Ok(())
+    }
+
+    /// Drops the view of the state, so that the engine can close.
+    pub fn rest(&self) {
+        self.capture.lock().take();
+    }
+
+    fn known(&self) -> Option<Arc<Mutex<Known>>> {
+        self.known.lock().clone()
+    }
+
+    /// Notes how an attempt to write ended.
+    pub fn note(&self, error: Option<String>) {
+        let mut done = self.done.lock();
+        done.failures += u64::from(error.is_some());
+        // A store that is away fails each attempt in other words.
+        match (&error, &done.problem) {
+            (Some(error), None) => tracing::warn!(%error, "write the backup; attempts go on"),
+            (None, Some(_)) => tracing::info!("the backup is written again"),
+            _ => {}
+        }
+        done.problem = error;
+    }
+
+    pub(super) fn count(&self, bytes: u64) {
+        let mut done = self.done.lock();
+        (done.objects, done.bytes) = (done.objects + 1, done.bytes + bytes);
+    }
+
+    /// Returns the state of the backup. Only the counters mean something unless this member leads.
+    pub fn status(&self) -> KeeperStatus {
+        let mut status = self.done.lock().clone();
+        let (mut end, mut oldest, mut lost) = ((0, 0), None, 0);
+        if let Some(known) = self.known() {
+            let known = known.lock();
+            status.until_seconds = known.head.map_or(0, |head| head.until);
+            end = (known.applied_index, status.until_seconds);
+            for uncopied in known.tenants.values().filter_map(|tenant| tenant.copy.err()) {
+                status.until_seconds = status.until_seconds.min(uncopied.until_seconds);
+                status.uncopied_tenants += 1;
+                lost += u64::from(uncopied.is_loss);
+                oldest = oldest.into_iter().chain([uncopied.since]).min();
+            }
+            if known.is_cut_off {
+                (status.until_seconds, lost) =
+                    (0, known.tenants.values().filter(|of| !of.listed.is_gone()).count() as u64);
+            }
+            let lost = (lost > 0).then(|| format!("the store has lost or damaged objects, so {lost} tenants cannot be restored until those are written again"));
+            status.problem = status.problem.or(known.check_error.clone()).or(lost);
+        }
+        let samples = self.samples.lock();
+        let unwritten = samples.seconds.iter().find(|second| !second.is_before(end) && second.has_changes());
+        status.behind = unwritten
+            .map(|second| second.taken_at)
+            .into_iter()
+            .chain(oldest)
+            // Without samples, nothing tells whether there were writes.
+            .chain(Some(*self.sampled_at.lock()).filter(|at| at.elapsed().as_secs() > STEP_SECONDS_MAX.unsigned_abs()))
+            .min()
+            .map_or(Duration::ZERO, |at| at.elapsed());
+        status
+    }
+
+    /// Returns the revision up to which the leader may reclaim a tenant's compacted changes. While
+    /// the store is away that is every revision, because clients need the space.
+    pub fn reclaimable(&self, tenant: TenantId) -> i64 {
+        if self.has_all_of(tenant) || self.done.lock().problem.is_some() {
+            return i64::MAX;
+        }
+        self.known().and_then(|known| Some(known.lock().tenants.get(&tenant.0)?.listed.revision)).unwrap_or(0)
+    }
+
+    /// Returns whether a tenant has ended in this cell, and the backup needs nothing more of it.
+    pub fn has_all_of(&self, tenant: TenantId) -> bool {
+        let is_left_out = self.samples.lock().now.get(&tenant).is_some_and(|sample| sample.is_left_out());
+        let is_done = |tracked: &Tracked| tracked.listed.is_gone() && tracked.copy.is_ok() && tracked.copying.is_none();
+        PlantedBug::DropFirst.is_planted()
+            || self.known().is_some_and(|known| known.lock().tenants.get(&tenant.0).map_or(is_left_out, is_done))
+    }
+}

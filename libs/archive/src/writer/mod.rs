@@ -1,0 +1,30 @@
+//! Writes the backup of a cell, in format 2, and keeps proving that it can be restored.
+//!
+//! Every member has a [`Keeper`], which captures all tenants once a second (`samples.rs`). The
+//! leader also has a [`BackupWriter`]. Every few seconds it writes what the captures show as one
+//! object (`round.rs`), and now and then it copies a tenant as a whole (`copies.rs`). Beside it,
+//! [`Upkeep`] compares the store with what was written (`check.rs`), and packs, reads and expires
+//! objects (`upkeep.rs`). The cell supplies the log and the threads, as a [`Leader`].
+//!
+//! What must hold:
+//!
+//! - Order comes from the log and lag from the monotonic clock. The wall clock only labels moments.
+//! - The log records each object's number before the object is written. So a writer knows whether
+//!   the backup is its own past, and forks if not.
+//! - A tenant counts as backed up only while a listing shows everything that it needs.
+//! - Clients do not wait for the store. While it is away, only the samples pile up, to a bound.
+//!
+//! Left out: timers. The caller decides when to sample, to write and to check.
+
+mod begin;
+mod check;
+mod copies;
+mod keeper;
+mod round;
+mod samples;
+mod session;
+mod upkeep;
+
+pub use self::keeper::{Keeper, KeeperStatus, Sizes};
+pub use self::round::BackupWriter;
+pub use self::session::{Leader, Upkeep, WriteError};

@@ -1,0 +1,184 @@
+//! The state of each tenant in each second that is not in the backup yet.
+//!
+//! History has revisions and no times, and leases and settings have no history. So each member
+//! captures its tenants once a second. Every member does, because the next leader needs the seconds
+//! that the last one could not write any more.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tenure_storage::engine::Reader;
+use tenure_storage::{Capture, Fault, Journal, LeaseChange, Profile, TenantId};
+use tokio::time::Instant;
+
+use crate::wanted::{COPY_INFIX, COPY_LABEL};
+
+/// Bytes of changes in memory. With more the oldest seconds go, and become a gap in the backup.
+const BYTES_MAX: usize = 64 << 20;
+
+/// Seconds in memory of a leader, and of another member.
+const SECONDS_MAX: [usize; 2] = [6 * 60 * 60, 600];
+
+/// A step of the clock by more seconds than this is a jump, and begins another era.
+pub(super) const STEP_SECONDS_MAX: i64 = 5;
+
+/// A tenant at one point of the log, without its keys and leases.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct TenantSample {
+    pub(super) name: Arc<str>,
+    pub(super) revision: i64,
+    pub(super) compact_revision: i64,
+    pub(super) leases: u64,
+    pub(super) is_deleted: bool,
+    pub(super) profile: Arc<Profile>,
+    pub(super) auth: Bytes,
+}
+
+impl TenantSample {
+    pub(super) fn has_ended(&self) -> bool {
+        self.is_deleted || self.profile.has_left()
+    }
+
+    /// Returns true if a backup that does not have the tenant yet leaves it out.
+    pub(super) fn is_left_out(&self) -> bool {
+        self.profile.has_left() || (self.name.contains(COPY_INFIX) && self.profile.labels.contains_key(COPY_LABEL))
+    }
+
+    pub(super) fn digest(&self) -> u32 {
+        crc32fast::hash(&[&self.profile.encode()[..], &self.auth, &self.leases.to_le_bytes()].concat())
+    }
+}
+
+pub(super) type TenantSamples = BTreeMap<TenantId, Arc<TenantSample>>;
+
+/// What has changed up to the beginning of a second.
+#[derive(Debug)]
+pub(super) struct Second {
+    pub(super) seconds: i64,
+    pub(super) index: u64,
+    pub(super) taken_at: Instant,
+    /// The new states, each with true if its settings may have changed. `None`: its rows are gone.
+    pub(super) tenants: Vec<(TenantId, Option<Arc<TenantSample>>, bool)>,
+    pub(super) leases: Vec<LeaseChange>,
+    pub(super) is_cell_changed: bool,
+}
+
+impl Second {
+    pub(super) fn apply_to(&self, all: &mut TenantSamples) {
+        for (id, sample, _) in &self.tenants {
+            match sample {
+                Some(sample) => all.insert(*id, Arc::clone(sample)),
+                None => all.remove(id),
+            };
+        }
+    }
+
+    /// Returns about how much memory it holds.
+    fn bytes(&self) -> usize {
+        let set = self.tenants.iter().filter_map(|(_, sample, is_set)| sample.as_ref().filter(|_| *is_set));
+        let settings: usize = set.map(|sample| sample.auth.len() + 2 * sample.profile.encode().len()).sum();
+        settings + 128 * (self.tenants.len() + self.leases.len())
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.tenants.is_empty() || self.is_cell_changed
+    }
+
+    /// Returns whether a backup that ends at this index and second has all of it.
+    pub(super) fn is_before(&self, (index, seconds): (u64, i64)) -> bool {
+        self.index < index || (self.index == index && self.seconds <= seconds)
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Samples {
+    /// All tenants before the oldest second, and the index since which every change is known.
+    pub(super) base: TenantSamples,
+    pub(super) base_index: u64,
+    pub(super) seconds: VecDeque<Arc<Second>>,
+    pub(super) now: TenantSamples,
+    pub(super) last_seconds: Option<i64>,
+    bytes: usize,
+}
+
+/// Reads what a capture shows of the tenants that have changed, or without a journal of all.
+/// `known` returns the sample of the second before.
+pub(super) fn read_second<V: Reader>(
+    seconds: i64,
+    (capture, journal): (&Capture<V>, Option<Journal>),
+    known: impl Fn(TenantId) -> Option<Arc<TenantSample>>,
+) -> Result<Second, Fault> {
+    let (changed, leases, is_cell_changed) = match journal {
+        Some(journal) => (journal.tenants, journal.leases, journal.is_cell_changed),
+        None => (capture.tenant_ids()?.into_iter().map(|id| (id, true)).collect(), Vec::new(), true),
+    };
+    let with_leases: std::collections::BTreeSet<TenantId> = leases.iter().map(|change| change.tenant).collect();
+    let mut tenants = Vec::new();
+    for (id, is_set) in changed {
+        let known = known(id);
+        let Some(tenant) = capture.tenant(id)? else {
+            tenants.extend(known.map(|_| (id, None, true)));
+            continue;
+        };
+        let (name, profile, auth) = match known.as_ref().filter(|_| !is_set) {
+            Some(known) => (Arc::clone(&known.name), Arc::clone(&known.profile), known.auth.clone()),
+            None => (tenant.name.into(), Arc::new(capture.profile(id)?), capture.auth(id)?),
+        };
+        let (revision, compact_revision) = (tenant.revision, tenant.compact_revision);
+        let sample = TenantSample {
+            name,
+            revision,
+            compact_revision,
+            leases: tenant.leases,
+            is_deleted: tenant.is_deleted,
+            profile,
+            auth,
+        };
+        // A reclaim and a refused command change nothing that a backup has.
+        let is_same =
+            |known: &Arc<TenantSample>| (known.revision, known.compact_revision) == (revision, compact_revision);
+        if is_set || with_leases.contains(&id) || !known.as_ref().is_some_and(is_same) {
+            tenants.push((id, Some(Arc::new(sample)), is_set));
+        }
+    }
+    Ok(Second { seconds, index: capture.index()?, taken_at: Instant::now(), tenants, leases, is_cell_changed })
+}
+
+impl Samples {
+    /// Adds a second. Unless it `continues` the one before, nothing earlier is known any more.
+    pub(super) fn add(&mut self, second: Second, continues: bool, leads: bool) {
+        if !continues {
+            *self = Samples { base_index: second.index, ..Samples::default() };
+        }
+        second.apply_to(&mut self.now);
+        (self.last_seconds, self.bytes) = (Some(second.seconds), self.bytes + second.bytes());
+        self.seconds.push_back(Arc::new(second));
+        while self.seconds.len() > SECONDS_MAX[usize::from(!leads)]
+            || (self.bytes > BYTES_MAX && self.seconds.len() > 1)
+        {
+            self.drop_oldest();
+        }
+    }
+
+    /// Drops the seconds that a backup has which ends at this index and second.
+    pub(super) fn drop_before(&mut self, end: (u64, i64)) {
+        while self.seconds.front().is_some_and(|second| second.is_before(end)) {
+            self.drop_oldest();
+        }
+    }
+
+    /// Drops the seconds up to the one that was taken at this instant.
+    pub(super) fn drop_through(&mut self, taken_at: Instant) {
+        while self.seconds.front().is_some_and(|second| second.taken_at <= taken_at) {
+            self.drop_oldest();
+        }
+    }
+
+    pub(super) fn drop_oldest(&mut self) {
+        if let Some(oldest) = self.seconds.pop_front() {
+            oldest.apply_to(&mut self.base);
+            (self.base_index, self.bytes) = (oldest.index, self.bytes - oldest.bytes());
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The state of all tenants at one point of the log, and what has changed since the point before.
+//!
+//! Keys have a history, but leases and settings have none. So `apply` notes their changes in a
+//! journal, once somebody captures. The journal is locked while the engine takes a batch, so a
+//! capture has exactly the changes that its view shows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::life::CellRecord;
+use crate::engine::{Cursor, Family, Reader};
+use crate::error::Fault;
+use crate::key::meta::{self, CellKey, CellRow, TenantRow};
+use crate::mvcc::history::{self, History};
+use crate::mvcc::pieces::Pieces;
+use crate::mvcc::read;
+use crate::tenant::access::{Access, IssuedCertificate};
+use crate::tenant::profile::{Profile, TenantLimits};
+use crate::types::{LeaseId, Revision, TenantId};
+
+/// Changes of leases between two captures. With more, the journal is dropped.
+const LEASE_CHANGES_MAX: usize = 1 << 18;
+
+/// What has changed between two captures.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Journal {
+    /// The tenants that have changed, each with true if its profile or its users may have.
+    pub tenants: BTreeMap<TenantId, bool>,
+    pub leases: Vec<LeaseChange>,
+    /// The result of [`Capture::records`] may have changed.
+    pub is_cell_changed: bool,
+}
+
+/// The grant or the end of a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseChange {
+    /// The raft index of the command.
+    pub index: u64,
+    pub tenant: TenantId,
+    pub id: LeaseId,
+    pub ttl_seconds: i64,
+    pub is_grant: bool,
+}
+
+impl Journal {
+    pub(crate) fn is_full(&self) -> bool {
+        self.leases.len() > LEASE_CHANGES_MAX
+    }
+}
+
+/// A view of all tenants, also of deleted ones whose rows are kept for the backup. The engine keeps
+/// its data until the last clone is dropped. Every method may read the disk, and any [`Fault`]
+/// stops this member.
+pub struct Capture<V>(pub(super) Arc<V>);
+
+impl<V> Clone for Capture<V> {
+    fn clone(&self) -> Self {
+        Capture(Arc::clone(&self.0))
+    }
+}
+
+/// The counters of a tenant in a [`Capture`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CapturedTenant {
+    pub name: String,
+    pub revision: i64,
+    pub compact_revision: i64,
+    /// Changes up to this revision may have been removed.
+    pub reclaimed_revision: i64,
+    pub leases: u64,
+    pub is_deleted: bool,
+}
+
+impl<V: Reader> Capture<V> {
+    /// Returns the raft index of the last command that the view shows.
+    pub fn index(&self) -> Result<u64, Fault> {
+        let row = self.0.get(Family::Meta, &meta::cell_key())?.map(CellRow::decode).transpose()?;
+        Ok(row.map_or(0, |row| row.applied_index))
+    }
+
+    pub fn tenant_ids(&self) -> Result<Vec<TenantId>, Fault> {
+        let mut ids = Vec::new();
+        self.visit(|key, _| {
+            ids.extend(meta::decode_tenant_key(key));
+            if let Some(CellKey::Retired(id)) = meta::decode_cell_key(key) {
+                ids.push(id);
+            }
+            Ok(())
+        })?;
+        Ok(ids)
+    }
+
+    fn visit(&self, mut take: impl FnMut(&[u8], &[u8]) -> Result<(), Fault>) -> Result<(), Fault> {
+        let bounds = meta::all_bounds();
+        let mut cursor = self.0.cursor(Family::Meta, &bounds.lower, &bounds.upper)?;
+        while let Some((key, value)) = cursor.entry() {
+            take(key, value)?;
+            cursor.advance()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the tenant's row, and true if the tenant is deleted.
+    fn row(&self, id: TenantId) -> Result<Option<(TenantRow, bool)>, Fault> {
+        if let Some(row) = read::tenant_row(&self.0, id)? {
+            return Ok(Some((row, false)));
+        }
+        let retired = self.0.get(Family::Meta, &meta::retired_key(id))?;
+        retired.map(|stored| Ok((TenantRow::decode(stored)?, true))).transpose()
+    }
+
+    pub fn tenant(&self, id: TenantId) -> Result<Option<CapturedTenant>, Fault> {
+        Ok(self.row(id)?.map(|(row, is_deleted)| CapturedTenant {
+            revision: row.revision,
+            compact_revision: row.compact_revision,
+            reclaimed_revision: row.reclaimed_revision.max(row.reclaim_cursor.main),
+            leases: row.usage.leases,
+            name: row.name,
+            is_deleted,
+        }))
+    }
+
+    pub fn profile(&self, id: TenantId) -> Result<Profile, Fault> {
+        Ok(self.0.get(Family::Meta, &meta::profile_key(id))?.map(Profile::decode).transpose()?.unwrap_or_default())
+    }
+
+    /// Returns the tenant's users and roles in stored form, which is empty if it never had any.
+    pub fn auth(&self, id: TenantId) -> Result<Bytes, Fault> {
+        Ok(self.0.get(Family::Meta, &meta::auth_key(id))?.unwrap_or_default())
+    }
+
+    pub fn leases(&self, id: TenantId) -> Result<Vec<(LeaseId, i64)>, Fault> {
+        history::leases(&self.0, id, None, usize::MAX)
+    }
+
+    /// Returns the changes after one position and up to a revision, without leases, as if the
+    /// tenant were compacted at `compact_revision`. The caller has checked that they are not
+    /// reclaimed. `None`: there is no such tenant.
+    pub fn changes(
+        &self,
+        id: TenantId,
+        (after, until): (Revision, i64),
+        compact_revision: i64,
+    ) -> Result<Option<Pieces<Arc<V>>>, Fault> {
+        let Some((row, _)) = self.row(id)? else { return Ok(None) };
+        let history = History::new(Arc::clone(&self.0), id, TenantRow { compact_revision, ..row });
+        Ok(Some(Pieces::of_changes(history, after, until)))
+    }
+
+    /// Returns the cell's own state. Of its tenants it has only those that have moved away.
+    pub fn records(&self) -> Result<Vec<CellRecord>, Fault> {
+        let (mut records, mut access) = (Vec::new(), Access::default());
+        let (mut names, mut former) = (BTreeMap::new(), BTreeSet::new());
+        self.visit(|key, value| {
+            let value = || Bytes::copy_from_slice(value);
+            if key == meta::defaults_key() {
+                records.push(CellRecord::Defaults(TenantLimits::decode_row(value())?));
+            } else if key == meta::access_key() {
+                access = Access::decode(value())?;
+            } else if let Some(name) = meta::decode_former_key(key) {
+                former.insert(name);
+            } else if let Some(name) = meta::decode_issued_key(key) {
+                records.push(CellRecord::Issued(name, IssuedCertificate::decode_all(Some(value()))?));
+            } else if let Some(id) = meta::decode_tenant_key(key) {
+                names.insert(id, TenantRow::decode(value())?.name);
+            } else if let Some(name) = meta::decode_profile_key(key).and_then(|id| names.get(&id))
+                && let profile = Profile::decode(value())?
+                && profile.has_left()
+            {
+                records.push(CellRecord::Tenant(name.clone(), Box::new(profile)));
+            }
+            Ok(())
+        })?;
+        // A cell that is being rebuilt is shared before its second tenant is back.
+        access.stays_shared |= names.len() > 1;
+        names.values().for_each(|name| _ = former.remove(name));
+        Ok([CellRecord::Access(access)]
+            .into_iter()
+            .chain(former.into_iter().map(CellRecord::Former))
+            .chain(records)
+            .collect())
+    }
+}

@@ -1,0 +1,77 @@
+//! Who gets in after a cell has taken settings out of a backup.
+
+use bytes::Bytes;
+use tenure_storage::{
+    ArrivalCommand, CellRecord, Command, HistoryEnd, LifeCommand, Profile, Reply, TenantCommand, TenantId,
+};
+
+use crate::cell::Cell;
+
+impl Cell {
+    fn with_timeline(timeline: u64) -> Cell {
+        let (mut cell, folder) = (Cell::new(), timeline.to_string());
+        let fork = LifeCommand::Fork { from: 0, timeline, folder, former_folders: Vec::new(), forks_tenants: false };
+        cell.apply(TenantId(0), fork.into()).result.unwrap();
+        cell
+    }
+
+    fn profile(&self, tenant: TenantId) -> Profile {
+        Profile::clone(&self.reader(tenant).profile())
+    }
+
+    fn trust(&mut self, tenant: TenantId, ca: &'static str) -> Profile {
+        let certificates = vec![Bytes::from(ca)];
+        self.apply(tenant, Command::Tenant(TenantCommand::SetTrustedCa { certificates })).result.unwrap();
+        self.profile(tenant)
+    }
+
+    fn adopt(&mut self, profile: &Profile, are_later: bool) {
+        let records = vec![CellRecord::Tenant("acme".to_string(), profile.clone().into())];
+        self.apply(TenantId(0), LifeCommand::Adopt { records, are_later }.into()).result.unwrap();
+    }
+
+    fn restore(&mut self, profile: &Profile, replaces: Option<TenantId>) -> TenantId {
+        let (name, (source, limits, labels)) = ("acme".to_string(), Default::default());
+        let begin = ArrivalCommand::Begin { name, source, limits, labels, created_at_ms: 9_000, replaces };
+        let Ok(Reply::Arrival { id, .. }) = self.apply(TenantId(0), Command::Arrival(begin)).result else { panic!() };
+        let (end, profile) = (HistoryEnd { revision: 1, compact_revision: -1, auth: None }, profile.clone().into());
+        self.apply(id, LifeCommand::Open { end, profile, replaces_data: true }.into()).result.unwrap();
+        self.restart();
+        id
+    }
+}
+
+#[test]
+fn the_ca_that_was_set_last_counts_in_whichever_order_the_profiles_come() {
+    let mut lost = Cell::with_timeline(1);
+    let id = lost.create("acme");
+    let [first, second, third] = ["first", "second", "third"].map(|ca| lost.trust(id, ca));
+    let mut cell = Cell::with_timeline(2);
+    let mut id = None;
+    // A replica of the bucket lags, catches up, and another one lags.
+    for (restored, counts) in [(&first, "first"), (&second, "second"), (&first, "second")] {
+        id = Some(cell.restore(restored, id));
+        assert_eq!(cell.profile(id.unwrap()).trusted_ca, [counts]);
+    }
+    // The cell reads its lost future only after an operator has set another CA.
+    cell.trust(id.unwrap(), "own");
+    cell.adopt(&third, true);
+    assert_eq!(cell.profile(id.unwrap()).trusted_ca, ["own"]);
+}
+
+#[test]
+fn old_certificates_open_a_restored_tenant_unless_it_was_deleted_here() {
+    let mut lost = Cell::with_timeline(1);
+    let id = lost.create("acme");
+    let (profile, mut cell) = (lost.profile(id), Cell::with_timeline(2));
+    cell.adopt(&profile, false);
+    let stand_in = cell.create("acme");
+    assert!(cell.profile(stand_in).is_revoked(b"old", 0));
+    let id = cell.restore(&profile, Some(stand_in));
+    assert!(!cell.profile(id).is_revoked(b"old", 0));
+
+    cell.apply(id, Command::Tenant(TenantCommand::Delete)).result.unwrap();
+    let stand_in = cell.create("acme");
+    let id = cell.restore(&profile, Some(stand_in));
+    assert!(cell.profile(id).is_revoked(b"old", 0));
+}
