@@ -4,5 +4,4 @@
 //! `catching_up.rs` measures how long a member takes to get the state, and what clients feel of it.
 
 pub(super) mod catching_up;
-mod delay;
 pub(super) mod round_trips;

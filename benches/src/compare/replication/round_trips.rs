@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::ensure;
 use serde_json::{Value, json};
 
-use super::delay::DelayingProxies;
 use crate::compare::cluster;
 use crate::compare::medians::median_of;
 use crate::compare::plan::{Audience, Plan, base};
 use crate::load::{self, Load, Target, Workload};
+use crate::servers::delay::DelayingProxies;
 use crate::servers::server::{Kind, Server};
 
 /// One machine, zones of one region, and neighbouring regions.

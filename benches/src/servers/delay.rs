@@ -15,19 +15,19 @@ use crate::load::timer::Timer;
 const READS_MAX: usize = 1_024;
 
 /// Proxies on one thread. They end when this is dropped.
-pub(super) struct DelayingProxies {
+pub(crate) struct DelayingProxies {
     runtime: Runtime,
     one_way: Duration,
 }
 
 impl DelayingProxies {
-    pub(super) fn new(round_trip: Duration) -> io::Result<Self> {
+    pub(crate) fn new(round_trip: Duration) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         Ok(DelayingProxies { runtime, one_way: round_trip / 2 })
     }
 
     /// Returns a port that leads to this one. Without a delay it is the same.
-    pub(super) fn before(&self, port: u16) -> io::Result<u16> {
+    pub(crate) fn before(&self, port: u16) -> io::Result<u16> {
         let one_way = self.one_way;
         if one_way.is_zero() {
             return Ok(port);
