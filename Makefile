@@ -30,7 +30,7 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 .PHONY: run next build env dist manifests programs t test test-release test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
-  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-controls fuzz sim lint \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-controls fuzz sim sim-backup lint \
   needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
@@ -193,6 +193,12 @@ KEYS ?= 1000000
 bench-transfers: build tools
 	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/transfers.sh $(KEYS)
 
+# Measures restores from a backup with a day of changes in a slow store, and from a snapshot beside
+# etcd. SCALE multiplies the changes and the snapshot. ARGS="--only backup" measures one source.
+SCALE ?= 1
+bench-restores: build etcd-tools
+	$(RELEASE)/tenure-bench restores --programs $(RELEASE) --tools $(TENURE_TOOLS) --scale $(SCALE) $(ARGS)
+
 # Measures what other processes do to the p99 of quiet clients on this machine.
 bench-controls: build
 	mkdir -p target/bench
@@ -212,6 +218,9 @@ FIRST ?= 1000
 SEEDS ?= 0
 sim: $(ROCKSDB)
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) cargo test --release --locked -p tenure-raft-server --lib sim::tests::no_seed
+
+sim-backup:
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=archive F=no_seed NEXTEST_PROFILE=full
 
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 

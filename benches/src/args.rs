@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 use tenure_benches::compare::Plan;
 use tenure_benches::load::Workload;
+use tenure_benches::restores::RestorePlan;
 
 /// Measures servers of the etcd v3 API.
 #[derive(Parser)]
@@ -21,6 +22,8 @@ pub(crate) enum Command {
     Run(RunArgs),
     /// Start tenured, etcd and the floor, and drive each with the same loads in turn.
     Compare(Plan),
+    /// Restore from a backup with a day of changes in a slow store, and from a snapshot of etcd.
+    Restores(RestorePlan),
     /// Write the tables of a document from the report of an earlier comparison.
     Document {
         /// The report that `compare` wrote.

@@ -14,9 +14,9 @@ use clap::Parser as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use tenure_benches::compare::{self, Plan, STANDING};
 use tenure_benches::load::{self, Load, Stage, Target};
-use tenure_benches::report;
 use tenure_benches::servers::floor::Floor;
 use tenure_benches::servers::{idle, process, tls};
+use tenure_benches::{report, restores};
 
 use args::{Cli, Command, RunArgs};
 
@@ -28,6 +28,7 @@ fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
         Command::Run(args) => run(&args),
         Command::Compare(plan) => compare(plan),
+        Command::Restores(plan) => restores::measure(&plan).map(|table| say(table.trim_end())),
         Command::Document { report, document } => write_document(&report, &document),
         Command::IdleTenants { tenants, dir } => {
             let runtime = tokio::runtime::Runtime::new()?;

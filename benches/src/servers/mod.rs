@@ -5,7 +5,6 @@
 //! is a server that does nothing, to show what the libraries cost.
 
 pub(crate) mod admin;
-pub(crate) mod delay;
 pub(crate) mod disk;
 pub mod floor;
 pub mod idle;

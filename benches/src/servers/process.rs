@@ -86,6 +86,11 @@ pub fn rss_bytes(pid: u32) -> u64 {
     fs::read_to_string(format!("/proc/{pid}/status")).map_or(0, |status| line(&status, "VmRSS:") * 1024)
 }
 
+/// Resident memory now without mapped files, in bytes.
+pub(crate) fn anonymous_bytes(pid: u32) -> u64 {
+    fs::read_to_string(format!("/proc/{pid}/status")).map_or(0, |status| line(&status, "RssAnon:") * 1024)
+}
+
 /// Resets the peak of [`peak_rss_bytes`] to the memory that is resident now. Where this is not
 /// allowed, the peak stays that of the process's whole life.
 pub fn reset_peak(pid: u32) {

@@ -66,7 +66,7 @@ pub struct Server {
 
 /// A port that was free a moment ago. It is below 30,000, because outgoing connections take theirs
 /// from above.
-fn free_port() -> anyhow::Result<u16> {
+pub(crate) fn free_port() -> anyhow::Result<u16> {
     // Counted, so that servers which start together get different ports.
     static NEXT: LazyLock<AtomicU16> = LazyLock::new(|| AtomicU16::new(rand::random()));
     for _ in 0..1000 {
@@ -94,8 +94,15 @@ impl Server {
     /// # Errors
     /// If the process ends, or takes too long.
     pub fn start(setup: Setup) -> anyhow::Result<Server> {
+        Server::start_with(setup, |_| {})
+    }
+
+    /// Does the same with further flags or variables, which a restart does not keep.
+    pub(crate) fn start_with(setup: Setup, add: impl FnOnce(&mut Command)) -> anyhow::Result<Server> {
         let (port, peer_port) = (free_port()?, free_port()?);
-        let child = launch(&setup, port, peer_port, None)?;
+        let mut command = command_of(&setup, port, peer_port, None);
+        add(&mut command);
+        let child = spawn(&setup, command)?;
         let mut server = Server { setup, child, port, peer_port, seat: None };
         server.wait()?;
         Ok(server)
@@ -253,6 +260,10 @@ fn log_path(data_dir: &Path) -> PathBuf {
 }
 
 fn launch(setup: &Setup, port: u16, peer_port: u16, seat: Option<&Seat>) -> anyhow::Result<Child> {
+    spawn(setup, command_of(setup, port, peer_port, seat))
+}
+
+fn command_of(setup: &Setup, port: u16, peer_port: u16, seat: Option<&Seat>) -> Command {
     let mut command = Command::new(&setup.program);
     let scheme = if setup.tls_dir.is_some() { "https" } else { "http" };
     let client_url = format!("{scheme}://127.0.0.1:{port}");
@@ -287,6 +298,10 @@ fn launch(setup: &Setup, port: u16, peer_port: u16, seat: Option<&Seat>) -> anyh
         }
         Kind::Tenured | Kind::Etcd | Kind::Floor => {}
     }
+    command
+}
+
+fn spawn(setup: &Setup, mut command: Command) -> anyhow::Result<Child> {
     std::fs::create_dir_all(setup.data_dir.parent().context("a data directory inside another")?)?;
     let log = std::fs::File::create(log_path(&setup.data_dir))?;
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use crate::compare::cluster;
 use crate::compare::medians::median_of;
 use crate::compare::plan::{Audience, Plan, base};
+use crate::delay::DelayingProxies;
 use crate::load::{self, Load, Target, Workload};
-use crate::servers::delay::DelayingProxies;
 use crate::servers::server::{Kind, Server};
 
 /// One machine, zones of one region, and neighbouring regions.
