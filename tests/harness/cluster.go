@@ -122,6 +122,14 @@ func (c *Cluster) start(n int) *Cluster {
 	for range n {
 		c.NewMember()
 	}
+	c.Found()
+	return c
+}
+
+// Found makes a new cluster of the members, which must have no data, and returns when all are
+// ready.
+func (c *Cluster) Found() {
+	c.t.Helper()
 	for _, m := range c.Members {
 		m.found("new")
 		m.Launch()
@@ -129,7 +137,15 @@ func (c *Cluster) start(n int) *Cluster {
 	for _, m := range c.Members {
 		m.AwaitReady()
 	}
-	return c
+}
+
+// Lose kills all members and removes their data.
+func (c *Cluster) Lose() {
+	c.t.Helper()
+	for _, m := range c.Members {
+		m.Kill()
+		Must(c.t, os.RemoveAll(m.DataDir))
+	}
 }
 
 // NewMember returns a member that has addresses but does not run yet: see Join.

@@ -30,6 +30,8 @@ type Server struct {
 	Endpoints map[string]string
 	// DataDir holds the server's state; it is removed after the test.
 	DataDir string
+	// Flags are added to the others from the next start on.
+	Flags []string
 
 	t      testing.TB
 	name   string
@@ -170,7 +172,7 @@ func (s *Server) Launch() {
 	s.t.Helper()
 	output, input, err := os.Pipe()
 	Must(s.t, err)
-	s.cmd = exec.Command(s.path, s.args...)
+	s.cmd = exec.Command(s.path, slices.Concat(s.args, s.Flags)...)
 	s.cmd.Stdout, s.cmd.Stderr = input, input
 	s.cmd.Env = slices.Concat(os.Environ(), Tuning(), s.env)
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
