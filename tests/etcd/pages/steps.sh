@@ -39,6 +39,7 @@ cell() { members "$@"; access west "$NET".0.{1,2,3}; }
 as_acme() { ETCDCTL_CACERT=acme/ca.crt ETCDCTL_CERT=acme/client.crt ETCDCTL_KEY=acme/client.key etcdctl "$@"; }
 acme() { tenurectl tenant create acme; tenurectl tenant credentials acme --out acme; as_acme put k kept; }
 acme_is_whole() { [ "$(as_acme get k --print-value-only)" = kept ]; }
+is_raised() { (($(as_acme get k -w fields | sed -n 's/^"Revision" : //p') > 1000000000)); }
 voters_are() { [ "$(etcdctl member list | grep -c ', false$')" = "$1" ]; }
 # Starts a cell of one member with the same CA.
 another_cell() {
@@ -99,7 +100,7 @@ page_lost-majority() {
   for member in m2 m3; do on "$member"; halt; done
   on m1; next
   on m2; next
-  on m1; next 3; voters_are 1; acme_is_whole
+  on m1; next 3; voters_are 1; acme_is_whole; is_raised
 }
 
 page_certificates() {
@@ -127,22 +128,23 @@ page_cell-copy() {
   installed learner "$NET.0.9" "$(grep ^ETCD_ changed)"; systemctl start tenured; next
   for member in learner m1 m2 m3; do on "$member"; halt; done
   next
-  installed r1 "$NET.1.1" "ETCD_INITIAL_CLUSTER=r1=https://$NET.1.1:2380" ETCD_FORCE_NEW_CLUSTER=true
+  installed r1 "$NET.1.1" "ETCD_INITIAL_CLUSTER=r1=https://$NET.1.1:2380" ETCD_FORCE_NEW_CLUSTER{,_BUMP_REVISION}=true
   mkdir "$MACHINE/backup"; mv machines/learner/backup/* "$MACHINE/backup/2026-01-31-0400"
   MEMBER=r1; next 4
-  tenurectl cell remove west; access west "$NET.1.1"; tenurectl tenant delete acme --yes
+  tenurectl cell remove west; access west "$NET.1.1"; is_raised; tenurectl tenant delete acme --yes
   next; acme_is_whole
 }
 
 page_continuous-backup() {
-  next; cell "${BACKUP[@]}"; acme; backed_up; next 2
+  next; cell "${BACKUP[@]}"; acme; backed_up
+  await eval "${BLOCKS[NEXT++]}"; next
   await tenurectl backup verify acme
   # The proof needs the cell that is lost in the block before it.
   NEXT=4; next
   tenurectl tenant create acme-tenure-verify-1; next
   for member in m1 m2 m3; do on "$member"; halt; done
   tenurectl cell remove west; another_cell
-  NEXT=3; next; NEXT=6; acme_is_whole
+  NEXT=3; next; NEXT=6; acme_is_whole; is_raised
 }
 
 page_import() {

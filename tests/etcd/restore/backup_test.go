@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -70,15 +71,23 @@ func (o *operator) backedUp() time.Time {
 	return until
 }
 
-func (o *operator) awaitBackup(moment time.Time) {
+// awaitBackup returns how far the backup reaches, once that is later than a moment.
+func (o *operator) awaitBackup(moment time.Time) time.Time {
 	o.t.Helper()
 	for range harness.Attempts(harness.Hang) {
-		if o.backedUp().After(moment) {
-			return
+		if until := o.backedUp(); until.After(moment) {
+			return until
 		}
 	}
 	said, err := o.command("backup", "status").CombinedOutput()
 	o.t.Fatalf("waited in vain for a backup of %v: %v: %s", moment, err, said)
+	return time.Time{}
+}
+
+// moment returns a second at which the tenants are as they are now, once the backup has it.
+func (o *operator) moment() string {
+	o.t.Helper()
+	return o.awaitBackup(time.Now()).Format(time.RFC3339)
 }
 
 // TestBackupOfALostCell keeps the backup of a cell in an S3 server that refuses, hangs and loses
@@ -126,17 +135,13 @@ func loseCell(t *testing.T, url string, credentials []string, is func(mood), moo
 		o.awaitBackup(before.Add(5 * time.Second))
 	}
 	until := o.backedUp()
-	for _, member := range cluster.Members {
-		member.Kill()
-		harness.Must(t, os.RemoveAll(member.DataDir))
-	}
+	cluster.Lose()
 
 	acked := end()
 	next := harness.StartTenured(t, []string{"acme"})
-	restore := newOperator(t, next).command("cell", "restore", "--backup", url, "--backup-key-file", key)
-	restore.Env = append(restore.Env, credentials...)
-	t.Log(harness.Output(t, restore))
-	restored := newOperator(t, next)
+	restore, restored := []string{"cell", "restore", "--backup", url, "--backup-key-file", key}, newOperator(t, next)
+	restored.variables = credentials
+	t.Log(restored.run(append(restore, "--keep-revisions")...))
 	tenant := restored.run("tenant", "get", "globex", "-o", "json")
 	for _, want := range []string{`"suspended"`, `"leases": 7`, `"team": "web"`} {
 		if !strings.Contains(tenant, want) {
@@ -162,6 +167,17 @@ func loseCell(t *testing.T, url string, credentials []string, is func(mood), moo
 	if promised < len(acked)/2 {
 		t.Errorf("only %d of %d writes were in the backup", promised, len(acked))
 	}
+
+	// By default the same keys come back, and a client that has seen any revision must read again.
+	raised := startCell(t)
+	raised.variables = credentials
+	raised.run(restore...)
+	client = raised.account("acme").client(t)
+	again, err := client.Get(harness.Context(t), "key/", clientv3.WithPrefix())
+	harness.Must(t, err)
+	harness.Equal(t, "keys at the raised revision", fmt.Sprint(again.Kvs), fmt.Sprint(now.Kvs))
+	last := <-client.Watch(harness.Context(t), "key/", clientv3.WithPrefix(), clientv3.WithRev(acked[len(acked)-1].revision+1))
+	harness.Equal(t, "a watch after the last write", last.Err(), error(rpctypes.ErrCompacted))
 }
 
 // change is what one request of a control plane did to a key.
@@ -245,7 +261,7 @@ func startControlPlane(t testing.TB, client *clientv3.Client, pause, history tim
 // longer than some seconds.
 func TestMoments(t *testing.T) {
 	t.Parallel()
-	seconds, moments, pause, history := 12, 4, harness.ByTier(20*time.Millisecond, 5*time.Millisecond), 8*time.Second
+	seconds, moments, pause, history := 12, 5, harness.ByTier(20*time.Millisecond, 5*time.Millisecond), 8*time.Second
 	if long, err := strconv.Atoi(os.Getenv("TENURE_MOMENTS_SECONDS")); err == nil {
 		seconds, moments, pause, history = long, 50, 20*time.Millisecond, 5*time.Minute
 	}
@@ -289,6 +305,9 @@ func TestMoments(t *testing.T) {
 	r := rand.New(rand.NewPCG(25, 3))
 	for number := range moments {
 		at, name := first.Add(time.Duration(r.IntN(seconds))*time.Second), fmt.Sprintf("acme-%d", number)
+		if number == 0 {
+			at = first
+		}
 		c.run("tenant", "restore", "acme", "--at", at.Format(time.RFC3339), "--as", name)
 		revision := is(name)
 		for _, change := range changes {
@@ -304,11 +323,16 @@ func TestMoments(t *testing.T) {
 	c.run("tenant", "restore", "acme", "--at-revision", fmt.Sprint(middle.revision), "--as", "acme-middle")
 	harness.Equal(t, "revision", is("acme-middle"), middle.revision)
 
-	// In place of the tenant, with its clients.
-	c.run("tenant", "restore", "acme", "--at", first.Format(time.RFC3339))
+	// In place of the tenant, with its clients. The first copy may be older than the first key.
+	early := changes[len(changes)/4].acked.Add(time.Second).Format(time.RFC3339)
+	c.run("tenant", "restore", "acme", "--at", early, "--as", "acme-early")
+	is("acme-early")
+	was, err := c.account("acme-early").client(t).Get(harness.Context(t), "", clientv3.WithFromKey())
+	harness.Must(t, err)
+	c.run("tenant", "restore", "acme", "--at", early)
 	harness.Await(t, "the tenant as it was", func() bool {
 		now, err := source.Get(harness.Context(t), "", clientv3.WithFromKey())
-		return err == nil && now.Header.Revision > changes[len(changes)-1].revision && now.Count > 0
+		return err == nil && now.Header.Revision > changes[len(changes)-1].revision && now.Count > 0 && fmt.Sprint(now.Kvs) == fmt.Sprint(was.Kvs)
 	})
 	// The backup needs a moment for what is another tenant now.
 	harness.Await(t, "a backup that is equal", func() bool {

@@ -71,10 +71,15 @@ func (o *operator) through(meddle meddler) *operator {
 	return &operator{t: o.t, dir: o.dir, sockets: []string{socket}}
 }
 
-// at returns a meddler that calls `do` at the first message of a method.
+// at returns a meddler that calls `do` at the first message of a method. It passes over a
+// RestoreFromBackup that names no restore, because that one only looks for the tenant.
 func at(wanted string, do func() error) meddler {
 	var done atomic.Bool
 	return func(method string, message []byte) ([]byte, error) {
+		const restoreID = 4
+		if method == "RestoreFromBackup" && fieldsOf(message)[restoreID] == nil {
+			return message, nil
+		}
 		if method == wanted && !done.Swap(true) {
 			return message, do()
 		}
@@ -124,11 +129,33 @@ func put(t testing.TB, of account, key, value string) {
 	harness.Must(t, err)
 }
 
+// get returns the value of a key that must exist.
+func get(t testing.TB, of account, key string) string {
+	t.Helper()
+	got, err := of.client(t).Get(harness.Context(t), key)
+	harness.Must(t, err)
+	if len(got.Kvs) == 0 {
+		t.Fatalf("there is no key %q", key)
+	}
+	return string(got.Kvs[0].Value)
+}
+
+// has reports each part that a text lacks.
+func has(t testing.TB, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("want %q in\n%.2000s", part, text)
+		}
+	}
+}
+
 // TestCleanUps lets other tenants and restores take the names that a command uses. The command may
 // delete what it made, and nothing else.
 func TestCleanUps(t *testing.T) {
 	t.Parallel()
-	c := startCell(t, "--backup", directory(t.TempDir()), "--backup-key-file", keyFile(t, backupKey))
+	backup := backupFlags(t, directory(t.TempDir()))
+	c := startCell(t, backup...)
 	long := strings.Repeat("x", 62)
 	for _, name := range []string{"acme", "acme-verify", long + "a", long + "b"} {
 		c.run("tenant", "create", name)
@@ -154,7 +181,7 @@ func TestCleanUps(t *testing.T) {
 	unchanged("names that are taken", 1)
 	c.run("tenant", "restore", second, "--cancel")
 
-	for _, moment := range []string{"WriteHistory", "HashTenant"} {
+	for _, moment := range []string{"RestoreFromBackup", "HashTenant"} {
 		for _, names := range [][2]string{{"acme", "acme"}, {long + "a", long + "b"}} {
 			c.through(at(moment, func() error { c.stderr("backup", "verify", names[1]); return nil })).run("backup", "verify", names[0])
 		}
@@ -163,10 +190,13 @@ func TestCleanUps(t *testing.T) {
 
 	lost := func() error { return status.Error(codes.Unavailable, "the response is lost") }
 	c.through(at("BeginRestore response", lost)).run("backup", "verify", "acme")
-	for _, moment := range []string{"WriteHistory", "FinishRestore", "FinishRestore response", "HashTenant"} {
-		_ = c.through(at(moment, refusal)).command("backup", "verify", "acme").Run()
+	for _, moment := range []string{"RestoreFromBackup", "FinishRestore", "FinishRestore response", "HashTenant"} {
+		c.through(at(moment, refusal)).refusedWith("refused by the test", "backup", "verify", "acme")
 		unchanged("a failure at "+moment, 0)
 	}
+	// With these flags tenurectl reads the store and writes the history.
+	c.through(at("WriteHistory", refusal)).refusedWith("refused by the test", append([]string{"backup", "verify", "acme"}, backup...)...)
+	unchanged("a failure at WriteHistory", 0)
 
 	c.through(at("DeleteTenant", func() error {
 		if copied := c.run("tenant", "list", "--label", "tenure.dev/verifies=acme"); !strings.Contains(copied, second) {
@@ -179,7 +209,7 @@ func TestCleanUps(t *testing.T) {
 	c.run("tenant", "get", second)
 
 	// The restore is cancelled, and another one has its name when it fails.
-	c.through(at("ReadBackup", func() error {
+	c.through(at("RestoreFromBackup", func() error {
 		c.stderr("tenant", "restore", "globex", "--cancel")
 		c.leaveRestore("globex", file)
 		return refusal()

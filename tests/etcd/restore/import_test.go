@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -167,6 +168,46 @@ func TestImportRefusals(t *testing.T) {
 		c.refusedWith(of.says, append([]string{"tenant", "import", "acme", "--from"}, of.from...)...)
 	}
 	harness.Equal(t, "imports after refusals", len(c.arriving()), 0)
+}
+
+// TestImportOfAnotherHistory takes an etcd back to a copy of its data, twice. At first it stays
+// behind an import that follows it. Then it overtakes an import that is interrupted, so that only
+// its content tells. The tenant must have nothing of the abandoned histories.
+func TestImportOfAnotherHistory(t *testing.T) {
+	t.Parallel()
+	source, c := harness.StartEtcd(t), startCell(t)
+	etcd, copied := account{url: source.Endpoint()}, filepath.Join(t.TempDir(), "copy")
+	write := func(key string, times int) {
+		for i := range times {
+			put(t, etcd, key, fmt.Sprint(i))
+		}
+	}
+	copyData := func(from, to string) {
+		source.Kill()
+		harness.Must(t, os.RemoveAll(to))
+		harness.Output(t, exec.Command("cp", "-a", from, to))
+		source.Start()
+	}
+	write("shared", 2)
+	copyData(source.DataDir, copied)
+
+	write("first", 5)
+	args := []string{"tenant", "import", "acme", "--from", etcd.url}
+	following := c.follow(args...)
+	following.await("has caught up")
+	copyData(copied, source.DataDir)
+	following.await("the etcd is at revision 3 and the copy at 8, so that is another etcd or was restored")
+	following.kill()
+
+	write("second", 5)
+	following = c.follow(args...)
+	following.await("has caught up")
+	harness.Await(t, "a copy with data", func() bool { return c.arriving()["acme"] > 0 })
+	following.kill()
+	copyData(copied, source.DataDir)
+	write("third", 10)
+	has(t, c.stderr(append(args, "--cut-over", "--silence", "0")...), "is not what the etcd has at revision 13", "begins again")
+	same(t, "the tenant", seen(t, c.account("acme").client(t), 1), seen(t, etcd.client(t), 1))
 }
 
 // eventsBelow returns all events of the keys with a prefix. `before` is put before each key.

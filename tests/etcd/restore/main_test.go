@@ -34,6 +34,8 @@ type operator struct {
 	t       testing.TB
 	dir     string
 	sockets []string
+	// variables are further ones for tenurectl.
+	variables []string
 }
 
 func newOperator(t testing.TB, members ...*harness.Server) *operator {
@@ -49,6 +51,7 @@ func (o *operator) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(harness.Built(o.t, "tenurectl"), args...)
 	cmd.Dir = o.dir
 	cmd.Env = []string{"TENURECTL_CONFIG=" + filepath.Join(o.dir, "cells.json"), "TENURECTL_ENDPOINT=unix:" + strings.Join(o.sockets, ",unix:")}
+	cmd.Env = append(cmd.Env, o.variables...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
 }
@@ -201,9 +204,9 @@ func startCell(t testing.TB, flags ...string) *cell {
 	return &cell{operator: newOperator(t, server), Server: server, members: []process{server}, url: url}
 }
 
-func startCellOfThree(t testing.TB) *cell {
+func startCellOfThree(t testing.TB, flags ...string) *cell {
 	t.Helper()
-	cluster := harness.StartCluster(t, harness.Tenured, 3, nil, harness.CellFlags(t)...)
+	cluster := harness.StartCluster(t, harness.Tenured, 3, nil, append(harness.CellFlags(t), flags...)...)
 	var servers []*harness.Server
 	var members []process
 	for _, member := range cluster.Members {
