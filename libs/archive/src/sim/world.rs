@@ -424,9 +424,10 @@ impl World {
     }
 
     fn has_ended_since(&self, name: &str, seconds: i64) -> bool {
-        seconds > self.now()
-            || (seconds..=self.now())
-                .any(|at| self.model.held.get(&(name.to_string(), at)).is_none_or(|held| held.len() > 1))
+        let has_ended = |at: i64| {
+            !self.model.latest.contains(&(at, name.to_string())) || self.model.held[&(name.to_string(), at)].len() > 1
+        };
+        seconds > self.now() || (seconds..=self.now()).any(has_ended)
     }
 
     fn manner(&mut self) -> Manner {
@@ -466,8 +467,11 @@ impl World {
 
     fn compare(&self, name: &str, seconds: i64, restored: (i64, Held)) -> Checked {
         let had = self.model.held.get(&(name.to_string(), seconds));
+        // A leader that saw an empty store has recorded a deletion again, some seconds later.
+        let is_last =
+            |(of, revision, held): &(String, i64, Held)| of == name && (*revision, held) == (restored.0, &restored.1);
         promise!(
-            had.is_some_and(|had| had.contains(&restored)),
+            had.map_or(self.has_two_salts && self.model.ended.iter().any(is_last), |had| had.contains(&restored)),
             "1: {name} as of {seconds} is\n{restored:?}, and was\n{had:?}"
         );
         Ok(())
@@ -566,6 +570,8 @@ impl World {
                 }
                 Ok(profile) => {
                     let age = u32::try_from(self.now() - seconds).ok().filter(|age| *age + self.troubled < self.tick);
+                    // A later second may be one that the clock is about to show again.
+                    let age = age.filter(|_| seconds <= status.until_seconds);
                     self.restored.extend(age.map(|age| (name.to_string(), seconds, self.tick - age)));
                     let revoked = self.model.revoked.get(&profile.lineage(name).uid).into_iter().flatten();
                     let mut known = revoked.filter(|(tick, _)| {
