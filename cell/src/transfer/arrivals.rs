@@ -22,9 +22,10 @@ use crate::error::CellError;
 use crate::tenant::handle::Tenant;
 use crate::tenant_name::{CreateTenantError, check_tenant_name};
 
-/// Bytes of one history that are in the log and not applied yet. Other tenants' writes wait behind
-/// them at most. A single piece may be larger.
+/// Bytes of one history that are in the log and not applied yet. There are fewer beside clients'
+/// writes, because those wait behind them. A single piece may be larger.
 const FLYING_BYTES: usize = 1 << 20;
+const FLYING_BESIDE_BYTES: usize = 256 << 10;
 
 /// Beside clients' writes, a history pauses after so many bytes, and at most for so long. The
 /// engine flushes meanwhile, which would otherwise stop all writes once its buffers are full.
@@ -101,6 +102,7 @@ impl Cell {
         let (mut after, mut flying_bytes, mut failure) = (Revision::default(), 0, None);
         let mut stretch = (Instant::now(), 0);
         loop {
+            let room = if self.0.store.pacing() == Pacing::Free { FLYING_BYTES } else { FLYING_BESIDE_BYTES };
             tokio::select! {
                 // A piece joins its lane when it is first polled, before the next one is taken.
                 biased;
@@ -108,7 +110,7 @@ impl Cell {
                     let written: Result<BegunArrival, CellError> = written;
                     (after, flying_bytes) = (written?.after, flying_bytes - bytes);
                 }
-                Some(piece) = pieces.next(), if flying_bytes < FLYING_BYTES && failure.is_none() => match piece {
+                Some(piece) = pieces.next(), if flying_bytes < room && failure.is_none() => match piece {
                     Ok(piece) => {
                         // A piece without changes does not move the position, so the next one would
                         // be taken even if it fails. That one waits for it.
@@ -130,7 +132,7 @@ impl Cell {
         stretch.1 += bytes;
         if stretch.1 >= STRETCH_BYTES {
             if self.0.store.pacing() != Pacing::Free {
-                sleep((stretch.0.elapsed() * 3 / 4).min(PAUSE_MAX)).await;
+                sleep((stretch.0.elapsed() / 4).min(PAUSE_MAX)).await;
             }
             *stretch = (Instant::now(), 0);
         }
