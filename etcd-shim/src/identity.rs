@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 pub(crate) use tenure_admin::Sharing;
 pub(crate) use tenure_admin_api::{ADMIN_URI, TENANT_URI_PREFIX};
-use tenure_admin_api::{PASSES_ON_URI_PREFIX, READ_ONLY_ADMIN_URI};
+use tenure_admin_api::{MOVE_NAME_PREFIX, PASSES_ON_URI_PREFIX, READ_ONLY_ADMIN_URI};
 
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 
@@ -150,6 +150,13 @@ pub(crate) fn passed_on_tenant(certificate: &PeerCertificate) -> Option<&str> {
     let mut ours = certificate.uris.iter().filter(|uri| uri.starts_with(OUR_URIS));
     let name = ours.next()?.strip_prefix(PASSES_ON_URI_PREFIX)?;
     ours.next().is_none().then_some(name)
+}
+
+/// Returns whether another cell's certificate was signed for the move that brings this tenant. A
+/// cell that the tenant has left earlier has one too, and knows nothing of that move.
+pub(crate) fn is_of_move(certificate: &PeerCertificate, tenant: &Tenant) -> bool {
+    let id = certificate.common_name.as_deref().and_then(|name| name.strip_prefix(MOVE_NAME_PREFIX));
+    id.is_none_or(|id| id.parse() == Ok(tenant.id().0))
 }
 
 /// Returns whether a certificate names a tenant or an administrator. The certificates of members

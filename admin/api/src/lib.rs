@@ -20,6 +20,10 @@ pub const TENANT_URI_PREFIX: &str = "tenure://tenant/";
 /// follows.
 pub const PASSES_ON_URI_PREFIX: &str = "tenure://passes-on/";
 
+/// Prefix of the common name in that certificate. The id follows that the tenant gets by the move
+/// for which it was signed. Version 0.1.0 has the tenant's name there, which has no blank.
+pub const MOVE_NAME_PREFIX: &str = "move ";
+
 /// Largest request and largest response. A piece of history may hold one value of
 /// `--max-request-bytes`, which is more than gRPC's default. A larger message fails its call.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;

@@ -6,13 +6,13 @@
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use tenure_admin_api::v1 as api;
+use tenure_admin_api::{MOVE_NAME_PREFIX, PASSES_ON_URI_PREFIX, v1 as api};
 use tenure_cell::may_be_deleted;
 use tenure_cell::transfer::{HistoryPart, HistoryReader};
-use tenure_storage::{HistoryEnd, OtherCell, Profile, Revision, TenantId};
+use tenure_storage::{HistoryEnd, OtherCell, Profile, Revision, TenantId, Transit};
 use tonic::Status;
 
-use crate::issuer::{IssueError, Subject, TTL_MAX};
+use crate::issuer::{IssueError, TTL_MAX};
 use crate::service::AdminCalls;
 
 impl AdminCalls {
@@ -79,12 +79,20 @@ impl AdminCalls {
             let text = "the clients of this cell do not use TLS, so no other cell can pass clients on to it";
             return Err(Status::failed_precondition(text));
         }
-        let signed = tokio::task::spawn_blocking(move || {
-            let subject = Subject::PassesOn { tenant: &name };
-            Ok::<_, IssueError>((issuer.issue(&csr_der, subject, TTL_MAX)?, issuer.ca_pem()?))
+        self.cell.read_barrier().await?;
+        let arrival = self.cell.arrivals().into_iter().find(|arrival| arrival.name == name).map(|arrival| arrival.id);
+        // A caller may prepare after `AwaitTenant`, or before `BeginRestore`, when no id is known.
+        let id = arrival.or_else(|| {
+            let tenant = self.cell.tenant(&name)?;
+            matches!(tenant.profile().transit, Some(Transit::Awaited { .. })).then(|| tenant.id())
         });
-        let (issued, ca_pem) = signed.await.map_err(|_| Status::internal("signing failed"))??;
-        Ok(api::PrepareMoveResponse { certificate_pem: issued.certificate_pem, ca_pem, endpoints })
+        let uri = format!("{PASSES_ON_URI_PREFIX}{name}");
+        let holder = id.map_or(name, |id| format!("{MOVE_NAME_PREFIX}{}", id.0));
+        let signed = tokio::task::spawn_blocking(move || {
+            Ok::<_, IssueError>((issuer.sign(&csr_der, uri, holder, TTL_MAX)?.0, issuer.ca_pem()?))
+        });
+        let (certificate_pem, ca_pem) = signed.await.map_err(|_| Status::internal("signing failed"))??;
+        Ok(api::PrepareMoveResponse { certificate_pem, ca_pem, endpoints })
     }
 
     pub(super) async fn await_tenant(

@@ -48,7 +48,7 @@ use crate::admin;
 use crate::http::dispatch::Dispatch;
 use crate::http::open_requests::ConnectionRequests;
 use crate::http::services::Serves;
-use crate::identity::{ConnectionIdentity, NoTenant, is_read_only, passed_on_tenant};
+use crate::identity::{ConnectionIdentity, NoTenant, is_of_move, is_read_only, passed_on_tenant};
 use crate::net::admission::{Guest, OtherEnd, Shown, check_administrator, check_monitor, identify, is_cell_revoked};
 use crate::net::inline_requests::{Driver, OwnRequests, may_be_short};
 use crate::net::io::authority::AnyAuthority;
@@ -296,8 +296,8 @@ async fn identified<S>(
     }
 }
 
-/// Learns who the client is, if another cell passes it on. That also says that the other cell has
-/// let the tenant go.
+/// Learns who the client is, if another cell passes it on. If that is the cell from which the
+/// tenant is moving here, it has let the tenant go.
 async fn introduced<S>(
     terms: &Terms,
     services: &ListenerServices,
@@ -321,7 +321,8 @@ where
         if shown.certificate.as_ref().is_some_and(|of_cell| is_cell_revoked(&profile, of_cell)) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the other cell's certificate was revoked"));
         }
-        if matches!(profile.transit, Some(Transit::Awaited { .. })) {
+        let has_let_go = shown.certificate.as_ref().is_some_and(|of_cell| is_of_move(of_cell, &tenant));
+        if has_let_go && matches!(profile.transit, Some(Transit::Awaited { .. })) {
             cell.serve_tenant(&tenant).await.map_err(io::Error::other)?;
         }
     }

@@ -6,11 +6,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tempfile::TempDir;
 use tenure_admin_api::v1 as api;
+use tenure_etcd_client::{EtcdAddress, EtcdTls};
 use tenure_etcd_shim::Tenure;
 use tenure_etcd_shim::client::Client;
 use tenure_etcd_shim::command_line::{Invocation, parse};
 use tenure_provisioner::cell_init::{Member, Start, init};
 use tenure_provisioner::cells::Cell;
+use tenure_provisioner::credentials::issue;
 use tenure_provisioner::fleet::{CellClient, RetryPolicy};
 use tenure_provisioner::transfer::{NewTenant, Progress, Step};
 use tokio::sync::Notify;
@@ -59,6 +61,15 @@ impl TestCell {
 
     pub(super) async fn tenant(&self, name: &str) -> Option<api::Tenant> {
         self.admin("any").await.tenant(name).await.unwrap()
+    }
+
+    /// Returns how a client with new credentials of a tenant reaches this cell.
+    pub(super) async fn address(&self, name: &str) -> EtcdAddress {
+        let (issued, dir) =
+            (issue(&mut *self.admin("any").await, name, "", 0).await.unwrap(), self.dir.path().join(name));
+        issued.write(&dir, true).unwrap();
+        let [cacert, cert, key] = ["ca.crt", "client.crt", "client.key"].map(|file| Some(dir.join(file)));
+        EtcdAddress { endpoints: issued.endpoints, tls: EtcdTls { cacert, cert, key }, user: None }
     }
 
     /// Returns the hash of a tenant's keys and values.

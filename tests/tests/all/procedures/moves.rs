@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tenure_admin_api::v1 as api;
 use tenure_cell::client::WatchOptions;
+use tenure_etcd_client::Etcd;
 use tenure_provisioner::fleet::placement::{Order, PlaceError, UNSCHEDULABLE_LABEL, choose};
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::drain::{self, drain};
@@ -73,6 +74,22 @@ async fn only_a_decided_move_is_completed_however_the_tenant_came() {
     b.member.cell().delete_tenant(&b.member.cell().tenant("on").unwrap()).await.unwrap();
     stop_before(Step::LetGo, async |progress| moved(c, "c", b, "on", progress).await).await;
     assert_eq!(completed("on").await, None);
+}
+
+/// The client knows only `a`, which proxies to `b`. The tenant is moving back there from `c`.
+#[tokio::test]
+async fn a_client_of_an_earlier_cell_completes_only_a_decided_move() {
+    let ((a, b), c) = &tokio::join!(two_cells(), TestCell::start(""));
+    for (name, step) in [("undecided", Step::LetGo), ("decided", Step::Serve)] {
+        a.filled(name).await;
+        let address = a.address(name).await;
+        moved(a, "a", b, name, &Silent).await.unwrap();
+        moved(b, "b", c, name, &Silent).await.unwrap();
+        stop_before(step, async |progress| moved(c, "c", b, name, progress).await).await;
+        Etcd::connect(&address).await.unwrap().revision().await.unwrap();
+        let serves = async |cell: &TestCell| !cell.tenant(name).await.unwrap().is_elsewhere;
+        assert_eq!([serves(b).await, serves(c).await], [step == Step::Serve, step == Step::LetGo], "{name}");
+    }
 }
 
 #[tokio::test]
