@@ -195,13 +195,26 @@ impl Cell {
 }
 
 impl Inner {
+    /// Changes a tenant. While it moves, a change of its settings waits for the move's decision.
     pub(crate) async fn change_tenant(
         &self,
         tenant: TenantId,
         command: TenantCommand,
     ) -> Result<(TenantId, bool), CellError> {
-        let Outcome { result, .. } = self.propose(tenant, Command::Tenant(command)).await?;
-        let Reply::Tenant { id, created } = result? else { unreachable!("the reply to a change of a tenant") };
-        Ok((id, created))
+        loop {
+            match self.propose(tenant, Command::Tenant(command.clone())).await?.result {
+                // If the tenant has left by then, the next attempt is refused for good.
+                Err(Refusal::Paused) => match self.decided_soon(tenant).await {
+                    Ok(()) | Err(CellError::Moved) => {}
+                    Err(error) => return Err(error),
+                },
+                result => {
+                    let Reply::Tenant { id, created } = result? else {
+                        unreachable!("the reply to a change of a tenant")
+                    };
+                    return Ok((id, created));
+                }
+            }
+        }
     }
 }

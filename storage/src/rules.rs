@@ -49,7 +49,8 @@ impl Rules {
     const WITH_ACCESS: Rules = Rules(6);
 
     /// Tenants and the cell have timelines, and the backup gets data before it is dropped
-    /// ([`LifeCommand`](crate::LifeCommand)). A lease that arrives again takes the new TTL.
+    /// ([`LifeCommand`](crate::LifeCommand)). A lease that arrives again takes the new TTL. The
+    /// settings of a tenant that is moving or has moved cannot be changed.
     const WITH_TIMELINES: Rules = Rules(7);
 
     /// Newest rules that this release knows.

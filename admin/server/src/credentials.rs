@@ -148,7 +148,7 @@ impl AdminCalls {
         &self,
         request: api::RevokeCredentialsRequest,
     ) -> Result<api::RevokeCredentialsResponse, Status> {
-        let tenant = self.tenant(&request.tenant).await?;
+        let tenant = self.served(&request.tenant).await?;
         let before_ms = match request.before_ms {
             0 => now_ms(),
             moment if moment > 0 && request.all => moment,

@@ -196,6 +196,21 @@ impl AdminCalls {
         self.cell.tenant(name).ok_or_else(|| no_tenant(name))
     }
 
+    /// Returns the tenant as [`AdminCalls::tenant`] does, or says where it is served instead.
+    pub(super) async fn served(&self, name: &str) -> Result<Tenant, Status> {
+        let tenant = self.tenant(name).await?;
+        let text = match &tenant.profile().transit {
+            None | Some(Transit::Paused { .. }) => return Ok(tenant),
+            Some(Transit::Moved { to }) => {
+                format!("tenant {name:?} has moved to the cell at {}: give the command there", to.endpoints.join(","))
+            }
+            Some(Transit::Awaited { .. }) => {
+                format!("the move of tenant {name:?} into this cell is unfinished: repeat that move first")
+            }
+        };
+        Err(Status::failed_precondition(text))
+    }
+
     pub(super) fn describe(&self, tenant: &Tenant) -> api::Tenant {
         let profile = tenant.profile();
         let quota_bytes = u64::try_from(tenant.quota_bytes()).unwrap_or(0);
@@ -298,7 +313,7 @@ impl AdminCalls {
         update.labels.extend(request.labels.into_iter().map(|(name, value)| (name, Some(value))));
         // The same request must give the same order each time it is tried.
         update.labels.sort();
-        let tenant = self.tenant(&request.name).await?;
+        let tenant = self.served(&request.name).await?;
         self.cell.update_tenant(&tenant, update).await?;
         Ok(api::UpdateTenantResponse { tenant: Some(self.describe(&tenant)) })
     }
@@ -312,7 +327,7 @@ impl AdminCalls {
                 return Err(Status::invalid_argument("state: want ACTIVE, READ_ONLY or SUSPENDED"));
             }
         };
-        let tenant = self.tenant(&request.name).await?;
+        let tenant = self.served(&request.name).await?;
         self.cell.set_tenant_phase(&tenant, phase).await?;
         Ok(api::SetTenantStateResponse { tenant: Some(self.describe(&tenant)) })
     }

@@ -14,7 +14,7 @@ impl AdminCalls {
         if revision < 1 {
             return Err(Status::invalid_argument("revision: want 1 or more"));
         }
-        let tenant = self.tenant(&name).await?;
+        let tenant = self.served(&name).await?;
         match tenant.propose(Command::Compact { revision }).await?.result {
             Ok(_) | Err(Refusal::Compacted { .. }) => tenant.reclaim(revision).await?,
             Err(refusal) => return Err(CellError::from(refusal).into()),
@@ -23,7 +23,7 @@ impl AdminCalls {
     }
 
     pub(super) async fn disarm(&self, request: api::DisarmTenantRequest) -> Result<api::GetTenantResponse, Status> {
-        let tenant = self.tenant(&request.name).await?;
+        let tenant = self.served(&request.name).await?;
         for alarm in tenant.reader().state().alarms.iter() {
             let disarm = Command::Alarm { activate: false, member_id: alarm.member_id, kind: alarm.kind };
             tenant.propose(disarm).await?.result.map_err(CellError::from)?;

@@ -319,7 +319,9 @@ pub(crate) fn check_welcome(
     trusted_ca: &[Bytes],
 ) -> Result<(), NoTenant> {
     let profile = tenant.profile();
-    if profile.phase == TenantPhase::Suspended {
+    // The cell that serves the tenant may have resumed it since.
+    let is_proxied = profile.transit.as_ref().and_then(Transit::served_by).is_some();
+    if profile.phase == TenantPhase::Suspended && !is_proxied {
         return Err(NoTenant::Suspended);
     }
     match certificate.filter(|certificate| certificate.not_before_ms != PeerCertificate::NONE_MS) {

@@ -76,6 +76,11 @@ impl Registry {
             | TenantCommand::SetTrustedCa { .. } => {
                 let Some(tenant) = self.tenants.get(&id) else { return Ok(Err(Refusal::TenantNotFound)) };
                 let mut profile = Profile::clone(&tenant.profile);
+                if self.cell.rules.have_timelines()
+                    && let Err(refusal) = check_reaches(&profile, &command)
+                {
+                    return Ok(Err(refusal));
+                }
                 if let Err(refusal) = change_profile(&mut profile, command) {
                     return Ok(Err(refusal));
                 }
@@ -197,6 +202,27 @@ impl Registry {
 /// whole seconds.
 pub fn next_second_ms(moment_ms: i64) -> i64 {
     moment_ms.div_euclid(1_000).saturating_add(1).saturating_mul(1_000)
+}
+
+/// Checks that a change of settings reaches the cell that serves the tenant. Those of a paused
+/// tenant may have been copied already.
+fn check_reaches(profile: &Profile, command: &TenantCommand) -> Result<(), Refusal> {
+    match command {
+        // This cell verifies the certificates of the clients that it proxies.
+        TenantCommand::SetTrustedCa { .. } if profile.has_left() => Ok(()),
+        TenantCommand::Update { .. }
+        | TenantCommand::SetPhase(_)
+        | TenantCommand::RevokeSerial { .. }
+        | TenantCommand::RevokeBefore { .. }
+        | TenantCommand::SetTrustedCa { .. } => check_transit(profile),
+        TenantCommand::Create { .. }
+        | TenantCommand::Delete
+        | TenantCommand::Forget
+        | TenantCommand::Pause { .. }
+        | TenantCommand::Resume { .. }
+        | TenantCommand::Leave { .. }
+        | TenantCommand::Serve => Ok(()),
+    }
 }
 
 /// Changes the profile.

@@ -93,6 +93,38 @@ async fn a_client_of_an_earlier_cell_completes_only_a_decided_move() {
 }
 
 #[tokio::test]
+async fn a_revocation_during_the_pause_is_not_lost_in_silence() {
+    let (west, east) = &two_cells().await;
+    west.filled("acme").await;
+    let (mut admin, mut revoked) = (west.admin("west").await, None);
+    let revoke = api::RevokeCredentialsRequest { tenant: "acme".to_string(), all: true, ..Default::default() };
+    // The call holds the move up, so the old cell gives it up, and the next attempt has the change.
+    let steps = Steps::before(Step::LetGo, async { revoked = Some(admin.client.revoke_credentials(revoke).await) });
+    let tenant = moved(west, "west", east, "acme", &steps).await.unwrap().tenant;
+    drop(steps);
+    revoked.unwrap().unwrap();
+    assert_ne!(tenant.credentials_valid_from_ms, 0);
+}
+
+#[tokio::test]
+async fn the_new_cell_alone_suspends_and_resumes() {
+    let (west, east) = &two_cells().await;
+    west.filled("acme").await;
+    let address = west.address("acme").await;
+    let set = async |cell: &TestCell, state: api::State| {
+        let request = api::SetTenantStateRequest { name: "acme".to_string(), state: state.into() };
+        cell.admin("any").await.client.set_tenant_state(request).await
+    };
+    set(west, api::State::Suspended).await.unwrap();
+    moved(west, "west", east, "acme", &Silent).await.unwrap();
+    let refusal = set(west, api::State::Active).await.unwrap_err();
+    assert!(refusal.message().contains(&west.tenant("acme").await.unwrap().served_by[0]), "{refusal}");
+    assert!(Etcd::connect(&address).await.is_err());
+    set(east, api::State::Active).await.unwrap();
+    Etcd::connect(&address).await.unwrap().revision().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_drain_does_not_overlook_a_tenant_that_has_just_come() {
     let (west, east) = &two_cells().await;
     east.filled("acme").await;
