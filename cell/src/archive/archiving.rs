@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_archive::writer::{Keeper, KeeperStatus, Sizes, Upkeep};
-use tenure_archive::{Archive, CellArchive, CellBackup, Keep};
+use tenure_archive::{Archive, CellArchive, Keep, StoredBackup};
 use tokio::time::{Instant, timeout};
 
 use super::leader::CellLeader;
@@ -58,10 +58,10 @@ impl Archiving {
     }
 
     /// Returns the cell's backup, for reading. Nothing of it is cached.
-    pub fn backup(&self) -> CellBackup {
+    pub fn backup(&self) -> StoredBackup {
         let (folder, former) =
             self.cell.upgrade().map_or_else(|| (self.archive.name().to_string(), Vec::new()), |cell| cell.folders());
-        CellBackup::new(&self.place, &folder, &former)
+        StoredBackup::new(&self.place, &folder, &former)
     }
 
     pub fn keep(&self) -> Keep {

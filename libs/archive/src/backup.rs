@@ -30,7 +30,7 @@ pub(crate) enum FolderState {
 
 /// A cell's backup. Each folder is as it was when it was first needed. Cheap to clone.
 #[derive(Clone)]
-pub struct CellBackup {
+pub struct StoredBackup {
     pub(crate) place: BackupPlace,
     /// The cell's own folder, and then the former ones.
     pub(crate) folders: Arc<Vec<(String, OnceCell<Arc<FolderState>>)>>,
@@ -129,11 +129,11 @@ impl FolderState {
     }
 }
 
-impl CellBackup {
+impl StoredBackup {
     /// Names the backup of a cell that knows its former folders. Reads nothing yet.
     pub fn new(archive: &impl AsRef<BackupPlace>, folder: &str, former: &[String]) -> Self {
         let names = [folder.to_string()].into_iter().chain(former.iter().cloned());
-        CellBackup {
+        StoredBackup {
             place: archive.as_ref().clone(),
             folders: Arc::new(names.map(|name| (name, OnceCell::new())).collect()),
         }
@@ -146,8 +146,8 @@ impl CellBackup {
     pub async fn open(archive: &impl AsRef<BackupPlace>, folder: &str) -> Result<Self, ArchiveError> {
         let state = FolderState::read(archive.as_ref(), folder).await?;
         let backup = match &state {
-            FolderState::First(..) => CellBackup::new(archive, folder, &[]),
-            FolderState::Second(head) => CellBackup::new(archive, folder, &head.catalog.former_folders),
+            FolderState::First(..) => StoredBackup::new(archive, folder, &[]),
+            FolderState::Second(head) => StoredBackup::new(archive, folder, &head.catalog.former_folders),
             FolderState::Empty => return Err(ArchiveError::NoCell(folder.to_string())),
         };
         let _ = backup.folders[0].1.set(Arc::new(state));
@@ -156,7 +156,7 @@ impl CellBackup {
 
     /// Returns the same backup, as it is from now on. It leaves out what was found damaged.
     pub fn again(&self) -> Self {
-        CellBackup::new(&self.place, self.name(), &self.former_folders())
+        StoredBackup::new(&self.place, self.name(), &self.former_folders())
     }
 
     pub fn name(&self) -> &str {

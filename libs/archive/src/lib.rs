@@ -6,7 +6,7 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | [`CellBackup`] | finds a tenant at a moment in either format, lists moments, shreds |
+//! | [`StoredBackup`] | finds a tenant at a moment in either format, lists moments, shreds |
 //! | [`writer`] | writes format 2, checks it, and lets it expire |
 //! | `v2/` | the objects of format 2, and how they are read |
 //! | `v1/` | [`CellArchive`] and format 1, which version 0.1.0 writes |
@@ -37,7 +37,7 @@ mod v2;
 mod wanted;
 pub mod writer;
 
-pub use crate::backup::{CellBackup, FoundTenant, PastFacts};
+pub use crate::backup::{FoundTenant, PastFacts, StoredBackup};
 pub use crate::error::ArchiveError;
 pub use crate::keys::{KeyError, OperatorKeys};
 pub use crate::location::BackupPlace;

@@ -8,7 +8,7 @@ use futures::TryStreamExt as _;
 use object_store::{GetOptions, ObjectStoreExt as _};
 use tenure_storage::Lineage;
 
-use crate::backup::{CellBackup, FolderState};
+use crate::backup::{FolderState, StoredBackup};
 use crate::error::ArchiveError;
 use crate::v2::chain::whole_copies;
 use crate::v2::head::{FolderHead, around_damage};
@@ -63,7 +63,7 @@ const SHREDDED: &[u8] = b"shredded";
 /// Seconds without an object after which no cell is taken to write a folder.
 const ABANDONED_SECONDS: i64 = 600;
 
-impl CellBackup {
+impl StoredBackup {
     /// Returns the tenants of this name or all, by name and then the oldest first. `with_times`
     /// reads every index and the former folders too, to tell which seconds can be restored.
     ///

@@ -3,7 +3,7 @@
 use futures::TryStreamExt as _;
 use tenure_admin_api::v1 as api;
 pub use tenure_archive::Until;
-use tenure_archive::{ArchiveError, CellBackup, FoundTenant, PastEnd, PastFacts, PastPart};
+use tenure_archive::{ArchiveError, FoundTenant, PastEnd, PastFacts, PastPart, StoredBackup};
 use tenure_storage::{HistoryEnd, Piece, Profile, Revision};
 use tokio::sync::mpsc::{self, Sender};
 use tonic::{Code, Status};
@@ -27,7 +27,7 @@ pub struct BackupReader {
 #[derive(Clone)]
 enum Via {
     Cell(Box<CellClient>),
-    Store(CellBackup),
+    Store(StoredBackup),
 }
 
 impl BackupReader {
@@ -39,7 +39,7 @@ impl BackupReader {
     }
 
     /// Reads a backup without its cell.
-    pub async fn in_store(backup: CellBackup) -> Result<Self, ArchiveError> {
+    pub async fn in_store(backup: StoredBackup) -> Result<Self, ArchiveError> {
         let (name, [_, until_seconds, _]) = (backup.name().to_string(), backup.seconds().await?);
         Ok(BackupReader { via: Via::Store(backup), name, until_seconds })
     }

@@ -7,7 +7,7 @@
 
 use futures::{StreamExt as _, stream};
 use tenure_admin_api::v1 as api;
-use tenure_archive::{CellBackup, Until, batches};
+use tenure_archive::{StoredBackup, Until, batches};
 use tenure_storage::CellRecord;
 
 use super::backup::BackupReader;
@@ -44,7 +44,7 @@ pub struct Rebuilt {
 /// repeated.
 pub async fn whole_cell(
     cell: &CellClient,
-    backup: &CellBackup,
+    backup: &StoredBackup,
     how: Rebuild,
     progress: &dyn Progress,
 ) -> Result<Rebuilt, TransferError> {

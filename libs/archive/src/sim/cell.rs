@@ -12,7 +12,7 @@ use tenure_storage::{
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::backup::CellBackup;
+use crate::backup::StoredBackup;
 use crate::location::BackupPlace;
 use crate::v2::names::folder_name;
 use crate::wanted::Keep;
@@ -158,9 +158,9 @@ impl SimCell {
         &self.keepers[self.state.lock().leader]
     }
 
-    pub(super) fn backup(&self, place: &BackupPlace) -> CellBackup {
+    pub(super) fn backup(&self, place: &BackupPlace) -> StoredBackup {
         let timeline = self.state.lock().store().timeline();
-        CellBackup::new(place, &timeline.folder, &timeline.former_folders)
+        StoredBackup::new(place, &timeline.folder, &timeline.former_folders)
     }
 
     /// Lets a member lead in the next term.

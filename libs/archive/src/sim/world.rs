@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::cell::{Disk, KEEP, SimCell};
 use super::model::{self, Held, Manner, Model};
 use super::store::{Mood, Objects, SimStore};
-use crate::backup::CellBackup;
+use crate::backup::StoredBackup;
 use crate::error::ArchiveError;
 use crate::keys::OperatorKeys;
 use crate::location::BackupPlace;
@@ -124,7 +124,7 @@ impl World {
     }
 
     /// Returns the backup as a reader finds it for whom the store is well.
-    fn backup(&self) -> CellBackup {
+    fn backup(&self) -> StoredBackup {
         self.cell.backup(&place(&SimStore::with(self.store.0.lock().objects.clone()), &self.keys))
     }
 
@@ -372,7 +372,7 @@ impl World {
         objects.retain(|_, (_, seconds)| !lags || *seconds + 8 < newest || self.random.random());
         self.say(format_args!("the cell is lost; its replica lags: {lags}"));
         let (old, promised) = (self.state(), self.cell.keeper().status().until_seconds);
-        let Ok(backup) = CellBackup::open(&place(&SimStore::with(objects), &self.keys), &old.timeline().folder).await
+        let Ok(backup) = StoredBackup::open(&place(&SimStore::with(objects), &self.keys), &old.timeline().folder).await
         else {
             return Ok(());
         };
@@ -480,7 +480,7 @@ impl World {
     /// Restores a moment as a member does, and compares it with the model.
     async fn restore(
         &mut self,
-        backup: &CellBackup,
+        backup: &StoredBackup,
         name: &str,
         seconds: i64,
     ) -> Checked<Result<Profile, ArchiveError>> {

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use futures::future::join_all;
-use tenure_archive::{Archive, ArchiveError, CellBackup, OperatorKeys};
+use tenure_archive::{Archive, ArchiveError, OperatorKeys, StoredBackup};
 use tenure_provisioner::output::moment;
 
 use crate::args::BackupArgs;
@@ -17,7 +17,7 @@ pub(crate) async fn in_store(
     args: &BackupArgs,
     own: Option<&str>,
     wants_last: bool,
-) -> anyhow::Result<Option<CellBackup>> {
+) -> anyhow::Result<Option<StoredBackup>> {
     let Some(url) = &args.backup else {
         return Ok(None);
     };
@@ -25,7 +25,7 @@ pub(crate) async fn in_store(
     let content = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
     let archive = Archive::open(url, OperatorKeys::parse(&content).with_context(|| path.display().to_string())?)?;
     let chosen = match &args.backup_cell {
-        Some(name) => Some(CellBackup::open(&archive, name.trim().trim_end_matches('/')).await?),
+        Some(name) => Some(StoredBackup::open(&archive, name.trim().trim_end_matches('/')).await?),
         None => None,
     };
     if chosen.is_some() && !wants_last {
@@ -34,7 +34,7 @@ pub(crate) async fn in_store(
     let names = archive.cells().await?;
     let (mut all, mut has_other_key) = (Vec::new(), false);
     for opened in
-        join_all(names.iter().filter(|name| Some(name.as_str()) != own).map(|name| CellBackup::open(&archive, name)))
+        join_all(names.iter().filter(|name| Some(name.as_str()) != own).map(|name| StoredBackup::open(&archive, name)))
             .await
     {
         match opened {
@@ -86,8 +86,8 @@ pub(crate) async fn in_store(
 /// Returns a folder that began after this one had ended, and has had all its tenants. A cell whose
 /// restore was given up lacks some.
 async fn successor(
-    ([_, until, _], backup): &([i64; 3], CellBackup),
-    all: &[([i64; 3], CellBackup)],
+    ([_, until, _], backup): &([i64; 3], StoredBackup),
+    all: &[([i64; 3], StoredBackup)],
 ) -> Result<Option<String>, ArchiveError> {
     for ([since, later_until, _], later) in all {
         let is_upgraded = later.name().starts_with(backup.name()) && until <= later_until;

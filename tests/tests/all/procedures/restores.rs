@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use tenure_admin_api::v1 as api;
-use tenure_archive::{Archive, CellBackup, OperatorKeys};
+use tenure_archive::{Archive, OperatorKeys, StoredBackup};
 use tenure_etcd_client::{Etcd, EtcdAddress};
 use tenure_provisioner::import::{fetch_snapshot, path_of};
 use tenure_provisioner::selection::KeySelection;
@@ -46,10 +46,10 @@ async fn with_backup() -> (TestCell, BackupReader) {
     }
 }
 
-async fn in_store(cell: &TestCell) -> CellBackup {
+async fn in_store(cell: &TestCell) -> StoredBackup {
     let keys = OperatorKeys::parse(&std::fs::read(cell.dir.path().join("key")).unwrap()).unwrap();
     let archive = Archive::open(&format!("file://{}/backup", cell.dir.path().display()), keys).unwrap();
-    CellBackup::open(&archive, &archive.cells().await.unwrap()[0]).await.unwrap()
+    StoredBackup::open(&archive, &archive.cells().await.unwrap()[0]).await.unwrap()
 }
 
 #[tokio::test]
