@@ -286,6 +286,8 @@ fn every_command_prints_for_people_and_for_programs() {
     operator.said("cell add east --endpoint unix:default.tenure/admin.sock");
     operator.said("tenant create globex");
     operator.said("cell init --out own --member m1=127.0.0.1");
+    // It exits with 1 until the first copies are in the store.
+    assert!((0..10_000).any(|_| operator.run("backup status").status.success()));
     let mut tables = Vec::new();
     for format in ["json", "yaml", "table"] {
         for line in COMMANDS {
