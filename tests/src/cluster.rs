@@ -92,7 +92,7 @@ static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
 
 /// Keeps a port for a member while the member is down. It holds the same port of another address of
 /// this machine. Other test programs find the port taken.
-type Claim = TcpListener;
+pub type Claim = TcpListener;
 
 /// Ports below those that the system gives to outgoing connections. An outgoing connection could
 /// take a member's port while the member is down.
@@ -103,7 +103,7 @@ fn ports() -> Range<u16> {
 }
 
 /// Finds an address that nobody listens on.
-fn free_address() -> (SocketAddr, Claim) {
+pub fn free_address() -> (SocketAddr, Claim) {
     let ports = ports();
     let count = ports.end - ports.start;
     // Test programs that run side by side begin at different ports.

@@ -15,12 +15,14 @@ use tenure_provisioner::cells::Cell;
 use tenure_provisioner::credentials::issue;
 use tenure_provisioner::fleet::{CellClient, RetryPolicy};
 use tenure_provisioner::transfer::{NewTenant, Progress, Step};
+use tenure_tests::cluster::{Claim, free_address};
 use tokio::sync::Notify;
 
 /// A cell of one member, with TLS and a CA of its own.
 pub(super) struct TestCell {
     pub(super) member: Tenure,
     pub(super) dir: TempDir,
+    _port: Claim,
 }
 
 impl TestCell {
@@ -29,14 +31,16 @@ impl TestCell {
         let dir = tempfile::tempdir().unwrap();
         init(dir.path(), None, &[Member::parse("m=127.0.0.1").unwrap()], Start::New).unwrap();
         std::fs::write(dir.path().join("key"), "ab".repeat(32)).unwrap();
+        // Other cells proxy to the address that this one advertises.
+        let (address, _port) = free_address();
         let flags = format!(
-            "--data-dir {{}}/data --listen-client-urls https://127.0.0.1:0 --listen-peer-urls http://127.0.0.1:0 \
+            "--data-dir {{}}/data --listen-client-urls https://{address} --listen-peer-urls http://127.0.0.1:0 \
              --cert-file {{}}/m/server.crt --key-file {{}}/m/server.key --trusted-ca-file {{}}/ca.crt \
              --issuer-cert-file {{}}/ca.crt --issuer-key-file {{}}/ca.key --shared-cell {flags}"
         );
         let flags = flags.split_whitespace().map(|word| word.replace("{}", dir.path().to_str().unwrap()));
         let Invocation::Run(line) = parse(flags, []).unwrap() else { panic!("the flags start no member") };
-        TestCell { member: line.builder.start().await.unwrap(), dir }
+        TestCell { member: line.builder.start().await.unwrap(), dir, _port }
     }
 
     /// Returns the cell as an administrator lists it who calls it `name`.
