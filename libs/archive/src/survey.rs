@@ -207,21 +207,30 @@ impl StoredBackup {
         let salt = folder.at(&salt_place(tenant));
         // The salt is replaced first, which reaches a replica and tells whether the store keeps
         // versions. A store may lock what is written, and may allow only one of the two steps.
-        let replaced = match store.head(&salt).await {
-            Ok(found) if found.size == SHREDDED.len() as u64 => None,
-            _ => store.put(&salt, Bytes::from_static(SHREDDED).into()).await.ok(),
+        let found = match store.head(&salt).await {
+            Err(object_store::Error::NotFound { .. }) => None,
+            found => Some(found?),
+        };
+        let replaced = match &found {
+            // An earlier attempt was interrupted here.
+            Some(found) if found.size == SHREDDED.len() as u64 => Some(None),
+            Some(_) => store.put(&salt, Bytes::from_static(SHREDDED).into()).await.ok().map(|put| put.version),
+            // Only a new object can tell whether the deleted salt has left versions.
+            None => Some(store.put(&salt, Bytes::from_static(SHREDDED).into()).await?.version),
         };
         folder.delete(vec![salt.clone()]).await.or_else(|error| replaced.as_ref().map(drop).ok_or(error))?;
         let copies = store.list(Some(&folder.at(&format!("copies/{tenant:08x}"))));
         // Copies that are locked cannot be read any more, and expire later.
         let _ = folder.delete(copies.map_ok(|object| object.location).try_collect().await?).await;
-        let version = replaced.and_then(|put| put.version);
-        let Some(version) = version.filter(|version| version != "null") else { return Ok(None) };
-        match store.get_opts(&salt, GetOptions::new().with_version(Some(version))).await {
-            Err(object_store::Error::NotFound { .. }) => Ok(None),
-            // A store that hides its versions from these credentials may have some too.
-            Ok(_) | Err(_) => Ok(Some(salt.to_string())),
+        let versions = [found.and_then(|found| found.version), replaced.flatten()];
+        for version in versions.into_iter().flatten().filter(|version| version != "null") {
+            match store.get_opts(&salt, GetOptions::new().with_version(Some(version))).await {
+                Err(object_store::Error::NotFound { .. }) => {}
+                // A store that hides its versions from these credentials may have some too.
+                Ok(_) | Err(_) => return Ok(Some(salt.to_string())),
+            }
         }
+        Ok(None)
     }
 }
 

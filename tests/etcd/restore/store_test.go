@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -142,9 +143,18 @@ func TestLockedBucket(t *testing.T) {
 
 	at := o.moment()
 	o.run("tenant", "delete", "acme", "--yes")
-	said, err := o.command("backup", "shred", "acme", "--yes").CombinedOutput()
-	harness.Equal(t, "shredding fails", err != nil, true)
-	has(t, string(said), "delete all versions of cells/", "/keys/")
+	versioned := func() string {
+		said, err := o.command("backup", "shred", "acme", "--yes").CombinedOutput()
+		salt := regexp.MustCompile(`delete all versions of (cells/\S+/keys/\w+)`).FindSubmatch(said)
+		if err == nil || salt == nil {
+			t.Fatalf("shredding names no versions: %v\n%s", err, said)
+		}
+		return string(salt[1])
+	}
+	// This is what a command leaves that is interrupted before it has deleted the salt.
+	store.Put("/locked/"+versioned(), "shredded")
+	versioned()
+	versioned()
 	o.refusedWith(shredded, "tenant", "restore", "acme", "--at", at)
 	o.moment()
 	o.run("backup", "status")
