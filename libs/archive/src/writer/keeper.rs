@@ -17,6 +17,10 @@ use crate::v2::messages::Listed;
 use crate::v2::names::{ChainLink, CopyName};
 use crate::wanted::Keep;
 
+/// Time for which writes have to fail before the store counts as away. A single failure must not
+/// cost the backup the changes that a tenant has just compacted.
+const AWAY_AFTER: Duration = Duration::from_secs(30);
+
 /// When objects end, and when tenants are copied. The simulation makes all of them small.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -132,6 +136,7 @@ pub struct Keeper<V> {
     /// The counters, and why the last attempt to write failed.
     pub(super) done: Mutex<KeeperStatus>,
     sampled_at: Mutex<Instant>,
+    failing_since: Mutex<Option<Instant>>,
 }
 
 impl<V: Reader> Keeper<V> {
@@ -146,6 +151,7 @@ impl<V: Reader> Keeper<V> {
             known,
             done,
             sampled_at: Instant::now().into(),
+            failing_since: Mutex::default(),
         }
     }
 
@@ -197,6 +203,8 @@ impl<V: Reader> Keeper<V> {
             (None, Some(_)) => tracing::info!("the backup is written again"),
             _ => {}
         }
+        let mut since = self.failing_since.lock();
+        *since = error.is_some().then(|| since.unwrap_or_else(Instant::now));
         done.problem = error;
     }
 
@@ -242,7 +250,7 @@ impl<V: Reader> Keeper<V> {
     /// Returns the revision up to which the leader may reclaim a tenant's compacted changes. While
     /// the store is away that is every revision, because clients need the space.
     pub fn reclaimable(&self, tenant: TenantId) -> i64 {
-        if self.has_all_of(tenant) || self.done.lock().problem.is_some() {
+        if self.has_all_of(tenant) || self.failing_since.lock().is_some_and(|since| since.elapsed() >= AWAY_AFTER) {
             return i64::MAX;
         }
         self.known().and_then(|known| Some(known.lock().tenants.get(&tenant.0)?.listed.revision)).unwrap_or(0)
@@ -254,5 +262,25 @@ impl<V: Reader> Keeper<V> {
         let is_done = |tracked: &Tracked| tracked.listed.is_gone() && tracked.copy.is_ok() && tracked.copying.is_none();
         PlantedBug::DropFirst.is_planted()
             || self.known().is_some_and(|known| known.lock().tenants.get(&tenant.0).map_or(is_left_out, is_done))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_storage::{Engine, MemoryEngine};
+
+    use super::*;
+    use crate::{Archive, OperatorKeys};
+
+    #[tokio::test(start_paused = true)]
+    async fn compacted_changes_wait_until_the_store_has_failed_for_a_while() {
+        let archive = Archive::open("file:///unused", OperatorKeys::parse(&[b'a'; 64]).unwrap()).unwrap();
+        let keep = Keep { seconds: 60, copies: 1 };
+        let keeper = Keeper::<<MemoryEngine as Engine>::View<'static>>::new(&archive, keep, Sizes::default());
+        for (fails, reclaimable) in [(true, 0), (false, 0), (true, 0), (true, i64::MAX), (false, 0)] {
+            keeper.note(fails.then(String::new));
+            tokio::time::advance(AWAY_AFTER * 2 / 3).await;
+            assert_eq!(keeper.reclaimable(TenantId(1)), reclaimable);
+        }
     }
 }
