@@ -201,10 +201,11 @@ impl Inner {
         tenant: TenantId,
         command: TenantCommand,
     ) -> Result<(TenantId, bool), CellError> {
+        let deadline = tokio::time::Instant::now() + self.request_timeout;
         loop {
             match self.propose(tenant, Command::Tenant(command.clone())).await?.result {
                 // If the tenant has left by then, the next attempt is refused for good.
-                Err(Refusal::Paused) => match self.decided_soon(tenant).await {
+                Err(Refusal::Paused) => match self.decided(tenant, deadline).await {
                     Ok(()) | Err(CellError::Moved) => {}
                     Err(error) => return Err(error),
                 },
