@@ -592,7 +592,10 @@ impl Builder {
         let opened = opening.complete().await?;
         separation.warn_of_tenants(&cell);
         if let Some((archive, keep)) = backup {
-            archiving.get_or_init(|| opened.keep_archive(&archive, keep));
+            tokio::select! {
+                () = archiving.get_or_init(|| opened.keep_archive(&archive, keep)).caught_up() => {}
+                cause = opened.failed() => return Err(OpenError::Failed(cause).into()),
+            }
         }
         if self.shared_cell {
             let (cell, mut stopping) = (cell.clone(), stopping.clone());

@@ -4,11 +4,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_archive::writer::{Keeper, KeeperStatus, Sizes, Upkeep};
+use tenure_archive::writer::{Keeper, KeeperStatus, Sizes, Upkeep, may_have_gone_back};
 use tenure_archive::{Archive, CellArchive, Keep, StoredBackup};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::leader::CellLeader;
+use super::tasks::LOOK_PERIOD;
 use crate::cell::Cell;
 use crate::member::inner::Inner;
 use crate::member::retention::CellKeeper;
@@ -66,6 +67,30 @@ impl Archiving {
 
     pub fn keep(&self) -> Keep {
         self.keep
+    }
+
+    /// Waits until a forced cell has taken over what its backup knows of later revocations. Serve
+    /// no client before that. Any other cell does not wait.
+    pub async fn caught_up(&self) {
+        let is_unsure = || {
+            let is_forced =
+                |cell: Arc<Inner>| cell.raft.status().voters == 1 && may_have_gone_back(&cell.store.timeline());
+            !matches!(*self.leading.lock(), Some((_, Some(_)))) && self.cell.upgrade().is_some_and(is_forced)
+        };
+        if is_unsure() {
+            tracing::warn!(
+                "clients wait until the backup is read, because it may have revocations that this cell has lost; \
+                 to serve without them, start the member without --backup"
+            );
+        }
+        while is_unsure() {
+            sleep(LOOK_PERIOD).await;
+        }
+    }
+
+    /// Returns the backup in other folders of the same store, such as that of a lost cell.
+    pub fn other_backup(&self, folder: &str, former: &[String]) -> StoredBackup {
+        StoredBackup::new(&self.place, folder, former)
     }
 
     /// Has the leader list the store, so that [`Archiving::progress`] tells what is there now.

@@ -21,7 +21,7 @@ const TRUSTED: Duration = Duration::from_secs(5);
 
 /// Shortest time between two objects of changes, and between two looks at who leads.
 const SECOND: Duration = Duration::from_secs(1);
-const LOOK_PERIOD: Duration = Duration::from_millis(100);
+pub(super) const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
 /// Pause of the upkeep for each thousand objects that it lists, and at least. So it makes at most
 /// 5,760 requests a day for listings.

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_storage::{CellRecord, LifeCommand, next_second_ms};
+use tenure_storage::{CellRecord, CellTimeline, LifeCommand, next_second_ms};
 use tokio::time::Instant;
 
 use super::keeper::{Keeper, Known, Tracked, Uncopied};
@@ -41,11 +41,8 @@ impl<L: Leader> BackupWriter<L> {
                     );
                     keeper.done.lock().losses += 1;
                 }
-                if newest.is_none()
-                    && !has_fled
-                    && let Some(former) = timeline.former_folders.first()
-                {
-                    catch_up(&keeper, &leader, former).await?;
+                if newest.is_none() && !has_fled {
+                    catch_up(&keeper, &leader).await?;
                 }
                 break (folder, head);
             }
@@ -79,19 +76,36 @@ impl<L: Leader> BackupWriter<L> {
     }
 }
 
+/// Returns whether the backup may have revocations that the cell has lost. That is known once a
+/// writer has begun.
+pub fn may_have_gone_back(timeline: &CellTimeline) -> bool {
+    !timeline.has_objects && left_folders(timeline).next().is_some()
+}
+
+/// Returns the folders of the timelines that the cell has left, the newest first.
+fn left_folders(timeline: &CellTimeline) -> impl Iterator<Item = &String> {
+    timeline.former_folders.iter().take_while(|name| parse_folder(name).is_some_and(|(_, _, tail)| tail.is_some()))
+}
+
 /// Does what a cell owes its clients if the folder that it has left is ahead of it. They may have
 /// seen revisions that it gives out again, and it may have forgotten whom it had shut out.
-async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L, former: &str) -> Result<(), WriteError> {
-    if parse_folder(former).is_none_or(|(_, _, tail)| tail.is_none()) {
-        return Ok(());
-    }
-    let head = match FolderHead::read(&keeper.place.folder(former), &["changes"]).await {
-        Ok(Ok(head)) if head.is_announced && !leader.timeline().continues(head.last.last) => head,
-        Ok(_) | Err(ArchiveError::OtherKey) => return Ok(()),
-        Err(error) => return Err(error.into()),
+async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L) -> Result<(), WriteError> {
+    let timeline = leader.timeline();
+    let mut folders = left_folders(&timeline);
+    let head = loop {
+        let Some(former) = folders.next() else { return Ok(()) };
+        match FolderHead::read(&keeper.place.folder(former), &["changes"]).await {
+            Ok(Ok(head)) if head.is_announced && !timeline.continues(head.last.last) => break head,
+            // The cell was forced again before it had written there.
+            Ok(Err(inventory)) if inventory.links.is_empty() => {}
+            Ok(_) => return Ok(()),
+            // The cell has read that folder before, and its key is retired now.
+            Err(ArchiveError::OtherKey) if timeline.has_objects => return Ok(()),
+            Err(error) => return Err(error.into()),
+        }
     };
     tracing::warn!(
-        folder = former,
+        folder = head.folder.name,
         "the cell has gone back in time: it takes the later revocations from its backup, and raises all revisions"
     );
     let present: BTreeSet<&str> = head.tenants.values().filter(|of| !of.is_gone()).map(|of| of.name.as_str()).collect();

@@ -25,6 +25,7 @@ mod samples;
 mod session;
 mod upkeep;
 
+pub use self::begin::may_have_gone_back;
 pub use self::keeper::{Keeper, KeeperStatus, Sizes};
 pub use self::round::BackupWriter;
 pub use self::session::{Leader, Upkeep, WriteError};
