@@ -348,6 +348,7 @@ requests! {
     RestoreFromBackupRequest(tenant) => |request, words| {
         words.add_if_set("at_revision", request.at_revision);
         words.add_if_set("at_seconds", request.at_seconds);
+        request.folders.iter().take(1).for_each(|folder| words.add_text("folder", folder));
         words.add_if_set("id", request.id);
     },
     ShredTenantRequest(name) => |request, words| words.add_text("uid", &request.uid),

@@ -6,15 +6,16 @@
 //! another cell.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tenure_admin_api::v1::{self as api, get_backup_response, list_backup_keys_response};
-use tenure_archive::{ArchiveError, KeyUse, PastFacts, PastPart, SurveyedTenant, Until};
+use tenure_archive::{ArchiveError, FoundTenant, KeyUse, PastFacts, PastPart, StoredBackup, SurveyedTenant, Until};
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::now_ms;
@@ -24,11 +25,31 @@ use tonic::Status;
 use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::convert::to_lineage;
-use crate::jobs::JOB_WAIT;
+use crate::jobs::{JOB_WAIT, Jobs};
 use crate::service::AdminCalls;
 
 /// Time between two looks at whether the backup is done with a deleted tenant.
 const RELEASE_LOOK_PERIOD: Duration = Duration::from_millis(100);
+
+/// The restores that this member reads from the store.
+#[derive(Default)]
+pub(crate) struct BackupRestores {
+    jobs: Jobs<api::RestoreFromBackupRequest, (api::RestoreFromBackupResponse, FoundTenant, Arc<StoredBackup>)>,
+    /// Another cell's backup, for as long as a job has it. So its tenants share one listing.
+    other: Mutex<Weak<StoredBackup>>,
+}
+
+impl BackupRestores {
+    /// Returns the backup in these folders, or without any the cell's own.
+    fn backup(&self, archiving: &Archiving, folders: &[String]) -> Arc<StoredBackup> {
+        let [folder, former @ ..] = folders else { return archiving.backup().into() };
+        let mut other = self.other.lock();
+        let known = other.upgrade().filter(|known| known.name() == folder && known.former_folders() == former);
+        let backup = known.unwrap_or_else(|| archiving.other_backup(folder, former).into());
+        *other = Arc::downgrade(&backup);
+        backup
+    }
+}
 
 /// Returns an error of the backup as administrators get it. The store may answer later.
 fn status_of(error: ArchiveError) -> Status {
@@ -170,14 +191,14 @@ impl AdminCalls {
         &self,
         request: api::RestoreFromBackupRequest,
     ) -> Result<api::RestoreFromBackupResponse, Status> {
-        let (cell, backup, asked) = (self.cell.clone(), self.archiving()?.backup(), request.clone());
+        let (cell, jobs, asked) = (self.cell.clone(), &self.restores.jobs, request.clone());
+        let backup = self.restores.backup(self.archiving()?, &request.folders);
         let until = until_of(request.at_seconds, request.at_revision)?;
         // The call that has found the tenant has read every index that this one needs.
-        let known =
-            self.restores.last(|(done, _)| request.id != 0 && done.source == request.source && done.end.is_empty());
+        let known = jobs.last(|(done, ..)| request.id != 0 && done.source == request.source && done.end.is_empty());
         let restore = async move {
             let found = match known {
-                Some((_, found)) => found,
+                Some((_, found, _)) => found,
                 None => backup.find(&asked.tenant, until).await.map_err(status_of)?,
             };
             let PastFacts { source, newest, newest_revision, is_deleted, seconds, is_older } = found.facts.clone();
@@ -193,7 +214,7 @@ impl AdminCalls {
                 ..Default::default()
             };
             if asked.id == 0 {
-                return Ok((done, found));
+                return Ok((done, found, backup));
             }
             if asked.source != done.source {
                 return Err(other_history());
@@ -212,11 +233,11 @@ impl AdminCalls {
                 }))
             });
             cell.write_pieces(arrival.id, pieces).await?;
-            Ok((done, found))
+            Ok((done, found, backup))
         };
         // A tenant is always found anew, because the backup may have changed.
-        let done = self.restores.run(request, |(done, _)| !done.end.is_empty(), restore).await?;
-        Ok(done.map(|(done, _)| done).unwrap_or_default())
+        let done = jobs.run(request, |(done, ..)| !done.end.is_empty(), restore).await?;
+        Ok(done.map(|(done, ..)| done).unwrap_or_default())
     }
 
     pub(super) async fn shred_tenant(

@@ -109,8 +109,7 @@ pub(super) struct AdminCalls {
     pub(super) sharing: Sharing,
     started_at_ms: i64,
     pub(super) clones: Jobs<api::CloneTenantRequest, Tenant>,
-    pub(super) restores:
-        Jobs<api::RestoreFromBackupRequest, (api::RestoreFromBackupResponse, tenure_archive::FoundTenant)>,
+    pub(super) restores: crate::backups::BackupRestores,
 }
 
 /// Error for administrators while the member has not found a majority since it started.

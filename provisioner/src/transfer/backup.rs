@@ -1,4 +1,9 @@
 //! Where a backup is read: by its cell, or in its store if the cell is gone.
+//!
+//! The cell that gets a tenant reads the data itself whenever it sees the same backup.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::TryStreamExt as _;
 use tenure_admin_api::v1 as api;
@@ -22,6 +27,8 @@ pub struct BackupReader {
     name: String,
     /// The second up to which it reaches.
     pub until_seconds: i64,
+    /// A cell has not found in its own store what this program has found.
+    is_out_of_reach: Arc<AtomicBool>,
 }
 
 #[derive(Clone)]
@@ -35,13 +42,14 @@ impl BackupReader {
     pub async fn of_cell(mut cell: CellClient) -> Result<Self, CellsError> {
         let backup =
             call!(cell.get_backup(api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false }))?;
-        Ok(BackupReader { via: Via::Cell(Box::new(cell)), name: backup.cell, until_seconds: backup.until_seconds })
+        let (via, name, until_seconds) = (Via::Cell(Box::new(cell)), backup.cell, backup.until_seconds);
+        Ok(BackupReader { via, name, until_seconds, is_out_of_reach: Arc::default() })
     }
 
     /// Reads a backup without its cell.
     pub async fn in_store(backup: StoredBackup) -> Result<Self, ArchiveError> {
         let (name, [_, until_seconds, _]) = (backup.name().to_string(), backup.seconds().await?);
-        Ok(BackupReader { via: Via::Store(backup), name, until_seconds })
+        Ok(BackupReader { via: Via::Store(backup), name, until_seconds, is_out_of_reach: Arc::default() })
     }
 
     /// Returns the names of the tenants at that second. A cell returns those that it has now and
@@ -110,7 +118,17 @@ impl PastHistory {
             Until::Seconds(seconds) => (seconds, 0),
             Until::Revision(revision) => (0, revision),
         };
-        api::RestoreFromBackupRequest { tenant: self.tenant.clone(), at_seconds, at_revision, ..Default::default() }
+        let folders = match &self.backup.via {
+            Via::Store(backup) => [vec![backup.name().to_string()], backup.former_folders()].concat(),
+            Via::Cell(_) => Vec::new(),
+        };
+        api::RestoreFromBackupRequest {
+            tenant: self.tenant.clone(),
+            at_seconds,
+            at_revision,
+            folders,
+            ..Default::default()
+        }
     }
 
     /// Finds out what the backup has for the moment.
@@ -125,13 +143,7 @@ impl PastHistory {
             Via::Cell(cell) => cell,
         };
         match until_done(cell, &request).await {
-            Ok(found) => {
-                let newest = Profile::decode(found.newest_profile.into()).map_err(|_| newer())?;
-                let api::RestoreFromBackupResponse { source, newest_revision, is_deleted, seconds, is_older, .. } =
-                    found;
-                (self.facts, self.reading) =
-                    (PastFacts { source, newest, newest_revision, is_deleted, seconds, is_older }, Reading::ByCell);
-            }
+            Ok(found) => (self.facts, self.reading) = (facts_of(found)?, Reading::ByCell),
             Err(status) if status.code() == Code::Unimplemented => {
                 let all = call!(
                     cell.get_backup(api::GetBackupRequest { tenant: self.tenant.clone(), without_tenants: false })
@@ -188,17 +200,52 @@ impl PastHistory {
             || (words[0] == "backup" && words.get(2).is_some_and(|of| [&uid[..], name].contains(of)) && is_same_moment)
     }
 
+    /// Returns whether a cell finds the same tenant in its own store as this program has found. It
+    /// may have another store or key, or the one of which this program reads a replica.
+    async fn is_in_reach(&self, writer: &mut HistoryWriter<'_>) -> bool {
+        let is_out_of_reach = &self.backup.is_out_of_reach;
+        if is_out_of_reach.load(Ordering::Relaxed) {
+            return false;
+        }
+        let why = match until_done(writer.cell, &self.request()).await {
+            Ok(found) if facts_of(found.clone()).is_ok_and(|facts| facts == self.facts) => return true,
+            Ok(_) => "its store has another state of this backup".to_string(),
+            Err(status) if status.code() == Code::Unimplemented => "it runs version 0.1.0".to_string(),
+            Err(status) if status.code() == Code::NotFound => "its store lacks this backup".to_string(),
+            Err(status) => status.message().to_string(),
+        };
+        if !is_out_of_reach.swap(true, Ordering::Relaxed) {
+            writer.report.notice(TransferNotice::PassesThrough(why));
+        }
+        false
+    }
+
     /// Writes the history, and returns what completes it.
     pub(super) async fn write(&mut self, writer: &mut HistoryWriter<'_>) -> Result<PastEnd, TransferError> {
         writer.report.step(Step::Write).await;
-        let is_own = match (&self.reading, &self.backup.via) {
+        let is_by_cell = match (&self.reading, &self.backup.via) {
             (Reading::ByCell, Via::Cell(cell)) => cell.is_same_cell(writer.cell).await,
+            (Reading::Found(_), _) => self.is_in_reach(writer).await,
             _ => false,
         };
-        if !is_own {
-            writer.write(self).await?;
-            return Ok(self.end.take().expect("a history that was sent has an end"));
+        if is_by_cell {
+            match self.write_by_cell(writer).await {
+                // This program has to meet a damaged object itself, to find a way around it.
+                Err(error) if !error.is_retryable() && matches!(self.reading, Reading::Found(_)) => {
+                    writer.locate().await?
+                }
+                Err(error) if !error.is_retryable() => {
+                    writer.discard().await;
+                    return Err(error);
+                }
+                written => return written,
+            }
         }
+        writer.write(self).await?;
+        Ok(self.end.take().expect("a history that was sent has an end"))
+    }
+
+    async fn write_by_cell(&self, writer: &mut HistoryWriter<'_>) -> Result<PastEnd, TransferError> {
         let (source, keeps_history) = (self.facts.source.clone(), self.keeps_history);
         let (request, mut failures) =
             (api::RestoreFromBackupRequest { id: writer.id, source, keeps_history, ..self.request() }, 0);
@@ -211,7 +258,6 @@ impl PastHistory {
                 Err(status) => TransferError::Backup(status),
             };
             if !error.is_retryable() {
-                writer.discard().await;
                 return Err(error);
             }
             if !writer.cell.retry.allows(&mut failures).await {
@@ -221,6 +267,12 @@ impl PastHistory {
             writer.cell.reconnect().await;
         }
     }
+}
+
+fn facts_of(found: api::RestoreFromBackupResponse) -> Result<PastFacts, TransferError> {
+    let newest = Profile::decode(found.newest_profile.into()).map_err(|_| newer())?;
+    let api::RestoreFromBackupResponse { source, newest_revision, is_deleted, seconds, is_older, .. } = found;
+    Ok(PastFacts { source, newest, newest_revision, is_deleted, seconds, is_older })
 }
 
 fn newer() -> TransferError {

@@ -82,6 +82,8 @@ pub enum TransferNotice {
          you replace that CA or delete the tenant"
     )]
     UnsafeCa(String, String),
+    #[error("the data passes through this program, because the cell cannot read it: {0}")]
+    PassesThrough(String),
     #[error("{0:?} is back already, and stays as it is")]
     IsBack(String),
     #[error("{0:?} was deleted, or had another tenant in its place: it needs new credentials")]

@@ -130,7 +130,7 @@ impl<'a> HistoryWriter<'a> {
     }
 
     /// Asks the cell for the last change that it has.
-    async fn locate(&mut self) -> Result<(), TransferError> {
+    pub(super) async fn locate(&mut self) -> Result<(), TransferError> {
         let cell = &mut *self.cell;
         let begun = retry!(cell.begin_restore(self.request.clone()))?;
         self.after = position(begun.after);
