@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -152,4 +153,32 @@ func TestMetricTellsOfTheServedCertificate(t *testing.T) {
 	has(t, page(s.url+"/metrics", first.config()), fmt.Sprintf("{file=%q} %d", cert, first.NotAfter.Unix()))
 	harness.Must(t, os.Rename(second.keyFile(t), key))
 	has(t, page(s.url+"/metrics", first.config()), fmt.Sprintf("{file=%q} %d", cert, second.NotAfter.Unix()))
+}
+
+// A CA is valid until it expires, however long the certificates live that it has signed. Its
+// successor stands beside it in the same file.
+func TestExpiredCA(t *testing.T) {
+	const prefaceAndSettings = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+	old, valid := sign(nil, "expired", p256(), isCA, expired), sign(nil, "valid", p256(), isCA)
+	trusted := x509.NewCertPool()
+	trusted.AddCert(valid.Certificate)
+	onBoth(t, func(t *testing.T, program string) {
+		s := start(t, program, "https", sign(valid, "server", p256()).flags(t, "--", old, valid)...)
+		// The server's first bytes decide, because in TLS 1.3 a client has connected before the
+		// server looks at its certificate.
+		answer := func(ca *identity) string {
+			config := sign(ca, "client", p256(), named("tenure://tenant/default")).config()
+			config.InsecureSkipVerify, config.RootCAs, config.NextProtos = false, trusted, []string{"h2"}
+			conn := must(tls.Dial("tcp", strings.TrimPrefix(s.url, "https://"), config))
+			defer conn.Close()
+			// If this write fails, the server's own message has the reason.
+			_, _ = conn.Write([]byte(prefaceAndSettings))
+			if _, err := conn.Read(make([]byte, 1)); err != nil {
+				return err.Error()
+			}
+			return "HTTP/2"
+		}
+		harness.Equal(t, "to a certificate of the valid CA", answer(valid), "HTTP/2")
+		harness.Equal(t, "to one of the expired CA", answer(old), "remote error: tls: expired certificate")
+	})
 }
