@@ -167,11 +167,22 @@ func goesOn(t *testing.T, open clientv3.WatchChan) {
 
 // ofDeadline returns the error of a call whose client set a deadline. The words depend on which
 // side noticed first that the deadline has passed.
-func ofDeadline(err error) error {
-	if status.Code(err) == codes.DeadlineExceeded {
-		return status.Error(codes.DeadlineExceeded, "context deadline exceeded")
+func ofDeadline(call func() error) func() error {
+	return func() error {
+		err := call()
+		if status.Code(err) == codes.DeadlineExceeded {
+			return status.Error(codes.DeadlineExceeded, "context deadline exceeded")
+		}
+		return err
 	}
-	return err
+}
+
+// calling returns a call of a gRPC method that tells nothing but its error.
+func calling[Q, A any](ctx context.Context, method func(context.Context, Q, ...grpc.CallOption) (A, error), request Q) func() error {
+	return func() error {
+		_, err := method(ctx, request)
+		return err
+	}
 }
 
 // wireTo returns a plain connection to a member, without the retries of etcd's client.
@@ -228,12 +239,9 @@ func leaderless(t *testing.T, m *harness.Member, id uint64, lease clientv3.Lease
 		what, want string
 		call       func() error
 	}{
-		{"get", timedOut, func() error { _, err := kv.Range(ctx, &etcdserverpb.RangeRequest{Key: key}); return err }},
-		{"brief get", deadline, func() error {
-			_, err := kv.Range(brief, &etcdserverpb.RangeRequest{Key: key})
-			return ofDeadline(err)
-		}},
-		{"get that requires a leader", noLeader, func() error { _, err := kv.Range(leading, &etcdserverpb.RangeRequest{Key: key}); return err }},
+		{"get", timedOut, calling(ctx, kv.Range, &etcdserverpb.RangeRequest{Key: key})},
+		{"brief get", deadline, ofDeadline(calling(brief, kv.Range, &etcdserverpb.RangeRequest{Key: key}))},
+		{"get that requires a leader", noLeader, calling(leading, kv.Range, &etcdserverpb.RangeRequest{Key: key})},
 		{"serializable get", answered, func() error {
 			resp, err := kv.Range(ctx, &etcdserverpb.RangeRequest{Key: key, Serializable: true})
 			if err == nil {
@@ -241,55 +249,28 @@ func leaderless(t *testing.T, m *harness.Member, id uint64, lease clientv3.Lease
 			}
 			return err
 		}},
-		{"put", deadline, func() error {
-			_, err := kv.Put(ctx, &etcdserverpb.PutRequest{Key: key, Value: []byte("maybe")})
-			return err
-		}},
-		{"brief put", deadline, func() error {
-			_, err := kv.Put(brief, &etcdserverpb.PutRequest{Key: key, Value: []byte("maybe")})
-			return ofDeadline(err)
-		}},
+		{"put", deadline, calling(ctx, kv.Put, &etcdserverpb.PutRequest{Key: key, Value: []byte("maybe")})},
+		{"brief put", deadline, ofDeadline(calling(brief, kv.Put, &etcdserverpb.PutRequest{Key: key, Value: []byte("maybe")}))},
 		{"txn", deadline, func() error {
 			put := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: &etcdserverpb.PutRequest{Key: key}}}
 			_, err := kv.Txn(ctx, &etcdserverpb.TxnRequest{Success: []*etcdserverpb.RequestOp{put}})
 			return err
 		}},
-		{"compaction", deadline, func() error { _, err := kv.Compact(ctx, &etcdserverpb.CompactionRequest{Revision: 1}); return err }},
-		{"grant", deadline, func() error { _, err := leases.LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{TTL: 60}); return err }},
-		{"time to live", noLeader, func() error {
-			_, err := leases.LeaseTimeToLive(ctx, &etcdserverpb.LeaseTimeToLiveRequest{ID: int64(lease)})
-			return err
-		}},
+		{"compaction", deadline, calling(ctx, kv.Compact, &etcdserverpb.CompactionRequest{Revision: 1})},
+		{"grant", deadline, calling(ctx, leases.LeaseGrant, &etcdserverpb.LeaseGrantRequest{TTL: 60})},
+		{"time to live", noLeader, calling(ctx, leases.LeaseTimeToLive, &etcdserverpb.LeaseTimeToLiveRequest{ID: int64(lease)})},
 		{"keep alive", noLeader, func() error { return keepAlive(ctx, leases, lease) }},
 		{"keep alive that requires a leader", noLeader, func() error { return keepAlive(leading, leases, lease) }},
-		{"member add", noQuorum, func() error {
-			_, err := cluster.MemberAdd(ctx, &etcdserverpb.MemberAddRequest{PeerURLs: []string{further}})
-			return err
-		}},
-		{"member remove", noQuorum, func() error {
-			_, err := cluster.MemberRemove(ctx, &etcdserverpb.MemberRemoveRequest{ID: id})
-			return err
-		}},
-		{"member promote", noLeader, func() error {
-			_, err := cluster.MemberPromote(ctx, &etcdserverpb.MemberPromoteRequest{ID: id})
-			return err
-		}},
+		{"member add", noQuorum, calling(ctx, cluster.MemberAdd, &etcdserverpb.MemberAddRequest{PeerURLs: []string{further}})},
+		{"member remove", noQuorum, calling(ctx, cluster.MemberRemove, &etcdserverpb.MemberRemoveRequest{ID: id})},
+		{"member promote", noLeader, calling(ctx, cluster.MemberPromote, &etcdserverpb.MemberPromoteRequest{ID: id})},
 		// A change that leaves the quorum as it is needs one all the same. The member goes on with
 		// it until its client gives up.
-		{"brief member update", deadline, func() error {
-			_, err := cluster.MemberUpdate(brief, &etcdserverpb.MemberUpdateRequest{ID: id, PeerURLs: []string{m.PeerURL}})
-			return ofDeadline(err)
-		}},
-		{"member list", timedOut, func() error {
-			_, err := cluster.MemberList(ctx, &etcdserverpb.MemberListRequest{Linearizable: true})
-			return err
-		}},
-		{"member list, not linearizable", answered, func() error { _, err := cluster.MemberList(ctx, &etcdserverpb.MemberListRequest{}); return err }},
-		{"move leader", notLeader, func() error {
-			_, err := maintenance.MoveLeader(ctx, &etcdserverpb.MoveLeaderRequest{TargetID: id})
-			return err
-		}},
-		{"hash", answered, func() error { _, err := maintenance.HashKV(ctx, &etcdserverpb.HashKVRequest{}); return err }},
+		{"brief member update", deadline, ofDeadline(calling(brief, cluster.MemberUpdate, &etcdserverpb.MemberUpdateRequest{ID: id, PeerURLs: []string{m.PeerURL}}))},
+		{"member list", timedOut, calling(ctx, cluster.MemberList, &etcdserverpb.MemberListRequest{Linearizable: true})},
+		{"member list, not linearizable", answered, calling(ctx, cluster.MemberList, &etcdserverpb.MemberListRequest{})},
+		{"move leader", notLeader, calling(ctx, maintenance.MoveLeader, &etcdserverpb.MoveLeaderRequest{TargetID: id})},
+		{"hash", answered, calling(ctx, maintenance.HashKV, &etcdserverpb.HashKVRequest{})},
 	}
 	var all sync.WaitGroup
 	for _, call := range calls {
