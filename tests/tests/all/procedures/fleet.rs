@@ -1,5 +1,7 @@
 //! Cells in this process, and ways to step through a procedure.
 
+use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -28,25 +30,14 @@ pub(super) struct TestCell {
 impl TestCell {
     /// `{}` in a flag stands for the cell's directory.
     pub(super) async fn start(flags: &str) -> TestCell {
-        let dir = tempfile::tempdir().unwrap();
-        init(dir.path(), None, &[Member::parse("m=127.0.0.1").unwrap()], Start::New).unwrap();
-        std::fs::write(dir.path().join("key"), "ab".repeat(32)).unwrap();
         // Other cells proxy to the address that this one advertises.
-        let (address, _port) = free_address();
-        let flags = format!(
-            "--data-dir {{}}/data --listen-client-urls https://{address} --listen-peer-urls http://127.0.0.1:0 \
-             --cert-file {{}}/m/server.crt --key-file {{}}/m/server.key --trusted-ca-file {{}}/ca.crt \
-             --issuer-cert-file {{}}/ca.crt --issuer-key-file {{}}/ca.key --shared-cell {flags}"
-        );
-        let flags = flags.split_whitespace().map(|word| word.replace("{}", dir.path().to_str().unwrap()));
-        let Invocation::Run(line) = parse(flags, []).unwrap() else { panic!("the flags start no member") };
-        TestCell { member: line.builder.start().await.unwrap(), dir, _port }
+        let (dir, (address, _port)) = (cell_dir(), free_address());
+        TestCell { member: start_member(dir.path(), address, flags).await, dir, _port }
     }
 
     /// Returns the cell as an administrator lists it who calls it `name`.
     pub(super) fn named(&self, name: &str) -> Cell {
-        let endpoints = vec![format!("unix:{}/data/admin.sock", self.dir.path().display())];
-        Cell { name: name.to_string(), endpoints, ..Cell::default() }
+        listed(self.dir.path(), name)
     }
 
     pub(super) async fn admin(&self, name: &str) -> CellClient {
@@ -88,6 +79,32 @@ impl TestCell {
     }
 }
 
+/// Returns a directory with a CA, a member's certificates and a key for backups.
+pub(super) fn cell_dir() -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    init(dir.path(), None, &[Member::parse("m=127.0.0.1").unwrap()], Start::New).unwrap();
+    std::fs::write(dir.path().join("key"), "ab".repeat(32)).unwrap();
+    dir
+}
+
+/// Starts the member of a [`cell_dir`], for which `{}` in a flag stands.
+pub(super) async fn start_member(dir: &Path, address: SocketAddr, flags: &str) -> Tenure {
+    let flags = format!(
+        "--data-dir {{}}/data --listen-client-urls https://{address} --listen-peer-urls http://127.0.0.1:0 \
+         --cert-file {{}}/m/server.crt --key-file {{}}/m/server.key --trusted-ca-file {{}}/ca.crt \
+         --issuer-cert-file {{}}/ca.crt --issuer-key-file {{}}/ca.key --shared-cell {flags}"
+    );
+    let flags = flags.split_whitespace().map(|word| word.replace("{}", dir.to_str().unwrap()));
+    let Invocation::Run(line) = parse(flags, []).unwrap() else { panic!("the flags start no member") };
+    line.builder.start().await.unwrap()
+}
+
+/// Returns how an administrator reaches the member of a [`cell_dir`].
+pub(super) fn listed(dir: &Path, name: &str) -> Cell {
+    let endpoints = vec![format!("unix:{}/data/admin.sock", dir.display())];
+    Cell { name: name.to_string(), endpoints, ..Cell::default() }
+}
+
 pub(super) fn new_tenant(name: &str) -> NewTenant {
     NewTenant { name: name.to_string(), ..NewTenant::default() }
 }
@@ -122,13 +139,20 @@ impl Progress for Steps<'_> {
 
 /// Runs a procedure until it reaches a step, and drops it there.
 pub(super) async fn stop_before<T: std::fmt::Debug>(step: Step, procedure: impl AsyncFnOnce(&dyn Progress) -> T) {
+    if let Some(ended) = run_until(step, procedure).await {
+        panic!("it ended before {step:?}: {ended:?}");
+    }
+}
+
+/// Does the same, and returns the result of a procedure that ends without that step.
+pub(super) async fn run_until<T>(step: Step, procedure: impl AsyncFnOnce(&dyn Progress) -> T) -> Option<T> {
     let reached = Notify::new();
     let steps = Steps::before(step, async {
         reached.notify_one();
         std::future::pending().await
     });
     tokio::select! {
-        ended = procedure(&steps) => panic!("it ended before {step:?}: {ended:?}"),
-        () = reached.notified() => {}
+        ended = procedure(&steps) => Some(ended),
+        () = reached.notified() => None,
     }
 }

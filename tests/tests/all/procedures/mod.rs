@@ -2,5 +2,6 @@
 //! stopped before each of its steps, as if its process had been killed, and is run again.
 
 mod fleet;
+mod life;
 mod moves;
 mod restores;
