@@ -1,15 +1,18 @@
 //! Programs that the tests start. None of them outlives the tests.
 
 use std::io::{self, BufRead as _, BufReader};
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, ChildStderr, Command};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{LazyLock, Mutex};
-use std::time::Duration;
 
-/// Upper limit of a wait that should have ended long ago. It judges no performance.
-const PATIENCE: Duration = Duration::from_secs(300);
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, getrlimit, kill_process, set_parent_process_death_signal, setrlimit,
+};
+
+use crate::wait::PATIENCE;
 
 type Order = (Command, Sender<io::Result<Child>>);
 
@@ -54,8 +57,8 @@ pub(crate) fn spawn(mut command: Command) -> Child {
     // SAFETY: between fork and exec only system calls are made, and nothing is allocated.
     unsafe {
         command.pre_exec(move || {
-            die_with_parent()?;
-            // The parent may have ended before `prctl` was called.
+            set_parent_process_death_signal(Some(Signal::KILL))?;
+            // The parent may have ended before that call.
             if std::os::unix::process::parent_id() == parent { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
         });
     }
@@ -64,44 +67,14 @@ pub(crate) fn spawn(mut command: Command) -> Child {
     child.recv().unwrap().unwrap()
 }
 
-fn die_with_parent() -> io::Result<()> {
-    unsafe extern "C" {
-        fn prctl(option: i32, ...) -> i32;
-    }
-    const PR_SET_PDEATHSIG: i32 = 1;
-    const SIGKILL: u64 = 9;
-    // SAFETY: the call takes numbers only.
-    match unsafe { prctl(PR_SET_PDEATHSIG, SIGKILL) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
 /// Raises this process's limit of open files to the maximum. Its tests run side by side, some with
 /// hundreds of connections.
 ///
 /// The limit belongs to the process, not to a test. So it is only ever raised. A program that needs
 /// a lower limit sets it for itself.
 pub fn raise_files_limit() {
-    #[repr(C)]
-    struct Limit {
-        current: u64,
-        maximum: u64,
-    }
-    unsafe extern "C" {
-        fn getrlimit(resource: i32, limit: *mut Limit) -> i32;
-        fn setrlimit(resource: i32, limit: *const Limit) -> i32;
-    }
-    const RLIMIT_NOFILE: i32 = 7;
-    let mut limit = Limit { current: 0, maximum: 0 };
-    // SAFETY: the pointer is to a value of the layout that the system's headers have for 64 bits.
-    let raised = unsafe {
-        getrlimit(RLIMIT_NOFILE, &mut limit) == 0 && {
-            limit.current = limit.maximum;
-            setrlimit(RLIMIT_NOFILE, &limit) == 0
-        }
-    };
-    assert!(raised, "raise the limit of open files: {}", io::Error::last_os_error());
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("raise the limit of open files");
 }
 
 /// Lines that a program writes to its error output, as it writes them. They are read to the end, so
@@ -122,6 +95,20 @@ pub(crate) fn lines_of(stderr: ChildStderr) -> Lines {
 pub(crate) struct Lines(Receiver<String>);
 
 impl Lines {
+    /// Reads up to a member's ready line. Returns the addresses that it has logged.
+    pub(crate) fn until_ready(&self) -> Vec<SocketAddr> {
+        let mut addresses = Vec::new();
+        loop {
+            let line = self.next().expect("the member says that it is ready");
+            if let Some((_, rest)) = line.split_once("\"address\":\"") {
+                addresses.push(rest.split('"').next().unwrap().parse().unwrap());
+            }
+            if line.contains("ready to serve client requests") {
+                return addresses;
+            }
+        }
+    }
+
     /// Returns the next line; `None` if the program has ended.
     pub(crate) fn next(&self) -> Option<String> {
         use std::sync::mpsc::RecvTimeoutError;
@@ -133,8 +120,6 @@ impl Lines {
     }
 }
 
-/// Sends a signal, by its name without `SIG`.
-pub(crate) fn signal(child: &Child, name: &str) {
-    let sent = Command::new("kill").args([format!("-{name}"), child.id().to_string()]).status().unwrap();
-    assert!(sent.success(), "kill -{name}");
+pub(crate) fn signal(child: &Child, signal: Signal) {
+    kill_process(Pid::from_child(child), signal).unwrap();
 }

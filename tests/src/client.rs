@@ -1,6 +1,7 @@
 //! A gRPC client on bare HTTP/2. It can send what no gRPC library would send, and leave unread what
 //! it receives.
 
+use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -8,8 +9,14 @@ use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::Request;
 use prost::Message;
+use tenure_etcd_shim::proto::etcdserverpb::WatchCreateRequest;
+use tenure_etcd_shim::wire::WatchResponse;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tonic::{Code, Status};
+
+use crate::requests;
+use crate::wait::PATIENCE;
 
 /// Flow-control window of each stream of a client that reads.
 const WINDOW_BYTES: u32 = 8 << 20;
@@ -59,6 +66,30 @@ impl Connection {
         Ok(Connection { requests })
     }
 
+    /// Begins HTTP/2 on any stream, with HTTP/2's own windows.
+    pub async fn over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Connection, Status> {
+        let (requests, connection) = h2::client::handshake(stream).await.map_err(transport)?;
+        tokio::spawn(connection);
+        Ok(Connection { requests })
+    }
+
+    /// Starts a call and sends its only message, with the end of the stream in the same frame.
+    pub async fn send(&self, method: &str, message: &[u8]) -> Result<Call, Status> {
+        let mut call = self.call(method).await.map_err(transport)?;
+        call.requests.0.send_data(framed(message), true).map_err(transport)?;
+        Ok(call)
+    }
+
+    /// Opens a Watch stream and creates a watcher. Returns the stream and its first response.
+    pub async fn watch(&self, create: WatchCreateRequest) -> (Call, WatchResponse) {
+        let mut call = self.call("/etcdserverpb.Watch/Watch").await.unwrap();
+        call.requests.send(&requests::create(create)).await.unwrap();
+        let first =
+            tokio::time::timeout(PATIENCE, call.answers.message()).await.expect("the watch is answered").unwrap();
+        assert!(matches!(first, WatchResponse { created: true, .. }), "{first:?}");
+        (call, first)
+    }
+
     /// Starts a call of `/package.Service/Method`.
     pub async fn call(&self, method: &str) -> Result<Call, h2::Error> {
         self.call_with(grpc_request(method)).await
@@ -104,6 +135,16 @@ impl Connection {
         let _ = call.requests.send_bytes(body, true).await;
         call.answers.status().await
     }
+}
+
+/// Makes a request of HTTP/1.1. Returns the response with its headers.
+pub fn http(address: SocketAddr, method: &str, path: &str, body: &str) -> String {
+    let mut stream = std::net::TcpStream::connect(address).unwrap();
+    let headers = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
+    stream.write_all(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
 }
 
 /// Headers that every gRPC request has.
@@ -237,6 +278,22 @@ impl Answers {
             self.received.clear();
             if let Err(status) = self.receive().await {
                 return status;
+            }
+        }
+    }
+
+    /// Returns the only message as it came. A server must refuse a unary call in its headers, so
+    /// only the connection may fail after them.
+    pub async fn only_bytes(mut self) -> Result<Bytes, Status> {
+        if let Some(refusal) = self.started().await {
+            return Err(refusal);
+        }
+        loop {
+            match self.receive().await {
+                Ok(()) => {}
+                Err(end) if end.code() == Code::Ok => return Ok(self.received.split_off(5).freeze()),
+                Err(end) if end.message() == "no status" || end.message().starts_with("HTTP/2: ") => return Err(end),
+                Err(end) => panic!("{end:?}"),
             }
         }
     }

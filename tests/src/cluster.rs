@@ -1,13 +1,15 @@
 //! A cell of several `tenured` processes.
 
-use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use rustix::process::Signal;
+
 use crate::child::{self, Lines};
+use crate::client::http;
 use crate::size::small_or_full;
 
 /// A member, running or not. It keeps its addresses and its data between starts.
@@ -136,11 +138,7 @@ impl Member {
 
     /// Reads all of the member's metrics.
     pub fn metrics(&self) -> String {
-        let mut stream = TcpStream::connect(self.client).unwrap();
-        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        http(self.client, "GET", "/metrics", "")
     }
 
     /// Reads one of the member's metrics, by name and labels.
@@ -182,17 +180,7 @@ impl Member {
 
     /// Waits until the member has a leader and has caught up.
     pub fn wait_until_ready(&mut self) {
-        let said = self.said.as_ref().expect("it was started");
-        self.addresses.clear();
-        loop {
-            let line = said.next().expect("the member says that it is ready");
-            if let Some((_, rest)) = line.split_once("\"address\":\"") {
-                self.addresses.push(rest.split('"').next().unwrap().parse().unwrap());
-            }
-            if line.contains("ready to serve client requests") {
-                return;
-            }
-        }
+        self.addresses = self.said.as_ref().expect("it was started").until_ready();
     }
 
     /// Starts the member with further flags, for this start only, and waits until it is ready.
@@ -276,14 +264,14 @@ impl Member {
     /// Sends SIGTERM and waits until the process has ended. Returns whether it ended in good order.
     pub fn stop(&mut self) -> bool {
         let Some(mut child) = self.child.take() else { return false };
-        child::signal(&child, "TERM");
+        child::signal(&child, Signal::TERM);
         child.wait().unwrap().success()
     }
 
     /// Sends SIGSTOP or SIGCONT.
     pub fn pause(&self, paused: bool) {
         if let Some(child) = &self.child {
-            child::signal(child, if paused { "STOP" } else { "CONT" });
+            child::signal(child, if paused { Signal::STOP } else { Signal::CONT });
         }
     }
 }

@@ -8,7 +8,9 @@ pub mod child;
 pub mod client;
 pub mod cluster;
 pub mod load;
+pub mod requests;
 pub mod server;
 mod size;
+pub mod wait;
 
 pub use crate::size::small_or_full;

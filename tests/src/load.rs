@@ -22,11 +22,10 @@ use tonic::{Code, Status};
 use crate::client::Connection;
 use crate::cluster::Cluster;
 use crate::size::small_or_full;
+pub use crate::wait::PATIENCE;
+use crate::wait::until;
 
 const WRITERS: usize = 6;
-
-/// Upper limit of a wait that should have ended long ago. It judges no performance.
-pub const PATIENCE: Duration = Duration::from_secs(300);
 
 /// After this time a client asks another member, because a paused member never responds.
 const GIVE_UP: Duration = Duration::from_secs(3);
@@ -67,27 +66,22 @@ pub async fn reconfigure<Q: prost::Message, A: prost::Message + Default>(
     method: &str,
     request: &Q,
 ) -> Option<A> {
-    let mut look = tokio::time::interval(Duration::from_millis(20));
-    let done = async {
-        loop {
-            look.tick().await;
-            match client.ask(&format!("/etcdserverpb.Cluster/{method}"), request).await {
-                Ok(answer) => return Some(answer),
-                Err(status) => match status.message() {
-                    "etcdserver: member not found"
-                    | "etcdserver: Peer URLs already exists"
-                    | "etcdserver: can only promote a learner member" => return None,
-                    "etcdserver: can only promote a learner member which is in sync with leader"
-                    | "etcdserver: request timed out, leader transfer took too long" => {}
-                    _ => assert!(
-                        matches!(status.code(), Code::Unavailable | Code::FailedPrecondition),
-                        "{method}: {status:?}"
-                    ),
-                },
-            }
+    until("the members change", async || {
+        let status = match client.ask(&format!("/etcdserverpb.Cluster/{method}"), request).await {
+            Ok(answer) => return Some(Some(answer)),
+            Err(status) => status,
+        };
+        match status.message() {
+            "etcdserver: member not found"
+            | "etcdserver: Peer URLs already exists"
+            | "etcdserver: can only promote a learner member" => return Some(None),
+            "etcdserver: can only promote a learner member which is in sync with leader"
+            | "etcdserver: request timed out, leader transfer took too long" => {}
+            _ => assert!(matches!(status.code(), Code::Unavailable | Code::FailedPrecondition), "{method}: {status:?}"),
         }
-    };
-    tokio::time::timeout(PATIENCE, done).await.expect("the members change")
+        None
+    })
+    .await
 }
 
 /// State of one key that all tasks share.
@@ -192,17 +186,12 @@ impl Load {
         let Load { keys, tasks, .. } = self;
         let targets: Vec<u64> = keys.iter().map(|key| key.acknowledged.load(Ordering::Acquire) + more).collect();
         let all = || keys.iter().zip(&targets).all(|(key, target)| key.acknowledged.load(Ordering::Acquire) >= *target);
-        let reached = async {
-            let mut look = tokio::time::interval(Duration::from_millis(20));
-            while !all() {
-                look.tick().await;
-                // A writer ends early if it has found a fault.
-                if let Some(ended) = tasks.try_join_next() {
-                    ended.unwrap();
-                }
-            }
-        };
-        tokio::time::timeout(PATIENCE, reached).await.expect("the cell serves writes");
+        until("the cell serves writes", async || {
+            // A writer ends early if it has found a fault.
+            tasks.try_join_next().transpose().unwrap();
+            all().then_some(())
+        })
+        .await;
     }
 
     pub async fn end(mut self) -> Arc<Vec<Key>> {
@@ -216,24 +205,21 @@ impl Load {
 
 /// Returns the position, in the cell's list, of the member that reports itself as the leader.
 pub async fn leader_of(cluster: &Cluster) -> usize {
-    let mut look = tokio::time::interval(Duration::from_millis(20));
-    let found = async {
-        loop {
-            look.tick().await;
-            for (at, member) in cluster.members.iter().enumerate() {
-                let mut client = Client::new(member.client);
-                let status: Result<pb::StatusResponse, _> =
-                    client.ask("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await;
-                if let Ok(status) = status
-                    && status.leader != 0
-                    && status.leader == status.header.unwrap().member_id
-                {
-                    return at;
-                }
+    until("somebody leads", async || {
+        for (at, member) in cluster.members.iter().enumerate() {
+            let mut client = Client::new(member.client);
+            let status: Result<pb::StatusResponse, _> =
+                client.ask("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await;
+            if let Ok(status) = status
+                && status.leader != 0
+                && status.leader == status.header.unwrap().member_id
+            {
+                return Some(at);
             }
         }
-    };
-    tokio::time::timeout(PATIENCE, found).await.expect("somebody leads")
+        None
+    })
+    .await
 }
 
 /// Repeats a request until there is a response, because members elect and catch up meanwhile.
@@ -242,17 +228,12 @@ pub async fn answer<Q: prost::Message, A: prost::Message + Default>(
     method: &str,
     request: &Q,
 ) -> A {
-    let mut look = tokio::time::interval(Duration::from_millis(20));
-    let answered = async {
-        loop {
-            look.tick().await;
-            match client.ask(method, request).await {
-                Ok(answer) => return answer,
-                Err(status) => assert_eq!(status.code(), Code::Unavailable, "{status:?}"),
-            }
-        }
-    };
-    tokio::time::timeout(PATIENCE, answered).await.expect("the member answers")
+    until("the member answers", async || unless_unavailable(client.ask(method, request).await)).await
+}
+
+/// Returns a response; `None` if the member is unavailable. No other error is expected.
+pub fn unless_unavailable<A>(answer: Result<A, Status>) -> Option<A> {
+    answer.inspect_err(|status| assert_eq!(status.code(), Code::Unavailable, "{status:?}")).ok()
 }
 
 /// Checks that all members have everything that was acknowledged, and the same history.
@@ -271,21 +252,17 @@ pub async fn check(cluster: &Cluster, keys: &[Key]) {
 /// Checks that all members of these clients have the same history of their tenant.
 pub async fn check_same(clients: &mut [Client]) {
     // A write whose client has given up may still happen, and reach one member before another.
-    let same = async {
-        let mut hashes = BTreeMap::new();
-        loop {
-            let mut revisions = BTreeSet::new();
-            for client in &mut *clients {
-                let request = pb::HashKvRequest::default();
-                let hash: pb::HashKvResponse = answer(client, "/etcdserverpb.Maintenance/HashKV", &request).await;
-                let first = *hashes.entry(hash.hash_revision).or_insert(hash.hash);
-                assert_eq!(hash.hash, first, "members differ at revision {}", hash.hash_revision);
-                revisions.insert(hash.hash_revision);
-            }
-            if revisions.len() == 1 {
-                return;
-            }
+    let mut hashes = BTreeMap::new();
+    until("all come to the same revision", async || {
+        let mut revisions = BTreeSet::new();
+        for client in &mut *clients {
+            let request = pb::HashKvRequest::default();
+            let hash: pb::HashKvResponse = answer(client, "/etcdserverpb.Maintenance/HashKV", &request).await;
+            let first = *hashes.entry(hash.hash_revision).or_insert(hash.hash);
+            assert_eq!(hash.hash, first, "members differ at revision {}", hash.hash_revision);
+            revisions.insert(hash.hash_revision);
         }
-    };
-    tokio::time::timeout(PATIENCE, same).await.expect("all come to the same revision");
+        (revisions.len() == 1).then_some(())
+    })
+    .await;
 }

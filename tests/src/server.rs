@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::child;
+use rustix::process::Signal;
+
+use crate::child::{self, Lines};
 
 /// A server gives up a request after two election timeouts and five seconds, seven seconds by
 /// default. The disk of a busy machine may need that for one write. A member alone elects itself at
@@ -14,7 +16,9 @@ const PATIENT: &str = "--election-timeout=50000";
 /// A running server. It is killed with SIGKILL when dropped.
 pub struct Server {
     child: Child,
-    addresses: Vec<SocketAddr>,
+    /// In the order of the log.
+    pub addresses: Vec<SocketAddr>,
+    said: Lines,
 }
 
 impl Server {
@@ -34,7 +38,21 @@ impl Server {
 
     /// Sends SIGSTOP or SIGCONT.
     pub fn pause(&self, paused: bool) {
-        child::signal(&self.child, if paused { "STOP" } else { "CONT" });
+        self.signal(if paused { Signal::STOP } else { Signal::CONT });
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        child::signal(&self.child, signal);
+    }
+
+    /// Log lines after the ready line, until the process ends.
+    pub fn said(&self) -> impl Iterator<Item = String> {
+        std::iter::from_fn(|| self.said.next())
+    }
+
+    /// Waits until the process ends. Returns whether it ended in good order.
+    pub fn ends_well(&mut self) -> bool {
+        self.child.wait().unwrap().success()
     }
 
     /// Starts a server like [`Server::start`], with at most this many open files and connections.
@@ -71,24 +89,19 @@ impl Server {
         said.join("\n")
     }
 
-    fn spawn(mut command: Command, data_dir: &Path, tenants: &[&str]) -> Server {
+    /// Starts this command like [`Server::start`], with the default election timeout.
+    pub fn spawn(mut command: Command, data_dir: &Path, tenants: &[&str]) -> Server {
         // No test uses the listener of `default`, but a server has always one.
         command.arg("--data-dir").arg(data_dir).arg("--listen-client-urls=http://127.0.0.1:0");
         for tenant in tenants {
             command.args(["--tenant-listen", &format!("{tenant}=http://127.0.0.1:0")]);
         }
         command.stderr(Stdio::piped());
-        let mut server = Server { child: child::spawn(command), addresses: Vec::new() };
-        let lines = child::lines_of(server.child.stderr.take().unwrap());
-        loop {
-            let line = lines.next().expect("the server says that it is ready");
-            if let Some((_, rest)) = line.split_once("\"address\":\"") {
-                server.addresses.push(rest.split('"').next().unwrap().parse().unwrap());
-            }
-            if line.contains("ready to serve client requests") {
-                return server;
-            }
-        }
+        let mut child = child::spawn(command);
+        let said = child::lines_of(child.stderr.take().unwrap());
+        let mut server = Server { child, addresses: Vec::new(), said };
+        server.addresses = server.said.until_ready();
+        server
     }
 
     /// Address of the listener of a tenant, by the tenant's position in the list given at the
@@ -97,20 +110,9 @@ impl Server {
         self.addresses[tenant + 1]
     }
 
-    /// Address of the admin API, if a flag makes it listen on TCP. It is the first that the server
-    /// logs.
-    pub fn admin_address(&self) -> SocketAddr {
-        self.addresses[0]
-    }
-
     /// Sends SIGKILL. On return nothing of the process is left.
-    pub fn kill(mut self) {
-        self.end();
-    }
-
-    fn end(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    pub fn kill(self) {
+        drop(self);
     }
 
     /// Tells whether the process still runs.
@@ -143,6 +145,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.end();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }

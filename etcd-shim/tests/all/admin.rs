@@ -81,11 +81,7 @@ async fn tenants_come_change_and_go() {
     let only_old = api::DeleteTenantRequest { name: "acme".to_string(), id: Some(tenant.id) };
     assert!(!scene.admin.delete_tenant(only_old).await.unwrap().into_inner().deleted, "another tenant's id");
     // Its space is released in the background. After that, nothing is left to report about it.
-    let mut changes = scene.tenure.cell().tenants_changed();
-    while !scene.tenure.cell().deleted_tenants().is_empty() {
-        changes.changed().await.unwrap();
-    }
-    scene.tenure.stop().await;
+    scene.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -265,15 +261,7 @@ async fn a_large_answer_leaves_as_fast_as_it_may() {
     for key in ["a", "b"] {
         client.put(key, vec![7_u8; 300 << 10]).await.unwrap();
     }
-    let throttled = async |scene: &mut Scene| {
-        let top = scene.admin.top(api::TopRequest { limit: 0 }).await.unwrap().into_inner();
-        top.rows.iter().find(|row| row.tenant == "acme").unwrap().throttled
-    };
-    let limit_to = async |scene: &mut Scene, bytes| {
-        let limits = api::Limits { response_bytes_per_second: Some(bytes), ..Default::default() };
-        let update = api::UpdateTenantRequest { name: "acme".to_string(), limits: Some(limits), ..Default::default() };
-        scene.admin.update_tenant(update).await.unwrap();
-    };
+    let rate = |bytes| api::Limits { response_bytes_per_second: Some(bytes), ..Default::default() };
     let range = RangeRequest { key: "a".into(), range_end: "c".into(), ..RangeRequest::default() }.encode_to_vec();
     let ask = async |stream| {
         let answer = client::unary(stream, "/etcdserverpb.KV/Range", &range).await.unwrap();
@@ -281,16 +269,16 @@ async fn a_large_answer_leaves_as_fast_as_it_may() {
         assert_eq!(answer.kvs.iter().filter(|kv| kv.len() > 300 << 10).count(), 2);
     };
     ask(scene.connect(&acme).await.unwrap()).await;
-    assert_eq!(throttled(&mut scene).await, 0, "there is no limit");
+    assert_eq!(scene.top("acme").await.throttled, 0, "there is no limit");
 
     // At one byte a second, the response would take a week.
-    limit_to(&mut scene, 1).await;
+    scene.limit("acme", rate(1)).await;
     let stream = scene.connect(&acme).await.unwrap();
     let change = async {
-        while throttled(&mut scene).await == 0 {
+        while scene.top("acme").await.throttled == 0 {
             tokio::task::yield_now().await;
         }
-        limit_to(&mut scene, 0).await;
+        scene.limit("acme", rate(0)).await;
     };
     tokio::join!(ask(stream), change);
     scene.tenure.stop().await;
@@ -327,9 +315,7 @@ async fn a_tenant_is_held_to_its_limits() {
     scene.create("globex").await;
     let (acme, _) = scene.credentials("acme").await;
     let (globex, _) = scene.credentials("globex").await;
-    let limits = api::Limits { connections: Some(1), request_bytes: Some(200), ..Default::default() };
-    let update = api::UpdateTenantRequest { name: "acme".to_string(), limits: Some(limits), ..Default::default() };
-    scene.admin.update_tenant(update).await.unwrap();
+    scene.limit("acme", api::Limits { connections: Some(1), request_bytes: Some(200), ..Default::default() }).await;
     let first = scene.connect(&acme).await.unwrap();
     put(first, "k").await.unwrap();
     // The cell's limits apply to all tenants without limits of their own, including future ones.
@@ -350,8 +336,7 @@ async fn a_tenant_is_held_to_its_limits() {
     scene.admin.update_cell(reset("request_bytes")).await.unwrap();
     assert_eq!(scene.admin.update_cell(reset("bytes")).await.unwrap_err().code(), Code::InvalidArgument);
     assert_eq!(effective(&mut scene, "initech").await, (Some(0), Some(3)));
-    let top = scene.admin.top(api::TopRequest { limit: 0 }).await.unwrap().into_inner();
-    let row = top.rows.iter().find(|row| row.tenant == "acme").unwrap();
+    let row = scene.top("acme").await;
     assert!(row.requests == 1 && row.received_bytes > 0 && row.sent_bytes > 0, "{row:?}");
     assert!(scene.gets_in(&globex).await, "a neighbour's limits are its own");
     scene.tenure.stop().await;

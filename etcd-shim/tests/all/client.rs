@@ -6,16 +6,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use bytes::{BufMut as _, Bytes, BytesMut};
-use h2::client::SendRequest;
-use http::Request;
+use bytes::Bytes;
 use prost::Message as _;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tenure_etcd_shim::proto::etcdserverpb::PutRequest;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tenure_tests::client::Connection;
+use tonic::Status;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -53,8 +54,11 @@ impl Authority {
 
     /// Returns a CA that is valid until then. The certificates that it signs are valid for longer.
     pub(crate) fn until(not_after: SystemTime) -> Self {
+        Self::with(CertificateParams::default(), not_after)
+    }
+
+    pub(crate) fn with(mut params: CertificateParams, not_after: SystemTime) -> Self {
         let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::default();
         params.not_after = not_after.into();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let certificate = params.self_signed(&key).unwrap();
@@ -111,59 +115,27 @@ pub(crate) async fn connect(
     TlsConnector::from(Arc::new(config)).connect(ServerName::try_from("localhost").unwrap(), stream).await
 }
 
-/// Begins HTTP/2, and waits until a request can be sent.
-pub(crate) async fn handshake<S>(stream: S) -> Result<SendRequest<Bytes>, h2::Error>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (requests, connection) = h2::client::handshake(stream).await?;
-    tokio::spawn(connection);
-    requests.ready().await
-}
-
-pub(crate) fn grpc_request(origin: &str, path: &str) -> Request<()> {
-    let request = Request::post(format!("{origin}{path}")).header("content-type", "application/grpc");
-    request.header("te", "trailers").body(()).unwrap()
-}
-
-pub(crate) fn framed(message: &[u8]) -> Bytes {
-    let mut frame = BytesMut::from(&[0u8][..]);
-    frame.put_u32(u32::try_from(message.len()).unwrap());
-    frame.put_slice(message);
-    frame.freeze()
-}
-
-/// Reads a response up to its trailers.
-pub(crate) async fn read_body(response: &mut h2::RecvStream) -> Result<BytesMut, h2::Error> {
-    let mut body = BytesMut::new();
-    while let Some(data) = response.data().await {
-        let data = data?;
-        response.flow_control().release_capacity(data.len())?;
-        body.extend_from_slice(&data);
-    }
-    Ok(body)
-}
-
 /// Makes one gRPC call and returns the message of the response. Fails if the server does not speak
 /// gRPC here.
-pub(crate) async fn unary<S>(stream: S, path: &str, message: &[u8]) -> Result<Bytes, h2::Error>
+pub(crate) async fn unary<S>(stream: S, path: &str, message: &[u8]) -> Result<Bytes, Status>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let request = grpc_request("https://localhost", path);
-    let (response, mut body) = handshake(stream).await?.send_request(request, false)?;
-    body.send_data(framed(message), true)?;
-    let mut response = response.await?.into_body();
-    let mut answer = read_body(&mut response).await?;
-    let Some(trailers) = response.trailers().await? else { return Err(h2::Reason::PROTOCOL_ERROR.into()) };
-    assert_eq!(trailers.get("grpc-status").unwrap(), "0", "{trailers:?}");
-    Ok(answer.split_off(5).freeze())
+    Connection::over(stream).await?.send(path, message).await?.answers.only_bytes().await
 }
 
-pub(crate) async fn put<S>(stream: S, key: &'static str) -> Result<Bytes, h2::Error>
+pub(crate) async fn put<S>(stream: S, key: &'static str) -> Result<Bytes, Status>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let request = PutRequest { key: key.into(), value: "v".into(), ..PutRequest::default() };
     unary(stream, "/etcdserverpb.KV/Put", &request.encode_to_vec()).await
+}
+
+pub(crate) async fn http1<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, path: &str) -> std::io::Result<String> {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).await?;
+    Ok(String::from_utf8_lossy(&answer).into_owned())
 }

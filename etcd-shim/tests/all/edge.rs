@@ -15,12 +15,12 @@ use tenure_etcd_shim::proto::etcdserverpb::RangeRequest;
 use tenure_etcd_shim::tls::{MemberTls, PeerTlsFiles};
 use tenure_etcd_shim::tls_protocol::TlsProtocol;
 use tenure_raft_server::transport::peers::PeerTls as _;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::client::{Authority, Identity, connect, put, unary, write};
-use crate::scene::tls_builder;
+use crate::client::{Authority, Identity, connect, http1, put, unary, write};
+use crate::scene::{gets_in, tls_builder};
 
 /// Serves a store with one TLS listener and a tenant `acme`.
 async fn serve_tls(dir: &Path, server: &Authority, clients: Option<&Authority>) -> Tenure {
@@ -53,12 +53,13 @@ async fn no_more_is_spoken_than_the_flags_say() {
     }
 }
 
-async fn http1<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, path: &str) -> std::io::Result<String> {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+fn peer_files(dir: &Path, authority: &Authority, own: &Identity) -> PeerTlsFiles {
+    PeerTlsFiles::Files {
+        cert_file: write(dir, "peer.crt", &own.pem),
+        key_file: write(dir, "peer.key", &own.key.serialize_pem()),
+        trusted_ca_file: Some(write(dir, "ca.crt", &authority.certificate.pem())),
+        client: None,
+    }
 }
 
 /// Returns whether a member with these files accepts a peer's connection with this certificate.
@@ -191,12 +192,7 @@ async fn members_take_nobody_whom_they_serve() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let own = authority.sign(&[]);
-    let files = PeerTlsFiles::Files {
-        cert_file: write(dir.path(), "peer.crt", &own.pem),
-        key_file: write(dir.path(), "peer.key", &own.key.serialize_pem()),
-        trusted_ca_file: Some(write(dir.path(), "ca.crt", &authority.certificate.pem())),
-        client: None,
-    };
+    let files = peer_files(dir.path(), &authority, &own);
     assert!(members_let_in(files.clone(), &authority, Some(&own)).await);
     assert!(members_let_in(files.clone(), &authority, Some(&authority.sign(&["spiffe://example/m2"]))).await);
     for uris in [
@@ -229,12 +225,7 @@ async fn members_take_each_other_until_their_ca_expires() {
     let (now, hour) = (SystemTime::now(), Duration::from_secs(3_600));
     let authority = Authority::until(now + hour);
     let own = authority.sign(&[]);
-    let files = PeerTlsFiles::Files {
-        cert_file: write(dir.path(), "peer.crt", &own.pem),
-        key_file: write(dir.path(), "peer.key", &own.key.serialize_pem()),
-        trusted_ca_file: Some(write(dir.path(), "ca.crt", &authority.certificate.pem())),
-        client: None,
-    };
+    let files = peer_files(dir.path(), &authority, &own);
     let tls = MemberTls::new(files, TlsProtocol::default(), &[]).unwrap();
     let handshake = async |accepts_at, connects_at| {
         let (mut server, mut client) = (ServerConfig::clone(&tls.server()), ClientConfig::clone(&tls.client()));
@@ -338,14 +329,8 @@ async fn files_that_change_are_read_again_whatever_their_age() {
     let dir = tempfile::tempdir().unwrap();
     let (before, after) = (Authority::new(), Authority::new());
     let tenure = serve_tls(dir.path(), &before, Some(&before)).await;
-    let address = tenure.addresses()[0];
     let acme = |authority: &Authority| authority.sign(&["tenure://tenant/acme"]);
-    let is_served =
-        async |server: &Authority, client: &Authority| match connect(address, server, Some(&acme(client)), b"h2").await
-        {
-            Ok(stream) => put(stream, "k").await.is_ok(),
-            Err(_) => false,
-        };
+    let is_served = async |server: &Authority, client: &Authority| gets_in(&tenure, server, &acme(client)).await;
     let replace = |name: &str, pem: &str, years: u64| {
         let path = write(dir.path(), &format!("{name}.new"), pem);
         let old = std::time::SystemTime::now() - Duration::from_secs(years * 365 * 86_400);

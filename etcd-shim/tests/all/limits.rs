@@ -12,14 +12,14 @@ use futures::future::join_all;
 use http::uri::PathAndQuery;
 use hyper_util::rt::TokioIo;
 use prost::Message;
-use tenure_admin_api::v1::{self as api, State, top_response};
+use tenure_admin_api::v1::{self as api, State};
 use tenure_etcd_shim::codec::WireCodec;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::proto::etcdserverpb::request_op::Request as Op;
 use tenure_etcd_shim::proto::etcdserverpb::watch_request::RequestUnion;
 use tenure_etcd_shim::storage::limits::{EMPTY_TENANT_BYTES, VERSION_OVERHEAD_BYTES};
 use tenure_etcd_shim::wire::{RangeResponse, WatchResponse};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tenure_tests::client::Connection;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::client::Grpc;
@@ -27,7 +27,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::client::{Identity, Secured, framed, grpc_request, handshake, read_body};
+use crate::client::{Identity, http1};
 use crate::scene::{Scene, closed};
 
 const TOO_MANY: (Code, &str) = (Code::ResourceExhausted, "etcdserver: too many requests");
@@ -220,8 +220,7 @@ impl Play {
 
     /// Sets limits of acme. Those that are not mentioned stay as they are. 0: no limit.
     async fn limit(&mut self, limits: api::Limits) {
-        let update = api::UpdateTenantRequest { name: "acme".to_string(), limits: Some(limits), ..Default::default() };
-        self.scene.admin.update_tenant(update).await.unwrap();
+        self.scene.limit("acme", limits).await;
     }
 
     /// Resets a limit of acme.
@@ -236,15 +235,9 @@ impl Play {
         self.scene.admin.get_tenant(request).await.unwrap().into_inner().tenant.unwrap().usage.unwrap()
     }
 
-    /// Returns the row of a tenant in `Top`.
-    async fn top(&mut self, tenant: &str) -> top_response::Row {
-        let top = self.scene.admin.top(api::TopRequest { limit: 0 }).await.unwrap().into_inner();
-        top.rows.into_iter().find(|row| row.tenant == tenant).unwrap()
-    }
-
     /// Returns how often something of a tenant had to wait or was refused.
     async fn throttled(&mut self, tenant: &str) -> u64 {
-        self.top(tenant).await.throttled
+        self.scene.top(tenant).await.throttled
     }
 
     async fn until_throttled(&mut self) {
@@ -261,11 +254,8 @@ impl Play {
 
     /// Returns the member's metrics, by name and labels.
     async fn scrape(&self) -> BTreeMap<String, f64> {
-        let mut stream = TcpStream::connect(self.scene.tenure.addresses()[2]).await.unwrap();
-        let request = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-        stream.write_all(request).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
+        let stream = TcpStream::connect(self.scene.tenure.addresses()[2]).await.unwrap();
+        let answer = http1(stream, "/metrics").await.unwrap();
         let (_, body) = answer.split_once("\r\n\r\n").unwrap();
         let lines = body.lines().filter(|line| !line.starts_with('#'));
         let pairs = lines.filter_map(|line| line.rsplit_once(' '));
@@ -628,15 +618,6 @@ async fn a_tenant_may_send_so_many_bytes_in_a_second() {
     play.end().await;
 }
 
-/// Asks for all keys. Reads nothing of the response but its headers.
-async fn ask_and_do_not_read(stream: Secured) -> h2::RecvStream {
-    let mut requests = handshake(stream).await.unwrap();
-    let request = grpc_request("https://localhost", "/etcdserverpb.KV/Range");
-    let (response, mut body) = requests.send_request(request, false).unwrap();
-    body.send_data(framed(&everything_from("a").encode_to_vec()), true).unwrap();
-    response.await.unwrap().into_body()
-}
-
 // Responses that nobody reads take the member's memory. Those of one tenant have a limit. Small
 // responses still get through.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -649,7 +630,10 @@ async fn a_tenant_has_so_many_bytes_of_answers_on_their_way() {
         }
     }
     play.limit(api::Limits { response_bytes_in_flight: Some(1 << 20), ..Default::default() }).await;
-    let mut unread = ask_and_do_not_read(play.scene.connect(&play.identity).await.unwrap()).await;
+    // This client reads nothing of its response but the headers.
+    let slow = Connection::over(play.scene.connect(&play.identity).await.unwrap()).await.unwrap();
+    let mut unread = slow.send("/etcdserverpb.KV/Range", &everything_from("a").encode_to_vec()).await.unwrap();
+    assert!(unread.answers.started().await.is_none());
     assert_refused(acme.range("a").await, TIMED_OUT, "no space within the time limit");
     let small = pb::RangeRequest { keys_only: true, ..everything_from("a") };
     assert_eq!(acme.call(small).await.unwrap().count, 3);
@@ -662,8 +646,8 @@ async fn a_tenant_has_so_many_bytes_of_answers_on_their_way() {
     play.lift("response_bytes_in_flight").await;
     assert_eq!(acme.range("a").await.unwrap().kvs.keys(), 4);
     play.limit(api::Limits { response_bytes_in_flight: Some(1 << 20), ..Default::default() }).await;
-    let answer = read_body(&mut unread).await.unwrap();
-    assert_eq!(RangeResponse::decode(&answer[5..]).unwrap().kvs.keys(), 3);
+    let answer = unread.answers.only_bytes().await.unwrap();
+    assert_eq!(RangeResponse::decode(answer).unwrap().kvs.keys(), 3);
     assert_eq!(acme.range("a").await.unwrap().kvs.keys(), 4);
     play.end().await;
 }
@@ -708,19 +692,19 @@ async fn top_tells_who_works() {
     for _ in 0..2 {
         assert!(watch.next().await.created);
     }
-    let (acme, globex) = (play.top("acme").await, play.top("globex").await);
+    let (acme, globex) = (play.scene.top("acme").await, play.scene.top("globex").await);
     assert_eq!((acme.watchers, acme.connections, globex.watchers), (2, 1, 0));
     // The work of one tenant must not be counted for another, whichever thread did it.
     let mut now = acme.clone();
     for number in 0..20 {
         play.acme.put(&format!("k{number}"), &[b'v'; 10_000]).await.unwrap();
         assert_eq!(play.acme.range("k").await.unwrap().kvs.keys(), number + 1);
-        let before = std::mem::replace(&mut now, play.top("acme").await);
+        let before = std::mem::replace(&mut now, play.scene.top("acme").await);
         assert!(now.cpu_us > before.cpu_us && now.requests == before.requests + 2, "{before:?} {now:?}");
     }
     assert!(now.received_bytes > acme.received_bytes + 200_000 && now.sent_bytes > acme.sent_bytes + 200_000);
     assert_eq!(now.keys, acme.keys + 20);
-    let still = play.top("globex").await;
+    let still = play.scene.top("globex").await;
     assert_eq!((still.requests, still.keys), (globex.requests, globex.keys));
     // Its connection may have had a little work left. That is much less than the other tenant's
     // requests took.

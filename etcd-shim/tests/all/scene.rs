@@ -5,10 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_admin_api::v1::{self as api, State};
@@ -17,9 +16,8 @@ use tenure_etcd_shim::builder::{ADMIN_SOCKET, Builder};
 use tenure_etcd_shim::flags::TlsFiles;
 use tenure_etcd_shim::issuer::IssuerFiles;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
 use tokio::sync::Notify;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::{DefaultGuard, set_default, set_global_default};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
@@ -30,19 +28,10 @@ use crate::client::{Authority, Identity, Secured, connect, put, signing_request,
 /// A cell with TLS, a CA that signs for tenants, and the admin socket. It listens for clients, for
 /// administrators and for monitoring, in this order.
 pub(crate) struct Scene {
-    _dir: tempfile::TempDir,
+    pub(crate) dir: tempfile::TempDir,
     pub(crate) tenure: Tenure,
     pub(crate) authority: Authority,
     pub(crate) admin: AdminClient<Channel>,
-}
-
-async fn admin_at(socket: PathBuf) -> AdminClient<Channel> {
-    let connector = tower::service_fn(move |_| {
-        let socket = socket.clone();
-        async move { Ok::<_, std::io::Error>(TokioIo::new(UnixStream::connect(socket).await?)) }
-    });
-    let channel = Endpoint::from_static("http://admin").connect_with_connector(connector).await.unwrap();
-    AdminClient::new(channel)
 }
 
 /// Describes a member with a certificate of `server` that trusts the clients of `clients`.
@@ -54,15 +43,6 @@ pub(crate) fn tls_builder(dir: &Path, server: &Authority, clients: Option<&Autho
         trusted_ca_file: clients.map(|ca| write(dir, "ca.crt", &ca.certificate.pem())),
     };
     Tenure::builder().data_dir(dir.join("data")).tls(files)
-}
-
-/// Describes a cell with a CA that signs for tenants, and the admin socket. It listens for clients
-/// and for administrators, in this order.
-pub(crate) fn operated(dir: &Path, authority: &Authority) -> Builder {
-    let cert_file = write(dir, "ca.crt", &authority.certificate.pem());
-    let key_file = write(dir, "ca.key", &authority.issuer.key().serialize_pem());
-    let builder = tls_builder(dir, authority, None).issuer(IssuerFiles { cert_file, key_file });
-    builder.listen("https://127.0.0.1:0").admin_listen("https://127.0.0.1:0").admin_socket()
 }
 
 /// Tells whether a client with this certificate can write through the first listener.
@@ -77,15 +57,44 @@ impl Scene {
     pub(crate) async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new();
-        let builder = operated(dir.path(), &authority).cell_domain("cell.example");
+        let cert_file = write(dir.path(), "ca.crt", &authority.certificate.pem());
+        let key_file = write(dir.path(), "ca.key", &authority.issuer.key().serialize_pem());
+        let builder = tls_builder(dir.path(), &authority, None).issuer(IssuerFiles { cert_file, key_file });
+        let builder = builder
+            .listen("https://127.0.0.1:0")
+            .admin_listen("https://127.0.0.1:0")
+            .admin_socket()
+            .cell_domain("cell.example");
         let tenure = builder.metrics_listen("http://127.0.0.1:0").start().await.unwrap();
-        let admin = admin_at(dir.path().join("data").join(ADMIN_SOCKET)).await;
-        Scene { _dir: dir, tenure, authority, admin }
+        let admin = tenure_tests::admin::connect(&dir.path().join("data").join(ADMIN_SOCKET));
+        Scene { dir, tenure, authority, admin }
     }
 
     pub(crate) async fn create(&mut self, name: &str) -> api::Tenant {
         let request = api::CreateTenantRequest { name: name.to_string(), ..Default::default() };
         self.admin.create_tenant(request).await.unwrap().into_inner().tenant.unwrap()
+    }
+
+    /// Stops the cell once the space of deleted tenants is released. After that, nothing writes to
+    /// its directory.
+    pub(crate) async fn close(self) {
+        let mut changes = self.tenure.cell().tenants_changed();
+        while !self.tenure.cell().deleted_tenants().is_empty() {
+            changes.changed().await.unwrap();
+        }
+        self.tenure.stop().await;
+    }
+
+    /// Sets limits of a tenant. Those that are not mentioned stay as they are. 0: no limit.
+    pub(crate) async fn limit(&mut self, name: &str, limits: api::Limits) {
+        let update = api::UpdateTenantRequest { name: name.to_string(), limits: Some(limits), ..Default::default() };
+        self.admin.update_tenant(update).await.unwrap();
+    }
+
+    /// Returns the row of a tenant in `Top`.
+    pub(crate) async fn top(&mut self, tenant: &str) -> api::top_response::Row {
+        let top = self.admin.top(api::TopRequest { limit: 0 }).await.unwrap().into_inner();
+        top.rows.into_iter().find(|row| row.tenant == tenant).unwrap()
     }
 
     pub(crate) async fn set_state(&mut self, name: &str, state: State) {

@@ -5,27 +5,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType};
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, SanType};
 use tenure_etcd_shim::Tenure;
 use tenure_etcd_shim::cell::ClusterState;
 use tenure_etcd_shim::tls::{MemberTls, PeerTlsFiles};
 use tenure_etcd_shim::tls_protocol::TlsProtocol;
 use tenure_raft_server::transport::peers::{PeerIdentity, PeerStats, PeerTls, Peers, PeersConfig, serve};
+use tenure_tests::wait;
 use tokio::net::TcpListener;
 
-use crate::client::write;
+use crate::client::{Authority, write};
 use crate::scene::Log;
 
 const DAY: Duration = Duration::from_secs(86_400);
-
-/// What has not happened after this time never will.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// A certificate authority.
-struct Authority {
-    issuer: Issuer<'static, KeyPair>,
-    pem: String,
-}
 
 fn named(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
@@ -33,17 +25,6 @@ fn named(name: &str) -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = (SystemTime::now() - 10 * DAY).into();
     params
-}
-
-impl Authority {
-    fn new(name: &str, not_after: SystemTime) -> Self {
-        let key = KeyPair::generate().unwrap();
-        let mut params = named(name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.not_after = not_after.into();
-        let pem = params.self_signed(&key).unwrap().pem();
-        Authority { issuer: Issuer::new(params, key), pem }
-    }
 }
 
 /// What is wrong with a member's certificate.
@@ -72,9 +53,9 @@ impl Authorities {
     fn new() -> Self {
         let now = SystemTime::now();
         Authorities {
-            trusted: Authority::new("trusted", now + DAY),
-            foreign: Authority::new("foreign", now + DAY),
-            expired: Authority::new("expired", now - DAY),
+            trusted: Authority::with(named("trusted"), now + DAY),
+            foreign: Authority::with(named("foreign"), now + DAY),
+            expired: Authority::with(named("expired"), now - DAY),
         }
     }
 
@@ -100,7 +81,10 @@ impl Authorities {
         PeerTlsFiles::Files {
             cert_file: file("crt", &pem),
             key_file: file("key", &key.serialize_pem()),
-            trusted_ca_file: Some(file("ca", &format!("{}{}", self.trusted.pem, self.expired.pem))),
+            trusted_ca_file: Some(file(
+                "ca",
+                &format!("{}{}", self.trusted.certificate.pem(), self.expired.certificate.pem()),
+            )),
             client: None,
         }
     }
@@ -154,13 +138,7 @@ fn connect(sender: &Peers, url: String) -> Arc<PeerStats> {
 }
 
 async fn until(mut is_so: impl FnMut() -> bool) {
-    let waiting = async {
-        let mut look = tokio::time::interval(Duration::from_millis(10));
-        while !is_so() {
-            look.tick().await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.expect("the condition never became true");
+    wait::until("the condition becomes true", async || is_so().then_some(())).await;
 }
 
 #[tokio::test]

@@ -5,7 +5,6 @@
 //! Why: the simulation knows every order of events, but no process, no disk and no network. Here
 //! they are real.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -16,9 +15,12 @@ use tenure_etcd_shim::storage::Rules;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::{Connection, framed};
 use tenure_tests::cluster::{Cluster, Member};
-use tenure_tests::load::{Client, Load, PATIENCE, answer, check, leader_of, reconfigure};
+use tenure_tests::load::{Client, Load, answer, check, leader_of, reconfigure};
 use tenure_tests::small_or_full;
+use tenure_tests::wait::until;
 use tokio::task::JoinSet;
+
+use crate::cells::requests::{id_of, list, members, put, status};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_members_survive_kills_pauses_and_restarts() {
@@ -74,11 +76,6 @@ async fn five_members_survive_two_kills_at_once() {
     load.progress(10).await;
     let keys = load.end().await;
     check(&cluster, &keys).await;
-}
-
-async fn status(cluster: &Cluster, at: usize) -> pb::StatusResponse {
-    answer(&mut Client::new(cluster.members[at].client), "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {})
-        .await
 }
 
 /// Tells whether the key exists. A serializable read asks this member alone.
@@ -150,24 +147,20 @@ async fn a_leader_that_stops_hands_over_and_no_write_fails_or_waits_for_an_elect
     }
     let progress = async || {
         let targets: Vec<u64> = written.iter().map(|written| written.load(Ordering::Relaxed) + 20).collect();
-        let mut look = tokio::time::interval(Duration::from_millis(20));
-        let reached = async {
-            while written.iter().zip(&targets).any(|(written, target)| written.load(Ordering::Relaxed) < *target) {
-                look.tick().await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, reached).await.expect("the cell serves writes");
+        let reached =
+            || written.iter().zip(&targets).all(|(written, target)| written.load(Ordering::Relaxed) >= *target);
+        until("the cell serves writes", async || reached().then_some(())).await;
     };
     progress().await;
     for _ in 0..small_or_full(1, 3) {
         let leader = leader_of(&cluster).await;
-        let term = status(&cluster, leader).await.raft_term;
+        let term = status(&cluster.members[leader]).await.raft_term;
         assert!(cluster.members[leader].stop(), "it stops in good order");
         progress().await;
-        assert_eq!(status(&cluster, (leader + 1) % 3).await.raft_term, term + 1, "one election, by hand-over");
+        assert_eq!(status(&cluster.members[(leader + 1) % 3]).await.raft_term, term + 1, "one election, by hand-over");
         cluster.members[leader].start_with(&[&patient]);
         progress().await;
-        assert_eq!(status(&cluster, leader).await.raft_term, term + 1, "whoever comes back disturbs nobody");
+        assert_eq!(status(&cluster.members[leader]).await.raft_term, term + 1, "whoever comes back disturbs nobody");
     }
     stop.store(true, Ordering::Relaxed);
     while let Some(longest) = writers.join_next().await {
@@ -214,12 +207,7 @@ async fn leases_outlive_the_loss_of_a_quorum() {
         for at in &gone {
             cluster.members[*at].wait_until_ready();
         }
-        let ended = async {
-            while has_key(&cluster, gone[0], key, false).await {
-                look.tick().await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, ended).await.expect("nobody keeps it alive");
+        until("nobody keeps it alive", async || (!has_key(&cluster, gone[0], key, false).await).then_some(())).await;
         // The key existed when the quorum was back, and its lease lived its full time again.
         assert!(before.elapsed() >= ttl, "{key}: it lives its time again, not {:?}", before.elapsed());
     }
@@ -237,10 +225,8 @@ async fn newer_rules_wait_for_all_members() {
     others.iter_mut().for_each(Member::wait_until_ready);
     let rules =
         |members: &[Member]| members.iter().map(|member| member.metric("tenure_cell_rules")).collect::<Vec<_>>();
-    let mut client = Client::new(others[0].client);
     for key in ["a", "b"] {
-        let put = pb::PutRequest { key: Bytes::from(key), ..Default::default() };
-        let _: pb::PutResponse = answer(&mut client, "/etcdserverpb.KV/Put", &put).await;
+        put(&others[0], key, "").await;
     }
     assert_eq!(rules(others), [FIRST, FIRST]);
     last.start();
@@ -268,37 +254,30 @@ async fn a_cell_grows_to_five_members_and_shrinks_to_one_under_load() {
     let mut load = Load::start(&cluster);
     load.progress(10).await;
     let mut client = Client::new(cluster.members[0].client);
-    let members = async |client: &mut Client| {
-        let request = pb::MemberListRequest { linearizable: true };
-        let list: pb::MemberListResponse = answer(client, "/etcdserverpb.Cluster/MemberList", &request).await;
-        list.members
-    };
+
     for at in 1..5 {
         let url = vec![cluster.members[at].peer_url.clone()];
         let add = pb::MemberAddRequest { peer_ur_ls: url.clone(), is_learner: true };
         let _: Option<pb::MemberAddResponse> = reconfigure(&mut client, "MemberAdd", &add).await;
         let initial = cluster.initial_cluster(at + 1);
         cluster.members[at].start_with(&[&initial, "--initial-cluster-state=existing"]);
-        let id = members(&mut client).await.iter().find(|member| member.peer_ur_ls == url).unwrap().id;
+        let id = id_of(&cluster.members[0], &url[0]).await;
         let promote = pb::MemberPromoteRequest { id };
         let _: Option<pb::MemberPromoteResponse> = reconfigure(&mut client, "MemberPromote", &promote).await;
         load.progress(5).await;
     }
-    assert_eq!(members(&mut client).await.iter().filter(|member| !member.is_learner).count(), 5);
+    assert_eq!(list(&cluster.members[0]).await.iter().filter(|member| !member.is_learner).count(), 5);
     for _ in 0..4 {
         let leader = leader_of(&cluster).await;
         let mut leaving = cluster.members.remove(leader);
         let mut client = Client::new(cluster.members[0].client);
-        let list = members(&mut client).await;
-        let id = list.iter().find(|member| member.peer_ur_ls == [leaving.peer_url.clone()]).unwrap().id;
+        let id = id_of(&cluster.members[0], &leaving.peer_url).await;
         let _: Option<pb::MemberRemoveResponse> =
             reconfigure(&mut client, "MemberRemove", &pb::MemberRemoveRequest { id }).await;
         assert!(leaving.wait_for_end().in_good_order, "a removed member stops by itself");
         load.progress(5).await;
     }
-    let names: BTreeSet<String> =
-        members(&mut Client::new(cluster.members[0].client)).await.into_iter().map(|member| member.name).collect();
-    assert_eq!(names.len(), 1);
+    assert_eq!(members(&cluster.members[0]).await.len(), 1);
     let keys = load.end().await;
     check(&cluster, &keys).await;
 }

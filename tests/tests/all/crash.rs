@@ -16,12 +16,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
-use bytes::Bytes;
-use prost::Message;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::proto::etcdserverpb::request_op::Request;
+use tenure_etcd_shim::storage::key_value::KeyValue;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
+use tenure_tests::requests::everything;
 use tenure_tests::server::Server;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -328,9 +328,7 @@ async fn leases(connection: &Connection) -> BTreeMap<i64, BTreeSet<String>> {
 /// Returns the state that the server holds for each writer, and the tenant's revision. Checks that
 /// keys and leases agree.
 async fn states(connection: &Connection) -> (Vec<State>, i64) {
-    let everything =
-        pb::RangeRequest { key: Bytes::from_static(b"\0"), range_end: Bytes::from_static(b"\0"), ..Default::default() };
-    let found = range(connection, everything).await.unwrap();
+    let found = range(connection, everything()).await.unwrap();
     let revision = found.header.unwrap().revision;
     let mut listed = leases(connection).await;
     let mut states = vec![State::default(); WRITERS];
@@ -338,31 +336,17 @@ async fn states(connection: &Connection) -> (Vec<State>, i64) {
         states[(lease / LEASES_PER_WRITER) as usize].leases.insert(*lease);
     }
     for stored in found.kvs.iter() {
-        let kv = mvccpb_key_value(stored);
-        let number: usize = kv.key[1..].split_once('/').unwrap().0.parse().unwrap();
+        let kv = KeyValue::decode(stored).unwrap();
+        let [key, value] = [kv.key, kv.value].map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
+        let number: usize = key[1..].split_once('/').unwrap().0.parse().unwrap();
         if kv.lease != 0 {
-            let under = listed.get_mut(&kv.lease).unwrap_or_else(|| panic!("{} names a lease that is gone", kv.key));
-            assert!(under.remove(&kv.key), "{} is not listed under its lease", kv.key);
+            let under = listed.get_mut(&kv.lease).unwrap_or_else(|| panic!("{key} names a lease that is gone"));
+            assert!(under.remove(&key), "{key} is not listed under its lease");
         }
-        states[number].keys.insert(kv.key, (kv.value, kv.lease));
+        states[number].keys.insert(key, (value, kv.lease));
     }
     assert!(listed.values().all(BTreeSet::is_empty), "a lease lists keys that do not name it: {listed:x?}");
     (states, revision)
-}
-
-/// The fields of a KeyValue that this test reads.
-#[derive(Clone, PartialEq, Message)]
-struct KeyValue {
-    #[prost(string, tag = "1")]
-    key: String,
-    #[prost(string, tag = "5")]
-    value: String,
-    #[prost(int64, tag = "6")]
-    lease: i64,
-}
-
-fn mvccpb_key_value(stored: &[u8]) -> KeyValue {
-    KeyValue::decode(stored).unwrap()
 }
 
 /// Lets the writers write, and kills the server once it has acknowledged `acknowledged_min` of

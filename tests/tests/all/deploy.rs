@@ -9,17 +9,17 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use saphyr::{LoadableYamlNode as _, Yaml};
 use serde_json::Value;
 use tenure_etcd_shim::flags::{Flags, Parsed, parse};
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_provisioner::cell_init::{self, Member, Start};
-use tenure_tests::client::Connection;
 use tenure_tests::cluster::Cluster;
 use tenure_tests::server::Server;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tenure_tests::wait::until;
+
+use crate::cells::requests::{ask, status};
 
 /// Words of Prometheus' query language that may stand where a metric could.
 const WORDS: [&str; 16] = [
@@ -119,11 +119,7 @@ fn dashboard_expressions() -> Vec<String> {
 }
 
 /// Names of all metrics for which a scrape has a value.
-async fn scraped(address: std::net::SocketAddr) -> BTreeSet<String> {
-    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
+fn scraped(answer: &str) -> BTreeSet<String> {
     let (_, body) = answer.split_once("\r\n\r\n").unwrap();
     let lines = body.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| line.split(['{', ' ']).next()).map(str::to_string).collect()
@@ -154,20 +150,14 @@ async fn every_metric_that_operators_are_given_exists() {
     ];
     let mut cluster = Cluster::new("https", 3, dir.path(), &flags.each_ref().map(String::as_str));
     cluster.start_all();
-    let address = cluster.members[0].client;
-    let connection = Connection::open(address).await;
-    let (_, status) = connection.bytes_of("/etcdserverpb.Maintenance/Status", &[]).await;
-    assert_eq!(status.code(), tonic::Code::Ok);
+    status(&cluster.members[0]).await;
     // The member that writes the backup has metrics of its own.
     let mut known = BTreeSet::new();
-    let complete = async {
-        while !known.contains("tenure_backup_behind_seconds") {
-            for member in &cluster.members {
-                known.extend(scraped(member.client).await);
-            }
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(180), complete).await.expect("a member writes the backup");
+    until("a member writes the backup", async || {
+        known.extend(cluster.members.iter().flat_map(|member| scraped(&member.metrics())));
+        known.contains("tenure_backup_behind_seconds").then_some(())
+    })
+    .await;
     let expressions: Vec<String> = alert_expressions().into_iter().chain(dashboard_expressions()).collect();
     assert!(expressions.len() > 30, "{expressions:?}");
     let is_known = |name: &String| name == "up" || known.contains(name);
@@ -269,24 +259,11 @@ async fn a_removed_member_is_not_started_again() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(3, dir.path(), &["--strict-reconfig-check=false"]);
     let third = &mut cluster.members[2];
-    let own: pb::StatusResponse = {
-        let connection = Connection::open(third.client).await;
-        connection.unary("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await.unwrap()
-    };
+    let own = status(third).await;
     assert!(third.stop());
     let removal = pb::MemberRemoveRequest { id: own.header.unwrap().member_id };
-    let connection = Connection::open(cluster.members[0].client).await;
-    let removed = async {
-        // The third member may have led, and the others elect first.
-        loop {
-            match connection.unary::<_, pb::MemberRemoveResponse>("/etcdserverpb.Cluster/MemberRemove", &removal).await
-            {
-                Ok(_) => return,
-                Err(status) => assert_eq!(status.code(), tonic::Code::Unavailable, "{status:?}"),
-            }
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(300), removed).await.unwrap();
+    // The third member may have led, and the others elect first.
+    let _: pb::MemberRemoveResponse = ask(&cluster.members[0], "/etcdserverpb.Cluster/MemberRemove", &removal).await;
     let third = &cluster.members[2];
     let ended = std::process::Command::new(tenure_tests::child::program("tenured"))
         .arg("--data-dir")

@@ -1,13 +1,12 @@
 //! Which members of a cell are up, and which may join it, where the majority is at stake. The tests
 //! see what an operator sees, on real processes.
 
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::process::Output;
 
 use serde_json::Value;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
-use tenure_tests::client::Connection;
+use tenure_tests::client::{Connection, http};
 use tenure_tests::cluster::Cluster;
 use tonic::{Code, Status};
 
@@ -19,20 +18,6 @@ async fn ask<A: prost::Message + Default>(
     request: &impl prost::Message,
 ) -> Result<A, Status> {
     Connection::open(client).await.unary(&format!("/etcdserverpb.Cluster/{method}"), request).await
-}
-
-/// Returns a response of the JSON gateway, with its headers.
-fn post(client: SocketAddr, path: &str, body: &str) -> String {
-    let mut stream = TcpStream::connect(client).unwrap();
-    let length = body.len();
-    write!(
-        stream,
-        "POST {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
-    )
-    .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
 }
 
 fn stderr(output: &Output) -> String {
@@ -53,7 +38,7 @@ async fn a_member_that_listens_for_no_others_adds_none_until_it_does() {
         assert_eq!(refused.code(), Code::FailedPrecondition, "{refused:?}");
         assert!(refused.message().contains("start it with --listen-peer-urls"), "{refused:?}");
         let body = format!(r#"{{"peerURLs":["{}"],"isLearner":{is_learner}}}"#, joining.peer_url);
-        let answer = post(lone.client, "/v3/cluster/member/add", &body);
+        let answer = http(lone.client, "POST", "/v3/cluster/member/add", &body);
         assert!(answer.starts_with("HTTP/1.1 400") && answer.contains(refused.message()), "{answer}");
     }
 

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_tests::admin;
 use tenure_tests::cluster::{Cluster, Member};
 use tenure_tests::load::PATIENCE;
+use tenure_tests::wait::until;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -116,21 +116,13 @@ struct Told {
 
 /// Repeats both requests until the member responds to both.
 async fn told(member: &Member) -> Told {
-    let mut look = tokio::time::interval(Duration::from_millis(50));
-    let answered = async {
-        loop {
-            look.tick().await;
-            let mut admin = connect(&member.data_dir);
-            let request = api::ListTenantsRequest { deleting: true, ..Default::default() };
-            let answers =
-                async { Ok((admin.list_tenants(request).await?, admin.get_cell(api::GetCellRequest {}).await?)) };
-            match answers.await {
-                Ok((list, cell)) => return (list.into_inner(), cell.into_inner()),
-                Err::<_, Status>(status) => assert!(is_unclear(&status), "{status:?}"),
-            }
-        }
+    let both = async || {
+        let mut admin = connect(&member.data_dir);
+        let list = admin.list_tenants(api::ListTenantsRequest { deleting: true, ..Default::default() }).await?;
+        Ok((list.into_inner(), admin.get_cell(api::GetCellRequest {}).await?.into_inner()))
     };
-    let (list, mut cell) = tokio::time::timeout(PATIENCE, answered).await.expect("the member answers");
+    let check = |status: &Status| assert!(is_unclear(status), "{status:?}");
+    let (list, mut cell) = until("the member answers", async || both().await.inspect_err(check).ok()).await;
     assert!(list.next_page_token.is_empty(), "one page");
     let (deleting, tenants): (Vec<_>, Vec<_>) =
         list.tenants.into_iter().partition(|tenant| tenant.state() == api::State::Deleting);
@@ -154,15 +146,8 @@ async fn told(member: &Member) -> Told {
 /// Reads the state like [`told`], once no tenant is being deleted any more. During a deletion two
 /// members may be read at different steps of it.
 async fn told_at_last(member: &Member) -> Told {
-    let settled = async {
-        loop {
-            let told = told(member).await;
-            if told.deleting.is_empty() {
-                return told;
-            }
-        }
-    };
-    tokio::time::timeout(PATIENCE, settled).await.expect("what is deleted is forgotten")
+    until("what is deleted is forgotten", async || Some(told(member).await).filter(|told| told.deleting.is_empty()))
+        .await
 }
 
 fn both_of(limits: Option<api::Limits>) -> u64 {

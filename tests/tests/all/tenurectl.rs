@@ -64,7 +64,8 @@ impl Operator {
         ];
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         let server = Server::start_with_flags(&flags, &self.path("default.tenure"), &[]);
-        let endpoint = format!("https://{}", server.admin_address());
+        // The address of the admin API is the first that the server logs.
+        let endpoint = format!("https://{}", server.addresses[0]);
         (server, endpoint)
     }
 

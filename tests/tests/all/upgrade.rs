@@ -16,6 +16,7 @@ use tenure_etcd_shim::storage::key_value::KeyValue;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::admin;
 use tenure_tests::client::Connection;
+use tenure_tests::requests::{self, put};
 use tenure_tests::server::Server;
 use tonic::Code;
 
@@ -30,12 +31,7 @@ fn unpack(name: &str, dir: &Path) -> PathBuf {
 /// Returns the tenant's revision and all keys as `key=value`, at the given revision; 0 is the
 /// newest.
 async fn everything(connection: &Connection, revision: i64) -> (i64, Vec<String>) {
-    let request = pb::RangeRequest {
-        key: Bytes::from_static(b"\0"),
-        range_end: Bytes::from_static(b"\0"),
-        revision,
-        ..Default::default()
-    };
+    let request = pb::RangeRequest { revision, ..requests::everything() };
     let answer: RangeResponse = connection.unary("/etcdserverpb.KV/Range", &request).await.unwrap();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let pairs = answer.kvs.iter().map(|stored| {
@@ -77,11 +73,11 @@ async fn has_everything(data: &Path, flags: &[&str]) {
         assert_eq!((left.granted_ttl, &left.keys[..]), (1_000_000, &[Bytes::from_static(b"leased")][..]));
 
         let acme = Connection::open(server.address(1)).await;
-        let put =
-            |value: String| pb::PutRequest { key: Bytes::from("of-acme"), value: value.into(), ..Default::default() };
+
         let (revision, pairs) = everything(&acme, 0).await;
         assert_eq!((revision, pairs), (4 + i64::try_from(start).unwrap(), vec![format!("of-acme={}", 3 + start)]));
-        let _: pb::PutResponse = acme.unary("/etcdserverpb.KV/Put", &put((4 + start).to_string())).await.unwrap();
+        let _: pb::PutResponse =
+            acme.unary("/etcdserverpb.KV/Put", &put("of-acme", (4 + start).to_string())).await.unwrap();
         hashes.push(hash(&default).await);
         server.kill();
     }
@@ -181,13 +177,10 @@ async fn a_cell_of_three_with_what_its_operator_did() {
             let acme = Connection::open(server.address(1)).await;
             assert_eq!(everything(&acme, 0).await, (4 + start, vec![format!("of-acme={}", 3 + start)]));
         }
-        let put = pb::PutRequest {
-            key: Bytes::from_static(b"of-acme"),
-            value: (4 + start).to_string().into(),
-            ..Default::default()
-        };
+
         let acme = Connection::open(servers[2].address(1)).await;
-        let _: pb::PutResponse = acme.unary("/etcdserverpb.KV/Put", &put).await.unwrap();
+        let _: pb::PutResponse =
+            acme.unary("/etcdserverpb.KV/Put", &put("of-acme", (4 + start).to_string())).await.unwrap();
         trust(tenant.unwrap().trusted_ca_pem).await;
         servers.into_iter().for_each(Server::kill);
     }

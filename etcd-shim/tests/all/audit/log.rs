@@ -9,9 +9,9 @@ use tenure_admin_api::v1::{self as api, State};
 use tenure_etcd_shim::storage::Profile;
 use tokio::net::TcpStream;
 
-use super::office::{Office, SERVICE, answer_of, history, methods, send, send_head};
+use super::office::{SERVICE, history, methods};
 use crate::client::{self, signing_request};
-use crate::scene::{Line, Log};
+use crate::scene::{Line, Log, Scene};
 
 impl Log {
     /// Returns the one line that was written since the last check.
@@ -283,7 +283,7 @@ fn answered(method: &str, answer: &[u8]) -> String {
 #[tokio::test]
 async fn every_call_is_one_line() {
     let (log, _guard) = Log::begin(Some("audit"));
-    let office = Office::open().await;
+    let office = Scene::new().await;
     assert!(log.is_empty(), "nobody has called");
     let cases = cases(&client::Authority::new());
     let covered: BTreeSet<String> = cases.iter().map(|case| case.method.to_string()).collect();
@@ -321,7 +321,7 @@ async fn every_call_is_one_line() {
 #[tokio::test]
 async fn who_is_not_let_in_is_one_line() {
     let (log, _guard) = Log::begin(Some("audit"));
-    let office = Office::open().await;
+    let office = Scene::new().await;
     let address = office.tenure.addresses()[1];
     let from_here = |line: &Line| line.get("from").starts_with("127.0.0.1:");
     let tenant = office.authority.sign(&["tenure://tenant/acme"]);
@@ -355,13 +355,13 @@ async fn who_is_not_let_in_is_one_line() {
 #[tokio::test]
 async fn who_does_not_wait_for_the_answer_is_one_line() {
     let (log, _guard) = Log::begin(Some("audit"));
-    let office = Office::open().await;
+    let office = Scene::new().await;
 
     // The client leaves before it has sent its message.
-    let mut requests = office.connect().await;
-    let (response, mut body) = send_head(&mut requests, &format!("{SERVICE}DeleteTenant"));
-    body.send_reset(h2::Reason::CANCEL);
-    drop(response);
+    let requests = office.on_socket().await;
+    let mut call = requests.call(&format!("{SERVICE}DeleteTenant")).await.unwrap();
+    call.requests.reset();
+    drop(call);
     let line = log.next().await;
     assert_eq!((line.get("what"), line.get("tenant")), ("DeleteTenant", ""));
     assert_ne!(line.get("result"), "OK");
@@ -377,10 +377,10 @@ async fn who_does_not_wait_for_the_answer_is_one_line() {
     }
     tokio::task::yield_now().await;
     let usage = api::GetUsageRequest { name: "default".to_string() }.encode_to_vec();
-    let gone = send(&mut requests, &format!("{SERVICE}GetUsage"), &usage).await;
+    let gone = requests.send(&format!("{SERVICE}GetUsage"), &usage).await.unwrap();
     // A later call on the same connection has its response, so the first one has begun.
-    let other = send(&mut requests, &format!("{SERVICE}Top"), b"").await;
-    answer_of(other).await.unwrap();
+    let other = requests.send(&format!("{SERVICE}Top"), b"").await.unwrap();
+    other.answers.only_bytes().await.unwrap();
     assert_eq!(log.one().get("what"), "Top");
     drop((gone, requests));
     let line = log.next().await;

@@ -8,9 +8,9 @@ use tenure_admin_api::v1::{self as api, State};
 use tenure_etcd_shim::storage::{CellRecord, HistoryEnd, Profile};
 use tonic::Code;
 
-use super::office::{Office, SERVICE, history, methods};
-use crate::client::{Identity, signing_request};
-use crate::scene::gets_in;
+use super::office::{SERVICE, history, methods};
+use crate::client::signing_request;
+use crate::scene::Scene;
 
 /// The expected response of a repeated call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,36 +180,25 @@ fn read(method: &str, answer: &[u8]) -> (String, Option<bool>) {
     }
 }
 
-impl Office {
+impl Scene {
     /// Returns the state of all tenants, of the cell and of all restores.
-    async fn everything(&self) -> [String; 3] {
-        let all: api::ListTenantsResponse =
-            self.call("ListTenants", &api::ListTenantsRequest::default()).await.unwrap();
+    async fn everything(&mut self) -> [String; 3] {
+        let all = self.admin.list_tenants(api::ListTenantsRequest::default()).await.unwrap().into_inner();
         let cell = self.call_with(&format!("{SERVICE}GetCell"), b"").await.unwrap();
-        let restores: api::ListRestoresResponse =
-            self.call("ListRestores", &api::ListRestoresRequest {}).await.unwrap();
+        let restores = self.admin.list_restores(api::ListRestoresRequest {}).await.unwrap().into_inner();
         [format!("{all:?}"), read("GetCell", &cell).0, format!("{restores:?}")]
     }
 
-    async fn now_ms(&self) -> i64 {
-        self.call::<api::GetCellResponse>("GetCell", &api::GetCellRequest {}).await.unwrap().now_ms
-    }
-
-    async fn credentials(&self, tenant: &str) -> Identity {
-        let (key, csr_der) = signing_request();
-        let request = api::IssueCredentialsRequest { tenant: tenant.to_string(), csr_der, ..Default::default() };
-        let issued = self.call::<api::IssueCredentialsResponse>("IssueCredentials", &request).await.unwrap();
-        Identity::issued(issued.certificate_pem, key)
-    }
-
-    async fn gets_in(&self, identity: &Identity) -> bool {
-        gets_in(&self.tenure, &self.authority, identity).await
+    async fn now_ms(&mut self) -> i64 {
+        self.admin.get_cell(api::GetCellRequest {}).await.unwrap().into_inner().now_ms
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_may_be_repeated() {
-    let office = Office::open().await;
+    let mut office = Scene::new().await;
+    // The cell gets its timeline in the background, which must not look like the effect of a call.
+    while office.admin.get_cell(api::GetCellRequest {}).await.unwrap().get_ref().timeline.is_empty() {}
     let cases = cases(crate::client::Authority::new().certificate.pem(), office.now_ms().await);
     let covered = cases.iter().map(|case| case.method).chain(ELSEWHERE);
     let covered: BTreeSet<String> = covered.map(str::to_string).collect();
@@ -241,22 +230,22 @@ async fn a_call_may_be_repeated() {
 // its response was lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_revocation_spares_who_came_after_it() {
-    let office = Office::open().await;
-    let create = api::CreateTenantRequest { name: "acme".to_string(), ..Default::default() };
-    office.call::<api::CreateTenantResponse>("CreateTenant", &create).await.unwrap();
+    let mut office = Scene::new().await;
+    office.create("acme").await;
+    let admin = office.admin.clone();
     let revoke = async |before_ms| {
         let request =
             api::RevokeCredentialsRequest { tenant: "acme".to_string(), all: true, before_ms, ..Default::default() };
-        let answer = office.call::<api::RevokeCredentialsResponse>("RevokeCredentials", &request).await?;
+        let answer = admin.clone().revoke_credentials(request).await?.into_inner();
         Ok::<_, tonic::Status>(answer.tenant.unwrap().credentials_valid_from_ms)
     };
-    let before = office.credentials("acme").await;
+    let (before, _) = office.credentials("acme").await;
     assert!(office.gets_in(&before).await);
     let moment_ms = office.now_ms().await;
     let valid_from_ms = revoke(moment_ms).await.unwrap();
     assert!(valid_from_ms > moment_ms && !office.gets_in(&before).await);
 
-    let after = office.credentials("acme").await;
+    let (after, _) = office.credentials("acme").await;
     assert_eq!(revoke(moment_ms).await.unwrap(), valid_from_ms);
     assert_eq!(revoke(1).await.unwrap(), valid_from_ms, "an earlier time does not make certificates valid again");
     assert!(office.gets_in(&after).await && !office.gets_in(&before).await);
@@ -268,7 +257,7 @@ async fn a_repeated_revocation_spares_who_came_after_it() {
     let valid_from_ms = revoke(asked_ms + hour_ms).await.unwrap();
     assert!(valid_from_ms < asked_ms + hour_ms, "{valid_from_ms}");
     assert!(!office.gets_in(&after).await);
-    let last = office.credentials("acme").await;
+    let (last, _) = office.credentials("acme").await;
     assert!(office.gets_in(&last).await);
 
     assert_eq!(revoke(-1).await.unwrap_err().code(), Code::InvalidArgument);
@@ -278,7 +267,7 @@ async fn a_repeated_revocation_spares_who_came_after_it() {
         before_ms: moment_ms,
         ..Default::default()
     };
-    let refused = office.call::<api::RevokeCredentialsResponse>("RevokeCredentials", &one).await.unwrap_err();
+    let refused = office.admin.revoke_credentials(one).await.unwrap_err();
     assert!(refused.message().starts_with("before_ms: "), "{refused}");
     assert!(office.gets_in(&last).await);
     office.close().await;

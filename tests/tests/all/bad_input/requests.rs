@@ -154,7 +154,9 @@ async fn what_does_not_exist_is_said_not_to() {
 async fn requests_beyond_the_limits_have_etcds_answer() {
     let scene = Scene::open().await;
     let acme = Connection::open(scene.acme()).await;
-    let status = async |method: &str, message: &dyn Encoded| acme.status_of(method, framed(&message.encoded())).await;
+    async fn status(acme: &Connection, method: &str, message: &impl Message) -> Status {
+        acme.status_of(method, framed(&message.encode_to_vec())).await
+    }
     let is = |status: Status, code: Code, text: &str| assert_eq!((status.code(), status.message()), (code, text));
 
     let op = |request| pb::RequestOp { request: Some(request) };
@@ -163,33 +165,33 @@ async fn requests_beyond_the_limits_have_etcds_answer() {
     let compare_nothing = pb::TxnRequest { compare: vec![pb::Compare::default()], ..Default::default() };
     let put_nothing = op(Request::RequestPut(put("", "v")));
     let txn_nothing = pb::TxnRequest { failure: vec![put_nothing], ..Default::default() };
-    is(status(RANGE, &range("")).await, Code::InvalidArgument, no_key);
-    is(status("/etcdserverpb.KV/RangeStream", &range("")).await, Code::InvalidArgument, no_key);
-    is(status(PUT, &put("", "v")).await, Code::InvalidArgument, no_key);
-    is(status(DELETE_RANGE, &pb::DeleteRangeRequest::default()).await, Code::InvalidArgument, no_key);
-    is(status(TXN, &compare_nothing).await, Code::InvalidArgument, no_key);
-    is(status(TXN, &txn_nothing).await, Code::InvalidArgument, no_key);
+    is(status(&acme, RANGE, &range("")).await, Code::InvalidArgument, no_key);
+    is(status(&acme, "/etcdserverpb.KV/RangeStream", &range("")).await, Code::InvalidArgument, no_key);
+    is(status(&acme, PUT, &put("", "v")).await, Code::InvalidArgument, no_key);
+    is(status(&acme, DELETE_RANGE, &pb::DeleteRangeRequest::default()).await, Code::InvalidArgument, no_key);
+    is(status(&acme, TXN, &compare_nothing).await, Code::InvalidArgument, no_key);
+    is(status(&acme, TXN, &txn_nothing).await, Code::InvalidArgument, no_key);
     let empty_op = pb::TxnRequest { success: vec![pb::RequestOp::default()], ..Default::default() };
-    is(status(TXN, &empty_op).await, Code::InvalidArgument, "etcdserver: key not found");
+    is(status(&acme, TXN, &empty_op).await, Code::InvalidArgument, "etcdserver: key not found");
 
     // 128 operations pass. A nested txn may have that many, less those of the txn around it.
     let puts = |n: usize| (0..n).map(|n| op(Request::RequestPut(put(format!("op{n}"), "v")))).collect::<Vec<_>>();
     let txn = |success| pb::TxnRequest { success, ..Default::default() };
     let too_many = "etcdserver: too many operations in txn request";
-    is(status(TXN, &txn(puts(128))).await, Code::Ok, "");
-    is(status(TXN, &txn(puts(129))).await, Code::InvalidArgument, too_many);
+    is(status(&acme, TXN, &txn(puts(128))).await, Code::Ok, "");
+    is(status(&acme, TXN, &txn(puts(129))).await, Code::InvalidArgument, too_many);
     let nested = |inner| txn(vec![op(Request::RequestTxn(txn(puts(inner))))]);
-    is(status(TXN, &nested(127)).await, Code::Ok, "");
-    is(status(TXN, &nested(128)).await, Code::InvalidArgument, too_many);
+    is(status(&acme, TXN, &nested(127)).await, Code::Ok, "");
+    is(status(&acme, TXN, &nested(128)).await, Code::InvalidArgument, too_many);
     let twice = [puts(1), puts(1)].concat();
-    is(status(TXN, &txn(twice)).await, Code::InvalidArgument, "etcdserver: duplicate key given in txn request");
+    is(status(&acme, TXN, &txn(twice)).await, Code::InvalidArgument, "etcdserver: duplicate key given in txn request");
     // 80,000 operations in nested txns, each of which stays below the limit.
     let mut many = txn(vec![]);
     for group in 0..1_000 {
         let puts = (0..80).map(|n| op(Request::RequestPut(put(format!("{group}/{n}"), "")))).collect();
         many.success.push(op(Request::RequestTxn(txn(puts))));
     }
-    is(status(TXN, &many).await, Code::InvalidArgument, too_many);
+    is(status(&acme, TXN, &many).await, Code::InvalidArgument, too_many);
 
     // The largest put that etcd accepts, and one byte more.
     let sized = |bytes: usize| {
@@ -198,25 +200,18 @@ async fn requests_beyond_the_limits_have_etcds_answer() {
         assert_eq!(request.encoded_len(), bytes);
         request
     };
-    is(status(PUT, &sized(1_572_847)).await, Code::Ok, "");
+    is(status(&acme, PUT, &sized(1_572_847)).await, Code::Ok, "");
     for bytes in [1_572_848, RECEIVE_BYTES_MAX] {
-        is(status(PUT, &sized(bytes)).await, Code::InvalidArgument, "etcdserver: request is too large");
+        is(status(&acme, PUT, &sized(bytes)).await, Code::InvalidArgument, "etcdserver: request is too large");
     }
     let text = format!("grpc: received message larger than max ({} vs. {RECEIVE_BYTES_MAX})", RECEIVE_BYTES_MAX + 1);
-    is(status(PUT, &sized(RECEIVE_BYTES_MAX + 1)).await, Code::ResourceExhausted, &text);
+    is(status(&acme, PUT, &sized(RECEIVE_BYTES_MAX + 1)).await, Code::ResourceExhausted, &text);
 
     let grant = pb::LeaseGrantRequest { ttl: 9_000_000_001, id: 0 };
-    is(status("/etcdserverpb.Lease/LeaseGrant", &grant).await, Code::OutOfRange, "etcdserver: too large lease TTL");
+    is(
+        status(&acme, "/etcdserverpb.Lease/LeaseGrant", &grant).await,
+        Code::OutOfRange,
+        "etcdserver: too large lease TTL",
+    );
     scene.close(ENGINE_BYTES).await;
-}
-
-/// A message of any type that can be encoded.
-trait Encoded {
-    fn encoded(&self) -> Vec<u8>;
-}
-
-impl<M: Message> Encoded for M {
-    fn encoded(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
 }

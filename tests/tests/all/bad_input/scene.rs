@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
-use tenure_etcd_shim::proto::etcdserverpb::watch_request::RequestUnion;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::child::raise_files_limit;
 use tenure_tests::client::Connection;
+pub(crate) use tenure_tests::requests::{create, everything, put, range};
 use tenure_tests::server::Server;
 use tenure_tests::small_or_full;
 use tokio::task::JoinHandle;
@@ -49,23 +48,6 @@ pub(crate) async fn settled(count: &AtomicU64) -> u64 {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     before
-}
-
-pub(crate) fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> pb::PutRequest {
-    pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() }
-}
-
-pub(crate) fn range(key: impl Into<Bytes>) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.into(), ..Default::default() }
-}
-
-/// A range over all keys.
-pub(crate) fn everything() -> pb::RangeRequest {
-    pb::RangeRequest { range_end: Bytes::from_static(b"\0"), ..range(&b"\0"[..]) }
-}
-
-pub(crate) fn create(request: pb::WatchCreateRequest) -> pb::WatchRequest {
-    pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) }
 }
 
 /// A well-behaved client of the other tenant.

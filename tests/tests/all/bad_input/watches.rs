@@ -58,12 +58,8 @@ async fn ten_thousand_idle_watch_streams() {
     for _ in 0..small_or_full(25, 100) {
         let acme = Connection::open(scene.acme()).await;
         for number in 0..100 {
-            let mut call = acme.call(WATCH).await.unwrap();
             let watch = pb::WatchCreateRequest { key: format!("watched/{number}").into(), ..Default::default() };
-            call.requests.send(&create(watch)).await.unwrap();
-            let created: WatchResponse = soon("a watch is created", call.answers.message()).await.unwrap();
-            assert!(created.created);
-            calls.push(call);
+            calls.push(acme.watch(watch).await.0);
         }
         connections.push(acme);
     }
@@ -109,14 +105,10 @@ async fn watches_that_nobody_reads_cost_their_queue_and_lose_nothing() {
     let mut unread = Vec::new();
     for number in 0..STREAMS {
         let acme = Connection::open_with_window(scene.acme(), DEFAULT_WINDOW_BYTES).await;
-        let mut call = acme.call(WATCH).await.unwrap();
         // Each stream has a range of its own, so that it shares nothing with the other streams.
         let range_end = Bytes::from(format!("x{number}"));
         let watch = pb::WatchCreateRequest { key: "w".into(), range_end, prev_kv: true, ..Default::default() };
-        call.requests.send(&create(watch)).await.unwrap();
-        let created: WatchResponse = soon("a watch", call.answers.message()).await.unwrap();
-        assert!(created.created);
-        unread.push(call);
+        unread.push(acme.watch(watch).await.0);
     }
     scene.measure_from_here();
     // The events have twice the bytes that are written, because each carries the previous value.
@@ -146,12 +138,8 @@ async fn watches_that_nobody_reads_cost_their_queue_and_lose_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_watches_that_nobody_reads_are_bounded_in_bytes() {
     let mut scene = Scene::open().await;
-    let watch = create(pb::WatchCreateRequest { key: "w".into(), ..Default::default() });
-    let mut unread = unread(scene.acme(), WATCH, &watch, 1_200, false).await;
-    for call in &mut unread {
-        let created: WatchResponse = soon("a watch", call.answers.message()).await.unwrap();
-        assert!(created.created);
-    }
+    let unread = unread_watches(&scene, pb::WatchCreateRequest { key: "w".into(), ..Default::default() }, 1_200).await;
+
     scene.measure_from_here();
     let writer = Connection::open(scene.acme()).await;
     for _ in 0..16 {
@@ -171,11 +159,8 @@ async fn watches_of_the_past_that_nobody_reads_are_bounded_in_bytes() {
     fill(&Connection::open(scene.acme()).await, PUTS).await;
     scene.measure_from_here();
     let everything = pb::WatchCreateRequest { start_revision: 2, ..watch_everything() };
-    let mut unread = unread(scene.acme(), WATCH, &create(everything), 600, false).await;
-    for call in &mut unread {
-        let created: WatchResponse = soon("a watch", call.answers.message()).await.unwrap();
-        assert!(created.created);
-    }
+    let mut unread = unread_watches(&scene, everything, 600).await;
+
     for _ in 0..3 {
         scene.neighbour.works().await;
     }
@@ -198,12 +183,8 @@ async fn watchers_of_a_revision_that_replaced_very_much_are_served_one_after_the
     let mut scene = Scene::open().await;
     let acme = Connection::open(scene.acme()).await;
     fill(&acme, keys).await;
-    let watch = create(pb::WatchCreateRequest { prev_kv: true, ..watch_everything() });
-    let mut unread = unread(scene.acme(), WATCH, &watch, STREAMS, false).await;
-    for call in &mut unread {
-        let created: WatchResponse = soon("a watch", call.answers.message()).await.unwrap();
-        assert!(created.created);
-    }
+    let unread = unread_watches(&scene, pb::WatchCreateRequest { prev_kv: true, ..watch_everything() }, STREAMS).await;
+
     scene.measure_from_here();
     let delete = pb::DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
     soon("a delete", acme.unary::<_, pb::DeleteRangeResponse>(DELETE_RANGE, &delete)).await.unwrap();
@@ -224,4 +205,14 @@ async fn watchers_of_a_revision_that_replaced_very_much_are_served_one_after_the
 
 fn watch_everything() -> pb::WatchCreateRequest {
     pb::WatchCreateRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() }
+}
+
+/// Creates a watch on so many streams, and reads nothing but the confirmations.
+async fn unread_watches(scene: &Scene, watch: pb::WatchCreateRequest, streams: usize) -> Vec<Call> {
+    let mut unread = unread(scene.acme(), WATCH, &create(watch), streams, false).await;
+    for call in &mut unread {
+        let created: WatchResponse = soon("a watch", call.answers.message()).await.unwrap();
+        assert!(created.created);
+    }
+    unread
 }

@@ -5,8 +5,9 @@ use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::{Cluster, Member, Told};
+use tenure_tests::wait::until;
 
-use super::requests::{PATIENCE, add_learner, ask, get, id_of, members, promote, put};
+use super::requests::{add_learner, ask, get, id_of, members, promote, put};
 
 // Flags, variables and a configuration file describe a member equally well.
 #[tokio::test(flavor = "multi_thread")]
@@ -91,16 +92,9 @@ async fn old_revisions_go_by_themselves() {
     }
     for member in &cluster.members {
         let old = pb::RangeRequest { key: Bytes::from("k"), revision: 2, serializable: true, ..Default::default() };
-        let compacted = async {
-            let connection = Connection::open(member.client).await;
-            loop {
-                match connection.unary::<_, RangeResponse>("/etcdserverpb.KV/Range", &old).await {
-                    Ok(_) => tokio::task::yield_now().await,
-                    Err(status) => return status,
-                }
-            }
-        };
-        let status = tokio::time::timeout(PATIENCE, compacted).await.expect("it is compacted");
+        let connection = Connection::open(member.client).await;
+        let refusal = async || connection.unary::<_, RangeResponse>("/etcdserverpb.KV/Range", &old).await.err();
+        let status = until("it is compacted", refusal).await;
         assert_eq!(status.message(), "etcdserver: mvcc: required revision has been compacted");
         assert_eq!(get(member, "k").await.as_deref(), Some("second"));
     }

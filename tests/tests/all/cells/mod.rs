@@ -9,4 +9,4 @@ mod peer_tls;
 mod recovery;
 mod refusals;
 mod removal;
-mod requests;
+pub(crate) mod requests;

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tenure_tests::cluster::Cluster;
+use tenure_tests::wait::until;
 
-use super::requests::{PATIENCE, get, put, status};
+use super::requests::{get, put, status};
 
 /// Creates a CA and a certificate for members, and returns the files.
 fn certificates(dir: &Path, name: &str) -> [PathBuf; 3] {
@@ -54,8 +55,7 @@ async fn members_talk_tls_and_trust_their_own_alone() {
     third.start_unready(&foreign);
     put(first, "k", "three").await;
     for member in [&*first, &*second] {
-        let has_leader = async { while status(member).await.leader == 0 {} };
-        tokio::time::timeout(PATIENCE, has_leader).await.expect("it has a leader");
+        until("it has a leader", async || (status(member).await.leader != 0).then_some(())).await;
     }
     third.kill();
     third.start();

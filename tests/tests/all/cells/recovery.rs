@@ -1,6 +1,6 @@
 //! Cells after the loss of a majority, and cells from a backup.
 
-use std::path::Path;
+use std::process::Command;
 
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::client::Connection;
@@ -71,7 +71,7 @@ async fn a_cell_is_restored_from_the_copy_of_a_learner() {
     // A member that is ready has what was acknowledged before its start.
     learner.start_with(&[&three]);
     assert!(learner.stop());
-    copy(&learner.data_dir, &restored.data_dir);
+    assert!(Command::new("cp").arg("-a").args([&learner.data_dir, &restored.data_dir]).status().unwrap().success());
     learner.start_with(&[&three]);
     put(&founders[0], "k", "after").await;
     cluster.members.iter_mut().for_each(Member::kill);
@@ -93,18 +93,4 @@ async fn a_cell_is_restored_from_the_copy_of_a_learner() {
     next.start_with(&[&both, "--initial-cluster-state=existing"]);
     promote(restored, next).await;
     assert_eq!(get(next, "k").await.as_deref(), Some("before"));
-}
-
-/// Copies a directory with everything in it.
-fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let to = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &to);
-        } else if entry.file_type().unwrap().is_file() {
-            std::fs::copy(entry.path(), &to).unwrap();
-        }
-    }
 }

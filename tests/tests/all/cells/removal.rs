@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
-use tenure_etcd_shim::proto::etcdserverpb::watch_request::RequestUnion::CreateRequest;
-use tenure_etcd_shim::wire::WatchResponse;
-use tenure_tests::client::{Connection, framed};
+use tenure_tests::client::Connection;
 use tenure_tests::cluster::{Cluster, Ended};
 use tonic::Code;
 
@@ -66,13 +64,9 @@ async fn a_removed_member_cuts_the_requests_that_it_cannot_answer() {
     let [first, _, third] = &mut cluster.members[..] else { panic!("three members") };
     put(third, "k", "v").await;
     let connection = Connection::open(third.client).await;
-    let own: pb::StatusResponse =
-        connection.unary("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await.unwrap();
+    let own = status(third).await;
     let key = Bytes::from("k");
-    let create = pb::WatchCreateRequest { key: key.clone(), ..Default::default() };
-    let mut watch = connection.call("/etcdserverpb.Watch/Watch").await.unwrap();
-    watch.requests.send(&pb::WatchRequest { request_union: Some(CreateRequest(create)) }).await.unwrap();
-    assert!(watch.answers.message::<WatchResponse>().await.unwrap().created);
+    let (watch, _) = connection.watch(pb::WatchCreateRequest { key: key.clone(), ..Default::default() }).await;
 
     // The other requests arrive before the member can know of its removal.
     third.pause(true);
@@ -89,9 +83,7 @@ async fn a_removed_member_cuts_the_requests_that_it_cannot_answer() {
     ];
     let mut calls = vec![("Watch", watch)];
     for (method, request) in requests {
-        let mut call = connection.call(method).await.unwrap();
-        call.requests.send_bytes(framed(&request), true).await.unwrap();
-        calls.push((method, call));
+        calls.push((method, connection.send(method, &request).await.unwrap()));
     }
     third.pause(false);
 

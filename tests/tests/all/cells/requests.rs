@@ -1,15 +1,13 @@
 //! Requests to one member, which are repeated while the cell elects a leader.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::storage::key_value::KeyValue;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::Member;
-pub(crate) use tenure_tests::load::PATIENCE;
-use tonic::Code;
+use tenure_tests::load::unless_unavailable;
+use tenure_tests::wait::until;
 
 /// Repeats a request until there is a response. A machine that stalls makes members elect another
 /// leader at any time.
@@ -18,21 +16,8 @@ pub(crate) async fn ask<Q: prost::Message, A: prost::Message + Default>(
     method: &str,
     request: &Q,
 ) -> A {
-    let mut look = tokio::time::interval(Duration::from_millis(20));
-    let answered = async {
-        loop {
-            look.tick().await;
-            let answer = match Connection::try_open(member.client).await {
-                Ok(connection) => connection.unary(method, request).await,
-                Err(status) => Err(status),
-            };
-            match answer {
-                Ok(answer) => return answer,
-                Err(status) => assert_eq!(status.code(), Code::Unavailable, "{status:?}"),
-            }
-        }
-    };
-    tokio::time::timeout(PATIENCE, answered).await.expect("the member answers")
+    let attempt = async || Connection::try_open(member.client).await?.unary(method, request).await;
+    until("the member answers", async || unless_unavailable(attempt().await)).await
 }
 
 pub(crate) async fn put(member: &Member, key: &'static str, value: &'static str) {
@@ -72,16 +57,8 @@ async fn insist<A: prost::Message + Default>(
     is_early: fn(&str) -> bool,
 ) -> A {
     let connection = Connection::open(asked.client).await;
-    let changed = async {
-        loop {
-            match connection.unary(method, request).await {
-                Ok(answer) => return answer,
-                Err(status) => assert!(is_early(status.message()), "{status:?}"),
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, changed).await.expect("the members change")
+    let check = |status: &tonic::Status| assert!(is_early(status.message()), "{status:?}");
+    until("the members change", async || connection.unary(method, request).await.inspect_err(check).ok()).await
 }
 
 /// Adds a member. Repeats the request until members that have just started count as healthy.
@@ -104,6 +81,5 @@ pub(crate) async fn promote(asked: &Member, learner: &Member) {
     let request = pb::MemberPromoteRequest { id: id_of(asked, &learner.peer_url).await };
     let is_behind = |said: &str| said.contains("in sync with leader");
     let _: pb::MemberPromoteResponse = insist(asked, "/etcdserverpb.Cluster/MemberPromote", &request, is_behind).await;
-    let promoted = async { while status(learner).await.is_learner {} };
-    tokio::time::timeout(PATIENCE, promoted).await.expect("it is promoted");
+    until("it is promoted", async || (!status(learner).await.is_learner).then_some(())).await;
 }

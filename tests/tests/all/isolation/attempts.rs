@@ -10,6 +10,7 @@ use tenure_etcd_shim::proto::etcdserverpb::range_request::{SortOrder, SortTarget
 use tenure_etcd_shim::proto::etcdserverpb::request_op::Request;
 use tenure_etcd_shim::proto::etcdserverpb::watch_request::RequestUnion;
 use tenure_etcd_shim::proto::{authpb, etcdserverpb as pb, grpc::health::v1 as health, v3electionpb, v3lockpb};
+pub(crate) use tenure_tests::requests::{create, everything};
 
 /// Part of every value of `acme`, and of every key that `globex` never writes.
 pub(crate) const SECRET: &str = "acme-secret";
@@ -52,10 +53,6 @@ pub(crate) fn value(number: usize) -> Bytes {
 
 pub(crate) fn range(key: Bytes, range_end: &[u8]) -> pb::RangeRequest {
     pb::RangeRequest { key, range_end: Bytes::copy_from_slice(range_end), ..Default::default() }
-}
-
-pub(crate) fn everything() -> pb::RangeRequest {
-    range(bytes(EVERYTHING), EVERYTHING)
 }
 
 /// Ranges that would find something of `acme` if tenants were not separate.
@@ -341,10 +338,6 @@ fn watch_request(of: RequestUnion) -> pb::WatchRequest {
 
 pub(crate) fn progress() -> pb::WatchRequest {
     watch_request(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
-}
-
-pub(crate) fn create(of: pb::WatchCreateRequest) -> pb::WatchRequest {
-    watch_request(RequestUnion::CreateRequest(of))
 }
 
 pub(crate) fn cancel(watch_id: i64) -> pb::WatchRequest {

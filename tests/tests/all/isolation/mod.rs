@@ -230,10 +230,9 @@ fn counted(of: &pb::ResponseOp) -> i64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_stream_tells_of_another_tenant() {
     let ((busy, known), quiet) = tokio::join!(Cell::start_busy(), Cell::start());
-    let mut of_acme = busy.acme.call("/etcdserverpb.Watch/Watch").await.unwrap();
+
     let own = pb::WatchCreateRequest { key: hidden(0), watch_id: WATCH, ..Default::default() };
-    of_acme.requests.send(&attempts::create(own)).await.unwrap();
-    let created: WatchResponse = of_acme.answers.message().await.unwrap();
+    let (mut of_acme, created) = busy.acme.watch(own).await;
     assert_eq!((created.created, created.watch_id), (true, WATCH));
     let before = state_of(&busy.acme).await;
 
@@ -323,15 +322,13 @@ async fn watched(cell: &Cell, known: &Known, acme: Option<&Connection>) -> BTree
 }
 
 async fn health(tenant: &Connection, service: &str) -> HealthCheckResponse {
-    let mut call = tenant.call("/grpc.health.v1.Health/Watch").await.unwrap();
     let request = HealthCheckRequest { service: service.to_string() };
-    call.requests.send_bytes(framed(&request.encode_to_vec()), true).await.unwrap();
+    let mut call = tenant.send("/grpc.health.v1.Health/Watch", &request.encode_to_vec()).await.unwrap();
     call.answers.message().await.unwrap()
 }
 
 async fn leader_seen(tenant: &Connection) -> LeaderResponse {
-    let mut call = tenant.call("/v3electionpb.Election/Observe").await.unwrap();
-    call.requests.send_bytes(framed(&attempts::observe().encode_to_vec()), true).await.unwrap();
+    let mut call = tenant.send("/v3electionpb.Election/Observe", &attempts::observe().encode_to_vec()).await.unwrap();
     call.answers.message().await.unwrap()
 }
 
@@ -426,10 +423,7 @@ async fn page(cell: &Cell, path: &str) -> BTreeSet<String> {
 #[tokio::test]
 async fn a_neighbours_work_is_not_seen() {
     let (cell, known) = Cell::start_busy().await;
-    let mut watch = cell.globex.call("/etcdserverpb.Watch/Watch").await.unwrap();
-    watch.requests.send(&attempts::create(pb::WatchCreateRequest::default())).await.unwrap();
-    let created: WatchResponse = watch.answers.message().await.unwrap();
-    assert!(created.created);
+    let (mut watch, _) = cell.globex.watch(pb::WatchCreateRequest::default()).await;
     let of_acme = state_of(&cell.acme).await.revision;
     let before = observed(&cell.globex, &mut watch).await;
     work(&cell.acme, known.member_id).await;
@@ -448,9 +442,7 @@ async fn a_neighbours_work_is_not_seen() {
     assert_eq!(next.header.unwrap().revision, revision + 1);
     // Numbers that the server chooses do not count those of other tenants. Watch ids begin anew in
     // each stream, and lease ids are random.
-    let mut watch = cell.globex.call("/etcdserverpb.Watch/Watch").await.unwrap();
-    watch.requests.send(&attempts::create(pb::WatchCreateRequest::default())).await.unwrap();
-    let created: WatchResponse = watch.answers.message().await.unwrap();
+    let (_watch, created) = cell.globex.watch(pb::WatchCreateRequest::default()).await;
     assert_eq!(created.watch_id, 0);
     for _ in 0..4 {
         let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
@@ -499,9 +491,7 @@ async fn work(acme: &Connection, member_id: u64) {
     let _: pb::LeaseRevokeResponse = unary(acme, "Lease/LeaseRevoke", &pb::LeaseRevokeRequest { id: LEASE }).await;
     let alarm = pb::AlarmRequest { action: 1, member_id, alarm: 1 };
     let _: pb::AlarmResponse = unary(acme, "Maintenance/Alarm", &alarm).await;
-    let mut watch = acme.call("/etcdserverpb.Watch/Watch").await.unwrap();
-    watch.requests.send(&attempts::create(pb::WatchCreateRequest::default())).await.unwrap();
-    let _: WatchResponse = watch.answers.message().await.unwrap();
+    acme.watch(pb::WatchCreateRequest::default()).await;
 }
 
 /// Limit of `globex` for each kind.
