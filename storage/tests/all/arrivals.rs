@@ -22,7 +22,11 @@ use tenure_storage::{
 use crate::cell::Cell;
 
 impl Cell {
-    fn arrive(&mut self, tenant: TenantId, command: ArrivalCommand) -> Result<(TenantId, Revision), Refusal> {
+    pub(crate) fn arrive(
+        &mut self,
+        tenant: TenantId,
+        command: ArrivalCommand,
+    ) -> Result<(TenantId, Revision), Refusal> {
         let reply = self.apply(tenant, Command::Arrival(command)).result?;
         let Reply::Arrival { id, after, .. } = reply else { panic!("{reply:?}") };
         Ok((id, after))
@@ -33,7 +37,7 @@ impl Cell {
     }
 }
 
-fn begin(name: &str, replaces: Option<TenantId>) -> ArrivalCommand {
+pub(crate) fn begin(name: &str, replaces: Option<TenantId>) -> ArrivalCommand {
     ArrivalCommand::Begin {
         name: name.to_string(),
         source: Bytes::from_static(b"source"),
@@ -175,7 +179,7 @@ fn piece(after: i64, changes: Vec<PastChange>) -> ArrivalCommand {
     ArrivalCommand::Write(Piece { after: Revision { main: after, sub: 0 }, leases: Vec::new(), changes })
 }
 
-fn end(revision: i64) -> HistoryEnd {
+pub(crate) fn end(revision: i64) -> HistoryEnd {
     HistoryEnd { revision, compact_revision: -1, auth: None }
 }
 
@@ -204,16 +208,7 @@ fn a_tenant_is_replaced_at_once() {
     let state = reader.state();
     assert_eq!((state.revision, state.compact_revision), (12, 12), "the old tenant had 10");
     let watches = reader.watch_stream(Arc::new(|| {}));
-    watches.create(WatchSpec {
-        range: KeyRange::From(Bytes::from_static(b"\0")),
-        start_revision: 11,
-        prev_kv: false,
-        no_put: false,
-        no_delete: false,
-        progress_notify: false,
-        fragment: false,
-        watch_id: 0,
-    });
+    watches.create(WatchSpec::new(KeyRange::From(Bytes::from_static(b"\0")), 11));
     let mut messages: Vec<_> = std::iter::from_fn(|| watches.pop()).collect();
     while watches.needs_replay() {
         watches.replay_step().unwrap();

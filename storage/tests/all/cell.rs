@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tenure_storage::{
-    Command, Envelope, MemoryEngine, NoObserver, Outcome, Reply, Rules, StateMachine, TenantCommand, TenantId,
-    TenantReader,
+    Command, Envelope, MemoryEngine, NoObserver, Observer, Outcome, Reply, Rules, StateMachine, TenantCommand,
+    TenantId, TenantReader,
 };
 
 pub(crate) struct Cell {
@@ -21,8 +21,13 @@ impl Cell {
     }
 
     pub(crate) fn with_first_rules() -> Cell {
+        Cell::observed_by(NoObserver)
+    }
+
+    /// Returns a cell with the first rules. A restart drops the observer.
+    pub(crate) fn observed_by(observer: impl Observer + 'static) -> Cell {
         let engine = Arc::new(MemoryEngine::new());
-        let machine = StateMachine::open(Arc::clone(&engine), Arc::new(NoObserver)).unwrap();
+        let machine = StateMachine::open(Arc::clone(&engine), Arc::new(observer)).unwrap();
         Cell { engine, machine, index: 0 }
     }
 
@@ -31,9 +36,14 @@ impl Cell {
     }
 
     pub(crate) fn apply(&mut self, tenant: TenantId, command: Command) -> Outcome {
+        self.apply_all(tenant, [command]).remove(0)
+    }
+
+    /// Applies the commands as one entry.
+    pub(crate) fn apply_all(&mut self, tenant: TenantId, commands: impl IntoIterator<Item = Command>) -> Vec<Outcome> {
         self.index += 1;
-        let entry = Envelope::new(tenant, 1, command).encode();
-        self.machine.apply(vec![(self.index, vec![entry])]).unwrap().remove(0).remove(0)
+        let entry = commands.into_iter().map(|command| Envelope::new(tenant, 1, command).encode()).collect();
+        self.machine.apply(vec![(self.index, entry)]).unwrap().remove(0)
     }
 
     pub(crate) fn create(&mut self, name: &str) -> TenantId {

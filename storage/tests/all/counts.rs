@@ -7,45 +7,26 @@
 //! test would show it.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use proptest::prelude::*;
 use tenure_storage::{
-    Command, DeleteRangeRequest, Envelope, KeyRange, MemoryEngine, NoObserver, PutRequest, RangeRequest, StateMachine,
-    TenantCommand, TenantId, TenantReader,
+    Command, DeleteRangeRequest, KeyRange, MemoryEngine, PutRequest, RangeRequest, TenantId, TenantReader,
 };
+
+use crate::cell::Cell;
 
 const TENANT: TenantId = TenantId(1);
 
 /// Enough keys for a range to get a counter.
 const KEYS: u16 = 120;
 
-struct Machine {
-    state: StateMachine<MemoryEngine>,
-    index: u64,
-}
-
-impl Machine {
-    fn new() -> Machine {
-        let state = StateMachine::open(Arc::new(MemoryEngine::default()), Arc::new(NoObserver)).unwrap();
-        let mut machine = Machine { state, index: 0 };
-        machine.apply([Command::Tenant(TenantCommand::create("acme"))]);
-        machine.apply((0..KEYS).map(put));
-        machine
-    }
-
-    /// Applies the commands in one batch.
-    fn apply(&mut self, commands: impl IntoIterator<Item = Command>) {
-        self.index += 1;
-        let encode = |command| Envelope::new(TENANT, 1, command).encode();
-        self.state.apply(vec![(self.index, commands.into_iter().map(encode).collect())]).unwrap();
-    }
-
-    fn reader(&self) -> TenantReader<MemoryEngine> {
-        self.state.store().reader(TENANT).unwrap()
-    }
+fn filled() -> Cell {
+    let mut cell = Cell::with_first_rules();
+    cell.create("acme");
+    cell.apply_all(TENANT, (0..KEYS).map(put));
+    cell
 }
 
 fn key(number: u16) -> Bytes {
@@ -110,12 +91,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(crate::size::small_or_full(16, 64)))]
     #[test]
     fn counts_follow_the_writes(steps in prop::collection::vec(step(), 1..150)) {
-        let mut machine = Machine::new();
-        let reader = machine.reader();
+        let mut machine = filled();
+        let reader = machine.reader(TENANT);
         for step in steps {
             match step {
-                Step::Put(number) => machine.apply([put(number), put(number)]),
-                Step::Delete(from, keys) => machine.apply([delete(from, from + keys), put(from)]),
+                Step::Put(number) => drop(machine.apply_all(TENANT, [put(number), put(number)])),
+                Step::Delete(from, keys) => drop(machine.apply_all(TENANT, [delete(from, from + keys), put(from)])),
                 Step::Ask(which, limit) => check(&reader, which, limit),
             }
         }
@@ -124,8 +105,8 @@ proptest! {
 
 #[test]
 fn readers_of_all_ages_count_right_while_keys_come_and_go() {
-    let mut machine = Machine::new();
-    let reader = machine.reader();
+    let mut machine = filled();
+    let reader = machine.reader(TENANT);
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for which in 0..4 {
@@ -138,7 +119,7 @@ fn readers_of_all_ages_count_right_while_keys_come_and_go() {
         }
         for round in 0..4_000u16 {
             let from = round.wrapping_mul(37) % KEYS;
-            machine.apply([delete(from, from + 3), put(from + 1), put(KEYS + round % 20)]);
+            machine.apply_all(TENANT, [delete(from, from + 3), put(from + 1), put(KEYS + round % 20)]);
         }
         done.store(true, Ordering::Relaxed);
     });
