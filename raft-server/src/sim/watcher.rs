@@ -44,16 +44,7 @@ impl Watcher {
     pub(super) fn connect(&mut self, member: u64, store: &Store<MemoryEngine>, tenant: TenantId) {
         let Some(reader) = store.reader(tenant) else { return };
         let stream = reader.watch_stream(Arc::new(|| {}));
-        stream.create(WatchSpec {
-            range: KeyRange::From(Bytes::from_static(&[0])),
-            start_revision: self.next,
-            prev_kv: false,
-            no_put: false,
-            no_delete: false,
-            progress_notify: false,
-            fragment: false,
-            watch_id: 1,
-        });
+        stream.create(WatchSpec { watch_id: 1, ..WatchSpec::new(KeyRange::From(Bytes::from_static(&[0])), self.next) });
         self.at = Some((member, stream));
     }
 

@@ -450,8 +450,8 @@ impl World {
         let is_found = self.lives.get(&id).is_some_and(|life| self.addresses.finds(&life.directory.lock(), offer.from));
         let source = self.lives.get(&offer.from).filter(|_| is_found);
         let source = source.and_then(|life| life.handle().outgoing_snapshot(offer.at));
-        let complete =
-            source.is_some_and(|source| copy(&source.path, &offer.path).is_ok()) && !self.is_cut(offer.from, id);
+        let complete = source.is_some_and(|source| crate::transport::memory::copy(&source.path, &offer.path).is_ok())
+            && !self.is_cut(offer.from, id);
         self.note(("fetch", id, offer.at.index, complete));
         if let Some(life) = self.lives.get(&id) {
             life.handle().snapshot_fetched(offer, complete);
@@ -831,13 +831,4 @@ impl World {
         self.note((self.writes.len(), acknowledged));
         Ok(Run { trace: self.trace.finish(), acknowledged })
     }
-}
-
-fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(to)?;
-    for file in std::fs::read_dir(from)? {
-        let file = file?;
-        std::fs::copy(file.path(), to.join(file.file_name()))?;
-    }
-    Ok(())
 }

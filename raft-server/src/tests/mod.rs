@@ -24,7 +24,7 @@ use crate::{
 
 /// Time after which a test with a hanging member fails. It judges nothing else: a shared machine
 /// may stall for seconds anywhere.
-const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Content of a [`Probe`]: every command, in order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -185,7 +185,7 @@ async fn patiently<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Waits until the condition holds.
-async fn until(mut is_so: impl FnMut() -> bool) {
+pub(crate) async fn until(mut is_so: impl FnMut() -> bool) {
     patiently(async {
         while !is_so() {
             tokio::task::yield_now().await;

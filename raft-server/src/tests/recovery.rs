@@ -3,8 +3,13 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 
+use raft::eraftpb::{
+    ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, HardState,
+};
+
 use super::*;
-use crate::{EngineLog, LogStore, MemoryLog, ProposeError, StartError, start_on};
+use crate::transport::Network;
+use crate::{Conf, EngineLog, LogStore, LogWrite, MemoryLog, Position, ProposeError, StartError, start_on};
 
 fn names_in(dir: &Path) -> BTreeSet<OsString> {
     std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().file_name()).collect()
@@ -132,11 +137,6 @@ async fn the_log_is_truncated_to_what_is_flushed_and_no_further() {
 // ones, and a change that would add a fourth member. It must not wait for any of the others.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forced_member_goes_on_alone_with_all_it_has() {
-    use crate::log::LogWrite;
-    use crate::position::Position;
-    use crate::transport::Network;
-    use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, HardState};
-
     let log = Arc::new(MemoryLog::default());
     let dir = tempfile::tempdir().unwrap();
     let three = Config { initial_voters: vec![1, 2, 3], ..config(1, dir.path()) };
@@ -176,11 +176,6 @@ async fn a_forced_member_goes_on_alone_with_all_it_has() {
 // a snapshot that contains the change. The simulation found this.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recorded_change_of_members_is_committed() {
-    use crate::log::LogWrite;
-    use crate::position::{Conf, Position};
-    use crate::transport::Network;
-    use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeV2, ConfState, Entry, EntryType, HardState};
-
     let simple = ConfState { voters: vec![1, 2], ..ConfState::default() };
     // As earlier releases made changes.
     let joint = ConfState { voters_outgoing: vec![1], auto_leave: true, ..simple.clone() };

@@ -1,6 +1,6 @@
 //! One voter: the whole path without peers.
 
-use futures_lite::*;
+use futures::future::poll_immediate;
 
 use super::*;
 use crate::{ProposeError, ReadError, StartError};
@@ -125,7 +125,7 @@ async fn a_full_lane_is_refused_and_others_are_not() {
     let refused = loop {
         let handle = handle.clone();
         let mut proposal = Box::pin(async move { handle.propose(1, Bytes::from(vec![1; 1000])).await });
-        match poll_once(&mut proposal).await {
+        match poll_immediate(&mut proposal).await {
             Some(result) => break result,
             None => waiting.push(proposal),
         }
@@ -133,7 +133,7 @@ async fn a_full_lane_is_refused_and_others_are_not() {
     };
     assert_eq!(refused, Err(ProposeError::QueueFull));
     let mut other = Box::pin(handle.propose(2, Bytes::from_static(b"other")));
-    assert!(poll_once(&mut other).await.is_none(), "another lane has room");
+    assert!(poll_immediate(&mut other).await.is_none(), "another lane has room");
     assert!(handle.status().proposals_pending > 3);
     drop(gate);
     patiently(other).await.unwrap();
@@ -155,12 +155,12 @@ async fn a_dropped_future_takes_nothing_back_that_is_on_its_way() {
     // Too large for raft's thread to apply, which has to go on.
     let first = vec![b'0'; 4_000];
     let mut before = Box::pin(handle.propose(1, Bytes::from(first.clone())));
-    assert!(poll_once(&mut before).await.is_none());
+    assert!(poll_immediate(&mut before).await.is_none());
     until(|| handle.status().commit_index > handle.status().applied_index).await;
     {
         let last_index = handle.status().last_index;
         let mut proposal = Box::pin(handle.propose(1, Bytes::from_static(b"left alone")));
-        assert!(poll_once(&mut proposal).await.is_none());
+        assert!(poll_immediate(&mut proposal).await.is_none());
         until(|| handle.status().last_index > last_index).await;
     }
     drop(gate);
@@ -180,7 +180,7 @@ async fn a_stop_answers_everybody() {
     let (handle, guard) = start_single(config(1, dir.path()), &probe).await;
     let gate = probe.close_gate().await;
     let mut proposal = Box::pin(handle.propose(1, command));
-    assert!(poll_once(&mut proposal).await.is_none());
+    assert!(poll_immediate(&mut proposal).await.is_none());
     handle.request_stop();
     let answer = patiently(proposal).await;
     assert!(matches!(answer, Err(ProposeError::Dropped | ProposeError::Stopped)), "{answer:?}");
@@ -207,20 +207,4 @@ fn a_log_is_held_by_one_member_and_keeps_its_id() {
     guard.stop();
     let other = start(config(2, dir.path()), Probe::default().boot(), NoPeers);
     assert!(matches!(other, Err(StartError::OtherMember { found: 1, expected: 2 })));
-}
-
-/// The two lines of the futures crates that these tests need.
-mod futures_lite {
-    use std::future::poll_fn;
-    use std::pin::Pin;
-    use std::task::Poll;
-
-    /// Polls once. `None`: the future is not ready.
-    pub(super) async fn poll_once<F: Future>(future: &mut Pin<Box<F>>) -> Option<F::Output> {
-        poll_fn(|context| match future.as_mut().poll(context) {
-            Poll::Ready(output) => Poll::Ready(Some(output)),
-            Poll::Pending => Poll::Ready(None),
-        })
-        .await
-    }
 }

@@ -14,7 +14,7 @@
 
 pub(crate) mod directory;
 mod interface;
-mod memory;
+pub(crate) mod memory;
 pub mod peers;
 mod wire;
 

@@ -19,6 +19,7 @@ use super::{PeerIdentity, Peers, PeersConfig, QUEUE_BYTES_MAX, QUEUE_MESSAGES_MA
 use crate::config::Config;
 use crate::position::Position;
 use crate::snapshot::{OutgoingSnapshot, SnapshotOffer};
+use crate::tests::{PATIENCE, until};
 use crate::transport::{Local, Message, PeerMessage, Transport as _};
 
 /// Members that connect to another one at the same time.
@@ -28,9 +29,6 @@ const MEMBERS: u64 = 40;
 const BROKEN: usize = 800;
 
 const RECEIVER: u64 = 1_000_000;
-
-/// Time after which a test fails whose stream hangs.
-const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Reports the senders of messages, and the members that are reported as unreachable.
 struct Ear {
@@ -105,11 +103,8 @@ async fn break_and_pass(door: TcpListener, onward: std::net::SocketAddr) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_come_through_once_the_way_is_free() {
-    let receiver = peers(RECEIVER);
-    let [mut heard, _] = listen(&receiver);
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(serve(vec![listener], None, receiver, std::future::pending()));
+    let (address, mut heard) = listening(&peers(RECEIVER)).await;
+    let address = address.trim_start_matches("http://").parse().unwrap();
     let door = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", door.local_addr().unwrap());
     tokio::spawn(break_and_pass(door, address));
@@ -125,9 +120,7 @@ async fn streams_come_through_once_the_way_is_free() {
             tokio::select! {
                 from = heard.recv() => drop(missing.remove(&from.unwrap())),
                 _ = turn.tick() => for (id, sender) in (1..).zip(&senders) {
-                    let mut message = Message { from: id, to: RECEIVER, ..Message::default() };
-                    message.set_msg_type(MessageType::MsgHeartbeat);
-                    sender.transport().send(vec![PeerMessage::Raft(Box::new(message))]);
+                    sender.transport().send(vec![message(id, RECEIVER, MessageType::MsgHeartbeat)]);
                 }
             }
         }
@@ -136,10 +129,12 @@ async fn streams_come_through_once_the_way_is_free() {
     assert!(all_heard.is_ok(), "never heard of {missing:?}");
 }
 
+fn message(from: u64, to: u64, msg_type: MessageType) -> PeerMessage {
+    PeerMessage::Raft(Box::new(Message { from, to, msg_type, ..Message::default() }))
+}
+
 fn heartbeat() -> PeerMessage {
-    let mut message = Message { from: 1, to: RECEIVER, ..Message::default() };
-    message.set_msg_type(MessageType::MsgHeartbeat);
-    PeerMessage::Raft(Box::new(message))
+    message(1, RECEIVER, MessageType::MsgHeartbeat)
 }
 
 /// Returns a message with an entry.
@@ -162,16 +157,6 @@ async fn deaf() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     (listener, url)
-}
-
-/// Waits for an effect of other tasks.
-async fn until(mut is_so: impl FnMut() -> bool) {
-    let waiting = async {
-        while !is_so() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap();
 }
 
 // Nothing else runs while messages are sent, so the counts are exact.
@@ -245,9 +230,7 @@ async fn reaches(sender: &Peers, to: u64, heard: &mut UnboundedReceiver<u64>) {
             tokio::select! {
                 of = heard.recv() => if of == Some(from) { return },
                 _ = turn.tick() => {
-                    let mut message = Message { from, to, ..Message::default() };
-                    message.set_msg_type(MessageType::MsgHeartbeatResponse);
-                    sender.transport().send(vec![PeerMessage::Raft(Box::new(message))]);
+                    sender.transport().send(vec![message(from, to, MessageType::MsgHeartbeatResponse)]);
                 }
             }
         }
