@@ -9,7 +9,7 @@ use super::plan::{Audience, Plan, base};
 use crate::load::{self, Load, Stage, Target, Workload};
 use crate::servers::disk::disk_bytes;
 use crate::servers::process;
-use crate::servers::server::{Kind, Server, Setup};
+use crate::servers::server::{Kind, Server};
 
 /// Measures. Returns one entry a server, none if the section is not selected.
 pub(super) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Value>> {
@@ -19,10 +19,9 @@ pub(super) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Va
     }
     audience.line(&format!("\nlarge: {keys} keys of 1 KiB"));
     let mut figures = Vec::new();
-    for (kind, program) in [(Kind::Tenured, &plan.tenured), (Kind::Etcd, &plan.etcd)] {
-        let data_dir = plan.dir.join("data").join(format!("large-{}", kind.name()));
-        let setup = Setup { kind, program: program.clone(), data_dir: data_dir.clone(), tenants: 1, tls_dir: None };
-        let mut server = Server::start(setup)?;
+    for kind in [Kind::Tenured, Kind::Etcd] {
+        let setup = plan.setup(kind, "large");
+        let mut server = Server::start(setup.clone())?;
         let target = Target::of(kind.name(), &server);
         let load = Load { clients: 16, connections: 16, keys, value_bytes: 1024, ..base(plan, Workload::ListPaged) };
         let progress = |stage: Stage, part: f64| audience.progress(&format!("{} large", kind.name()), stage, part);
@@ -39,7 +38,7 @@ pub(super) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Va
         let peak_rss = process::peak_rss_bytes(server.pid());
         let restart = server.restart()?;
         let page_us = pages.server_cpu.map_or(0.0, |cpu| cpu.as_secs_f64() * 1e6 / pages.operations.max(1) as f64);
-        let disk_bytes = disk_bytes(&data_dir)?;
+        let disk_bytes = disk_bytes(&setup.data_dir)?;
         let figure = json!({
             "server": kind.name(),
             "keys": keys,

@@ -12,7 +12,7 @@ use super::medians::median_of;
 use super::plan::base;
 use super::rounds::{Comparison, Contestant};
 use crate::load::{Load, Stage, Target, Workload};
-use crate::servers::server::{Kind, Server, Setup};
+use crate::servers::server::{Kind, Server};
 
 const SECTION: &str = "three members";
 
@@ -25,10 +25,8 @@ pub(super) fn run(comparison: &mut Comparison<'_>) -> anyhow::Result<Vec<Value>>
         return Ok(Vec::new());
     }
     let mut contestants = Vec::new();
-    for (kind, program) in [(Kind::Tenured, &plan.tenured), (Kind::Etcd, &plan.etcd)] {
-        let data_dir = plan.dir.join("data").join(format!("members-{}", kind.name()));
-        let setup = Setup { kind, program: program.clone(), data_dir, tenants: 1, tls_dir: None };
-        let servers = Server::start_cell(&setup, 3)?;
+    for kind in [Kind::Tenured, Kind::Etcd] {
+        let servers = Server::start_cell(&plan.setup(kind, "members"), 3)?;
         let members: Vec<String> = servers.iter().flat_map(Server::addresses).collect();
         let pids = servers.iter().map(Server::pid).collect();
         let target = Target { members: members.clone(), pids, ..Target::at(kind.name(), &members[0]) };

@@ -16,6 +16,7 @@ use tenure_admin_api::v1 as api;
 use super::medians::median_by;
 use super::noise::Noise;
 use super::plan::{Audience, Plan, base};
+use super::scale::active::{self, RATE, p99};
 use crate::load::{self, Load, Measured, Stage, Target, Workload};
 use crate::report;
 use crate::servers::admin::connect_admin;
@@ -23,9 +24,6 @@ use crate::servers::process;
 use crate::servers::server::{Kind, Server, Setup};
 
 const QUIET_TENANTS: usize = 50;
-
-/// Kube txns a second of all quiet tenants together.
-const QUIET_RATE: f64 = 500.0;
 
 /// Limits of each tenant on a machine with two processors: several times the load of a
 /// kube-apiserver with a hundred nodes.
@@ -80,12 +78,10 @@ pub(super) fn is_requested(plan: &Plan) -> bool {
 
 /// Measures. Returns one entry a server.
 pub(super) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Value>> {
-    audience.line(&format!("\nnoisy neighbour: p99 of {QUIET_TENANTS} quiet tenants, {QUIET_RATE} kube txns a second"));
+    audience.line(&format!("\nnoisy neighbour: p99 of {QUIET_TENANTS} quiet tenants, {RATE} kube txns a second"));
     let mut figures = Vec::new();
     for (name, kind, limited) in requested(plan) {
-        let program = if kind == Kind::Etcd { &plan.etcd } else { &plan.tenured };
-        let data_dir = plan.dir.join("data").join(format!("noisy-{}-{limited}", kind.name()));
-        let setup = Setup { kind, program: program.clone(), data_dir, tenants: QUIET_TENANTS + 1, tls_dir: None };
+        let setup = Setup { tenants: QUIET_TENANTS + 1, ..plan.setup(kind, &format!("noisy-{limited}")) };
         let server = Server::start(setup.clone())?;
         let limit_at = limited.then_some(setup.data_dir.as_path());
         figures.push(measure(plan, audience, name, &server, limit_at)?);
@@ -107,10 +103,6 @@ async fn limit(data_dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn p99(measured: &Measured) -> u64 {
-    measured.latency_us.value_at_quantile(0.99)
-}
-
 /// Measures one server. `limit_at`: its data directory, if its tenants are to be limited.
 fn measure(
     plan: &Plan,
@@ -125,16 +117,7 @@ fn measure(
     let last = quiet_target.addresses.last().context("an address")?.clone();
     let noisy_target = Target { addresses: vec![last], ..quiet_target.clone() };
     let progress = |stage: Stage, part: f64| audience.progress(&format!("{name} noisy"), stage, part);
-    let quiet = Load {
-        clients: 200,
-        connections: 1,
-        keys: 10,
-        tenants: QUIET_TENANTS,
-        zipf: 0.0,
-        rate: Some(QUIET_RATE),
-        duration: 2 * plan.extent.duration,
-        ..base(plan, Workload::KubeTxn)
-    };
+    let quiet = active::load(plan, QUIET_TENANTS);
     let noises = noises(plan);
     for (_, noise) in noises.iter().filter(|(_, noise)| noise.workload.needs_keys()) {
         load::block_on(load::fill(&noisy_target, noise, &progress))?;

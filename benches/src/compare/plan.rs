@@ -38,7 +38,11 @@ pub struct Plan {
 impl Plan {
     /// Returns the settings of a section's server, for one tenant in cleartext.
     pub(super) fn setup(&self, kind: Kind, section: &str) -> Setup {
-        let program = if kind == Kind::Etcd { &self.etcd } else { &self.tenured };
+        let program = match kind {
+            Kind::Tenured => &self.tenured,
+            Kind::Etcd => &self.etcd,
+            Kind::Floor => &self.bench,
+        };
         let data_dir = self.dir.join("data").join(format!("{section}-{}", kind.name()));
         Setup { kind, program: program.clone(), data_dir, tenants: 1, tls_dir: None }
     }

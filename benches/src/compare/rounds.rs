@@ -147,18 +147,7 @@ impl<'a> Comparison<'a> {
             if kind == Kind::Floor && (with_tls || tenants > 1) {
                 continue;
             }
-            let program = match kind {
-                Kind::Tenured => &self.plan.tenured,
-                Kind::Etcd => &self.plan.etcd,
-                Kind::Floor => &self.plan.bench,
-            };
-            let server = Server::start(Setup {
-                kind,
-                program: program.clone(),
-                data_dir: self.plan.dir.join("data").join(format!("{section}-{}", kind.name())),
-                tenants,
-                tls_dir: tls_dir.clone(),
-            })?;
+            let server = Server::start(Setup { tenants, tls_dir: tls_dir.clone(), ..self.plan.setup(kind, section) })?;
             let target = Target { tls: client_tls.clone(), ..Target::of(kind.name(), &server) };
             let cases =
                 if kind == Kind::Floor { vec!["put", "put, 1 client", "put, 1000 clients"] } else { Vec::new() };

@@ -12,7 +12,7 @@ use super::plan::{Audience, Plan, base};
 use crate::load::{self, Load, Measured, Stage, Target, Workload};
 use crate::report;
 use crate::servers::process;
-use crate::servers::server::{Kind, Server, Setup};
+use crate::servers::server::{Kind, Server};
 use crate::wire::fields::revision_of;
 
 /// Measured kube txns a second: a busy cell, far from its limit.
@@ -35,9 +35,8 @@ pub(super) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Vec<Va
     let revisions = plan.extent.tail_revisions;
     audience.line(&format!("\ntail of kube-txn at {TXNS_RATE} a second, {revisions} revisions compacted"));
     let mut figures = Vec::new();
-    for (kind, program) in [(Kind::Tenured, &plan.tenured), (Kind::Etcd, &plan.etcd)] {
-        let data_dir = plan.dir.join("data").join(format!("tail-{}", kind.name()));
-        let server = Server::start(Setup { kind, program: program.clone(), data_dir, tenants: 1, tls_dir: None })?;
+    for kind in [Kind::Tenured, Kind::Etcd] {
+        let server = Server::start(plan.setup(kind, "tail"))?;
         figures.push(measure(plan, audience, kind.name(), &server)?);
     }
     Ok(figures)

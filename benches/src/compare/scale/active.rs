@@ -12,7 +12,7 @@ use crate::servers::server::Server;
 pub(super) const TENANTS: usize = 100;
 
 /// Kube txns a second of all of them together.
-pub(super) const RATE: f64 = 500.0;
+pub(in crate::compare) const RATE: f64 = 500.0;
 
 /// The server as these tenants see it.
 pub(super) fn target(server: &Server, tenants: Range<usize>) -> anyhow::Result<Target> {
@@ -21,7 +21,7 @@ pub(super) fn target(server: &Server, tenants: Range<usize>) -> anyhow::Result<T
 }
 
 /// The load of this number of tenants.
-pub(super) fn load(plan: &Plan, tenants: usize) -> Load {
+pub(in crate::compare) fn load(plan: &Plan, tenants: usize) -> Load {
     Load {
         clients: 200,
         connections: 1,
@@ -34,6 +34,6 @@ pub(super) fn load(plan: &Plan, tenants: usize) -> Load {
     }
 }
 
-pub(super) fn p99(measured: &Measured) -> u64 {
+pub(in crate::compare) fn p99(measured: &Measured) -> u64 {
     measured.latency_us.value_at_quantile(0.99)
 }

@@ -5,7 +5,7 @@
 //! etcd has no tenants to compare with. The figures are of tenured alone; latencies of the other
 //! tenants are compared within the run.
 
-mod active;
+pub(super) mod active;
 mod create;
 mod delete;
 mod shut_out;
@@ -17,14 +17,8 @@ use crate::servers::server::{Kind, Server, Setup};
 
 /// Measures.
 pub(super) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Value> {
-    let data_dir = plan.dir.join("data").join("scale");
-    let setup = Setup {
-        kind: Kind::Tenured,
-        program: plan.tenured.clone(),
-        data_dir: data_dir.clone(),
-        tenants: active::TENANTS,
-        tls_dir: None,
-    };
+    let setup = Setup { tenants: active::TENANTS, ..plan.setup(Kind::Tenured, "scale") };
+    let data_dir = setup.data_dir.clone();
     let mut server = Server::start(setup)?;
     let made = create::measure(plan, audience, &server, &data_dir)?;
     let restart = server.restart()?;
