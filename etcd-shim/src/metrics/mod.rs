@@ -55,6 +55,7 @@ pub(crate) fn render(cell: &Cell, tenant: Option<&Tenant>, sources: &Sources) ->
     }
     if tenant.is_none_or(|tenant| tenant.name() == DEFAULT_TENANT) {
         of_member(&mut out, cell);
+        of_disk(&mut out, cell);
         of_health(&mut out, rpc_metrics);
         of_peers(&mut out, cell);
         tenants::render(&mut out, cell, rpc_metrics, &sources.others, tenants::TENANTS_SHOWN_MAX);
@@ -126,22 +127,16 @@ fn of_tenant(out: &mut String, tenant: &Tenant) {
     }
 }
 
-fn of_member(out: &mut String, cell: &Cell) {
-    of_log(out, cell);
-    of_replication(out, cell);
-    of_promotions(out, cell);
-    of_rules(out, cell);
-    of_disk(out, cell);
-}
-
 fn of_health(out: &mut String, rpc_metrics: &RpcMetrics) {
     let (successes, failures) = rpc_metrics.health_answers();
     metric(out, "etcd_server_health_success", "counter", "Times that /health said true", successes);
     metric(out, "etcd_server_health_failures", "counter", "Times that /health said false", failures);
 }
 
-fn of_log(out: &mut String, cell: &Cell) {
+fn of_member(out: &mut String, cell: &Cell) {
     let (status, metrics) = (cell.raft_status(), cell.raft_metrics());
+    let failures = |stats: &PeerStats| stats.heartbeats_dropped() + stats.heartbeats_late();
+    let heartbeats = cell.peer_stats().iter().map(|(_, stats)| failures(stats)).sum::<u64>();
     metric_table! {
         out,
         counter "etcd_server_leader_changes_seen_total" = metrics.leader_changes(),
@@ -158,15 +153,6 @@ fn of_log(out: &mut String, cell: &Cell) {
             "Rounds of entries that took longer to apply than --warning-apply-duration";
         gauge "etcd_disk_wal_write_bytes_total" = metrics.wal_write_bytes(),
             "Bytes that this process has written to raft's log";
-    }
-}
-
-fn of_replication(out: &mut String, cell: &Cell) {
-    let metrics = cell.raft_metrics();
-    let failures = |stats: &PeerStats| stats.heartbeats_dropped() + stats.heartbeats_late();
-    let heartbeats = cell.peer_stats().iter().map(|(_, stats)| failures(stats)).sum::<u64>();
-    metric_table! {
-        out,
         counter "etcd_server_heartbeat_send_failures_total" = heartbeats,
             "Heartbeats for other members that were dropped before they were sent, or that came late after the one \
              before";
@@ -176,32 +162,19 @@ fn of_replication(out: &mut String, cell: &Cell) {
             "Read rounds that were asked for again, and ticks at which readers gave up";
         gauge "etcd_server_snapshot_apply_in_progress_total" = metrics.snapshots_installing(),
             "1 while a snapshot becomes the state of this member, else 0";
+        counter "etcd_server_learner_promote_successes" = cell.learners_promoted(),
+            "Learners that got their vote from this member as the leader";
     }
-}
-
-fn of_promotions(out: &mut String, cell: &Cell) {
-    metric(
-        out,
-        "etcd_server_learner_promote_successes",
-        "counter",
-        "Learners that got their vote from this member as the leader",
-        cell.learners_promoted(),
-    );
     const FAILURES: &str = "etcd_server_learner_promote_failures";
     family(out, FAILURES, "counter", "Promotions of learners that this member refused as the leader, by reason");
     for (reason, count) in cell.promotions_refused() {
         let _ = writeln!(out, "{FAILURES}{{Reason=\"{reason}\"}} {count}");
     }
-}
-
-fn of_rules(out: &mut String, cell: &Cell) {
-    metric(
+    metric_table! {
         out,
-        "tenure_cell_rules",
-        "gauge",
-        "Number of the rules that the cell decides by: the newest that all its members know",
-        cell.store().rules().number(),
-    );
+        gauge "tenure_cell_rules" = cell.store().rules().number(),
+            "Number of the rules that the cell decides by: the newest that all its members know";
+    }
 }
 
 fn of_disk(out: &mut String, cell: &Cell) {
