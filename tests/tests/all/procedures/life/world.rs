@@ -57,11 +57,11 @@ impl Event {
                     let below = ["changes", "changes", "copies", "keys"].choose(&mut random).unwrap();
                     Event::LostObject { cell, below, choice: random.random_range(0..1_000) }
                 }
-                2..4 => {
+                2..5 => {
                     let manner = Manner::draw(&mut random, &[Step::Adopt, Step::Begin, Step::Write, Step::Open]);
                     Event::Loss { cell, manner }
                 }
-                4..7 if has_copy[cell] => Event::Force { cell, bumps: random.random() },
+                5..9 if has_copy[cell] => Event::Force { cell, bumps: random.random() },
                 _ => {
                     has_copy[cell] = true;
                     Event::Restart(cell)
