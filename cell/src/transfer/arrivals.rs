@@ -32,6 +32,11 @@ const FLYING_BESIDE_BYTES: usize = 256 << 10;
 const STRETCH_BYTES: usize = 4 << 20;
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
+/// The pause goes on while the engine's compactions are behind, because the engine would soon slow
+/// down the writes of all tenants. It has an end, because clients may be what keeps them behind.
+const BEHIND_PAUSE_MAX: Duration = Duration::from_secs(1);
+const BEHIND_LOOK_PERIOD: Duration = Duration::from_millis(20);
+
 /// Rows that one step of pruning visits.
 const PRUNE_ROWS: u32 = 2_000;
 
@@ -133,6 +138,10 @@ impl Cell {
         if stretch.1 >= STRETCH_BYTES {
             if self.0.store.pacing() != Pacing::Free {
                 sleep((stretch.0.elapsed() / 4).min(PAUSE_MAX)).await;
+            }
+            let end = Instant::now() + BEHIND_PAUSE_MAX;
+            while self.0.store.pacing() == Pacing::Behind && Instant::now() < end {
+                sleep(BEHIND_LOOK_PERIOD).await;
             }
             *stretch = (Instant::now(), 0);
         }

@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::rate_limiter::RateLimiter;
 use crate::engine::interface::{Pacing, Writers};
 use crate::engine::worker::Worker;
@@ -25,10 +27,10 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Looks for which a writer or a near stall counts after it was seen: two seconds.
 const REMEMBERED_LOOKS: u32 = 100;
 
-/// Files of level 0 at which arrivals slow down, and at which the limit is lifted. Writes pause
-/// from 20 on.
-const FILES_BEHIND: u64 = 10;
+/// Files of level 0 at which the limit is lifted, and at which arrivals wait. The writes of all
+/// tenants pause from 20 on.
 const FILES_NEAR_STALL: u64 = 15;
+const FILES_BEHIND: u64 = 17;
 
 /// The work that the engine has left.
 #[derive(Clone, Copy, Default)]
@@ -48,8 +50,8 @@ struct Recent {
 }
 
 impl Recent {
-    /// Takes one look. Returns whether the rate is limited, and whether arrivals have to slow down.
-    fn look(&mut self, writers: Writers, arrears: Arrears) -> (bool, bool) {
+    /// Takes one look. Returns whether the rate is limited, and what holds for arrivals.
+    fn look(&mut self, writers: Writers, arrears: Arrears) -> (bool, Pacing) {
         let lately = |left: &mut u32, now: bool| {
             *left = if now { REMEMBERED_LOOKS } else { left.saturating_sub(1) };
             *left > 0
@@ -57,7 +59,11 @@ impl Recent {
         let are_both = lately(&mut self.arrival, writers.arrival) & lately(&mut self.clients, writers.clients);
         let near_stall =
             lately(&mut self.near_stall, arrears.is_buffer_short || arrears.level0_files >= FILES_NEAR_STALL);
-        (are_both && !near_stall, are_both && (near_stall || arrears.level0_files >= FILES_BEHIND))
+        match (are_both, arrears.level0_files >= FILES_BEHIND) {
+            (false, _) => (false, Pacing::Free),
+            (true, false) => (!near_stall, Pacing::Even),
+            (true, true) => (false, Pacing::Behind),
+        }
     }
 }
 
@@ -68,7 +74,7 @@ struct Signals {
     clients: AtomicBool,
     /// Callers that wait for the engine's work.
     waiting: AtomicUsize,
-    is_behind: AtomicBool,
+    pacing: Mutex<Pacing>,
 }
 
 /// Sets the rate of one engine.
@@ -79,8 +85,8 @@ pub(super) struct Pacer {
 
 impl Pacer {
     pub(super) fn start(limiter: RateLimiter, arrears: impl Fn() -> Arrears + Send + 'static) -> io::Result<Self> {
-        let (arrival, clients, waiting, is_behind) = Default::default();
-        let signals = Arc::new(Signals { limiter, arrival, clients, waiting, is_behind });
+        let (arrival, clients, waiting) = Default::default();
+        let signals = Arc::new(Signals { limiter, arrival, clients, waiting, pacing: Pacing::Free.into() });
         let of_thread = Arc::clone(&signals);
         let worker = Worker::start("pacing", move |asked| {
             while asked.recv().is_ok() {
@@ -104,11 +110,7 @@ impl Pacer {
     }
 
     pub(super) fn pacing(&self) -> Pacing {
-        match (self.signals.is_behind.load(Ordering::Relaxed), self.limiter().is_limited()) {
-            (true, _) => Pacing::Behind,
-            (false, true) => Pacing::Even,
-            (false, false) => Pacing::Free,
-        }
+        *self.signals.pacing.lock()
     }
 
     /// Runs work for which its caller waits, without the limit from the next look on.
@@ -128,10 +130,10 @@ impl Signals {
         let mut recent = Recent::default();
         while asked.try_recv() != Err(TryRecvError::Disconnected) {
             let [arrival, clients] = [&self.arrival, &self.clients].map(|seen| seen.swap(false, Ordering::Relaxed));
-            let (is_even, is_behind) = recent.look(Writers { arrival, clients }, arrears());
+            let (is_even, pacing) = recent.look(Writers { arrival, clients }, arrears());
             let is_even = is_even && self.waiting.load(Ordering::Relaxed) == 0;
             self.limiter.limit(is_even.then_some(EVEN_BYTES_PER_SECOND));
-            self.is_behind.store(is_behind, Ordering::Relaxed);
+            *self.pacing.lock() = pacing;
             if recent.arrival == 0 {
                 return;
             }
@@ -151,20 +153,21 @@ mod tests {
     fn the_limit_needs_an_arrival_and_clients_and_ends_with_either() {
         for alone in [Writers { arrival: false, ..BOTH }, Writers { clients: false, ..BOTH }] {
             let mut recent = Recent::default();
-            assert_eq!(recent.look(alone, Arrears::default()), (false, false));
-            assert_eq!(recent.look(BOTH, Arrears::default()), (true, false));
+            assert_eq!(recent.look(alone, Arrears::default()), (false, Pacing::Free));
+            assert_eq!(recent.look(BOTH, Arrears::default()), (true, Pacing::Even));
             let limited = (0..2 * REMEMBERED_LOOKS).filter(|_| recent.look(alone, Arrears::default()).0);
             assert_eq!(limited.count() + 1, REMEMBERED_LOOKS as usize);
         }
     }
 
     #[test]
-    fn the_arrival_gives_way_first_and_the_limit_before_a_stall() {
+    fn the_limit_and_then_the_arrival_give_way_before_a_stall() {
         let look =
             |level0_files, is_buffer_short| Recent::default().look(BOTH, Arrears { level0_files, is_buffer_short });
-        assert_eq!(look(FILES_BEHIND, false), (true, true));
-        assert_eq!(look(FILES_NEAR_STALL, false), (false, true));
-        assert_eq!(look(0, true), (false, true));
+        assert_eq!(look(FILES_NEAR_STALL - 1, false), (true, Pacing::Even));
+        assert_eq!(look(FILES_NEAR_STALL, false), (false, Pacing::Even));
+        assert_eq!(look(0, true), (false, Pacing::Even));
+        assert_eq!(look(FILES_BEHIND, false), (false, Pacing::Behind));
     }
 
     #[test]
@@ -172,14 +175,15 @@ mod tests {
         let pacer = Pacer::start(RateLimiter::new(), Arrears::default).unwrap();
         let becomes = |wanted| {
             let began = std::time::Instant::now();
-            while pacer.pacing() != wanted {
+            while pacer.limiter().is_limited() != wanted {
                 assert!(began.elapsed() < Duration::from_secs(180), "never {wanted:?}");
                 pacer.note(BOTH);
             }
         };
         assert_eq!(pacer.pacing(), Pacing::Free);
-        becomes(Pacing::Even);
-        pacer.hurry(|| becomes(Pacing::Free));
-        becomes(Pacing::Even);
+        becomes(true);
+        pacer.hurry(|| becomes(false));
+        becomes(true);
+        assert_eq!(pacer.pacing(), Pacing::Even);
     }
 }

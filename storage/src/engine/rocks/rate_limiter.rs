@@ -17,6 +17,7 @@ const DELAYED_WRITES: &str = "delayed_write_rate=16777216";
 
 unsafe extern "C" {
     fn tenure_ratelimiter_set_rate(limiter: *mut ffi::rocksdb_ratelimiter_t, bytes_per_second: i64);
+    #[cfg(test)]
     fn tenure_ratelimiter_rate(limiter: *mut ffi::rocksdb_ratelimiter_t) -> i64;
 }
 
@@ -49,6 +50,7 @@ impl RateLimiter {
         unsafe { tenure_ratelimiter_set_rate(self.0, rate.into()) }
     }
 
+    #[cfg(test)]
     pub(super) fn is_limited(&self) -> bool {
         // SAFETY: the handle is valid.
         unsafe { tenure_ratelimiter_rate(self.0) < UNLIMITED_BYTES_PER_SECOND.into() }
