@@ -304,6 +304,14 @@ impl Opening {
     /// # Errors
     /// [`OpenError`]. The directory is released again.
     pub async fn complete(self) -> Result<Cell, OpenError> {
+        self.complete_after(async |_| {}).await
+    }
+
+    /// Does the same, and counts as set up only after `last`, which may use the cell.
+    ///
+    /// # Errors
+    /// See [`Opening::complete`].
+    pub async fn complete_after(self, last: impl AsyncFnOnce(&Cell)) -> Result<Cell, OpenError> {
         let Opening { cell, config, bootstrap } = self;
         let alone = config.initial_cluster.len() <= 1 && config.cluster_state == ClusterState::New;
         let patience = async {
@@ -319,6 +327,13 @@ impl Opening {
             () = cell.removed() => Err(OpenError::Removed),
             () = cell.among_strangers() => Err(OpenError::OtherCluster(cell.cluster_id())),
             () = patience => Err(OpenError::NoLeader),
+        };
+        let set_up = match set_up {
+            Ok(()) => tokio::select! {
+                () = last(&cell) => Ok(()),
+                cause = cell.failed() => Err(OpenError::Failed(cause)),
+            },
+            failed => failed,
         };
         match set_up {
             Ok(()) => {
@@ -417,6 +432,7 @@ fn open_member(
         promotions: Promotions::default(),
         health: LastHealth::default(),
         is_set_up: AtomicBool::new(false),
+        was_forced: config.force_new_cluster,
         leadership: raft.leadership(),
         open_requests,
         raft,

@@ -589,14 +589,13 @@ impl Builder {
         for listener in for_operators {
             serving.spawn(serve(listener, services.clone(), stopping.clone()));
         }
-        let opened = opening.complete().await?;
-        separation.warn_of_tenants(&cell);
-        if let Some((archive, keep)) = backup {
-            tokio::select! {
-                () = archiving.get_or_init(|| opened.keep_archive(&archive, keep)).caught_up() => {}
-                cause = opened.failed() => return Err(OpenError::Failed(cause).into()),
+        let keep_backup = async move |cell: &Cell| {
+            if let Some((archive, keep)) = backup {
+                archiving.get_or_init(|| cell.keep_archive(&archive, keep)).caught_up().await;
             }
-        }
+        };
+        opening.complete_after(keep_backup).await?;
+        separation.warn_of_tenants(&cell);
         if self.shared_cell {
             let (cell, mut stopping) = (cell.clone(), stopping.clone());
             serving.spawn(async move {

@@ -50,3 +50,6 @@ pub const RESTORE_ID_METADATA: &str = "tenure-restore-id";
 /// Metadata of a `ReadBackup`: the `source` that `RestoreFromBackup` has found. The call then fails
 /// unless it reads exactly that history, and its profile has the tenant's lineage.
 pub const SOURCE_METADATA: &str = "tenure-source";
+
+/// The beginning of a cell's `problem` while its forced member waits for the backup's store.
+pub const AWAITS_BACKUP: &str = "the member serves once it has read its backup";

@@ -6,16 +6,15 @@
 //! another cell.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
-use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tenure_admin_api::v1::{self as api, get_backup_response, list_backup_keys_response};
-use tenure_archive::{ArchiveError, FoundTenant, KeyUse, PastFacts, PastPart, StoredBackup, SurveyedTenant, Until};
+use tenure_archive::{ArchiveError, KeyUse, PastFacts, PastPart, SurveyedTenant, Until};
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::now_ms;
@@ -25,31 +24,11 @@ use tonic::Status;
 use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::convert::to_lineage;
-use crate::jobs::{JOB_WAIT, Jobs};
+use crate::jobs::JOB_WAIT;
 use crate::service::AdminCalls;
 
 /// Time between two looks at whether the backup is done with a deleted tenant.
 const RELEASE_LOOK_PERIOD: Duration = Duration::from_millis(100);
-
-/// The restores that this member reads from the store.
-#[derive(Default)]
-pub(crate) struct BackupRestores {
-    jobs: Jobs<api::RestoreFromBackupRequest, (api::RestoreFromBackupResponse, FoundTenant, Arc<StoredBackup>)>,
-    /// Another cell's backup, for as long as a job has it. So its tenants share one listing.
-    other: Mutex<Weak<StoredBackup>>,
-}
-
-impl BackupRestores {
-    /// Returns the backup in these folders, or without any the cell's own.
-    fn backup(&self, archiving: &Archiving, folders: &[String]) -> Arc<StoredBackup> {
-        let [folder, former @ ..] = folders else { return archiving.backup().into() };
-        let mut other = self.other.lock();
-        let known = other.upgrade().filter(|known| known.name() == folder && known.former_folders() == former);
-        let backup = known.unwrap_or_else(|| archiving.other_backup(folder, former).into());
-        *other = Arc::downgrade(&backup);
-        backup
-    }
-}
 
 /// Returns an error of the backup as administrators get it. The store may answer later.
 fn status_of(error: ArchiveError) -> Status {
@@ -195,7 +174,10 @@ impl AdminCalls {
         let backup = self.restores.backup(self.archiving()?, &request.folders);
         let until = until_of(request.at_seconds, request.at_revision)?;
         // The call that has found the tenant has read every index that this one needs.
-        let known = jobs.last(|(done, ..)| request.id != 0 && done.source == request.source && done.end.is_empty());
+        let known = jobs.last(|(done, _, of)| {
+            let is_same = of.name() == backup.name() && done.source == request.source;
+            request.id != 0 && is_same && done.end.is_empty()
+        });
         let restore = async move {
             let found = match known {
                 Some((_, found, _)) => found,
@@ -235,7 +217,7 @@ impl AdminCalls {
             cell.write_pieces(arrival.id, pieces).await?;
             Ok((done, found, backup))
         };
-        // A tenant is always found anew, because the backup may have changed.
+        // A tenant is always found anew, because the cell's own backup may have changed.
         let done = jobs.run(request, |(done, ..)| !done.end.is_empty(), restore).await?;
         Ok(done.map(|(done, ..)| done).unwrap_or_default())
     }
@@ -258,7 +240,7 @@ impl AdminCalls {
         let (backup, served) =
             (archiving.backup(), self.cell.tenant(name).map(|tenant| tenant.profile().lineage(name).uid_text()));
         let all = backup.readable(name).await.map_err(status_of)?;
-        let mut uids: Vec<String> = all.iter().map(|of| of.lineage.uid_text()).collect();
+        let mut uids: Vec<String> = all.iter().filter_map(|of| Some(of.lineage?.uid_text())).collect();
         uids.retain(|uid| request.uid.is_empty() || uid.eq_ignore_ascii_case(request.uid.trim()));
         uids.sort_unstable();
         uids.dedup();
@@ -269,6 +251,8 @@ impl AdminCalls {
             [] if is_served => {
                 return Err(Status::failed_precondition(format!("tenant {name:?} exists: delete it first")));
             }
+            // An earlier command has deleted the key of format 1, and the UID with it.
+            [] if all.iter().any(|of| of.lineage.is_none()) => request.uid.clone(),
             [] => return Err(status_of(ArchiveError::NoTenant(name.clone()))),
             several => {
                 return Err(Status::failed_precondition(format!(
@@ -278,7 +262,7 @@ impl AdminCalls {
             }
         };
         let mut versioned_objects = Vec::new();
-        let doomed = all.iter().filter(|of| of.lineage.uid_text() == uid);
+        let doomed = all.iter().filter(|of| of.lineage.is_none_or(|lineage| lineage.uid_text() == uid));
         if let Some(of) = doomed.clone().find(|of| of.is_in_use) {
             return Err(Status::failed_precondition(format!(
                 "another cell has written tenant {name:?} to {} within the last ten minutes: delete it there, or \

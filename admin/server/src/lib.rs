@@ -26,6 +26,7 @@
 
 mod access;
 mod audit;
+mod backup_jobs;
 mod backups;
 mod convert;
 mod credentials;

@@ -109,7 +109,7 @@ pub(super) struct AdminCalls {
     pub(super) sharing: Sharing,
     started_at_ms: i64,
     pub(super) clones: Jobs<api::CloneTenantRequest, Tenant>,
-    pub(super) restores: crate::backups::BackupRestores,
+    pub(super) restores: crate::backup_jobs::BackupRestores,
 }
 
 /// Error for administrators while the member has not found a majority since it started.
@@ -134,7 +134,7 @@ impl AdminService {
         if self.0.cell.is_set_up() {
             return audited(request, answer).await;
         }
-        audited(request, async |_| Err(Status::unavailable(WAITS))).await
+        audited(request, async |_| Err(self.0.waits())).await
     }
 }
 
@@ -488,8 +488,23 @@ impl AdminCalls {
             let of = health.iter().find(|of| of.member.id == member.id);
             member.health = of.map(|of| health_of(&of.state));
         }
-        cell.problem = majority_lost(&health).unwrap_or_default();
+        cell.problem = majority_lost(&health).or_else(|| self.awaits_backup()).unwrap_or_default();
         cell
+    }
+
+    /// Returns why a forced member does not serve yet, if that is so.
+    fn awaits_backup(&self) -> Option<String> {
+        let cause = self.host.archiving().filter(|_| !self.cell.is_set_up())?.progress().error;
+        Some(format!(
+            "{}, which may have revocations that the cell has lost ({}); to serve without them, start it without --backup",
+            tenure_admin_api::AWAITS_BACKUP,
+            cause.as_deref().unwrap_or("the store has not answered yet")
+        ))
+    }
+
+    /// Returns the error for a call before the member serves.
+    fn waits(&self) -> Status {
+        Status::unavailable(self.awaits_backup().unwrap_or_else(|| WAITS.to_string()))
     }
 }
 
@@ -609,7 +624,7 @@ calls! {
             request: Request<Streaming<api::WriteHistoryRequest>>,
         ) -> Result<Response<api::WriteHistoryResponse>, Status> {
             if !self.0.cell.is_set_up() {
-                return Err(Status::unavailable(WAITS));
+                return Err(self.0.waits());
             }
             let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
             let (written, response) = self.0.write_history(request.into_inner()).await;
@@ -643,7 +658,7 @@ calls! {
             request: Request<api::ReadBackupRequest>,
         ) -> Result<Response<Self::ReadBackupStream>, Status> {
             if !self.0.cell.is_set_up() {
-                return Err(Status::unavailable(WAITS));
+                return Err(self.0.waits());
             }
             let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
             let source = request.metadata().get(tenure_admin_api::SOURCE_METADATA).cloned();
@@ -659,7 +674,7 @@ calls! {
             request: Request<api::ReadHistoryRequest>,
         ) -> Result<Response<Self::ReadHistoryStream>, Status> {
             if !self.0.cell.is_set_up() {
-                return Err(Status::unavailable(WAITS));
+                return Err(self.0.waits());
             }
             let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
             let request = request.into_inner();

@@ -78,6 +78,11 @@ impl Leader for OnlyMember {
         self.store.timeline()
     }
 
+    fn tenant(&self, name: &str) -> Option<(Arc<tenure_storage::Profile>, i64)> {
+        let store = &self.store;
+        store.reader(store.tenant_id(name)?).map(|tenant| (tenant.profile(), tenant.revision()))
+    }
+
     fn first_folders(&self) -> (String, Vec<String>) {
         unreachable!("this cell begins with a timeline")
     }

@@ -9,7 +9,6 @@ use tenure_archive::{Archive, CellArchive, Keep, StoredBackup};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::leader::CellLeader;
-use super::tasks::LOOK_PERIOD;
 use crate::cell::Cell;
 use crate::member::inner::Inner;
 use crate::member::retention::CellKeeper;
@@ -18,6 +17,9 @@ use crate::member::retention::CellKeeper;
 /// that administrator waits for another.
 const CHECK_FRESH: Duration = Duration::from_secs(3);
 const CHECK_WAIT: Duration = Duration::from_secs(10);
+
+/// Time between two looks at whether the writer has begun.
+const LOOK_PERIOD: Duration = Duration::from_millis(20);
 
 /// The archive that a member writes while it leads.
 pub struct Archiving {
@@ -73,8 +75,10 @@ impl Archiving {
     /// no client before that. Any other cell does not wait.
     pub async fn caught_up(&self) {
         let is_unsure = || {
-            let is_forced =
-                |cell: Arc<Inner>| cell.raft.status().voters == 1 && may_have_gone_back(&cell.store.timeline());
+            let is_forced = |cell: Arc<Inner>| {
+                let status = cell.raft.status();
+                status.voters == 1 && !status.is_learner && may_have_gone_back(&cell.store.timeline())
+            };
             !matches!(*self.leading.lock(), Some((_, Some(_)))) && self.cell.upgrade().is_some_and(is_forced)
         };
         if is_unsure() {

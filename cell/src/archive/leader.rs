@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_archive::writer::Leader;
-use tenure_storage::{CellTimeline, Engine, Fault, LifeCommand, RocksEngine, TenantId};
+use tenure_storage::{CellTimeline, Engine, Fault, LifeCommand, Profile, RocksEngine, TenantId};
 
 use crate::error::CellError;
 use crate::member::inner::Inner;
@@ -60,6 +60,15 @@ impl Leader for CellLeader {
 
     fn timeline(&self) -> Arc<CellTimeline> {
         self.cell.upgrade().map_or_else(|| Arc::clone(&self.timeline), |cell| cell.store.timeline())
+    }
+
+    fn was_forced(&self) -> bool {
+        self.cell.upgrade().is_none_or(|cell| cell.was_forced)
+    }
+
+    fn tenant(&self, name: &str) -> Option<(Arc<Profile>, i64)> {
+        let store = &self.cell.upgrade()?.store;
+        store.reader(store.tenant_id(name)?).map(|tenant| (tenant.profile(), tenant.revision()))
     }
 
     fn first_folders(&self) -> (String, Vec<String>) {

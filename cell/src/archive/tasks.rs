@@ -21,7 +21,7 @@ const TRUSTED: Duration = Duration::from_secs(5);
 
 /// Shortest time between two objects of changes, and between two looks at who leads.
 const SECOND: Duration = Duration::from_secs(1);
-pub(super) const LOOK_PERIOD: Duration = Duration::from_millis(100);
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
 /// Pause of the upkeep for each thousand objects that it lists, and at least. So it makes at most
 /// 5,760 requests a day for listings.
@@ -63,6 +63,7 @@ pub(super) async fn write(cell: Weak<Inner>, archiving: Arc<Archiving>) {
     while let Some(led) = led_term() {
         if let Some(term) = led {
             *archiving.leading.lock() = Some((Instant::now(), None));
+            archiving.keeper.note(None);
             let ended = async {
                 while led_term() == Some(led) {
                     sleep(LOOK_PERIOD).await;

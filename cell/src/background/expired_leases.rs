@@ -4,6 +4,7 @@
 //! term that this member leads, or not at all. Another leader may let the same leases live.
 
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 
 use futures::StreamExt;
 use tenure_storage::{Command, Outcome, Refusal};
@@ -22,6 +23,11 @@ pub(crate) async fn revoke_expired(cell: Weak<Inner>) {
         poll.tick().await;
         let Some(cell) = cell.upgrade() else { return };
         let Some(term) = cell.lessor.led_term() else { continue };
+        // No client can renew a lease before the member serves, so their times begin then.
+        if !cell.is_set_up.load(Ordering::Acquire) {
+            cell.lessor.start_over();
+            continue;
+        }
         let cell = &cell;
         futures::stream::iter(cell.lessor.take_expired())
             .for_each_concurrent(REVOKES_IN_FLIGHT_MAX, |(tenant, id)| async move {

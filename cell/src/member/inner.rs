@@ -74,6 +74,8 @@ pub(crate) struct Inner {
     pub(crate) promotions: Promotions,
     pub(crate) health: LastHealth,
     pub(crate) is_set_up: AtomicBool,
+    /// This member was started with `--force-new-cluster`.
+    pub(crate) was_forced: bool,
     pub(crate) raft: raft::Handle<Answer>,
     pub(crate) open_requests: OpenRequests,
     pub(crate) leadership: watch::Receiver<raft::Leadership>,

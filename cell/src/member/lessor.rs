@@ -144,6 +144,14 @@ impl Lessor {
         self.leading.send_replace(Some(term));
     }
 
+    /// Gives all leases their whole time again, if this member leads.
+    pub(crate) fn start_over(&self) {
+        let mut table = self.table.lock();
+        if table.leading {
+            table.promote(self.now());
+        }
+    }
+
     /// Makes this member decide no longer, because it does not lead. No lease expires here until it
     /// leads again.
     pub fn demote(&self) {

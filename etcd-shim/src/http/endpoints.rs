@@ -55,7 +55,7 @@ impl Check {
             Check::LinearizableRead => {
                 // The text is the one that a gRPC client gets.
                 cell.read_barrier().await.map_err(|error| Status::from(error).message().to_string())?;
-                local_read(tenant)
+                if cell.is_set_up() { local_read(tenant) } else { Err("the member does not serve yet".to_string()) }
             }
         }
     }

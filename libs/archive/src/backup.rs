@@ -15,7 +15,7 @@ use crate::v1::format::Entry;
 use crate::v1::ledger::Ledger;
 use crate::v2::head::FolderHead;
 use crate::v2::messages::Listed;
-use crate::v2::names::{ChainLink, parse_folder};
+use crate::v2::names::parse_folder;
 use crate::v2::reach::Plan;
 use crate::v2::replay::replay;
 use crate::wanted::{PastEnd, PastPart, PastParts, RAISED_REVISIONS, Until};
@@ -34,6 +34,8 @@ pub struct StoredBackup {
     pub(crate) place: BackupPlace,
     /// The cell's own folder, and then the former ones.
     pub(crate) folders: Arc<Vec<(String, OnceCell<Arc<FolderState>>)>>,
+    /// The damaged objects that were known when it was named.
+    damages: usize,
 }
 
 /// A tenant that can be restored as it was asked for.
@@ -136,6 +138,7 @@ impl StoredBackup {
         StoredBackup {
             place: archive.as_ref().clone(),
             folders: Arc::new(names.map(|name| (name, OnceCell::new())).collect()),
+            damages: archive.as_ref().damages.lock().len(),
         }
     }
 
@@ -157,6 +160,11 @@ impl StoredBackup {
     /// Returns the same backup, as it is from now on. It leaves out what was found damaged.
     pub fn again(&self) -> Self {
         StoredBackup::new(&self.place, self.name(), &self.former_folders())
+    }
+
+    /// Returns false once a damaged object was found, which [`StoredBackup::again`] leaves out.
+    pub fn is_current(&self) -> bool {
+        self.damages == self.place.damages.lock().len()
     }
 
     pub fn name(&self) -> &str {
@@ -195,10 +203,7 @@ impl StoredBackup {
     /// # Errors
     /// [`ArchiveError`].
     pub async fn may_lack_settings(&self) -> Result<bool, ArchiveError> {
-        let FolderState::Second(head) = &*self.state(0).await? else { return Ok(false) };
-        let mut later = head.inventory.links.iter().map(|link| link.name).filter(|link| link.last > head.last.last);
-        let follow = |before: u64, link: ChainLink| (link.previous <= before && !link.has_catalog).then_some(link.last);
-        Ok(later.try_fold(head.last.last, follow).is_none())
+        Ok(matches!(&*self.state(0).await?, FolderState::Second(head) if head.may_lack_settings()))
     }
 
     /// Returns the names of the tenants that the cell served at a second, or at the backup's end.

@@ -49,4 +49,6 @@ pub use crate::v1::ledger::Ledger;
 pub use crate::v1::past::PastTenant;
 pub use crate::v1::section::next_section;
 pub use crate::v2::names::folder_name;
-pub use crate::wanted::{COPY_INFIX, COPY_LABEL, Keep, PastEnd, PastPart, PastParts, RAISED_REVISIONS, Until, batches};
+pub use crate::wanted::{
+    COPY_INFIX, COPY_LABEL, Keep, OVERLAP_SECONDS, PastEnd, PastPart, PastParts, RAISED_REVISIONS, Until, batches,
+};

@@ -14,6 +14,7 @@ use url::Url;
 use crate::error::ArchiveError;
 use crate::keys::OperatorKeys;
 use crate::v2::folder::{Damages, Folder};
+use crate::v2::names::parse_folder;
 
 /// How long a request that a store refuses or does not answer is repeated, with growing pauses.
 /// Who needs the result repeats the whole after that.
@@ -35,6 +36,13 @@ impl BackupPlace {
     pub(crate) fn folder(&self, name: &str) -> Folder {
         let BackupPlace { store, path, keys, damages } = self.clone();
         Folder { store, path: path.join(name), name: name.to_string(), keys, damages }
+    }
+
+    /// Returns the names of the folders of all cells.
+    pub(crate) async fn folders(&self) -> Result<Vec<String>, ArchiveError> {
+        let listed = self.store.list_with_delimiter(Some(&self.path)).await?;
+        let names = listed.common_prefixes.iter().filter_map(Path::filename);
+        Ok(names.filter(|name| parse_folder(name).is_some()).map(str::to_string).collect())
     }
 }
 

@@ -13,7 +13,7 @@ use crate::error::ArchiveError;
 use crate::v2::chain::whole_copies;
 use crate::v2::head::{FolderHead, around_damage};
 use crate::v2::messages::Listed;
-use crate::v2::names::salt_place;
+use crate::v2::names::{SHREDDED, salt_place};
 
 /// A tenant under one id, in one folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,15 +50,13 @@ pub struct KeyUse {
 /// A tenant under one id whose data can still be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadableTenant {
-    pub lineage: Lineage,
+    /// `None` if its key of format 1 is gone. The store may have former versions of that.
+    pub lineage: Option<Lineage>,
     pub folder: String,
     pub id: u32,
     /// Another cell may still serve the tenant, because it has written this folder lately.
     pub is_in_use: bool,
 }
-
-/// What replaces a salt.
-const SHREDDED: &[u8] = b"shredded";
 
 /// Seconds without an object after which no cell is taken to write a folder.
 const ABANDONED_SECONDS: i64 = 600;
@@ -180,15 +178,16 @@ impl StoredBackup {
                 FolderState::First(archive, ledger) => {
                     for entry in ledger.tenants.values().filter(|entry| entry.name == name) {
                         match archive.profile_of(entry).await {
-                            Ok(profile) => add(profile.lineage(name), entry.id, entry.gone_seconds),
-                            Err(ArchiveError::Shredded(_) | ArchiveError::NoTenant(_)) => {}
+                            Ok(profile) => add(Some(profile.lineage(name)), entry.id, entry.gone_seconds),
+                            Err(ArchiveError::Shredded(_)) => add(None, entry.id, entry.gone_seconds),
+                            Err(ArchiveError::NoTenant(_)) => {}
                             Err(error) => return Err(error),
                         }
                     }
                 }
                 FolderState::Second(head) => {
                     for tenant in head.tenants.values().filter(|tenant| tenant.name == name) {
-                        add(head.profile(tenant)?.lineage(name), tenant.id, tenant.gone_seconds);
+                        add(Some(head.profile(tenant)?.lineage(name)), tenant.id, tenant.gone_seconds);
                     }
                 }
                 FolderState::Empty => {}
@@ -207,30 +206,31 @@ impl StoredBackup {
         let salt = folder.at(&salt_place(tenant));
         // The salt is replaced first, which reaches a replica and tells whether the store keeps
         // versions. A store may lock what is written, and may allow only one of the two steps.
-        let found = match store.head(&salt).await {
-            Err(object_store::Error::NotFound { .. }) => None,
-            found => Some(found?),
+        let is_kept = |version: &String| version != "null";
+        let (is_replaced, found) = match store.head(&salt).await {
+            Err(object_store::Error::NotFound { .. }) => (false, None),
+            found => found.map(|found| (found.size == SHREDDED.len() as u64, found.version.filter(is_kept)))?,
         };
-        let replaced = match &found {
-            // An earlier attempt was interrupted here.
-            Some(found) if found.size == SHREDDED.len() as u64 => Some(None),
-            Some(_) => store.put(&salt, Bytes::from_static(SHREDDED).into()).await.ok().map(|put| put.version),
-            // Only a new object can tell whether the deleted salt has left versions.
-            None => Some(store.put(&salt, Bytes::from_static(SHREDDED).into()).await?.version),
-        };
-        folder.delete(vec![salt.clone()]).await.or_else(|error| replaced.as_ref().map(drop).ok_or(error))?;
+        let replace = async || store.put(&salt, Bytes::from_static(SHREDDED).into()).await.map(|put| put.version);
+        let mut replaced = if is_replaced { Ok(None) } else { replace().await };
+        let deleted = folder.delete(vec![salt.clone()]).await;
+        if replaced.is_err() {
+            deleted?;
+            // Only a new object can tell whether a salt without a version has left one.
+            if found.is_none() {
+                replaced = Ok(replace().await?);
+                let _ = folder.delete(vec![salt.clone()]).await;
+            }
+        }
         let copies = store.list(Some(&folder.at(&format!("copies/{tenant:08x}"))));
         // Copies that are locked cannot be read any more, and expire later.
         let _ = folder.delete(copies.map_ok(|object| object.location).try_collect().await?).await;
-        let versions = [found.and_then(|found| found.version), replaced.flatten()];
-        for version in versions.into_iter().flatten().filter(|version| version != "null") {
-            match store.get_opts(&salt, GetOptions::new().with_version(Some(version))).await {
-                Err(object_store::Error::NotFound { .. }) => {}
-                // A store that hides its versions from these credentials may have some too.
-                Ok(_) | Err(_) => return Ok(Some(salt.to_string())),
-            }
+        let Some(version) = found.or(replaced.ok().flatten().filter(is_kept)) else { return Ok(None) };
+        match store.get_opts(&salt, GetOptions::new().with_version(Some(version))).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            // A store that hides its versions from these credentials may have some too.
+            Ok(_) | Err(_) => Ok(Some(salt.to_string())),
         }
-        Ok(None)
     }
 }
 

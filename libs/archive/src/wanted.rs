@@ -9,6 +9,9 @@ use crate::error::ArchiveError;
 /// clients have come. etcd's guide to recovery names the same.
 pub const RAISED_REVISIONS: u32 = 1_000_000_000;
 
+/// Seconds by which two timelines of one cell may overlap, because clocks differ.
+pub const OVERLAP_SECONDS: i64 = 5;
+
 /// The copy that a verification makes has this in its name, and this label. A backup leaves it out,
 /// because it would keep the tenant's data under another salt.
 pub const COPY_INFIX: &str = "-tenure-verify-";

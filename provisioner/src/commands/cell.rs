@@ -120,6 +120,7 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
     print_as(format, || output::table(&output::MEMBER_HEAD, &rows()), || cell_status_data(&cell, &status))?;
     match status.problem.as_str() {
         "" => Ok(()),
+        problem if problem.starts_with(tenure_admin_api::AWAITS_BACKUP) => bail!("{problem}"),
         problem => bail!("{problem}: {}", advice::MAJORITY_LOST),
     }
 }

@@ -18,7 +18,9 @@ use super::history::{HistorySource, relay, wire_position};
 use super::progress::{Step, TransferNotice};
 use super::writer::HistoryWriter;
 use crate::cells::CellsError;
-use crate::fleet::{CellClient, call};
+use crate::fleet::{CellClient, call, is_retryable};
+
+const OTHER_STATE: &str = "its store has another state of this backup";
 
 /// A cell's backup, as far as it reached when it was opened.
 #[derive(Clone)]
@@ -27,8 +29,16 @@ pub struct BackupReader {
     name: String,
     /// The second up to which it reaches.
     pub until_seconds: i64,
-    /// A cell has not found in its own store what this program has found.
-    is_out_of_reach: Arc<AtomicBool>,
+    reach: Arc<Reach>,
+}
+
+/// What the cell that gets the tenants has shown of its own store.
+#[derive(Default)]
+struct Reach {
+    /// It cannot read this backup at all, so it is not asked again.
+    is_none: AtomicBool,
+    /// The administrator knows that data passes through this program.
+    is_told: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -43,13 +53,13 @@ impl BackupReader {
         let backup =
             call!(cell.get_backup(api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false }))?;
         let (via, name, until_seconds) = (Via::Cell(Box::new(cell)), backup.cell, backup.until_seconds);
-        Ok(BackupReader { via, name, until_seconds, is_out_of_reach: Arc::default() })
+        Ok(BackupReader { via, name, until_seconds, reach: Arc::default() })
     }
 
     /// Reads a backup without its cell.
     pub async fn in_store(backup: StoredBackup) -> Result<Self, ArchiveError> {
         let (name, [_, until_seconds, _]) = (backup.name().to_string(), backup.seconds().await?);
-        Ok(BackupReader { via: Via::Store(backup), name, until_seconds, is_out_of_reach: Arc::default() })
+        Ok(BackupReader { via: Via::Store(backup), name, until_seconds, reach: Arc::default() })
     }
 
     /// Returns the names of the tenants at that second. A cell returns those that it has now and
@@ -75,6 +85,7 @@ impl BackupReader {
             reading: Reading::Relayed,
             keeps_history: true,
             is_shut: false,
+            proves_store: false,
             end: None,
         };
         past.find().await?;
@@ -93,6 +104,8 @@ pub struct PastHistory {
     pub(super) keeps_history: bool,
     /// The tenant opens suspended.
     pub(super) is_shut: bool,
+    /// The data must come from the store that was named, and not from the cell's.
+    pub(super) proves_store: bool,
     end: Option<PastEnd>,
 }
 
@@ -203,21 +216,35 @@ impl PastHistory {
     /// Returns whether a cell finds the same tenant in its own store as this program has found. It
     /// may have another store or key, or the one of which this program reads a replica.
     async fn is_in_reach(&self, writer: &mut HistoryWriter<'_>) -> bool {
-        let is_out_of_reach = &self.backup.is_out_of_reach;
-        if is_out_of_reach.load(Ordering::Relaxed) {
+        if self.proves_store || self.backup.reach.is_none.load(Ordering::Relaxed) {
             return false;
         }
-        let why = match until_done(writer.cell, &self.request()).await {
-            Ok(found) if facts_of(found.clone()).is_ok_and(|facts| facts == self.facts) => return true,
-            Ok(_) => "its store has another state of this backup".to_string(),
+        let mut found = until_done(writer.cell, &self.request()).await;
+        if found.as_ref().is_err_and(is_retryable) {
+            writer.cell.reconnect().await;
+            found = until_done(writer.cell, &self.request()).await;
+        }
+        self.backup.reach.is_none.fetch_or(found.as_ref().is_err_and(is_retryable), Ordering::Relaxed);
+        let why = match found {
+            Ok(found) if self.is_same(&found) => return true,
+            Ok(_) => OTHER_STATE.to_string(),
             Err(status) if status.code() == Code::Unimplemented => "it runs version 0.1.0".to_string(),
             Err(status) if status.code() == Code::NotFound => "its store lacks this backup".to_string(),
             Err(status) => status.message().to_string(),
         };
-        if !is_out_of_reach.swap(true, Ordering::Relaxed) {
+        self.tell(writer, why);
+        false
+    }
+
+    fn is_same(&self, found: &api::RestoreFromBackupResponse) -> bool {
+        facts_of(found.clone()).is_ok_and(|facts| facts == self.facts)
+    }
+
+    /// Says once why data passes through this program.
+    fn tell(&self, writer: &HistoryWriter<'_>, why: String) {
+        if !self.backup.reach.is_told.swap(true, Ordering::Relaxed) {
             writer.report.notice(TransferNotice::PassesThrough(why));
         }
-        false
     }
 
     /// Writes the history, and returns what completes it.
@@ -232,7 +259,8 @@ impl PastHistory {
             match self.write_by_cell(writer).await {
                 // This program has to meet a damaged object itself, to find a way around it.
                 Err(error) if !error.is_retryable() && matches!(self.reading, Reading::Found(_)) => {
-                    writer.locate().await?
+                    self.tell(writer, error.to_string());
+                    writer.locate().await?;
                 }
                 Err(error) if !error.is_retryable() => {
                     writer.discard().await;
@@ -251,6 +279,9 @@ impl PastHistory {
             (api::RestoreFromBackupRequest { id: writer.id, source, keeps_history, ..self.request() }, 0);
         loop {
             let error = match until_done(writer.cell, &request).await {
+                Ok(done) if matches!(self.reading, Reading::Found(_)) && !self.is_same(&done) => {
+                    TransferError::Backup(Status::failed_precondition(OTHER_STATE))
+                }
                 Ok(done) => {
                     let end = HistoryEnd::decode(&done.end.into()).map_err(|_| newer())?;
                     return Ok(PastEnd { end, profile: Profile::decode(done.profile.into()).map_err(|_| newer())? });

@@ -65,8 +65,8 @@ pub enum TransferError {
     #[error("the backup reaches until {} only", moment(.0 * 1_000))]
     BackupEnds(i64),
     #[error(
-        "the newest whole moment of the backup is {}; it has objects until {}, and lacks some in between: if it is a \
-         replica, give the command again with --replace once that has caught up",
+        "the newest whole moment of the backup is {}; it has objects until {}, and lacks some in between: repeat \
+         the revocations since then, or if it is a replica, give the command again with --replace once that has caught up",
         moment(.whole * 1_000), moment(.written * 1_000)
     )]
     BackupIncomplete { whole: i64, written: i64 },

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"tenure.dev/tests/harness"
 )
@@ -29,6 +30,10 @@ func TestWhoReadsALostCell(t *testing.T) {
 	folders, err := os.ReadDir(dir)
 	harness.Must(t, err)
 
+	wrongly := func() error {
+		t.Error("the cell reads the data")
+		return nil
+	}
 	restore := func(flags []string, meddle meddler) string {
 		c := startCell(t, flags...)
 		said := c.through(meddle).stderr(append([]string{"cell", "restore", "--allow-stale", "--backup-cell", folders[0].Name()}, backup...)...)
@@ -38,12 +43,12 @@ func TestWhoReadsALostCell(t *testing.T) {
 	if said := restore(backup, at("WriteHistory", refusal)); strings.Contains(said, "passes through") {
 		t.Errorf("a cell with the same store: %s", said)
 	}
-	restore(backup, at("RestoreFromBackup", refusal))
+	has(t, restore(backup, at("RestoreFromBackup", refusal)), "passes through this program", "refused by the test")
+	// A verification proves the store that it names.
+	verify := append([]string{"backup", "verify", "acme", "--backup-cell", folders[0].Name()}, backup...)
+	startCell(t, backup...).through(at("RestoreFromBackup", wrongly)).run(verify...)
 	has(t, restore(nil, at("", nil)), "passes through this program", "keeps no backup")
-	has(t, restore(backupFlags(t, directory(replica)), at("RestoreFromBackup", func() error {
-		t.Error("a cell has read a store that lags")
-		return nil
-	})), "another state of this backup")
+	has(t, restore(backupFlags(t, directory(replica)), at("RestoreFromBackup", wrongly)), "another state of this backup")
 }
 
 // TestForcedCellWaitsForRevocations forces a member whose data lacks a revocation, twice, while the
@@ -73,7 +78,10 @@ func TestForcedCellWaitsForRevocations(t *testing.T) {
 	member.Flags = []string{"--force-new-cluster"}
 	waits := func() {
 		member.Launch()
-		harness.Await(t, "the member opens", func() bool { return c.command("tenant", "get", "acme").Run() == nil })
+		harness.Await(t, "a status that says why the member waits", func() bool {
+			said, err := c.command("cell", "status").CombinedOutput()
+			return err != nil && strings.Contains(string(said), "serves once it has read its backup")
+		})
 	}
 	waits()
 	member.Kill()
@@ -81,13 +89,89 @@ func TestForcedCellWaitsForRevocations(t *testing.T) {
 	// The request waits at the listener.
 	answered := make(chan error)
 	go func() { answered <- reads(revoked) }()
-	harness.Await(t, "the member says why it waits", func() bool { return member.Says("clients wait until the backup is read") })
+	// An administrator's certificate may be a revoked one too.
+	c.refusedWith("serves once it has read its backup", "tenant", "credentials", "acme", "--out", t.TempDir())
 	store.is(willing)
 	if err := <-answered; err == nil {
 		t.Error("the revoked certificate has read the tenant")
 	}
 	member.AwaitReady()
 	harness.Must(t, reads(valid))
+}
+
+// TestForcedCellWithoutItsBackup forces a member beside an empty store. It waits, and its leases
+// with it, until the store has the folder again.
+func TestForcedCellWithoutItsBackup(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "store")
+	member := harness.StartWithVariables(t, nil, 1, nil, backupFlags(t, directory(dir))...).Members[0]
+	o := newOperator(t, member.Server)
+	o.moment()
+	client := account{url: member.Endpoint()}.client(t)
+	lease, err := client.Grant(harness.Context(t), 6)
+	harness.Must(t, err)
+	member.Kill()
+	harness.Must(t, os.Rename(dir, dir+"-unmounted"))
+
+	member.Flags = []string{"--force-new-cluster"}
+	member.Launch()
+	since := time.Now()
+	harness.Await(t, "a wait that is longer than the lease", func() bool {
+		if said, _ := o.command("cell", "status").CombinedOutput(); !strings.Contains(string(said), "lacks the former backup") {
+			since = time.Now()
+		}
+		return time.Since(since) > 9*time.Second
+	})
+	harness.Must(t, os.Rename(dir+"-unmounted", dir))
+	member.AwaitReady()
+	_, err = account{url: member.Endpoint()}.client(t).KeepAliveOnce(harness.Context(t), lease.ID)
+	harness.Must(t, err)
+
+	// The administrator gives the folder up.
+	o.moment()
+	member.Kill()
+	harness.Must(t, os.RemoveAll(dir))
+	member.Launch()
+	harness.Await(t, "the next wait", func() bool {
+		said, _ := o.command("cell", "status").CombinedOutput()
+		return strings.Contains(string(said), "restart without --force-new-cluster")
+	})
+	member.Kill()
+	member.Flags = nil
+	member.Start()
+	o.moment()
+}
+
+// TestCopyThatIsForcedTwice starts a member from one copy twice. The second time it must know what
+// happened after the first.
+func TestCopyThatIsForcedTwice(t *testing.T) {
+	t.Parallel()
+	c := startCell(t, backupFlags(t, directory(t.TempDir()))...)
+	c.run("tenant", "create", "acme")
+	revoked, earlier := c.account("acme"), filepath.Join(t.TempDir(), "data")
+	c.moment()
+	c.Kill()
+	harness.Must(t, os.Remove(c.sockets[0]))
+	harness.Must(t, os.CopyFS(earlier, os.DirFS(c.DataDir)))
+	c.Flags = []string{"--force-new-cluster", "--force-new-cluster-bump-revision"}
+	revision := func() int64 {
+		written, err := c.account("acme").client(t).Put(harness.Context(t), "key", "value")
+		harness.Must(t, err)
+		return written.Header.Revision
+	}
+	c.Start()
+	c.run("tenant", "revoke", "acme", "--all")
+	seen := revision()
+	between := c.moment()
+	c.Kill()
+
+	harness.Must(t, os.RemoveAll(c.DataDir))
+	harness.Must(t, os.Rename(earlier, c.DataDir))
+	c.Start()
+	harness.Equal(t, "the revoked certificate is refused", reads(revoked) != nil, true)
+	harness.Equal(t, "the revision is a new one", revision() > seen, true)
+	c.run("tenant", "restore", "acme", "--at", between, "--as", "between")
+	harness.Equal(t, "the key of the first start", get(t, c.account("between"), "key"), "value")
 }
 
 // reads makes one request of a tenant, which is not repeated.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tenure_storage::{
-    CellTimeline, Command, Engine, Envelope, Fault, LifeCommand, MemoryEngine, NoObserver, Refusal, Reply, Rules,
-    StateMachine, Store, TenantId,
+    CellTimeline, Command, Engine, Envelope, Fault, LifeCommand, MemoryEngine, NoObserver, Profile, Refusal, Reply,
+    Rules, StateMachine, Store, TenantId,
 };
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -96,6 +96,11 @@ impl Leader for SimLeader {
 
     fn timeline(&self) -> Arc<CellTimeline> {
         self.cell.lock().store().timeline()
+    }
+
+    fn tenant(&self, name: &str) -> Option<(Arc<Profile>, i64)> {
+        let store = self.cell.lock().store().clone();
+        store.reader(store.tenant_id(name)?).map(|tenant| (tenant.profile(), tenant.revision()))
     }
 
     fn first_folders(&self) -> (String, Vec<String>) {

@@ -20,7 +20,7 @@ use crate::v1::ledger::Ledger;
 use crate::v2::folder::Folder;
 use crate::v2::head::FolderHead;
 use crate::v2::messages::Listed;
-use crate::v2::names::parse_folder;
+use crate::v2::names::{SHREDDED, parse_folder};
 
 /// Objects that are read at the same time.
 pub(crate) const READS_TOGETHER: usize = 16;
@@ -77,9 +77,7 @@ impl Archive {
     /// # Errors
     /// [`ArchiveError::Store`].
     pub async fn cells(&self) -> Result<Vec<String>, ArchiveError> {
-        let listed = self.0.store.list_with_delimiter(Some(&self.0.path)).await?;
-        let names = listed.common_prefixes.iter().map(|path| file_name(path).to_string());
-        Ok(names.filter(|name| parse_folder(name).is_some()).collect())
+        self.0.folders().await
     }
 
     /// Returns the archive of the cell with this name.
@@ -182,6 +180,7 @@ impl CellArchive {
         }
         let place = key_place(tenant);
         let found = match self.get(&place).await? {
+            Some(found) if found == SHREDDED => return Ok(None),
             Some(found) => found,
             None if create => self.put_once(&place, object(&self.keys.seal(&place, &random::<KEY_BYTES>()))).await?,
             None => return Ok(None),

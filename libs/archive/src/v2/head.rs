@@ -150,6 +150,13 @@ impl FolderHead {
             .collect()
     }
 
+    /// Returns whether an object is missing after the last whole second that may have had settings.
+    pub(crate) fn may_lack_settings(&self) -> bool {
+        let mut later = self.inventory.links.iter().map(|link| link.name).filter(|link| link.last > self.last.last);
+        let follow = |before: u64, link: ChainLink| (link.previous <= before && !link.has_catalog).then_some(link.last);
+        later.try_fold(self.last.last, follow).is_none()
+    }
+
     /// Returns the error for content that is authentic and cannot be decoded.
     pub(crate) fn is_newer(&self) -> ArchiveError {
         ArchiveError::Version { object: self.last.place(), version: super::messages::VERSION }

@@ -2,6 +2,9 @@
 
 use crate::moment::{hour_name, parse_time, time_name};
 
+/// What replaces the salt or the key of a tenant that is shredded.
+pub(crate) const SHREDDED: &[u8] = b"shredded";
+
 /// What follows the number of one object to give that of the next. The odd number before an object
 /// belongs to the copies with which tenants begin in it.
 pub(crate) const STEP: u64 = 2;

@@ -1,10 +1,10 @@
 //! A new leader finds out how far the backup reaches, and whether it is this cell's past.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_storage::{CellRecord, CellTimeline, LifeCommand, next_second_ms};
+use tenure_storage::{CellRecord, CellTimeline, LifeCommand, Profile, next_second_ms};
 use tokio::time::Instant;
 
 use super::keeper::{Keeper, Known, Tracked, Uncopied};
@@ -15,7 +15,7 @@ use crate::error::ArchiveError;
 use crate::keys::random;
 use crate::v2::head::FolderHead;
 use crate::v2::names::{STEP, parse_folder};
-use crate::wanted::{RAISED_REVISIONS, batches};
+use crate::wanted::{OVERLAP_SECONDS, RAISED_REVISIONS, batches};
 
 impl<L: Leader> BackupWriter<L> {
     /// Reads how far the backup reaches. If it has objects that this cell did not announce, the
@@ -84,45 +84,114 @@ pub fn may_have_gone_back(timeline: &CellTimeline) -> bool {
 
 /// Returns the folders of the timelines that the cell has left, the newest first.
 fn left_folders(timeline: &CellTimeline) -> impl Iterator<Item = &String> {
-    timeline.former_folders.iter().take_while(|name| parse_folder(name).is_some_and(|(_, _, tail)| tail.is_some()))
+    timeline.former_folders.iter().take_while(|name| is_of_timeline(name))
 }
 
-/// Does what a cell owes its clients if the folder that it has left is ahead of it. They may have
-/// seen revisions that it gives out again, and it may have forgotten whom it had shut out.
+/// Returns whether a folder has format 2.
+fn is_of_timeline(name: &str) -> bool {
+    parse_folder(name).is_some_and(|(_, _, tail)| tail.is_some())
+}
+
+/// Does what a cell owes its clients if its backup is ahead of it. They may have seen revisions
+/// that it gives out again, and it may have forgotten whom it had shut out.
 async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L) -> Result<(), WriteError> {
-    let timeline = leader.timeline();
-    let mut folders = left_folders(&timeline);
-    let head = loop {
-        let Some(former) = folders.next() else { return Ok(()) };
-        match FolderHead::read(&keeper.place.folder(former), &["changes"]).await {
-            Ok(Ok(head)) if head.is_announced && !timeline.continues(head.last.last) => break head,
+    let (timeline, mut former) = (leader.timeline(), None);
+    for name in left_folders(&timeline) {
+        match FolderHead::read(&keeper.place.folder(name), &["changes"]).await {
             // The cell was forced again before it had written there.
-            Ok(Err(inventory)) if inventory.links.is_empty() => {}
-            Ok(_) => return Ok(()),
+            Ok(Err(inventory)) if inventory.links.is_empty() => continue,
             // The cell has read that folder before, and its key is retired now.
-            Err(ArchiveError::OtherKey) if timeline.has_objects => return Ok(()),
-            Err(error) => return Err(error.into()),
+            Err(ArchiveError::OtherKey) if timeline.has_objects => {}
+            read => former = read?.ok(),
         }
+        break;
+    }
+    let is_first_reading = may_have_gone_back(&timeline);
+    let successor = match &former {
+        Some(former) if is_first_reading => successor(keeper, former).await?,
+        Some(_) | None => None,
     };
+    let is_whole = former.is_some() && !former.iter().chain(&successor).any(FolderHead::may_lack_settings);
+    if is_first_reading && timeline.is_backed_up() && !is_whole {
+        if leader.was_forced() {
+            return Err(WriteError::Incomplete);
+        }
+        tracing::warn!("the store lacks objects of the cell's former backup: repeat the latest revocations");
+        keeper.done.lock().losses += 1;
+    }
+    let mut ahead = Vec::from_iter(former.into_iter().chain(successor));
+    ahead.retain(|head| head.is_announced && !timeline.continues(head.last.last));
+    let Some(FolderHead { folder, catalog, .. }) = ahead.last() else { return Ok(()) };
     tracing::warn!(
-        folder = head.folder.name,
+        folder = folder.name,
         "the cell has gone back in time: it takes the later revocations from its backup, and raises all revisions"
     );
-    let present: BTreeSet<&str> = head.tenants.values().filter(|of| !of.is_gone()).map(|of| of.name.as_str()).collect();
-    let mut records = Vec::new();
-    for deleted in head.tenants.values().filter(|of| !present.contains(of.name.as_str())) {
-        let mut profile = head.profile(deleted)?;
-        if !profile.has_left() {
-            profile.revoke_before(next_second_ms(deleted.gone_seconds.saturating_mul(1_000)));
-            records.push(CellRecord::Tenant(deleted.name.clone(), profile.into()));
+    let propose = async |command| leader.propose(Some(command)).await.map_err(WriteError::Cell);
+    for head in &ahead {
+        for records in batches(later_records(head, leader)?) {
+            propose(LifeCommand::Adopt { records, are_later: true }).await?;
+        }
+    }
+    // A restore or an earlier forced start may have raised the revisions that the cell has lost.
+    let all = ahead.iter().flat_map(|head| head.tenants.values());
+    let lost = all.filter_map(|of| Some(of.revision - leader.tenant(&of.name)?.1)).max().unwrap_or(0).max(0);
+    for _ in 0..=(lost + i64::from(RAISED_REVISIONS / 2)) / i64::from(RAISED_REVISIONS) {
+        propose(LifeCommand::Raise { by: RAISED_REVISIONS }).await?;
+    }
+    // The cell passes through the folders that it did not know, because former ones are in the
+    // order in which it left them. If it stops in between, the next writer begins from there.
+    if !timeline.former_folders.contains(&folder.name) {
+        let is_new = |name: &&String| is_of_timeline(name) && !timeline.former_folders.contains(name);
+        for name in catalog.former_folders.iter().rev().filter(is_new).chain([&folder.name, &timeline.folder]) {
+            let (id, folder, former_folders) = (timeline.id, name.clone(), Vec::new());
+            propose(LifeCommand::Fork { from: id, timeline: id, folder, former_folders, forks_tenants: false }).await?;
+        }
+    }
+    // That folder counts as this cell's past from now on, so this is done once.
+    let last = ahead[0].last.last;
+    propose(LifeCommand::Announce { first: last, last }).await
+}
+
+/// Returns the newest folder in which the cell went on after `former` had ended. There is one if
+/// the cell was forced or rebuilt before, and this member's data is older than that.
+async fn successor<V>(keeper: &Keeper<V>, former: &FolderHead) -> Result<Option<FolderHead>, ArchiveError> {
+    let began = |name: &String| parse_folder(name).and_then(|(_, seconds, tail)| tail.and(Some(seconds)));
+    let mut names = keeper.place.folders().await?;
+    names.retain(|name| began(name) >= Some(former.last.until - OVERLAP_SECONDS));
+    names.sort_by_key(began);
+    for name in names.iter().rev() {
+        match FolderHead::read(&keeper.place.folder(name), &["changes"]).await {
+            Ok(Ok(head)) if head.catalog.former_folders.contains(&former.folder.name) => return Ok(Some(head)),
+            Err(error @ ArchiveError::Store(_)) => return Err(error),
+            // It is another cell's.
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the state at the end of a folder, with nobody let into a tenant that was deleted there.
+fn later_records<L: Leader>(head: &FolderHead, leader: &L) -> Result<Vec<CellRecord>, ArchiveError> {
+    let (mut newest, mut records) = (BTreeMap::new(), Vec::new());
+    // Ids ascend in time, and a restore in place gives a tenant another.
+    for listed in head.tenants.values() {
+        let profile = head.profile(listed)?;
+        newest.insert((&listed.name, profile.lineage(&listed.name).uid), (profile, listed.gone_seconds));
+    }
+    let shut = |name: &String, mut profile: Profile, seconds: i64| {
+        profile.revoke_before(next_second_ms(seconds.saturating_mul(1_000)));
+        CellRecord::Tenant(name.clone(), profile.into())
+    };
+    for ((name, uid), (profile, gone_seconds)) in newest {
+        match leader.tenant(name).map(|(own, _)| own).filter(|own| own.lineage(name).uid != uid) {
+            // The certificates of a later tenant of this name would open the cell's.
+            Some(own) if own.created_at_ms < profile.created_at_ms => {
+                records.push(shut(name, Profile::clone(&own), head.last.until));
+            }
+            None if gone_seconds != 0 && !profile.has_left() => records.push(shut(name, profile, gone_seconds)),
+            Some(_) | None => {}
         }
     }
     records.extend(head.records()?);
-    for records in batches(records) {
-        leader.propose(Some(LifeCommand::Adopt { records, are_later: true })).await.map_err(WriteError::Cell)?;
-    }
-    leader.propose(Some(LifeCommand::Raise { by: RAISED_REVISIONS })).await.map_err(WriteError::Cell)?;
-    // That folder counts as this cell's past from now on, so this is done once.
-    let last = head.last.last;
-    leader.propose(Some(LifeCommand::Announce { first: last, last })).await.map_err(WriteError::Cell)
+    Ok(records)
 }

@@ -17,8 +17,8 @@ use crate::v2::messages::Listed;
 use crate::v2::names::{ChainLink, CopyName};
 use crate::wanted::Keep;
 
-/// Time for which writes have to fail before the store counts as away. A single failure must not
-/// cost the backup the changes that a tenant has just compacted.
+/// Time since the last write after which a store that fails counts as away. A single failure must
+/// not cost the backup the changes that a tenant has just compacted.
 const AWAY_AFTER: Duration = Duration::from_secs(30);
 
 /// When objects end, and when tenants are copied. The simulation makes all of them small.
@@ -136,7 +136,7 @@ pub struct Keeper<V> {
     /// The counters, and why the last attempt to write failed.
     pub(super) done: Mutex<KeeperStatus>,
     sampled_at: Mutex<Instant>,
-    failing_since: Mutex<Option<Instant>>,
+    written_at: Mutex<Instant>,
 }
 
 impl<V: Reader> Keeper<V> {
@@ -151,7 +151,7 @@ impl<V: Reader> Keeper<V> {
             known,
             done,
             sampled_at: Instant::now().into(),
-            failing_since: Mutex::default(),
+            written_at: Instant::now().into(),
         }
     }
 
@@ -203,8 +203,9 @@ impl<V: Reader> Keeper<V> {
             (None, Some(_)) => tracing::info!("the backup is written again"),
             _ => {}
         }
-        let mut since = self.failing_since.lock();
-        *since = error.is_some().then(|| since.unwrap_or_else(Instant::now));
+        if error.is_none() {
+            *self.written_at.lock() = Instant::now();
+        }
         done.problem = error;
     }
 
@@ -250,10 +251,15 @@ impl<V: Reader> Keeper<V> {
     /// Returns the revision up to which the leader may reclaim a tenant's compacted changes. While
     /// the store is away that is every revision, because clients need the space.
     pub fn reclaimable(&self, tenant: TenantId) -> i64 {
-        if self.has_all_of(tenant) || self.failing_since.lock().is_some_and(|since| since.elapsed() >= AWAY_AFTER) {
+        if self.has_all_of(tenant) || self.is_store_away() {
             return i64::MAX;
         }
         self.known().and_then(|known| Some(known.lock().tenants.get(&tenant.0)?.listed.revision)).unwrap_or(0)
+    }
+
+    fn is_store_away(&self) -> bool {
+        let fails = self.done.lock().problem.is_some();
+        fails && self.written_at.lock().elapsed() >= AWAY_AFTER
     }
 
     /// Returns whether a tenant has ended in this cell, and the backup needs nothing more of it.
@@ -277,9 +283,9 @@ mod tests {
         let archive = Archive::open("file:///unused", OperatorKeys::parse(&[b'a'; 64]).unwrap()).unwrap();
         let keep = Keep { seconds: 60, copies: 1 };
         let keeper = Keeper::<<MemoryEngine as Engine>::View<'static>>::new(&archive, keep, Sizes::default());
-        for (fails, reclaimable) in [(true, 0), (false, 0), (true, 0), (true, i64::MAX), (false, 0)] {
+        for (fails, reclaimable) in [(true, 0), (false, 0), (true, 0), (true, 0), (true, i64::MAX), (false, 0)] {
             keeper.note(fails.then(String::new));
-            tokio::time::advance(AWAY_AFTER * 2 / 3).await;
+            tokio::time::advance(AWAY_AFTER * 3 / 10).await;
             assert_eq!(keeper.reclaimable(TenantId(1)), reclaimable);
         }
     }

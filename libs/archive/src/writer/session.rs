@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tenure_storage::engine::Reader;
-use tenure_storage::{CellTimeline, Fault, LifeCommand, TenantId};
+use tenure_storage::{CellTimeline, Fault, LifeCommand, Profile, TenantId};
 use tokio::time::Instant;
 
 use super::keeper::{Keeper, Known, Uncopied};
@@ -19,6 +19,14 @@ pub trait Leader: Send + Sync + 'static {
     fn term(&self) -> u64;
 
     fn timeline(&self) -> Arc<CellTimeline>;
+
+    /// Returns whether this member was started with `--force-new-cluster`.
+    fn was_forced(&self) -> bool {
+        false
+    }
+
+    /// Returns the settings and the revision of the cell's tenant of this name.
+    fn tenant(&self, name: &str) -> Option<(Arc<Profile>, i64)>;
 
     /// Returns the folder of a cell that has no timeline yet, and those that have its past.
     fn first_folders(&self) -> (String, Vec<String>);
@@ -45,6 +53,11 @@ pub enum WriteError {
     Store(#[from] ArchiveError),
     #[error("the cell does not do it: {0}")]
     Cell(String),
+    #[error(
+        "the store lacks the former backup, or objects of it: check --backup, or restart without --force-new-cluster \
+         and repeat the latest revocations"
+    )]
+    Incomplete,
     /// The caller begins another writer.
     #[error("the cell has begun another timeline")]
     Forked,

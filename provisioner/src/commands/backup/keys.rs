@@ -80,7 +80,8 @@ pub(crate) async fn shred(target: &Target, format: Format, name: String, uid: Op
     print_as(format, String::new, || json!({ "name": name, "uid": uid, "versioned_objects": versioned_objects }))?;
     if !versioned_objects.is_empty() {
         bail!(
-            "the store keeps former versions, with which the key still opens the tenant's data: delete all versions of {}",
+            "the store keeps former versions, which may still open the tenant's data, and which this command cannot \
+             list: delete all versions of {}",
             versioned_objects.join(", ")
         );
     }

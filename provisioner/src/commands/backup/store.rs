@@ -2,13 +2,10 @@
 
 use anyhow::{Context as _, bail};
 use futures::future::join_all;
-use tenure_archive::{Archive, ArchiveError, OperatorKeys, StoredBackup};
+use tenure_archive::{Archive, ArchiveError, OVERLAP_SECONDS, OperatorKeys, StoredBackup};
 use tenure_provisioner::output::moment;
 
 use crate::args::BackupArgs;
-
-/// Seconds by which two timelines of one cell may overlap, because clocks differ.
-const OVERLAP_SECONDS: i64 = 5;
 
 /// Opens the store that the flags name, or returns `None` if they name none. `own` is the folder of
 /// the cell that is being rebuilt, which is not the one that is looked for. With `wants_last` a
