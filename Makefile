@@ -30,7 +30,7 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 .PHONY: run next build env dist manifests programs t test test-release test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
-  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-controls fuzz sim sim-backup lint \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-controls fuzz sim sim-backup sim-life lint \
   needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
@@ -221,6 +221,9 @@ sim: $(ROCKSDB)
 
 sim-backup:
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=archive F=no_seed NEXTEST_PROFILE=full
+
+sim-life:
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=tests F=life::no_seed NEXTEST_PROFILE=full
 
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 

@@ -12,7 +12,7 @@ use tenure_storage::engine::Pacing;
 use tenure_storage::piece::PIECE_BYTES;
 use tenure_storage::{
     Arrival, ArrivalCommand, ArrivalRefusal, CellRecord, Command, HistoryEnd, Labels, LifeCommand, Outcome, Piece,
-    Refusal, Reply, Revision, Rules, TenantId, TenantLimits,
+    Refusal, Reply, Revision, Rules, TenantId, TenantLimits, next_second_ms,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -188,7 +188,21 @@ impl Cell {
         replaces_data: bool,
     ) -> Result<Tenant, CellError> {
         self.know_timeline().await?;
-        let PastEnd { end, profile } = past;
+        let PastEnd { end, mut profile } = past;
+        // A name that came with a backup's state may have been another tenant's. Only a tenant out
+        // of the cell's own past is known to be the one that its certificates were made for.
+        let (folder, former) = self.0.folders();
+        let is_foreign = |arrival: &Arrival| {
+            let source = String::from_utf8_lossy(&arrival.source);
+            let of = source.strip_prefix("backup ").and_then(|rest| rest.split(' ').next());
+            arrival.id == id && of.is_some_and(|of| of != folder && former.iter().all(|former| former != of))
+        };
+        if self.tenant(name).is_none()
+            && self.arrivals().iter().any(is_foreign)
+            && self.0.store.is_former_name(name).map_err(|fault| self.0.report(fault))?
+        {
+            profile.revoke_before(next_second_ms(now_ms()));
+        }
         self.prune(id, end.compact_revision, end.revision).await?;
         self.open_with(name, id, LifeCommand::Open { end, profile: profile.into(), replaces_data }.into()).await
     }

@@ -102,6 +102,14 @@ impl<E: Engine> Store<E> {
         Ok(self.engine.latest(Family::Meta, &key::meta::retired_key(tenant))?.is_some())
     }
 
+    /// Returns whether this cell has had a tenant of this name, or one whose state it has adopted.
+    ///
+    /// # Errors
+    /// Any [`Fault`] stops this member.
+    pub fn is_former_name(&self, name: &str) -> Result<bool, Fault> {
+        Ok(self.engine.latest(Family::Meta, &key::meta::former_key(name))?.is_some())
+    }
+
     /// Returns the cell's timeline, after the last published batch. Reads memory only.
     pub fn timeline(&self) -> Arc<CellTimeline> {
         self.shared.timeline.load_full()

@@ -128,6 +128,7 @@ struct Joiner {
     newest: HashMap<Bytes, Revision>,
     window_bytes: usize,
     open: Piece,
+    unsent_leases: Vec<(LeaseId, i64)>,
     ready: VecDeque<PastPart>,
     has_ended: bool,
 }
@@ -236,7 +237,16 @@ impl Joiner {
         piece.changes.retain(|change| change.at > self.sent);
         piece.after = self.sent;
         self.sent = piece.last();
-        if !piece.changes.is_empty() || !piece.leases.is_empty() {
+        self.pass(piece);
+    }
+
+    /// Joins pieces that have only leases. The cell takes those in any order from two writers, so
+    /// a grant and its end must be in one.
+    fn pass(&mut self, mut piece: Piece) {
+        piece.leases.splice(..0, std::mem::take(&mut self.unsent_leases));
+        if piece.changes.is_empty() && !piece.is_full() {
+            self.unsent_leases = piece.leases;
+        } else {
             self.ready.push_back(PastPart::Piece(piece));
         }
     }
@@ -244,7 +254,9 @@ impl Joiner {
     fn end(&mut self) -> Option<()> {
         self.flush();
         self.close_if(|_| true);
-        self.ready.extend(self.named.ends(self.sent).into_iter().map(PastPart::Piece));
+        self.named.ends(self.sent).into_iter().for_each(|piece| self.pass(piece));
+        let last = Piece { after: self.sent, leases: std::mem::take(&mut self.unsent_leases), ..Piece::default() };
+        self.ready.extend((!last.leases.is_empty()).then_some(PastPart::Piece(last)));
         let revision = self.wanted_revision.unwrap_or(self.mark.revision);
         let compact_revision =
             self.mark.compact_revision.max(self.copy_compact_revision).max(self.compacted).min(revision);

@@ -107,11 +107,11 @@ async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L) -> Result<(),
         break;
     }
     let is_first_reading = may_have_gone_back(&timeline);
-    let successor = match &former {
-        Some(former) if is_first_reading => successor(keeper, former).await?,
-        Some(_) | None => None,
+    let successors = match &former {
+        Some(former) if is_first_reading => successors(keeper, former).await?,
+        Some(_) | None => Vec::new(),
     };
-    let is_whole = former.is_some() && !former.iter().chain(&successor).any(FolderHead::may_lack_settings);
+    let is_whole = former.is_some() && !former.iter().chain(&successors).any(FolderHead::may_lack_settings);
     if is_first_reading && timeline.is_backed_up() && !is_whole {
         if leader.was_forced() {
             return Err(WriteError::Incomplete);
@@ -119,7 +119,7 @@ async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L) -> Result<(),
         tracing::warn!("the store lacks objects of the cell's former backup: repeat the latest revocations");
         keeper.done.lock().losses += 1;
     }
-    let mut ahead = Vec::from_iter(former.into_iter().chain(successor));
+    let mut ahead = Vec::from_iter(former.into_iter().chain(successors));
     ahead.retain(|head| head.is_announced && !timeline.continues(head.last.last));
     let Some(FolderHead { folder, catalog, .. }) = ahead.last() else { return Ok(()) };
     tracing::warn!(
@@ -152,22 +152,23 @@ async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L) -> Result<(),
     propose(LifeCommand::Announce { first: last, last }).await
 }
 
-/// Returns the newest folder in which the cell went on after `former` had ended. There is one if
-/// the cell was forced or rebuilt before, and this member's data is older than that.
-async fn successor<V>(keeper: &Keeper<V>, former: &FolderHead) -> Result<Option<FolderHead>, ArchiveError> {
+/// Returns the folders in which the cell went on after `former` had ended, the oldest first. There
+/// are some if the cell was forced or rebuilt before, and this member's data is older than that.
+async fn successors<V>(keeper: &Keeper<V>, former: &FolderHead) -> Result<Vec<FolderHead>, ArchiveError> {
     let began = |name: &String| parse_folder(name).and_then(|(_, seconds, tail)| tail.and(Some(seconds)));
     let mut names = keeper.place.folders().await?;
     names.retain(|name| began(name) >= Some(former.last.until - OVERLAP_SECONDS));
     names.sort_by_key(began);
-    for name in names.iter().rev() {
+    let mut heads = Vec::new();
+    for name in &names {
         match FolderHead::read(&keeper.place.folder(name), &["changes"]).await {
-            Ok(Ok(head)) if head.catalog.former_folders.contains(&former.folder.name) => return Ok(Some(head)),
+            Ok(Ok(head)) if head.catalog.former_folders.contains(&former.folder.name) => heads.push(head),
             Err(error @ ArchiveError::Store(_)) => return Err(error),
             // It is another cell's.
             Ok(_) | Err(_) => {}
         }
     }
-    Ok(None)
+    Ok(heads)
 }
 
 /// Returns the state at the end of a folder, with nobody let into a tenant that was deleted there.
