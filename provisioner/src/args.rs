@@ -105,10 +105,58 @@ pub(crate) enum CellCommands {
         /// Name of the cell that takes them. Default: each goes to the least loaded one.
         #[arg(long, value_name = "NAME")]
         to_cell: Option<String>,
+        #[command(flatten)]
+        how: MoveArgs,
+    },
+    /// Places no new tenant in a cell, unless the cell is named. That holds for all administrators
+    /// and for the operator.
+    Cordon {
+        /// Name of the cell.
+        name: String,
+    },
+    /// Places new tenants in a cell again.
+    Uncordon {
+        /// Name of the cell.
+        name: String,
+    },
+    /// Shows or sets the load at which no new tenant is placed in a cell, unless the cell is named.
+    Capacity {
+        /// Name of the cell.
+        name: String,
+        /// Tenants beside `default`, or none.
+        #[arg(long, value_name = "NUMBER", value_parser = capacity)]
+        tenants: Option<u64>,
+        /// Stored data of all tenants, such as 100GiB, or none.
+        #[arg(long, value_name = "BYTES", value_parser = capacity)]
+        stored_bytes: Option<u64>,
+    },
+    /// Checks that nothing needs a cell any more, or names what does and exits with 1. Changes
+    /// nothing.
+    Retire {
+        /// Name of the cell.
+        name: String,
+        /// You keep its backup and the key, so the moments that only it has do not count.
+        #[arg(long)]
+        keep_backup: bool,
     },
     /// Restores a cell that is gone from its backup: its settings and all tenants. Exits with 1 if
     /// anything is left out. An interrupted command goes on when it is given again.
     Restore(CellRestoreArgs),
+}
+
+#[derive(Args, Clone, Copy)]
+pub(crate) struct MoveArgs {
+    /// Checks everything and prints the plan, but changes nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Lets a tenant that has a backup go to a cell that keeps none.
+    #[arg(long)]
+    pub(crate) without_backup: bool,
+}
+
+/// Reads a capacity. 0: none.
+fn capacity(text: &str) -> Result<u64, String> {
+    limits::parse(text).map(|setting| if let Setting::To(most) = setting { most } else { 0 })
 }
 
 /// Reads a moment, and returns its second since 1970.
@@ -513,6 +561,8 @@ pub(crate) enum TenantCommands {
         /// Name of the known cell that takes it.
         #[arg(long, value_name = "NAME")]
         to_cell: String,
+        #[command(flatten)]
+        how: MoveArgs,
     },
     /// Shows a tenant; with -o json or -o yaml also its limits, labels, usage and revoked
     /// certificates.

@@ -6,6 +6,7 @@ mod cell;
 mod credentials;
 pub(crate) mod exit;
 mod moves;
+mod placement;
 mod print;
 mod restore;
 mod tenant;
@@ -14,6 +15,7 @@ mod top;
 
 use clap::CommandFactory as _;
 use tenure_admin_api::v1::State;
+use tenure_provisioner::fleet::placement::PlacementChange;
 
 use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
 
@@ -21,6 +23,7 @@ use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
 pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
     let Cli { target, output: format, command, .. } = cli;
     let target = &target;
+    let cordoned = |is| PlacementChange { is_cordoned: Some(is), ..PlacementChange::default() };
     match command {
         Commands::Cell(command) => match command {
             CellCommands::Init(args) => cell::init(&args),
@@ -32,7 +35,16 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
             CellCommands::Limits(limits) => cell::limits(target, format, &limits).await,
             CellCommands::Access(args) => access::run(target, format, args).await,
             CellCommands::Certificates { tenant } => access::certificates(target, format, tenant).await,
-            CellCommands::Drain { name, to_cell } => moves::drain(target, format, &name, to_cell.as_deref()).await,
+            CellCommands::Drain { name, to_cell, how } => {
+                moves::drain(target, format, &name, to_cell.as_deref(), how).await
+            }
+            CellCommands::Cordon { name } => placement::set(target, format, &name, cordoned(true)).await,
+            CellCommands::Uncordon { name } => placement::set(target, format, &name, cordoned(false)).await,
+            CellCommands::Capacity { name, tenants, stored_bytes } => {
+                placement::set(target, format, &name, PlacementChange { is_cordoned: None, tenants, stored_bytes })
+                    .await
+            }
+            CellCommands::Retire { name, keep_backup } => placement::retire(target, format, &name, keep_backup).await,
             CellCommands::Restore(args) => backup::restore_cell(target, format, args).await,
         },
         Commands::Tenant(command) => match command {
@@ -45,7 +57,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
                 let new = restore::new_tenant(&name, &limits, &labels, false)?;
                 restore::clone(target, format, &from, at_revision.unwrap_or(0), new).await
             }
-            TenantCommands::Move { name, to_cell } => moves::run(target, format, &name, &to_cell).await,
+            TenantCommands::Move { name, to_cell, how } => moves::run(target, format, &name, &to_cell, how).await,
             TenantCommands::Get { name } => tenant::get(target, format, &name).await,
             TenantCommands::List { labels, deleting } => tenant::list(target, format, &labels, deleting).await,
             TenantCommands::Limits { name, limits } => tenant::limits(target, format, name, &limits).await,

@@ -4,22 +4,35 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
-use tenure_provisioner::cells::{Cell, CellsError};
+use tenure_admin_api::v1 as api;
+use tenure_provisioner::cells::CellsError;
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::placement::how_to_open;
 use tenure_provisioner::output::{self, Format};
+use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::drain::{self, Drained, Left};
 use tenure_provisioner::transfer::moves::{Moved, complete, move_tenant};
+use tenure_provisioner::transfer::preflight::{MoveOptions, check};
+use tenure_provisioner::transfer::retire::{CellNeed, needs};
 
+use crate::args::MoveArgs;
+use crate::commands::placement::among_others;
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
 use crate::commands::terminal::Terminal;
 use crate::target::Target;
 
-pub(super) async fn run(target: &Target, format: Format, name: &str, to_cell: &str) -> anyhow::Result<()> {
+pub(super) async fn run(
+    target: &Target,
+    format: Format,
+    name: &str,
+    to_cell: &str,
+    how: MoveArgs,
+) -> anyhow::Result<()> {
+    let options = MoveOptions { without_backup: how.without_backup };
     let mut to = CellClient::from(target.known_cells()?.named(to_cell)?.reach().await?);
     let mut found = target.tenant(name).await;
     // No cell serves a tenant whose move ended before its last step.
-    if found.as_ref().map_or_else(is_in_several, |(_, tenant)| tenant.is_elsewhere) {
+    if !how.dry_run && found.as_ref().map_or_else(is_in_several, |(_, tenant)| tenant.is_elsewhere) {
         let mut fleet = Vec::new();
         for cell in target.known_cells()?.cells {
             fleet.push(CellClient::from(cell.reach().await?));
@@ -34,7 +47,11 @@ pub(super) async fn run(target: &Target, format: Format, name: &str, to_cell: &s
         eprintln!("tenurectl: {name:?} is in cell {to_cell:?} already");
         return print_tenant(format, &to.cell, Some(tenant));
     }
-    let moved = move_tenant(&mut from.into(), &mut to, &tenant, &Terminal::default()).await;
+    if how.dry_run {
+        let checked = check(&mut from.into(), &mut to, &tenant, options).await;
+        return print_plan(format, &old, &[(tenant, checked.map(|()| to_cell.to_string()))]);
+    }
+    let moved = move_tenant(&mut from.into(), &mut to, &tenant, options, &Terminal::default()).await;
     let Moved { tenant, pause } = moved.with_context(|| format!("move {name:?} to {to_cell:?}"))?;
     warn_of_quota(&tenant);
     eprintln!(
@@ -49,13 +66,39 @@ fn is_in_several(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(CellsError::TenantInSeveral { .. }))
 }
 
+/// Prints where each tenant would go. Fails if one would stay.
+fn print_plan(format: Format, from: &str, plan: &[(api::Tenant, Result<String, TransferError>)]) -> anyhow::Result<()> {
+    let (mut rows, mut data) = (Vec::new(), Vec::new());
+    for (api::Tenant { name, usage, .. }, to) in plan {
+        let (bytes, problem) =
+            (usage.as_ref().map_or(0, |of| of.stored_bytes), to.as_ref().err().map(ToString::to_string));
+        let place = to.as_ref().map_or_else(|error| format!("stays: {error}"), Clone::clone);
+        rows.push(vec![from.to_string(), name.clone(), output::bytes(bytes), place]);
+        data.push(json!({ "name": name, "stored_bytes": bytes, "to_cell": to.as_ref().ok(), "problem": problem }));
+    }
+    let table = || output::table(&["CELL", "TENANT", "STORED", "WOULD MOVE TO"], &rows);
+    print_as(format, table, || json!({ "cell": from, "tenants": data }))?;
+    match plan.iter().filter(|(_, to)| to.is_err()).count() {
+        0 => Ok(()),
+        some => bail!("{some} tenants would stay"),
+    }
+}
+
 /// Moves all tenants out of a cell. Then shows which clients still come to it.
-pub(super) async fn drain(target: &Target, format: Format, name: &str, to_cell: Option<&str>) -> anyhow::Result<()> {
-    let cells = target.known_cells()?;
-    let mut from = CellClient::from(cells.named(name)?.reach().await?);
-    let others: Vec<Cell> = cells.cells.iter().filter(|cell| cell.name != name).cloned().collect();
+pub(super) async fn drain(
+    target: &Target,
+    format: Format,
+    name: &str,
+    to_cell: Option<&str>,
+    how: MoveArgs,
+) -> anyhow::Result<()> {
+    let (cells, (mut from, others)) = (target.known_cells()?, among_others(target, name).await?);
     let to = to_cell.map(|to_cell| cells.named(to_cell)).transpose()?;
-    let Drained { left, staying } = drain::drain(&mut from, &others, to, &Terminal::default()).await?;
+    let options = MoveOptions { without_backup: how.without_backup };
+    if how.dry_run {
+        return print_plan(format, name, &drain::plan(&mut from, &others, to, options).await?);
+    }
+    let Drained { left, staying } = drain::drain(&mut from, &others, to, options, &Terminal::default()).await?;
     eprintln!("tenurectl: no new tenant is placed in cell {name:?}, until {}", how_to_open(name));
     let row = |of: &Left| vec![name.to_string(), of.name.clone(), of.served_by.join(","), of.connections.to_string()];
     let data = |of: &Left| json!({ "name": of.name, "served_by": of.served_by, "connections": of.connections });
@@ -77,8 +120,13 @@ pub(super) async fn drain(target: &Target, format: Format, name: &str, to_cell: 
     if !errors.is_empty() {
         bail!("{} tenants stay, and the same command goes on: {}", staying.len(), errors.join("; "));
     }
+    let needs = needs(&mut from, &others, true).await?;
+    for need in needs.iter().filter(|need| !matches!(need, CellNeed::Clients { .. })) {
+        eprintln!("tenurectl: cell {name:?} is still needed, because {need}");
+    }
     match left.iter().map(|of| of.connections).sum::<u64>() {
-        0 => eprintln!("tenurectl: nobody uses cell {name:?} any more"),
+        0 if needs.is_empty() => eprintln!("tenurectl: nobody uses cell {name:?} any more"),
+        0 => {}
         some => eprintln!(
             "tenurectl: {some} connections still come through cell {name:?}: give those clients new credentials"
         ),

@@ -3,11 +3,69 @@
 use tenure_admin_api::v1 as api;
 
 use super::cell::Reached;
+use super::client::CellClient;
 use super::error::CellsError;
+use super::retry::retry;
+use crate::output::shell_word;
 
-/// Label of the tenant `default` in a cell that is drained. The label is replicated, so every
+/// Label of the tenant `default` in a cell that is cordoned. The label is replicated, so every
 /// administrator and the operator see it, whatever version the cell runs.
 pub const UNSCHEDULABLE_LABEL: &str = "tenure.dev/unschedulable";
+
+/// Labels of the same tenant with the cell's capacity.
+const TENANTS_LABEL: &str = "tenure.dev/capacity-tenants";
+const STORED_BYTES_LABEL: &str = "tenure.dev/capacity-stored-bytes";
+
+/// Whether new tenants are placed in a cell, and up to which load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CellPlacement {
+    pub is_cordoned: bool,
+    /// Without `default`.
+    pub tenants: Option<u64>,
+    pub stored_bytes: Option<u64>,
+}
+
+/// A change of a [`CellPlacement`]. `None` leaves a field as it is, and 0 removes a capacity.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PlacementChange {
+    pub is_cordoned: Option<bool>,
+    pub tenants: Option<u64>,
+    pub stored_bytes: Option<u64>,
+}
+
+impl CellPlacement {
+    fn of(default: Option<api::Tenant>) -> Self {
+        let labels = default.unwrap_or_default().labels;
+        let number = |label: &str| labels.get(label)?.parse().ok();
+        let is_cordoned = labels.contains_key(UNSCHEDULABLE_LABEL);
+        CellPlacement { is_cordoned, tenants: number(TENANTS_LABEL), stored_bytes: number(STORED_BYTES_LABEL) }
+    }
+}
+
+/// Changes where new tenants are placed, and returns what holds for the cell now.
+///
+/// # Errors
+/// [`CellsError::Call`].
+pub async fn change(cell: &mut CellClient, wanted: PlacementChange) -> Result<CellPlacement, CellsError> {
+    let mut request = api::UpdateTenantRequest { name: "default".to_string(), ..Default::default() };
+    let capacity = |most: u64| (most > 0).then(|| most.to_string());
+    for (label, value) in [
+        (UNSCHEDULABLE_LABEL, wanted.is_cordoned.map(|is| is.then(|| "true".to_string()))),
+        (TENANTS_LABEL, wanted.tenants.map(capacity)),
+        (STORED_BYTES_LABEL, wanted.stored_bytes.map(capacity)),
+    ] {
+        match value {
+            Some(Some(value)) => _ = request.labels.insert(label.to_string(), value),
+            Some(None) => request.remove_labels.push(label.to_string()),
+            None => {}
+        }
+    }
+    // A read-only administrator may look.
+    if request.labels.is_empty() && request.remove_labels.is_empty() {
+        return Ok(CellPlacement::of(retry!(cell, cell.tenant("default").await)?));
+    }
+    Ok(CellPlacement::of(retry!(cell.update_tenant(request.clone()))?.tenant))
+}
 
 /// What makes one cell less loaded than another. The other figure decides between equals.
 #[derive(Clone, Copy, Debug)]
@@ -26,18 +84,22 @@ pub enum PlaceError {
     Closed(Vec<String>),
 }
 
-/// Returns the least loaded cell that is neither full nor drained.
+/// Returns the least loaded cell that is neither full nor cordoned.
 ///
 /// # Errors
 /// [`PlaceError`].
 pub async fn choose(cells: Vec<Reached>, order: Order) -> Result<Reached, PlaceError> {
     let (mut open, mut closed) = (Vec::new(), Vec::new());
     for mut cell in cells {
-        let name = cell.cell.name.clone();
+        let (name, placement) = (cell.cell.name.clone(), CellPlacement::of(cell.tenant("default").await?));
+        let is_at_capacity = placement.tenants.is_some_and(|most| cell.status.tenants > most)
+            || placement.stored_bytes.is_some_and(|most| cell.status.stored_bytes >= most);
         if !has_room(&cell) {
             closed.push(format!("Cell {name} is full"));
-        } else if cell.tenant("default").await?.is_some_and(|own| own.labels.contains_key(UNSCHEDULABLE_LABEL)) {
-            closed.push(format!("Cell {name} is drained, until {}", how_to_open(&name)));
+        } else if placement.is_cordoned {
+            closed.push(format!("Cell {name} is cordoned, until {}", how_to_open(&name)));
+        } else if is_at_capacity {
+            closed.push(format!("Cell {name} is at its capacity: see tenurectl cell capacity {}", shell_word(&name)));
         } else {
             open.push(cell);
         }
@@ -45,13 +107,13 @@ pub async fn choose(cells: Vec<Reached>, order: Order) -> Result<Reached, PlaceE
     least_loaded(open, order).ok_or(PlaceError::Closed(closed))
 }
 
-/// Returns the command after which a drained cell takes new tenants again.
+/// Returns the command after which a cordoned cell takes new tenants again.
 pub fn how_to_open(cell: &str) -> String {
-    format!("tenurectl tenant labels default --cell {} {UNSCHEDULABLE_LABEL}-", crate::output::shell_word(cell))
+    format!("tenurectl cell uncordon {}", shell_word(cell))
 }
 
 /// Returns the cell with the fewest bytes that can take another tenant. It asks no cell, and so it
-/// may return a drained one, which [`choose`] does not.
+/// may return a cordoned one, which [`choose`] does not.
 ///
 /// # Errors
 /// [`CellsError::NoRoom`].

@@ -1,17 +1,19 @@
-//! Empties a cell: marks it so that it gets no new tenants, and moves each that it has.
+//! Empties a cell: cordons it so that it gets no new tenants, and moves each that it has.
 
 use std::collections::BTreeSet;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use futures::{StreamExt as _, stream};
 use tenure_admin_api::v1 as api;
 
 use super::error::TransferError;
 use super::moves::{Moved, complete, move_tenant};
+use super::preflight::{MoveOptions, check};
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
-use crate::cells::{Cell, CellsError, place};
-use crate::fleet::placement::{Order, UNSCHEDULABLE_LABEL, choose};
-use crate::fleet::{CellClient, retry};
+use super::retire::census;
+use crate::cells::{Cell, CellsError, Reached, place};
+use crate::fleet::CellClient;
+use crate::fleet::placement::{Order, PlaceError, PlacementChange, change, choose};
 
 /// The steps for the tenant `default`. The steps of all moves lie between them.
 pub const STEPS: [Step; 2] = [Step::Mark, Step::Count];
@@ -42,6 +44,7 @@ pub async fn drain(
     from: &mut CellClient,
     others: &[Cell],
     to: Option<&Cell>,
+    options: MoveOptions,
     progress: &dyn Progress,
 ) -> Result<Drained, TransferError> {
     let report = Reporter(progress, "default");
@@ -52,9 +55,7 @@ pub async fn drain(
         return Err(TransferError::SameCell(from.cell.name.clone(), cell.name.clone()));
     }
     report.step(Step::Mark).await;
-    let labels = [(UNSCHEDULABLE_LABEL.to_string(), "true".to_string())].into();
-    let mark = api::UpdateTenantRequest { name: "default".to_string(), labels, ..Default::default() };
-    retry!(from.update_tenant(mark.clone()))?;
+    change(from, PlacementChange { is_cordoned: Some(true), ..PlacementChange::default() }).await?;
     report.event(ProgressEvent::Ended);
 
     let mut staying = complete_moves(from, others, progress).await?;
@@ -65,7 +66,7 @@ pub async fn drain(
     tenants.retain(|of| !of.is_elsewhere && of.name != "default" && staying.iter().all(|(name, _)| *name != of.name));
     let from = &*from;
     let leave = |tenant: api::Tenant| async move {
-        let left = leave(from.clone(), others, to, &tenant, progress).await;
+        let left = leave(from.clone(), others, to, &tenant, options, progress).await;
         progress.event(&tenant.name, ProgressEvent::Ended);
         left.err().map(|error| (tenant.name, error))
     };
@@ -112,47 +113,88 @@ async fn leave(
     others: &[Cell],
     to: Option<&Cell>,
     tenant: &api::Tenant,
+    options: MoveOptions,
     progress: &dyn Progress,
 ) -> Result<(), TransferError> {
     // The cells are asked for each tenant, because the ones before have filled them.
-    let (mut reached, mut begun) = (Vec::new(), Vec::new());
-    for cell in to.map_or(others, std::slice::from_ref) {
-        let mut cell = cell.reach().await?;
-        if cell.restores().await?.iter().any(|restore| restore.name == tenant.name) {
-            begun.push(cell.clone());
-        }
-        reached.push(cell);
-    }
-    let least_loaded = place(reached.clone())?;
-    // An interrupted move goes on where it began.
-    let mut to = CellClient::from(match choose(begun, Order::FewestBytes).await {
-        _ if to.is_some() => least_loaded,
-        Ok(begun) => begun,
-        Err(_) => choose(reached, Order::FewestBytes).await?,
-    });
-    to.retry = from.retry;
-    let Moved { pause, .. } = move_tenant(&mut from, &mut to, tenant, progress).await?;
+    let cells = reach(to.map_or(others, std::slice::from_ref)).await?;
+    let mut to = destination(&mut from, cells, to.is_some(), tenant, options).await?;
+    let Moved { pause, .. } = move_tenant(&mut from, &mut to, tenant, options, progress).await?;
     let moved = TransferNotice::Moved { tenant: tenant.name.clone(), cell: to.cell.name.clone(), pause };
     Reporter(progress, &tenant.name).notice(moved);
     Ok(())
 }
 
+/// Returns each tenant that [`drain`] would move, with its new cell or why it would stay. Changes
+/// nothing.
+pub async fn plan(
+    from: &mut CellClient,
+    others: &[Cell],
+    to: Option<&Cell>,
+    options: MoveOptions,
+) -> Result<Vec<(api::Tenant, Result<String, TransferError>)>, TransferError> {
+    let (mut cells, mut plan) = (reach(to.map_or(others, std::slice::from_ref)).await?, Vec::new());
+    let tenants = from.tenants(api::ListTenantsRequest::default()).await?;
+    for tenant in tenants.into_iter().filter(|of| !of.is_elsewhere && of.name != "default") {
+        let chosen = destination(from, cells.clone(), to.is_some(), &tenant, options).await;
+        let (chosen, bytes) =
+            (chosen.map(|to| to.cell.name.clone()), tenant.usage.as_ref().map_or(0, |of| of.stored_bytes));
+        for Reached { status, .. } in cells.iter_mut().filter(|of| chosen.as_ref().ok() == Some(&of.cell.name)) {
+            (status.tenants, status.stored_bytes) = (status.tenants + 1, status.stored_bytes + bytes);
+            status.disk_free_bytes = status.disk_free_bytes.saturating_sub(bytes);
+        }
+        plan.push((tenant, chosen));
+    }
+    Ok(plan)
+}
+
+async fn reach(cells: &[Cell]) -> Result<Vec<Reached>, CellsError> {
+    try_join_all(cells.iter().map(Cell::reach)).await
+}
+
+/// Chooses the cell that gets a tenant. One that `is_named` takes it although it is cordoned.
+async fn destination(
+    from: &mut CellClient,
+    cells: Vec<Reached>,
+    is_named: bool,
+    tenant: &api::Tenant,
+    options: MoveOptions,
+) -> Result<CellClient, TransferError> {
+    place(cells.clone())?;
+    let (mut fit, mut begun, mut unfit, retry) = (Vec::new(), Vec::new(), Vec::new(), from.retry);
+    let client = |cell: Reached| {
+        let mut cell = CellClient::from(cell);
+        cell.retry = retry;
+        cell
+    };
+    for mut cell in cells {
+        match check(from, &mut client(cell.clone()), tenant, options).await {
+            Ok(()) if is_named => return Ok(client(cell)),
+            Ok(()) if cell.restores().await?.iter().any(|restore| restore.name == tenant.name) => begun.push(cell),
+            Ok(()) => fit.push(cell),
+            Err(error) if is_named || error.status().is_some() => return Err(error),
+            Err(error) => unfit.push(error.to_string()),
+        }
+    }
+    // An interrupted move goes on where it began.
+    for cells in [begun, fit] {
+        match choose(cells, Order::FewestBytes).await {
+            Ok(cell) => return Ok(client(cell)),
+            Err(PlaceError::Closed(reasons)) => unfit.extend(reasons),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(PlaceError::Closed(unfit).into())
+}
+
 /// Adds the tenants that have left, with their connections at all members, and those that are new.
 async fn count(cell: &Cell, Drained { left, staying }: &mut Drained) -> Result<(), CellsError> {
-    for endpoint in &cell.endpoints {
-        // Connections to a member that is down are none.
-        let Ok(mut member) = (Cell { endpoints: vec![endpoint.clone()], ..cell.clone() }).reach().await else {
-            continue;
-        };
-        for tenant in member.tenants(api::ListTenantsRequest::default()).await? {
-            let connections = tenant.usage.as_ref().map_or(0, |usage| usage.connections);
-            if let Some(known) = left.iter_mut().find(|known| known.name == tenant.name) {
-                known.connections += connections;
-            } else if tenant.is_elsewhere {
-                left.push(Left { name: tenant.name, served_by: tenant.served_by, connections });
-            } else if tenant.name != "default" && staying.iter().all(|(name, _)| *name != tenant.name) {
-                staying.push((tenant.name, TransferError::Newcomer));
-            }
+    let (tenants, connections) = census(cell).await?;
+    for api::Tenant { name, is_elsewhere, served_by, .. } in tenants {
+        if is_elsewhere {
+            left.push(Left { connections: connections[&name], name, served_by });
+        } else if name != "default" && staying.iter().all(|(of, _)| *of != name) {
+            staying.push((name, TransferError::Newcomer));
         }
     }
     Ok(())

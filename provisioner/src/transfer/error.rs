@@ -53,6 +53,8 @@ pub enum TransferError {
     SameCell(String, String),
     #[error("cell {cell:?} has another tenant {tenant:?}: delete it first, or take another cell")]
     OtherTenant { cell: String, tenant: String },
+    #[error("cell {cell:?} cannot take the tenant: {why}")]
+    Unfit { cell: String, why: String },
     /// The old cell did not let the tenant go, because its writes had waited too long.
     #[error(transparent)]
     GivenUp(CellsError),

@@ -1,5 +1,6 @@
 //! The procedures that bring a tenant's data into a cell, or out of it: [`restore`], [`cell`],
-//! [`import`], [`clone`], [`moves`], [`drain`] and [`verify`].
+//! [`import`], [`clone`], [`moves`], [`drain`] and [`verify`]. [`preflight`] and [`retire`] only
+//! check.
 //!
 //! Each is a list of [`Step`]s. It tells its [`Progress`] before each step, and waits for it. So a
 //! test can act between two steps, or drop the procedure there as if its process had been killed.
@@ -18,8 +19,10 @@ mod error;
 mod history;
 pub mod import;
 pub mod moves;
+pub mod preflight;
 mod progress;
 pub mod restore;
+pub mod retire;
 pub mod verify;
 mod writer;
 

@@ -16,8 +16,9 @@ use tonic::Code;
 
 use super::error::TransferError;
 use super::history::LiveHistory;
+use super::preflight::{MoveOptions, check, gives_way};
 use super::progress::{Progress, Reporter, Step, warn_of_sharing};
-use super::writer::{HistoryWriter, NewTenant, is_empty};
+use super::writer::{HistoryWriter, NewTenant};
 use crate::cells::CellsError;
 use crate::credentials::{certificates_from, new_request};
 use crate::fleet::{CellClient, call, retry};
@@ -57,18 +58,12 @@ pub async fn move_tenant(
     from: &mut CellClient,
     to: &mut CellClient,
     tenant: &api::Tenant,
+    options: MoveOptions,
     progress: &dyn Progress,
 ) -> Result<Moved, TransferError> {
     let report = Reporter(progress, &tenant.name);
     report.step(Step::Check).await;
-    if from.is_same_cell(to).await {
-        return Err(TransferError::SameCell(from.cell.name.clone(), to.cell.name.clone()));
-    }
-    // The old cell would refuse it too, but only after the new one has begun to receive it.
-    if tenant.name == "default" {
-        let refusal = tonic::Status::failed_precondition("tenant \"default\" belongs to the cell, and stays in it");
-        return Err(from.cell.call_error(refusal).into());
-    }
+    check(from, to, tenant, options).await?;
     warn_of_sharing(to, &tenant.name, progress).await;
     for _ in 1..ATTEMPTS_MAX {
         match attempt(from, to, tenant, report).await {
@@ -92,12 +87,7 @@ async fn attempt(
     report: Reporter<'_>,
 ) -> Result<Moved, TransferError> {
     let name = &tenant.name;
-    // An empty tenant of that name gives way, and so does one that had left.
-    let found = to.tenant(name).await?;
-    if found.as_ref().is_some_and(|found| !found.is_elsewhere && !is_empty(found)) {
-        return Err(TransferError::OtherTenant { cell: to.cell.name.clone(), tenant: name.clone() });
-    }
-    let new = NewTenant { name: name.clone(), replace: found.is_some(), ..NewTenant::default() };
+    let new = NewTenant { name: name.clone(), replace: gives_way(to, name).await?, ..NewTenant::default() };
     // Cells that were made by the same flags have the same id, so the tenant's age counts too.
     let source = format!("move {:x} {} {}", from.status.cluster_id, tenant.id, tenant.created_at_ms);
     let former = format!("move {} {}", from.cell.name, tenant.id);

@@ -176,8 +176,8 @@ func otherCell(c *cluster) {
 	c.sh("kubectl label cell far zone=far")
 	c.sh("tenurectl cell drain far")
 	c.apply(object("Tenant", "placed", "cellSelector: {matchLabels: {zone: far}}"))
-	c.awaitProblem("tenant/placed", "NoCell", "Cell far is drained")
-	c.sh("tenurectl tenant labels default --cell far tenure.dev/unschedulable-")
+	c.awaitProblem("tenant/placed", "NoCell", "Cell far is cordoned")
+	c.sh("tenurectl cell uncordon far")
 	c.tenant("placed", "cellSelector: {matchLabels: {zone: far}}", "Active")
 	harness.Equal(c.t, "cell", c.field("tenant/placed", ".status.cell"), "far")
 

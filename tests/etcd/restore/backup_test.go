@@ -369,7 +369,7 @@ func TestMomentsBeforeAMove(t *testing.T) {
 	harness.Await(t, "the first copy", func() bool { return strings.Contains(west.run("backup", "list", "acme"), "Z") })
 	before := time.Now().UTC().Truncate(time.Second).Add(time.Second)
 	west.awaitBackup(before)
-	f.must("tenant", "move", "acme", "--to-cell", "east")
+	f.must("tenant", "move", "acme", "--to-cell", "east", "--without-backup")
 	_, err = client.Put(harness.Context(t), "key", "after")
 	harness.Must(t, err)
 	west.awaitBackup(time.Now())

@@ -10,6 +10,7 @@ use tenure_provisioner::fleet::placement::{Order, PlaceError, UNSCHEDULABLE_LABE
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::drain::{self, drain};
 use tenure_provisioner::transfer::moves::{self, Moved, complete, move_tenant};
+use tenure_provisioner::transfer::preflight::MoveOptions;
 use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step, TransferError};
 use tenure_storage::{DeleteRangeRequest, KeyRange, RangeRequest};
 
@@ -28,7 +29,8 @@ async fn moved(
     progress: &dyn Progress,
 ) -> Result<Moved, TransferError> {
     let tenant = from.tenant(name).await.unwrap();
-    move_tenant(&mut from.admin(from_name).await, &mut to.admin("to").await, &tenant, progress).await
+    move_tenant(&mut from.admin(from_name).await, &mut to.admin("to").await, &tenant, MoveOptions::default(), progress)
+        .await
 }
 
 #[tokio::test]
@@ -129,11 +131,14 @@ async fn a_drain_does_not_overlook_a_tenant_that_has_just_come() {
     let (west, east) = &two_cells().await;
     east.filled("acme").await;
     stop_before(Step::Serve, async |progress| moved(east, "east", west, "acme", progress).await).await;
-    let drained = drain(&mut west.admin("west").await, &[], None, &Silent).await.unwrap();
+    let drained = drain(&mut west.admin("west").await, &[], None, MoveOptions::default(), &Silent).await.unwrap();
     assert!(matches!(drained.staying[..], [(_, TransferError::Awaited)]), "{drained:?}");
     // A controller runs it as a task.
     let (mut admin, others) = (west.admin("west").await, [east.named("east")]);
-    tokio::spawn(async move { drain(&mut admin, &others, None, &Silent).await }).await.unwrap().unwrap();
+    tokio::spawn(async move { drain(&mut admin, &others, None, MoveOptions::default(), &Silent).await })
+        .await
+        .unwrap()
+        .unwrap();
     assert!(!east.tenant("acme").await.unwrap().is_elsewhere);
 }
 
@@ -143,7 +148,9 @@ async fn a_drain_waits_for_a_history_that_is_being_written() {
     west.filled("acme").await;
     let begin = api::BeginRestoreRequest { name: "acme".to_string(), replace: true, ..Default::default() };
     west.admin("west").await.client.begin_restore(begin).await.unwrap();
-    let drained = drain(&mut west.admin("west").await, &[east.named("east")], None, &Silent).await.unwrap();
+    let drained = drain(&mut west.admin("west").await, &[east.named("east")], None, MoveOptions::default(), &Silent)
+        .await
+        .unwrap();
     assert!(matches!(drained.staying[..], [(_, TransferError::Receiving(_))]), "{drained:?}");
     moved(west, "west", east, "default", &Silent).await.unwrap_err();
     assert_eq!((east.tenant("acme").await, east.unfinished().await.len()), (None, 0));
@@ -228,7 +235,7 @@ async fn a_drained_cell_gets_no_new_tenants_until_it_is_opened() {
     let (west, east) = &two_cells().await;
     west.filled("acme").await;
     let (steps, others) = (Steps::default(), [east.named("east")]);
-    let drained = drain(&mut west.admin("west").await, &others, None, &steps).await.unwrap();
+    let drained = drain(&mut west.admin("west").await, &others, None, MoveOptions::default(), &steps).await.unwrap();
     assert!(drained.staying.is_empty() && drained.left.len() == 1, "{drained:?}");
     assert_eq!([steps.taken()[0], *steps.taken().last().unwrap()], drain::STEPS);
     // By either order the old cell is now the less loaded one.
@@ -238,7 +245,9 @@ async fn a_drained_cell_gets_no_new_tenants_until_it_is_opened() {
         choose(cells, order).await.unwrap().cell.name
     };
     assert_eq!([chosen(Order::FewestBytes).await, chosen(Order::FewestTenants).await], ["e", "e"]);
-    let back = drain(&mut east.admin("east").await, &[west.named("west")], None, &Silent).await.unwrap();
+    let back = drain(&mut east.admin("east").await, &[west.named("west")], None, MoveOptions::default(), &Silent)
+        .await
+        .unwrap();
     assert!(matches!(back.staying[..], [(_, TransferError::Place(PlaceError::Closed(_))), _]), "{back:?}");
 
     let remove_labels = vec![UNSCHEDULABLE_LABEL.to_string()];
@@ -261,7 +270,9 @@ async fn the_two_orders_weigh_bytes_and_tenants() {
 async fn a_repeated_drain_completes_its_moves_and_names_newcomers() {
     let (west, east) = &two_cells().await;
     let others = [east.named("east")];
-    let run = async |progress: &dyn Progress| drain(&mut west.admin("west").await, &others, None, progress).await;
+    let run = async |progress: &dyn Progress| {
+        drain(&mut west.admin("west").await, &others, None, MoveOptions::default(), progress).await
+    };
     for step in [Step::Mark, Step::Prepare, Step::Serve, Step::Count] {
         let name = &format!("{step:?}").to_lowercase();
         west.filled(name).await;

@@ -1,0 +1,102 @@
+//! What a move checks before anything is written.
+//!
+//! What must hold: a tenant that works in its cell works in the new one, and keeps having a backup.
+
+use tenure_admin_api::v1 as api;
+use tonic::Code;
+
+use super::error::TransferError;
+use super::writer::is_empty;
+use crate::cells::CellsError;
+use crate::fleet::{CellClient, retry};
+use crate::output;
+
+/// What an administrator accepts of a move.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MoveOptions {
+    /// The new cell need not keep a backup, although the old one does.
+    pub without_backup: bool,
+}
+
+/// Checks that `to` can take a tenant, as `from` has described it.
+pub async fn check(
+    from: &mut CellClient,
+    to: &mut CellClient,
+    tenant: &api::Tenant,
+    options: MoveOptions,
+) -> Result<(), TransferError> {
+    if from.is_same_cell(to).await {
+        return Err(TransferError::SameCell(from.cell.name.clone(), to.cell.name.clone()));
+    }
+    // The old cell would refuse it too, but only after the new one has begun to receive it.
+    if tenant.name == "default" {
+        let refusal = tonic::Status::failed_precondition("tenant \"default\" belongs to the cell, and stays in it");
+        return Err(from.cell.call_error(refusal).into());
+    }
+    gives_way(to, &tenant.name).await?;
+    let why = match unfit(&to.status, tenant) {
+        Some(why) => why,
+        None if !options.without_backup && !keeps_backup(to).await? && keeps_backup(from).await? => {
+            "it keeps no backup, and the tenant has one: start its members with --backup, or say --without-backup"
+                .to_string()
+        }
+        None => return Ok(()),
+    };
+    Err(TransferError::Unfit { cell: to.cell.name.clone(), why })
+}
+
+/// Returns whether the cell has a tenant of this name that a move replaces. An empty one gives way,
+/// and so does one that had left.
+pub(super) async fn gives_way(to: &mut CellClient, name: &str) -> Result<bool, TransferError> {
+    match retry!(to, to.tenant(name).await)? {
+        Some(found) if !found.is_elsewhere && !is_empty(&found) => {
+            Err(TransferError::OtherTenant { cell: to.cell.name.clone(), tenant: name.to_string() })
+        }
+        found => Ok(found.is_some()),
+    }
+}
+
+/// Returns why the tenant would not work in a cell.
+fn unfit(cell: &api::GetCellResponse, tenant: &api::Tenant) -> Option<String> {
+    let usage = tenant.usage.clone().unwrap_or_default();
+    if !cell.issues_credentials {
+        return Some("it signs no certificates: start its members with --issuer-cert-file and its key".to_string());
+    }
+    if cell.disk_free_bytes < usage.stored_bytes {
+        let [free, stored] = [cell.disk_free_bytes, usage.stored_bytes].map(output::bytes);
+        return Some(format!("its disk has {free} free, and the tenant stores {stored}"));
+    }
+    let [own, here, there] =
+        [tenant.limits, tenant.effective_limits, cell.default_limits].map(Option::unwrap_or_default);
+    let counted = |of: api::Limits| [of.stored_bytes, of.leases, of.watchers, of.connections];
+    let used = [
+        ("stored-bytes", usage.stored_bytes),
+        ("leases", usage.leases),
+        ("watchers", usage.watchers),
+        ("connections", usage.connections),
+    ];
+    used.into_iter().enumerate().find_map(|(at, (flag, used))| {
+        // 0 is no limit. A tenant that has reached its present limit is no worse off at the same.
+        let limit = counted(own)[at].or(counted(there)[at]).filter(|limit| (1..=used).contains(limit))?;
+        counted(here)[at].is_none_or(|here| here == 0 || here > limit).then(|| {
+            format!(
+                "its limit {flag} is {limit}, and the tenant uses {used}: give the tenant a limit of its own with \
+                 tenurectl tenant limits {} --{flag}",
+                tenant.name
+            )
+        })
+    })
+}
+
+async fn keeps_backup(cell: &mut CellClient) -> Result<bool, CellsError> {
+    let request = api::GetBackupRequest { tenant: String::new(), without_tenants: true };
+    match retry!(cell.get_backup(request.clone())) {
+        Err(error) if is_without_backup(&error) => Ok(false),
+        answer => answer.map(|_| true),
+    }
+}
+
+/// Returns whether a call about a cell's backup has failed because there is none.
+pub(super) fn is_without_backup(error: &CellsError) -> bool {
+    error.status().is_some_and(|of| of.code() == Code::Unimplemented || of.message().contains("keeps no backup"))
+}

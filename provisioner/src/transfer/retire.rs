@@ -1,0 +1,159 @@
+//! Finds what still needs a cell. It changes nothing.
+//!
+//! What must hold: whatever cannot be asked counts as a need, so that an empty list is true.
+
+use std::collections::BTreeMap;
+
+use tenure_admin_api::v1 as api;
+use tonic::Code;
+
+use super::preflight::is_without_backup;
+use crate::cells::{Cell, CellsError, Reached};
+use crate::fleet::placement::UNSCHEDULABLE_LABEL;
+use crate::fleet::{CellClient, call, retry};
+use crate::output::{moment, shell_word};
+
+/// Something that would break or be lost without a cell. Its text has the command that mends it.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CellNeed {
+    #[error("new tenants may be placed in it: tenurectl cell cordon {}", shell_word(.0))]
+    Open(String),
+    #[error("it has the tenant {tenant:?}, or is receiving it: tenurectl cell drain {}", shell_word(.cell))]
+    Tenant { cell: String, tenant: String },
+    #[error(
+        "its tenant \"default\" has {keys} keys and {connections} connections, and cannot move: copy it with tenurectl \
+         tenant import, and give its clients the new tenant"
+    )]
+    Default { keys: u64, connections: u64 },
+    #[error(
+        "{connections} connections of {tenant:?} come through it: restart those clients with the flags of tenurectl \
+         tenant credentials {tenant}"
+    )]
+    Clients { tenant: String, connections: u64 },
+    #[error(
+        "cell {cell:?} proxies the clients of {tenant:?} to it: give them new credentials, and then run tenurectl \
+         tenant delete {tenant} --cell {}",
+        shell_word(.cell)
+    )]
+    Proxied { cell: String, tenant: String },
+    #[error(
+        "its backup in the folder {folder} has moments of {tenants} tenants until {}: wait until they have expired, or \
+         keep the folder and its key, and say --keep-backup",
+        moment(.until_seconds * 1_000)
+    )]
+    Moments { folder: String, tenants: usize, until_seconds: i64 },
+    #[error("cell {0:?} may proxy clients to it, and cannot be asked: {1}")]
+    Unknown(String, CellsError),
+}
+
+/// Returns all that needs the cell. `others` are all other cells of the fleet. With `keeps_backup`
+/// the administrator keeps its backup, which can be read without it.
+pub async fn needs(cell: &mut CellClient, others: &[Cell], keeps_backup: bool) -> Result<Vec<CellNeed>, CellsError> {
+    let (name, mut needs) = (cell.cell.name.clone(), Vec::new());
+    let (tenants, connections) = census(&cell.cell).await?;
+    let names: Vec<String> = tenants.iter().map(|tenant| tenant.name.clone()).collect();
+    let received = retry!(cell, cell.restores().await)?;
+    needs.extend(received.into_iter().map(|of| CellNeed::Tenant { cell: name.clone(), tenant: of.name }));
+    for api::Tenant { name: tenant, labels, usage, served_by, .. } in tenants {
+        let (keys, connections) = (usage.map_or(0, |usage| usage.keys), connections[&tenant]);
+        if tenant == "default" {
+            needs.extend((!labels.contains_key(UNSCHEDULABLE_LABEL)).then(|| CellNeed::Open(name.clone())));
+            needs.extend((keys + connections > 0).then_some(CellNeed::Default { keys, connections }));
+        } else if served_by.is_empty() {
+            needs.push(CellNeed::Tenant { cell: name.clone(), tenant });
+        } else if connections > 0 {
+            needs.push(CellNeed::Clients { tenant, connections });
+        }
+    }
+    needs.extend(proxies(cell, &names, others).await?);
+    if !keeps_backup {
+        needs.extend(moments(cell).await?);
+    }
+    Ok(needs)
+}
+
+/// Returns a cell's tenants, and by their names their connections at all members.
+pub(super) async fn census(cell: &Cell) -> Result<(Vec<api::Tenant>, BTreeMap<String, u64>), CellsError> {
+    let (mut tenants, mut connections, mut failure) = (BTreeMap::new(), BTreeMap::new(), None);
+    for endpoint in &cell.endpoints {
+        // A member that is down has no connections.
+        let mut member = match (Cell { endpoints: vec![endpoint.clone()], ..cell.clone() }).reach().await {
+            Ok(member) => member,
+            Err(error) => {
+                failure = Some(error);
+                continue;
+            }
+        };
+        for tenant in member.tenants(api::ListTenantsRequest::default()).await? {
+            *connections.entry(tenant.name.clone()).or_insert(0) +=
+                tenant.usage.as_ref().map_or(0, |of| of.connections);
+            tenants.insert(tenant.name.clone(), tenant);
+        }
+    }
+    match failure {
+        Some(error) if tenants.is_empty() => Err(error),
+        Some(_) | None => Ok((tenants.into_values().collect(), connections)),
+    }
+}
+
+/// Returns the other cells that proxy clients to the cell, which has tenants of these names.
+async fn proxies(cell: &mut CellClient, names: &[String], others: &[Cell]) -> Result<Vec<CellNeed>, CellsError> {
+    let (own, mut of_others, mut left, mut needs) = (urls(cell).await?, Vec::new(), Vec::new(), Vec::new());
+    for other in others {
+        let asked = async {
+            let mut other = other.reach().await?;
+            // An administrator may know one cell by two names.
+            if !other.is_same_cell(cell).await {
+                of_others.extend(urls(&mut other).await?);
+                let tenants = other.tenants(api::ListTenantsRequest::default()).await?.into_iter();
+                left.extend(tenants.filter(|of| !of.served_by.is_empty()).map(|of| (other.cell.name.clone(), of)));
+            }
+            Ok(())
+        };
+        needs.extend(asked.await.err().map(|error| CellNeed::Unknown(other.name.clone(), error)));
+    }
+    for (other, api::Tenant { name, served_by, .. }) in left {
+        let leads_to = |urls: &[String]| served_by.iter().any(|url| urls.contains(url));
+        // An address that no cell names may be a tenant's own listener, or a former one.
+        if leads_to(&own) || (names.contains(&name) && !leads_to(&of_others)) {
+            needs.push(CellNeed::Proxied { cell: other, tenant: name });
+        }
+    }
+    Ok(needs)
+}
+
+/// Returns the URLs at which a cell serves all its tenants.
+async fn urls(cell: &mut Reached) -> Result<Vec<String>, CellsError> {
+    let mut urls = match call!(cell.get_access(api::GetAccessRequest {})) {
+        Err(error) if error.status().is_some_and(|of| of.code() == Code::Unimplemented) => Vec::new(),
+        access => access?.client_urls,
+    };
+    urls.extend(cell.status.members.iter().flat_map(|member| member.client_urls.clone()));
+    Ok(urls)
+}
+
+/// Returns what the cell's backup has of its former tenants.
+async fn moments(cell: &mut CellClient) -> Result<Option<CellNeed>, CellsError> {
+    let request = api::GetBackupRequest::default();
+    let listed = match retry!(cell.list_backup(request.clone())) {
+        Err(error) if error.status().is_some_and(|of| of.code() == Code::Unimplemented) => {
+            call!(cell.get_backup(request))
+        }
+        listed => listed,
+    };
+    let backup = match listed {
+        Err(error) if is_without_backup(&error) => return Ok(None),
+        backup => backup?,
+    };
+    let mut ends = BTreeMap::new();
+    for tenant in backup.tenants.into_iter().filter(|tenant| tenant.name != "default") {
+        // Format 1 does not tell which seconds it has.
+        let of_first = if tenant.deleted_seconds == 0 { backup.until_seconds } else { tenant.deleted_seconds };
+        let end = tenant.restorable.map_or(Some(of_first), |of| of.spans.last().map(|span| span.until_seconds));
+        let known = ends.get(&tenant.name).copied();
+        ends.extend(end.max(known).map(|end| (tenant.name, end)));
+    }
+    let (folder, tenants) = (backup.cell, ends.len());
+    Ok(ends.into_values().max().map(|until_seconds| CellNeed::Moments { folder, tenants, until_seconds }))
+}
