@@ -229,6 +229,11 @@ impl LogStore for EngineLog {
         if !marked.is_met_by(last_index, &hard_state) {
             return Err(self.lost(last_index));
         }
+        // Entries that were moved come back if the file with their truncation is gone. The next
+        // entry would not follow them, and raft-engine panics at such a hole.
+        if self.engine.first_index(GROUP).is_some_and(|first| first <= truncated.index) {
+            self.truncate(truncated)?;
+        }
         if let Some(kept) = &self.kept {
             let _ = std::fs::remove_file(kept);
         }

@@ -77,48 +77,59 @@ proptest! {
 
     #[test]
     fn the_engine_mirrors_the_model(steps in prop::collection::vec(step(), 1..60)) {
-        let dir = tempfile::tempdir().unwrap();
-        let model = MemoryLog::default();
-        let mut engine = EngineLog::open(dir.path(), FLUSH_BYTES).unwrap();
-        prop_assert_eq!(engine.recover().unwrap(), Recovered::default());
-        bootstrap(&model);
-        bootstrap(&engine);
-        for (term, step) in steps.into_iter().enumerate() {
-            let recovered = model.recover().unwrap();
-            let (truncated, last) = (recovered.truncated.index, recovered.last_index);
-            match step {
-                Step::Append { back, sizes } => {
-                    let first = (last + 1).saturating_sub(back).max(truncated + 1);
-                    let entries = (first..).zip(sizes).map(|(index, size)| entry(index, term as u64 + 2, size));
-                    let write = write_of(entries.collect(), truncated);
-                    model.append(&write).unwrap();
-                    engine.append(&write).unwrap();
-                }
-                Step::Truncate(percent) => {
-                    let through = truncated + (last - truncated) * percent / 100;
-                    if through > truncated {
-                        let term = model.entries(through, through + 1, 1).unwrap()[0].term;
-                        model.truncate(Position { index: through, term }).unwrap();
-                        engine.truncate(Position { index: through, term }).unwrap();
-                    }
-                }
-                Step::Install(ahead) => {
-                    let at = Position { index: last + ahead, term: term as u64 + 2 };
-                    let conf = Conf { index: at.index, ..Conf::default() };
-                    for log in [&model as &dyn LogStore, &engine] {
-                        log.begin_install(at, &conf).unwrap();
-                        log.finish_install(at, &conf).unwrap();
-                    }
-                }
-                Step::Move => engine.move_entries_for_test(),
-                Step::Reopen => {
-                    drop(engine);
-                    engine = EngineLog::open(dir.path(), FLUSH_BYTES).unwrap();
+        mirror(steps);
+    }
+}
+
+/// The second move drops the file that has the truncation, and keeps the one with the first entry.
+#[test]
+fn entries_that_were_moved_and_truncated_do_not_come_back() {
+    let append = Step::Append { back: 0, sizes: vec![0] };
+    mirror(vec![append.clone(), Step::Move, append.clone(), Step::Truncate(100), Step::Move, Step::Reopen, append]);
+}
+
+fn mirror(steps: Vec<Step>) {
+    let dir = tempfile::tempdir().unwrap();
+    let model = MemoryLog::default();
+    let mut engine = EngineLog::open(dir.path(), FLUSH_BYTES).unwrap();
+    assert_eq!(engine.recover().unwrap(), Recovered::default());
+    bootstrap(&model);
+    bootstrap(&engine);
+    for (term, step) in steps.into_iter().enumerate() {
+        let recovered = model.recover().unwrap();
+        let (truncated, last) = (recovered.truncated.index, recovered.last_index);
+        match step {
+            Step::Append { back, sizes } => {
+                let first = (last + 1).saturating_sub(back).max(truncated + 1);
+                let entries = (first..).zip(sizes).map(|(index, size)| entry(index, term as u64 + 2, size));
+                let write = write_of(entries.collect(), truncated);
+                model.append(&write).unwrap();
+                engine.append(&write).unwrap();
+            }
+            Step::Truncate(percent) => {
+                let through = truncated + (last - truncated) * percent / 100;
+                if through > truncated {
+                    let term = model.entries(through, through + 1, 1).unwrap()[0].term;
+                    model.truncate(Position { index: through, term }).unwrap();
+                    engine.truncate(Position { index: through, term }).unwrap();
                 }
             }
-            prop_assert_eq!(engine.recover().unwrap(), model.recover().unwrap());
-            prop_assert_eq!(all_entries(&engine), all_entries(&model));
+            Step::Install(ahead) => {
+                let at = Position { index: last + ahead, term: term as u64 + 2 };
+                let conf = Conf { index: at.index, ..Conf::default() };
+                for log in [&model as &dyn LogStore, &engine] {
+                    log.begin_install(at, &conf).unwrap();
+                    log.finish_install(at, &conf).unwrap();
+                }
+            }
+            Step::Move => engine.move_entries_for_test(),
+            Step::Reopen => {
+                drop(engine);
+                engine = EngineLog::open(dir.path(), FLUSH_BYTES).unwrap();
+            }
         }
+        assert_eq!(engine.recover().unwrap(), model.recover().unwrap());
+        assert_eq!(all_entries(&engine), all_entries(&model));
     }
 }
 
