@@ -185,7 +185,7 @@ func otherCell(c *cluster) {
 	c.put(c.etcd("mover"), "a")
 	c.tenant("mover", "cell: far", "NotMoved")
 	c.tenant("mover", "cell: main", "Active")
-	c.sh("tenurectl tenant move %s --to-cell far", c.field("tenant/mover", ".status.nameInCell"))
+	c.sh("tenurectl tenant move %s --to-cell far --without-backup", c.field("tenant/mover", ".status.nameInCell"))
 	c.awaitProblem("tenant/mover", "Moved", "spec.cell")
 	c.tenant("mover", "cell: far, deletionPolicy: Delete", "Active")
 	harness.Equal(c.t, "keys", c.keys(c.etcd("mover"), ""), "a")
