@@ -1,6 +1,6 @@
 //! Where a backup is read: by its cell, or in its store if the cell is gone.
 //!
-//! The cell that gets a tenant reads the data itself whenever it sees the same backup.
+//! A cell that is rebuilt reads the data itself whenever it sees the same backup.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -85,7 +85,7 @@ impl BackupReader {
             reading: Reading::Relayed,
             keeps_history: true,
             is_shut: false,
-            proves_store: false,
+            prefers_cell: false,
             end: None,
         };
         past.find().await?;
@@ -104,8 +104,9 @@ pub struct PastHistory {
     pub(super) keeps_history: bool,
     /// The tenant opens suspended.
     pub(super) is_shut: bool,
-    /// The data must come from the store that was named, and not from the cell's.
-    pub(super) proves_store: bool,
+    /// The cell reads the data if its own store has the same. Both then read the indexes, which is
+    /// worth it only for many tenants.
+    pub(super) prefers_cell: bool,
     end: Option<PastEnd>,
 }
 
@@ -216,7 +217,7 @@ impl PastHistory {
     /// Returns whether a cell finds the same tenant in its own store as this program has found. It
     /// may have another store or key, or the one of which this program reads a replica.
     async fn is_in_reach(&self, writer: &mut HistoryWriter<'_>) -> bool {
-        if self.proves_store || self.backup.reach.is_none.load(Ordering::Relaxed) {
+        if !self.prefers_cell || self.backup.reach.is_none.load(Ordering::Relaxed) {
             return false;
         }
         let mut found = until_done(writer.cell, &self.request()).await;

@@ -127,6 +127,7 @@ async fn one_tenant(
     }
     // A deleted customer could sign new certificates with a CA of its own.
     past.is_shut = past.facts.is_deleted && !past.facts.newest.trusted_ca.is_empty();
+    past.prefers_cell = true;
     let is_back = |tenant: &api::Tenant| {
         is_same(tenant, &past.facts)
             && tenant.lineage.as_ref().is_none_or(|of| of.restored_seconds == past.facts.seconds)

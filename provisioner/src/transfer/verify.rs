@@ -82,7 +82,6 @@ async fn verify_one(
 ) -> Result<Verified, TransferError> {
     let name = report.1;
     let mut past = backup.past(name, Until::Seconds(at_seconds)).await?;
-    past.proves_store = true;
     // No other run has this source, so none continues this copy, and this one continues none.
     let source = format!("verify {:x}", rand::random::<u128>()).into_bytes();
     for number in 1..=u16::MAX {
