@@ -44,7 +44,7 @@ voters_are() { [ "$(etcdctl member list | grep -c ', false$')" = "$1" ]; }
 # Starts a cell of one member with the same CA.
 another_cell() {
   tenurectl cell init --out cell --add-members --member "e1=$NET.3.1"
-  installed e1 "$NET.3.1" ETCD_INITIAL_CLUSTER=
+  installed e1 "$NET.3.1" ETCD_INITIAL_CLUSTER= "$@"
   systemctl start tenured
   access east "$NET.3.1"
 }
@@ -166,7 +166,11 @@ page_move-in() {
 
 page_move-tenants() {
   openssl rand -hex 32 > backup.key
-  cell "${BACKUP[@]}"; acme; backed_up; another_cell; next 5; acme_is_whole
+  cell "${BACKUP[@]}"; acme; backed_up; another_cell "${BACKUP[@]}"; next 5; acme_is_whole
+  tenurectl cell cordon west
+  # Only its backup has the moments before the move.
+  if next; then false; fi
+  await tenurectl cell retire west --keep-backup
 }
 
 page_kubernetes() {
