@@ -189,7 +189,7 @@ async fn destination(
 
 /// Adds the tenants that have left, with their connections at all members, and those that are new.
 async fn count(cell: &Cell, Drained { left, staying }: &mut Drained) -> Result<(), CellsError> {
-    let (tenants, connections) = census(cell).await?;
+    let (tenants, connections, _) = census(cell).await?;
     for api::Tenant { name, is_elsewhere, served_by, .. } in tenants {
         if is_elsewhere {
             left.push(Left { connections: connections[&name], name, served_by });

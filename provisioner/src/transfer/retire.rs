@@ -45,13 +45,16 @@ pub enum CellNeed {
     Moments { folder: String, tenants: usize, until_seconds: i64 },
     #[error("cell {0:?} may proxy clients to it, and cannot be asked: {1}")]
     Unknown(String, CellsError),
+    #[error("a member may have clients, and cannot be asked: {0}")]
+    Unanswered(CellsError),
 }
 
 /// Returns all that needs the cell. `others` are all other cells of the fleet. With `keeps_backup`
 /// the administrator keeps its backup, which can be read without it.
 pub async fn needs(cell: &mut CellClient, others: &[Cell], keeps_backup: bool) -> Result<Vec<CellNeed>, CellsError> {
     let (name, mut needs) = (cell.cell.name.clone(), Vec::new());
-    let (tenants, connections) = census(&cell.cell).await?;
+    let (tenants, connections, unanswered) = census(&cell.cell).await?;
+    needs.extend(unanswered.map(CellNeed::Unanswered));
     let names: Vec<String> = tenants.iter().map(|tenant| tenant.name.clone()).collect();
     let received = retry!(cell, cell.restores().await)?;
     needs.extend(received.into_iter().map(|of| CellNeed::Tenant { cell: name.clone(), tenant: of.name }));
@@ -73,11 +76,12 @@ pub async fn needs(cell: &mut CellClient, others: &[Cell], keeps_backup: bool) -
     Ok(needs)
 }
 
-/// Returns a cell's tenants, and by their names their connections at all members.
-pub(super) async fn census(cell: &Cell) -> Result<(Vec<api::Tenant>, BTreeMap<String, u64>), CellsError> {
+/// Returns a cell's tenants, by their names their connections, and why a member has not answered.
+pub(super) async fn census(
+    cell: &Cell,
+) -> Result<(Vec<api::Tenant>, BTreeMap<String, u64>, Option<CellsError>), CellsError> {
     let (mut tenants, mut connections, mut failure) = (BTreeMap::new(), BTreeMap::new(), None);
     for endpoint in &cell.endpoints {
-        // A member that is down has no connections.
         let mut member = match (Cell { endpoints: vec![endpoint.clone()], ..cell.clone() }).reach().await {
             Ok(member) => member,
             Err(error) => {
@@ -93,7 +97,7 @@ pub(super) async fn census(cell: &Cell) -> Result<(Vec<api::Tenant>, BTreeMap<St
     }
     match failure {
         Some(error) if tenants.is_empty() => Err(error),
-        Some(_) | None => Ok((tenants.into_values().collect(), connections)),
+        failure => Ok((tenants.into_values().collect(), connections, failure)),
     }
 }
 

@@ -89,6 +89,9 @@ func TestRetire(t *testing.T) {
 	f.must("tenant", "delete", "acme", "--cell", "a", "--yes")
 	harness.Await(t, "no further need", func() bool { return f.command(append(retire, "--keep-backup")...).Run() == nil })
 	has(t, f.fails(retire...), "--keep-backup")
+	f.must("cell", "remove", "b")
+	f.must("cell", "add", "b", "--endpoint", "unix:"+b.sockets[0]+",unix:"+b.sockets[0]+"-gone")
+	has(t, f.fails(append(retire, "--keep-backup")...), "a member may have clients")
 	a.Kill()
 	has(t, f.fails(append(retire, "--keep-backup")...), `cell "a" may proxy clients to it`)
 }
