@@ -9,15 +9,24 @@ export TENURE_TOOLS = $(CACHE)/bin
 # The programs under test. tenurectl and tenure-operator lie beside tenured.
 export TENURED = $(CARGO_TARGET_DIR)/debug/tenured
 RELEASE = $(CARGO_TARGET_DIR)/release
-export PATH := $(PATH):$(abspath $(CACHE))/cargo-tools/bin
 # RocksDB is built once and by itself (storage/rocksdb.sh). Each version of it, and each change of
 # its settings, has a directory of its own.
 ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/version = "\(.*\)"/\1/p;}' Cargo.lock)-$(shell cksum < storage/rocksdb.sh | cut -d ' ' -f 1)
 export ROCKSDB_LIB_DIR = $(abspath $(CACHE))/rocksdb/$(ROCKSDB_VERSION)-$(shell uname -m)
 export ROCKSDB_STATIC = 1
 ROCKSDB = $(ROCKSDB_LIB_DIR)/librocksdb.a
+# What conda-forge has compiled, where micromamba is installed. That saves half an hour. Optimized
+# programs never link this RocksDB, and the full tier does not run this Kubernetes.
+ROCKSDB_RELEASE = $(firstword $(subst -, ,$(lastword $(subst +, ,$(ROCKSDB_VERSION)))))
+PACKAGES = cargo-nextest cargo-deny 'rocksdb=$(ROCKSDB_RELEASE)=*default' kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4
+PREBUILT := $(abspath $(CACHE))/prebuilt/$(shell echo $(PACKAGES) | cksum | cut -d ' ' -f 1)
+HAS_PREBUILT = $(shell ls $(PREBUILT)/whole 2>/dev/null)
+RPATH = -Clink-arg=-Wl,-rpath,$(PREBUILT)/lib
+export PATH := $(PATH):$(PREBUILT)/bin:$(abspath $(CACHE))/cargo-tools/bin
 # Cargo in the dev profile. It links the system's OpenSSL, because compiling one takes minutes.
-CARGO = OPENSSL_NO_VENDOR=1 cargo
+CARGO = $(if $(HAS_PREBUILT),env -u ROCKSDB_STATIC ROCKSDB_LIB_DIR=$(PREBUILT)/lib RUSTFLAGS="$$RUSTFLAGS $(RPATH)") OPENSSL_NO_VENDOR=1 cargo
+# Go compiles faster without what only a debugger reads.
+export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -gcflags=all=-dwarf=false -ldflags=-s
 # With this package selected, a part of the workspace is built with the features of the whole.
 SHARED = --locked -p tenure-features
 export NEXTEST_PROFILE = $(if $(TENURE_FULL),full,default)
@@ -31,12 +40,12 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 .PHONY: run next build env dist manifests programs t test test-release test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
   tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-controls fuzz sim sim-backup sim-life lint \
-  needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny
+  prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
 # ./default.tenure. ARGS has flags: make run ARGS="--name m1". These are the unoptimized programs of
 # the tests.
-run: $(ROCKSDB)
+run: rocksdb
 	$(CARGO) build $(SHARED) -p tenure-etcd-shim -p tenure-provisioner --bins
 	@$(MAKE) -s --no-print-directory next
 	exec $(TENURED) $(ARGS)
@@ -70,7 +79,7 @@ manifests: programs helm
 
 # Tests one crate: make t P=cell F=lease. F is a part of the tests' names. Only the crate `tests`
 # runs the programs of other crates.
-t: $(ROCKSDB) needs-nextest $(if $(filter tests,$(P)),programs)
+t: rocksdb needs-nextest $(if $(filter tests,$(P)),programs)
 	@[ -n "$(P)" ] || { echo "tenure: name a crate, as in make t P=cell" >&2; exit 1; }
 	$(CARGO) nextest run $(SHARED) -p $(patsubst tenure-tenure,tenure,tenure-$(P)) --tests $(F)
 
@@ -80,11 +89,11 @@ test: programs tools
 
 # Every suite at full counts, beside a real etcd and with the faults, on the shipped programs.
 RELEASED = 99702b7
-test-release: dist programs tools $(CACHE)/released/$(RELEASED)/tenured
+test-release: dist programs $(CACHE)/released/$(RELEASED)/tenured
 	rm -rf $(CACHE)/shipped && mkdir $(CACHE)/shipped
 	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(CACHE)/shipped --strip-components 1
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
-	  $(MAKE) -o programs -o tools TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
+	  $(MAKE) -o programs TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
 
 # The programs of a released commit, as its own `make dist` compiles them.
 $(CACHE)/released/%/tenured:
@@ -92,12 +101,12 @@ $(CACHE)/released/%/tenured:
 	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE))
 	mkdir -p $(@D) && tar -x -f $(CACHE)/before/dist/tenure-*-linux-*.tar.gz -C $(@D) --strip-components 1
 
-programs: $(ROCKSDB)
+programs: rocksdb
 	$(CARGO) build --locked --workspace --bins --examples
 
 test-rust: programs needs-nextest
 	$(CARGO) nextest run --locked --workspace
-	$(CARGO) test --locked --workspace --doc
+	RUSTDOCFLAGS=$(RPATH) $(CARGO) test --locked --workspace --doc
 
 # Tests in Go, with etcd's own clients and with Kubernetes.
 test-go: programs tools
@@ -156,7 +165,8 @@ test-operator: programs tools
 tools: etcd-tools kubernetes-tools
 
 kubernetes-tools: helm
-	cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool
+	$(if $(TAKES_PREBUILT),cp -f $(addprefix $(PREBUILT)/bin/kube,-apiserver -controller-manager ctl) $(TENURE_TOOLS),\
+	  cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool)
 
 etcd-tools: etcd
 	cc -shared -fPIC -O2 -Wall -Wextra -Werror -o $(TENURE_TOOLS)/faults.so tests/harness/faults/faults.c -ldl
@@ -164,8 +174,10 @@ etcd-tools: etcd
 	cd tests/etcd && go build -o $(TENURE_TOOLS)/etcdutl go.etcd.io/etcd/etcdutl/v3
 	GOBIN=$(abspath $(TENURE_TOOLS)) go install github.com/versity/versitygw/cmd/versitygw@v1.8.0
 
-helm: needs-go
-	GOBIN=$(abspath $(TENURE_TOOLS)) go install -ldflags "-s -w" helm.sh/helm/v4/cmd/helm@v4.3.2
+TAKES_PREBUILT = $(if $(TENURE_FULL),,$(HAS_PREBUILT))
+helm: needs-go prebuilt
+	$(if $(TAKES_PREBUILT),install -D -t $(TENURE_TOOLS) $(PREBUILT)/bin/helm,\
+	  GOBIN=$(abspath $(TENURE_TOOLS)) go install -ldflags "-s -w" helm.sh/helm/v4/cmd/helm@v4.3.2)
 
 etcd: needs-go
 	mkdir -p $(TENURE_TOOLS)
@@ -229,7 +241,7 @@ STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 # Checks the format and the lints of all code in Rust and Go, tests included, the scripts for
 # packages, the dependencies' licences and the API documentation.
-lint: $(ROCKSDB) needs-go needs-linters needs-deny
+lint: rocksdb needs-go needs-linters needs-deny
 	@cargo clippy --version >/dev/null 2>&1 && cargo fmt --version >/dev/null 2>&1 || rustup component add clippy rustfmt
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
@@ -240,6 +252,14 @@ lint: $(ROCKSDB) needs-go needs-linters needs-deny
 	cargo deny --locked check licenses bans sources
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --lib --no-deps
+
+prebuilt:
+	@[ -e $(PREBUILT)/whole ] || ! command -v micromamba >/dev/null || { rm -rf $(PREBUILT) \
+	  && micromamba create -q -y -p $(PREBUILT) --override-channels -c conda-forge $(PACKAGES) && touch $(PREBUILT)/whole; } \
+	  || echo "tenure: conda-forge lacks a package for this machine, so make compiles them all" >&2
+
+rocksdb: needs prebuilt
+	@[ -e $(PREBUILT)/whole ] || $(MAKE) -s $(ROCKSDB)
 
 $(ROCKSDB): | needs
 	./storage/rocksdb.sh $(@D)
@@ -262,11 +282,8 @@ needs-linters:
 	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq shellcheck mypy; \
 	fi
 
-# Installs a subcommand of cargo. conda-forge has it compiled, which saves ten minutes.
-needs-nextest needs-deny: needs-%:
-	@command -v cargo-$* >/dev/null \
-	  || { command -v micromamba >/dev/null && micromamba create -q -y -p $(CACHE)/cargo-tools -c conda-forge cargo-nextest cargo-deny; } \
-	  || CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --root $(CACHE)/cargo-tools cargo-$*
+needs-nextest needs-deny: needs-%: prebuilt
+	@command -v cargo-$* >/dev/null || CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --root $(CACHE)/cargo-tools cargo-$*
 
 needs-container:
 	@command -v debootstrap >/dev/null && command -v systemd-nspawn >/dev/null \

@@ -331,6 +331,7 @@ func testOnlyHere(t *testing.T, here, there *controlPlane) {
 // testListStream checks that lists use RangeStream. Kubernetes 1.37 reads its lists that way, and
 // silently falls back where the server lacks it.
 func testListStream(t *testing.T, both []*controlPlane) {
+	harness.FullOnly(t, "the small tier may run an earlier Kubernetes")
 	for _, cp := range both {
 		metrics := cp.metrics(t)
 		if count := sumOf(metrics, `etcd_request_duration_seconds_count`, `operation="listStream"`); count == 0 {

@@ -4,7 +4,6 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: tenure-operator, namespace: tenure}
-
 ---
 # Source: tenure/templates/roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -18,7 +17,6 @@ rules:
   - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, patch]}
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
   - {apiGroups: [kamaji.clastix.io], resources: [datastores], verbs: [get, create, patch, delete]}
-
 ---
 # Source: tenure/templates/roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -27,7 +25,6 @@ metadata: {name: tenure-operator}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: tenure-operator}
 subjects:
   - {kind: ServiceAccount, name: tenure-operator, namespace: tenure}
-
 ---
 # Source: tenure/templates/roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -43,7 +40,6 @@ rules:
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch, delete]}
   - {apiGroups: [""], resources: [secrets], verbs: [delete]}
-
 ---
 # Source: tenure/templates/roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -52,7 +48,6 @@ metadata: {name: tenure-operator, namespace: tenure}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: tenure-operator}
 subjects:
   - {kind: ServiceAccount, name: tenure-operator, namespace: tenure}
-
 ---
 # Source: tenure/templates/operator.yaml
 apiVersion: apps/v1

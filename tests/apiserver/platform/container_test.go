@@ -40,6 +40,8 @@ func (c *cluster) startContainer(pod *corev1.Pod) (*container, error) {
 	spec, root := pod.Spec.Containers[0], filepath.Join(c.dir, string(pod.UID))
 	made := &container{ended: make(chan struct{}), log: root + ".log"}
 	script := enter + fmt.Sprintf("bind %q /built\nbind %q /tools\n", harness.Built(c.t, "."), harness.Tool(c.t, "."))
+	// Unoptimized programs may link a RocksDB that lies in the cache.
+	script += `dir=$(ldd built/tenured | sed -n 's|.*=> \(.*\)/librocksdb.*|\1|p'); bind "$dir" "$dir"` + "\n"
 	for _, mount := range spec.VolumeMounts {
 		volume := pod.Spec.Volumes[slices.IndexFunc(pod.Spec.Volumes, func(of corev1.Volume) bool { return of.Name == mount.Name })]
 		if source := volume.PersistentVolumeClaim; source != nil {
