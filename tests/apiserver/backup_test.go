@@ -14,9 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"tenure.dev/tests/harness"
 )
@@ -125,12 +123,7 @@ func (r *recovery) kubectl(command string) (string, error) {
 func (r *recovery) client(tenant string, urls ...string) *clientv3.Client {
 	dir := filepath.Join(r.dir, tenant)
 	harness.Output(r.t, r.tenurectl("tenant", "credentials", tenant, "--out", dir))
-	config, err := transport.TLSInfo{TrustedCAFile: dir + "/ca.crt", CertFile: dir + "/client.crt", KeyFile: dir + "/client.key"}.ClientConfig()
-	harness.Must(r.t, err)
-	client, err := clientv3.New(clientv3.Config{Endpoints: urls, TLS: config, Logger: zap.NewNop()})
-	harness.Must(r.t, err)
-	r.t.Cleanup(func() { _ = client.Close() })
-	return client
+	return certifiedClient(r.t, dir, urls...)
 }
 
 // moment returns a second at which the tenant is as it is now, once the backup has it.

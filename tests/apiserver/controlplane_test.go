@@ -2,13 +2,8 @@ package apiserver
 
 import (
 	"context"
-	"crypto/rand"
-	"crypto/rsa"
-	"crypto/x509"
-	"encoding/pem"
-	"fmt"
+	"crypto/tls"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,12 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	apiextensions "k8s.io/apiextensions-apiserver/pkg/client/clientset/clientset"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/util/keyutil"
 
 	"tenure.dev/tests/harness"
 )
@@ -63,7 +60,9 @@ func startControlPlane(t *testing.T, name, tenant string, endpoints ...string) *
 func startControlPlaneWith(t *testing.T, name, tenant string, flags []string, etcd *clientv3.Client) *controlPlane {
 	t.Helper()
 	dir := t.TempDir()
-	private, public := serviceAccountKeys(t, dir)
+	key := filepath.Join(dir, "service-account.key")
+	_, _, err := keyutil.LoadOrGenerateKeyFile(key)
+	harness.Must(t, err)
 	tokens := filepath.Join(dir, "tokens.csv")
 	harness.Must(t, os.WriteFile(tokens, []byte(token+`,admin,1,"system:masters"`+"\n"), 0o600))
 	address := harness.FreeAddress(t)
@@ -80,8 +79,8 @@ func startControlPlaneWith(t *testing.T, name, tenant string, flags []string, et
 			"--cert-dir=" + filepath.Join(dir, "certificates"),
 			"--token-auth-file=" + tokens,
 			"--service-account-issuer=https://" + tenant + ".example",
-			"--service-account-key-file=" + public,
-			"--service-account-signing-key-file=" + private,
+			"--service-account-key-file=" + key,
+			"--service-account-signing-key-file=" + key,
 			"--service-cluster-ip-range=10.0.0.0/24",
 		}, flags...),
 		config: &rest.Config{
@@ -146,22 +145,9 @@ func (cp *controlPlane) waitReady(t *testing.T) {
 // waitHealthy waits until a health check, or all checks below a path, respond with 200.
 func (cp *controlPlane) waitHealthy(t *testing.T, path string) {
 	t.Helper()
-	client, err := rest.HTTPClientFor(cp.config)
-	harness.Must(t, err)
 	eventually(t, cp.name+"'s "+path, func(ctx context.Context) error {
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, cp.config.Host+path, nil)
-		if err != nil {
-			return err
-		}
-		response, err := client.Do(request)
-		if err != nil {
-			return err
-		}
-		defer response.Body.Close()
-		if response.StatusCode != http.StatusOK {
-			return fmt.Errorf("status %s", response.Status)
-		}
-		return nil
+		_, err := cp.core.RESTClient().Get().AbsPath(path).DoRaw(ctx)
+		return err
 	})
 }
 
@@ -190,7 +176,20 @@ func revision(t *testing.T, etcd *clientv3.Client) int64 {
 
 func etcdClient(t *testing.T, endpoints ...string) *clientv3.Client {
 	t.Helper()
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
+	return connected(t, nil, endpoints)
+}
+
+// certifiedClient is etcdClient with the credentials that tenurectl has written into a directory.
+func certifiedClient(t *testing.T, dir string, endpoints ...string) *clientv3.Client {
+	t.Helper()
+	config, err := transport.TLSInfo{TrustedCAFile: dir + "/ca.crt", CertFile: dir + "/client.crt", KeyFile: dir + "/client.key"}.ClientConfig()
+	harness.Must(t, err)
+	return connected(t, config, endpoints)
+}
+
+func connected(t *testing.T, config *tls.Config, endpoints []string) *clientv3.Client {
+	t.Helper()
+	etcd, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: config, Logger: zap.NewNop()})
 	harness.Must(t, err)
 	t.Cleanup(func() { _ = etcd.Close() })
 	return etcd
@@ -201,35 +200,13 @@ func eventually(t *testing.T, what string, check func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	ticker := time.NewTicker(100 * time.Millisecond)
-	defer ticker.Stop()
-	for {
-		err := check(ctx)
-		if err == nil {
+	var err error
+	for range harness.Attempts(patience) {
+		if err = check(ctx); err == nil {
 			return
 		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			t.Fatalf("%s: %v", what, err)
-		}
 	}
-}
-
-func serviceAccountKeys(t *testing.T, dir string) (private, public string) {
-	t.Helper()
-	key, err := rsa.GenerateKey(rand.Reader, 2048)
-	harness.Must(t, err)
-	publicBytes, err := x509.MarshalPKIXPublicKey(&key.PublicKey)
-	harness.Must(t, err)
-	write := func(name, kind string, bytes []byte) string {
-		path := filepath.Join(dir, name)
-		harness.Must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: bytes}), 0o600))
-		return path
-	}
-	private = write("service-account.key", "RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(key))
-	public = write("service-account.pub", "PUBLIC KEY", publicBytes)
-	return private, public
+	t.Fatalf("%s: %v", what, err)
 }
 
 func tail(path string, lines int) string {

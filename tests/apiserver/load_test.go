@@ -34,8 +34,7 @@ type state struct {
 
 func stateOf(object *unstructured.Unstructured) state {
 	round, _ := strconv.Atoi(object.GetAnnotations()[roundKey])
-	revision, _ := strconv.ParseInt(object.GetResourceVersion(), 10, 64)
-	return state{round, revision}
+	return state{round, revisionOf(object.GetResourceVersion())}
 }
 
 // states has objects by name.

@@ -14,9 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -106,17 +103,8 @@ const leaveTimeout = 500 * time.Millisecond
 // connections that it makes with the new files. The old certificate is refused.
 func (o *operator) rotate(t *testing.T, acme *controlPlane) {
 	t.Helper()
-	files := filepath.Join(o.dir, acme.tenant)
-	old, err := transport.TLSInfo{
-		TrustedCAFile: filepath.Join(files, "ca.crt"),
-		CertFile:      copied(t, filepath.Join(files, "client.crt")),
-		KeyFile:       copied(t, filepath.Join(files, "client.key")),
-	}.ClientConfig()
-	harness.Must(t, err)
-	endpoint := "https://127.0.0.11:2379"
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, TLS: old, Logger: zap.NewNop()})
-	harness.Must(t, err)
-	t.Cleanup(func() { _ = etcd.Close() })
+	o.run(t, "mkdir old; cp acme/ca.crt acme/client.crt acme/client.key old")
+	etcd := certifiedClient(t, filepath.Join(o.dir, "old"), "https://127.0.0.11:2379")
 	revision(t, etcd)
 
 	w := startWriter(t, acme)
@@ -139,15 +127,6 @@ func (o *operator) rotate(t *testing.T, acme *controlPlane) {
 			t.Logf("cut, as the machine is too slow for its time to leave: %v", failed.err)
 		}
 	}
-}
-
-func copied(t *testing.T, path string) string {
-	t.Helper()
-	content, err := os.ReadFile(path)
-	harness.Must(t, err)
-	to := filepath.Join(t.TempDir(), filepath.Base(path))
-	harness.Must(t, os.WriteFile(to, content, 0o600))
-	return to
 }
 
 // inPod checks that Kubernetes accepts the printed objects for a kube-apiserver in a pod, and that

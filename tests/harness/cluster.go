@@ -132,9 +132,16 @@ func (c *Cluster) Found() {
 	c.t.Helper()
 	for _, m := range c.Members {
 		m.found("new")
+	}
+	StartAll(c.Members)
+}
+
+// StartAll runs members that need each other for a majority, and returns when all are ready.
+func StartAll(members []*Member) {
+	for _, m := range members {
 		m.Launch()
 	}
-	for _, m := range c.Members {
+	for _, m := range members {
 		m.AwaitReady()
 	}
 }
@@ -280,13 +287,6 @@ func (m *Member) LaunchJoining() {
 	m.Launch()
 }
 
-// Start runs the member and waits until it is ready.
-func (m *Member) Start() {
-	m.t.Helper()
-	m.Launch()
-	m.AwaitReady()
-}
-
 // Launch runs the member and returns at once.
 func (m *Member) Launch() {
 	m.t.Helper()
@@ -323,17 +323,9 @@ func (m *Member) Stop() {
 // AwaitEnd waits until the member ends by itself.
 func (m *Member) AwaitEnd() {
 	m.t.Helper()
-	ended := make(chan struct{})
-	go func() {
-		_ = m.cmd.Wait()
-		close(ended)
-	}()
-	select {
-	case <-ended:
-	case <-time.After(startTimeout):
-		// The test's end kills the process, and only one caller may wait for it.
-		_ = m.cmd.Process.Kill()
-		<-ended
+	watchdog := time.AfterFunc(startTimeout, func() { _ = m.cmd.Process.Kill() })
+	_ = m.cmd.Wait()
+	if !watchdog.Stop() {
 		m.t.Errorf("%s did not end by itself", m.Name)
 	}
 	m.pid.Store(0)

@@ -70,14 +70,26 @@ func Output(t testing.TB, cmd *exec.Cmd) string {
 	return stdout.String()
 }
 
+// Page returns the status and the text at a URL without TLS, or 0 and the error.
+func Page(url string) (int, string) {
+	response, err := (&http.Client{Timeout: Hang}).Get(url)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err != nil {
+		return 0, err.Error()
+	}
+	return response.StatusCode, string(text)
+}
+
 // Metrics returns those of a server without TLS, in Prometheus' text format.
 func Metrics(t testing.TB, endpoint string) string {
 	t.Helper()
-	response, err := http.Get(endpoint + "/metrics")
-	Must(t, err)
-	defer response.Body.Close()
-	Equal(t, "code of /metrics", response.StatusCode, http.StatusOK)
-	metrics, err := io.ReadAll(response.Body)
-	Must(t, err)
-	return string(metrics)
+	code, metrics := Page(endpoint + "/metrics")
+	if code != http.StatusOK {
+		t.Fatalf("code %d of /metrics: %s", code, metrics)
+	}
+	return metrics
 }

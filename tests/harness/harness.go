@@ -162,7 +162,7 @@ func (s *Server) Endpoint() string { return s.Endpoints["default"] }
 // Start runs the process and waits for its ready line. The process must not be running.
 func (s *Server) Start() {
 	s.t.Helper()
-	s.Launch()
+	s.relaunch()
 	s.AwaitReady()
 }
 

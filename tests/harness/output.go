@@ -86,8 +86,8 @@ func cut(line string, bytes int) string {
 	return fmt.Sprintf("%s… (%d bytes)", strings.ToValidUTF8(line[:bytes], ""), len(line))
 }
 
-// lines returns the kept lines in their order.
-func (w *tailWriter) lines() []string {
+// tail returns the kept lines in their order.
+func (w *tailWriter) tail() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	all := slices.Concat(w.other, w.raft)
@@ -96,10 +96,8 @@ func (w *tailWriter) lines() []string {
 	for _, line := range all {
 		texts = append(texts, line.text)
 	}
-	return texts
+	return strings.Join(texts, "\n")
 }
-
-func (w *tailWriter) tail() string { return strings.Join(w.lines(), "\n") }
 
 // says tells whether one of the last lines contains this text.
 func (w *tailWriter) says(text string) bool { return strings.Contains(w.tail(), text) }

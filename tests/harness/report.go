@@ -27,20 +27,15 @@ func Main(m *testing.M) {
 	}
 	// The system kills the tests' process together with this thread.
 	runtime.LockOSThread()
-	output, input, err := os.Pipe()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(2)
-	}
 	tests := exec.Command(os.Args[0], os.Args[1:]...)
 	tests.Env = append(os.Environ(), testsRun+"=1")
-	tests.Stdin, tests.Stdout, tests.Stderr = os.Stdin, input, input
 	tests.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := tests.Start(); err != nil {
+	output, err := tests.StdoutPipe()
+	tests.Stdin, tests.Stderr = os.Stdin, tests.Stdout
+	if err = errors.Join(err, tests.Start()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(2)
 	}
-	_ = input.Close()
 	r := &report{said: map[string][]string{}}
 	for lines := bufio.NewReader(output); ; {
 		line, err := lines.ReadString('\n')

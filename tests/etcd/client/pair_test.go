@@ -7,13 +7,13 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"tenure.dev/tests/harness"
 )
@@ -76,49 +76,28 @@ func textOf(message proto.Message) string {
 // call sends one unary request. It removes from the response's header what differs between any two
 // members.
 func call(ctx context.Context, conn grpc.ClientConnInterface, request proto.Message) (proto.Message, error) {
-	switch request := request.(type) {
-	case *pb.RangeRequest:
-		return anonymous(pb.NewKVClient(conn).Range(ctx, request))
-	case *pb.PutRequest:
-		return anonymous(pb.NewKVClient(conn).Put(ctx, request))
-	case *pb.DeleteRangeRequest:
-		return anonymous(pb.NewKVClient(conn).DeleteRange(ctx, request))
-	case *pb.TxnRequest:
-		return anonymous(pb.NewKVClient(conn).Txn(ctx, request))
-	case *pb.CompactionRequest:
-		return anonymous(pb.NewKVClient(conn).Compact(ctx, request))
-	case *pb.LeaseGrantRequest:
-		return anonymous(pb.NewLeaseClient(conn).LeaseGrant(ctx, request))
-	case *pb.LeaseRevokeRequest:
-		return anonymous(pb.NewLeaseClient(conn).LeaseRevoke(ctx, request))
-	case *pb.HashKVRequest:
-		return anonymous(pb.NewMaintenanceClient(conn).HashKV(ctx, request))
-	case *v3lockpb.LockRequest:
-		return anonymous(v3lockpb.NewLockClient(conn).Lock(ctx, request))
-	case *v3lockpb.UnlockRequest:
-		return anonymous(v3lockpb.NewLockClient(conn).Unlock(ctx, request))
-	case *v3electionpb.CampaignRequest:
-		return anonymous(v3electionpb.NewElectionClient(conn).Campaign(ctx, request))
-	case *v3electionpb.ProclaimRequest:
-		return anonymous(v3electionpb.NewElectionClient(conn).Proclaim(ctx, request))
-	case *v3electionpb.LeaderRequest:
-		return anonymous(v3electionpb.NewElectionClient(conn).Leader(ctx, request))
-	case *v3electionpb.ResignRequest:
-		return anonymous(v3electionpb.NewElectionClient(conn).Resign(ctx, request))
-	default:
-		panic(fmt.Sprintf("no call for %T", request))
-	}
-}
-
-func anonymous[Response interface {
-	proto.Message
-	GetHeader() *pb.ResponseHeader
-}](response Response, err error) (proto.Message, error) {
-	if err != nil {
+	method := methodOf(request.ProtoReflect().Descriptor())
+	output, _ := protoregistry.GlobalTypes.FindMessageByName(method.Output().FullName())
+	response := output.New().Interface()
+	if err := conn.Invoke(ctx, fmt.Sprintf("/%s/%s", method.Parent().FullName(), method.Name()), request, response); err != nil {
 		return nil, err
 	}
-	if header := response.GetHeader(); header != nil {
+	if header := response.(interface{ GetHeader() *pb.ResponseHeader }).GetHeader(); header != nil {
 		header.ClusterId, header.MemberId, header.RaftTerm = 0, 0, 0
 	}
 	return response, nil
+}
+
+// methodOf returns the unary method that takes a request.
+func methodOf(request protoreflect.MessageDescriptor) protoreflect.MethodDescriptor {
+	services := request.ParentFile().Services()
+	for i := range services.Len() {
+		methods := services.Get(i).Methods()
+		for j := range methods.Len() {
+			if method := methods.Get(j); method.Input() == request && !method.IsStreamingServer() {
+				return method
+			}
+		}
+	}
+	panic("no call for " + request.FullName())
 }

@@ -43,17 +43,15 @@ func TestWatchStreamSame(t *testing.T) {
 		streams.send(t, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 		streams.same(t, 1)
 	}
-	for _, create := range []struct {
-		request *pb.WatchCreateRequest
-		answers int
-	}{
-		{&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("c"), StartRevision: 3, PrevKv: true, WatchId: 50}, 2},
-		{&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("c"), StartRevision: 5, WatchId: 51}, 2},
-		{&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("c"), StartRevision: 2, WatchId: 52}, 2},
-		{&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("c"), StartRevision: 1, WatchId: 53}, 2},
+	// Each of these is answered twice: with its creation, and with its past or the compaction.
+	for _, create := range []*pb.WatchCreateRequest{
+		{Key: []byte("a"), RangeEnd: []byte("c"), StartRevision: 3, PrevKv: true, WatchId: 50},
+		{Key: []byte("a"), RangeEnd: []byte("c"), StartRevision: 5, WatchId: 51},
+		{Key: []byte("a"), RangeEnd: []byte("c"), StartRevision: 2, WatchId: 52},
+		{Key: []byte("a"), RangeEnd: []byte("c"), StartRevision: 1, WatchId: 53},
 	} {
-		streams.send(t, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create.request}})
-		streams.same(t, create.answers)
+		streams.send(t, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
+		streams.same(t, 2)
 	}
 	// A watch that the compaction ended keeps its id until it is canceled.
 	streams.send(t, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a"), WatchId: 52}}})

@@ -336,9 +336,7 @@ func TestWatchFragments(t *testing.T) {
 // the client's own watches hide the pieces.
 func (m *member) rawWatch(t *testing.T, prefix string, fragment bool) pb.Watch_WatchClient {
 	t.Helper()
-	ctx, cancel := context.WithCancel(harness.Context(t))
-	t.Cleanup(cancel)
-	stream, err := pb.NewWatchClient(m.ActiveConnection()).Watch(ctx)
+	stream, err := pb.NewWatchClient(m.ActiveConnection()).Watch(harness.Context(t))
 	harness.Must(t, err)
 	harness.Must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
 		Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), PrevKv: true, Fragment: fragment,

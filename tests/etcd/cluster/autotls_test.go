@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"tenure.dev/tests/harness"
 )
@@ -20,17 +20,12 @@ func TestAutoTLS(t *testing.T) {
 	onBoth(t, func(t *testing.T, kind harness.Kind) {
 		c := harness.StartCluster(t, kind, 3, nil, append([]string{"--auto-tls", "--peer-auto-tls"}, calm...)...)
 		trusting := &tls.Config{InsecureSkipVerify: true}
-		client := func(endpoint string) *clientv3.Client {
-			client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, TLS: trusting, Logger: zap.NewNop()})
-			harness.Must(t, err)
-			t.Cleanup(func() { _ = client.Close() })
-			return client
-		}
-		put(t, client(c.Members[0].Endpoint()), "key", "value")
+		clients := each(t, c, "default", grpc.WithTransportCredentials(credentials.NewTLS(trusting)))
+		put(t, clients[0], "key", "value")
 		c.Members[1].Kill()
 		c.Members[1].Start()
-		for _, m := range c.Members {
-			resp := get(t, client(m.Endpoint()), "key")
+		for i, m := range c.Members {
+			resp := get(t, clients[i], "key")
 			harness.Equal(t, "value at "+m.Name, string(resp.Kvs[0].Value), "value")
 		}
 

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"time"
@@ -113,16 +112,11 @@ func fullDisk(f *faulty) {
 func (f *faulty) awaitHealth(m *harness.Member, reason string) {
 	f.t.Helper()
 	harness.Await(f.t, fmt.Sprintf("%s to say %q", m.Name, reason), func() bool {
-		response, err := http.Get(m.Endpoint() + "/health")
-		if err != nil {
-			return false
-		}
-		defer response.Body.Close()
-		health, err := io.ReadAll(response.Body)
+		code, health := harness.Page(m.Endpoint() + "/health")
 		if reason == "" {
-			return err == nil && response.StatusCode == http.StatusOK
+			return code == http.StatusOK
 		}
-		return err == nil && response.StatusCode == http.StatusServiceUnavailable && strings.Contains(string(health), reason)
+		return code == http.StatusServiceUnavailable && strings.Contains(health, reason)
 	})
 }
 

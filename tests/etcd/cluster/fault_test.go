@@ -141,8 +141,7 @@ func (fault fault) run(t *testing.T, kind harness.Kind, seed uint64) {
 func (f *faulty) writes(n int64) {
 	f.t.Helper()
 	for _, l := range f.loads {
-		until := l.done.Load() + n
-		harness.Await(f.t, fmt.Sprintf("%d more writes of tenant %s", n, l.tenant), func() bool { return l.done.Load() >= until })
+		l.writes(n)
 	}
 }
 

@@ -70,12 +70,7 @@ func (lease *lease) put(value string, keys ...string) *history.Op {
 // keep renews a lease through one member after the other, so that it lives as long as any member
 // can renew it.
 func (l *load) keep(lease *lease) {
-	for i := 0; ; i++ {
-		select {
-		case <-time.After(4 * pace):
-		case <-l.watchers[0].ctx.Done():
-			return
-		}
+	for i := 0; rest(l.watchers[0].ctx, 4*pace); i++ {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		call := l.Now()
 		resp, err := l.perMember[i%len(l.perMember)].KeepAliveOnce(ctx, lease.id)
@@ -108,10 +103,7 @@ func (l *load) forget() {
 		if i%3 == 0 {
 			l.revoke(lease, i)
 		}
-		select {
-		case <-time.After(20 * pace):
-		case <-l.ctx.Done():
-		}
+		rest(l.ctx, 20*pace)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -138,12 +139,26 @@ func (l *load) startWorker(name string, client *clientv3.Client, seed uint64, st
 	l.running.Go(func() {
 		for l.ctx.Err() == nil {
 			w.step()
-			select {
-			case <-time.After(pace/2 + time.Duration(w.random.Int64N(int64(pace)))):
-			case <-l.ctx.Done():
-			}
+			rest(l.ctx, pace/2+time.Duration(w.random.Int64N(int64(pace))))
 		}
 	})
+}
+
+// rest waits for a time. It returns false if the context ends first.
+func rest(ctx context.Context, pause time.Duration) bool {
+	select {
+	case <-time.After(pause):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// writes waits until n more writes were acknowledged.
+func (l *load) writes(n int64) {
+	l.t.Helper()
+	until := l.done.Load() + n
+	harness.Await(l.t, fmt.Sprintf("%d more writes of tenant %s", n, l.tenant), func() bool { return l.done.Load() >= until })
 }
 
 // finish ends the clients. Watches and leases go on.
@@ -332,14 +347,9 @@ func (l *load) record(op *history.Op, call func(context.Context) (*etcdserverpb.
 
 // refusal tells whether an error means that nothing was or will be applied. Only a few errors do.
 func refusal(err error) bool {
-	for _, known := range []error{
+	return slices.ContainsFunc([]error{
 		rpctypes.ErrCompacted, rpctypes.ErrFutureRev, rpctypes.ErrLeaseNotFound, rpctypes.ErrTooManyRequests, rpctypes.ErrNoSpace,
-	} {
-		if errors.Is(err, known) {
-			return true
-		}
-	}
-	return false
+	}, func(known error) bool { return errors.Is(err, known) })
 }
 
 func kvs(from []*mvccpb.KeyValue) []history.KV {
@@ -360,12 +370,7 @@ func keyValue(kv *mvccpb.KeyValue) *history.KV {
 // compact discards, now and then, most of the history that every watch of all keys has received.
 func (l *load) compact() {
 	const kept = 30
-	for l.ctx.Err() == nil {
-		select {
-		case <-time.After(pace):
-		case <-l.ctx.Done():
-			return
-		}
+	for rest(l.ctx, pace) {
 		brought := l.broughtByAll() - kept
 		if brought < l.compacted.Load()+2*kept {
 			continue

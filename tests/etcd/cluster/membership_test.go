@@ -382,10 +382,7 @@ func moveLeader(t *testing.T, c *harness.Cluster, follower int) {
 		leader, term := leadership(t, c.Members)
 		to := without(c.Members, leader)[follower]
 		id := idOf(t, to)
-		err := attempt(func(ctx context.Context) error {
-			_, err := newClient(t, leader.Endpoint()).MoveLeader(ctx, id)
-			return err
-		})
+		err := attempt(asking(newClient(t, leader.Endpoint()).MoveLeader, id))
 		now, later := leadership(t, c.Members)
 		if later > term+1 || mayPass(err) || (fmt.Sprint(err) == notLeader && later > term) {
 			return fmt.Errorf("term %d came after %d, and %v", later, term, err)

@@ -246,12 +246,7 @@ func (w *watched) withoutQuorum() {
 	if w.Kind() != harness.Etcd {
 		w.await([]claim{failedReads})
 	}
-	for _, m := range others {
-		m.Launch()
-	}
-	for _, m := range others {
-		m.AwaitReady()
-	}
+	harness.StartAll(others)
 	leaderAmong(w.t, w.Members)
 	// In etcd, reads on their way fail when the leader changes.
 	claims := []claim{failedReads}

@@ -60,14 +60,10 @@ func (plant plant) run(t *testing.T) {
 	leaderAmong(t, c.Members)
 	p := &planted{}
 	l := startLoad(t, c, tenants[0], 1, options{pinned: true, patience: harness.Hang, dial: []grpc.DialOption{plant.dial(p)}})
-	writes := func(n int64) {
-		until := l.done.Load() + n
-		harness.Await(t, "more writes", func() bool { return l.done.Load() >= until })
-	}
-	writes(50)
+	l.writes(50)
 	p.armed.Store(true)
 	harness.Await(t, "the wrong to be done", p.struck.Load)
-	writes(50)
+	l.writes(50)
 	l.finish()
 	last := l.lastWrite()
 	l.endLeases()

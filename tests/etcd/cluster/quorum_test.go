@@ -94,12 +94,7 @@ func quorumLost(t *testing.T, kind harness.Kind, led bool) {
 	default:
 	}
 
-	for _, m := range others {
-		m.Launch()
-	}
-	for _, m := range others {
-		m.AwaitReady()
-	}
+	harness.StartAll(others)
 	leaderAmong(t, c.Members)
 	put(t, newClient(t, others[0].Endpoint()), "key", "after")
 	goesOn(t, open)

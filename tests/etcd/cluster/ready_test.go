@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -100,7 +98,7 @@ func awaitAnswers(t *testing.T, m *harness.Member, want map[string]answer) {
 	t.Helper()
 	for path, want := range want {
 		awaitNoError(t, fmt.Sprintf("the answer of %s to %s", m.Name, path), func() error {
-			if got := ask(t, m, path); got != want {
+			if got := ask(m, path); got != want {
 				return fmt.Errorf("got %d %q, want %d %q", got.code, got.body, want.code, want.body)
 			}
 			return nil
@@ -115,7 +113,7 @@ func checkAnswers(t *testing.T, m *harness.Member, want map[string]answer) {
 	var all sync.WaitGroup
 	for path, want := range want {
 		all.Go(func() {
-			if got := ask(t, m, path); got != want {
+			if got := ask(m, path); got != want {
 				t.Errorf("%s of %s: got %d %q, want %d %q", path, m.Name, got.code, got.body, want.code, want.body)
 			}
 		})
@@ -124,26 +122,13 @@ func checkAnswers(t *testing.T, m *harness.Member, want map[string]answer) {
 }
 
 // ask returns the response for a path. The lines of checks have no fixed order, so they are sorted.
-func ask(t *testing.T, m *harness.Member, path string) answer {
-	t.Helper()
-	request, err := http.NewRequestWithContext(harness.Context(t), http.MethodGet, m.Endpoint()+path, nil)
-	if err != nil {
-		return answer{body: err.Error()}
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return answer{body: err.Error()}
-	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	if err != nil {
-		return answer{body: err.Error()}
-	}
-	lines := strings.SplitAfter(string(body), "\n")
+func ask(m *harness.Member, path string) answer {
+	code, body := harness.Page(m.Endpoint() + path)
+	lines := strings.SplitAfter(body, "\n")
 	checks := 0
 	for checks < len(lines) && strings.HasPrefix(lines[checks], "[") {
 		checks++
 	}
 	slices.Sort(lines[:checks])
-	return answer{response.StatusCode, strings.Join(lines, "")}
+	return answer{code, strings.Join(lines, "")}
 }

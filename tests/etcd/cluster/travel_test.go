@@ -51,8 +51,7 @@ func TestMoveOfTenant(t *testing.T) {
 	})
 	for range harness.ByTier(1, 5) {
 		for _, cell := range []string{"east", "west"} {
-			before := l.done.Load()
-			harness.Await(t, "more writes", func() bool { return l.done.Load() > before+harness.ByTier[int64](30, 100) })
+			l.writes(1 + harness.ByTier[int64](30, 100))
 			tenurectl("tenant", "move", "acme", "--to-cell", cell)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -67,14 +66,9 @@ func (l *load) startWatcher(w *watcher) {
 
 // ask requests progress on the watch's stream.
 func (w *watcher) ask() {
-	for {
-		select {
-		case <-time.After(10 * pace):
-			// The request may fail while the stream is down.
-			_ = w.client.RequestProgress(w.ctx)
-		case <-w.ctx.Done():
-			return
-		}
+	for rest(w.ctx, 10*pace) {
+		// The request may fail while the stream is down.
+		_ = w.client.RequestProgress(w.ctx)
 	}
 }
 

@@ -192,8 +192,7 @@ func (s *clusterSession) start(t *testing.T) {
 // firstLeads tells whether all members know m1 as their leader and have their final version. If
 // another member leads, it is asked to hand over to m1.
 func (s *clusterSession) firstLeads() (bool, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Hang)
-	defer cancel()
+	ctx := harness.Context(s.t)
 	lead, ready := "", true
 	var first, leader uint64
 	for i, m := range s.cluster.Members {
@@ -261,8 +260,7 @@ func (s *clusterSession) answer(step step) (string, error) {
 // It records elections that no step asked for.
 func (s *clusterSession) level() error {
 	return await(func() (bool, error) {
-		ctx, cancel := context.WithTimeout(context.Background(), harness.Hang)
-		defer cancel()
+		ctx := harness.Context(s.t)
 		members, err := s.client.MemberList(ctx)
 		if err != nil {
 			return false, nil
@@ -291,8 +289,7 @@ func (s *clusterSession) level() error {
 
 // knownToAll tells whether each of the first three has m4 in its own list of members.
 func (s *clusterSession) knownToAll() (bool, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Hang)
-	defer cancel()
+	ctx := harness.Context(s.t)
 	for _, endpoint := range s.clients[:3] {
 		client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()})
 		if err != nil {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/pmezard/go-difflib/difflib"
 )
 
 const (
@@ -19,61 +21,30 @@ func difference(a, b string) string {
 	if a == b {
 		return ""
 	}
-	lines := align(strings.Split(a, "\n"), strings.Split(b, "\n"))
-	near := make([]bool, len(lines))
-	for i, line := range lines {
-		if line[0] != ' ' {
-			for j := max(0, i-contextLines); j < min(len(lines), i+contextLines+1); j++ {
-				near[j] = true
+	var shown strings.Builder
+	show := func(mark string, lines []string) {
+		for _, line := range lines {
+			if len(line) > lineBytes {
+				line = fmt.Sprintf("%s… (%d bytes)", line[:lineBytes], len(line))
 			}
+			fmt.Fprintf(&shown, "  %s%s\n", mark, line)
 		}
 	}
-	var shown strings.Builder
-	for i, line := range lines {
-		switch {
-		case near[i] && len(line) > lineBytes:
-			fmt.Fprintf(&shown, "  %s… (%d bytes)\n", line[:lineBytes], len(line))
-		case near[i]:
-			fmt.Fprintf(&shown, "  %s\n", line)
-		case i == 0 || near[i-1]:
+	ofA, ofB := strings.Split(a, "\n"), strings.Split(b, "\n")
+	for _, hunk := range difflib.NewMatcher(ofA, ofB).GetGroupedOpCodes(contextLines) {
+		if hunk[0].I1 > 0 {
 			shown.WriteString("  …\n")
+		}
+		for _, part := range hunk {
+			if part.Tag == 'e' {
+				show(" ", ofA[part.I1:part.I2])
+			} else {
+				show("-", ofA[part.I1:part.I2])
+				show("+", ofB[part.J1:part.J2])
+			}
 		}
 	}
 	return shown.String()
-}
-
-// align keeps a longest common subsequence of lines, which it marks with a space.
-func align(a, b []string) []string {
-	// common[i][j] is the length of the longest common subsequence of a[i:] and b[j:].
-	common := make([][]int, len(a)+1)
-	for i := range common {
-		common[i] = make([]int, len(b)+1)
-	}
-	for i := len(a) - 1; i >= 0; i-- {
-		for j := len(b) - 1; j >= 0; j-- {
-			if a[i] == b[j] {
-				common[i][j] = common[i+1][j+1] + 1
-			} else {
-				common[i][j] = max(common[i+1][j], common[i][j+1])
-			}
-		}
-	}
-	var lines []string
-	i, j := 0, 0
-	for i < len(a) || j < len(b) {
-		switch {
-		case i < len(a) && j < len(b) && a[i] == b[j]:
-			lines = append(lines, " "+a[i])
-			i, j = i+1, j+1
-		case j == len(b) || i < len(a) && common[i+1][j] >= common[i][j+1]:
-			lines = append(lines, "-"+a[i])
-			i++
-		default:
-			lines = append(lines, "+"+b[j])
-			j++
-		}
-	}
-	return lines
 }
 
 func TestDifference(t *testing.T) {

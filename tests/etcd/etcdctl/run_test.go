@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"regexp"
@@ -279,13 +278,11 @@ func (s *session) take(turn turn, stdin io.Writer, lines *bufio.Reader, stdout *
 func (s *session) awaitWatchers(want int) error {
 	gauge := fmt.Sprintf("\netcd_debugging_mvcc_watcher_total %d\n", want)
 	return await(func() (bool, error) {
-		response, err := http.Get(s.endpoint + "/metrics")
-		if err != nil {
-			return false, err
+		code, metrics := harness.Page(s.endpoint + "/metrics")
+		if code == 0 {
+			return false, errors.New(metrics)
 		}
-		defer response.Body.Close()
-		metrics, err := io.ReadAll(response.Body)
-		return bytes.Contains(metrics, []byte(gauge)), err
+		return strings.Contains(metrics, gauge), nil
 	})
 }
 

@@ -14,12 +14,10 @@ type story struct {
 	now      time.Duration
 	revision int64
 	keys     map[string]KV
-	// before has the keys as each revision left them.
-	before map[int64]map[string]KV
 }
 
 func newStory(watches ...*Watch) *story {
-	s := &story{History: New(), revision: 1, keys: map[string]KV{}, before: map[int64]map[string]KV{}}
+	s := &story{History: New(), revision: 1, keys: map[string]KV{}}
 	for _, w := range watches {
 		w.Steps = append(w.Steps, Step{Kind: Started, Revision: 2})
 		s.Watch(w)
@@ -51,7 +49,6 @@ func (s *story) write(compare *Compare, changes ...Change) *Op {
 		return s.op(op)
 	}
 	op.Succeeded = true
-	s.snapshot()
 	var events []Event
 	for _, c := range changes {
 		if old, live := s.keys[c.Key]; !c.Delete || live {
@@ -67,13 +64,6 @@ func (s *story) write(compare *Compare, changes ...Change) *Op {
 	s.op(op)
 	s.send(events)
 	return op
-}
-
-func (s *story) snapshot() {
-	s.before[s.revision] = map[string]KV{}
-	for key, kv := range s.keys {
-		s.before[s.revision][key] = kv
-	}
 }
 
 func (s *story) change(c Change, old KV, live bool) Event {
@@ -121,7 +111,6 @@ func (s *story) read(from, end string) *Op {
 
 // expire is the end of a lease. It deletes the keys at one revision, without an operation.
 func (s *story) expire(keys ...string) {
-	s.snapshot()
 	var events []Event
 	for _, key := range keys {
 		events = append(events, s.change(Change{Key: key, Delete: true}, s.keys[key], true))
