@@ -78,7 +78,7 @@ impl Cluster {
 
     /// Starts all and waits until all are ready.
     pub fn start_all(&mut self) {
-        self.members.iter_mut().for_each(Member::spawn);
+        self.members.iter_mut().for_each(|member| member.spawn_with(&[]));
         self.members.iter_mut().for_each(Member::wait_until_ready);
     }
 
@@ -198,10 +198,10 @@ impl Member {
 
     /// Starts the member with further flags, for this start only. It need not become ready.
     pub fn spawn_with(&mut self, flags: &[&str]) {
-        let arguments = self.arguments.clone();
-        self.arguments.extend(flags.iter().map(ToString::to_string));
-        self.spawn();
-        self.arguments = arguments;
+        let mut command = self.command(flags);
+        command.stdin(Stdio::null()).stderr(Stdio::piped());
+        let child = self.child.insert(child::spawn(command));
+        self.said = Some(child::lines_of(child.stderr.take().unwrap()));
     }
 
     /// Leaves out the flags with these names from the next start on.
@@ -218,21 +218,21 @@ impl Member {
         self.told = told;
     }
 
-    fn command(&self) -> Command {
+    fn command(&self, further: &[&str]) -> Command {
         let mut command = Command::new(child::program("tenured"));
-        let flags =
-            || self.arguments.iter().map(|flag| flag.trim_start_matches('-').split_once('=').expect("--NAME=VALUE"));
+        let arguments = self.arguments.iter().map(String::as_str).chain(further.iter().copied());
+        let flags = arguments.clone().map(|flag| flag.trim_start_matches('-').split_once('=').expect("--NAME=VALUE"));
         match self.told {
             Told::OnTheCommandLine => {
-                command.args(&self.arguments);
+                command.args(arguments);
             }
             Told::InVariables => {
                 let variable = |name: &str| format!("ETCD_{}", name.replace('-', "_").to_uppercase());
-                command.envs(flags().map(|(name, value)| (variable(name), value)));
+                command.envs(flags.map(|(name, value)| (variable(name), value)));
             }
             Told::InAFile => {
                 let path = self.data_dir.with_extension("yaml");
-                let lines: String = flags().map(|(name, value)| format!("{name}: '{value}'\n")).collect();
+                let lines: String = flags.map(|(name, value)| format!("{name}: '{value}'\n")).collect();
                 std::fs::write(&path, lines).unwrap();
                 command.arg(format!("--config-file={}", path.display()));
             }
@@ -240,17 +240,9 @@ impl Member {
         command
     }
 
-    fn spawn(&mut self) {
-        let mut command = self.command();
-        command.stdin(Stdio::null()).stderr(Stdio::piped());
-        let child = self.child.insert(child::spawn(command));
-        self.said = Some(child::lines_of(child.stderr.take().unwrap()));
-    }
-
     /// Starts the member again and waits until it has a leader and has caught up.
     pub fn start(&mut self) {
-        self.spawn();
-        self.wait_until_ready();
+        self.start_with(&[]);
     }
 
     /// Sends SIGKILL. On return nothing of the process is left.

@@ -194,11 +194,9 @@ impl Load {
         .await;
     }
 
-    pub async fn end(mut self) -> Arc<Vec<Key>> {
+    pub async fn end(self) -> Arc<Vec<Key>> {
         self.stop.store(true, Ordering::Relaxed);
-        while let Some(task) = self.tasks.join_next().await {
-            task.unwrap();
-        }
+        self.tasks.join_all().await;
         self.keys
     }
 }

@@ -55,11 +55,6 @@ impl Server {
         self.child.wait().unwrap().success()
     }
 
-    /// Starts a server like [`Server::start`], with at most this many open files and connections.
-    pub fn start_with_files(files_max: u32, data_dir: &Path, tenants: &[&str]) -> Server {
-        Self::start_within(&format!("-n {files_max}"), data_dir, tenants)
-    }
-
     /// Starts a server like [`Server::start`], under these arguments of `ulimit`.
     pub fn start_within(limit: &str, data_dir: &Path, tenants: &[&str]) -> Server {
         let mut command = Command::new("sh");

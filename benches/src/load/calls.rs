@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use bytes::BytesMut;
 use tenure_etcd_shim::proto::etcdserverpb::watch_request::RequestUnion;
 use tenure_etcd_shim::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, sink};
 
 use super::target::Target;
 use crate::wire::http2::{Http2, Incoming};
@@ -86,17 +86,8 @@ impl Held {
 
     /// Waits until the server has closed all of them.
     pub async fn closed(self) {
-        let mut closing: futures::stream::FuturesUnordered<_> = self
-            .0
-            .into_iter()
-            .map(|mut socket| async move {
-                let mut rest = BytesMut::new();
-                // An error ends a connection as well.
-                while socket.read_buf(&mut rest).await.is_ok_and(|read| read > 0) {
-                    rest.clear();
-                }
-            })
-            .collect();
-        while futures::StreamExt::next(&mut closing).await.is_some() {}
+        // An error ends a connection as well.
+        let closing = self.0.into_iter().map(async |mut socket| tokio::io::copy(&mut socket, &mut sink()).await);
+        futures::future::join_all(closing).await;
     }
 }

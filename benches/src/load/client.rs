@@ -130,6 +130,10 @@ impl Client {
         let holds_lease = matches!(self.workload, Workload::LeaseKeepAlive | Workload::Mixed);
         let tenant = if holds_lease { *self.home.get_or_insert(drawn) } else { drawn };
         let request = match self.workload {
+            _ if holds_lease && self.lease == 0 => {
+                self.current = Current::Grant;
+                Request::LeaseGrant(LeaseGrantRequest { ttl: 3600, id: 0 })
+            }
             Workload::Put => self.put(tenant),
             Workload::KubeTxn => self.kube_txn(tenant, self.space.value_bytes, 0),
             Workload::Get => self.get(tenant, false),
@@ -139,7 +143,7 @@ impl Client {
             Workload::Stream => Request::RangeStream(self.list(tenant)),
             Workload::Watch => self.stamped_put(tenant),
             Workload::LeaseGrant => Request::LeaseGrant(LeaseGrantRequest { ttl: 3600, id: 0 }),
-            Workload::LeaseKeepAlive => self.keep_alive(),
+            Workload::LeaseKeepAlive => Request::LeaseKeepAlive(LeaseKeepAliveRequest { id: self.lease }),
             Workload::Mixed => self.mixed(tenant),
             Workload::Fill => return self.fill(),
         };
@@ -201,21 +205,9 @@ impl Client {
         Next { tenant, request: Request::Range(RangeRequest { limit: self.space.page_keys, ..range }) }
     }
 
-    fn keep_alive(&mut self) -> Request {
-        if self.lease == 0 {
-            self.current = Current::Grant;
-            return Request::LeaseGrant(LeaseGrantRequest { ttl: 3600, id: 0 });
-        }
-        Request::LeaseKeepAlive(LeaseKeepAliveRequest { id: self.lease })
-    }
-
     /// Shares and sizes of requests as in a cluster whose nodes renew their leases while a
     /// deployment rolls.
     fn mixed(&mut self, tenant: usize) -> Request {
-        if self.lease == 0 {
-            self.current = Current::Grant;
-            return Request::LeaseGrant(LeaseGrantRequest { ttl: 3600, id: 0 });
-        }
         match self.random.random_range(0..100) {
             // A node's lease object.
             0..40 => self.kube_txn(tenant, 300, 0),
@@ -350,12 +342,8 @@ mod tests {
     use super::*;
 
     fn page(keys: &[Bytes], count: i64) -> Vec<u8> {
-        let mut kvs = KvRope::default();
-        for key in keys {
-            kvs.push(
-                &KeyValue { key, mod_revision: 2, create_revision: 2, version: 1, ..KeyValue::default() }.encode(),
-            );
-        }
+        let kv = |key| KeyValue { key, mod_revision: 2, create_revision: 2, version: 1, ..KeyValue::default() };
+        let kvs: KvRope = keys.iter().map(|key| kv(&key[..]).encode()).collect();
         let header = Some(ResponseHeader { revision: 9, ..ResponseHeader::default() });
         RangeResponse { header, kvs, more: count > 2, count }.encode_to_vec()
     }

@@ -41,20 +41,15 @@ impl Connection {
         let mut http2 = self.http2.borrow_mut();
         let output = http2.output();
         while !output.is_empty() {
-            match socket.as_mut().poll_write(context, output) {
-                Poll::Ready(Ok(0)) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                Poll::Ready(Ok(written)) => output.advance(written),
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+            match socket.as_mut().poll_write(context, output)? {
+                Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Poll::Ready(written) => output.advance(written),
                 Poll::Pending => break,
             }
             *flushed = false;
         }
         if !*flushed {
-            match socket.as_mut().poll_flush(context) {
-                Poll::Ready(Ok(())) => *flushed = true,
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                Poll::Pending => {}
-            }
+            *flushed = socket.as_mut().poll_flush(context)?.is_ready();
         }
         *self.waker.borrow_mut() = Some(context.waker().clone());
         let mut buffer = ReadBuf::new(scratch);

@@ -3,6 +3,8 @@
 //! A malformed message reads as if it ended at the fault. The generator then counts the missing
 //! fields as an error.
 
+use prost::encoding::decode_varint;
+
 /// The value of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
@@ -16,15 +18,15 @@ pub enum Value<'a> {
 pub fn fields(message: &[u8]) -> impl Iterator<Item = (u64, Value<'_>)> {
     let mut rest = message;
     std::iter::from_fn(move || {
-        let key = varint(&mut rest)?;
+        let key = decode_varint(&mut rest).ok()?;
         let value = match key & 7 {
-            0 => Value::Varint(varint(&mut rest)?),
-            1 => take(&mut rest, 8).map(|_| Value::Fixed)?,
+            0 => Value::Varint(decode_varint(&mut rest).ok()?),
+            1 => rest.split_off(..8).map(|_| Value::Fixed)?,
             2 => {
-                let length = usize::try_from(varint(&mut rest)?).ok()?;
-                Value::Bytes(take(&mut rest, length)?)
+                let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
+                Value::Bytes(rest.split_off(..length)?)
             }
-            5 => take(&mut rest, 4).map(|_| Value::Fixed)?,
+            5 => rest.split_off(..4).map(|_| Value::Fixed)?,
             _ => return None,
         };
         Some((key >> 3, value))
@@ -53,25 +55,6 @@ pub fn submessages(message: &[u8], number: u64) -> impl Iterator<Item = &[u8]> {
 /// The revision in the header of a response.
 pub(crate) fn revision_of(response: &[u8]) -> i64 {
     integer(submessages(response, 1).next().unwrap_or_default(), 3).cast_signed()
-}
-
-fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let (first, behind) = rest.split_first()?;
-        *rest = behind;
-        value |= u64::from(first & 0x7f) << shift;
-        if first & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
-}
-
-fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (taken, behind) = rest.split_at_checked(length)?;
-    *rest = behind;
-    Some(taken)
 }
 
 #[cfg(test)]

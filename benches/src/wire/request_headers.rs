@@ -1,6 +1,7 @@
 //! The headers of a request, compressed against the server's header table (HPACK, RFC 7541).
 
 use bytes::BytesMut;
+use loona_hpack::encoder::encode_integer;
 
 /// Writes header blocks; a header that the server has seen costs one byte.
 pub(super) struct RequestHeaders {
@@ -53,12 +54,7 @@ impl RequestHeaders {
 }
 
 fn string(text: &str, out: &mut BytesMut) {
-    let length = u8::try_from(text.len()).expect("a header is short");
-    if length < 127 {
-        out.extend_from_slice(&[length]);
-    } else {
-        out.extend_from_slice(&[127, length - 127]);
-    }
+    out.extend(encode_integer(text.len(), 7));
     out.extend_from_slice(text.as_bytes());
 }
 

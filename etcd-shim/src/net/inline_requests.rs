@@ -438,26 +438,23 @@ mod tests {
         let own = Arc::<OwnRequests>::default();
         let held = Arc::new(());
         let mut driver = own.driver();
-        let mut kept = 0;
-        for turn in 0..2 * KEPT_MAX {
-            let (own, held) = (Arc::clone(&own), Arc::clone(&held));
-            let pending = short(&own, std::future::pending::<()>());
-            let waits = async move {
+        let holding = || {
+            let (pending, held) = (short(&own, std::future::pending::<()>()), Arc::clone(&held));
+            async move {
                 pending.await;
                 drop(held);
-            };
+            }
+        };
+        let mut kept = 0;
+        for turn in 0..2 * KEPT_MAX {
+            let waits = holding();
             let connection = std::pin::pin!(async { begin(&own, waits) });
             let mut connection = Some(connection);
             let driving = poll_fn(|task| driver.poll(task, connection.take().unwrap()));
             kept += usize::from(in_a_turn(&own, driving).await);
             assert_eq!(kept, (turn + 1).min(KEPT_MAX));
         }
-        let held_by_another = Arc::clone(&held);
-        let pending = short(&own, std::future::pending::<()>());
-        let waits = async move {
-            pending.await;
-            drop(held_by_another);
-        };
+        let waits = holding();
         own.kept.store(0, Ordering::Relaxed);
         assert!(in_a_turn(&own, async { begin(&own, waits) }).await);
         assert_eq!(Arc::strong_count(&held), KEPT_MAX + 2);

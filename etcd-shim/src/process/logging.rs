@@ -192,8 +192,6 @@ impl Visit for Fields {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     // An operator who wants fewer log lines about the member still needs to know who deleted a
@@ -203,32 +201,19 @@ mod tests {
         for level in ["debug", "info", "warn", "error", "dpanic", "panic", "fatal"] {
             for format in [LogFormat::Json, LogFormat::Console] {
                 let settings = LogSettings { level: level.to_string(), format, outputs: Vec::new() };
-                let written = Arc::new(Mutex::new(Vec::new()));
-                let writer = Arc::clone(&written);
-                let lines = subscriber(&settings, move || Shared(Arc::clone(&writer)));
+                let file = tempfile::NamedTempFile::new().unwrap();
+                let lines = subscriber(&settings, file.reopen().unwrap());
                 tracing::subscriber::with_default(lines, || {
                     tracing::info!(target: AUDIT, who = "uid 0", "administration");
                     tracing::warn!(target: AUDIT, who = "uid 1\n", "administration");
                     tracing::info!("something else");
                 });
-                let written = String::from_utf8(written.lock().unwrap().clone()).unwrap();
+                let written = std::fs::read_to_string(&file).unwrap();
                 let audit: Vec<&str> = written.lines().filter(|line| line.contains("audit:")).collect();
                 assert!(audit.len() == 2 && audit[0].contains("\"who\":\"uid 0\""), "{level} {format:?}: {written}");
                 let others = if matches!(level, "debug" | "info") { 1 } else { 0 };
                 assert_eq!(written.lines().count(), 2 + others, "{level} {format:?}: {written}");
             }
-        }
-    }
-
-    struct Shared(Arc<Mutex<Vec<u8>>>);
-
-    impl io::Write for Shared {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
         }
     }
 }

@@ -122,10 +122,8 @@ async fn mistakes_are_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_may_not_stay_is_sent_away() {
     let mut scene = Scene::new().await;
-    scene.create("acme").await;
-    scene.create("globex").await;
-    let (acme, _) = scene.credentials("acme").await;
-    let (globex, _) = scene.credentials("globex").await;
+    let acme = scene.enroll("acme").await;
+    let globex = scene.enroll("globex").await;
     assert!(scene.gets_in(&acme).await && scene.gets_in(&globex).await);
     let neighbour = scene.connect(&globex).await.unwrap();
 
@@ -178,10 +176,8 @@ async fn who_may_not_stay_is_sent_away() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tenant_may_trust_a_ca_of_its_own() {
     let mut scene = Scene::new().await;
-    scene.create("acme").await;
-    scene.create("globex").await;
-    let (of_cell, _) = scene.credentials("acme").await;
-    let (globex, _) = scene.credentials("globex").await;
+    let of_cell = scene.enroll("acme").await;
+    let globex = scene.enroll("globex").await;
     let authority = Authority::new();
     let own = authority.sign(&["tenure://tenant/acme"]);
     assert!(!scene.gets_in(&own).await && scene.gets_in(&of_cell).await);
@@ -255,8 +251,7 @@ async fn a_tenants_own_ca_counts_until_it_expires() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_answer_leaves_as_fast_as_it_may() {
     let mut scene = Scene::new().await;
-    scene.create("acme").await;
-    let (acme, _) = scene.credentials("acme").await;
+    let acme = scene.enroll("acme").await;
     let client = scene.tenure.client("acme").unwrap();
     for key in ["a", "b"] {
         client.put(key, vec![7_u8; 300 << 10]).await.unwrap();
@@ -287,8 +282,7 @@ async fn a_large_answer_leaves_as_fast_as_it_may() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_administrators_administrate() {
     let mut scene = Scene::new().await;
-    scene.create("acme").await;
-    let (acme, _) = scene.credentials("acme").await;
+    let acme = scene.enroll("acme").await;
     let address = scene.tenure.addresses()[1];
     let list = |stream| client::unary(stream, "/tenure.admin.v1.Admin/ListTenants", &[]);
     if let Ok(stream) = connect(address, &scene.authority, Some(&acme), b"h2").await {
@@ -311,10 +305,8 @@ async fn only_administrators_administrate() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tenant_is_held_to_its_limits() {
     let mut scene = Scene::new().await;
-    scene.create("acme").await;
-    scene.create("globex").await;
-    let (acme, _) = scene.credentials("acme").await;
-    let (globex, _) = scene.credentials("globex").await;
+    let acme = scene.enroll("acme").await;
+    let globex = scene.enroll("globex").await;
     scene.limit("acme", api::Limits { connections: Some(1), request_bytes: Some(200), ..Default::default() }).await;
     let first = scene.connect(&acme).await.unwrap();
     put(first, "k").await.unwrap();

@@ -205,10 +205,8 @@ struct Play {
 impl Play {
     async fn new() -> Self {
         let mut scene = Scene::new().await;
-        scene.create("acme").await;
-        scene.create("globex").await;
-        let (identity, _) = scene.credentials("acme").await;
-        let (of_globex, _) = scene.credentials("globex").await;
+        let identity = scene.enroll("acme").await;
+        let of_globex = scene.enroll("globex").await;
         let (acme, globex) = (Caller::new(&scene, &identity).await, Caller::new(&scene, &of_globex).await);
         Play { scene, acme, globex, identity }
     }
@@ -268,17 +266,19 @@ fn assert_refused<T: std::fmt::Debug>(answer: Result<T, Status>, expected: (Code
     assert_eq!((status.code(), status.message()), expected, "{what}");
 }
 
-/// Makes every kind of request that lets a tenant grow, and returns the results. The last one is a
-/// txn whose put is in the branch that does not run.
-async fn grow(caller: &Caller, key: &str) -> Vec<(&'static str, Result<(), Status>)> {
-    let put = || Op::RequestPut(put_request(key, b"v"));
-    let range = Op::RequestRange(everything_from(key));
-    vec![
-        ("put", caller.put(key, b"v").await.map(drop)),
-        ("txn that puts", caller.call(txn_request(vec![put()], Vec::new())).await.map(drop)),
-        ("txn that may put", caller.call(txn_request(vec![range], vec![put()])).await.map(drop)),
-        ("lease grant", caller.grant(0).await.map(drop)),
-    ]
+/// Makes every kind of request that lets a tenant grow. Each must get this refusal, or succeed if
+/// there is none. The put of the second txn is in the branch that does not run.
+async fn grow(caller: &Caller, refusal: Option<(Code, &str)>) {
+    let put = || Op::RequestPut(put_request("k", b"v"));
+    let range = Op::RequestRange(everything_from("k"));
+    for (what, answer) in [
+        ("put", caller.put("k", b"v").await.err()),
+        ("txn that puts", caller.call(txn_request(vec![put()], Vec::new())).await.err()),
+        ("txn that may put", caller.call(txn_request(vec![range], vec![put()])).await.err()),
+        ("lease grant", caller.grant(0).await.err()),
+    ] {
+        assert_eq!(answer.as_ref().map(|status| (status.code(), status.message())), refusal, "{what}");
+    }
 }
 
 /// Makes requests that do not let a tenant grow. The tenant needs the keys of [`furnish`].
@@ -328,9 +328,7 @@ async fn over_its_stored_bytes_a_tenant_may_still_shrink() {
     let status = acme.call(pb::StatusRequest {}).await.unwrap();
     assert!(status.errors.iter().any(|error| error.contains("alarm:NOSPACE")), "{:?}", status.errors);
     assert_eq!(status.db_size_quota, i64::try_from(stored_bytes).unwrap());
-    for (what, answer) in grow(&acme, "k").await {
-        assert_refused(answer, NO_SPACE, what);
-    }
+    grow(&acme, Some(NO_SPACE)).await;
     // If the alarm is cleared while the tenant is still full, it is raised again.
     assert_eq!(acme.disarm().await, 1);
     assert_refused(acme.put("k", b"").await, NO_SPACE, "still full");
@@ -339,9 +337,7 @@ async fn over_its_stored_bytes_a_tenant_may_still_shrink() {
     // The neighbour has no alarm, and clearing its alarms does not clear acme's.
     assert_eq!(play.usage("globex").await.alarms, [""; 0]);
     assert_eq!(play.globex.disarm().await, 0);
-    for (what, answer) in grow(&play.globex, "k").await {
-        answer.expect(what);
-    }
+    grow(&play.globex, None).await;
 
     // The compaction has freed space. The alarm stays until a user clears it.
     do_not_grow(&acme).await;
@@ -350,9 +346,7 @@ async fn over_its_stored_bytes_a_tenant_may_still_shrink() {
     let alarms = acme.call(pb::AlarmRequest::default()).await.unwrap().alarms;
     assert_eq!(alarms.iter().map(|alarm| alarm.alarm).collect::<Vec<_>>(), [NOSPACE_ALARM]);
     assert_eq!(acme.disarm().await, 1);
-    for (what, answer) in grow(&acme, "k").await {
-        answer.expect(what);
-    }
+    grow(&acme, None).await;
 
     // Full again. This time the limit is lifted.
     let stored_bytes = play.usage("acme").await.stored_bytes;
@@ -376,25 +370,17 @@ async fn a_read_only_tenant_may_shrink() {
     let mut watch = acme.stream([watch_request("first")]).await.unwrap();
     assert!(watch.next().await.created);
     play.scene.set_state("acme", State::ReadOnly).await;
-    for (what, answer) in grow(&acme, "k").await {
-        assert_refused(answer, READ_ONLY, what);
-    }
+    grow(&acme, Some(READ_ONLY)).await;
     play.limit(api::Limits { stored_bytes: Some(1), ..Default::default() }).await;
-    for (what, answer) in grow(&acme, "k").await {
-        assert_refused(answer, READ_ONLY, what);
-    }
+    grow(&acme, Some(READ_ONLY)).await;
     assert_eq!(play.usage("acme").await.alarms, [""; 0], "no write was refused for the quota");
     play.lift("stored_bytes").await;
 
     do_not_grow(&acme).await;
     assert_eq!(watch.next().await.event_count(), 1, "open watches go on");
-    for (what, answer) in grow(&play.globex, "k").await {
-        answer.expect(what);
-    }
+    grow(&play.globex, None).await;
     play.scene.set_state("acme", State::Active).await;
-    for (what, answer) in grow(&acme, "k").await {
-        answer.expect(what);
-    }
+    grow(&acme, None).await;
     play.end().await;
 }
 

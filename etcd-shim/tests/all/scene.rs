@@ -75,6 +75,12 @@ impl Scene {
         self.admin.create_tenant(request).await.unwrap().into_inner().tenant.unwrap()
     }
 
+    /// Creates a tenant, and returns an identity that opens it.
+    pub(crate) async fn enroll(&mut self, name: &str) -> Identity {
+        self.create(name).await;
+        self.credentials(name).await.0
+    }
+
     /// Stops the cell once the space of deleted tenants is released. After that, nothing writes to
     /// its directory.
     pub(crate) async fn close(self) {

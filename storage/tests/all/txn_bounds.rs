@@ -33,10 +33,22 @@ impl Cell {
     fn fill_in_batches(&mut self, tenant: TenantId, keys: usize, value_bytes: usize, batch: usize) {
         for start in (0..keys).step_by(batch) {
             let success = (start..keys.min(start + batch)).map(|n| put(&format!("k{n:08}"), value_bytes)).collect();
-            let filled = self.apply(tenant, Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
+            let filled = self.apply(tenant, txn(success));
             assert!(filled.result.is_ok(), "{filled:?}");
         }
     }
+
+    /// Checks that a command is refused as too large, and changes nothing.
+    #[track_caller]
+    fn refuses(&mut self, tenant: TenantId, command: Command) {
+        let before = self.reader(tenant).state();
+        assert_eq!(self.apply(tenant, command).result, Err(Refusal::TxnTooLarge));
+        assert_eq!(self.reader(tenant).state(), before);
+    }
+}
+
+fn txn(success: Vec<TxnOp>) -> Command {
+    Command::Txn(TxnRequest { success, ..TxnRequest::default() })
 }
 
 fn put(key: &str, value_bytes: usize) -> TxnOp {
@@ -51,7 +63,7 @@ fn put_request(key: &str, value_bytes: usize) -> PutRequest {
 fn keep_values(keys: usize) -> Command {
     let kept = |n| PutRequest { ignore_value: true, ..put_request(&format!("k{n:08}"), 0) };
     let success = (0..keys).map(|n| TxnOp::Put(kept(n))).collect();
-    Command::Txn(TxnRequest { success, ..TxnRequest::default() })
+    txn(success)
 }
 
 fn everything() -> KeyRange {
@@ -66,17 +78,14 @@ fn nested(ops: Vec<TxnOp>) -> TxnOp {
 fn an_answer_that_would_be_too_large_changes_nothing() {
     let (mut machine, tenant) = Cell::with_tenant();
     machine.fill(tenant, 1_000, 1 << 10);
-    let before = machine.reader(tenant).state();
 
     let reads = TXN_REPLY_BYTES_MAX / (1_000 << 10) + 1;
     let ranges = |n: usize| (0..n).map(|_| TxnOp::Range(RangeRequest::new(everything()))).collect::<Vec<_>>();
     let success = vec![put("new", 1), nested(ranges(reads / 2)), nested(ranges(reads / 2 + 1))];
-    let outcome = machine.apply(tenant, Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
-    assert_eq!(outcome.result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.reader(tenant).state(), before);
+    machine.refuses(tenant, txn(success));
 
     let success = vec![put("new", 1), nested(ranges(2))];
-    let outcome = machine.apply(tenant, Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
+    let outcome = machine.apply(tenant, txn(success));
     assert!(outcome.result.is_ok(), "{outcome:?}");
 }
 
@@ -84,21 +93,17 @@ fn an_answer_that_would_be_too_large_changes_nothing() {
 fn work_is_bounded_even_when_nothing_is_returned() {
     let (mut machine, tenant) = Cell::with_tenant();
     machine.fill(tenant, 20_000, 1);
-    let before = machine.reader(tenant).state();
     let passes = usize::try_from(TXN_ROWS_MAX).unwrap() / 20_000 + 2;
 
     let mut count = RangeRequest::new(everything());
     count.count_only = true;
     let mut success = vec![put("new", 1)];
     success.extend((0..passes).map(|_| TxnOp::Range(count.clone())));
-    let outcome = machine.apply(tenant, Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
-    assert_eq!(outcome.result, Err(Refusal::TxnTooLarge));
+    machine.refuses(tenant, txn(success));
 
     let compare = Compare { range: everything(), result: CompareResult::Greater, target: CompareTarget::Version(0) };
     let compares = vec![compare; passes];
-    let outcome = machine.apply(tenant, Command::Txn(TxnRequest { compares, ..TxnRequest::default() }));
-    assert_eq!(outcome.result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.reader(tenant).state(), before);
+    machine.refuses(tenant, Command::Txn(TxnRequest { compares, ..TxnRequest::default() }));
 }
 
 // A tenant may have few keys that contain all its bytes. A txn that reads them again and again,
@@ -108,21 +113,17 @@ fn work_counts_bytes_too() {
     let (mut machine, tenant) = Cell::with_tenant();
     let (keys, value_bytes) = (64, 1 << 20);
     machine.fill_in_batches(tenant, keys, value_bytes, 8);
-    let before = machine.reader(tenant).state();
     let passes = usize::try_from(TXN_ROWS_MAX * ROW_WORK_BYTES).unwrap() / (keys * value_bytes) + 2;
 
     let last = RangeRequest { order: SortOrder::Descend, limit: 1, ..RangeRequest::new(everything()) };
     let mut success = vec![put("new", 1)];
     success.extend((0..passes).map(|_| TxnOp::Range(last.clone())));
-    let outcome = machine.apply(tenant, Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
-    assert_eq!(outcome.result, Err(Refusal::TxnTooLarge));
+    machine.refuses(tenant, txn(success));
 
     let target = CompareTarget::Value(Bytes::from_static(b"a"));
     let compare = Compare { range: everything(), result: CompareResult::Greater, target };
     let compares = vec![compare; passes];
-    let outcome = machine.apply(tenant, Command::Txn(TxnRequest { compares, ..TxnRequest::default() }));
-    assert_eq!(outcome.result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.reader(tenant).state(), before);
+    machine.refuses(tenant, Command::Txn(TxnRequest { compares, ..TxnRequest::default() }));
 }
 
 #[test]
@@ -130,10 +131,8 @@ fn a_delete_that_would_tell_too_much_deletes_nothing() {
     let (mut machine, tenant) = Cell::with_tenant();
     let keys = TXN_REPLY_BYTES_MAX / (1 << 20) + 1;
     machine.fill_in_batches(tenant, keys, 1 << 20, 8);
-    let before = machine.reader(tenant).state();
     let delete = |prev_kv| Command::DeleteRange(DeleteRangeRequest { range: everything(), prev_kv });
-    assert_eq!(machine.apply(tenant, delete(true)).result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.reader(tenant).state(), before);
+    machine.refuses(tenant, delete(true));
     let Ok(Reply::DeleteRange { deleted, .. }) = machine.apply(tenant, delete(false)).result else { panic!() };
     assert_eq!(deleted, keys as u64);
 }
@@ -144,7 +143,6 @@ fn a_delete_that_would_tell_too_much_deletes_nothing() {
 fn a_delete_of_very_many_keys_deletes_nothing() {
     let (mut machine, tenant) = Cell::with_tenant();
     machine.fill_in_batches(tenant, DELETED_KEYS_MAX + 1, 0, 5_000);
-    let before = machine.reader(tenant).state();
     let delete = |range| DeleteRangeRequest { range, prev_kv: false };
     let start = |n: usize| Bytes::from(format!("k{n:08}"));
     let halves = [
@@ -152,11 +150,8 @@ fn a_delete_of_very_many_keys_deletes_nothing() {
         delete(KeyRange::From(start(DELETED_KEYS_MAX / 2))),
     ];
     let success = halves.into_iter().map(TxnOp::DeleteRange).collect();
-    for command in
-        [Command::DeleteRange(delete(everything())), Command::Txn(TxnRequest { success, ..TxnRequest::default() })]
-    {
-        assert_eq!(machine.apply(tenant, command).result, Err(Refusal::TxnTooLarge));
-        assert_eq!(machine.reader(tenant).state(), before);
+    for command in [Command::DeleteRange(delete(everything())), txn(success)] {
+        machine.refuses(tenant, command);
     }
     let all_but_one = Command::DeleteRange(delete(KeyRange::From(start(1))));
     let Ok(Reply::DeleteRange { deleted, .. }) = machine.apply(tenant, all_but_one).result else { panic!() };
@@ -173,7 +168,7 @@ fn a_lease_has_so_many_keys_and_no_more() {
     let attached = |n: u64, lease| PutRequest { lease, ..put_request(&format!("k{n:08}"), 0) };
     for first in (0..LEASE_KEYS_MAX).step_by(1_000) {
         let success = (first..first + 1_000).map(|n| TxnOp::Put(attached(n, lease))).collect();
-        assert!(machine.apply(tenant, Command::Txn(TxnRequest { success, ..TxnRequest::default() })).result.is_ok());
+        assert!(machine.apply(tenant, txn(success)).result.is_ok());
     }
     let before = machine.reader(tenant).state();
     let one_more = Command::Put(attached(LEASE_KEYS_MAX, lease));
@@ -222,9 +217,7 @@ fn puts_that_keep_their_values_are_bounded() {
     let (mut machine, tenant) = Cell::with_tenant();
     let keys = TXN_STORED_BYTES_MAX / (1 << 20) + 1;
     machine.fill_in_batches(tenant, keys, 1 << 20, 8);
-    let before = machine.reader(tenant).state();
-    assert_eq!(machine.apply(tenant, keep_values(keys)).result, Err(Refusal::TxnTooLarge));
-    assert_eq!(machine.reader(tenant).state(), before);
+    machine.refuses(tenant, keep_values(keys));
     assert!(machine.apply(tenant, keep_values(keys - 2)).result.is_ok());
 }
 
@@ -249,8 +242,7 @@ fn a_round_ends_when_it_has_changed_much() {
     const VALUE_BYTES: usize = 1 << 20;
     let (mut machine, tenant) = Cell::with_tenant();
     machine.fill(tenant, 1, VALUE_BYTES);
-    let TxnOp::Put(large) = put("k00000000", 0) else { unreachable!("a put") };
-    let again = Command::Put(PutRequest { ignore_value: true, value: Bytes::new(), ..large });
+    let again = Command::Put(PutRequest { ignore_value: true, ..put_request("k00000000", 0) });
     let command = Envelope::new(tenant, 1, again).encode();
     assert!(cost_bytes(&command) > VALUE_BYTES, "it counts for what it writes");
     let entries: Vec<_> = (1..=200).map(|n| (machine.index + n, vec![command.clone()])).collect();
@@ -277,7 +269,6 @@ fn commands_count_for_what_they_do() {
         let encoded = Envelope::new(TenantId(1), 1, command).encode();
         cost_bytes(&encoded) - encoded.len()
     };
-    let txn = |success: Vec<TxnOp>| Command::Txn(TxnRequest { success, ..TxnRequest::default() });
     let single = TxnOp::Range(RangeRequest::new(KeyRange::Single(Bytes::from_static(b"k"))));
     let many = TxnOp::Range(RangeRequest::new(everything()));
     assert_eq!(cost_of(txn(vec![put("k", 100), single])), 0);
@@ -289,8 +280,7 @@ fn commands_count_for_what_they_do() {
     // A user must have permission for each key of a lease to which it attaches a key. The cell
     // itself needs none.
     let with_lease = |caller| {
-        let TxnOp::Put(put) = put("k", 1) else { unreachable!("a put") };
-        let command = Command::Put(PutRequest { lease: LeaseId(7), ..put });
+        let command = Command::Put(PutRequest { lease: LeaseId(7), ..put_request("k", 1) });
         Envelope { caller, ..Envelope::new(TenantId(1), 1, command) }.unseen_bytes()
     };
     let user = Caller::User { name: "alice".to_string(), auth_revision: 1 };

@@ -14,16 +14,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::proto::etcdserverpb::request_op::Request;
 use tenure_etcd_shim::storage::key_value::KeyValue;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
-use tenure_tests::requests::everything;
+use tenure_tests::requests::{everything, noise};
 use tenure_tests::server::Server;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
@@ -93,28 +93,20 @@ impl State {
 /// State that the writers of a round share.
 #[derive(Default)]
 struct Progress {
-    acknowledged: AtomicUsize,
+    acknowledged: watch::Sender<usize>,
     /// The newest revision in any response.
     revision: AtomicI64,
-    more: Notify,
 }
 
 impl Progress {
     fn acknowledge(&self, header: Option<pb::ResponseHeader>) {
         self.revision.fetch_max(header.unwrap().revision, Ordering::Relaxed);
-        self.acknowledged.fetch_add(1, Ordering::Relaxed);
-        self.more.notify_waiters();
+        self.acknowledged.send_modify(|count| *count += 1);
     }
 
     /// Returns when `count` writes were acknowledged.
     async fn reaches(&self, count: usize) {
-        loop {
-            let more = self.more.notified();
-            if self.acknowledged.load(Ordering::Relaxed) >= count {
-                return;
-            }
-            more.await;
-        }
+        self.acknowledged.subscribe().wait_for(|now| *now >= count).await.unwrap();
     }
 }
 
@@ -179,9 +171,8 @@ impl Writer {
                 self.next_value += 1;
                 let mut value = format!("value {} ", self.next_value);
                 if self.number == 0 {
-                    value.extend(
-                        std::iter::repeat_with(|| char::from(b' ' + self.roll(64) as u8)).take(LARGE_VALUE_BYTES),
-                    );
+                    let noise = noise(self.next_value, LARGE_VALUE_BYTES);
+                    value.extend(noise.iter().map(|byte| char::from(b' ' + byte % 64)));
                 }
                 Op::Put { keys, value, lease: self.any_lease().unwrap_or(0) }
             }

@@ -22,24 +22,7 @@ use tenure_tests::wait::until;
 use crate::cells::requests::{ask, status};
 
 /// Words of Prometheus' query language that may stand where a metric could.
-const WORDS: [&str; 16] = [
-    "and",
-    "or",
-    "unless",
-    "by",
-    "without",
-    "on",
-    "ignoring",
-    "group_left",
-    "group_right",
-    "bool",
-    "offset",
-    "inf",
-    "nan",
-    "le",
-    "start",
-    "end",
-];
+const WORDS: [&str; 10] = ["and", "or", "unless", "bool", "offset", "inf", "nan", "le", "start", "end"];
 
 /// Returns the metrics in an expression: all words that are no function, label or keyword.
 fn metrics_of(expression: &str) -> BTreeSet<String> {

@@ -7,10 +7,10 @@
 use std::path::Path;
 use std::time::Instant;
 
-use bytes::Bytes;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::cluster::Cluster;
 use tenure_tests::load::{Client, PATIENCE, answer, check_same, leader_of};
+use tenure_tests::requests::{noise, put};
 
 /// The first one is `default`.
 const TENANTS: usize = 2;
@@ -22,18 +22,6 @@ const VALUE_BYTES: usize = 512 << 10;
 
 /// With this many bytes a copy is under way. At least as many are still to come.
 const SOME_BYTES: u64 = 4 << 20;
-
-/// A value that does not compress.
-fn noise(seed: u64) -> Bytes {
-    let mut state = seed + 1;
-    let mut next = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state.to_le_bytes()
-    };
-    (0..VALUE_BYTES / 8).flat_map(|_| next()).collect()
-}
 
 /// Bytes of incoming copies below a data directory.
 fn incoming_bytes(data_dir: &Path) -> u64 {
@@ -64,8 +52,7 @@ async fn members_that_die_while_a_copy_of_the_state_is_on_its_way_go_on() {
     for tenant in 0..TENANTS {
         let mut client = Client::new(cluster.members[others[0]].addresses[tenant]);
         for number in 0..VALUES {
-            let (key, value) = (Bytes::from(format!("key{number}")), noise(number * 2 + tenant as u64));
-            let put = pb::PutRequest { key, value, ..Default::default() };
+            let put = put(format!("key{number}"), noise(number * 2 + tenant as u64, VALUE_BYTES));
             let _: pb::PutResponse = answer(&mut client, "/etcdserverpb.KV/Put", &put).await;
         }
     }

@@ -540,8 +540,7 @@ fn number_text(kind: &Kind, number: u64) -> Result<String, Unwritten> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
-
+    use http_body_util::StreamBody;
     use proptest::prelude::*;
     use prost_reflect::DescriptorPool;
     use tenure_storage::TenantId;
@@ -553,18 +552,6 @@ mod tests {
 
     const TEXT_BYTES_MAX: usize = 64 << 10;
 
-    /// A body that arrives in these parts.
-    struct Parts(VecDeque<Bytes>);
-
-    impl http_body::Body for Parts {
-        type Data = Bytes;
-        type Error = StdError;
-
-        fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
-            Poll::Ready(self.0.pop_front().map(|part| Ok(Frame::data(part))))
-        }
-    }
-
     fn kind(name: &str) -> MessageDescriptor {
         let pool = DescriptorPool::decode(super::super::DESCRIPTORS).unwrap();
         pool.get_message_by_name(&format!("etcdserverpb.{name}")).unwrap()
@@ -574,17 +561,18 @@ mod tests {
         InFlight::new(Budget::default(), OpenRequests::default()).reservation(TenantId(1))
     }
 
-    fn cut(text: &[u8], sizes: &[usize]) -> Parts {
-        let (mut parts, mut rest) = (VecDeque::new(), text);
+    /// Returns a body that arrives in parts of these sizes.
+    fn cut(text: &[u8], sizes: &[usize]) -> Body {
+        let (mut parts, mut rest) = (Vec::new(), text);
         for size in sizes.iter().cycle() {
             if rest.is_empty() {
                 break;
             }
             let (part, after) = rest.split_at((*size).min(rest.len()));
-            parts.push_back(Bytes::copy_from_slice(part));
+            parts.push(Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(part))));
             rest = after;
         }
-        Parts(parts)
+        Body::new(StreamBody::new(futures::stream::iter(parts)))
     }
 
     /// A watch that has been created goes on if text that is no message follows.
@@ -718,7 +706,7 @@ mod tests {
                 let wanted = String::from_utf8(wanted).unwrap();
                 let wanted = if is_stream { format!("{{\"result\":{wanted}}}\n").repeat(2) } else { wanted };
                 let framed = [&[0], &u32::try_from(message.len()).unwrap().to_be_bytes()[..], &message].concat();
-                let body = Body::new(cut(&framed.repeat(if is_stream { 2 } else { 1 }), &sizes));
+                let body = cut(&framed.repeat(if is_stream { 2 } else { 1 }), &sizes);
                 let told = futures::executor::block_on(async {
                     let answer = JsonAnswer::begin(body, kind(name), is_stream).await.unwrap();
                     answer.collect().await.unwrap().to_bytes()

@@ -1,7 +1,7 @@
 //! The KV service over a cell, compared with the responses of etcd 3.7 (docs/etcd-behaviour.md,
 //! "KV"), down to the bytes of its frames.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use prost::Message;
 use tokio_stream::StreamExt;
@@ -315,19 +315,19 @@ async fn large_answers_are_counted_until_their_permit_is_gone() {
     assert_eq!(in_flight.bytes(), 0);
 }
 
-/// Sends one gRPC message. Returns the status and the messages of the body.
-async fn call(kv: &Grpc<KvService>, path: &str, message: &[u8]) -> (Code, String, Vec<Bytes>) {
-    let mut frame = BytesMut::new();
-    frame.put_u8(0);
-    frame.put_u32(u32::try_from(message.len()).unwrap());
-    frame.put_slice(message);
-    let http = http::Request::post(format!("/etcdserverpb.KV/{path}"))
+/// Returns a request with one gRPC message.
+fn post(path: &str, message: &[u8]) -> http::Request<Body> {
+    http::Request::post(format!("/etcdserverpb.KV/{path}"))
         .header("content-type", "application/grpc")
         .extension(CallContext::new(identity("default").into()))
-        .body(Body::new(http_body_util::Full::new(frame.freeze())))
-        .unwrap();
+        .body(Body::new(http_body_util::Full::new(tenure_tests::client::framed(message))))
+        .unwrap()
+}
+
+/// Sends one gRPC message. Returns the status and the messages of the body.
+async fn call(kv: &Grpc<KvService>, path: &str, message: &[u8]) -> (Code, String, Vec<Bytes>) {
     let mut server = KvServer::new(kv.clone()).max_encoding_message_size(usize::MAX);
-    let (parts, body) = server.call(http).await.unwrap().into_parts();
+    let (parts, body) = server.call(post(path, message)).await.unwrap().into_parts();
     let body = body.collect().await.unwrap();
     let headers = body.trailers().unwrap_or(&parts.headers).clone();
     let status = Status::from_header_map(&headers).unwrap();
@@ -380,13 +380,7 @@ async fn malformed_requests_are_refused_by_the_codec() {
     assert_eq!(code, Code::Internal, "{text}");
 
     let mut limited = KvServer::new(kvs.kv.clone()).max_decoding_message_size(16);
-    let mut frame = BytesMut::from(&[0, 0, 0, 0, 17][..]);
-    frame.put_slice(&[0; 17]);
-    let large = http::Request::post("/etcdserverpb.KV/Put")
-        .header("content-type", "application/grpc")
-        .body(Body::new(http_body_util::Full::new(frame.freeze())))
-        .unwrap();
-    let refused = Status::from_header_map(limited.call(large).await.unwrap().headers()).unwrap();
+    let refused = Status::from_header_map(limited.call(post("Put", &[0; 17])).await.unwrap().headers()).unwrap();
     let refused = crate::wire::status::in_etcds_words(refused);
     assert_eq!(
         refused.message(),

@@ -18,29 +18,21 @@ struct Client {
     responses: WatchResponses<UnboundedReceiverStream<Result<WatchRequest, Status>>>,
 }
 
+fn options() -> Options {
+    let in_flight = InFlight::new(Budget::default(), OpenRequests::default());
+    Options { progress_period: PROGRESS_PERIOD_DEFAULT, response_bytes_max: 2 << 20, wants_leader: false, in_flight }
+}
+
 impl Client {
     fn connect(tenant: &Tenant) -> Client {
-        Client::with_options(tenant, PROGRESS_PERIOD_DEFAULT, 2 << 20)
-    }
-
-    fn with_options(tenant: &Tenant, progress_period: Duration, response_bytes_max: usize) -> Client {
-        let in_flight = InFlight::new(Budget::default(), OpenRequests::default());
-        Client::with_all_options(
-            tenant,
-            Options { progress_period, response_bytes_max, wants_leader: false, in_flight },
-        )
+        Client::with_options(tenant, options())
     }
 
     fn within(tenant: &Tenant, in_flight: &InFlight) -> Client {
-        let (progress_period, response_bytes_max) = (PROGRESS_PERIOD_DEFAULT, 2 << 20);
-        let in_flight = in_flight.clone();
-        Client::with_all_options(
-            tenant,
-            Options { progress_period, response_bytes_max, wants_leader: false, in_flight },
-        )
+        Client::with_options(tenant, Options { in_flight: in_flight.clone(), ..options() })
     }
 
-    fn with_all_options(tenant: &Tenant, options: Options) -> Client {
+    fn with_options(tenant: &Tenant, options: Options) -> Client {
         let (sender, receiver) = mpsc::unbounded_channel();
         let responses = WatchResponses::new(tenant.clone(), UnboundedReceiverStream::new(receiver), options);
         Client { requests: Some(sender), responses }
@@ -381,7 +373,7 @@ async fn a_large_response_goes_in_pieces_to_those_who_can_put_them_together() {
         put(&tenant, "a/1", vec![b'x'; 1_000]).await;
     }
     let limit = 2_500;
-    let mut client = Client::with_options(&tenant, PROGRESS_PERIOD_DEFAULT, limit);
+    let mut client = Client::with_options(&tenant, Options { response_bytes_max: limit, ..options() });
     client.watch(WatchCreateRequest { start_revision: 2, fragment: true, ..of("a/") }).await;
     let mut events = 0;
     loop {
@@ -402,7 +394,7 @@ async fn a_large_response_goes_in_pieces_to_those_who_can_put_them_together() {
 async fn periodic_progress_goes_to_those_who_asked() {
     let cell = TestCell::open().await;
     let tenant = cell.tenant("default");
-    let mut client = Client::with_options(&tenant, PROGRESS_PERIOD_MIN, 2 << 20);
+    let mut client = Client::with_options(&tenant, Options { progress_period: PROGRESS_PERIOD_MIN, ..options() });
     client.create(of("a/"));
     client.create(WatchCreateRequest { progress_notify: true, ..of("b/") });
     client.next().await;

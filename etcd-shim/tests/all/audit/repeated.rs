@@ -151,32 +151,11 @@ fn read(method: &str, answer: &[u8]) -> (String, Option<bool>) {
             let created = api::CloneTenantResponse::decode(answer).unwrap().created;
             (text::<api::CloneTenantResponse>(answer, |of| of.created = false), Some(created))
         }
-        "FinishRestore" => plain(text::<api::FinishRestoreResponse>(answer, |_| ())),
-        "WriteHistory" => plain(text::<api::WriteHistoryResponse>(answer, |_| ())),
-        "PauseTenant" => plain(text::<api::PauseTenantResponse>(answer, |_| ())),
-        "LetTenantGo" => plain(text::<api::LetTenantGoResponse>(answer, |_| ())),
-        "PrepareMove" => plain(text::<api::PrepareMoveResponse>(answer, |_| ())),
-        "AwaitTenant" => plain(text::<api::AwaitTenantResponse>(answer, |_| ())),
-        "ServeTenant" => plain(text::<api::ServeTenantResponse>(answer, |_| ())),
-        "FinishWholeRestore" => plain(text::<api::FinishWholeRestoreResponse>(answer, |_| ())),
-        "AdoptCell" => plain(text::<api::AdoptCellResponse>(answer, |_| ())),
-        "HashTenant" | "HashRestore" => plain(text::<api::HashTenantResponse>(answer, |_| ())),
-        "ListRestores" => plain(text::<api::ListRestoresResponse>(answer, |_| ())),
-        "GetTenant" | "CompactTenant" | "DisarmTenant" => plain(text::<api::GetTenantResponse>(answer, |_| ())),
-        "ListTenants" => plain(text::<api::ListTenantsResponse>(answer, |_| ())),
-        "UpdateTenant" => plain(text::<api::UpdateTenantResponse>(answer, |_| ())),
-        "SetTenantState" => plain(text::<api::SetTenantStateResponse>(answer, |_| ())),
-        "GetUsage" => plain(text::<api::GetUsageResponse>(answer, |_| ())),
-        "RevokeCredentials" => plain(text::<api::RevokeCredentialsResponse>(answer, |_| ())),
-        "SetTrustedCa" => plain(text::<api::SetTrustedCaResponse>(answer, |_| ())),
-        "GetAccess" | "UpdateAccess" => plain(text::<api::GetAccessResponse>(answer, |_| ())),
-        "ListCredentials" => plain(text::<api::ListCredentialsResponse>(answer, |_| ())),
-        "IssueCredentials" | "IssueReadOnlyCredentials" => plain(text::<api::IssueCredentialsResponse>(answer, |_| ())),
         "Top" => plain(text::<api::TopResponse>(answer, |of| of.now_ms = 0)),
         "UpdateCell" | "GetCell" | "GetCellStatus" => plain(text::<api::GetCellResponse>(answer, |of| {
             (of.now_ms, of.disk_free_bytes) = (0, 0);
         })),
-        method => panic!("{method}: how is its answer read?"),
+        _ => plain(answer.escape_ascii().to_string()),
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_tests::client::{Connection, frame_header, grpc_request};
+use tenure_tests::requests::noise;
 use tenure_tests::server::Server;
 use tenure_tests::small_or_full;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -31,14 +32,8 @@ async fn answer_to(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 async fn garbage_on_the_port_ends_its_connection_only() {
     let scene = Scene::open().await;
     let acme = scene.acme();
-    // The generator has a fixed seed, so that a failure can be repeated.
-    let mut state = 0x9e37_79b9_7f4a_7c15u64;
-    let mut garbage = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        state.to_be_bytes()[0]
-    };
     for length in [1, 3, 24, 100, 10_000, 1 << 20] {
-        let bytes: Vec<u8> = (0..length).map(|_| garbage()).collect();
+        let bytes = noise(length as u64, length);
         answer_to(acme, &bytes).await;
         // The same bytes where the server expects HTTP/2 frames.
         answer_to(acme, &[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &bytes[..]].concat()).await;
@@ -102,8 +97,8 @@ async fn connections_that_say_nothing_cost_little() {
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_of_one_tenant_leave_room_for_the_others() {
     const FILES_MAX: u32 = 512;
-    let mut scene =
-        Scene::open_on(|data_dir| Server::start_with_files(FILES_MAX, data_dir, &["acme", "globex", "default"])).await;
+    let (limit, tenants) = (format!("-n {FILES_MAX}"), ["acme", "globex", "default"]);
+    let mut scene = Scene::open_on(|data_dir| Server::start_within(&limit, data_dir, &tenants)).await;
     let mut silent = JoinSet::new();
     let connected = Arc::new(AtomicU64::new(0));
     for _ in 0..FILES_MAX + 100 {

@@ -1,44 +1,34 @@
 //! TLS between members.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tenure_tests::cluster::Cluster;
 use tenure_tests::wait::until;
 
 use super::requests::{get, put, status};
 
-/// Creates a CA and a certificate for members, and returns the files.
-fn certificates(dir: &Path, name: &str) -> [PathBuf; 3] {
-    let key = KeyPair::generate().unwrap();
+/// Creates a CA and a certificate for members. Returns the flags that name the files.
+fn certificates(dir: &Path, name: &str) -> [String; 4] {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca = params.self_signed(&key).unwrap();
-    let issuer = Issuer::new(params, key);
+    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let key = KeyPair::generate().unwrap();
-    let certificate = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
-    [("ca", ca.pem()), ("crt", certificate.pem()), ("key", key.serialize_pem())].map(|(kind, pem)| {
+    let certificate = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &ca).unwrap();
+    let file = |kind: &str, pem: String| {
         let path = dir.join(format!("{name}.{kind}"));
         std::fs::write(&path, pem).unwrap();
-        path
-    })
-}
-
-fn peer_flags([ca, certificate, key]: &[PathBuf; 3]) -> Vec<String> {
-    vec![
-        format!("--peer-trusted-ca-file={}", ca.display()),
-        format!("--peer-cert-file={}", certificate.display()),
-        format!("--peer-key-file={}", key.display()),
-        "--peer-client-cert-auth".to_string(),
-    ]
+        format!("--peer-{kind}-file={}", path.display())
+    };
+    let mutual = "--peer-client-cert-auth".to_string();
+    [file("trusted-ca", ca.pem()), file("cert", certificate.pem()), file("key", key.serialize_pem()), mutual]
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_talk_tls_and_trust_their_own_alone() {
     let dir = tempfile::tempdir().unwrap();
-    let flags = peer_flags(&certificates(dir.path(), "ours"));
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut cluster = Cluster::new("https", 3, dir.path(), &flags);
+    let flags = certificates(dir.path(), "ours");
+    let mut cluster = Cluster::new("https", 3, dir.path(), &flags.each_ref().map(String::as_str));
     cluster.start_all();
     put(&cluster.members[1], "k", "one").await;
     let [first, second, third] = &mut cluster.members[..] else { panic!("three members") };
@@ -50,9 +40,8 @@ async fn members_talk_tls_and_trust_their_own_alone() {
     // With a certificate of another CA the member reaches no peer, and no peer trusts it. The
     // others go on. With its own certificate it takes part again.
     third.kill();
-    let foreign = peer_flags(&certificates(dir.path(), "theirs"));
-    let foreign: Vec<&str> = foreign.iter().map(String::as_str).collect();
-    third.start_unready(&foreign);
+    let foreign = certificates(dir.path(), "theirs");
+    third.start_unready(&foreign.each_ref().map(String::as_str));
     put(first, "k", "three").await;
     for member in [&*first, &*second] {
         until("it has a leader", async || (status(member).await.leader != 0).then_some(())).await;
@@ -65,10 +54,8 @@ async fn members_talk_tls_and_trust_their_own_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_replaced_while_members_run() {
     let dir = tempfile::tempdir().unwrap();
-    let files = certificates(dir.path(), "ours");
-    let flags = peer_flags(&files);
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut cluster = Cluster::new("https", 3, dir.path(), &flags);
+    let flags = certificates(dir.path(), "ours");
+    let mut cluster = Cluster::new("https", 3, dir.path(), &flags.each_ref().map(String::as_str));
     cluster.start_all();
     put(&cluster.members[1], "k", "one").await;
     // Certificates of another CA, in the same files. A member that starts knows only this CA.

@@ -1,12 +1,12 @@
 //! Requests to one member, which are repeated while the cell elects a leader.
 
-use bytes::Bytes;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::storage::key_value::KeyValue;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::Member;
 use tenure_tests::load::unless_unavailable;
+use tenure_tests::requests;
 use tenure_tests::wait::until;
 
 /// Repeats a request until there is a response. A machine that stalls makes members elect another
@@ -21,13 +21,11 @@ pub(crate) async fn ask<Q: prost::Message, A: prost::Message + Default>(
 }
 
 pub(crate) async fn put(member: &Member, key: &'static str, value: &'static str) {
-    let request = pb::PutRequest { key: Bytes::from(key), value: Bytes::from(value), ..Default::default() };
-    let _: pb::PutResponse = ask(member, "/etcdserverpb.KV/Put", &request).await;
+    let _: pb::PutResponse = ask(member, "/etcdserverpb.KV/Put", &requests::put(key, value)).await;
 }
 
 pub(crate) async fn get(member: &Member, key: &'static str) -> Option<String> {
-    let request = pb::RangeRequest { key: Bytes::from(key), ..Default::default() };
-    let answer: RangeResponse = ask(member, "/etcdserverpb.KV/Range", &request).await;
+    let answer: RangeResponse = ask(member, "/etcdserverpb.KV/Range", &requests::range(key)).await;
     let stored = answer.kvs.iter().next();
     stored.map(|stored| String::from_utf8(KeyValue::decode(stored).unwrap().value.to_vec()).unwrap())
 }
