@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tenure_storage::piece::PIECE_CHANGES;
 use tenure_storage::{Auth, HistoryEnd, LeaseId, NamedLeases, PastChange, Piece, Profile, Revision};
 
 use super::folder::{Folder, Salt, frames, offload, open, section_label};
@@ -128,7 +129,7 @@ struct Joiner {
     newest: HashMap<Bytes, Revision>,
     window_bytes: usize,
     open: Piece,
-    unsent_leases: Vec<(LeaseId, i64)>,
+    unsent_leases: BTreeMap<LeaseId, i64>,
     ready: VecDeque<PastPart>,
     has_ended: bool,
 }
@@ -237,16 +238,23 @@ impl Joiner {
         piece.changes.retain(|change| change.at > self.sent);
         piece.after = self.sent;
         self.sent = piece.last();
-        self.pass(piece);
+        self.unsent_leases.extend(piece.leases.drain(..));
+        if !piece.changes.is_empty() {
+            self.pass(piece);
+        }
     }
 
-    /// Joins pieces that have only leases. The cell takes those in any order from two writers, so
-    /// a grant and its end must be in one.
+    /// Sends a piece behind the last state of each lease that has changed. A cell takes pieces
+    /// without changes in any order from two writers, so no lease may be in two of those.
     fn pass(&mut self, mut piece: Piece) {
-        piece.leases.splice(..0, std::mem::take(&mut self.unsent_leases));
-        if piece.changes.is_empty() && !piece.is_full() {
-            self.unsent_leases = piece.leases;
-        } else {
+        for lease in std::mem::take(&mut self.unsent_leases) {
+            if piece.leases.len() == PIECE_CHANGES {
+                let leases = std::mem::take(&mut piece.leases);
+                self.ready.push_back(PastPart::Piece(Piece { after: piece.after, leases, changes: Vec::new() }));
+            }
+            piece.leases.push(lease);
+        }
+        if !piece.changes.is_empty() || !piece.leases.is_empty() {
             self.ready.push_back(PastPart::Piece(piece));
         }
     }
@@ -254,9 +262,8 @@ impl Joiner {
     fn end(&mut self) -> Option<()> {
         self.flush();
         self.close_if(|_| true);
-        self.named.ends(self.sent).into_iter().for_each(|piece| self.pass(piece));
-        let last = Piece { after: self.sent, leases: std::mem::take(&mut self.unsent_leases), ..Piece::default() };
-        self.ready.extend((!last.leases.is_empty()).then_some(PastPart::Piece(last)));
+        self.unsent_leases.extend(self.named.ends(self.sent).into_iter().flat_map(|piece| piece.leases));
+        self.pass(Piece { after: self.sent, ..Piece::default() });
         let revision = self.wanted_revision.unwrap_or(self.mark.revision);
         let compact_revision =
             self.mark.compact_revision.max(self.copy_compact_revision).max(self.compacted).min(revision);
@@ -268,5 +275,26 @@ impl Joiner {
         })));
         self.has_ended = true;
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_without_changes_name_each_lease_once() {
+        let (mut joiner, profile) = (Joiner::default(), Profile::default().encode());
+        for (ids, ttl_seconds) in [(1..=350, 60), (1..=300, 0)] {
+            let leases = ids.flat_map(|id| [id, ttl_seconds]).collect();
+            joiner.apply(SecondMark { leases, profile: profile.clone(), ..SecondMark::default() });
+        }
+        joiner.end().unwrap();
+        let mut sent = Vec::new();
+        while let Some(PastPart::Piece(piece)) = joiner.ready.pop_front() {
+            assert!(piece.leases.len() <= PIECE_CHANGES);
+            sent.extend(piece.leases);
+        }
+        assert_eq!(sent, (1..=350).map(|id| (LeaseId(id), if id > 300 { 60 } else { 0 })).collect::<Vec<_>>());
     }
 }
