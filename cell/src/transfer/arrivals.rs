@@ -197,7 +197,7 @@ impl Cell {
             let of = source.strip_prefix("backup ").and_then(|rest| rest.split(' ').next());
             arrival.id == id && of.is_some_and(|of| of != folder && former.iter().all(|former| former != of))
         };
-        if self.tenant(name).is_none()
+        if self.tenant(name).is_none_or(|present| present.profile().lineage(name).uid != profile.lineage(name).uid)
             && self.arrivals().iter().any(is_foreign)
             && self.0.store.is_former_name(name).map_err(|fault| self.0.report(fault))?
         {

@@ -14,7 +14,8 @@ use tenure_provisioner::transfer::clone::{self, clone_tenant};
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::{self, Comeback, check_file, from_backup, from_file};
 use tenure_provisioner::transfer::verify::{self, Comparison, verify};
-use tenure_provisioner::transfer::{Progress, Silent, Step};
+use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step};
+use tenure_storage::CellRecord;
 
 use super::fleet::{Steps, TestCell, new_tenant, stop_before};
 
@@ -138,6 +139,21 @@ async fn a_whole_cell_comes_back_and_keeps_what_is_back_already() {
     new.member.client("acme").unwrap().put("since", "").await.unwrap();
     assert!(run(&Silent).await.unwrap().left_out.is_empty());
     assert!(new.member.client("acme").unwrap().get("since").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn certificates_of_an_adopted_name_do_not_open_another_cells_tenant() {
+    let ((other, _), cell) = &tokio::join!(with_backup(), TestCell::start(""));
+    let (backup, mut admin) = (BackupReader::in_store(in_store(other).await).await.unwrap(), cell.admin("cell").await);
+    let records = vec![CellRecord::Former("acme".to_string()).encode().into()];
+    admin.client.adopt_cell(api::AdoptCellRequest { records }).await.unwrap();
+    let create = api::CreateTenantRequest { name: "acme".to_string(), ..Default::default() };
+    admin.client.create_tenant(create).await.unwrap();
+    let (empty, mut past) = (cell.tenant("acme").await.unwrap(), backup.past("acme", Until::Newest).await.unwrap());
+    let comeback = Comeback::under_own_name(Some(&empty), &past, false, false).unwrap();
+    let new = NewTenant { replace: true, ..new_tenant("acme") };
+    let restored = from_backup(&mut admin, new, &mut past, comeback, &Silent).await.unwrap();
+    assert!(restored.credentials_valid_from_ms > empty.created_at_ms);
 }
 
 #[tokio::test]
