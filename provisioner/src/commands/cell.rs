@@ -157,6 +157,7 @@ fn cell_data(cell: &Cell, status: &api::GetCellResponse) -> Value {
         "name": cell.name,
         "endpoints": cell.endpoints,
         "cluster_id": format!("{:x}", status.cluster_id),
+        "timeline": Some(&status.timeline).filter(|id| !id.is_empty()),
         "members": members.collect::<Vec<_>>(),
         "tenants": status.tenants,
         "tenants_max": status.tenants_max,

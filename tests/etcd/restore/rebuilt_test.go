@@ -106,6 +106,8 @@ func TestForcedCellWithoutItsBackup(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
 	member := harness.StartWithVariables(t, nil, 1, nil, backupFlags(t, directory(dir))...).Members[0]
 	o := newOperator(t, member.Server)
+	// A cell records that it has a backup only once it has a timeline, after about a second.
+	harness.Await(t, "a timeline", func() bool { return strings.Contains(o.run("cell", "status", "-o", "json"), `"timeline": "`) })
 	o.moment()
 	client := account{url: member.Endpoint()}.client(t)
 	lease, err := client.Grant(harness.Context(t), 6)
