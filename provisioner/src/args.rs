@@ -3,6 +3,8 @@
 //! Doc comments here are the help texts: each says what the command or flag does, its unit and its
 //! default. A text is one paragraph, because a second one makes clap double the lines of the help.
 
+mod moment;
+
 use std::path::PathBuf;
 
 use clap::builder::{FalseyValueParser, StyledStr};
@@ -10,9 +12,10 @@ use clap::{Arg, ArgMatches, Args, FromArgMatches, Parser, Subcommand, ValueEnum}
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit, Unit};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::limits::{self, Setting};
-use tenure_provisioner::output::{self, Format};
+use tenure_provisioner::output::Format;
 use tenure_provisioner::selection::KeySelection;
 
+use self::moment::moment;
 use crate::target::{Mistake, Target};
 
 const EXIT_STATUS: &str = "\
@@ -159,13 +162,6 @@ fn capacity(text: &str) -> Result<u64, String> {
     limits::parse(text).map(|setting| if let Setting::To(most) = setting { most } else { 0 })
 }
 
-/// Reads a moment, and returns its second since 1970.
-fn moment(text: &str) -> Result<i64, String> {
-    let milliseconds = output::milliseconds(&text.trim().to_ascii_uppercase().replacen(' ', "T", 1));
-    let wanted = || "want a moment such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00".to_string();
-    milliseconds.map(|milliseconds| milliseconds.div_euclid(1_000)).ok_or_else(wanted)
-}
-
 fn days(text: &str) -> Result<u64, &'static str> {
     text.trim().parse().ok().filter(|days| *days > 0).ok_or("want a number of days from 1 to 3650")
 }
@@ -205,7 +201,7 @@ pub(crate) struct BackupArgs {
 pub(crate) struct CellRestoreArgs {
     /// Restores the tenants as they were at this moment, such as 2026-01-31T12:00:00Z. Default: the
     /// newest that the backup has.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
     pub(crate) at: Option<i64>,
     #[command(flatten)]
     pub(crate) backup: BackupArgs,
@@ -253,7 +249,7 @@ pub(crate) enum BackupCommands {
         /// Names of the tenants. Default: all tenants, one after the other.
         names: Vec<String>,
         /// Restores them as they were at this moment. Default: the newest that the backup has.
-        #[arg(long, value_name = "TIME", value_parser = moment)]
+        #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
         at: Option<i64>,
         #[command(flatten)]
         backup: BackupArgs,
@@ -468,12 +464,13 @@ pub(crate) struct RestoreArgs {
     /// clients then read everything again.
     #[arg(long, value_name = "REVISION", conflicts_with_all = ["from", "bump_revision", "prefix"])]
     pub(crate) at_revision: Option<i64>,
-    /// Returns the tenant to this moment, such as 2026-01-31T12:00:00Z, from the cell's backup. Its
-    /// clients then read everything again.
+    /// Returns the tenant to this moment, such as 2026-01-31T12:00:00Z, "yesterday 14:00" or -10m,
+    /// from the backup of the cell that served it then. Its clients then read everything again.
     #[arg(
         long,
         value_name = "TIME",
         value_parser = moment,
+        allow_hyphen_values = true,
         conflicts_with_all = ["from", "at_revision", "bump_revision", "prefix"]
     )]
     pub(crate) at: Option<i64>,

@@ -70,7 +70,7 @@ impl Target {
     }
 
     /// Returns the cells that the flags choose, whether they answer or not.
-    fn chosen(&self) -> anyhow::Result<Vec<Cell>> {
+    pub(crate) fn chosen(&self) -> anyhow::Result<Vec<Cell>> {
         let endpoints = self.endpoints();
         if !endpoints.is_empty() {
             let name = self.cell.clone().unwrap_or_else(|| endpoints.join(","));
@@ -85,6 +85,11 @@ impl Target {
             }
             None => known.cells,
         })
+    }
+
+    /// Returns the flags that choose only this one of the chosen cells.
+    pub(crate) fn narrowed(&self, cell: &Cell) -> Target {
+        Target { cell: Some(cell.name.clone()), endpoint: self.endpoints(), ..self.clone() }
     }
 
     /// Connects to the cell, for commands that act on exactly one.

@@ -44,6 +44,7 @@ fn of_transfer(error: &TransferError) -> Option<u8> {
     match error.cause() {
         TransferError::Cell(error) | TransferError::GivenUp(error) => Some(of_cells(error)),
         TransferError::Etcd(error) if error.may_pass() => Some(UNAVAILABLE),
+        TransferError::Unfit { .. } => Some(CONFLICT),
         _ => None,
     }
 }

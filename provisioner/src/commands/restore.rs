@@ -14,7 +14,7 @@ use tenure_provisioner::transfer::backup::BackupReader;
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::Comeback;
-use tenure_provisioner::transfer::{NewTenant, TransferNotice, is_empty, restore};
+use tenure_provisioner::transfer::{NewTenant, TransferError, TransferNotice, is_empty, restore};
 
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
 use crate::commands::backup::store::in_store;
@@ -68,20 +68,22 @@ async fn from_backup(
     let present = target.tenant_if_any(to).await?.map(|(_, tenant)| tenant);
     // A tenant that goes back in time replaces itself.
     let (mut cell, replace) = home(target, to, present.is_some() && (args.replace || to == name)).await?;
-    let backup = match in_store(&args.backup, None, false).await? {
-        Some(backup) => BackupReader::in_store(backup).await?,
-        // A deleted tenant is looked for in the cell where it is to be restored.
-        None => {
-            BackupReader::of_cell(target.tenant(name).await.map_or_else(|_| cell.clone(), |(of, _)| of.into())).await?
-        }
-    };
+    let (stored, source) = (in_store(&args.backup, None, false).await?, target.tenant(name).await.ok());
+    let mut fleet: Vec<CellClient> = target.reached_for(name).await?.into_iter().map(Into::into).collect();
+    fleet.sort_by_key(|of| source.as_ref().is_none_or(|(serving, _)| serving.cell.name != of.cell.name));
     let new = new_tenant(to, &args.limits, &args.labels, replace)?;
     let restore = async {
-        let mut past = backup.past(name, until).await?;
+        let mut past = match &stored {
+            Some(backup) => BackupReader::in_store(backup.clone()).await?.past(name, until).await?,
+            None => restore::past_in_fleet(fleet, name, until, source.as_ref().map(|(_, tenant)| tenant)).await?,
+        };
         let comeback = match to == name {
             true => Comeback::under_own_name(present.as_ref(), &past, args.keep_revisions, args.replace)?,
             false => Comeback::Data { raises: false },
         };
+        if stored.is_none() && matches!(comeback, Comeback::Whole { .. }) && past.facts.newest.has_left() {
+            return Err(TransferError::LeftLater);
+        }
         restore::from_backup(&mut cell, new, &mut past, comeback, &Terminal::default()).await
     };
     let tenant = restore.await.with_context(|| format!("restore {name:?} from the backup"))?;

@@ -97,6 +97,6 @@ async fn keeps_backup(cell: &mut CellClient) -> Result<bool, CellsError> {
 }
 
 /// Returns whether a call about a cell's backup has failed because there is none.
-pub(super) fn is_without_backup(error: &CellsError) -> bool {
+pub fn is_without_backup(error: &CellsError) -> bool {
     error.status().is_some_and(|of| of.code() == Code::Unimplemented || of.message().contains("keeps no backup"))
 }

@@ -9,7 +9,7 @@ use tenure_archive::PastFacts;
 use tenure_storage::{HistoryEnd, Limit, Revision, TenantPhase};
 use tokio::sync::watch;
 
-use super::backup::{PastHistory, is_damaged};
+use super::backup::{BackupReader, PastHistory, Until, is_damaged};
 use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
 use super::writer::{HistoryWriter, NewTenant, is_empty};
@@ -104,6 +104,35 @@ pub(super) fn is_same(tenant: &api::Tenant, facts: &PastFacts) -> bool {
     tenant.lineage.as_ref().map_or(tenant.created_at_ms == facts.newest.created_at_ms, |lineage| lineage.uid == uid)
 }
 
+/// Finds a tenant in the backup of whichever cell served it then. `present` has its name now, and
+/// is preferred to another tenant that had that name.
+pub async fn past_in_fleet(
+    cells: Vec<CellClient>,
+    name: &str,
+    until: Until,
+    present: Option<&api::Tenant>,
+) -> Result<PastHistory, TransferError> {
+    let (is_alone, mut found, mut refusals) = (cells.len() == 1, Vec::new(), Vec::new());
+    for cell in cells {
+        let of = cell.cell.name.clone();
+        match async { BackupReader::of_cell(cell).await?.past(name, until).await }.await {
+            Ok(past) if present.is_some_and(|present| is_same(present, &past.facts)) => return Ok(past),
+            Ok(past) => found.push((of, past)),
+            Err(error) if is_alone => return Err(error),
+            Err(error) => refusals.push(format!("cell {of:?}: {error}")),
+        }
+    }
+    // Both cells of a move have the revisions before it.
+    if found.iter().any(|(_, past)| !past.facts.newest.has_left()) {
+        found.retain(|(_, past)| !past.facts.newest.has_left());
+    }
+    match found.len() {
+        0 => Err(TransferError::InNoBackup(refusals)),
+        1 => Ok(found.remove(0).1),
+        _ => Err(TransferError::InSeveralBackups(found.into_iter().map(|(of, _)| of).collect())),
+    }
+}
+
 /// Restores a tenant as it was. If an object turns out to be damaged, it takes another way to the
 /// same moment, if the backup has one.
 pub async fn from_backup(
@@ -130,9 +159,10 @@ async fn attempt(
     report: Reporter<'_>,
 ) -> Result<api::Tenant, TransferError> {
     let (Comeback::Data { raises } | Comeback::Whole { raises, .. }) = comeback;
-    let is_relisted =
-        new.replace && retry!(cell, cell.tenant(&new.name).await)?.is_some_and(|present| !is_empty(&present));
-    past.keeps_history = !raises && !is_relisted;
+    let present = if new.replace { retry!(cell, cell.tenant(&new.name).await)? } else { None };
+    past.keeps_history = !raises && present.as_ref().is_none_or(is_empty);
+    // The tenant's own revocations are no news, also those that the backup lacks.
+    let own_valid_from_ms = present.filter(|of| is_same(of, &past.facts)).map_or(0, |of| of.credentials_valid_from_ms);
     let mut writer =
         HistoryWriter::begin_in_place_of(cell, new.clone(), past.source(), |other| past.repeats(other), report).await?;
     let mut end = past.write(&mut writer).await?;
@@ -151,7 +181,8 @@ async fn attempt(
             }
             end.profile.labels.extend(new.labels.clone());
             writer.open_whole(end, replaces_data).await.inspect(|tenant| {
-                if tenant.credentials_valid_from_ms > past.facts.newest.credentials_valid_from_ms {
+                if tenant.credentials_valid_from_ms > past.facts.newest.credentials_valid_from_ms.max(own_valid_from_ms)
+                {
                     report.notice(TransferNotice::NeedsCredentials(tenant.name.clone()));
                 }
             })

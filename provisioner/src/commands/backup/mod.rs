@@ -6,7 +6,7 @@
 pub(super) mod keys;
 pub(super) mod store;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::{Value, json};
 use tenure_admin_api::v1::{self as api, get_backup_response};
 use tenure_archive::SurveyedTenant;
@@ -14,6 +14,7 @@ use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
 use tenure_provisioner::transfer::backup::BackupReader;
 use tenure_provisioner::transfer::cell::{Rebuild, Rebuilt, whole_cell};
+use tenure_provisioner::transfer::preflight::is_without_backup;
 use tenure_provisioner::transfer::verify::{self, Comparison, Verified};
 use tonic::Code;
 
@@ -30,14 +31,65 @@ fn time(seconds: i64) -> String {
     output::moment(seconds * 1_000)
 }
 
-/// Lists the tenants in the backup, or the copies of one.
+/// What a command prints of one cell's backup.
+struct OfCell {
+    rows: Vec<Vec<String>>,
+    data: Value,
+    problem: Option<String>,
+}
+
+/// Prints one table of all chosen cells, or a list of their data. Returns the number of rows.
+async fn print_cells(
+    target: &Target,
+    format: Format,
+    head: &[&str],
+    ask: impl AsyncFn(&Target) -> anyhow::Result<OfCell>,
+) -> anyhow::Result<usize> {
+    let (cells, mut rows, mut data, mut problems) = (target.chosen()?, Vec::new(), Vec::new(), Vec::new());
+    let is_alone = cells.len() == 1;
+    for cell in cells {
+        let problem = match ask(&target.narrowed(&cell)).await {
+            Err(error) if is_alone => return Err(error),
+            Err(error) => Some(error.to_string()),
+            Ok(of) => {
+                rows.extend(of.rows);
+                data.push(of.data);
+                of.problem.map(|why| if is_alone { why } else { format!("cell {:?}: {why}", cell.name) })
+            }
+        };
+        problems.extend(problem);
+    }
+    print_as(format, || output::table(head, &rows), || if is_alone { data[0].clone() } else { json!(data) })?;
+    if problems.is_empty() { Ok(rows.len()) } else { bail!("{}", problems.join("; ")) }
+}
+
+/// Lists the tenants in the backups, or the copies of one.
 pub(super) async fn list(
     target: &Target,
     format: Format,
     name: Option<String>,
     args: &BackupArgs,
 ) -> anyhow::Result<()> {
+    const HEAD: [&str; 8] = ["CELL", "TENANT", "REVISION", "SINCE", "DELETED", "COPIED", "UID", "RESTORABLE"];
     let name = name.unwrap_or_default();
+    let lacks = || anyhow!("the backup has no tenant {name:?}: tenurectl backup list shows those there are");
+    if args.backup.is_some() || target.chosen()?.len() == 1 {
+        let OfCell { rows, data, .. } = list_cell(target, &name, args).await?;
+        ensure!(name.is_empty() || !rows.is_empty(), lacks());
+        return print_as(format, || output::table(&HEAD, &rows), || data);
+    }
+    let of_cell = async |cell: &Target| match list_cell(cell, &name, args).await {
+        Err(error) if error.downcast_ref().is_some_and(is_without_backup) => {
+            let data = json!({ "cell": cell.cell, "backup": null, "tenants": [] });
+            Ok(OfCell { rows: Vec::new(), data, problem: None })
+        }
+        listed => listed,
+    };
+    let rows = print_cells(target, format, &HEAD, of_cell).await?;
+    if name.is_empty() || rows > 0 { Ok(()) } else { Err(lacks()) }
+}
+
+async fn list_cell(target: &Target, name: &str, args: &BackupArgs) -> anyhow::Result<OfCell> {
     let (cell, backup) = match in_store(args, None, false).await? {
         Some(backup) => {
             let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
@@ -64,7 +116,7 @@ pub(super) async fn list(
                     .map(|spans| get_backup_response::Restorable { spans: spans.into_iter().map(span).collect() }),
             };
             let tenants = backup
-                .survey(Some(name.as_str()).filter(|name| !name.is_empty()), true)
+                .survey(Some(name).filter(|name| !name.is_empty()), true)
                 .await?
                 .into_iter()
                 .map(describe)
@@ -74,7 +126,7 @@ pub(super) async fn list(
         }
         None => {
             let (mut cell, request) =
-                (target.only_cell().await?, api::GetBackupRequest { tenant: name.clone(), without_tenants: false });
+                (target.only_cell().await?, api::GetBackupRequest { tenant: name.to_string(), without_tenants: false });
             let answer = match cell.client.list_backup(request.clone()).await {
                 Err(status) if status.code() == Code::Unimplemented => cell.client.get_backup(request).await,
                 answer => answer,
@@ -82,9 +134,6 @@ pub(super) async fn list(
             (cell.cell.name.clone(), answer.map_err(|status| cell.cell.call_error(status))?.into_inner())
         }
     };
-    if !name.is_empty() && backup.tenants.is_empty() {
-        bail!("the backup has no tenant {name:?}: tenurectl backup list shows those there are");
-    }
     let row = |tenant: &get_backup_response::Tenant| {
         let copied: Vec<String> = tenant.copied_seconds.iter().map(|seconds| time(*seconds)).collect();
         let since = if tenant.copied_seconds.is_empty() { String::new() } else { time(tenant.since_seconds) };
@@ -100,15 +149,9 @@ pub(super) async fn list(
         let uid = tenant.lineage.as_ref().map_or_else(String::new, |lineage| lineage.uid.clone());
         vec![cell.clone(), name, revision, since, time(tenant.deleted_seconds), copied.join(" "), uid, restorable]
     };
-    let rows = || backup.tenants.iter().map(row).collect::<Vec<_>>();
-    print_as(
-        format,
-        || output::table(&["CELL", "TENANT", "REVISION", "SINCE", "DELETED", "COPIED", "UID", "RESTORABLE"], &rows()),
-        || {
-            let until = time(backup.until_seconds);
-            json!({ "cell": cell, "backup": backup.cell, "until": until, "tenants": tenants_data(&backup) })
-        },
-    )
+    let until = time(backup.until_seconds);
+    let data = json!({ "cell": cell, "backup": backup.cell, "until": until, "tenants": tenants_data(&backup) });
+    Ok(OfCell { rows: backup.tenants.iter().map(row).collect(), data, problem: None })
 }
 
 fn tenants_data(backup: &api::GetBackupResponse) -> Value {
@@ -130,8 +173,13 @@ fn tenants_data(backup: &api::GetBackupResponse) -> Value {
     Value::Array(backup.tenants.iter().map(data).collect())
 }
 
-/// Shows how far the backup reaches, and what is wrong with it.
+/// Shows how far the backups reach, and what is wrong with them.
 pub(super) async fn status(target: &Target, format: Format) -> anyhow::Result<()> {
+    let head = ["CELL", "BACKUP", "UNTIL", "BEHIND", "NOT COPIED YET", "PROBLEM"];
+    print_cells(target, format, &head, status_of_cell).await.map(drop)
+}
+
+async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
     let cell = target.only_chosen()?.name;
     let (mut states, mut error) = (Vec::new(), None);
     for mut member in target.reached_members().await?.reached {
@@ -154,26 +202,19 @@ pub(super) async fn status(target: &Target, format: Format) -> anyhow::Result<()
         ("", _) if state.until_seconds == 0 => "it does not have all tenants yet".to_string(),
         (problem, _) => problem.to_string(),
     };
-    let row = || {
-        let (behind, uncopied) = (format!("{} s", state.behind_seconds), state.uncopied_tenants.to_string());
-        vec![cell.clone(), state.cell.clone(), time(state.until_seconds), behind, uncopied, problem.clone()]
-    };
-    print_as(
-        format,
-        || output::table(&["CELL", "BACKUP", "UNTIL", "BEHIND", "NOT COPIED YET", "PROBLEM"], &[row()]),
-        || {
-            json!({
-                "cell": cell,
-                "backup": state.cell,
-                "until": time(state.until_seconds),
-                "behind_seconds": state.behind_seconds,
-                "uncopied_tenants": state.uncopied_tenants,
-                "problem": problem,
-                "former_backups": state.former_folders,
-            })
-        },
-    )?;
-    if problem.is_empty() { Ok(()) } else { bail!("the backup is not up to date: {problem}") }
+    let (behind, uncopied) = (format!("{} s", state.behind_seconds), state.uncopied_tenants.to_string());
+    let row = vec![cell.clone(), state.cell.clone(), time(state.until_seconds), behind, uncopied, problem.clone()];
+    let data = json!({
+        "cell": cell,
+        "backup": state.cell,
+        "until": time(state.until_seconds),
+        "behind_seconds": state.behind_seconds,
+        "uncopied_tenants": state.uncopied_tenants,
+        "problem": problem,
+        "former_backups": state.former_folders,
+    });
+    let problem = (!problem.is_empty()).then(|| format!("the backup is not up to date: {problem}"));
+    Ok(OfCell { rows: vec![row], data, problem })
 }
 
 /// Restores a cell that is gone.
@@ -210,7 +251,10 @@ pub(super) async fn verify(
     at: Option<i64>,
     args: &BackupArgs,
 ) -> anyhow::Result<()> {
-    let mut cell = CellClient::from(target.only_cell().await?);
+    let mut cell = CellClient::from(match names.first() {
+        Some(name) if target.chosen()?.len() > 1 => target.tenant(name).await?.0,
+        _ => target.only_cell().await?,
+    });
     verify::check(&mut cell).await?;
     let backup = match in_store(args, None, false).await? {
         Some(backup) => BackupReader::in_store(backup).await?,

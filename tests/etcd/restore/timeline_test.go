@@ -1,0 +1,44 @@
+package restore
+
+import (
+	"testing"
+
+	"tenure.dev/tests/harness"
+)
+
+// TestOneTimeLine restores a tenant across a move and a deletion, and never names a cell for that.
+func TestOneTimeLine(t *testing.T) {
+	t.Parallel()
+	backup := backupFlags(t, directory(t.TempDir()))
+	west, east := startCell(t, backup...), startCell(t, backup...)
+	f := newFleet(t, map[string]*cell{"west": west, "east": east})
+	holds := func(c *cell, want string) {
+		t.Helper()
+		got, err := c.account("acme").client(t).Get(harness.Context(t), "key")
+		harness.Must(t, err)
+		harness.Equal(t, "the value", string(got.Kvs[0].Value), want)
+	}
+	west.run("tenant", "create", "acme")
+	put(t, west.account("acme"), "key", "in the west")
+	inTheWest := west.moment()
+	f.must("tenant", "move", "acme", "--to-cell", "east")
+	put(t, east.account("acme"), "key", "in the east")
+	inTheEast := east.moment()
+
+	has(t, f.must("backup", "status"), "west", "east")
+	has(t, f.must("backup", "list", "acme", "-o", "json"), `"cell": "west"`, `"cell": "east"`)
+	has(t, f.must("backup", "verify", "acme"), "east", "equal")
+	has(t, f.fails("tenant", "restore", "acme", "--at", "-2h"), `cell "west"`, `cell "east"`, "the oldest is of")
+	f.must("tenant", "restore", "acme", "--at", inTheWest)
+	holds(east, "in the west")
+
+	// The west does not know what was revoked in the east.
+	f.must("tenant", "delete", "acme", "--cell", "east", "--yes")
+	f.must("tenant", "delete", "acme", "--cell", "west", "--yes")
+	f.must("cell", "cordon", "east")
+	west.moment()
+	east.moment()
+	has(t, f.fails("tenant", "restore", "acme", "--at", inTheWest), "moved to another cell after that moment")
+	f.must("tenant", "restore", "acme", "--at", inTheEast)
+	holds(west, "in the east")
+}
