@@ -172,6 +172,14 @@ pub(super) fn new_tenant(
 /// tenant, such as `--tenant-listen` creates, is replaced without a question.
 async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<(CellClient, bool)> {
     match target.tenant_if_any(name).await? {
+        // The cell would refuse it too, but only after the whole history is written.
+        Some((Reached { cell, .. }, tenant)) if tenant.is_elsewhere && !tenant.served_by.is_empty() => {
+            let refusal = format!(
+                "the tenant is served by another cell, or was deleted there: in that case first run tenurectl tenant \
+                 delete {name} here too"
+            );
+            return Err(cell.call_error(tonic::Status::failed_precondition(refusal)).into());
+        }
         Some((cell, tenant)) if replace || is_empty(&tenant) => return Ok((cell.into(), true)),
         Some((Reached { cell, .. }, _)) => {
             bail!("cell {:?} has a tenant {name:?}: take another name, or replace it with --replace", cell.name)

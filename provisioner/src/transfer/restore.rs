@@ -105,7 +105,7 @@ pub(super) fn is_same(tenant: &api::Tenant, facts: &PastFacts) -> bool {
 }
 
 /// Finds a tenant in the backup of whichever cell served it then. `present` has its name now, and
-/// is preferred to another tenant that had that name.
+/// is preferred to another tenant that had that name. A revision is only looked for in its past.
 pub async fn past_in_fleet(
     cells: Vec<CellClient>,
     name: &str,
@@ -113,12 +113,17 @@ pub async fn past_in_fleet(
     present: Option<&api::Tenant>,
 ) -> Result<PastHistory, TransferError> {
     let (is_alone, mut found, mut refusals) = (cells.len() == 1, Vec::new(), Vec::new());
+    // Two tenants of one name have the same revisions, but not the same seconds.
+    let is_revision = matches!(until, Until::Revision(_));
     for cell in cells {
         let of = cell.cell.name.clone();
         match async { BackupReader::of_cell(cell).await?.past(name, until).await }.await {
             Ok(past) if present.is_some_and(|present| is_same(present, &past.facts)) => return Ok(past),
+            Ok(_) if is_revision && present.is_some() => {
+                refusals.push(format!("cell {of:?}: that revision is of a former tenant with this name"));
+            }
             Ok(past) => found.push((of, past)),
-            Err(error) if is_alone => return Err(error),
+            Err(error) if is_alone || (is_revision && present.is_none() && error.is_retryable()) => return Err(error),
             Err(error) => refusals.push(format!("cell {of:?}: {error}")),
         }
     }

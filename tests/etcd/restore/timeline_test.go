@@ -34,6 +34,7 @@ func TestOneTimeLine(t *testing.T) {
 
 	// The west does not know what was revoked in the east.
 	f.must("tenant", "delete", "acme", "--cell", "east", "--yes")
+	has(t, f.fails("tenant", "restore", "acme", "--at", inTheEast), "tenant delete acme here too")
 	f.must("tenant", "delete", "acme", "--cell", "west", "--yes")
 	f.must("cell", "cordon", "east")
 	west.moment()
@@ -41,4 +42,18 @@ func TestOneTimeLine(t *testing.T) {
 	has(t, f.fails("tenant", "restore", "acme", "--at", inTheWest), "moved to another cell after that moment")
 	f.must("tenant", "restore", "acme", "--at", inTheEast)
 	holds(west, "in the east")
+}
+
+// TestRevisionOfAFormerTenant asks for a revision that only an earlier owner of the name had.
+func TestRevisionOfAFormerTenant(t *testing.T) {
+	t.Parallel()
+	west, east := startCell(t, backupFlags(t, directory(t.TempDir()))...), startCell(t)
+	f := newFleet(t, map[string]*cell{"west": west, "east": east})
+	west.run("tenant", "create", "acme")
+	west.moment()
+	put(t, west.account("acme"), "key", "of the former one")
+	west.run("tenant", "delete", "acme", "--yes")
+	west.moment()
+	east.run("tenant", "create", "acme")
+	has(t, f.fails("tenant", "restore", "acme", "--at-revision", "2", "--as", "copy"), "of a former tenant")
 }
