@@ -68,7 +68,8 @@ async fn from_backup(
     let present = target.tenant_if_any(to).await?.map(|(_, tenant)| tenant);
     // A tenant that goes back in time replaces itself.
     let (mut cell, replace) = home(target, to, present.is_some() && (args.replace || to == name)).await?;
-    let (stored, source) = (in_store(&args.backup, None, false).await?, target.tenant(name).await.ok());
+    let stored = in_store(&args.backup, None, false).await?;
+    let source = if stored.is_none() { target.tenant_if_any(name).await? } else { None };
     let mut fleet: Vec<CellClient> = target.reached_for(name).await?.into_iter().map(Into::into).collect();
     fleet.sort_by_key(|of| source.as_ref().is_none_or(|(serving, _)| serving.cell.name != of.cell.name));
     let new = new_tenant(to, &args.limits, &args.labels, replace)?;
@@ -176,7 +177,8 @@ async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<(Cel
         Some((Reached { cell, .. }, tenant)) if tenant.is_elsewhere && !tenant.served_by.is_empty() => {
             let refusal = format!(
                 "the tenant is served by another cell, or was deleted there: in that case first run tenurectl tenant \
-                 delete {name} here too"
+                 delete {name} --cell {}",
+                tenure_provisioner::output::shell_word(&cell.name)
             );
             return Err(cell.call_error(tonic::Status::failed_precondition(refusal)).into());
         }

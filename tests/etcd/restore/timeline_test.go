@@ -34,7 +34,7 @@ func TestOneTimeLine(t *testing.T) {
 
 	// The west does not know what was revoked in the east.
 	f.must("tenant", "delete", "acme", "--cell", "east", "--yes")
-	has(t, f.fails("tenant", "restore", "acme", "--at", inTheEast), "tenant delete acme here too")
+	has(t, f.fails("tenant", "restore", "acme", "--at", inTheEast), "tenant delete acme --cell west")
 	f.must("tenant", "delete", "acme", "--cell", "west", "--yes")
 	f.must("cell", "cordon", "east")
 	west.moment()
