@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use tenure_storage::{CellRecord, Profile, Revision, Transit, next_second_ms};
+use tenure_storage::{CellRecord, Profile, Revision, TenantPhase, Transit, next_second_ms};
 use tokio::sync::OnceCell;
 
 use crate::bug::PlantedBug;
@@ -62,9 +62,14 @@ impl PastFacts {
             let raised = past.end.revision.max(self.newest_revision).saturating_add(RAISED_REVISIONS.into());
             (past.end.revision, past.end.compact_revision) = (raised, raised);
         }
-        // Neither its own certificates open it, nor those of a later tenant of its name.
-        if self.is_deleted {
+        // Neither its own certificates open it, nor those of a later tenant of its name. If it has
+        // moved, this backup lacks what was revoked afterwards.
+        if self.is_deleted || self.newest.has_left() {
             past.profile.revoke_before(next_second_ms(now_ms));
+        }
+        // Its CA may have been replaced since, and can sign new certificates.
+        if self.newest.has_left() && !past.profile.trusted_ca.is_empty() {
+            past.profile.phase = TenantPhase::Suspended;
         }
     }
 }

@@ -14,7 +14,7 @@ use tenure_provisioner::transfer::backup::BackupReader;
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::Comeback;
-use tenure_provisioner::transfer::{NewTenant, TransferError, TransferNotice, is_empty, restore};
+use tenure_provisioner::transfer::{NewTenant, TransferNotice, is_empty, restore};
 
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
 use crate::commands::backup::store::in_store;
@@ -82,9 +82,6 @@ async fn from_backup(
             true => Comeback::under_own_name(present.as_ref(), &past, args.keep_revisions, args.replace)?,
             false => Comeback::Data { raises: false },
         };
-        if stored.is_none() && matches!(comeback, Comeback::Whole { .. }) && past.facts.newest.has_left() {
-            return Err(TransferError::LeftLater);
-        }
         restore::from_backup(&mut cell, new, &mut past, comeback, &Terminal::default()).await
     };
     let tenant = restore.await.with_context(|| format!("restore {name:?} from the backup"))?;

@@ -93,11 +93,6 @@ pub enum TransferError {
     InNoBackup(Vec<String>),
     #[error("the backups of several cells have it: say which with --cell: {}", .0.join(", "))]
     InSeveralBackups(Vec<String>),
-    #[error(
-        "it moved to another cell after that moment, which alone has its last revocations and CAs: restore it as of \
-         its deletion first, which tenurectl backup list shows, and then to this moment"
-    )]
-    LeftLater,
     #[error("restore {0:?}: {1}")]
     Restore(String, #[source] Box<TransferError>),
     #[error("the tenant has gone back in time during the move: give the command again")]

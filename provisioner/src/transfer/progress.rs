@@ -86,8 +86,13 @@ pub enum TransferNotice {
     PassesThrough(String),
     #[error("{0:?} is back already, and stays as it is")]
     IsBack(String),
-    #[error("{0:?} was deleted, or had another tenant in its place: it needs new credentials")]
+    #[error("{0:?} was deleted or moved, or had another tenant in its place: it needs new credentials")]
     NeedsCredentials(String),
+    #[error(
+        "{0:?} is suspended, because its CA may have been replaced since: set the right one with tenurectl tenant \
+         trusted-ca, and then run tenurectl tenant resume {0}"
+    )]
+    CaInDoubt(String),
     #[error("{0:?} was created after that moment, and is not restored")]
     CreatedLater(String),
     #[error("{0:?} had moved to another cell: its clients are proxied there again")]

@@ -190,6 +190,9 @@ async fn attempt(
                 {
                     report.notice(TransferNotice::NeedsCredentials(tenant.name.clone()));
                 }
+                if past.facts.newest.has_left() && !tenant.trusted_ca_pem.is_empty() {
+                    report.notice(TransferNotice::CaInDoubt(tenant.name.clone()));
+                }
             })
         }
     };

@@ -32,16 +32,40 @@ func TestOneTimeLine(t *testing.T) {
 	f.must("tenant", "restore", "acme", "--at", inTheWest)
 	holds(east, "in the west")
 
-	// The west does not know what was revoked in the east.
 	f.must("tenant", "delete", "acme", "--cell", "east", "--yes")
 	has(t, f.fails("tenant", "restore", "acme", "--at", inTheEast), "tenant delete acme --cell west")
 	f.must("tenant", "delete", "acme", "--cell", "west", "--yes")
 	f.must("cell", "cordon", "east")
 	west.moment()
 	east.moment()
-	has(t, f.fails("tenant", "restore", "acme", "--at", inTheWest), "moved to another cell after that moment")
 	f.must("tenant", "restore", "acme", "--at", inTheEast)
 	holds(west, "in the east")
+}
+
+// TestBackupOfAFormerCell restores tenants out of a backup that knows nothing since their move. The
+// cell that gets them has the same CA, and has never heard of them.
+func TestBackupOfAFormerCell(t *testing.T) {
+	t.Parallel()
+	backup, certificates := backupFlags(t, directory(t.TempDir())), harness.CellFlags(t)
+	west, third := startCell(t, append(backup, certificates...)...), startCell(t, certificates...)
+	f := newFleet(t, map[string]*cell{"west": west, "east": startCell(t)})
+	west.run("cell", "init", "--out", "own", "--member", "m=127.0.0.1")
+	west.run("tenant", "create", "acme")
+	west.run("tenant", "create", "globex")
+	west.run("tenant", "trusted-ca", "globex", "--file", "own/ca.crt")
+	old := west.account("acme")
+	put(t, old, "key", "value")
+	at := west.moment()
+	f.must("cell", "drain", "west", "--without-backup")
+	f.must("tenant", "revoke", "acme", "--all")
+	west.moment()
+
+	restore := append([]string{"tenant", "restore", "--at", at}, backup[:4]...)
+	has(t, third.stderr(append(restore, "acme")...), "needs new credentials")
+	harness.Equal(t, "the value", get(t, third.account("acme"), "key"), "value")
+	old.url = third.url
+	harness.Equal(t, "the revoked certificate is refused", reads(old) != nil, true)
+	has(t, third.run(append(restore, "globex")...), "suspended")
 }
 
 // TestRevisionOfAFormerTenant asks for a revision that only an earlier owner of the name had.
