@@ -82,7 +82,8 @@ impl AdminCalls {
                          tenure://tenant/{name}, or set the tenant back to the cell's CA"
                     )));
                 }
-                wait_for_second(tenant.profile().credentials_valid_from_ms).await?;
+                let profile = tenant.profile();
+                wait_for_second(profile.credentials_valid_from_ms.max(profile.signed_from_ms())).await?;
                 (Some(tenant), format!("{TENANT_URI_PREFIX}{name}"), or(user, name), self.stable_endpoints(name))
             }
         };

@@ -198,6 +198,7 @@ impl Guest {
         let (used, counted) = match &tenant {
             Some(tenant) => {
                 check_welcome(tenant, certificate.as_ref(), &trusted_ca)?;
+                check_not_former(tenant, shown)?;
                 if passed_on_by.as_ref().is_some_and(|of_cell| is_cell_revoked(&tenant.profile(), of_cell)) {
                     return Err(NoTenant::Revoked);
                 }
@@ -302,8 +303,15 @@ impl Guest {
 /// Returns whether the certificate of a cell that passes clients on counts no longer. It may have
 /// been signed in the second in which all others were revoked.
 pub(crate) fn is_cell_revoked(profile: &Profile, of_cell: &PeerCertificate) -> bool {
-    let second_ms = 1_000;
-    profile.is_revoked(&of_cell.serial, of_cell.not_before_ms.saturating_add(second_ms))
+    let signed_ms = of_cell.not_before_ms.saturating_add(1_000);
+    profile.is_revoked(&of_cell.serial, signed_ms) || signed_ms < profile.signed_from_ms()
+}
+
+/// Checks that this cell's CA did not sign the certificate for an earlier tenant of the same name.
+pub(crate) fn check_not_former(tenant: &Tenant, shown: &Shown) -> Result<(), NoTenant> {
+    let profile = tenant.profile();
+    let of_cell = shown.certificate.as_ref().filter(|_| shown.passed_on_by.is_none() && profile.trusted_ca.is_empty());
+    if of_cell.is_some_and(|of| of.not_before_ms < profile.signed_from_ms()) { Err(NoTenant::Revoked) } else { Ok(()) }
 }
 
 /// Returns the cell to which a tenant's clients are passed on.

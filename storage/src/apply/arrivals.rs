@@ -213,10 +213,15 @@ impl Registry {
                 }
                 profile
             }
-            (ArrivalOpening::Moved { profile }, replaced) => {
+            (ArrivalOpening::Moved { mut profile }, replaced) => {
                 let transit = replaced.and_then(|replaced| replaced.profile.transit.as_ref());
                 if is_used && !transit.is_some_and(Transit::is_elsewhere) {
                     return Ok(Err(ArrivalRefusal::TenantExists.into()));
+                }
+                let asked = new_profile(pending, id, &row.name)?;
+                let signed_from_ms = signed_from_ms(&profile, replaced.map(|of| &*of.profile), &asked);
+                if self.cell.rules.have_timelines() && signed_from_ms != profile.signed_from_ms() {
+                    profile.lineage = Some(Lineage { signed_from_ms, ..profile.lineage(&row.name) });
                 }
                 let until_then = transit.and_then(Transit::served_by).cloned();
                 Profile { transit: Some(Transit::Awaited { until_then }), ..*profile }
@@ -278,6 +283,18 @@ fn new_profile<R: Reader>(pending: &Pending<R>, id: TenantId, name: &str) -> Res
         profile.credentials_valid_from_ms = next_second_ms(profile.created_at_ms);
     }
     Ok(profile)
+}
+
+/// Returns [`Profile::signed_from_ms`] of a tenant that moves in. `asked` is its [`new_profile`].
+fn signed_from_ms(moved: &Profile, replaced: Option<&Profile>, asked: &Profile) -> i64 {
+    match replaced {
+        // It comes back. Version 0.1.0 drops a UID on the way, so the time of its creation tells.
+        Some(left) if left.transit.is_some() && left.created_at_ms == moved.created_at_ms => left.signed_from_ms(),
+        Some(other) if other.transit.is_some() => next_second_ms(asked.created_at_ms),
+        // An empty tenant has held its place, and may have credentials for it.
+        Some(empty) => empty.credentials_valid_from_ms.max(empty.signed_from_ms()),
+        None => asked.credentials_valid_from_ms,
+    }
 }
 
 fn write_all<R: Reader>(writer: &mut Writer<'_, R>, piece: &Piece) -> Step<()> {

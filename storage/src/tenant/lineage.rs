@@ -34,6 +34,9 @@ pub struct Lineage {
     pub restored_seconds: i64,
     /// How often its CAs were set. Of two profiles, this tells which has the later ones.
     pub(crate) ca_changes: u64,
+    /// What this cell's CA signed for the name before this time was for another tenant. Unlike a
+    /// revocation, this spares the certificates of other cells, and does not move with the tenant.
+    pub(crate) signed_from_ms: i64,
 }
 
 impl Lineage {
@@ -65,6 +68,7 @@ impl Lineage {
         w.i64(self.fork_revision);
         w.i64(self.restored_seconds);
         w.varint(self.ca_changes);
+        w.i64(self.signed_from_ms);
     }
 
     pub(crate) fn decode(r: &mut Decoder) -> Result<Self, Fault> {
@@ -77,6 +81,7 @@ impl Lineage {
             fork_revision: r.i64()?,
             restored_seconds: r.i64()?,
             ca_changes: r.varint()?,
+            signed_from_ms: r.i64()?,
         })
     }
 }

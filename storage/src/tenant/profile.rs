@@ -258,6 +258,12 @@ impl Profile {
         not_before_ms < self.credentials_valid_from_ms || self.revoked.contains_key(serial)
     }
 
+    /// Returns the time from which this cell's CA has signed for this tenant, and not for an earlier
+    /// one of its name. It is 0 unless the tenant has moved into such a cell.
+    pub fn signed_from_ms(&self) -> i64 {
+        self.lineage.map_or(0, |lineage| lineage.signed_from_ms)
+    }
+
     /// Returns the lineage of the tenant with this name and profile.
     pub fn lineage(&self, name: &str) -> Lineage {
         self.lineage.unwrap_or_else(|| Lineage::derived(name, self.created_at_ms))
@@ -295,6 +301,7 @@ impl Profile {
     /// unless these were set more often, and its phase unless that would allow more.
     pub fn take_guards(&mut self, later: &Profile) {
         self.add_revocations(later);
+        self.lineage.iter_mut().for_each(|of| of.signed_from_ms = of.signed_from_ms.max(later.signed_from_ms()));
         let changes = |of: &Profile| of.lineage.map_or(0, |lineage| lineage.ca_changes);
         if changes(later) >= changes(self) {
             self.trusted_ca.clone_from(&later.trusted_ca);
