@@ -36,6 +36,7 @@ use crate::identity::{
 };
 use crate::net::io::send_rate::Receiver;
 use crate::net::terms::{ListenerServices, Terms};
+use crate::tls::authorities::{Signer, is_trusted};
 
 /// Most connections open at a time whose tenant does not exist. There are such clients, because
 /// certificates outlive their tenants. They may wait for a tenant of that name, but must not use up
@@ -62,6 +63,8 @@ pub(crate) struct Shown {
     pub(crate) foreign: Vec<KeyDigest>,
     /// The certificate of another cell that has verified the client's, and passes the client on.
     pub(crate) passed_on_by: Option<Arc<PeerCertificate>>,
+    /// The CA by which that cell has verified it, if the cell says so.
+    pub(crate) signer: Option<Signer>,
 }
 
 impl ListenerServices {
@@ -162,7 +165,7 @@ pub(crate) struct Guest {
     /// Creations of tenants, if one would shut this client out; see [`is_nameless`].
     creations: Option<watch::Receiver<u64>>,
     /// The tenant's own CAs at the time of admission.
-    trusted_ca: Vec<Bytes>,
+    pub(crate) trusted_ca: Vec<Bytes>,
     /// The cell that serves the tenant, at the time of admission. `None`: this one.
     pub(crate) served_by: Option<Box<OtherCell>>,
     /// What the tenant uses of this member. Connections without a tenant are counted together.
@@ -190,7 +193,7 @@ impl Guest {
         // followed. The tenant may have been found by the listener or by the server name. Or the
         // tenant may have removed the CA that verified the certificate during the handshake.
         let is_vouched_for = certificate.is_none()
-            || passed_on_by.is_some()
+            || (passed_on_by.is_some() && shown.signer.as_ref().is_none_or(|signer| is_trusted(&trusted_ca, signer)))
             || terms.tls.as_ref().is_some_and(|tls| tls.vouches_for(&trusted_ca, chain));
         if !is_vouched_for {
             return Err(NoTenant::OtherAuthority);

@@ -60,6 +60,7 @@ use crate::net::pass_on::{let_in, pass_on};
 use crate::net::refused_stream::{NotProcessed, is_of_other_cell};
 use crate::net::secure::{HANDSHAKE_TIMEOUT, check_signers, secure};
 use crate::net::terms::{ListenerServices, Terms};
+use crate::tls::authorities::signer_of;
 use crate::tls::separation::until_refused;
 
 /// Time that an HTTP/1 client gets to send its headers.
@@ -314,7 +315,7 @@ where
     if !terms.tls.as_ref().is_some_and(|tls| tls.vouches_for(&[], &shown.chain)) {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the cell's CA has not signed its certificate"));
     }
-    let certificate = tokio::time::timeout(HANDSHAKE_TIMEOUT, let_in(&mut stream, &tenant)).await??;
+    let (certificate, signer) = tokio::time::timeout(HANDSHAKE_TIMEOUT, let_in(&mut stream, &tenant)).await??;
     let cell = &services.http.cell;
     if let Some(tenant) = cell.tenant(&tenant) {
         let profile = tenant.profile();
@@ -327,7 +328,7 @@ where
         }
     }
     let (passed_on_by, end) = (shown.certificate.map(Arc::new), shown.end);
-    Ok((stream, Shown { certificate: Some(certificate), end, passed_on_by, ..Shown::default() }))
+    Ok((stream, Shown { certificate: Some(certificate), end, passed_on_by, signer, ..Shown::default() }))
 }
 
 /// Waits a moment for a tenant that is about to arrive from another cell, so that its clients need
@@ -352,8 +353,13 @@ where
     let Some(_slot) = services.slots.take_common() else {
         return services.refuse_connection(shown, "too few open files are allowed to pass it on (ulimit -Hn)");
     };
+    let signer = match (&shown.passed_on_by, signer_of(&guest.trusted_ca, &shown.chain)) {
+        (Some(_), _) => shown.signer.clone(),
+        (None, None) => return services.refuse_connection(shown, NoTenant::OtherAuthority),
+        (None, own) => own,
+    };
     tokio::select! {
-        passed = pass_on(stream, to, shown.certificate.as_ref()) => {
+        passed = pass_on(stream, to, shown.certificate.as_ref(), signer) => {
             if let Err(error) = passed {
                 let tenant = guest.identity.tenant();
                 tracing::debug!(tenant, %error, "pass a connection on to the tenant's cell");

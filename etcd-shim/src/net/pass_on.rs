@@ -6,8 +6,8 @@
 //!
 //! The new cell knows this one by a certificate that its CA signed for this tenant alone. It cannot
 //! verify the client's certificate, because another CA signed it. So this cell says first whom it
-//! has let in ([`LetIn`]), and the new cell holds that against its own list of revoked
-//! certificates.
+//! has let in and by which CA ([`LetIn`]). The new cell holds that against its own list of revoked
+//! certificates, and against the CAs that the tenant has now.
 //!
 //! What must hold: a certificate of a tenant's client never makes anybody vouch for others
 //! ([`passed_on_tenant`](crate::identity::passed_on_tenant)).
@@ -31,6 +31,7 @@ use tokio_rustls::client::TlsStream;
 use url::Url;
 
 use crate::identity::{PeerCertificate, TENANT_URI_PREFIX};
+use crate::tls::authorities::Signer;
 
 /// Time for one member of the other cell to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,10 +61,18 @@ struct LetInCertificate {
     serial: Vec<u8>,
     #[prost(int64, tag = "3")]
     not_before_ms: i64,
+    /// See [`Signer`]. Version 0.1.0 does not set it.
+    #[prost(bytes = "vec", optional, tag = "4")]
+    signer: Option<Signer>,
 }
 
 /// Passes a connection on until one side ends it.
-pub(crate) async fn pass_on<S>(mut stream: S, to: &OtherCell, client: Option<&PeerCertificate>) -> io::Result<()>
+pub(crate) async fn pass_on<S>(
+    mut stream: S,
+    to: &OtherCell,
+    client: Option<&PeerCertificate>,
+    signer: Option<Signer>,
+) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -72,6 +81,7 @@ where
         common_name: certificate.common_name.clone(),
         serial: certificate.serial.clone(),
         not_before_ms: certificate.not_before_ms,
+        signer,
     });
     let let_in = LetIn { certificate }.encode_to_vec();
     let length = u16::try_from(let_in.len()).ok().filter(|length| *length <= LET_IN_BYTES_MAX);
@@ -81,8 +91,11 @@ where
 }
 
 /// Reads whom another cell has let in. Returns the certificate that such a client of this cell
-/// would have shown.
-pub(crate) async fn let_in<S: AsyncRead + Unpin>(stream: &mut S, tenant: &str) -> io::Result<PeerCertificate> {
+/// would have shown, and its signer.
+pub(crate) async fn let_in<S: AsyncRead + Unpin>(
+    stream: &mut S,
+    tenant: &str,
+) -> io::Result<(PeerCertificate, Option<Signer>)> {
     let invalid = |what| io::Error::new(io::ErrorKind::InvalidData, what);
     let length = stream.read_u16().await?;
     if length > LET_IN_BYTES_MAX {
@@ -93,8 +106,9 @@ pub(crate) async fn let_in<S: AsyncRead + Unpin>(stream: &mut S, tenant: &str) -
     let LetIn { certificate } =
         LetIn::decode(&said[..]).map_err(|_| invalid("the other cell does not say who it is"))?;
     let none = LetInCertificate { not_before_ms: PeerCertificate::NONE_MS, ..Default::default() };
-    let LetInCertificate { common_name, serial, not_before_ms } = certificate.unwrap_or(none);
-    Ok(PeerCertificate { uris: vec![format!("{TENANT_URI_PREFIX}{tenant}")], common_name, serial, not_before_ms })
+    let LetInCertificate { common_name, serial, not_before_ms, signer } = certificate.unwrap_or(none);
+    let uris = vec![format!("{TENANT_URI_PREFIX}{tenant}")];
+    Ok((PeerCertificate { uris, common_name, serial, not_before_ms }, signer))
 }
 
 /// Connects to any member of the other cell. All may be away for a moment, or not know yet that the

@@ -104,7 +104,7 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
                 None => None,
             };
             let foreign = foreign.get().cloned().unwrap_or_default();
-            return Some((stream, Shown { certificate, chain, server_name, end, foreign, passed_on_by: None }));
+            return Some((stream, Shown { certificate, chain, server_name, end, foreign, ..Shown::default() }));
         }
         Err(failure) => failure,
     };

@@ -50,6 +50,23 @@ pub(crate) fn signers_of(roots: &Roots, chain: &[CertificateDer<'_>]) -> Option<
     roots.signers(leaf, between, Purpose::Client, UnixTime::now()).ok()
 }
 
+/// What a cell that proxies a client says of its CA: the digest of the key of the tenant's own CA
+/// that vouches for it. It is empty if that cell's CA does.
+pub(crate) type Signer = Vec<u8>;
+
+/// Returns the signer of a chain that was admitted by these `own` CAs. `None`: it counts no longer.
+pub(crate) fn signer_of(own: &[Bytes], chain: &[CertificateDer<'_>]) -> Option<Signer> {
+    if own.is_empty() { Some(Signer::new()) } else { Some(signers_of(&roots_of(own).ok()?, chain)?.last()?.to_vec()) }
+}
+
+/// Returns whether a signer counts for a tenant with these `own` CAs.
+pub(crate) fn is_trusted(own: &[Bytes], signer: &[u8]) -> bool {
+    match KeyDigest::try_from(signer) {
+        Ok(key) => !own.is_empty() && roots_of(own).is_ok_and(|own| own.has_key(&key)),
+        Err(_) => own.is_empty() && signer.is_empty(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, SystemTime};

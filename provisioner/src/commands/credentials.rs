@@ -6,8 +6,9 @@ use anyhow::{Context as _, bail};
 use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::advice;
-use tenure_provisioner::cells::Reached;
+use tenure_provisioner::cells::{Reached, find};
 use tenure_provisioner::credentials::{self, Credentials};
+use tenure_provisioner::fleet::placement::has_left;
 use tenure_provisioner::output::{self, Format};
 use tenure_x509::files::{explain, only_certificates, read_pem};
 
@@ -226,8 +227,18 @@ pub(crate) async fn set_trusted_ca(
     file: Option<&Path>,
 ) -> anyhow::Result<()> {
     let ca_pem = file.map(read_ca).transpose()?.unwrap_or_default();
-    let (mut cell, _) = target.tenant(&name).await?;
-    let request = api::SetTrustedCaRequest { tenant: name, ca_pem };
-    let answer = cell.client.set_trusted_ca(request).await.map_err(|status| cell.cell.call_error(status))?;
+    let fleet = target.reached_for(&name).await?;
+    let (mut cell, tenant) = find(fleet.clone(), &name).await?;
+    let request = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
+    let answer = cell.client.set_trusted_ca(request.clone()).await.map_err(|status| cell.cell.call_error(status))?;
+    // A cell that proxies clients verifies them first, so it has to know the new CA too.
+    for mut other in fleet.into_iter().filter(|other| other.cell.name != cell.cell.name) {
+        if other.tenant(&name).await?.is_some_and(|left| has_left(&left) && left.created_at_ms == tenant.created_at_ms)
+        {
+            let set = other.client.set_trusted_ca(request.clone()).await;
+            set.map_err(|status| other.cell.call_error(status))
+                .context("the CA is set, but not in a cell that proxies")?;
+        }
+    }
     print_tenant(format, &cell.cell, answer.into_inner().tenant)
 }

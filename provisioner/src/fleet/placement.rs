@@ -132,6 +132,11 @@ fn least_loaded(cells: Vec<Reached>, order: Order) -> Option<Reached> {
     })
 }
 
+/// Returns whether a cell has a tenant only to proxy its clients.
+pub fn has_left(tenant: &api::Tenant) -> bool {
+    tenant.is_elsewhere && !tenant.served_by.is_empty()
+}
+
 /// Returns the tenant of that name and its cell, which must be one of `reached`.
 ///
 /// # Errors

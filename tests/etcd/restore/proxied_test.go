@@ -1,6 +1,9 @@
 package restore
 
 import (
+	"os"
+	"os/exec"
+	"path/filepath"
 	"testing"
 
 	"tenure.dev/tests/harness"
@@ -43,4 +46,43 @@ func TestMoveToAFormerName(t *testing.T) {
 		opens(t, true, later)
 		opens(t, false, former)
 	}
+}
+
+// TestReplacedCAAfterAMove replaces CAs in the last of three cells, and uses the first one's address.
+func TestReplacedCAAfterAMove(t *testing.T) {
+	t.Parallel()
+	a, b, c := startCell(t), startCell(t), startCell(t)
+	f := newFleet(t, map[string]*cell{"a": a, "b": b, "c": c})
+	a.run("tenant", "create", "acme")
+	all := map[string]account{"the cell's": a.account("acme")}
+	for _, ca := range []string{"leaked", "fresh"} {
+		file, of := filepath.Join(f.dir, ca), all["the cell's"]
+		of.tls.CertFile, of.tls.KeyFile = file+"-client.crt", file+"-client.key"
+		harness.Must(t, os.WriteFile(file+".cnf", []byte("[req]\ndistinguished_name=none\n[none]\n"), 0o600))
+		req := []string{"req", "-config", file + ".cnf", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"}
+		harness.Output(t, exec.Command("openssl", append(req, "-subj", "/CN="+ca, "-keyout", file+".key", "-out", file+".crt",
+			"-addext", "basicConstraints=critical,CA:TRUE")...))
+		harness.Output(t, exec.Command("openssl", append(req, "-subj", "/CN=root", "-keyout", of.tls.KeyFile, "-out", of.tls.CertFile,
+			"-CA", file+".crt", "-CAkey", file+".key", "-addext", "subjectAltName=URI:tenure://tenant/acme")...))
+		all[ca] = of
+	}
+	only := func(ca string) {
+		t.Helper()
+		for who, of := range all {
+			opens(t, who == ca, map[string]account{who: of})
+		}
+	}
+	f.must("tenant", "move", "acme", "--to-cell", "b")
+	f.must("tenant", "move", "acme", "--to-cell", "c")
+	only("the cell's")
+	f.must("tenant", "trusted-ca", "acme", "--file", "leaked.crt", "--cell", "c")
+	only("")
+	f.must("tenant", "trusted-ca", "acme", "--file", "leaked.crt")
+	only("leaked")
+	f.must("tenant", "trusted-ca", "acme", "--of-cell", "--cell", "c")
+	only("")
+	f.must("tenant", "trusted-ca", "acme", "--file", "fresh.crt", "--cell", "c")
+	only("")
+	f.must("tenant", "trusted-ca", "acme", "--file", "fresh.crt")
+	only("fresh")
 }
