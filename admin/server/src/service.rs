@@ -434,6 +434,7 @@ impl AdminCalls {
             keys: state.usage.live_keys,
             stored_bytes: state.db_size_bytes(),
             state: state_of(tenant.profile().phase).into(),
+            is_elsewhere: tenant.reader().is_elsewhere(),
         }
     }
 

@@ -155,6 +155,10 @@ fn text(format: Format, all: &[Rates], resources: Option<&Resources>) -> String 
     }
 }
 
+fn state_of(row: &Row) -> &'static str {
+    if row.is_elsewhere { "moved" } else { output::state(row.state()) }
+}
+
 fn table(all: &[Rates], resources: Option<&Resources>) -> String {
     let mut head = vec![
         "CELL",
@@ -185,7 +189,7 @@ fn table(all: &[Rates], resources: Option<&Resources>) -> String {
             rates.row.connections.to_string(),
             rates.row.keys.to_string(),
             output::bytes(rates.row.stored_bytes),
-            output::state(rates.row.state()).to_string(),
+            state_of(&rates.row).to_string(),
         ];
         if let Some(resources) = resources {
             let of = resources.of(rates).iter().map(|prefix| format!("{} {}", prefix.prefix, prefix.keys));
@@ -209,7 +213,7 @@ fn data(all: &[Rates], resources: Option<&Resources>) -> Value {
             "connections": rates.row.connections,
             "keys": rates.row.keys,
             "stored_bytes": rates.row.stored_bytes,
-            "state": output::state(rates.row.state()),
+            "state": state_of(&rates.row),
         });
         if let Some(resources) = resources {
             let of = resources.of(rates).iter();

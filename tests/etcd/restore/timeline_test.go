@@ -25,6 +25,7 @@ func TestOneTimeLine(t *testing.T) {
 	put(t, east.account("acme"), "key", "in the east")
 	inTheEast := east.moment()
 
+	has(t, f.must("top", "--once", "--interval", "0.05", "--cell", "west"), "moved")
 	has(t, f.must("backup", "status"), "west", "east")
 	has(t, f.must("backup", "list", "acme", "-o", "json"), `"cell": "west"`, `"cell": "east"`)
 	has(t, f.must("backup", "verify", "acme"), "east", "equal")
