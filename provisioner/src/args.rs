@@ -620,6 +620,16 @@ pub(crate) enum TenantCommands {
         /// Name of the tenant.
         name: String,
     },
+    /// Lets nobody delete or replace a tenant. It can still move.
+    Protect {
+        /// Name of the tenant.
+        name: String,
+    },
+    /// Ends a tenant's protection.
+    Unprotect {
+        /// Name of the tenant.
+        name: String,
+    },
     /// Deletes a tenant with all its data.
     Delete {
         /// Name of the tenant.

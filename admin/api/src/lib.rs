@@ -53,3 +53,8 @@ pub const SOURCE_METADATA: &str = "tenure-source";
 
 /// The beginning of a cell's `problem` while its forced member waits for the backup's store.
 pub const AWAITS_BACKUP: &str = "the member serves once it has read its backup";
+
+/// Returns why a protected tenant is neither deleted nor replaced.
+pub fn protected(tenant: &str) -> String {
+    format!("tenant {tenant:?} is protected: if it is to go, run tenurectl tenant unprotect {tenant}")
+}

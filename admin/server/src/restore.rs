@@ -40,6 +40,9 @@ impl AdminCalls {
         }
         let limits = tenant_limits(request.limits);
         let api::BeginRestoreRequest { name, source, labels, replace, limits: _ } = request;
+        if replace {
+            self.check_unprotected(&name, None).await?;
+        }
         let labels = labels.into_iter().collect();
         let new = NewArrival { name, source: source.into(), limits, labels, replace };
         let BegunArrival { id, after, began } = self.cell.begin_arrival(new).await?;
@@ -79,6 +82,7 @@ impl AdminCalls {
     ) -> Result<api::FinishRestoreResponse, Status> {
         let api::FinishRestoreRequest { name, id, end, keep_revisions } = request;
         let end = HistoryEnd::decode(&end.into()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        self.check_unprotected(&name, Some(id)).await?;
         let tenant = self.cell.open_arrival(&name, TenantId(id), end, !keep_revisions).await?;
         Ok(api::FinishRestoreResponse { tenant: Some(self.describe(&tenant)) })
     }
@@ -92,6 +96,7 @@ impl AdminCalls {
         let profile = Profile::decode(profile.into())
             .map_err(|_| Status::invalid_argument("profile: want that of RestoreFromBackup"))?;
         check_labels(&profile.labels)?;
+        self.check_unprotected(&name, Some(id)).await?;
         // Without its CAs, the cell's CA would open the tenant. So it gets them in any case.
         let unsafe_ca = self.check_ca(&name, &profile.trusted_ca).err().unwrap_or_default();
         let tenant = self.cell.open_whole(&name, TenantId(id), PastEnd { end, profile }, replace_data).await?;
@@ -136,6 +141,9 @@ impl AdminCalls {
         let from = self.tenant(&request.from).await?;
         if let Some(tenant) = self.cell.tenant(&request.name).filter(|_| !request.replace) {
             return Ok(api::CloneTenantResponse { tenant: Some(self.describe(&tenant)), created: false });
+        }
+        if request.replace {
+            self.check_unprotected(&request.name, None).await?;
         }
         let api::CloneTenantRequest { name, at_revision, limits, labels, replace, from: _ } = request.clone();
         let (at_revision, labels) = (Some(at_revision).filter(|revision| *revision != 0), labels.into_iter().collect());

@@ -210,6 +210,16 @@ impl AdminCalls {
         Err(Status::failed_precondition(text))
     }
 
+    /// Checks that the tenant of this name is not protected, unless it has the id `own`. `apply`
+    /// checks that again.
+    pub(super) async fn check_unprotected(&self, name: &str, own: Option<u32>) -> Result<(), Status> {
+        self.cell.read_barrier().await?;
+        match self.cell.tenant(name).is_some_and(|of| of.profile().is_protected() && Some(of.id().0) != own) {
+            true => Err(Status::failed_precondition(tenure_admin_api::protected(name))),
+            false => Ok(()),
+        }
+    }
+
     pub(super) fn describe(&self, tenant: &Tenant) -> api::Tenant {
         let profile = tenant.profile();
         let quota_bytes = u64::try_from(tenant.quota_bytes()).unwrap_or(0);
@@ -343,6 +353,7 @@ impl AdminCalls {
         let Some(tenant) = tenant.filter(|tenant| request.id.is_none_or(|id| id == tenant.id().0)) else {
             return Ok(api::DeleteTenantResponse { deleted: false });
         };
+        self.check_unprotected(&request.name, None).await?;
         match self.cell.delete_tenant(&tenant).await {
             Ok(()) => Ok(api::DeleteTenantResponse { deleted: true }),
             Err(CellError::Refused(tenure_storage::Refusal::TenantNotFound)) => {

@@ -1,10 +1,12 @@
-//! State, limits and labels of a tenant. The spec has the last word on all of them.
+//! State, limits and labels of a tenant. The spec has the last word on all of them, except that it
+//! does not end a protection.
 
 use std::collections::HashMap;
 
 use kube::runtime::events::EventType;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::PROTECTED_LABEL;
 
 use crate::api::amount::limits_of;
 use crate::api::tenant::{TenantObject, WantedState};
@@ -29,7 +31,8 @@ pub(super) async fn settle(
         report(operator, object, "the state").await;
     }
 
-    let (limits, labels): (_, HashMap<_, _>) = (limits_of(&object.spec.limits)?, object.labels_in_cell());
+    let (limits, mut labels): (_, HashMap<_, _>) = (limits_of(&object.spec.limits)?, object.labels_in_cell());
+    labels.extend(tenant.labels.get(PROTECTED_LABEL).map(|value| (PROTECTED_LABEL.to_string(), value.clone())));
     if tenant.limits.unwrap_or_default() != limits || tenant.labels != labels {
         let unset = TENANT_LIMITS.iter().filter(|limit| (limit.get)(&limits).is_none());
         let reset_limits = unset.map(|limit| limit.name.to_string()).collect();

@@ -15,6 +15,7 @@ mod top;
 
 use clap::CommandFactory as _;
 use tenure_admin_api::v1::State;
+use tenure_provisioner::fleet::PROTECTED_LABEL;
 use tenure_provisioner::fleet::placement::PlacementChange;
 
 use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
@@ -67,6 +68,10 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
             TenantCommands::ReadOnly { name } => tenant::set_state(target, format, name, State::ReadOnly).await,
             TenantCommands::Compact { name, revision } => tenant::compact(target, format, name, revision).await,
             TenantCommands::Disarm { name } => tenant::disarm(target, format, name).await,
+            TenantCommands::Protect { name } => tenant::protect(target, format, name).await,
+            TenantCommands::Unprotect { name } => {
+                tenant::labels(target, format, name, vec![format!("{PROTECTED_LABEL}-")]).await
+            }
             TenantCommands::Delete { name, yes } => tenant::delete(target, format, name, yes).await,
             TenantCommands::Usage { name } => tenant::usage(target, format, name).await,
             TenantCommands::Credentials { name, to, force } => {

@@ -19,7 +19,7 @@ use tenure_provisioner::transfer::{NewTenant, TransferNotice, is_empty, restore}
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
 use crate::commands::backup::store::in_store;
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
-use crate::commands::tenant::{home_of_new, read_labels};
+use crate::commands::tenant::{check_unprotected, home_of_new, read_labels};
 use crate::commands::terminal::Terminal;
 use crate::target::Target;
 
@@ -179,7 +179,10 @@ async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<(Cel
             );
             return Err(cell.call_error(tonic::Status::failed_precondition(refusal)).into());
         }
-        Some((cell, tenant)) if replace || is_empty(&tenant) => return Ok((cell.into(), true)),
+        Some((cell, tenant)) if replace || is_empty(&tenant) => {
+            check_unprotected(&cell.cell, &tenant)?;
+            return Ok((cell.into(), true));
+        }
         Some((Reached { cell, .. }, _)) => {
             bail!("cell {:?} has a tenant {name:?}: take another name, or replace it with --replace", cell.name)
         }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
+use tenure_provisioner::fleet::PROTECTED_LABEL;
 use tenure_provisioner::fleet::placement::{Order, choose};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
 use tenure_provisioner::transfer::warn_of_sharing;
@@ -144,6 +145,24 @@ pub(crate) async fn labels(target: &Target, format: Format, name: String, labels
     print_tenant(format, &cell.cell, changed.into_inner().tenant)
 }
 
+pub(crate) async fn protect(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
+    // Version 0.1.0 would take the label and ignore it.
+    if let (Reached { cell, status, .. }, _) = target.tenant(&name).await?
+        && status.timeline.is_empty()
+    {
+        bail!("not all members of cell {:?} can protect a tenant: upgrade them first", cell.name);
+    }
+    labels(target, format, name, vec![format!("{PROTECTED_LABEL}=true")]).await
+}
+
+/// Refuses a protected tenant as its cell would, before anything is asked or planned.
+pub(super) fn check_unprotected(cell: &Cell, tenant: &api::Tenant) -> Result<(), CellsError> {
+    match tenant.labels.contains_key(PROTECTED_LABEL) && !tenant.is_elsewhere {
+        true => Err(cell.call_error(tonic::Status::failed_precondition(tenure_admin_api::protected(&tenant.name)))),
+        false => Ok(()),
+    }
+}
+
 /// Reads `NAME=VALUE` pairs.
 pub(super) fn read_labels(given: &[String]) -> anyhow::Result<HashMap<String, String>> {
     let pair = |text: &String| {
@@ -184,6 +203,7 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
         eprintln!("tenurectl: there is no tenant {name:?}: nothing to delete");
         return print_as(format, String::new, || json!({ "name": name, "state": "gone" }));
     };
+    check_unprotected(&cell.cell, &tenant)?;
     if !yes {
         confirm(&name, &cell.cell, &tenant)?;
     }

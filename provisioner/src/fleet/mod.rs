@@ -8,6 +8,8 @@ pub(crate) mod error;
 pub mod placement;
 mod retry;
 
+pub use tenure_storage::profile::PROTECTED_LABEL;
+
 pub use self::cell::Unanswered;
 pub use self::client::CellClient;
 pub use self::retry::{RetryPolicy, is_retryable, is_unanswered};

@@ -228,7 +228,7 @@ impl Registry {
             }
         };
         if let Some(replaced) = replaces
-            && let Err(refusal) = self.delete_tenant(pending, replaced)
+            && let Err(refusal) = self.check_unprotected(replaced).and_then(|()| self.delete_tenant(pending, replaced))
         {
             return Ok(Err(refusal));
         }

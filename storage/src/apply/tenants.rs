@@ -44,10 +44,10 @@ impl Registry {
                 self.identify(TenantId(self.cell.next_tenant), &mut profile);
                 self.create_tenant(pending, name, profile)
             }
-            TenantCommand::Delete => {
+            TenantCommand::Delete => self.check_unprotected(id).and_then(|()| {
                 self.end_access(pending, id);
                 self.delete_tenant(pending, id)
-            }
+            }),
             TenantCommand::Forget if self.retired.contains(&id) => Err(Refusal::TenantNotFound),
             TenantCommand::Forget => match self.deleted.remove(&id) {
                 None => Err(Refusal::TenantNotFound),
@@ -117,6 +117,12 @@ impl Registry {
         pending.dirty.insert(id);
         pending.notices.push(Notice::Created { tenant: id, revision: self.tenants[&id].row.revision });
         Ok((id, true))
+    }
+
+    /// Checks that a tenant may be deleted or replaced. The admin API has a better text for it.
+    pub(super) fn check_unprotected(&self, id: TenantId) -> Result<(), Refusal> {
+        let is_protected = self.tenants.get(&id).is_some_and(|tenant| tenant.profile.is_protected());
+        if is_protected && self.cell.rules.have_timelines() { Err(Refusal::ReadOnly) } else { Ok(()) }
     }
 
     pub(super) fn delete_tenant<R: Reader>(

@@ -24,6 +24,10 @@ const PROFILE_VERSIONS: [u8; 4] = [1, 2, 3, 4];
 
 const DEFAULTS_VERSION: u8 = 1;
 
+/// A tenant with this label is neither deleted nor replaced. A label is part of every version of a
+/// profile, so it stays through moves and backups of any version.
+pub const PROTECTED_LABEL: &str = "tenure.dev/protected";
+
 /// Operating phase of a tenant. The numbers are persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TenantPhase {
@@ -284,6 +288,11 @@ impl Profile {
     /// Returns true if the tenant has moved to another cell.
     pub fn has_left(&self) -> bool {
         matches!(self.transit, Some(Transit::Moved { .. }))
+    }
+
+    /// Returns true if this cell serves the tenant, and it has the [`PROTECTED_LABEL`].
+    pub fn is_protected(&self) -> bool {
+        self.labels.contains_key(PROTECTED_LABEL) && !self.transit.as_ref().is_some_and(Transit::is_elsewhere)
     }
 
     /// Refuses the certificates whose validity began before this time.

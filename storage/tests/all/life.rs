@@ -1,11 +1,14 @@
 //! Who gets in after a cell has taken settings out of a backup.
 
 use bytes::Bytes;
+use tenure_storage::profile::PROTECTED_LABEL;
 use tenure_storage::{
-    ArrivalCommand, CellRecord, Command, HistoryEnd, LifeCommand, Profile, Reply, TenantCommand, TenantId,
+    ArrivalCommand, CellRecord, Command, HistoryEnd, LifeCommand, Profile, Refusal, Reply, TenantCommand, TenantId,
 };
 
 use crate::cell::Cell;
+
+const END: HistoryEnd = HistoryEnd { revision: 1, compact_revision: -1, auth: None };
 
 impl Cell {
     fn with_timeline(timeline: u64) -> Cell {
@@ -30,12 +33,16 @@ impl Cell {
         self.apply(TenantId(0), LifeCommand::Adopt { records, are_later }.into()).result.unwrap();
     }
 
-    fn restore(&mut self, profile: &Profile, replaces: Option<TenantId>) -> TenantId {
+    fn begin(&mut self, replaces: Option<TenantId>) -> TenantId {
         let (name, (source, limits, labels)) = ("acme".to_string(), Default::default());
         let begin = ArrivalCommand::Begin { name, source, limits, labels, created_at_ms: 9_000, replaces };
         let Ok(Reply::Arrival { id, .. }) = self.apply(TenantId(0), Command::Arrival(begin)).result else { panic!() };
-        let (end, profile) = (HistoryEnd { revision: 1, compact_revision: -1, auth: None }, profile.clone().into());
-        self.apply(id, LifeCommand::Open { end, profile, replaces_data: true }.into()).result.unwrap();
+        id
+    }
+
+    fn restore(&mut self, profile: &Profile, replaces: Option<TenantId>) -> TenantId {
+        let (id, profile) = (self.begin(replaces), profile.clone().into());
+        self.apply(id, LifeCommand::Open { end: END, profile, replaces_data: true }.into()).result.unwrap();
         self.restart();
         id
     }
@@ -74,4 +81,21 @@ fn old_certificates_open_a_restored_tenant_unless_it_was_deleted_here() {
     let stand_in = cell.create("acme");
     let id = cell.restore(&profile, Some(stand_in));
     assert!(cell.profile(id).is_revoked(b"old", 0));
+}
+
+#[test]
+fn a_protected_tenant_is_neither_deleted_nor_replaced() {
+    let mut cell = Cell::with_timeline(1);
+    let id = cell.create("acme");
+    let arrival = cell.begin(Some(id));
+    let protect = |value| {
+        let labels = vec![(PROTECTED_LABEL.to_string(), value)];
+        Command::Tenant(TenantCommand::Update { limits: Vec::new(), labels })
+    };
+    let open = Command::Arrival(ArrivalCommand::Open { end: END, relist: true });
+    cell.apply(id, protect(Some(String::new()))).result.unwrap();
+    assert_eq!(cell.apply(id, Command::Tenant(TenantCommand::Delete)).result, Err(Refusal::ReadOnly));
+    assert_eq!(cell.apply(arrival, open.clone()).result, Err(Refusal::ReadOnly));
+    cell.apply(id, protect(None)).result.unwrap();
+    cell.apply(arrival, open).result.unwrap();
 }

@@ -224,6 +224,8 @@ const COMMANDS: &[&str] = &[
     "tenant suspend acme",
     "tenant read-only acme",
     "tenant resume acme",
+    "tenant protect acme",
+    "tenant unprotect acme",
     "tenant usage acme",
     "tenant credentials acme --out acme --force",
     "tenant credentials acme --format kubernetes",
