@@ -5,6 +5,7 @@
 pub(crate) mod cell;
 mod client;
 pub(crate) mod error;
+pub mod members;
 pub mod placement;
 mod retry;
 

@@ -10,9 +10,9 @@ use super::error::TransferError;
 use super::moves::{Moved, complete, move_tenant};
 use super::preflight::{MoveOptions, check};
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
-use super::retire::census;
 use crate::cells::{Cell, CellsError, Reached, place};
 use crate::fleet::CellClient;
+use crate::fleet::members::Members;
 use crate::fleet::placement::{Order, PlaceError, PlacementChange, change, choose};
 
 /// The steps for the tenant `default`. The steps of all moves lie between them.
@@ -189,10 +189,9 @@ async fn destination(
 
 /// Adds the tenants that have left, with their connections at all members, and those that are new.
 async fn count(cell: &Cell, Drained { left, staying }: &mut Drained) -> Result<(), CellsError> {
-    let (tenants, connections, _) = census(cell).await?;
-    for api::Tenant { name, is_elsewhere, served_by, .. } in tenants {
+    for api::Tenant { name, is_elsewhere, served_by, usage, .. } in Members::of(cell).await?.tenants().await? {
         if is_elsewhere {
-            left.push(Left { connections: connections[&name], name, served_by });
+            left.push(Left { connections: usage.unwrap_or_default().connections, name, served_by });
         } else if name != "default" && staying.iter().all(|(of, _)| *of != name) {
             staying.push((name, TransferError::Newcomer));
         }

@@ -3,11 +3,11 @@
 //! What must hold: a tenant that works in its cell works in the new one, and keeps having a backup.
 
 use tenure_admin_api::v1 as api;
-use tonic::Code;
 
 use super::error::TransferError;
 use super::writer::is_empty;
 use crate::cells::CellsError;
+use crate::fleet::members::is_without_backup;
 use crate::fleet::{CellClient, retry};
 use crate::output;
 
@@ -94,9 +94,4 @@ async fn keeps_backup(cell: &mut CellClient) -> Result<bool, CellsError> {
         Err(error) if is_without_backup(&error) => Ok(false),
         answer => answer.map(|_| true),
     }
-}
-
-/// Returns whether a call about a cell's backup has failed because there is none.
-pub fn is_without_backup(error: &CellsError) -> bool {
-    error.status().is_some_and(|of| of.code() == Code::Unimplemented || of.message().contains("keeps no backup"))
 }

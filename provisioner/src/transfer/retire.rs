@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use tenure_admin_api::v1 as api;
 use tonic::Code;
 
-use super::preflight::is_without_backup;
 use crate::cells::{Cell, CellsError, Reached};
+use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::UNSCHEDULABLE_LABEL;
 use crate::fleet::{CellClient, call, retry};
 use crate::output::{moment, shell_word};
@@ -53,13 +53,14 @@ pub enum CellNeed {
 /// the administrator keeps its backup, which can be read without it.
 pub async fn needs(cell: &mut CellClient, others: &[Cell], keeps_backup: bool) -> Result<Vec<CellNeed>, CellsError> {
     let (name, mut needs) = (cell.cell.name.clone(), Vec::new());
-    let (tenants, connections, unanswered) = census(&cell.cell).await?;
-    needs.extend(unanswered.map(CellNeed::Unanswered));
+    let mut members = Members::of(&cell.cell).await?;
+    let tenants = members.tenants().await?;
+    needs.extend(members.unanswered.into_iter().map(CellNeed::Unanswered));
     let names: Vec<String> = tenants.iter().map(|tenant| tenant.name.clone()).collect();
     let received = retry!(cell, cell.restores().await)?;
     needs.extend(received.into_iter().map(|of| CellNeed::Tenant { cell: name.clone(), tenant: of.name }));
     for api::Tenant { name: tenant, labels, usage, served_by, .. } in tenants {
-        let (keys, connections) = (usage.map_or(0, |usage| usage.keys), connections[&tenant]);
+        let api::Usage { keys, connections, .. } = usage.unwrap_or_default();
         if tenant == "default" {
             needs.extend((!labels.contains_key(UNSCHEDULABLE_LABEL)).then(|| CellNeed::Open(name.clone())));
             needs.extend((keys + connections > 0).then_some(CellNeed::Default { keys, connections }));
@@ -74,31 +75,6 @@ pub async fn needs(cell: &mut CellClient, others: &[Cell], keeps_backup: bool) -
         needs.extend(moments(cell).await?);
     }
     Ok(needs)
-}
-
-/// Returns a cell's tenants, by their names their connections, and why a member has not answered.
-pub(super) async fn census(
-    cell: &Cell,
-) -> Result<(Vec<api::Tenant>, BTreeMap<String, u64>, Option<CellsError>), CellsError> {
-    let (mut tenants, mut connections, mut failure) = (BTreeMap::new(), BTreeMap::new(), None);
-    for endpoint in &cell.endpoints {
-        let mut member = match (Cell { endpoints: vec![endpoint.clone()], ..cell.clone() }).reach().await {
-            Ok(member) => member,
-            Err(error) => {
-                failure = Some(error);
-                continue;
-            }
-        };
-        for tenant in member.tenants(api::ListTenantsRequest::default()).await? {
-            *connections.entry(tenant.name.clone()).or_insert(0) +=
-                tenant.usage.as_ref().map_or(0, |of| of.connections);
-            tenants.insert(tenant.name.clone(), tenant);
-        }
-    }
-    match failure {
-        Some(error) if tenants.is_empty() => Err(error),
-        failure => Ok((tenants.into_values().collect(), connections, failure)),
-    }
 }
 
 /// Returns the other cells that proxy clients to the cell, which has tenants of these names.

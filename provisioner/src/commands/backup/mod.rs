@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use tenure_admin_api::v1::{self as api, get_backup_response};
 use tenure_archive::SurveyedTenant;
 use tenure_provisioner::fleet::CellClient;
+use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
 use tenure_provisioner::transfer::backup::BackupReader;
 use tenure_provisioner::transfer::cell::{Rebuild, Rebuilt, whole_cell};
-use tenure_provisioner::transfer::preflight::is_without_backup;
 use tenure_provisioner::transfer::verify::{self, Comparison, Verified};
 use tonic::Code;
 
@@ -23,9 +23,6 @@ use crate::args::{BackupArgs, CellRestoreArgs};
 use crate::commands::print::{print_as, warn_of_quota};
 use crate::commands::terminal::Terminal;
 use crate::target::Target;
-
-/// Age in seconds at which the oldest write that is not in the backup is a problem.
-const BEHIND_SECONDS_MAX: i64 = 30;
 
 fn time(seconds: i64) -> String {
     output::moment(seconds * 1_000)
@@ -180,28 +177,11 @@ pub(super) async fn status(target: &Target, format: Format) -> anyhow::Result<()
 }
 
 async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
-    let cell = target.only_chosen()?.name;
-    let (mut states, mut error) = (Vec::new(), None);
-    for mut member in target.reached_members().await?.reached {
-        match member.client.get_backup(api::GetBackupRequest { without_tenants: true, ..Default::default() }).await {
-            Ok(answer) => states.push(answer.into_inner()),
-            Err(status) => error = Some(member.cell.call_error(status)),
-        }
-    }
-    states.sort_by_key(|state| (!state.is_writing, -state.until_seconds));
-    let state = match (states.into_iter().next(), error) {
-        (Some(state), _) => state,
-        (None, Some(error)) => return Err(error.into()),
-        (None, None) => return None.context("no member answers"),
-    };
-    let problem = match (state.problem.as_str(), state.behind_seconds) {
-        (_, _) if !state.is_writing => {
-            "none of the members that answer writes it: ask the leader, and see that it has --backup".to_string()
-        }
-        ("", behind) if behind > BEHIND_SECONDS_MAX => format!("it is {behind} s behind"),
-        ("", _) if state.until_seconds == 0 => "it does not have all tenants yet".to_string(),
-        (problem, _) => problem.to_string(),
-    };
+    let cell = target.only_chosen()?;
+    let mut members = Members::of(&cell).await?;
+    members.unanswered.iter().for_each(|error| eprintln!("tenurectl: warning: {error}"));
+    let (cell, state) = (cell.name, members.backup().await?);
+    let problem = state.problem.clone();
     let (behind, uncopied) = (format!("{} s", state.behind_seconds), state.uncopied_tenants.to_string());
     let row = vec![cell.clone(), state.cell.clone(), time(state.until_seconds), behind, uncopied, problem.clone()];
     let data = json!({
