@@ -495,6 +495,9 @@ pub(crate) struct RestoreArgs {
     /// read everything again.
     #[arg(long, requires = "bump_revision")]
     pub(crate) mark_compacted: bool,
+    /// Finds or checks the source and prints the plan, but changes nothing.
+    #[arg(long, conflicts_with = "cancel")]
+    pub(crate) dry_run: bool,
     /// Deletes what an interrupted restore has written.
     #[arg(long, conflicts_with_all = ["from", "at", "at_revision", "replace", "bump_revision"])]
     pub(crate) cancel: bool,
@@ -637,6 +640,12 @@ pub(crate) enum TenantCommands {
         /// Deletes without a question.
         #[arg(long)]
         yes: bool,
+    },
+    /// Brings a deleted tenant back from the backup of its last cell, as of its last write, with
+    /// its UID and the credentials that counted then.
+    Undelete {
+        /// Name that the tenant had.
+        name: String,
     },
     /// Shows how many keys and bytes a tenant has, by Kubernetes resource (the first two parts of a
     /// key). Reads all its keys.

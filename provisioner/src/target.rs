@@ -142,6 +142,25 @@ impl Target {
         Ok(reached)
     }
 
+    /// Connects to the known cells except this one. Each that does not answer causes a warning.
+    pub(crate) async fn others(&self, name: &str) -> anyhow::Result<Vec<Reached>> {
+        let known = self.known_cells()?.cells;
+        let answers = join_all(known.iter().filter(|cell| cell.name != name).map(Cell::reach)).await;
+        let warn = |error: &CellsError| eprintln!("tenurectl: warning: {error}");
+        Ok(answers.into_iter().filter_map(|answer| answer.inspect_err(warn).ok()).collect())
+    }
+
+    /// Returns those of [`Target::others`] that are not this cell under another name.
+    pub(crate) async fn beside(&self, cell: &Reached) -> anyhow::Result<Vec<Reached>> {
+        let mut beside = Vec::new();
+        for other in self.others(&cell.cell.name).await? {
+            if !other.is_same_cell(cell).await {
+                beside.push(other);
+            }
+        }
+        Ok(beside)
+    }
+
     pub(crate) async fn tenant(&self, name: &str) -> anyhow::Result<(Reached, api::Tenant)> {
         Ok(find(self.reached_for(name).await?, name).await?)
     }

@@ -341,6 +341,7 @@ requests! {
     FinishWholeRestoreRequest(name) => |request, words| {
         words.add("id", request.id);
         words.add_if_set("replace_data", request.replace_data);
+        words.add_if_set("undelete", request.undelete);
     },
     HashRestoreRequest => |request, words| words.add("id", request.id),
     GetBackupRequest(tenant),

@@ -121,6 +121,7 @@ impl AdminCalls {
             problem: progress.error.or(unanswered).unwrap_or_default(),
             uncopied_tenants: progress.uncopied_tenants,
             former_folders: backup.former_folders(),
+            retention_seconds: archiving.keep().seconds,
         })
     }
 

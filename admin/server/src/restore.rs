@@ -91,7 +91,7 @@ impl AdminCalls {
         &self,
         request: api::FinishWholeRestoreRequest,
     ) -> Result<api::FinishWholeRestoreResponse, Status> {
-        let api::FinishWholeRestoreRequest { name, id, end, profile, replace_data } = request;
+        let api::FinishWholeRestoreRequest { name, id, end, profile, replace_data, undelete } = request;
         let end = HistoryEnd::decode(&end.into()).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let profile = Profile::decode(profile.into())
             .map_err(|_| Status::invalid_argument("profile: want that of RestoreFromBackup"))?;
@@ -99,7 +99,10 @@ impl AdminCalls {
         self.check_unprotected(&name, Some(id)).await?;
         // Without its CAs, the cell's CA would open the tenant. So it gets them in any case.
         let unsafe_ca = self.check_ca(&name, &profile.trusted_ca).err().unwrap_or_default();
-        let tenant = self.cell.open_whole(&name, TenantId(id), PastEnd { end, profile }, replace_data).await?;
+        let tenant = match undelete {
+            true => self.cell.undelete(&name, TenantId(id), PastEnd { end, profile }).await?,
+            false => self.cell.open_whole(&name, TenantId(id), PastEnd { end, profile }, replace_data).await?,
+        };
         Ok(api::FinishWholeRestoreResponse { tenant: Some(self.describe(&tenant)), unsafe_ca })
     }
 

@@ -207,6 +207,17 @@ impl Cell {
         self.open_with(name, id, LifeCommand::Open { end, profile: profile.into(), replaces_data }.into()).await
     }
 
+    /// Makes a deleted tenant of what has arrived, and lets its certificates count again.
+    ///
+    /// # Errors
+    /// [`ArrivalRefusal`].
+    pub async fn undelete(&self, name: &str, id: TenantId, past: PastEnd) -> Result<Tenant, CellError> {
+        self.know_timeline().await?;
+        let PastEnd { end, profile } = past;
+        self.prune(id, end.compact_revision, end.revision).await?;
+        self.open_with(name, id, LifeCommand::Undelete { end, profile: profile.into() }.into()).await
+    }
+
     /// Reclaims the changes that the source had compacted. Otherwise they would count against the
     /// tenant's quota when it opens, and raise an alarm that it did not have.
     async fn prune(&self, id: TenantId, compact_revision: i64, revision: i64) -> Result<(), CellError> {

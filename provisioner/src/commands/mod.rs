@@ -12,6 +12,7 @@ mod restore;
 mod tenant;
 mod terminal;
 mod top;
+mod undo;
 
 use clap::CommandFactory as _;
 use tenure_admin_api::v1::State;
@@ -73,6 +74,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
                 tenant::labels(target, format, name, vec![format!("{PROTECTED_LABEL}-")]).await
             }
             TenantCommands::Delete { name, yes } => tenant::delete(target, format, name, yes).await,
+            TenantCommands::Undelete { name } => undo::undelete(target, format, &name).await,
             TenantCommands::Usage { name } => tenant::usage(target, format, name).await,
             TenantCommands::Credentials { name, to, force } => {
                 credentials::issue(target, format, &name, &to, force).await

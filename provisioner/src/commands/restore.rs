@@ -1,112 +1,184 @@
 //! Commands that make a tenant of a file, an etcd, a backup or another tenant.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_archive::Until;
 use tenure_etcd_client::{EtcdAddress, EtcdTls};
-use tenure_provisioner::cells::Reached;
+use tenure_provisioner::cells::{CellsError, Reached};
 use tenure_provisioner::fleet::CellClient;
-use tenure_provisioner::output::Format;
-use tenure_provisioner::transfer::backup::BackupReader;
+use tenure_provisioner::fleet::placement::has_left;
+use tenure_provisioner::output::{Format, moment, shell_word, table};
+use tenure_provisioner::restore::FileHistory;
+use tenure_provisioner::transfer::backup::{BackupReader, PastHistory};
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::Comeback;
 use tenure_provisioner::transfer::{NewTenant, TransferNotice, is_empty, restore};
+use tenure_storage::HistoryEnd;
 
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
 use crate::commands::backup::store::in_store;
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
 use crate::commands::tenant::{check_unprotected, home_of_new, read_labels};
 use crate::commands::terminal::Terminal;
+use crate::commands::undo;
 use crate::target::Target;
+
+/// Where a restore goes.
+struct Home {
+    cell: CellClient,
+    /// The tenant that it replaces there.
+    replaced: Option<api::Tenant>,
+}
+
+/// What a restore reads, once that is found and checked.
+enum Source {
+    File(Arc<FileHistory>, HistoryEnd),
+    Backup(Box<PastHistory>, Comeback),
+    /// A revision of the tenant that is replaced.
+    Itself(Box<api::Tenant>, i64),
+}
 
 pub(super) async fn restore(target: &Target, format: Format, name: String, args: RestoreArgs) -> anyhow::Result<()> {
     if args.new_name.as_ref() == Some(&name) && !args.replace && target.tenant_if_any(&name).await?.is_some() {
         bail!("--as {name} names the tenant itself: take another name, or leave --as out to replace it");
     }
-    let (cell, tenant) = match (args.at, args.at_revision) {
+    let (terminal, path) = (Terminal::default(), args.from.clone().unwrap_or_default());
+    let (Home { mut cell, replaced }, source) = match (args.at, args.at_revision) {
         (None, Some(revision @ ..1)) => bail!("--at-revision {revision}: want a revision from 1 on"),
-        (Some(seconds), _) => from_backup(target, &name, Until::Seconds(seconds), &args).await?,
-        (None, Some(revision)) => rewind(target, &name, revision, &args).await?,
+        (Some(seconds), _) => in_backup(target, &name, Until::Seconds(seconds), &args).await?,
+        (None, Some(revision)) => at_revision(target, &name, revision, &args).await?,
         (None, None) if args.cancel => return cancel(target, format, name).await,
-        (None, None) => from_file(target, &name, &args).await?,
+        (None, None) => {
+            let (selection, unreadable) = (args.selection.read(), args.selection.allow_unreadable_values);
+            let file = restore::check_file(&path, selection, unreadable, &name, &terminal).await;
+            let file = file.with_context(|| of_file(&path))?;
+            let end = file.end(args.bump_revision).with_context(|| of_file(&path))?;
+            (home(target, &name, args.replace).await?, Source::File(file, end))
+        }
     };
-    warn_of_quota(&tenant);
-    print_tenant(format, &cell.cell, Some(tenant))
-}
-
-async fn from_file(target: &Target, name: &str, args: &RestoreArgs) -> anyhow::Result<(CellClient, api::Tenant)> {
-    let (path, terminal) = (args.from.as_ref().context("say which file with --from")?, Terminal::default());
-    let what = || format!("restore from {}", path.display());
-    let file =
-        restore::check_file(path, args.selection.read(), args.selection.allow_unreadable_values, name, &terminal);
-    let file = file.await.with_context(what)?;
-    let (end, has_hash) = (file.end(args.bump_revision).with_context(what)?, file.info().has_hash);
-    let (mut cell, replace) = home(target, name, args.replace).await?;
-    let new = new_tenant(name, &args.limits, &args.labels, replace)?;
-    let keep_revisions = args.keep_revisions || args.bump_revision.is_some();
-    let tenant = restore::from_file(&mut cell, new, file, &end, keep_revisions, &terminal).await.with_context(what)?;
-    drop(terminal);
+    let new = new_tenant(args.new_name.as_deref().unwrap_or(&name), &args.limits, &args.labels, replaced.is_some())?;
     // The database of a stopped etcd never has a hash, so it is not refused.
-    if !has_hash {
+    let is_unchecked = matches!(&source, Source::File(file, _) if !file.info().has_hash);
+    let tenant = match source {
+        source if args.dry_run => {
+            drop(terminal);
+            return print_plan(format, &Home { cell, replaced }, &new.name, &source);
+        }
+        Source::File(file, end) => {
+            let keep_revisions = args.keep_revisions || args.bump_revision.is_some();
+            let restored = restore::from_file(&mut cell, new, file, &end, keep_revisions, &terminal).await;
+            restored.with_context(|| of_file(&path))?
+        }
+        Source::Backup(mut past, comeback) => {
+            let restored = restore::from_backup(&mut cell, new, &mut past, comeback, &terminal).await;
+            restored.with_context(|| of_backup(&name))?
+        }
+        Source::Itself(tenant, revision) => clone_tenant(&mut cell, &tenant, revision, new, &terminal).await?,
+    };
+    drop(terminal);
+    if is_unchecked {
         eprintln!("tenurectl: {}", TransferNotice::Unchecked(path.display().to_string()));
     }
-    Ok((cell, tenant))
+    warn_of_quota(&tenant);
+    print_tenant(format, &cell.cell, Some(tenant.clone()))?;
+    if let Some(replaced) = replaced.filter(|replaced| !is_empty(replaced)) {
+        eprintln!("tenurectl: {}", undo::of_restore(&mut cell, &replaced, &tenant).await);
+    }
+    Ok(())
 }
 
-/// Restores one tenant as it was, in its place or beside it.
-async fn from_backup(
-    target: &Target,
-    name: &str,
-    until: Until,
-    args: &RestoreArgs,
-) -> anyhow::Result<(CellClient, api::Tenant)> {
-    let to = args.new_name.as_deref().unwrap_or(name);
-    let present = target.tenant_if_any(to).await?.map(|(_, tenant)| tenant);
-    // A tenant that goes back in time replaces itself.
-    let (mut cell, replace) = home(target, to, present.is_some() && (args.replace || to == name)).await?;
-    let stored = in_store(&args.backup, None, false).await?;
-    let source = if stored.is_none() { target.tenant_if_any(name).await? } else { None };
-    let mut fleet: Vec<CellClient> = target.reached_for(name).await?.into_iter().map(Into::into).collect();
-    fleet.sort_by_key(|of| source.as_ref().is_none_or(|(serving, _)| serving.cell.name != of.cell.name));
-    let new = new_tenant(to, &args.limits, &args.labels, replace)?;
-    let restore = async {
-        let mut past = match &stored {
-            Some(backup) => BackupReader::in_store(backup.clone()).await?.past(name, until).await?,
-            None => restore::past_in_fleet(fleet, name, until, source.as_ref().map(|(_, tenant)| tenant)).await?,
-        };
-        let comeback = match to == name {
-            true => Comeback::under_own_name(present.as_ref(), &past, args.keep_revisions, args.replace)?,
-            false => Comeback::Data { raises: false },
-        };
-        restore::from_backup(&mut cell, new, &mut past, comeback, &Terminal::default()).await
+fn of_file(path: &Path) -> String {
+    format!("restore from {}", path.display())
+}
+
+fn of_backup(name: &str) -> String {
+    format!("restore {name:?} from the backup")
+}
+
+fn print_plan(format: Format, home: &Home, name: &str, source: &Source) -> anyhow::Result<()> {
+    let from = match source {
+        Source::File(_, end) => format!("the file, up to revision {}", end.revision),
+        Source::Itself(_, revision) => format!("its own revision {revision}"),
+        Source::Backup(past, _) => {
+            let of = past.cell().map_or_else(String::new, |of| format!(" of cell {}", of.cell.name));
+            let at = if past.facts.seconds == 0 { "that revision".into() } else { moment(past.facts.seconds * 1_000) };
+            format!("the backup{of}, as of {at}")
+        }
     };
-    let tenant = restore.await.with_context(|| format!("restore {name:?} from the backup"))?;
-    Ok((cell, tenant))
+    let (cell, keys) =
+        (&home.cell.cell.name, home.replaced.as_ref().map(|of| of.usage.as_ref().map_or(0, |of| of.keys)));
+    let replaces = keys.map_or_else(|| "nothing".to_string(), |keys| format!("{keys} keys"));
+    print_as(
+        format,
+        || table(&["CELL", "TENANT", "FROM", "REPLACES"], &[vec![cell.clone(), name.into(), from.clone(), replaces]]),
+        || json!({ "cell": cell, "tenant": name, "from": from, "replaced_keys": keys }),
+    )
 }
 
-/// Returns a tenant to an earlier revision: by a copy of its own history, or from the backup if
-/// that is compacted or read in its store.
-async fn rewind(
-    target: &Target,
-    name: &str,
-    revision: i64,
-    args: &RestoreArgs,
-) -> anyhow::Result<(CellClient, api::Tenant)> {
+/// Finds a tenant as it was, to be restored in its place or beside it.
+async fn in_backup(target: &Target, name: &str, until: Until, args: &RestoreArgs) -> anyhow::Result<(Home, Source)> {
+    let (to, stored) = (args.new_name.as_deref().unwrap_or(name), in_store(&args.backup, None, false).await?);
+    let (mut fleet, mut known) = (Vec::<CellClient>::new(), None);
+    for mut cell in target.reached_for(name).await? {
+        let tenant = cell.tenant(name).await?;
+        // The cell that serves the tenant is asked first.
+        let serves = tenant.as_ref().is_some_and(|tenant| !has_left(tenant));
+        fleet.insert(if serves { 0 } else { fleet.len() }, cell.into());
+        known = if serves { tenant } else { known.or(tenant) };
+    }
+    if to != name && stored.is_none() && known.as_ref().is_some_and(|tenant| !has_left(tenant)) {
+        // Refuses a name that several cells serve, such as `default`.
+        target.tenant(name).await?;
+    }
+    let find = async {
+        match stored {
+            Some(backup) => BackupReader::in_store(backup).await?.past(name, until).await,
+            None => restore::past_in_fleet(fleet, name, until, known.as_ref()).await,
+        }
+    };
+    let past = find.await.with_context(|| of_backup(name))?;
+    // A deleted tenant returns to its last cell, because its former cells proxy to that one.
+    let is_gone = to == name && past.facts.is_deleted && known.as_ref().is_none_or(has_left);
+    let home = match past.cell().filter(|_| is_gone) {
+        Some(last) if last.clone().tenant(name).await?.is_none() => {
+            for mut other in target.beside(last).await? {
+                if let Some(tenant) = other.tenant(name).await?.filter(|tenant| !has_left(tenant)) {
+                    bail!(CellsError::TenantElsewhere { tenant: tenant.name, cell: other.cell.name });
+                }
+            }
+            Home { cell: last.clone(), replaced: None }
+        }
+        // A tenant that goes back in time replaces itself.
+        _ if to == name => home(target, to, known.is_some()).await?,
+        _ => home(target, to, args.replace && target.tenant_if_any(to).await?.is_some()).await?,
+    };
+    let comeback = match to == name {
+        true => Comeback::under_own_name(home.replaced.as_ref(), &past, args.keep_revisions, args.replace),
+        false => Ok(Comeback::Data { raises: false }),
+    };
+    Ok((home, Source::Backup(past.into(), comeback.with_context(|| of_backup(name))?)))
+}
+
+/// Finds an earlier revision of a tenant: in its own history, or in the backup if that is compacted
+/// or read in its store.
+async fn at_revision(target: &Target, name: &str, revision: i64, args: &RestoreArgs) -> anyhow::Result<(Home, Source)> {
     if args.backup.backup.is_none()
         && args.new_name.is_none()
         && let (cell, tenant) = target.tenant(name).await?
-        && tenant.usage.as_ref().is_some_and(|usage| revision >= usage.compact_revision)
+        && let Some(usage) = tenant.usage.as_ref().filter(|usage| revision >= usage.compact_revision)
     {
-        let (mut cell, new) =
-            (cell.into(), NewTenant { name: name.to_string(), replace: true, ..NewTenant::default() });
-        let tenant = clone_tenant(&mut cell, &tenant, revision, new, &Terminal::default()).await?;
-        return Ok((cell, tenant));
+        check_unprotected(&cell.cell, &tenant)?;
+        ensure!(!args.dry_run || revision <= usage.revision, "{name:?} has only reached revision {}", usage.revision);
+        let home = Home { cell: cell.into(), replaced: Some(tenant.clone()) };
+        return Ok((home, Source::Itself(tenant.into(), revision)));
     }
-    from_backup(target, name, Until::Revision(revision), args).await
+    in_backup(target, name, Until::Revision(revision), args).await
 }
 
 pub(super) async fn clone(
@@ -134,8 +206,8 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
             (EtcdAddress { endpoints: args.from, tls, user }, args.spool.unwrap_or_else(std::env::temp_dir));
         let source =
             EtcdSource::connect(address, args.selection.read(), args.selection.allow_unreadable_values, spool).await?;
-        let (mut cell, replace) = home(target, &name, args.replace).await?;
-        let new = new_tenant(&name, &args.limits, &args.labels, replace)?;
+        let Home { mut cell, replaced } = home(target, &name, args.replace).await?;
+        let new = new_tenant(&name, &args.limits, &args.labels, replaced.is_some())?;
         let silence = args.cut_over.then(|| Duration::from_secs(args.silence));
         let tenant = import::import(&mut cell, new, source, silence, !args.replace, &terminal).await?;
         anyhow::Ok((cell, tenant))
@@ -165,23 +237,22 @@ pub(super) fn new_tenant(
     Ok(NewTenant { name: name.to_string(), limits: limits.read()?.0, labels: read_labels(labels)?, replace })
 }
 
-/// Returns the cell for the restore, and whether it replaces a tenant there. The cell is the one
-/// that has the tenant, or where the restore has begun, or else that of a new tenant. An empty
-/// tenant, such as `--tenant-listen` creates, is replaced without a question.
-async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<(CellClient, bool)> {
+/// Returns the cell that has the tenant, or where the restore has begun, or else that of a new
+/// tenant. An empty tenant, such as `--tenant-listen` creates, is replaced without a question.
+async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<Home> {
     match target.tenant_if_any(name).await? {
         // The cell would refuse it too, but only after the whole history is written.
-        Some((Reached { cell, .. }, tenant)) if tenant.is_elsewhere && !tenant.served_by.is_empty() => {
+        Some((Reached { cell, .. }, tenant)) if has_left(&tenant) => {
             let refusal = format!(
                 "the tenant is served by another cell, or was deleted there: in that case first run tenurectl tenant \
                  delete {name} --cell {}",
-                tenure_provisioner::output::shell_word(&cell.name)
+                shell_word(&cell.name)
             );
             return Err(cell.call_error(tonic::Status::failed_precondition(refusal)).into());
         }
         Some((cell, tenant)) if replace || is_empty(&tenant) => {
             check_unprotected(&cell.cell, &tenant)?;
-            return Ok((cell.into(), true));
+            return Ok(Home { cell: cell.into(), replaced: Some(tenant) });
         }
         Some((Reached { cell, .. }, _)) => {
             bail!("cell {:?} has a tenant {name:?}: take another name, or replace it with --replace", cell.name)
@@ -193,10 +264,10 @@ async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<(Cel
     }
     for mut cell in target.reached_for(name).await? {
         if cell.restores().await?.iter().any(|restore| restore.name == name) {
-            return Ok((cell.into(), false));
+            return Ok(Home { cell: cell.into(), replaced: None });
         }
     }
-    Ok((home_of_new(target, name).await?.into(), false))
+    Ok(Home { cell: home_of_new(target, name).await?.into(), replaced: None })
 }
 
 async fn cancel(target: &Target, format: Format, name: String) -> anyhow::Result<()> {

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, bail};
-use futures::future::join_all;
 use serde_json::{Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
@@ -17,6 +16,7 @@ use tenure_provisioner::transfer::warn_of_sharing;
 use crate::args::LimitArgs;
 use crate::commands::print::{print_as, print_tenant};
 use crate::commands::terminal::Terminal;
+use crate::commands::undo;
 use crate::target::{Answering, Mistake, Target, complete};
 
 pub(crate) async fn create(
@@ -72,16 +72,7 @@ async fn home_in_any(target: &Target, name: &str) -> anyhow::Result<Reached> {
 /// [`CellsError::TenantElsewhere`] if another cell has a tenant of that name.
 async fn home_in(target: &Target, wanted: &str, name: &str) -> anyhow::Result<Reached> {
     let own = target.only_cell().await?;
-    let others = target.known_cells()?.cells;
-    let others: Vec<_> = others.into_iter().filter(|cell| cell.name != wanted).collect();
-    let mut reached = Vec::new();
-    for answer in join_all(others.iter().map(Cell::reach)).await {
-        match answer {
-            Ok(cell) => reached.push(cell),
-            Err(error) => eprintln!("tenurectl: warning: {error}"),
-        }
-    }
-    match find(reached, name).await {
+    match find(target.others(wanted).await?, name).await {
         Ok((cell, _)) => Err(CellsError::TenantElsewhere { tenant: name.to_string(), cell: cell.cell.name }.into()),
         Err(CellsError::NoTenant(_)) => Ok(own),
         Err(error) => Err(error.into()),
@@ -204,6 +195,12 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
         return print_as(format, String::new, || json!({ "name": name, "state": "gone" }));
     };
     check_unprotected(&cell.cell, &tenant)?;
+    if !yes && !std::io::stdin().is_terminal() {
+        bail!(Mistake(format!("tenant {name:?} would be deleted with all its data: say --yes")));
+    }
+    if !tenant.is_elsewhere && name != "default" {
+        eprintln!("tenurectl: {}", undo::of_deletion(&cell, &name).await);
+    }
     if !yes {
         confirm(&name, &cell.cell, &tenant)?;
     }
@@ -216,11 +213,8 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
 /// Asks the user to type the name of the tenant that is about to be deleted.
 ///
 /// # Errors
-/// If the user types another name, or standard input is no terminal.
+/// If the user types another name.
 fn confirm(name: &str, cell: &Cell, tenant: &api::Tenant) -> anyhow::Result<()> {
-    if !std::io::stdin().is_terminal() {
-        bail!(Mistake(format!("tenant {name:?} would be deleted with all its data: say --yes")));
-    }
     let keys = tenant.usage.as_ref().map_or(0, |usage| usage.keys);
     eprint!("Delete tenant {name:?} of cell {:?} with {keys} keys? Type its name: ", cell.name);
     let mut answer = String::new();

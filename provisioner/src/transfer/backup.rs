@@ -126,6 +126,11 @@ pub(super) fn is_damaged(error: &TransferError) -> bool {
 }
 
 impl PastHistory {
+    /// Returns the cell that reads it, unless this program reads the store.
+    pub fn cell(&self) -> Option<&CellClient> {
+        if let Via::Cell(cell) = &self.backup.via { Some(cell) } else { None }
+    }
+
     fn request(&self) -> api::RestoreFromBackupRequest {
         let (at_seconds, at_revision) = match self.until {
             Until::Newest => (0, 0),

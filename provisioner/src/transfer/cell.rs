@@ -5,6 +5,8 @@
 //!
 //! What must hold: whatever the new cell lacks afterwards is in the result.
 
+use std::collections::BTreeMap;
+
 use futures::{StreamExt as _, stream};
 use tenure_admin_api::v1 as api;
 use tenure_archive::{StoredBackup, Until, batches};
@@ -15,6 +17,7 @@ use super::error::TransferError;
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use super::restore::{Comeback, from_backup, is_same};
 use super::writer::{NewTenant, is_empty};
+use crate::cells::Reached;
 use crate::fleet::{CellClient, retry};
 
 /// Tenants that are restored at the same time.
@@ -41,9 +44,10 @@ pub struct Rebuilt {
 }
 
 /// Restores the cell's own state and all its tenants. What is back already stays, so this can be
-/// repeated.
+/// repeated. A tenant whose name one of the `others` serves is left out.
 pub async fn whole_cell(
     cell: &CellClient,
+    others: Vec<Reached>,
     backup: &StoredBackup,
     how: Rebuild,
     progress: &dyn Progress,
@@ -91,13 +95,23 @@ pub async fn whole_cell(
     for name in backup.tenants(None).await?.difference(&names) {
         Reporter(progress, name).notice(TransferNotice::CreatedLater(name.clone()));
     }
+    let mut served = BTreeMap::new();
+    for mut other in others {
+        let all = other.tenants(api::ListTenantsRequest::default()).await?.into_iter();
+        served.extend(
+            all.filter(|of| !of.is_elsewhere && of.name != "default").map(|of| (of.name, other.cell.name.clone())),
+        );
+    }
+    let mut names: Vec<String> = names.into_iter().filter(|name| !moved.contains(name)).collect();
+    for name in names.extract_if(.., |name| served.contains_key(name)) {
+        rebuilt.left_out.push(TransferError::ServedElsewhere { cell: served[&name].clone(), tenant: name });
+    }
     let reader = &BackupReader::in_store(backup.clone()).await?;
     let restore = |name: String| async move {
         let restored = one_tenant(&mut cell.clone(), reader, how, Reporter(progress, &name)).await;
         Reporter(progress, &name).event(ProgressEvent::Ended);
         (name, restored)
     };
-    let names = names.into_iter().filter(|name| !moved.contains(name));
     let mut results: Vec<_> = stream::iter(names).map(restore).buffer_unordered(TENANTS_TOGETHER).collect().await;
     results.sort_by(|(one, _), (other, _)| one.cmp(other));
     for (name, result) in results {

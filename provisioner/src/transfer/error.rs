@@ -93,6 +93,18 @@ pub enum TransferError {
     InNoBackup(Vec<String>),
     #[error("the backups of several cells have it: say which with --cell: {}", .0.join(", "))]
     InSeveralBackups(Vec<String>),
+    #[error(
+        "cell {cell:?} has a tenant of this name: tenurectl backup list {tenant} shows when others had it, and tenant \
+         restore --at with --as brings one back beside it"
+    )]
+    NameTaken { cell: String, tenant: String },
+    #[error("{0}: tenurectl backup list shows what tenant restore --at can bring back")]
+    LastWriteUnknown(String),
+    #[error(
+        "cell {cell:?} serves a tenant {tenant:?}, so it is not restored here: give its clients that cell's credentials, \
+         or if it is another tenant, restore this one with tenant restore --backup and --as"
+    )]
+    ServedElsewhere { tenant: String, cell: String },
     #[error("restore {0:?}: {1}")]
     Restore(String, #[source] Box<TransferError>),
     #[error("the tenant has gone back in time during the move: give the command again")]

@@ -1,5 +1,7 @@
 //! Makes a tenant of an etcd's database file, or of a moment in a backup.
 
+pub mod undelete;
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -76,6 +78,8 @@ pub enum Comeback {
     Data { raises: bool },
     /// Itself, with its UID and its settings. Limits and labels of the new tenant come first.
     Whole { raises: bool, replaces_data: bool },
+    /// Itself as it was deleted, also with the credentials that counted then.
+    Undeleted,
 }
 
 impl Comeback {
@@ -163,7 +167,8 @@ async fn attempt(
     comeback: Comeback,
     report: Reporter<'_>,
 ) -> Result<api::Tenant, TransferError> {
-    let (Comeback::Data { raises } | Comeback::Whole { raises, .. }) = comeback;
+    let raises = !matches!(comeback, Comeback::Data { raises: false } | Comeback::Whole { raises: false, .. });
+    let undeletes = comeback == Comeback::Undeleted;
     let present = if new.replace { retry!(cell, cell.tenant(&new.name).await)? } else { None };
     past.keeps_history = !raises && present.as_ref().is_none_or(is_empty);
     // The tenant's own revocations are no news, also those that the backup lacks.
@@ -172,10 +177,11 @@ async fn attempt(
         HistoryWriter::begin_in_place_of(cell, new.clone(), past.source(), |other| past.repeats(other), report).await?;
     let mut end = past.write(&mut writer).await?;
     let cell = &mut *writer.cell;
-    past.facts.come_back(&mut end, raises, retry!(cell.get_cell(api::GetCellRequest {}))?.now_ms);
+    let facts = PastFacts { is_deleted: past.facts.is_deleted && !undeletes, ..past.facts.clone() };
+    facts.come_back(&mut end, raises, retry!(cell.get_cell(api::GetCellRequest {}))?.now_ms);
     let opened = match comeback {
         Comeback::Data { .. } => writer.open(&end.end, false).await,
-        Comeback::Whole { replaces_data, .. } => {
+        Comeback::Whole { .. } | Comeback::Undeleted => {
             for limit in Limit::ALL {
                 let given =
                     TENANT_LIMITS.iter().find(|of| of.name == limit.name()).and_then(|of| (of.get)(&new.limits));
@@ -185,7 +191,8 @@ async fn attempt(
                 end.profile.phase = TenantPhase::Suspended;
             }
             end.profile.labels.extend(new.labels.clone());
-            writer.open_whole(end, replaces_data).await.inspect(|tenant| {
+            let replaces_data = matches!(comeback, Comeback::Whole { replaces_data: true, .. });
+            writer.open_whole(end, replaces_data, undeletes).await.inspect(|tenant| {
                 if tenant.credentials_valid_from_ms > past.facts.newest.credentials_valid_from_ms.max(own_valid_from_ms)
                 {
                     report.notice(TransferNotice::NeedsCredentials(tenant.name.clone()));

@@ -178,7 +178,12 @@ impl<'a> HistoryWriter<'a> {
     }
 
     /// Opens the tenant with the settings and the UID that it had, in one step.
-    pub(super) async fn open_whole(&mut self, past: PastEnd, replace_data: bool) -> Result<api::Tenant, CellsError> {
+    pub(super) async fn open_whole(
+        &mut self,
+        past: PastEnd,
+        replace_data: bool,
+        undelete: bool,
+    ) -> Result<api::Tenant, CellsError> {
         self.report.step(Step::Open).await;
         let (name, id, end, cell) = (self.name(), self.id, past.end.encode().to_vec(), &mut *self.cell);
         let request = api::FinishWholeRestoreRequest {
@@ -187,6 +192,7 @@ impl<'a> HistoryWriter<'a> {
             end: end.clone(),
             profile: past.profile.encode().into(),
             replace_data,
+            undelete,
         };
         let is_too_old = |status: &tonic::Status| {
             status.code() == tonic::Code::Unimplemented || status.message().starts_with("some members run a release")

@@ -172,12 +172,13 @@ impl Registry {
             (ArrivalOpening::Whole { replaces_data: false, .. }, _) if is_used => {
                 return Ok(Err(ArrivalRefusal::TenantExists.into()));
             }
-            (ArrivalOpening::Whole { mut profile, .. }, replaced) => {
+            (ArrivalOpening::Whole { mut profile, undeletes, .. }, replaced) => {
                 let had = profile.lineage(&row.name);
                 let lineage = had.forked(self.seed(id), had.fork_revision);
                 profile.lineage = Some(Lineage { restored_seconds: had.restored_seconds, ..lineage });
                 let former = pending.overlay.get(Family::Meta, &meta::former_key(&row.name))?;
-                let was_deleted_here = former.is_some_and(|mark| mark.is_empty());
+                let was_deleted_here = former.as_ref().is_some_and(|mark| mark != meta::ADOPTED);
+                let was_last = former.is_some_and(|mark| mark[..] == had.uid.to_be_bytes());
                 match replaced {
                     Some(replaced) if replaced.profile.lineage(&row.name).uid == had.uid => {
                         profile.take_guards(&replaced.profile);
@@ -193,7 +194,7 @@ impl Registry {
                         profile.add_revocations(&guards);
                     }
                     // A tenant of this name was deleted here, and its certificates stay refused.
-                    None if was_deleted_here => {
+                    None if was_deleted_here && !(undeletes && was_last) => {
                         profile.revoke_before(new_profile(pending, id, &row.name)?.credentials_valid_from_ms);
                     }
                     None => {}
@@ -269,7 +270,7 @@ pub(super) enum ArrivalOpening {
     /// At once. See [`ArrivalCommand::Open`].
     Restored { relist: bool },
     /// At once, with the settings that it had. See [`LifeCommand::Open`](crate::LifeCommand::Open).
-    Whole { profile: Box<Profile>, replaces_data: bool },
+    Whole { profile: Box<Profile>, replaces_data: bool, undeletes: bool },
     /// When another cell lets it go.
     Moved { profile: Box<Profile> },
 }

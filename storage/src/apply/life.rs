@@ -79,7 +79,12 @@ impl Registry {
                 return Ok(Ok(Reply::Reclaim { more }));
             }
             LifeCommand::Open { end, profile, replaces_data } => {
-                return self.open_arrival(pending, id, end, ArrivalOpening::Whole { profile, replaces_data });
+                let opening = ArrivalOpening::Whole { profile, replaces_data, undeletes: false };
+                return self.open_arrival(pending, id, end, opening);
+            }
+            LifeCommand::Undelete { end, profile } => {
+                let opening = ArrivalOpening::Whole { profile, replaces_data: false, undeletes: true };
+                return self.open_arrival(pending, id, end, opening);
             }
             LifeCommand::Raise { by } => {
                 for id in self.served() {

@@ -130,13 +130,14 @@ impl Registry {
         pending: &mut Pending<R>,
         id: TenantId,
     ) -> Result<(TenantId, bool), Refusal> {
-        let Some(Registered { row, .. }) = self.tenants.remove(&id) else {
+        let Some(Registered { row, profile, .. }) = self.tenants.remove(&id) else {
             return Err(Refusal::TenantNotFound);
         };
         assert_eq!(self.names.remove(&row.name), Some(id), "a name is one tenant's");
         // Earlier changes of the same batch no longer matter to anyone.
         pending.dirty.remove(&id);
-        pending.overlay.put(Family::Meta, meta::former_key(&row.name), Bytes::new());
+        let uid = self.cell.rules.have_timelines().then(|| profile.lineage(&row.name).uid.to_be_bytes().to_vec());
+        pending.overlay.put(Family::Meta, meta::former_key(&row.name), Bytes::from(uid.unwrap_or_default()));
         if self.timeline.is_backed_up() {
             // Readers find no row. The others stay until `LifeCommand::Release`.
             pending.overlay.delete(Family::Meta, meta::tenant_key(id));

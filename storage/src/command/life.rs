@@ -33,6 +33,9 @@ pub enum LifeCommand {
     /// Opens a history that has arrived, with these settings and the UID in them. It replaces a
     /// tenant that has data only with `replaces_data`.
     Open { end: HistoryEnd, profile: Box<Profile>, replaces_data: bool },
+    /// Opens it in the same way. Its certificates count again if it is the last tenant of its name
+    /// that was deleted here.
+    Undelete { end: HistoryEnd, profile: Box<Profile> },
     /// Raises the revision of every tenant, so that all clients read everything again.
     Raise { by: u32 },
     /// Adds what the cell lacks of these records. `are_later` says that they come from a future of
@@ -88,6 +91,11 @@ impl LifeCommand {
                 w.bytes(&profile.encode());
                 w.u8(u8::from(*replaces_data));
             }
+            LifeCommand::Undelete { end, profile } => {
+                w.u8(9);
+                w.bytes(&end.encode());
+                w.bytes(&profile.encode());
+            }
             LifeCommand::Raise { by } => {
                 w.u8(7);
                 w.varint(u64::from(*by));
@@ -121,6 +129,10 @@ impl LifeCommand {
             },
             7 => LifeCommand::Raise { by: r.varint_u32()? },
             8 => LifeCommand::Adopt { records: r.list(|r| CellRecord::decode(r.bytes()?))?, are_later: r.bool()? },
+            9 => LifeCommand::Undelete {
+                end: HistoryEnd::decode(&r.bytes()?).map_err(|_| r.corrupt("end of a history"))?,
+                profile: Profile::decode(r.bytes()?)?.into(),
+            },
             _ => return Err(r.corrupt("life command kind, or one of a later release")),
         })
     }

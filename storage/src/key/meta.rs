@@ -238,8 +238,8 @@ pub(crate) fn timeline_key() -> Vec<u8> {
     prefix(CELL, TAG_TIMELINE, 0)
 }
 
-/// Key of the row that records that a tenant with this name was deleted. The value is empty, or
-/// [`ADOPTED`].
+/// Key of the row that records that a tenant with this name was deleted. The value is its UID,
+/// or [`ADOPTED`]. It is empty if the cell knew no timelines then.
 pub(crate) fn former_key(name: &str) -> Vec<u8> {
     with_name(TAG_FORMER, name)
 }

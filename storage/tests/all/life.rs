@@ -99,3 +99,26 @@ fn a_protected_tenant_is_neither_deleted_nor_replaced() {
     cell.apply(id, protect(None)).result.unwrap();
     cell.apply(arrival, open).result.unwrap();
 }
+
+#[test]
+fn only_the_last_tenant_of_a_name_is_undeleted_with_its_certificates() {
+    let mut cell = Cell::with_timeline(1);
+    let delete = |cell: &mut Cell, id| {
+        let profile = cell.profile(id);
+        cell.apply(id, Command::Tenant(TenantCommand::Delete)).result.unwrap();
+        profile
+    };
+    let undelete = |cell: &mut Cell, profile: &Profile| {
+        let id = cell.begin(None);
+        cell.apply(id, LifeCommand::Undelete { end: END, profile: profile.clone().into() }.into()).result.unwrap();
+        id
+    };
+    let id = cell.create("acme");
+    let first = delete(&mut cell, id);
+    let id = undelete(&mut cell, &first);
+    assert!(!delete(&mut cell, id).is_revoked(b"old", 0));
+    let id = cell.create("acme");
+    delete(&mut cell, id);
+    let id = undelete(&mut cell, &first);
+    assert!(cell.profile(id).is_revoked(b"of the later one", 5_000));
+}

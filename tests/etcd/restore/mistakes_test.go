@@ -20,8 +20,9 @@ func TestUndoOfARestore(t *testing.T) {
 	put(t, acme, "key", "second")
 	c.refusedWith("names the tenant itself", "tenant", "restore", "acme", "--at", at, "--as", "acme")
 	c.refusedWith("from 1 on", "tenant", "restore", "acme", "--at-revision", "0")
-	c.run("tenant", "restore", "acme", "--at", at)
-	c.moment()
+	has(t, c.run("tenant", "restore", "acme", "--at", at, "--dry-run"), "as of "+at, "1 keys")
+	harness.Equal(t, "the value after a dry run", get(t, acme, "key"), "second")
+	has(t, c.stderr("tenant", "restore", "acme", "--at", at), "to undo this: tenurectl tenant restore acme --at-revision 3")
 	c.run("tenant", "restore", "acme", "--at-revision", "3")
 	harness.Equal(t, "the value", get(t, acme, "key"), "second")
 }

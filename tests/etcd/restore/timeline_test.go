@@ -34,13 +34,10 @@ func TestOneTimeLine(t *testing.T) {
 	holds(east, "in the west")
 
 	f.must("tenant", "delete", "acme", "--cell", "east", "--yes")
-	has(t, f.fails("tenant", "restore", "acme", "--at", inTheEast), "tenant delete acme --cell west")
-	f.must("tenant", "delete", "acme", "--cell", "west", "--yes")
-	f.must("cell", "cordon", "east")
-	west.moment()
 	east.moment()
+	has(t, f.fails("tenant", "restore", "acme", "--at", inTheWest), "tenant delete acme --cell west")
 	f.must("tenant", "restore", "acme", "--at", inTheEast)
-	holds(west, "in the east")
+	holds(east, "in the east")
 }
 
 // TestBackupOfAFormerCell restores tenants out of a backup that knows nothing since their move. The

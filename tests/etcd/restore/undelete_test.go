@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"encoding/json"
 	"testing"
 
 	"tenure.dev/tests/harness"
@@ -30,4 +31,60 @@ func TestProtection(t *testing.T) {
 	f.must("tenant", "unprotect", "acme")
 	f.must("tenant", "delete", "acme", "--yes")
 	harness.Equal(t, "tenants", east.names(), "default")
+}
+
+func (f *fleet) uid(tenant string) string {
+	var of struct{ UID string }
+	harness.Must(f.t, json.Unmarshal([]byte(f.must("tenant", "get", tenant, "-o", "json")), &of))
+	return of.UID
+}
+
+// TestUndelete brings back a tenant that had moved, at once and with the credentials of both cells.
+func TestUndelete(t *testing.T) {
+	t.Parallel()
+	backup := backupFlags(t, directory(t.TempDir()))
+	west, east, bare := startCell(t, backup...), startCell(t, backup...), startCell(t)
+	f := newFleet(t, map[string]*cell{"west": west, "east": east, "bare": bare})
+	has(t, f.fails("tenant", "undelete", "acme"), `cell "west"`, "keeps no backup")
+	west.run("tenant", "create", "acme")
+	revoked := map[string]account{"the revoked one": west.account("acme")}
+	west.run("tenant", "revoke", "acme", "--all")
+	valid, uid := map[string]account{"of the west": west.account("acme")}, f.uid("acme")
+	f.must("tenant", "move", "acme", "--to-cell", "east")
+	valid["of the east"] = east.account("acme")
+	has(t, f.fails("tenant", "undelete", "acme"), `cell "east" has a tenant`)
+	east.moment()
+	for _, last := range []string{"the last write", "another last write"} {
+		put(t, valid["of the east"], "key", last)
+		has(t, east.stderr("tenant", "delete", "acme", "--yes"), "tenant undelete acme undoes this")
+		opens(t, false, valid)
+		for range 2 {
+			has(t, f.must("tenant", "undelete", "acme"), "east")
+		}
+		harness.Equal(t, "the UID", f.uid("acme"), uid)
+		harness.Equal(t, "the value", get(t, valid["of the west"], "key"), last)
+		opens(t, true, valid)
+		opens(t, false, revoked)
+	}
+
+	// Only the last cell knows the last revocations.
+	f.must("tenant", "move", "acme", "--to-cell", "bare", "--without-backup")
+	has(t, bare.stderr("tenant", "delete", "acme", "--yes"), "cannot be undone")
+	has(t, f.fails("tenant", "undelete", "acme"), "whose backup lacks it")
+}
+
+// TestCellRestoreInAFleet rebuilds a cell after one of its tenants was restored in another one.
+func TestCellRestoreInAFleet(t *testing.T) {
+	t.Parallel()
+	backup := backupFlags(t, directory(t.TempDir()))
+	lost, east, rebuilt := startCell(t, backup...), startCell(t), startCell(t)
+	lost.run("tenant", "create", "acme")
+	lost.run("tenant", "create", "globex")
+	lost.awaitFirstCopies()
+	at := lost.moment()
+	lost.Kill()
+	east.run(append([]string{"tenant", "restore", "acme", "--at", at}, backup...)...)
+	f := newFleet(t, map[string]*cell{"east": east, "rebuilt": rebuilt})
+	has(t, f.fails(append([]string{"cell", "restore", "--cell", "rebuilt"}, backup...)...), `cell "east" serves a tenant "acme"`)
+	harness.Equal(t, "tenants", rebuilt.names(), "default globex")
 }

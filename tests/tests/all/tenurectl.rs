@@ -239,6 +239,7 @@ const COMMANDS: &[&str] = &[
     "tenant trusted-ca acme --of-cell",
     "top --once --interval 0.05",
     "tenant delete acme --yes",
+    "tenant restore globex --at-revision 1 --dry-run",
     "tenant restore globex --at-revision 1",
     "tenant clone globex initech",
     "tenant delete initech --yes",
@@ -261,6 +262,7 @@ const WITHOUT_DATA: &[&str] = &[
     "backup verify",
     "backup keys",
     "backup shred",
+    "tenant undelete",
 ];
 
 /// The subcommands that `--help` lists for a command.

@@ -74,7 +74,7 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
     let (name, profile) = ("umbrella".to_string(), Profile::default().encode().to_vec());
     let end = HistoryEnd { revision: 1, compact_revision: -1, auth: None }.encode().to_vec();
     let arrive = api::AwaitTenantRequest { name, id: 6, end: end.clone(), profile: profile.clone() };
-    let whole = api::FinishWholeRestoreRequest { name: "stark".to_string(), id: 7, end, profile, replace_data: false };
+    let whole = api::FinishWholeRestoreRequest { name: "stark".to_string(), id: 7, end, profile, ..Default::default() };
     let adopt = api::AdoptCellRequest { records: vec![CellRecord::Former("wayne".to_string()).encode().to_vec()] };
     vec![
         case("CreateTenant", &create, Again::NotThisCall),

@@ -127,7 +127,8 @@ async fn a_restore_from_the_backup_is_continued_by_anybody() {
 async fn a_whole_cell_comes_back_and_keeps_what_is_back_already() {
     let ((old, _), new) = &tokio::join!(with_backup(), TestCell::start(""));
     let (backup, admin) = (in_store(old).await, new.admin("new").await);
-    let run = async |progress: &dyn Progress| whole_cell(&admin, &backup, Rebuild::default(), progress).await;
+    let run =
+        async |progress: &dyn Progress| whole_cell(&admin, Vec::new(), &backup, Rebuild::default(), progress).await;
     for step in [Step::Adopt, Step::Begin, Step::Write, Step::Open] {
         stop_before(step, run).await;
         assert_eq!(new.tenant("acme").await, None, "{step:?}");

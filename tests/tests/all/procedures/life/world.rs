@@ -214,7 +214,8 @@ impl World {
         std::fs::remove_dir_all(self.cells[at].path("data"))?;
         self.cells[at].start("");
         let rebuild = async |cell: &SimCell, progress: &dyn Progress| {
-            let rebuilt = whole_cell(&cell.admin(), &cell.stored().await?, Rebuild::default(), progress).await?;
+            let rebuilt =
+                whole_cell(&cell.admin(), Vec::new(), &cell.stored().await?, Rebuild::default(), progress).await?;
             ensure!(rebuilt.left_out.is_empty(), "cell restore leaves out {:?}", rebuilt.left_out);
             Ok(rebuilt.seconds)
         };

@@ -1,0 +1,83 @@
+//! How a deletion or a restore is undone, and what the administrator is told about that.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tenure_admin_api::v1 as api;
+use tenure_provisioner::cells::{Cell, Reached};
+use tenure_provisioner::fleet::members::{Members, is_without_backup};
+use tenure_provisioner::output::{self, Format};
+use tenure_provisioner::transfer::restore::undelete;
+use tokio::time::{sleep, timeout};
+
+use crate::commands::print::{print_tenant, warn_of_quota};
+use crate::commands::terminal::Terminal;
+use crate::target::Target;
+
+/// Longest wait for the backup. No command fails because it cannot give advice.
+const ADVICE_TIMEOUT: Duration = Duration::from_secs(10);
+
+const LOOK_PERIOD: Duration = Duration::from_millis(250);
+
+pub(super) async fn undelete(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {
+    let fleet = target.reached_for(name).await?.into_iter().map(Into::into).collect();
+    let back = undelete::undelete(fleet, name, &Terminal::default()).await;
+    let (cell, tenant) = back.with_context(|| format!("undelete {name:?}"))?;
+    let seconds = tenant.lineage.as_ref().map_or(0, |lineage| lineage.restored_seconds);
+    eprintln!("tenurectl: {name:?} is back as of {}", output::moment(seconds * 1_000));
+    warn_of_quota(&tenant);
+    print_tenant(format, &cell.cell, Some(tenant))
+}
+
+/// Returns whether, and for how long, the deletion of a tenant can be undone.
+pub(super) async fn of_deletion(cell: &Reached, name: &str) -> String {
+    let backup = timeout(ADVICE_TIMEOUT, async { Members::of(&cell.cell).await?.backup().await }).await;
+    let problem = match backup {
+        Ok(Err(error)) if is_without_backup(&error) => {
+            return "this cannot be undone, because the cell keeps no backup".to_string();
+        }
+        Ok(Ok(_)) if cell.status.timeline.is_empty() => {
+            return format!("only tenurectl tenant restore {name} --at undoes this, until the cell is upgraded");
+        }
+        Ok(Ok(state)) if state.problem.is_empty() => {
+            let until = output::moment(cell.status.now_ms + state.retention_seconds * 1_000);
+            return format!("tenurectl tenant undelete {name} undoes this until {until}");
+        }
+        Ok(Ok(state)) => state.problem,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "it does not answer".to_string(),
+    };
+    format!(
+        "warning: tenurectl tenant undelete {name} undoes this only if the backup is well, which is not shown: {problem}"
+    )
+}
+
+/// Returns the command that brings back the tenant which a restore has replaced. It waits until the
+/// backup has that tenant's last write.
+pub(super) async fn of_restore(cell: &mut Reached, replaced: &api::Tenant, new: &api::Tenant) -> String {
+    let (name, Cell { name: of, .. }) = (&new.name, cell.cell.clone());
+    let ended = async {
+        loop {
+            let request = api::GetBackupRequest { tenant: name.clone(), without_tenants: false };
+            let backup = cell.client.get_backup(request).await.map_err(|status| cell.cell.call_error(status));
+            match backup.map(|all| all.into_inner().tenants.into_iter().find(|of| of.id == replaced.id)) {
+                Ok(Some(ended)) if ended.deleted_seconds != 0 => return Some(ended),
+                Err(error) if is_without_backup(&error) => return None,
+                Ok(_) | Err(_) => sleep(LOOK_PERIOD).await,
+            }
+        }
+    };
+    let compacted = new.usage.as_ref().map_or(0, |usage| usage.compact_revision);
+    match timeout(ADVICE_TIMEOUT, ended).await {
+        // Otherwise the new history has that revision too.
+        Ok(Some(ended)) if ended.revision < compacted => {
+            format!("to undo this: tenurectl tenant restore {name} --at-revision {}", ended.revision)
+        }
+        Ok(Some(ended)) => {
+            let before = output::moment((ended.deleted_seconds - 1) * 1_000);
+            format!("to undo this, except for the last second's writes: tenurectl tenant restore {name} --at {before}")
+        }
+        Ok(None) => format!("this cannot be undone, because cell {of:?} keeps no backup"),
+        Err(_) => format!("to undo this, restore the revision that tenurectl backup list {name} shows as replaced"),
+    }
+}

@@ -1,0 +1,88 @@
+//! Brings a deleted tenant back, in the cell that served it last.
+//!
+//! What must hold: this is the only restore that lets old certificates count again. So it takes
+//! nothing but the end of the tenant's life, which has all revocations, and it refuses when a cell
+//! cannot say whether it had the name later.
+
+use tenure_admin_api::v1 as api;
+use tenure_archive::OVERLAP_SECONDS;
+use tonic::Code;
+
+use super::{Comeback, from_backup};
+use crate::fleet::members::is_without_backup;
+use crate::fleet::placement::has_left;
+use crate::fleet::{CellClient, retry};
+use crate::transfer::backup::{BackupReader, PastHistory, Until};
+use crate::transfer::error::TransferError;
+use crate::transfer::progress::{Progress, Reporter, TransferNotice};
+use crate::transfer::writer::NewTenant;
+
+/// Undeletes the last tenant that had this name in `fleet`. Returns it with its cell.
+pub async fn undelete(
+    mut fleet: Vec<CellClient>,
+    name: &str,
+    progress: &dyn Progress,
+) -> Result<(CellClient, api::Tenant), TransferError> {
+    for cell in &mut fleet {
+        let Some(tenant) = retry!(cell, cell.tenant(name).await)?.filter(|tenant| !has_left(tenant)) else { continue };
+        if tenant.lineage.as_ref().is_none_or(|lineage| lineage.restored_seconds == 0) {
+            return Err(TransferError::NameTaken { cell: cell.cell.name.clone(), tenant: tenant.name });
+        }
+        Reporter(progress, name).notice(TransferNotice::IsBack(tenant.name.clone()));
+        return Ok((cell.clone(), tenant));
+    }
+    let (mut ends, mut reasons) = (Vec::new(), Vec::new());
+    for cell in fleet {
+        match end_in(&cell, name).await {
+            Ok(past) => ends.push((cell, past)),
+            Err(error) if is_absent(&error) => reasons.push(format!("cell {:?}: {error}", cell.cell.name)),
+            Err(error) => return Err(error),
+        }
+    }
+    // The clocks of two cells may disagree on whether a move came before the deletion.
+    let slack = |past: &PastHistory| if past.facts.newest.has_left() { OVERLAP_SECONDS } else { 0 };
+    let last = ends.into_iter().max_by_key(|(_, past)| past.facts.seconds - slack(past));
+    let (mut cell, mut past) = last.ok_or(TransferError::InNoBackup(reasons))?;
+    let unknown = |what: &str| TransferError::LastWriteUnknown(format!("cell {:?} {what}", cell.cell.name));
+    if past.facts.newest.has_left() {
+        return Err(unknown("has moved it to a cell that is not known, or whose backup lacks it"));
+    } else if past.facts.is_older {
+        return Err(unknown("lacks its last changes in the backup"));
+    } else if cell.status.timeline.is_empty() {
+        return Err(unknown("has a member of version 0.1.0, which cannot undelete"));
+    }
+    let new = NewTenant { name: name.to_string(), ..NewTenant::default() };
+    let tenant = from_backup(&mut cell, new, &mut past, Comeback::Undeleted, progress).await?;
+    Ok((cell, tenant))
+}
+
+/// Returns the end of the last tenant of this name in a cell, once its backup has that.
+async fn end_in(cell: &CellClient, name: &str) -> Result<PastHistory, TransferError> {
+    let mut failures = 0;
+    loop {
+        let past = BackupReader::of_cell(cell.clone()).await?.past(name, Until::Newest).await;
+        let deleting = api::ListTenantsRequest { deleting: true, ..Default::default() };
+        let is_pending = match &past {
+            Ok(past) if !past.facts.is_deleted && !past.facts.newest.has_left() => true,
+            Err(TransferError::Cell(error)) if is_without_backup(error) => false,
+            // The cell releases a deleted tenant only after the backup has all of it.
+            Ok(_) | Err(_) => {
+                let mut all = cell.clone().tenants(deleting).await?.into_iter();
+                all.any(|of| of.name == name && of.state() == api::State::Deleting)
+            }
+        };
+        if !is_pending {
+            return past;
+        } else if !cell.retry.allows(&mut failures).await {
+            let text =
+                "the backup or the disk is not done with the deletion: see tenurectl backup status, and try again";
+            return Err(cell.cell.call_error(tonic::Status::unavailable(text)).into());
+        }
+    }
+}
+
+/// Returns whether a cell has said that its backup has no tenant of the name.
+fn is_absent(error: &TransferError) -> bool {
+    matches!(error, TransferError::Cell(error) if is_without_backup(error))
+        || error.status().is_some_and(|status| status.code() == Code::NotFound)
+}
