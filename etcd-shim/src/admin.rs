@@ -60,6 +60,11 @@ impl Host for AdminHost {
         self.metrics.archiving.get()
     }
 
+    fn certificates_not_after_seconds(&self) -> Vec<(String, i64)> {
+        let ends = self.metrics.certificate_files.not_after_seconds().into_iter();
+        ends.map(|(path, end)| (path.display().to_string(), end.unwrap_or(0))).collect()
+    }
+
     fn check_separate(&self, cell: &Cell, tenant: &str, authorities: &[Bytes]) -> Result<(), String> {
         self.separation.check_for_tenant(cell, tenant, authorities)
     }

@@ -55,6 +55,9 @@ pub(crate) enum Commands {
     /// Shows and verifies the backup that a cell keeps in an object store.
     #[command(subcommand)]
     Backup(BackupCommands),
+    /// Shows all known cells and what is wrong with them, each with its remedy; exits with 1 if
+    /// there is a problem. Changes nothing.
+    Check,
     /// Shows what each tenant does, as it happens.
     Top(TopArgs),
     /// Prints the script that completes tenurectl's commands in a shell.

@@ -68,6 +68,9 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the cell's backup, if it keeps one.
     fn archiving(&self) -> Option<&Arc<Archiving>>;
 
+    /// Returns for each file when the first certificate ends that is in use from it; 0 if none is.
+    fn certificates_not_after_seconds(&self) -> Vec<(String, i64)>;
+
     /// Checks that these CAs would open the tenant and nothing else. The error says why not.
     fn check_separate(&self, cell: &Cell, tenant: &str, authorities: &[Bytes]) -> Result<(), String>;
 }
@@ -489,6 +492,7 @@ impl AdminCalls {
             now_ms: now_ms(),
             problem: String::new(),
             timeline: to_timeline(self.cell.store().timeline().id),
+            certificates_not_after_seconds: Default::default(),
         }
     }
 
@@ -500,6 +504,7 @@ impl AdminCalls {
             let of = health.iter().find(|of| of.member.id == member.id);
             member.health = of.map(|of| health_of(&of.state));
         }
+        cell.certificates_not_after_seconds.extend(self.host.certificates_not_after_seconds());
         cell.problem = majority_lost(&health).or_else(|| self.awaits_backup()).unwrap_or_default();
         cell
     }

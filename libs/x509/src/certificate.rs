@@ -141,6 +141,11 @@ impl Certificate {
         })
     }
 
+    /// Returns the end of its validity.
+    pub fn not_after(&self) -> UnixTime {
+        self.not_after
+    }
+
     /// Returns the subject, for people to read.
     pub fn subject(&self) -> &str {
         &self.subject.text

@@ -3,6 +3,7 @@
 mod access;
 mod backup;
 mod cell;
+mod check;
 mod credentials;
 pub(crate) mod exit;
 mod moves;
@@ -99,6 +100,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
             BackupCommands::Shred { name, uid, yes: _ } => backup::keys::shred(target, format, name, uid).await,
             BackupCommands::Verify { names, at, backup } => backup::verify(target, format, names, at, &backup).await,
         },
+        Commands::Check => check::run(target, format).await,
         Commands::Top(args) => top::run(target, format, &args).await,
         Commands::Completion { shell } => {
             clap_complete::generate(shell, &mut Cli::command(), "tenurectl", &mut std::io::stdout());

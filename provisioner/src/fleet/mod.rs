@@ -3,6 +3,7 @@
 //! ([`RetryPolicy`]), and decides which cell a new tenant goes to ([`placement`]).
 
 pub(crate) mod cell;
+pub mod check;
 mod client;
 pub(crate) mod error;
 pub mod members;

@@ -34,11 +34,16 @@ pub struct PlacementChange {
 }
 
 impl CellPlacement {
-    fn of(default: Option<api::Tenant>) -> Self {
+    pub(super) fn of(default: Option<api::Tenant>) -> Self {
         let labels = default.unwrap_or_default().labels;
         let number = |label: &str| labels.get(label)?.parse().ok();
         let is_cordoned = labels.contains_key(UNSCHEDULABLE_LABEL);
         CellPlacement { is_cordoned, tenants: number(TENANTS_LABEL), stored_bytes: number(STORED_BYTES_LABEL) }
+    }
+
+    pub(super) fn is_reached_by(self, cell: &api::GetCellResponse) -> bool {
+        self.tenants.is_some_and(|most| cell.tenants > most)
+            || self.stored_bytes.is_some_and(|most| cell.stored_bytes >= most)
     }
 }
 
@@ -92,13 +97,11 @@ pub async fn choose(cells: Vec<Reached>, order: Order) -> Result<Reached, PlaceE
     let (mut open, mut closed) = (Vec::new(), Vec::new());
     for mut cell in cells {
         let (name, placement) = (cell.cell.name.clone(), CellPlacement::of(cell.tenant("default").await?));
-        let is_at_capacity = placement.tenants.is_some_and(|most| cell.status.tenants > most)
-            || placement.stored_bytes.is_some_and(|most| cell.status.stored_bytes >= most);
         if !has_room(&cell) {
             closed.push(format!("Cell {name} is full"));
         } else if placement.is_cordoned {
             closed.push(format!("Cell {name} is cordoned, until {}", how_to_open(&name)));
-        } else if is_at_capacity {
+        } else if placement.is_reached_by(&cell.status) {
             closed.push(format!("Cell {name} is at its capacity: see tenurectl cell capacity {}", shell_word(&name)));
         } else {
             open.push(cell);

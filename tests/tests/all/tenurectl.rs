@@ -245,6 +245,7 @@ const COMMANDS: &[&str] = &[
     "tenant delete initech --yes",
     "backup list",
     "backup status",
+    "check",
 ];
 
 /// Commands that print no data. Their result is files, or text that a shell reads. An import needs

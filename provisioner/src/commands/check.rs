@@ -1,0 +1,73 @@
+//! The command that shows all cells, and what is wrong with them.
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use tenure_provisioner::fleet::check::{CellReport, check};
+use tenure_provisioner::output::{Format, bytes, moment, table};
+
+use crate::commands::print::print_as;
+use crate::target::Target;
+
+pub(super) async fn run(target: &Target, format: Format) -> anyhow::Result<()> {
+    let chosen = target.chosen()?;
+    let reports = check(&chosen, chosen == target.known_cells()?.cells).await;
+    print_as(format, || text(&reports), || reports.iter().map(data).collect())?;
+    let problems = reports.iter().flat_map(|report| &report.findings).filter(|finding| finding.is_problem).count();
+    ensure!(problems == 0, "{problems} of the findings are problems");
+    Ok(())
+}
+
+fn members_up(report: &CellReport) -> usize {
+    report.status.members.iter().filter(|member| member.health.as_ref().is_none_or(|health| health.is_up)).count()
+}
+
+fn text(reports: &[CellReport]) -> String {
+    let row = |report: &CellReport| {
+        let CellReport { name, status, placement, backup_until_seconds, .. } = report;
+        if status.members.is_empty() {
+            return [vec![name.clone()], vec!["?".to_string(); 6]].concat();
+        }
+        let of = |used: String, most: Option<String>| most.map_or(used.clone(), |most| format!("{used} of {most}"));
+        vec![
+            name.clone(),
+            format!("{} of {}", members_up(report), status.members.len()),
+            of(status.tenants.saturating_sub(1).to_string(), placement.tenants.map(|most| most.to_string())),
+            of(bytes(status.stored_bytes), placement.stored_bytes.map(bytes)),
+            bytes(status.disk_free_bytes),
+            if placement.is_cordoned { "yes" } else { "no" }.to_string(),
+            match backup_until_seconds {
+                None => "none".to_string(),
+                Some(0) => "?".to_string(),
+                Some(seconds) => moment(seconds * 1_000),
+            },
+        ]
+    };
+    let head = ["CELL", "MEMBERS UP", "TENANTS", "STORED", "DISK FREE", "CORDONED", "BACKUP UNTIL"];
+    let mut text = table(&head, &reports.iter().map(row).collect::<Vec<_>>());
+    for report in reports {
+        for finding in &report.findings {
+            let level = if finding.is_problem { "problem" } else { "note" };
+            let line = format!("{level} in {}: {}", report.name, finding.what);
+            // The texts have names that others have chosen.
+            let [line, remedy] = [&line, &finding.remedy].map(|text| text.replace(char::is_control, " "));
+            text += &format!("\n{line}\n  {remedy}\n");
+        }
+    }
+    text
+}
+
+fn data(report: &CellReport) -> Value {
+    let CellReport { name, status, placement, backup_until_seconds, findings, .. } = report;
+    json!({
+        "cell": name,
+        "members": status.members.len(),
+        "members_up": members_up(report),
+        "tenants": status.tenants.saturating_sub(1),
+        "stored_bytes": status.stored_bytes,
+        "disk_free_bytes": status.disk_free_bytes,
+        "capacity": { "tenants": placement.tenants, "stored_bytes": placement.stored_bytes },
+        "cordoned": placement.is_cordoned,
+        "backup_until": backup_until_seconds.map(|seconds| moment(seconds * 1_000)),
+        "findings": findings,
+    })
+}

@@ -1,0 +1,241 @@
+//! Looks at all cells of a fleet for what needs an administrator. It changes nothing, so a
+//! read-only administrator may run it.
+//!
+//! What must hold: whatever cannot be asked is a problem, so that a report without one is true.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use serde::Serialize;
+use tenure_admin_api::v1 as api;
+use tenure_x509::Certificate;
+use tenure_x509::files::{certificates, certificates_of};
+use tonic::Code;
+
+use super::cell::{Cell, Reached};
+use super::error::CellsError;
+use super::members::{Members, connections, is_without_backup};
+use super::placement::{CellPlacement, has_left};
+use super::retry::call;
+use crate::output::{bytes, moment, shell_word};
+
+/// The same thresholds as those of the alerts.
+const ENDS_SOON_MS: i64 = 30 * 86_400_000;
+const NEAR_LIMIT_PERCENT: u64 = 80;
+
+/// Something that an administrator should know.
+#[derive(Clone, Debug, Serialize)]
+pub struct Finding {
+    /// One word for programs, which stays when the text changes.
+    pub kind: &'static str,
+    /// False for what is fine until the administrator wants to change it.
+    pub is_problem: bool,
+    pub what: String,
+    /// The command that mends it, or that leads to the mending.
+    pub remedy: String,
+}
+
+/// One cell. What could not be asked has its default.
+#[derive(Debug, Default)]
+pub struct CellReport {
+    pub name: String,
+    pub status: api::GetCellResponse,
+    pub placement: CellPlacement,
+    /// The second as of which all tenants can be restored. `None`: it keeps no backup.
+    pub backup_until_seconds: Option<i64>,
+    pub findings: Vec<Finding>,
+    /// `None`: they are not known.
+    tenants: Option<Vec<api::Tenant>>,
+}
+
+/// Returns a report of each cell. `is_whole` says that the fleet has no others.
+pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
+    let report = async |cell: &Cell| {
+        let mut report = CellReport { name: cell.name.clone(), backup_until_seconds: Some(0), ..CellReport::default() };
+        if let Err(error) = report.ask(cell).await {
+            report.add("unreachable", error.to_string(), "cell status");
+        }
+        report
+    };
+    let mut reports = join_all(cells.iter().map(report)).await;
+    let is_whole = is_whole && reports.iter().all(|report| report.tenants.is_some());
+    let (mut by_name, mut by_uid) = (BTreeMap::<String, Vec<String>>::new(), BTreeMap::<String, Vec<String>>::new());
+    for report in &reports {
+        for tenant in report.tenants.iter().flatten().filter(|of| !of.is_elsewhere && of.name != "default") {
+            by_name.entry(tenant.name.clone()).or_default().push(report.name.clone());
+            let uid = tenant.lineage.iter().map(|lineage| lineage.uid.clone());
+            uid.for_each(|uid| by_uid.entry(uid).or_default().push(report.name.clone()));
+        }
+    }
+    for report in &mut reports {
+        for tenant in report.tenants.take().unwrap_or_default().iter().filter(|of| of.name != "default") {
+            let (name, serving) = (&tenant.name, by_name.get(&tenant.name).map_or(&[][..], Vec::as_slice));
+            let is_copy = tenant.lineage.as_ref().and_then(|of| by_uid.get(&of.uid)).is_some_and(|all| all.len() > 1);
+            if !tenant.is_elsewhere && serving.len() > 1 {
+                let which = if is_copy { "one UID, so keep the one that clients use" } else { "different UIDs" };
+                let what = format!("{name:?} is served by the cells {}, with {which}", serving.join(" and "));
+                report.add("duplicate", what, &format!("tenant delete {name}"));
+            } else if has_left(tenant) && serving.is_empty() && is_whole {
+                let what = format!("{name:?} has left, and no known cell serves it: its old data is still here");
+                report.add("leftover", what, &format!("tenant delete {name}"));
+            } else if has_left(tenant) && connections(tenant) > 0 {
+                let what = format!("{} connections of {name:?} are proxied to its cell", connections(tenant));
+                report.note("forwarding", what, format!("tenurectl tenant credentials {name} --out DIR"));
+            }
+        }
+    }
+    reports
+}
+
+impl CellReport {
+    /// Adds a problem that this command of `tenurectl` mends in this cell.
+    fn add(&mut self, kind: &'static str, what: String, command: &str) {
+        self.problem(kind, what, format!("tenurectl {command} --cell {}", shell_word(&self.name)));
+    }
+
+    fn problem(&mut self, kind: &'static str, what: String, remedy: String) {
+        self.findings.push(Finding { kind, is_problem: true, what, remedy });
+    }
+
+    fn note(&mut self, kind: &'static str, what: String, remedy: String) {
+        self.findings.push(Finding { kind, is_problem: false, what, remedy });
+    }
+
+    /// Returns how a certificate with this end is described, if that is soon.
+    fn ends(&self, not_after_ms: i64) -> Option<String> {
+        let verb = if not_after_ms < self.status.now_ms { "has ended" } else { "ends" };
+        (not_after_ms < self.status.now_ms + ENDS_SOON_MS).then(|| format!("{verb} {}", moment(not_after_ms)))
+    }
+
+    async fn ask(&mut self, cell: &Cell) -> Result<(), CellsError> {
+        self.status = cell.status().await?;
+        for member in self.status.members.clone() {
+            if let Some(health) = member.health.filter(|health| !health.is_up) {
+                self.add("member", format!("member {:?} is down: {}", member.name, health.reason), "cell status");
+            }
+        }
+        if !self.status.problem.is_empty() {
+            self.add("majority", self.status.problem.clone(), "cell status");
+            return Ok(());
+        }
+        let own = cell.tls.cert.iter().filter_map(|file| certificates(file).ok()).flatten();
+        if let Some(ends) = own.filter_map(|der| end_ms(&der)).min().and_then(|end| self.ends(end)) {
+            self.add("certificate", format!("your own certificate {ends}"), "cell admin-credentials --out DIR");
+        }
+        let mut members = Members::of(cell).await?;
+        for error in &members.unanswered {
+            self.add("unreachable", error.to_string(), "cell status");
+        }
+        for member in &mut members.reached {
+            self.ask_member(member).await?;
+        }
+        self.ask_backup(&mut members).await;
+        let (tenants, member) = (members.tenants().await?, &mut members.reached[0]);
+        self.placement = CellPlacement::of(tenants.iter().find(|tenant| tenant.name == "default").cloned());
+        if self.placement.is_reached_by(&self.status) || self.status.tenants >= self.status.tenants_max {
+            let remedy = format!("tenurectl cell capacity {} --tenants N --stored-bytes N", shell_word(&self.name));
+            self.note("capacity", "it is at its capacity, and gets no new tenants".to_string(), remedy);
+        }
+        for restore in member.restores().await? {
+            let what =
+                format!("{:?} is being written, {} keys so far, or that was abandoned", restore.name, restore.keys);
+            self.add("transfer", what, &format!("tenant restore {} --cancel", restore.name));
+        }
+        for tenant in tenants.iter().filter(|tenant| !has_left(tenant)) {
+            self.look_at(tenant);
+            self.ask_certificates(member, &tenant.name).await?;
+        }
+        self.tenants = Some(tenants);
+        Ok(())
+    }
+
+    async fn ask_member(&mut self, member: &mut Reached) -> Result<(), CellsError> {
+        let status = member.cell.status().await?;
+        for (file, seconds) in BTreeMap::from_iter(status.certificates_not_after_seconds) {
+            let Some(ends) = self.ends(seconds * 1_000) else { continue };
+            let ends = if seconds == 0 { "cannot be used" } else { &ends };
+            let what = format!("a certificate in {file} of the member at {} {ends}", member.cell.endpoints.join(","));
+            self.problem("certificate", what, "tenurectl cell init --add-members, as in certificates.md".to_string());
+        }
+        Ok(())
+    }
+
+    async fn ask_backup(&mut self, members: &mut Members) {
+        match members.backup().await {
+            Err(error) if is_without_backup(&error) => {
+                self.backup_until_seconds = None;
+                self.problem(
+                    "no-backup",
+                    "it keeps no backup".into(),
+                    "tenured --backup URL --backup-key-file FILE".into(),
+                );
+            }
+            Err(error) => self.add("backup", error.to_string(), "backup status"),
+            Ok(state) => {
+                self.backup_until_seconds = Some(state.until_seconds);
+                if !state.problem.is_empty() {
+                    self.add("backup", format!("the backup is not up to date: {}", state.problem), "backup status");
+                }
+            }
+        }
+    }
+
+    fn look_at(&mut self, tenant: &api::Tenant) {
+        let (name, usage) = (&tenant.name, tenant.usage.clone().unwrap_or_default());
+        if tenant.is_elsewhere {
+            let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(&self.name));
+            self.problem("transfer", format!("the move of {name:?} into this cell is unfinished"), remedy);
+        }
+        if !usage.alarms.is_empty() {
+            self.add(
+                "alarm",
+                format!("{name:?} has the alarm {}", usage.alarms.join(", ")),
+                &format!("tenant disarm {name}"),
+            );
+        }
+        let limit = tenant.effective_limits.and_then(|limits| limits.stored_bytes).filter(|limit| *limit > 0);
+        if let Some(limit) = limit.filter(|limit| usage.stored_bytes > limit / 100 * NEAR_LIMIT_PERCENT) {
+            let what = format!("{name:?} stores {} of {}", bytes(usage.stored_bytes), bytes(limit));
+            self.add("limit", what, &format!("tenant limits {name} --stored-bytes BYTES"));
+        }
+        let own = certificates_of(&tenant.trusted_ca_pem).unwrap_or_default();
+        if let Some(ends) = own.iter().filter_map(|der| end_ms(der)).max().and_then(|end| self.ends(end)) {
+            self.add(
+                "certificate",
+                format!("the CA of {name:?} {ends}"),
+                &format!("tenant trusted-ca {name} --file FILE"),
+            );
+        }
+    }
+
+    /// Looks at the last certificate that the cell has signed for each user of a tenant.
+    async fn ask_certificates(&mut self, member: &mut Reached, tenant: &str) -> Result<(), CellsError> {
+        let mut all = match call!(member.list_credentials(api::ListCredentialsRequest { tenant: tenant.to_string() })) {
+            // It was deleted meanwhile, or the cell keeps no list.
+            Err(error)
+                if error.status().is_some_and(|of| matches!(of.code(), Code::NotFound | Code::Unimplemented)) =>
+            {
+                return Ok(());
+            }
+            listed => listed?.certificates,
+        };
+        all.retain(|of| !of.is_revoked);
+        all.sort_by_key(|of| of.not_after_ms);
+        for last in BTreeMap::from_iter(all.iter().map(|of| ((&of.uri, &of.user), of))).into_values() {
+            let Some(ends) = self.ends(last.not_after_ms) else { continue };
+            let (user, serial) = (&last.user, &last.serial);
+            let what =
+                format!("the certificate {serial} of user {user:?} of {tenant:?} {ends}; revoke it if it is unused");
+            let command = match last.uri.starts_with(tenure_admin_api::TENANT_URI_PREFIX) {
+                true => format!("tenant rotate {tenant} --out DIR"),
+                false => format!("cell admin-credentials --user {} --out DIR", shell_word(user)),
+            };
+            self.add("certificate", what, &command);
+        }
+        Ok(())
+    }
+}
+
+fn end_ms(der: &[u8]) -> Option<i64> {
+    i64::try_from(Certificate::read(der).ok()?.not_after().as_secs()).ok()?.checked_mul(1_000)
+}

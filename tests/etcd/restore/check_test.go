@@ -1,0 +1,76 @@
+package restore
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+
+	"tenure.dev/tests/harness"
+)
+
+// findings returns the remedies of `tenurectl check` by "CELL KIND", and whether it has passed.
+func (f *fleet) findings() (map[string]string, bool) {
+	said, failure := f.command("check", "-o", "json").Output()
+	var cells []struct {
+		Cell     string
+		Findings []struct{ Kind, Remedy string }
+	}
+	harness.Must(f.t, json.Unmarshal(said, &cells))
+	all := map[string]string{}
+	for _, cell := range cells {
+		for _, finding := range cell.Findings {
+			all[cell.Cell+" "+finding.Kind] = finding.Remedy
+		}
+	}
+	return all, failure == nil
+}
+
+// TestCheck does one thing wrong after the other, and mends it with the command that it is told.
+func TestCheck(t *testing.T) {
+	t.Parallel()
+	backup := backupFlags(t, directory(t.TempDir()))
+	west, east := startCell(t, backup...), startCell(t, backup...)
+	f := newFleet(t, map[string]*cell{"west": west, "east": east})
+	passes := func() { harness.Await(t, "a check that passes", func() bool { _, ok := f.findings(); return ok }) }
+	mend := func(found string, placeholders ...string) {
+		t.Helper()
+		all, ok := f.findings()
+		if ok || all[found] == "" {
+			t.Fatalf("want the problem %q, got %v", found, all)
+		}
+		f.must(slices.Delete(strings.Fields(strings.NewReplacer(placeholders...).Replace(all[found])), 0, 1)...)
+	}
+	west.run("tenant", "create", "acme", "--stored-bytes", "100KiB")
+	passes()
+	f.must("tenant", "credentials", "acme", "--out", "acme", "--days", "7")
+	mend("west certificate", "DIR", "acme")
+	passes()
+
+	client := west.account("acme").client(t)
+	value := strings.Repeat("v", 90<<10)
+	_, err := client.Put(harness.Context(t), "key", value)
+	harness.Must(t, err)
+	_, err = client.Put(harness.Context(t), "more", value)
+	harness.Equal(t, "it is out of space", err != nil, true)
+	mend("west limit", "BYTES", "1GiB")
+	mend("west alarm")
+	east.leaveRestore("globex", west.account("acme").snapshot(t))
+	mend("east transfer")
+	east.run("tenant", "create", "acme")
+	mend("east duplicate")
+	passes()
+
+	f.must("tenant", "move", "acme", "--to-cell", "east")
+	_, err = client.Get(harness.Context(t), "key")
+	harness.Must(t, err)
+	passes()
+	has(t, f.must("check"), `note in west`, `connections of "acme" are proxied`)
+	east.run("tenant", "delete", "acme", "--yes")
+	mend("west leftover")
+	passes()
+
+	f.must("cell", "add", "bare", "--endpoint", "unix:"+startCell(t).sockets[0])
+	east.Kill()
+	has(t, f.fails("check"), "problem in bare: it keeps no backup", "problem in east: no member")
+}
