@@ -151,14 +151,15 @@ impl Target {
     }
 
     /// Returns those of [`Target::others`] that are not this cell under another name.
-    pub(crate) async fn beside(&self, cell: &Reached) -> anyhow::Result<Vec<Reached>> {
-        let mut beside = Vec::new();
-        for other in self.others(&cell.cell.name).await? {
+    pub(crate) async fn beside(&self, cell: &Reached) -> Vec<Reached> {
+        let (others, mut beside) = (self.others(&cell.cell.name).await, Vec::new());
+        // With --endpoint a command needs no list of cells.
+        for other in others.inspect_err(|error| eprintln!("tenurectl: warning: {error}")).unwrap_or_default() {
             if !other.is_same_cell(cell).await {
                 beside.push(other);
             }
         }
-        Ok(beside)
+        beside
     }
 
     pub(crate) async fn tenant(&self, name: &str) -> anyhow::Result<(Reached, api::Tenant)> {

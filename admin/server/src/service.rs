@@ -249,6 +249,7 @@ impl AdminCalls {
                 .and_then(Transit::served_by)
                 .map_or_else(Vec::new, |to| to.endpoints.clone()),
             is_elsewhere: tenant.reader().is_elsewhere(),
+            is_awaited: matches!(profile.transit, Some(Transit::Awaited { .. })),
             lineage: Some(to_lineage(profile.lineage(tenant.name()))),
         }
     }

@@ -67,8 +67,8 @@ impl PastFacts {
         if self.is_deleted || self.newest.has_left() {
             past.profile.revoke_before(next_second_ms(now_ms));
         }
-        // Its CA may have been replaced since, and can sign new certificates.
-        if self.newest.has_left() && !past.profile.trusted_ca.is_empty() {
+        // It may have been suspended since, or its CA replaced, which can sign new certificates.
+        if self.newest.has_left() {
             past.profile.phase = TenantPhase::Suspended;
         }
     }

@@ -232,13 +232,18 @@ pub(crate) async fn set_trusted_ca(
     let request = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
     let answer = cell.client.set_trusted_ca(request.clone()).await.map_err(|status| cell.cell.call_error(status))?;
     // A cell that proxies clients verifies them first, so it has to know the new CA too.
+    let mut failures = Vec::new();
     for mut other in fleet.into_iter().filter(|other| other.cell.name != cell.cell.name) {
-        if other.tenant(&name).await?.is_some_and(|left| has_left(&left) && left.created_at_ms == tenant.created_at_ms)
-        {
-            let set = other.client.set_trusted_ca(request.clone()).await;
-            set.map_err(|status| other.cell.call_error(status))
-                .context("the CA is set, but not in a cell that proxies")?;
-        }
+        let set = async {
+            if other.tenant(&name).await?.is_some_and(|of| has_left(&of) && of.created_at_ms == tenant.created_at_ms) {
+                other.client.set_trusted_ca(request.clone()).await.map_err(|status| other.cell.call_error(status))?;
+            }
+            anyhow::Ok(())
+        };
+        failures.extend(set.await.err().map(|error| error.to_string()));
+    }
+    if !failures.is_empty() {
+        bail!("the CA is set, but not in all cells that proxy the tenant's clients: {}", failures.join("; "));
     }
     print_tenant(format, &cell.cell, answer.into_inner().tenant)
 }

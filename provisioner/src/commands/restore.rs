@@ -147,7 +147,7 @@ async fn in_backup(target: &Target, name: &str, until: Until, args: &RestoreArgs
     let is_gone = to == name && past.facts.is_deleted && known.as_ref().is_none_or(has_left);
     let home = match past.cell().filter(|_| is_gone) {
         Some(last) if last.clone().tenant(name).await?.is_none() => {
-            for mut other in target.beside(last).await? {
+            for mut other in target.beside(last).await {
                 if let Some(tenant) = other.tenant(name).await?.filter(|tenant| !has_left(tenant)) {
                     bail!(CellsError::TenantElsewhere { tenant: tenant.name, cell: other.cell.name });
                 }
@@ -242,7 +242,7 @@ pub(super) fn new_tenant(
 async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<Home> {
     match target.tenant_if_any(name).await? {
         // The cell would refuse it too, but only after the whole history is written.
-        Some((Reached { cell, .. }, tenant)) if has_left(&tenant) => {
+        Some((Reached { cell, .. }, tenant)) if tenant.is_elsewhere && !tenant.served_by.is_empty() => {
             let refusal = format!(
                 "the tenant is served by another cell, or was deleted there: in that case first run tenurectl tenant \
                  delete {name} --cell {}",

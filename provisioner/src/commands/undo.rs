@@ -20,11 +20,21 @@ const ADVICE_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
 
 pub(super) async fn undelete(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {
-    let fleet = target.reached_for(name).await?.into_iter().map(Into::into).collect();
+    // Any cell may have had the name last, so the flags only add a cell.
+    let mut fleet = target.reached_for(name).await?;
+    for cell in target.known_cells()?.cells {
+        if fleet.iter().all(|chosen| chosen.cell != cell) {
+            let known = cell.reach().await.context("every known cell has to answer, or be removed with cell remove")?;
+            if !known.is_same_cell(&fleet[0]).await {
+                fleet.push(known);
+            }
+        }
+    }
+    let fleet = fleet.into_iter().map(Into::into).collect();
     let back = undelete::undelete(fleet, name, &Terminal::default()).await;
     let (cell, tenant) = back.with_context(|| format!("undelete {name:?}"))?;
-    let seconds = tenant.lineage.as_ref().map_or(0, |lineage| lineage.restored_seconds);
-    eprintln!("tenurectl: {name:?} is back as of {}", output::moment(seconds * 1_000));
+    let api::Lineage { uid, restored_seconds, .. } = tenant.lineage.clone().unwrap_or_default();
+    eprintln!("tenurectl: {name:?} (UID {uid}) is back as of {}", output::moment(restored_seconds * 1_000));
     warn_of_quota(&tenant);
     print_tenant(format, &cell.cell, Some(tenant))
 }

@@ -58,25 +58,33 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
         report
     };
     let mut reports = join_all(cells.iter().map(report)).await;
-    let is_whole = is_whole && reports.iter().all(|report| report.tenants.is_some());
-    let (mut by_name, mut by_uid) = (BTreeMap::<String, Vec<String>>::new(), BTreeMap::<String, Vec<String>>::new());
+    // Version 0.1.0 does not tell a tenant that has left from one that is coming back.
+    let is_whole = is_whole && reports.iter().all(|of| of.tenants.is_some() && !of.status.timeline.is_empty());
+    let mut homes = BTreeMap::<String, Vec<(String, api::Tenant)>>::new();
     for report in &reports {
-        for tenant in report.tenants.iter().flatten().filter(|of| !of.is_elsewhere && of.name != "default") {
-            by_name.entry(tenant.name.clone()).or_default().push(report.name.clone());
-            let uid = tenant.lineage.iter().map(|lineage| lineage.uid.clone());
-            uid.for_each(|uid| by_uid.entry(uid).or_default().push(report.name.clone()));
+        for tenant in report.tenants.iter().flatten().filter(|of| !has_left(of)) {
+            homes.entry(tenant.name.clone()).or_default().push((report.name.clone(), tenant.clone()));
         }
     }
     for report in &mut reports {
         for tenant in report.tenants.take().unwrap_or_default().iter().filter(|of| of.name != "default") {
-            let (name, serving) = (&tenant.name, by_name.get(&tenant.name).map_or(&[][..], Vec::as_slice));
-            let is_copy = tenant.lineage.as_ref().and_then(|of| by_uid.get(&of.uid)).is_some_and(|all| all.len() > 1);
-            if !tenant.is_elsewhere && serving.len() > 1 {
-                let which = if is_copy { "one UID, so keep the one that clients use" } else { "different UIDs" };
-                let what = format!("{name:?} is served by the cells {}, with {which}", serving.join(" and "));
-                report.add("duplicate", what, &format!("tenant delete {name}"));
-            } else if has_left(tenant) && serving.is_empty() && is_whole {
-                let what = format!("{name:?} has left, and no known cell serves it: its old data is still here");
+            let (name, homes) = (&tenant.name, homes.get(&tenant.name).map_or(&[][..], Vec::as_slice));
+            let other = homes.iter().find(|(cell, of)| *cell != report.name && !of.is_elsewhere);
+            if let Some((cell, other)) = other.filter(|_| !tenant.is_elsewhere) {
+                let (which, command) = match tenant.usage.as_ref().is_some_and(|usage| usage.revision <= 1) {
+                    true => ("this one is empty", format!("tenant delete {name}")),
+                    // A restored tenant keeps that time, also where it has no UID.
+                    false if other.created_at_ms == tenant.created_at_ms => (
+                        "both are one tenant: suspend the one that its clients do not use",
+                        format!("tenant suspend {name}"),
+                    ),
+                    false => {
+                        ("they are different tenants: one needs another name", format!("tenant clone {name} NEW-NAME"))
+                    }
+                };
+                report.add("duplicate", format!("cell {cell:?} serves a tenant {name:?} too, and {which}"), &command);
+            } else if has_left(tenant) && homes.is_empty() && is_whole {
+                let what = format!("{name:?} has left, and no known cell has it: its old data is still here");
                 report.add("leftover", what, &format!("tenant delete {name}"));
             } else if has_left(tenant) && connections(tenant) > 0 {
                 let what = format!("{} connections of {name:?} are proxied to its cell", connections(tenant));
@@ -117,6 +125,10 @@ impl CellReport {
         if !self.status.problem.is_empty() {
             self.add("majority", self.status.problem.clone(), "cell status");
             return Ok(());
+        }
+        if self.status.timeline.is_empty() {
+            let what = "a member runs version 0.1.0, which reports neither its certificates nor all moves";
+            self.problem("version", what.to_string(), "tenured --version on each member, and upgrade.md".to_string());
         }
         let own = cell.tls.cert.iter().filter_map(|file| certificates(file).ok()).flatten();
         if let Some(ends) = own.filter_map(|der| end_ms(&der)).min().and_then(|end| self.ends(end)) {

@@ -137,7 +137,7 @@ fn least_loaded(cells: Vec<Reached>, order: Order) -> Option<Reached> {
 
 /// Returns whether a cell has a tenant only to proxy its clients.
 pub fn has_left(tenant: &api::Tenant) -> bool {
-    tenant.is_elsewhere && !tenant.served_by.is_empty()
+    tenant.is_elsewhere && !tenant.served_by.is_empty() && !tenant.is_awaited
 }
 
 /// Returns the tenant of that name and its cell, which must be one of `reached`.

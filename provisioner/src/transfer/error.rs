@@ -101,8 +101,8 @@ pub enum TransferError {
     #[error("{0}: tenurectl backup list shows what tenant restore --at can bring back")]
     LastWriteUnknown(String),
     #[error(
-        "cell {cell:?} serves a tenant {tenant:?}, so it is not restored here: give its clients that cell's credentials, \
-         or if it is another tenant, restore this one with tenant restore --backup and --as"
+        "cell {cell:?} serves a tenant {tenant:?}, so it is not restored here: if that one is empty, delete it; if it is \
+         another tenant, restore this one with tenant restore --backup and --as"
     )]
     ServedElsewhere { tenant: String, cell: String },
     #[error("restore {0:?}: {1}")]

@@ -89,10 +89,12 @@ pub enum TransferNotice {
     #[error("{0:?} was deleted or moved, or had another tenant in its place: it needs new credentials")]
     NeedsCredentials(String),
     #[error(
-        "{0:?} is suspended, because its CA may have been replaced since: set the right one with tenurectl tenant \
-         trusted-ca, and then run tenurectl tenant resume {0}"
+        "{0:?} is suspended, because this backup lacks its state and its CAs since it moved: check them, and run \
+         tenurectl tenant resume {0}"
     )]
-    CaInDoubt(String),
+    InDoubt(String),
+    #[error("warning: cell {0:?} keeps no backup, so it is not known whether a later tenant had the name there")]
+    MayHaveHadName(String),
     #[error("{0:?} was created after that moment, and is not restored")]
     CreatedLater(String),
     #[error("{0:?} had moved to another cell: its clients are proxied there again")]

@@ -197,8 +197,8 @@ async fn attempt(
                 {
                     report.notice(TransferNotice::NeedsCredentials(tenant.name.clone()));
                 }
-                if past.facts.newest.has_left() && !tenant.trusted_ca_pem.is_empty() {
-                    report.notice(TransferNotice::CaInDoubt(tenant.name.clone()));
+                if past.facts.newest.has_left() {
+                    report.notice(TransferNotice::InDoubt(tenant.name.clone()));
                 }
             })
         }

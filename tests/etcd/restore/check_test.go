@@ -66,8 +66,15 @@ func TestCheck(t *testing.T) {
 	harness.Must(t, err)
 	passes()
 	has(t, f.must("check"), `note in west`, `connections of "acme" are proxied`)
-	east.run("tenant", "delete", "acme", "--yes")
-	mend("west leftover")
+	// A move back that is decided leaves no cell that serves the tenant, and none may delete it.
+	stopped := newFleet(t, map[string]*cell{"west": {operator: west.through(at("ServeTenant", refusal))}, "east": east})
+	harness.Must(t, client.Close())
+	stopped.fails("tenant", "move", "acme", "--to-cell", "west")
+	all, _ := f.findings()
+	harness.Equal(t, "advice to delete", all["west leftover"]+all["east leftover"], "")
+	mend("west transfer")
+	west.run("tenant", "delete", "acme", "--yes")
+	mend("east leftover")
 	passes()
 
 	f.must("cell", "add", "bare", "--endpoint", "unix:"+startCell(t).sockets[0])

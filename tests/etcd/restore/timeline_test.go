@@ -40,30 +40,26 @@ func TestOneTimeLine(t *testing.T) {
 	holds(east, "in the east")
 }
 
-// TestBackupOfAFormerCell restores tenants out of a backup that knows nothing since their move. The
-// cell that gets them has the same CA, and has never heard of them.
+// TestBackupOfAFormerCell restores a tenant out of a backup that knows nothing since its move. The
+// cell that gets it has the same CA, and has never heard of it.
 func TestBackupOfAFormerCell(t *testing.T) {
 	t.Parallel()
 	backup, certificates := backupFlags(t, directory(t.TempDir())), harness.CellFlags(t)
 	west, third := startCell(t, append(backup, certificates...)...), startCell(t, certificates...)
 	f := newFleet(t, map[string]*cell{"west": west, "east": startCell(t)})
-	west.run("cell", "init", "--out", "own", "--member", "m=127.0.0.1")
 	west.run("tenant", "create", "acme")
-	west.run("tenant", "create", "globex")
-	west.run("tenant", "trusted-ca", "globex", "--file", "own/ca.crt")
 	old := west.account("acme")
 	put(t, old, "key", "value")
 	at := west.moment()
-	f.must("cell", "drain", "west", "--without-backup")
+	f.must("tenant", "move", "acme", "--to-cell", "east", "--without-backup")
 	f.must("tenant", "revoke", "acme", "--all")
 	west.moment()
 
-	restore := append([]string{"tenant", "restore", "--at", at}, backup[:4]...)
-	has(t, third.stderr(append(restore, "acme")...), "needs new credentials")
+	has(t, third.run(append([]string{"tenant", "restore", "acme", "--at", at}, backup...)...), "suspended")
+	third.run("tenant", "resume", "acme")
 	harness.Equal(t, "the value", get(t, third.account("acme"), "key"), "value")
 	old.url = third.url
 	harness.Equal(t, "the revoked certificate is refused", reads(old) != nil, true)
-	has(t, third.run(append(restore, "globex")...), "suspended")
 }
 
 // TestRevisionOfAFormerTenant asks for a revision that only an earlier owner of the name had.

@@ -67,6 +67,14 @@ func TestUndelete(t *testing.T) {
 		opens(t, false, revoked)
 	}
 
+	// Neither a restore nor a flag makes it an undeletion.
+	moment := east.moment()
+	east.moment()
+	east.run("tenant", "delete", "acme", "--yes")
+	east.moment()
+	f.must("tenant", "restore", "acme", "--at", moment)
+	has(t, f.fails("tenant", "undelete", "acme", "--cell", "west"), `cell "east" has a tenant`)
+
 	// Only the last cell knows the last revocations.
 	f.must("tenant", "move", "acme", "--to-cell", "bare", "--without-backup")
 	has(t, bare.stderr("tenant", "delete", "acme", "--yes"), "cannot be undone")

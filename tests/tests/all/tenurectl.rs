@@ -323,7 +323,7 @@ fn every_command_prints_for_people_and_for_programs() {
     }
     for (line, table) in tables {
         let columns = table.lines().next().unwrap_or_default();
-        match line.split(' ').nth(1).unwrap() {
+        match line.split(' ').nth(1).unwrap_or_default() {
             // These commands report their files on the error output, so that the standard output
             // has nothing but a manifest.
             "rotate" => assert_eq!(table.is_empty(), !line.contains("kubernetes"), "{line}: {table}"),

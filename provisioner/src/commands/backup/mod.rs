@@ -207,7 +207,7 @@ pub(super) async fn restore_cell(target: &Target, format: Format, args: CellRest
         .await?
         .context("say where the backup is: --backup URL")?;
     let how = Rebuild { at_seconds: args.at, keeps_revisions: args.keep_revisions, replaces_data: args.replace };
-    let others = target.beside(&cell).await?;
+    let others = target.beside(&cell).await;
     let Rebuilt { seconds, tenants, left_out } = whole_cell(&cell, others, &backup, how, &Terminal::default()).await?;
     eprintln!("tenurectl: {} tenants are back from {}, as of {}", tenants.len(), backup.name(), time(seconds));
     let name = &cell.cell.name;

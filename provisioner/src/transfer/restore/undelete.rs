@@ -1,11 +1,12 @@
 //! Brings a deleted tenant back, in the cell that served it last.
 //!
 //! What must hold: this is the only restore that lets old certificates count again. So it takes
-//! nothing but the end of the tenant's life, which has all revocations, and it refuses when a cell
-//! cannot say whether it had the name later.
+//! nothing but the end of the tenant's life, which has all revocations, and it refuses when the
+//! backup of a cell cannot be asked whether it had the name later.
 
 use tenure_admin_api::v1 as api;
 use tenure_archive::OVERLAP_SECONDS;
+use tenure_storage::Transit;
 use tonic::Code;
 
 use super::{Comeback, from_backup};
@@ -25,17 +26,25 @@ pub async fn undelete(
 ) -> Result<(CellClient, api::Tenant), TransferError> {
     for cell in &mut fleet {
         let Some(tenant) = retry!(cell, cell.tenant(name).await)?.filter(|tenant| !has_left(tenant)) else { continue };
-        if tenant.lineage.as_ref().is_none_or(|lineage| lineage.restored_seconds == 0) {
+        if !is_undeleted(cell, &tenant).await {
             return Err(TransferError::NameTaken { cell: cell.cell.name.clone(), tenant: tenant.name });
         }
         Reporter(progress, name).notice(TransferNotice::IsBack(tenant.name.clone()));
         return Ok((cell.clone(), tenant));
     }
-    let (mut ends, mut reasons) = (Vec::new(), Vec::new());
+    let (mut ends, mut reasons, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
     for cell in fleet {
         match end_in(&cell, name).await {
+            // That is the copy of an abandoned move, which lacks what came later.
+            Ok(past) if matches!(past.facts.newest.transit, Some(Transit::Awaited { .. })) => {}
             Ok(past) => ends.push((cell, past)),
-            Err(error) if is_absent(&error) => reasons.push(format!("cell {:?}: {error}", cell.cell.name)),
+            Err(TransferError::Cell(error)) if is_without_backup(&error) => {
+                reasons.push(error.to_string());
+                unknown.push(cell.cell.name.clone());
+            }
+            Err(error) if error.status().is_some_and(|status| status.code() == Code::NotFound) => {
+                reasons.push(format!("cell {:?}: {error}", cell.cell.name));
+            }
             Err(error) => return Err(error),
         }
     }
@@ -43,6 +52,7 @@ pub async fn undelete(
     let slack = |past: &PastHistory| if past.facts.newest.has_left() { OVERLAP_SECONDS } else { 0 };
     let last = ends.into_iter().max_by_key(|(_, past)| past.facts.seconds - slack(past));
     let (mut cell, mut past) = last.ok_or(TransferError::InNoBackup(reasons))?;
+    unknown.into_iter().for_each(|cell| Reporter(progress, name).notice(TransferNotice::MayHaveHadName(cell)));
     let unknown = |what: &str| TransferError::LastWriteUnknown(format!("cell {:?} {what}", cell.cell.name));
     if past.facts.newest.has_left() {
         return Err(unknown("has moved it to a cell that is not known, or whose backup lacks it"));
@@ -81,8 +91,15 @@ async fn end_in(cell: &CellClient, name: &str) -> Result<PastHistory, TransferEr
     }
 }
 
-/// Returns whether a cell has said that its backup has no tenant of the name.
-fn is_absent(error: &TransferError) -> bool {
-    matches!(error, TransferError::Cell(error) if is_without_backup(error))
-        || error.status().is_some_and(|status| status.code() == Code::NotFound)
+/// Returns whether a tenant came back as of its deletion and with its credentials, as it has when
+/// the command is repeated.
+async fn is_undeleted(cell: &mut CellClient, tenant: &api::Tenant) -> bool {
+    let api::Lineage { uid, restored_seconds, .. } = tenant.lineage.clone().unwrap_or_default();
+    let is_its_end = |of: &api::get_backup_response::Tenant| {
+        of.deleted_seconds == restored_seconds && of.lineage.as_ref().is_some_and(|lineage| lineage.uid == uid)
+    };
+    let request = api::GetBackupRequest { tenant: tenant.name.clone(), without_tenants: false };
+    restored_seconds != 0
+        && tenant.credentials_valid_from_ms <= (restored_seconds + 1) * 1_000
+        && retry!(cell.get_backup(request.clone())).is_ok_and(|backup| backup.tenants.iter().any(is_its_end))
 }
