@@ -10,9 +10,10 @@ pub mod members;
 pub mod placement;
 mod retry;
 
-pub use tenure_storage::profile::PROTECTED_LABEL;
-
 pub use self::cell::Unanswered;
 pub use self::client::CellClient;
 pub use self::retry::{RetryPolicy, is_retryable, is_unanswered};
 pub(crate) use self::retry::{call, retry};
+
+/// The label of a tenant that is neither deleted nor replaced, for clients that know no storage.
+pub const PROTECTED_LABEL: &str = tenure_storage::profile::PROTECTED_LABEL;

@@ -262,8 +262,8 @@ impl Profile {
         not_before_ms < self.credentials_valid_from_ms || self.revoked.contains_key(serial)
     }
 
-    /// Returns the time from which this cell's CA has signed for this tenant, and not for an earlier
-    /// one of its name. It is 0 unless the tenant has moved into such a cell.
+    /// Returns the time from which this cell's CA has signed for this tenant, and not for an
+    /// earlier one of its name. It is 0 unless the tenant has moved into such a cell.
     pub fn signed_from_ms(&self) -> i64 {
         self.lineage.map_or(0, |lineage| lineage.signed_from_ms)
     }

@@ -48,7 +48,7 @@ func TestMoveToAFormerName(t *testing.T) {
 	}
 }
 
-// TestReplacedCAAfterAMove replaces CAs in the last of three cells, and uses the first one's address.
+// TestReplacedCAAfterAMove replaces CAs in the last of three cells, and connects to the first.
 func TestReplacedCAAfterAMove(t *testing.T) {
 	t.Parallel()
 	a, b, c := startCell(t), startCell(t), startCell(t)
