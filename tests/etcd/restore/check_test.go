@@ -48,11 +48,11 @@ func TestCheck(t *testing.T) {
 	passes()
 
 	client := west.account("acme").client(t)
-	value := strings.Repeat("v", 90<<10)
-	_, err := client.Put(harness.Context(t), "key", value)
-	harness.Must(t, err)
-	_, err = client.Put(harness.Context(t), "more", value)
-	harness.Equal(t, "it is out of space", err != nil, true)
+	var err error
+	for err == nil {
+		_, err = client.Put(harness.Context(t), "key", strings.Repeat("v", 4<<10))
+	}
+	has(t, err.Error(), "space exceeded")
 	mend("west limit", "BYTES", "1GiB")
 	mend("west alarm")
 	east.leaveRestore("globex", west.account("acme").snapshot(t))

@@ -5,7 +5,7 @@
 //! backup of a cell cannot be asked whether it had the name later.
 
 use tenure_admin_api::v1 as api;
-use tenure_archive::OVERLAP_SECONDS;
+use tenure_archive::{OVERLAP_SECONDS, PastFacts};
 use tenure_storage::Transit;
 use tonic::Code;
 
@@ -70,17 +70,14 @@ pub async fn undelete(
 async fn end_in(cell: &CellClient, name: &str) -> Result<PastHistory, TransferError> {
     let mut failures = 0;
     loop {
+        // The cell releases a deleted tenant only after the backup has all of it, so it is asked
+        // before the backup.
+        let mut known = cell.clone().tenants(api::ListTenantsRequest { deleting: true, ..Default::default() }).await?;
+        known.retain(|of| of.name == name);
         let past = BackupReader::of_cell(cell.clone()).await?.past(name, Until::Newest).await;
-        let deleting = api::ListTenantsRequest { deleting: true, ..Default::default() };
-        let is_pending = match &past {
-            Ok(past) if !past.facts.is_deleted && !past.facts.newest.has_left() => true,
-            Err(TransferError::Cell(error)) if is_without_backup(error) => false,
-            // The cell releases a deleted tenant only after the backup has all of it.
-            Ok(_) | Err(_) => {
-                let mut all = cell.clone().tenants(deleting).await?.into_iter();
-                all.any(|of| of.name == name && of.state() == api::State::Deleting)
-            }
-        };
+        let lags = |facts: &PastFacts| !facts.newest.has_left() && (!facts.is_deleted || !known.is_empty());
+        let is_pending =
+            known.iter().any(|of| of.state() == api::State::Deleting) || past.as_ref().is_ok_and(|of| lags(&of.facts));
         if !is_pending {
             return past;
         } else if !cell.retry.allows(&mut failures).await {
