@@ -58,7 +58,7 @@ func TestCheck(t *testing.T) {
 	east.leaveRestore("globex", west.account("acme").snapshot(t))
 	mend("east transfer")
 	east.run("tenant", "create", "acme")
-	mend("east duplicate")
+	mend("east duplicate", "--cell", "--yes --cell")
 	passes()
 
 	f.must("tenant", "move", "acme", "--to-cell", "east")
@@ -74,7 +74,7 @@ func TestCheck(t *testing.T) {
 	harness.Equal(t, "advice to delete", all["west leftover"]+all["east leftover"], "")
 	mend("west transfer")
 	west.run("tenant", "delete", "acme", "--yes")
-	mend("east leftover")
+	mend("east leftover", "--cell", "--yes --cell")
 	passes()
 
 	f.must("cell", "add", "bare", "--endpoint", "unix:"+startCell(t).sockets[0])

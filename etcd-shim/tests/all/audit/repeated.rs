@@ -154,6 +154,8 @@ fn read(method: &str, answer: &[u8]) -> (String, Option<bool>) {
         "Top" => plain(text::<api::TopResponse>(answer, |of| of.now_ms = 0)),
         "UpdateCell" | "GetCell" | "GetCellStatus" => plain(text::<api::GetCellResponse>(answer, |of| {
             (of.now_ms, of.disk_free_bytes) = (0, 0);
+            // A map has no order.
+            of.certificates_not_after_seconds.clear();
         })),
         _ => plain(answer.escape_ascii().to_string()),
     }
