@@ -15,6 +15,7 @@ use super::backup::{BackupReader, PastHistory, Until, is_damaged};
 use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
 use super::writer::{HistoryWriter, NewTenant, is_empty};
+use crate::fleet::placement::has_left;
 use crate::fleet::{CellClient, retry};
 use crate::restore::FileHistory;
 use crate::selection::KeySelection;
@@ -122,7 +123,13 @@ pub async fn past_in_fleet(
     for cell in cells {
         let of = cell.cell.name.clone();
         match async { BackupReader::of_cell(cell).await?.past(name, until).await }.await {
-            Ok(past) if present.is_some_and(|present| is_same(present, &past.facts)) => return Ok(past),
+            Ok(past) if present.is_some_and(|present| is_same(present, &past.facts)) => {
+                // The next cell has the second of the move too, and knows of the deletion.
+                if !present.is_some_and(has_left) || !past.facts.newest.has_left() {
+                    return Ok(past);
+                }
+                found.push((of, past));
+            }
             Ok(_) if is_revision && present.is_some() => {
                 refusals.push(format!("cell {of:?}: that revision is of a former tenant with this name"));
             }
