@@ -37,6 +37,15 @@ func TestLostMajorityAndLostCell(t *testing.T) {
 		"--etcd-certfile=" + dir + "/acme/client.crt", "--etcd-keyfile=" + dir + "/acme/client.key",
 	}, r.client("acme", urls...))
 	started := startTime(t, r.cp)
+	// A kube-apiserver panics if this key is gone once it has written it.
+	own := certifiedClient(t, dir+"/acme", urls...)
+	eventually(t, "the first compaction", func(ctx context.Context) error {
+		got, err := own.Get(ctx, "compact_rev_key")
+		if err == nil && len(got.Kvs) == 0 {
+			return os.ErrNotExist
+		}
+		return err
+	})
 
 	r.become("early")
 	early := r.moment()
