@@ -118,6 +118,10 @@ async fn attempt(
 
     report.step(Step::Prepare).await;
     let mut go = prepare(writer.cell, name).await?;
+    // A cell that was new or being upgraded has a timeline by now, and then takes the tenant's UID.
+    if writer.cell.status.timeline.is_empty() {
+        writer.cell.reconnect().await;
+    }
 
     report.step(Step::Pause).await;
     let pause = |number, resume| api::PauseTenantRequest { name: name.clone(), number, resume };

@@ -231,6 +231,17 @@ async fn a_tenant_moves_that_was_not_written_to_since_it_went_back() {
 }
 
 #[tokio::test]
+async fn a_tenant_keeps_its_uid_in_a_cell_that_had_no_timeline_when_it_was_reached() {
+    let (west, east) = &two_cells().await;
+    west.member.cell().know_timeline().await.unwrap();
+    west.filled("acme").await;
+    let (tenant, mut to) = (west.tenant("acme").await.unwrap(), east.admin("east").await);
+    to.status.timeline.clear();
+    let moved = move_tenant(&mut west.admin("west").await, &mut to, &tenant, MoveOptions::default(), &Silent).await;
+    assert_eq!(moved.unwrap().tenant.lineage.unwrap().uid, tenant.lineage.unwrap().uid);
+}
+
+#[tokio::test]
 async fn a_drained_cell_gets_no_new_tenants_until_it_is_opened() {
     let (west, east) = &two_cells().await;
     west.filled("acme").await;
