@@ -10,7 +10,7 @@ fn run(arguments: &[&str]) -> Output {
 
 #[test]
 fn the_shipped_definitions_are_those_of_the_program() {
-    let shipped = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/kubernetes/operator/crds.yaml");
+    let shipped = "../deploy/kubernetes/operator/crds.yaml";
     assert!(std::fs::read(shipped).ok() == Some(run(&["--print-crds"]).stdout), "run make manifests");
 }
 

@@ -62,7 +62,7 @@ const MEMBER_ID: u64 = 1;
 
 #[test]
 fn scripts() {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/testscripts");
+    let dir = "src/testscripts";
     let mut paths: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(!paths.is_empty(), "there are scripts in {dir}");

@@ -29,7 +29,7 @@ struct Record {
 
 /// Unpacks a fixture below `dir`.
 fn unpacked(name: &str, dir: &Path) -> PathBuf {
-    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(format!("{name}.gz"));
+    let packed = std::env::current_dir().unwrap().join("tests/fixtures").join(format!("{name}.gz"));
     let path = dir.join(name);
     std::io::copy(&mut GzDecoder::new(File::open(packed).unwrap()), &mut File::create(&path).unwrap()).unwrap();
     path

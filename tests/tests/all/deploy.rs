@@ -62,7 +62,7 @@ fn metrics_of(expression: &str) -> BTreeSet<String> {
 }
 
 fn deploy(path: &str) -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(path)).unwrap()
+    std::fs::read_to_string(std::env::current_dir().unwrap().join("../deploy").join(path)).unwrap()
 }
 
 fn alert_expressions() -> Vec<String> {

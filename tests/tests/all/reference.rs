@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
@@ -87,7 +86,7 @@ async fn metrics_are_those_of_the_programs() {
 }
 
 fn compare(name: &str, page: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference").join(name);
+    let path = std::env::current_dir().unwrap().join("../docs/reference").join(name);
     let page = format!("<!-- Generated: {UPDATE} -->\n\n{page}");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(&path, &page).unwrap();

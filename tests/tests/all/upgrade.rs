@@ -22,7 +22,7 @@ use tonic::Code;
 
 /// Unpacks a fixture below `dir`. Returns the data directory, if it is that of a single member.
 fn unpack(name: &str, dir: &Path) -> PathBuf {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name);
+    let archive = std::env::current_dir().unwrap().join("fixtures").join(name);
     let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir).status().unwrap();
     assert!(unpacked.success(), "unpack {}", archive.display());
     dir.join("data")

@@ -154,7 +154,7 @@ mod tests {
         let report = serde_json::from_str(REPORT).unwrap();
         let page = fill(&empty_page(), &report, None).unwrap();
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/report/document/testdata/page.md");
+            let path = std::env::current_dir().unwrap().join("src/report/document/testdata/page.md");
             return std::fs::write(path, page).unwrap();
         }
         assert_eq!(page, PAGE);
@@ -198,7 +198,7 @@ mod tests {
     /// Works on copies of the manual's pages, so it also fails if one of them loses a place.
     #[test]
     fn a_report_reaches_the_appendix_and_the_readme() {
-        let (root, dir) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), tempfile::tempdir().unwrap());
+        let (root, dir) = (std::env::current_dir().unwrap().join(".."), tempfile::tempdir().unwrap());
         std::fs::create_dir_all(dir.path().join("docs/reference")).unwrap();
         let pages = ["docs/benchmarks.md", "docs/reference/measurements.md", "README.md"].map(|page| {
             std::fs::copy(root.join(page), dir.path().join(page)).unwrap();

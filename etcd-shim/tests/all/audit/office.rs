@@ -1,7 +1,6 @@
 //! Calls of any method of the admin API by name, with any bytes.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use bytes::Bytes;
 use tenure_etcd_shim::builder::ADMIN_SOCKET;
@@ -17,7 +16,7 @@ pub(crate) const SERVICE: &str = "/tenure.admin.v1.Admin/";
 
 /// Returns the methods that exist, read from the definition of the API.
 pub(crate) fn methods() -> BTreeSet<String> {
-    let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("../admin/api/proto/tenure/admin/v1/admin.proto");
+    let proto = std::env::current_dir().unwrap().join("../admin/api/proto/tenure/admin/v1/admin.proto");
     let text = std::fs::read_to_string(proto).unwrap();
     let methods = text.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
     let methods: BTreeSet<String> = methods.map(|method| method.trim().to_string()).collect();

@@ -70,7 +70,7 @@ fn paths_in_code() -> BTreeSet<String> {
 /// Files of the repository with this extension, without those of tests.
 fn files(extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut dirs = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap()];
+    let mut dirs = vec![std::env::current_dir().unwrap().join("..").canonicalize().unwrap()];
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();

@@ -10,7 +10,7 @@ use tenure_etcd_shim::flags::{Flags, Parsed, parse};
 use tenure_tests::child::program;
 
 pub(super) fn fixture(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fixtures/released").join(name)
+    std::env::current_dir().unwrap().join("fixtures/released").join(name)
 }
 
 /// Words of what a program prints for `--help`.
