@@ -60,12 +60,15 @@ pub(super) struct Slot {
     pub(super) certificates: Vec<Certificate>,
     /// What the copy of the cell's data directory has.
     pub(super) copied: Option<Held>,
+    /// The last tenant before that copy. If it was deleted just then, a cell that starts from the
+    /// copy still has its rows, and writes its end into the backup once more.
+    retired: Option<Held>,
 }
 
 impl Slot {
     pub(super) fn new(cell: usize, name: String) -> Self {
         let periods = vec![Period { held: None, first_seconds: 0, last_seconds: i64::MAX }];
-        Slot { cell, name, periods, seen: BTreeMap::new(), certificates: Vec::new(), copied: None }
+        Slot { cell, name, periods, seen: BTreeMap::new(), certificates: Vec::new(), copied: None, retired: None }
     }
 
     pub(super) fn now(&self) -> Option<&Held> {
@@ -90,7 +93,15 @@ impl Slot {
     /// Returns what a restore of a second may give. That of a deletion has the tenant's last state.
     pub(super) fn restorable_at(&self, seconds: i64) -> Vec<Held> {
         let last = |at: usize| self.periods[..=at].iter().rev().find_map(|period| period.held.clone());
-        self.during(seconds).filter_map(last).collect()
+        let retired = self.retired.clone().filter(|_| self.at(seconds).contains(&None));
+        self.during(seconds).filter_map(last).chain(retired).collect()
+    }
+
+    /// Notes that the cell's data directory is copied.
+    pub(super) fn copy(&mut self) {
+        self.copied = self.now().cloned();
+        self.retired =
+            self.periods.iter().rev().find_map(|period| period.held.clone()).filter(|_| self.copied.is_none());
     }
 
     /// Returns the states in which a tenant may come back as itself. A suspension is never lifted,

@@ -165,7 +165,7 @@ impl World {
                 }
                 self.cells[cell].start("");
                 self.each_slot(cell, async |slot, _| {
-                    slot.copied = slot.now().cloned();
+                    slot.copy();
                     Ok(())
                 });
                 cell
