@@ -10,6 +10,7 @@ use tenure_raft_server::transport::peers::PeerTls;
 use tenure_storage::RocksOptions;
 
 use crate::background::auto_compaction::AutoCompaction;
+use crate::background::compare_data::DataChecks;
 use crate::ids;
 use crate::member::logins::Users;
 use crate::settings;
@@ -122,6 +123,8 @@ settings! {
         pub snapshot_catchup_entries: u64 = raft::Config::LOG_CATCHUP_ENTRIES_DEFAULT,
         #[flags(visit)]
         pub users: Users,
+        #[flags(visit)]
+        pub data_checks: DataChecks,
         /// Bytes that each tenant may hold. 0 means 2 GiB, a negative number means no limit.
         ///
         /// 0 is [`QUOTA_BYTES_DEFAULT`](tenure_storage::apply::QUOTA_BYTES_DEFAULT).

@@ -5,6 +5,7 @@
 //! | `LOCK` | empty; the process that serves the directory holds an exclusive `flock` on it |
 //! | `MEMBERS` | the cell's members when this one began, and how it began; written first, once |
 //! | `IDENTITY` | the ids of this member and cell, which never change; written after `MEMBERS` |
+//! | `DIFFERS` | why the data must not be served: it differs from that of the other members |
 //! | `log/` | the raft log, in raft-server's format; with `--wal-dir` a link to it |
 //! | `state/` | the replicated state of all tenants, in storage's format |
 //! | `snapshot/` | snapshots on their way to or from other members; emptied at start |
@@ -64,6 +65,7 @@ use rustix::fs::{FlockOperation, flock};
 use crate::ids::CLUSTER_TOKEN_DEFAULT;
 
 const LOCK: &str = "LOCK";
+const DIFFERS: &str = "DIFFERS";
 const LOG: &str = "log";
 const IDENTITY: &str = "IDENTITY";
 const IDENTITY_NEW: &str = "IDENTITY.new";
@@ -132,6 +134,9 @@ impl DataDir {
             check_unused(path)?;
         }
         let lock = take_lock(path)?;
+        if let Ok(cause) = fs::read_to_string(path.join(DIFFERS)) {
+            return Err(io("refuse to start because of", &path.join(DIFFERS))(io::Error::other(cause.trim())));
+        }
         let (identity, earlier) = match read_identity(path)? {
             Some(found) => (found.identity, Some(found).filter(|found| found.version < LAYOUT_VERSION)),
             None => {
@@ -224,6 +229,11 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(io("read", &path)(error)),
         }
+    }
+
+    /// Keeps the directory from being opened again, because a supervisor restarts the member.
+    pub(crate) fn mark_differing(&self, cause: &str) -> Result<(), DataDirError> {
+        write_whole(&self.path, DIFFERS, "DIFFERS.new", &format!("{cause}\n"))
     }
 
     pub fn path(&self) -> &Path {

@@ -28,6 +28,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use crate::background::auto_compaction::compact_old;
+use crate::background::compare_data::compare;
 use crate::background::disk_watch::watch_disk;
 use crate::background::expired_leases::revoke_expired;
 use crate::background::leadership::follow_leadership;
@@ -39,6 +40,7 @@ use crate::error::CellError;
 use crate::fairness::answer_bytes::{Budget, InFlight, OpenRequests};
 use crate::fairness::read_pool::ReadPool;
 use crate::fairness::task_turns::Turns;
+use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
 use crate::member::failure::Failure;
@@ -135,10 +137,13 @@ impl Cell {
         let beginning = bootstrap::beginning(&config, &config.peers(bootstrap::nobody())).await?;
         let for_open = config.clone();
         let runtime = tokio::runtime::Handle::current();
+        let (comparisons, to_hash) = Comparisons::new();
         // It reads the disk, which blocks.
-        let opened = tokio::task::spawn_blocking(move || open_member(&for_open, beginning, &runtime)).await;
+        let opened =
+            tokio::task::spawn_blocking(move || open_member(&for_open, beginning, comparisons, &runtime)).await;
         let (cell, background, bootstrap) = opened.map_err(|error| OpenError::Panicked(error.to_string()))??;
         cell.start_tasks(&background);
+        cell.0.tasks.lock().spawn(compare(Arc::downgrade(&cell.0), to_hash, config.data_checks.clone()));
         if let Some(kept) = config.auto_compaction {
             cell.0.tasks.lock().spawn(compact_old(Arc::downgrade(&cell.0), kept));
         }
@@ -372,6 +377,7 @@ impl CellConfig {
 fn open_member(
     config: &CellConfig,
     beginning: Beginning,
+    comparisons: Comparisons,
     runtime: &tokio::runtime::Handle,
 ) -> Result<(Cell, Arc<Background>, Vec<(u64, Vec<String>)>), OpenError> {
     let voters = beginning.voters();
@@ -390,7 +396,9 @@ fn open_member(
     let failure = Failure(Arc::new(watch::Sender::new(None)));
     let changes = Arc::new(TenantChanges::default());
     let logins = Arc::new(Logins::new(config.users.token_ttl));
+    let comparisons = Arc::new(comparisons);
     let observer = Arc::new(CellObserver {
+        comparisons: Arc::clone(&comparisons),
         lessor: Arc::clone(&lessor),
         logins: Arc::clone(&logins),
         changes: Arc::clone(&changes),
@@ -430,6 +438,7 @@ fn open_member(
         next_piece_at: Mutex::new(tokio::time::Instant::now()),
         max_learners: config.max_learners,
         promotions: Promotions::default(),
+        comparisons,
         health: LastHealth::default(),
         is_set_up: AtomicBool::new(false),
         was_forced: config.force_new_cluster,

@@ -52,6 +52,12 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} lags; it has not applied what is committed.
           description: Its linearizable reads are late. Check its disk and CPU.
+      - alert: TenureMembersDiffer
+        expr: max without (instance, pod) (tenure_data_differences{job=~".*tenure.*"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A member has other data than the others.
+          description: tenurectl check names it. Operations, "When members differ".
       - alert: TenureBackupBehind
         expr: max without (instance, pod) (tenure_backup_behind_seconds{job=~".*tenure.*"}) > 30
         for: 2m

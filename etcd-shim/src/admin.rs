@@ -3,17 +3,21 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tenure_admin::issuer::IssuerFiles;
 use tenure_admin::{AuditedCaller, ClientTraffic, Host};
 use tenure_cell::archive::Archiving;
 use tenure_cell::settings::file;
 use tenure_cell::{Cell, Tenant, settings};
+use tenure_storage::OtherCell;
 
 use crate::identity::PeerCertificate;
 use crate::metrics::Sources;
 use crate::tls::files::certificate_and_key;
+use crate::tls::other_cell::reach;
 use crate::tls::separation::Separation;
 
 settings! {
@@ -67,6 +71,10 @@ impl Host for AdminHost {
 
     fn check_separate(&self, cell: &Cell, tenant: &str, authorities: &[Bytes]) -> Result<(), String> {
         self.separation.check_for_tenant(cell, tenant, authorities)
+    }
+
+    fn reach(&self, to: OtherCell) -> BoxFuture<'static, std::io::Result<()>> {
+        Box::pin(async move { reach(&to, Duration::ZERO).await.map(drop) })
     }
 }
 

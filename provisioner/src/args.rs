@@ -562,8 +562,11 @@ pub(crate) enum TenantCommands {
         /// Name of the tenant.
         name: String,
         /// Name of the known cell that takes it.
-        #[arg(long, value_name = "NAME")]
-        to_cell: String,
+        #[arg(long, value_name = "NAME", required_unless_present = "cancel")]
+        to_cell: Option<String>,
+        /// Deletes what an unfinished move has written into other cells. The tenant stays.
+        #[arg(long, conflicts_with = "dry_run")]
+        cancel: bool,
         #[command(flatten)]
         how: MoveArgs,
     },

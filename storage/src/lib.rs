@@ -74,14 +74,14 @@ pub use crate::piece::{HistoryEnd, NamedLeases, PastChange, Piece, PieceError};
 pub use crate::quota::{put_cost, quota_cost};
 pub use crate::rules::Rules;
 pub use crate::store::{
-    AppliedCounts, Arrival, Capture, CapturedTenant, HashKv, Journal, LeaseChange, RangeSummary, Store, TenantReader,
-    TenantState,
+    AppliedCounts, Arrival, Capture, CapturedTenant, HashKv, Journal, LeaseChange, RangeSummary, RowsFrom, Store,
+    TenantReader, TenantState,
 };
 pub use crate::tenant::access::{Access, IssuedCertificate};
 pub use crate::tenant::auth::{Auth, AuthCommand, AuthRefusal, Caller, Need, PermissionKind};
 pub use crate::tenant::lineage::{CellTimeline, Lineage};
 pub use crate::tenant::profile::{Labels, Limit, Profile, TenantLimits, TenantPhase};
-pub use crate::tenant::transit::{OtherCell, Transit};
+pub use crate::tenant::transit::{FormerCa, OtherCell, Transit};
 pub use crate::tenant::{auth, profile};
 pub use crate::types::*;
 pub use crate::watch::{CreateRefusal, EventBatch, WatchMessage, WatchSpec, WatchStream};

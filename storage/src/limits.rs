@@ -125,6 +125,9 @@ pub const ISSUED_CERTIFICATES_MAX: usize = 256;
 /// Bytes of all certificates of a tenant's own CAs, in DER.
 pub const TRUSTED_CA_BYTES_MAX: usize = 32 << 10;
 
+/// Former cells whose CAs a tenant remembers. The certificates of an earlier one count no more.
+pub const FORMER_CAS_MAX: usize = 8;
+
 /// Bytes of what a tenant that has moved needs to pass clients on: URLs, certificates and a key.
 pub const OTHER_CELL_BYTES_MAX: usize = 64 << 10;
 

@@ -106,6 +106,9 @@ func Prepare(t testing.TB, path string, args ...string) *Server {
 	return s
 }
 
+// Flag returns the value that follows a flag on the command line.
+func (s *Server) Flag(name string) string { return s.args[slices.Index(s.args, name)+1] }
+
 // Says tells whether the last lines of the server's log have a text.
 func (s *Server) Says(text string) bool { return s.log.says(text) }
 

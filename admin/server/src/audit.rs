@@ -368,6 +368,12 @@ requests! {
         words.add("number", request.number);
         words.add_text("to", &request.endpoints.join(","));
     },
+    ForwardTenantRequest(name) => |request, words| {
+        words.add("id", request.id);
+        request.to.iter().for_each(|to| words.add_text("to", &to.endpoints.join(",")));
+        words.add_if_set("drop_data", request.drop_data);
+        words.add_if_set("dry_run", request.dry_run);
+    },
     PrepareMoveRequest(name),
     AwaitTenantRequest(name) => |request, words| words.add("id", request.id),
     ServeTenantRequest(name),
@@ -428,6 +434,7 @@ responses! {
     HashTenantResponse,
     PauseTenantResponse,
     LetTenantGoResponse,
+    ForwardTenantResponse,
     PrepareMoveResponse,
     AwaitTenantResponse,
     ServeTenantResponse,

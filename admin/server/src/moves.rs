@@ -9,11 +9,16 @@ use futures::stream::{self, BoxStream};
 use tenure_admin_api::{MOVE_NAME_PREFIX, PASSES_ON_URI_PREFIX, v1 as api};
 use tenure_cell::may_be_deleted;
 use tenure_cell::transfer::{HistoryPart, HistoryReader};
-use tenure_storage::{HistoryEnd, OtherCell, Profile, Revision, TenantId, Transit};
+use tenure_storage::{HistoryEnd, OtherCell, Profile, Revision, TenantId};
 use tonic::Status;
 
 use crate::issuer::{IssueError, TTL_MAX};
-use crate::service::AdminCalls;
+use crate::service::{AdminCalls, no_tenant};
+
+fn other_cell(request: api::LetTenantGoRequest) -> OtherCell {
+    let api::LetTenantGoRequest { endpoints, ca_pem, certificate_pem, key_pem, .. } = request;
+    OtherCell { endpoints, trusted_ca: ca_pem, certificate: certificate_pem, key: key_pem }
+}
 
 impl AdminCalls {
     pub(super) async fn read_history(
@@ -62,10 +67,31 @@ impl AdminCalls {
         request: api::LetTenantGoRequest,
     ) -> Result<api::LetTenantGoResponse, Status> {
         let tenant = self.tenant(&request.name).await?;
-        let api::LetTenantGoRequest { name: _, number, endpoints, ca_pem, certificate_pem, key_pem } = request;
-        let to = OtherCell { endpoints, trusted_ca: ca_pem, certificate: certificate_pem, key: key_pem };
-        self.cell.let_tenant_go(&tenant, number, to).await?;
+        self.cell.let_tenant_go(&tenant, request.number, other_cell(request)).await?;
         Ok(api::LetTenantGoResponse { tenant: Some(self.describe(&tenant)) })
+    }
+
+    pub(super) async fn forward_tenant(
+        &self,
+        request: api::ForwardTenantRequest,
+    ) -> Result<api::ForwardTenantResponse, Status> {
+        let api::ForwardTenantRequest { name, id, to, drop_data, dry_run } = request;
+        let to = to.map(other_cell);
+        if let Some(to) = &to {
+            let urls = to.endpoints.join(",");
+            let unreached = |error| Status::failed_precondition(format!("a member does not reach {urls}: {error}"));
+            self.host.reach(to.clone()).await.map_err(unreached)?;
+        }
+        if !dry_run {
+            let tenant = self.tenant(&name).await?;
+            if tenant.id().0 != id {
+                return Err(no_tenant(&name));
+            } else if !tenant.reader().is_elsewhere() {
+                return Err(Status::failed_precondition(format!("this cell serves tenant {name:?}: move it first")));
+            }
+            self.cell.forward_tenant(tenant.id(), to, drop_data).await?;
+        }
+        Ok(api::ForwardTenantResponse {})
     }
 
     pub(super) async fn prepare_move(
@@ -82,10 +108,8 @@ impl AdminCalls {
         self.cell.read_barrier().await?;
         let arrival = self.cell.arrivals().into_iter().find(|arrival| arrival.name == name).map(|arrival| arrival.id);
         // A caller may prepare after `AwaitTenant`, or before `BeginRestore`, when no id is known.
-        let id = arrival.or_else(|| {
-            let tenant = self.cell.tenant(&name)?;
-            matches!(tenant.profile().transit, Some(Transit::Awaited { .. })).then(|| tenant.id())
-        });
+        // The id of a tenant that is served keeps the certificate from completing a later move.
+        let id = arrival.or_else(|| self.cell.tenant(&name).filter(|of| !of.profile().has_left()).map(|of| of.id()));
         let uri = format!("{PASSES_ON_URI_PREFIX}{name}");
         let holder = id.map_or(name, |id| format!("{MOVE_NAME_PREFIX}{}", id.0));
         let signed = tokio::task::spawn_blocking(move || {

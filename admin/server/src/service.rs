@@ -26,12 +26,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use tenure_admin_api::v1::admin_server::{Admin, AdminServer};
 use tenure_admin_api::v1::{self as api, get_cell_response, get_usage_response, top_response};
 use tenure_storage::key_value::KeyValue;
 use tenure_storage::limits::TENANTS_MAX;
-use tenure_storage::{AlarmKind, KeyRange, Labels, Limit, Profile, RangeRequest, TenantPhase, Transit};
+use tenure_storage::{
+    AlarmKind, KeyRange, Labels, Limit, OtherCell, Profile, RangeRequest, TenantId, TenantPhase, Transit,
+};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::audit::{AuditedCall, AuditedRequest, AuditedResponse};
@@ -73,6 +76,9 @@ pub trait Host: Send + Sync + 'static {
 
     /// Checks that these CAs would open the tenant and nothing else. The error says why not.
     fn check_separate(&self, cell: &Cell, tenant: &str, authorities: &[Bytes]) -> Result<(), String>;
+
+    /// Connects to another cell as this member does for a client that it proxies.
+    fn reach(&self, to: OtherCell) -> BoxFuture<'static, std::io::Result<()>>;
 }
 
 /// What the clients of one tenant have done at a member since it started.
@@ -243,11 +249,7 @@ impl AdminCalls {
             credentials_valid_from_ms: profile.credentials_valid_from_ms,
             revoked_serials: profile.revoked.keys().map(|serial| hex(serial)).collect(),
             trusted_ca_pem: profile.trusted_ca.iter().map(|der| certificate_pem(der)).collect(),
-            served_by: profile
-                .transit
-                .as_ref()
-                .and_then(Transit::served_by)
-                .map_or_else(Vec::new, |to| to.endpoints.clone()),
+            served_by: profile.served_by().map_or_else(Vec::new, |to| to.endpoints.clone()),
             is_elsewhere: tenant.reader().is_elsewhere(),
             is_awaited: matches!(profile.transit, Some(Transit::Awaited { .. })),
             lineage: Some(to_lineage(profile.lineage(tenant.name()))),
@@ -357,7 +359,9 @@ impl AdminCalls {
         let Some(tenant) = tenant.filter(|tenant| request.id.is_none_or(|id| id == tenant.id().0)) else {
             return Ok(api::DeleteTenantResponse { deleted: false });
         };
-        self.check_unprotected(&request.name, None).await?;
+        if tenant.profile().is_protected() {
+            return Err(Status::failed_precondition(tenure_admin_api::protected(&request.name)));
+        }
         match self.cell.delete_tenant(&tenant).await {
             Ok(()) => Ok(api::DeleteTenantResponse { deleted: true }),
             Err(CellError::Refused(tenure_storage::Refusal::TenantNotFound)) => {
@@ -472,6 +476,7 @@ impl AdminCalls {
             is_learner: member.is_learner,
             peer_urls: member.peer_urls.clone(),
             health: None,
+            differing_tenants: Vec::new(),
         });
         let names = self.cell.tenant_names();
         let sizes = names.iter().filter_map(|name| Some(self.cell.tenant(name)?.reader().db_size_bytes()));
@@ -494,14 +499,19 @@ impl AdminCalls {
             problem: String::new(),
             timeline: to_timeline(self.cell.store().timeline().id),
             certificates_not_after_seconds: Default::default(),
+            compared_at_ms: 0,
         }
     }
 
     /// Describes the cell as [`AdminCalls::cell`] does, with the health that its members report.
     async fn cell_status(&self) -> api::GetCellResponse {
         let health = self.cell.health().await;
-        let mut cell = self.cell();
+        let (mut cell, agreement) = (self.cell(), self.cell.agreement());
+        cell.compared_at_ms = agreement.whole_at_ms;
         for member in &mut cell.members {
+            let name = |id: TenantId| self.cell.store().reader(id).map_or(id.to_string(), |of| of.name().to_string());
+            let differing = agreement.differing.iter().filter(|(of, _)| *of == member.id);
+            member.differing_tenants = differing.map(|(_, id)| name(*id)).collect();
             let of = health.iter().find(|of| of.member.id == member.id);
             member.health = of.map(|of| health_of(&of.state));
         }
@@ -589,6 +599,7 @@ calls! {
     hash_tenant(HashTenantRequest) -> HashTenantResponse = hash_tenant,
     pause_tenant(PauseTenantRequest) -> PauseTenantResponse = pause_tenant,
     let_tenant_go(LetTenantGoRequest) -> LetTenantGoResponse = let_tenant_go,
+    forward_tenant(ForwardTenantRequest) -> ForwardTenantResponse = forward_tenant,
     prepare_move(PrepareMoveRequest) -> PrepareMoveResponse = prepare_move,
     await_tenant(AwaitTenantRequest) -> AwaitTenantResponse = await_tenant,
     serve_tenant(ServeTenantRequest) -> ServeTenantResponse = serve_tenant,

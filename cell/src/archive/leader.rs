@@ -32,7 +32,11 @@ impl CellLeader {
     }
 
     fn cell(&self) -> Result<Arc<Inner>, String> {
-        self.cell.upgrade().ok_or_else(|| CellError::Stopped.to_string())
+        // After a fault this member's data must not reach the backup.
+        self.cell
+            .upgrade()
+            .filter(|cell| cell.failure.0.borrow().is_none())
+            .ok_or_else(|| CellError::Stopped.to_string())
     }
 
     async fn commit(&self, command: Option<LifeCommand>) -> Result<(), String> {

@@ -5,7 +5,8 @@
 //! - `leadership.rs` follows who leads, and notifies the lessor;
 //! - `expired_leases.rs` proposes the revokes of expired leases;
 //! - [`auto_compaction`] proposes compactions of old revisions;
-//! - `raise_rules.rs` proposes newer rules once all members know them.
+//! - `raise_rules.rs` proposes newer rules once all members know them;
+//! - `compare_data.rs` proposes that members compare a tenant, and does this member's part.
 //!
 //! The others look after this member's own disk: `disk_watch.rs` moves leadership away while the
 //! disk is full, and `deleted_tenants.rs` releases the space of deleted tenants.
@@ -20,6 +21,7 @@
 //! [`Cell::begin`](crate::Cell::begin) starts all tasks.
 
 pub mod auto_compaction;
+pub(crate) mod compare_data;
 pub(crate) mod deleted_tenants;
 pub(crate) mod disk_watch;
 pub(crate) mod expired_leases;

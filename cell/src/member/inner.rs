@@ -35,6 +35,7 @@ use crate::fairness::answer_bytes::OpenRequests;
 use crate::fairness::read_pool::ReadPool;
 use crate::fairness::task_turns::Turns;
 use crate::ids;
+use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
 use crate::member::failure::Failure;
@@ -72,6 +73,7 @@ pub(crate) struct Inner {
     pub(crate) next_piece_at: Mutex<Instant>,
     pub(crate) max_learners: usize,
     pub(crate) promotions: Promotions,
+    pub(crate) comparisons: Arc<Comparisons>,
     pub(crate) health: LastHealth,
     pub(crate) is_set_up: AtomicBool,
     /// This member was started with `--force-new-cluster`.

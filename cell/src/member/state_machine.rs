@@ -22,6 +22,7 @@ use tenure_storage::{
 };
 
 use crate::fairness::answer_bytes::{InFlight, Reservation};
+use crate::member::comparisons::Comparisons;
 use crate::member::failure::Failure;
 use crate::member::lessor::Lessor;
 use crate::member::logins::Logins;
@@ -57,6 +58,7 @@ pub(crate) struct CellObserver {
     pub(crate) background: Arc<Background>,
     pub(crate) peers: Peers,
     pub(crate) changes: Arc<TenantChanges>,
+    pub(crate) comparisons: Arc<Comparisons>,
     /// Set when the state is open. Earlier changes are then read from the state itself.
     pub(crate) store: std::sync::OnceLock<Store<RocksEngine>>,
     pub(crate) failure: Failure,
@@ -113,6 +115,12 @@ impl Observer for CellObserver {
             let members = membership.members.iter().map(|member| (member.id, member.peer_urls.clone()));
             self.peers.set_members_at(applied_index, &members.collect::<Vec<_>>());
             self.peers.set_names(membership.members.iter().map(|member| (member.id, member.name.as_str())));
+        }
+    }
+
+    fn compare(&self, index: u64, tenant: TenantId) {
+        if let Some(store) = self.store.get() {
+            self.comparisons.begin((index, tenant, store.view()));
         }
     }
 

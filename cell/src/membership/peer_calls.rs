@@ -12,7 +12,7 @@ use tenure_storage::{LeaseId, TenantId};
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::background::raise_rules;
+use crate::background::{compare_data, raise_rules};
 use crate::member::inner::Inner;
 use crate::member::lessor::Remaining;
 use crate::proto::peer_call::Call;
@@ -38,7 +38,7 @@ impl Inner {
 pub(crate) struct Answers(pub(crate) Weak<Inner>);
 
 impl Calls for Answers {
-    fn call(&self, _: u64, request: bytes::Bytes) -> CallFuture {
+    fn call(&self, from: u64, request: bytes::Bytes) -> CallFuture {
         let cell = self.0.upgrade();
         Box::pin(async move {
             let cell = cell.ok_or_else(|| Status::unavailable("the member is stopping"))?;
@@ -49,6 +49,7 @@ impl Calls for Answers {
                 Some(Call::MemberChange(change)) => change_for(&cell, change).await,
                 Some(Call::Rules(_)) => raise_rules::answer(),
                 Some(Call::State(_)) => cell.state_answer(),
+                Some(Call::Hash(told)) => compare_data::answer(&cell, from, told),
                 None => return Err(Status::unimplemented("a question of a newer release")),
             };
             Ok(answer.encode_to_vec().into())

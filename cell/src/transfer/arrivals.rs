@@ -296,7 +296,7 @@ impl Cell {
         self.0.store.arrivals()
     }
 
-    async fn arrive(&self, id: TenantId, command: Command) -> Result<BegunArrival, CellError> {
+    pub(super) async fn arrive(&self, id: TenantId, command: Command) -> Result<BegunArrival, CellError> {
         let Outcome { result, .. } = self.0.propose(id, command).await?;
         let Reply::Arrival { id, after, began } = result? else { unreachable!("the reply to a step of an arrival") };
         Ok(BegunArrival { id, after, began })

@@ -8,7 +8,10 @@ use std::collections::HashMap;
 use std::sync::Weak;
 use std::time::Duration;
 
-use tenure_storage::{ArrivalCommand, HistoryEnd, MoveRefusal, OtherCell, Profile, Rules, TenantCommand, TenantId};
+use tenure_storage::{
+    ArrivalCommand, HistoryEnd, LifeCommand, MoveRefusal, OtherCell, Profile, Refusal, Rules, TenantCommand, TenantId,
+    Transit,
+};
 use tokio::time::{Instant, interval};
 
 use crate::cell::Cell;
@@ -49,6 +52,16 @@ impl Cell {
         self.0.change_tenant(tenant.id(), TenantCommand::Leave { number, to: Box::new(to) }).await.map(drop)
     }
 
+    /// Changes what is left of a tenant that another cell serves ([`LifeCommand::Forward`]).
+    ///
+    /// # Errors
+    /// [`MoveRefusal::GivenUp`] if this cell serves it.
+    pub async fn forward_tenant(&self, id: TenantId, to: Option<OtherCell>, drops_data: bool) -> Result<(), CellError> {
+        self.know_timeline().await?;
+        let forward = LifeCommand::Forward { to: to.map(Box::new), drops_data };
+        Ok(self.0.propose(id, forward.into()).await?.result.map(drop)?)
+    }
+
     /// Makes a tenant of what has arrived. It serves nobody until the other cell lets it go.
     ///
     /// # Errors
@@ -63,7 +76,14 @@ impl Cell {
         self.know_rules(Rules::have_moves, MoveRefusal::NotCapable.into()).await?;
         // Members without timelines could not read the command.
         let profile = if self.0.store.rules().have_timelines() { profile } else { profile.without_lineage() };
-        self.open_with(name, id, ArrivalCommand::Await { end, profile: Box::new(profile) }.into()).await
+        let is_move = matches!(profile.transit, Some(Transit::Paused { .. }));
+        let open = ArrivalCommand::Await { end, profile: Box::new(profile) }.into();
+        if !is_move {
+            return self.open_with(name, id, open).await;
+        }
+        // A tenant that was made of this history already is of another pause, and may be stale.
+        self.arrive(id, open).await?;
+        Ok(self.tenant(name).ok_or(Refusal::TenantNotFound)?)
     }
 
     /// Serves a tenant that the other cell has let go.

@@ -58,12 +58,24 @@ pub(crate) fn render(cell: &Cell, tenant: Option<&Tenant>, sources: &Sources) ->
         of_disk(&mut out, cell);
         of_health(&mut out, rpc_metrics);
         of_peers(&mut out, cell);
+        of_comparisons(&mut out, cell);
         tenants::render(&mut out, cell, rpc_metrics, &sources.others, tenants::TENANTS_SHOWN_MAX);
         backup::render(&mut out, cell, sources.archiving.get());
         of_certificates(&mut out, &sources.certificate_files);
         of_process(&mut out);
     }
     out
+}
+
+fn of_comparisons(out: &mut String, cell: &Cell) {
+    let agreement = cell.agreement();
+    metric_table! {
+        out,
+        counter "tenure_data_comparisons_total" = agreement.whole,
+            "Comparisons of one tenant's data in which this member and all others took part";
+        gauge "tenure_data_differences" = agreement.differing.len(),
+            "Pairs of a member and a tenant for which that member has other data than this one";
+    }
 }
 
 /// Appends facts that reveal nothing about another tenant.

@@ -24,7 +24,7 @@ use rustls::pki_types::CertificateDer;
 use tenure_admin::AuditedCaller;
 use tenure_cell::fairness::usage::{OpenCount, TenantUse};
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
-use tenure_storage::{OtherCell, Profile, TenantPhase, Transit};
+use tenure_storage::{OtherCell, Profile, TenantPhase};
 use tenure_x509::KeyDigest;
 use tokio::sync::watch;
 use tonic::Code;
@@ -35,8 +35,9 @@ use crate::identity::{
     ConnectionIdentity, NoTenant, PeerCertificate, Sharing, check_admin, is_served, resolve, tenant_of_server_name,
 };
 use crate::net::io::send_rate::Receiver;
+use crate::net::pass_on::Vouching;
 use crate::net::terms::{ListenerServices, Terms};
-use crate::tls::authorities::{Signer, is_trusted};
+use crate::tls::authorities::is_trusted;
 
 /// Most connections open at a time whose tenant does not exist. There are such clients, because
 /// certificates outlive their tenants. They may wait for a tenant of that name, but must not use up
@@ -61,10 +62,10 @@ pub(crate) struct Shown {
     pub(crate) end: OtherEnd,
     /// CAs in the chain that may become a tenant's (`tls/separation.rs`).
     pub(crate) foreign: Vec<KeyDigest>,
-    /// The certificate of another cell that has verified the client's, and passes the client on.
+    /// The certificate of another cell that passes the client on.
     pub(crate) passed_on_by: Option<Arc<PeerCertificate>>,
-    /// The CA by which that cell has verified it, if the cell says so.
-    pub(crate) signer: Option<Signer>,
+    /// Set if that cell has verified the client's certificate. Otherwise it has sent the chain.
+    pub(crate) vouching: Option<Vouching>,
 }
 
 impl ListenerServices {
@@ -165,9 +166,11 @@ pub(crate) struct Guest {
     /// Creations of tenants, if one would shut this client out; see [`is_nameless`].
     creations: Option<watch::Receiver<u64>>,
     /// The tenant's own CAs at the time of admission.
-    pub(crate) trusted_ca: Vec<Bytes>,
+    trusted_ca: Vec<Bytes>,
     /// The cell that serves the tenant, at the time of admission. `None`: this one.
     pub(crate) served_by: Option<Box<OtherCell>>,
+    /// `None`: nobody has verified the certificate yet, so the client may only be proxied.
+    pub(crate) vouching: Option<Vouching>,
     /// What the tenant uses of this member. Connections without a tenant are counted together.
     pub(crate) used: Arc<TenantUse>,
     _counted: OpenCount,
@@ -188,24 +191,33 @@ impl Guest {
         let tenant = services.http.cell.tenant(identity.tenant());
         // A connection without a tenant waits for the creation of one with its name.
         let changes = if tenant.is_some() { changed } else { made };
-        let trusted_ca = tenant.as_ref().map(|tenant| tenant.profile().trusted_ca.clone()).unwrap_or_default();
-        // The certificate is verified again, now that the tenant is known and its changes are
-        // followed. The tenant may have been found by the listener or by the server name. Or the
-        // tenant may have removed the CA that verified the certificate during the handshake.
-        let is_vouched_for = certificate.is_none()
-            || (passed_on_by.is_some() && shown.signer.as_ref().is_none_or(|signer| is_trusted(&trusted_ca, signer)))
-            || terms.tls.as_ref().is_some_and(|tls| tls.vouches_for(&trusted_ca, chain));
-        if !is_vouched_for {
+        let profile = tenant.as_ref().map(Tenant::profile);
+        let trusted_ca = profile.as_ref().map(|profile| profile.trusted_ca.clone()).unwrap_or_default();
+        let served_by = profile.as_ref().and_then(|profile| profile.served_by()).cloned().map(Box::new);
+        let vouching = match (&certificate, &shown.vouching) {
+            (None, _) => Some(Vouching::default()),
+            // Only the cell that serves the tenant knows its present CAs.
+            (_, Some(said)) => Some(said.clone()).filter(|Vouching { signer }| {
+                served_by.is_some() || signer.as_ref().is_none_or(|signer| is_trusted(&trusted_ca, signer))
+            }),
+            // The certificate is verified again, now that the tenant is known and its changes are
+            // followed. The tenant may have been found by the listener or by the server name. Or
+            // the tenant may have removed the CA that verified it during the handshake.
+            (Some(certificate), None) => {
+                let signer = terms.tls.as_ref().and_then(|tls| tls.signer(profile.as_deref(), certificate, chain));
+                signer.map(|signer| Vouching { signer: Some(signer) })
+            }
+        };
+        if vouching.is_none() && served_by.is_none() {
             return Err(NoTenant::OtherAuthority);
         }
         let (used, counted) = match &tenant {
             Some(tenant) => {
                 check_welcome(tenant, certificate.as_ref(), &trusted_ca)?;
-                check_not_former(tenant, shown)?;
                 if passed_on_by.as_ref().is_some_and(|of_cell| is_cell_revoked(&tenant.profile(), of_cell)) {
                     return Err(NoTenant::Revoked);
                 }
-                if tenant.reader().is_elsewhere() && served_by(tenant).is_none() {
+                if tenant.reader().is_elsewhere() && served_by.is_none() {
                     return Err(NoTenant::Awaited);
                 }
                 let used = services.http.metrics.rpc.used(tenant.id());
@@ -225,7 +237,6 @@ impl Guest {
             }
         };
         let counted = counted.ok_or(NoTenant::TooManyConnections)?;
-        let served_by = tenant.as_ref().and_then(served_by);
         let passed_on_by = passed_on_by.clone();
         Ok(Guest {
             identity,
@@ -236,6 +247,7 @@ impl Guest {
             creations,
             trusted_ca,
             served_by,
+            vouching,
             used,
             _counted: counted,
         })
@@ -245,15 +257,19 @@ impl Guest {
         Some(Receiver { tenant: self.tenant.clone()?, used: Arc::clone(&self.used) })
     }
 
-    /// Ends when this cell has no tenant of that name any more.
-    pub(crate) fn deleted(&self, services: &ListenerServices) -> impl Future<Output = ()> + use<> {
-        let (name, cell, mut changes) = (self.identity.clone(), services.http.cell.clone(), self.changes.clone());
-        async move {
-            while cell.tenant(name.tenant()).is_some() {
-                if changes.changed().await.is_err() {
-                    // The cell has stopped, and the connection ends with it.
-                    std::future::pending::<()>().await;
-                }
+    /// Ends when this cell has no tenant of that name any more. Until then the connection counts
+    /// for whichever has it, because a tenant gets another id when it becomes a forwarding record.
+    pub(crate) async fn deleted(&self, services: &ListenerServices) {
+        let (mut changes, mut counted) = (self.changes.clone(), (self.tenant.as_ref().map(Tenant::id), None));
+        while let Some(tenant) = services.http.cell.tenant(self.identity.tenant()) {
+            if counted.0 != Some(tenant.id()) {
+                let used = services.http.metrics.rpc.used(tenant.id());
+                counted = (Some(tenant.id()), used.connect(&tenant.profile(), usize::MAX));
+            }
+            drop(tenant);
+            if changes.changed().await.is_err() {
+                // The cell has stopped, and the connection ends with it.
+                std::future::pending::<()>().await;
             }
         }
     }
@@ -310,18 +326,6 @@ pub(crate) fn is_cell_revoked(profile: &Profile, of_cell: &PeerCertificate) -> b
     profile.is_revoked(&of_cell.serial, signed_ms) || signed_ms < profile.signed_from_ms()
 }
 
-/// Checks that this cell's CA did not sign the certificate for an earlier tenant of the same name.
-pub(crate) fn check_not_former(tenant: &Tenant, shown: &Shown) -> Result<(), NoTenant> {
-    let profile = tenant.profile();
-    let of_cell = shown.certificate.as_ref().filter(|_| shown.passed_on_by.is_none() && profile.trusted_ca.is_empty());
-    if of_cell.is_some_and(|of| of.not_before_ms < profile.signed_from_ms()) { Err(NoTenant::Revoked) } else { Ok(()) }
-}
-
-/// Returns the cell to which a tenant's clients are passed on.
-fn served_by(tenant: &Tenant) -> Option<Box<OtherCell>> {
-    tenant.profile().transit.as_ref().and_then(Transit::served_by).cloned().map(Box::new)
-}
-
 /// Checks that a tenant accepts a connection. `trusted_ca`: the tenant's own CAs by which the
 /// certificate was verified.
 pub(crate) fn check_welcome(
@@ -331,8 +335,7 @@ pub(crate) fn check_welcome(
 ) -> Result<(), NoTenant> {
     let profile = tenant.profile();
     // The cell that serves the tenant may have resumed it since.
-    let is_proxied = profile.transit.as_ref().and_then(Transit::served_by).is_some();
-    if profile.phase == TenantPhase::Suspended && !is_proxied {
+    if profile.phase == TenantPhase::Suspended && profile.served_by().is_none() {
         return Err(NoTenant::Suspended);
     }
     match certificate.filter(|certificate| certificate.not_before_ms != PeerCertificate::NONE_MS) {

@@ -27,7 +27,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::OptionFuture;
+use futures::future::{FutureExt as _, OptionFuture};
 use http::Request;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -60,7 +60,6 @@ use crate::net::pass_on::{let_in, pass_on};
 use crate::net::refused_stream::{NotProcessed, is_of_other_cell};
 use crate::net::secure::{HANDSHAKE_TIMEOUT, check_signers, secure};
 use crate::net::terms::{ListenerServices, Terms};
-use crate::tls::authorities::signer_of;
 use crate::tls::separation::until_refused;
 
 /// Time that an HTTP/1 client gets to send its headers.
@@ -312,10 +311,17 @@ where
         return Ok((stream, shown));
     };
     // A tenant's own CA may sign whatever it likes, but not this.
-    if !terms.tls.as_ref().is_some_and(|tls| tls.vouches_for(&[], &shown.chain)) {
+    if terms
+        .tls
+        .as_ref()
+        .zip(shown.certificate.as_ref())
+        .and_then(|(tls, of)| tls.signer(None, of, &shown.chain))
+        .is_none()
+    {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the cell's CA has not signed its certificate"));
     }
-    let (certificate, signer) = tokio::time::timeout(HANDSHAKE_TIMEOUT, let_in(&mut stream, &tenant)).await??;
+    let (certificate, chain, vouching) =
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, let_in(&mut stream, &tenant)).await??;
     let cell = &services.http.cell;
     if let Some(tenant) = cell.tenant(&tenant) {
         let profile = tenant.profile();
@@ -328,7 +334,7 @@ where
         }
     }
     let (passed_on_by, end) = (shown.certificate.map(Arc::new), shown.end);
-    Ok((stream, Shown { certificate: Some(certificate), end, passed_on_by, signer, ..Shown::default() }))
+    Ok((stream, Shown { certificate: Some(certificate), chain, end, passed_on_by, vouching, ..Shown::default() }))
 }
 
 /// Waits a moment for a tenant that is about to arrive from another cell, so that its clients need
@@ -353,23 +359,17 @@ where
     let Some(_slot) = services.slots.take_common() else {
         return services.refuse_connection(shown, "too few open files are allowed to pass it on (ulimit -Hn)");
     };
-    let signer = match (&shown.passed_on_by, signer_of(&guest.trusted_ca, &shown.chain)) {
-        (Some(_), _) => shown.signer.clone(),
-        (None, None) => return services.refuse_connection(shown, NoTenant::OtherAuthority),
-        (None, own) => own,
-    };
+    let (client, leaving) = ((shown.certificate.as_ref(), &shown.chain), asked_to_drain(draining).shared());
     tokio::select! {
-        passed = pass_on(stream, to, shown.certificate.as_ref(), signer) => {
+        passed = pass_on(stream, to, client, guest.vouching.clone(), leaving) => {
             if let Err(error) = passed {
-                let tenant = guest.identity.tenant();
-                tracing::debug!(tenant, %error, "pass a connection on to the tenant's cell");
+                services.refuse_connection(shown, format_args!("proxy it to {}: {error}", to.endpoints.join(",")));
             }
         }
         // If the tenant moves again, its cell ends the connection when no request needs it.
         () = guest.deleted(services) => {
             tracing::info!(tenant = guest.identity.tenant(), "close a connection: the tenant is deleted here");
         }
-        () = asked_to_drain(draining) => {}
     }
 }
 

@@ -4,46 +4,40 @@
 //! accepted as before. Then every byte is passed on to the new cell, whatever it means, so watches
 //! and other streams work too.
 //!
-//! The new cell knows this one by a certificate that its CA signed for this tenant alone. It cannot
-//! verify the client's certificate, because another CA signed it. So this cell says first whom it
-//! has let in and by which CA ([`LetIn`]). The new cell holds that against its own list of revoked
-//! certificates, and against the CAs that the tenant has now.
+//! The new cell knows this one by a certificate that its CA signed for this tenant alone. This cell
+//! says first who the client is ([`LetIn`]), and the new cell decides:
+//!
+//! - If this cell has verified the client's certificate, it names the CA. The new cell holds that
+//!   against its revocations, and against the CAs that the tenant has now.
+//! - Otherwise it sends the chain, whose key the client has proved to hold. The new cell verifies
+//!   it as that of any client.
 //!
 //! What must hold: a certificate of a tenant's client never makes anybody vouch for others
 //! ([`passed_on_tenant`](crate::identity::passed_on_tenant)).
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use rand::seq::SliceRandom as _;
-use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
 use tenure_storage::OtherCell;
-use tenure_x509::Roots;
-use tenure_x509::dial::Dialer;
-use tenure_x509::files::certificates_of;
-use tenure_x509::sign::{Certified, PrivateKey};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy_bidirectional};
-use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_rustls::client::TlsStream;
-use url::Url;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use crate::identity::{PeerCertificate, TENANT_URI_PREFIX};
+use crate::identity::{PeerCertificate, TENANT_URI_PREFIX, sole_tenant_of};
+use crate::net::io::relay::relay;
 use crate::tls::authorities::Signer;
-
-/// Time for one member of the other cell to accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::tls::certificates::read_certificate;
+use crate::tls::other_cell::reach;
 
 /// How long a client waits for a member that accepts it.
 const REACH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause after no member has accepted a connection.
-const PAUSE: Duration = Duration::from_millis(100);
-
-/// Upper limit on the bytes that say whom a cell has let in.
+/// Upper limit of version 0.1.0 on the bytes that say whom a cell has let in.
 const LET_IN_BYTES_MAX: u16 = 4 << 10;
+
+/// The bit of the length that marks a client whom nobody has verified. Version 0.1.0 refuses such a
+/// length. It would take a message without `certificate` for a client that needs none.
+const UNVERIFIED: u16 = 1 << 15;
 
 /// What a cell says about a client that it passes on. Its length comes first, in two bytes.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -51,6 +45,9 @@ struct LetIn {
     /// Not set: the client showed no certificate.
     #[prost(message, optional, tag = "1")]
     certificate: Option<LetInCertificate>,
+    /// In DER, of an [`UNVERIFIED`] client.
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    chain: Vec<Vec<u8>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -66,83 +63,79 @@ struct LetInCertificate {
     signer: Option<Signer>,
 }
 
-/// Passes a connection on until one side ends it.
+/// The word of a cell that has verified a client's certificate.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Vouching {
+    /// Version 0.1.0 does not name it.
+    pub(crate) signer: Option<Signer>,
+}
+
+type Chain = Vec<CertificateDer<'static>>;
+
+/// Passes a connection on until it ends, or until this member is `leaving`.
+///
+/// # Errors
+/// The other cell was not reached.
 pub(crate) async fn pass_on<S>(
-    mut stream: S,
+    stream: S,
     to: &OtherCell,
-    client: Option<&PeerCertificate>,
-    signer: Option<Signer>,
+    (client, chain): (Option<&PeerCertificate>, &Chain),
+    vouching: Option<Vouching>,
+    leaving: impl Future<Output = ()> + Clone,
 ) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut other = reach(to).await?;
-    let certificate = client.map(|certificate| LetInCertificate {
-        common_name: certificate.common_name.clone(),
-        serial: certificate.serial.clone(),
-        not_before_ms: certificate.not_before_ms,
-        signer,
-    });
-    let let_in = LetIn { certificate }.encode_to_vec();
-    let length = u16::try_from(let_in.len()).ok().filter(|length| *length <= LET_IN_BYTES_MAX);
-    other.write_u16(length.ok_or_else(|| io::Error::other("the client's certificate has too long a name"))?).await?;
-    other.write_all(&let_in).await?;
-    copy_bidirectional(&mut stream, &mut other).await.map(drop)
+    let (let_in, most, mark) = match vouching {
+        None => (
+            LetIn { certificate: None, chain: chain.iter().map(|der| der.to_vec()).collect() },
+            !UNVERIFIED,
+            UNVERIFIED,
+        ),
+        Some(Vouching { signer }) => {
+            let certificate = client.map(|certificate| LetInCertificate {
+                common_name: certificate.common_name.clone(),
+                serial: certificate.serial.clone(),
+                not_before_ms: certificate.not_before_ms,
+                signer,
+            });
+            (LetIn { certificate, chain: Vec::new() }, LET_IN_BYTES_MAX, 0)
+        }
+    };
+    let length = u16::try_from(let_in.encoded_len()).ok().filter(|length| *length <= most);
+    let length = length.ok_or_else(|| io::Error::other("the client's certificate is too long"))?;
+    let mut other = tokio::select! {
+        other = reach(to, REACH_TIMEOUT) => other?,
+        () = leaving.clone() => return Ok(()),
+    };
+    other.write_u16(length | mark).await?;
+    other.write_all(&let_in.encode_to_vec()).await?;
+    other.flush().await?;
+    if let Err(error) = relay(stream, other, leaving).await {
+        tracing::debug!(%error, "a proxied connection has ended");
+    }
+    Ok(())
 }
 
-/// Reads whom another cell has let in. Returns the certificate that such a client of this cell
-/// would have shown, and its signer.
+/// Reads whom another cell has let in. Returns the client's certificate, with either its chain or
+/// that cell's word for it.
 pub(crate) async fn let_in<S: AsyncRead + Unpin>(
     stream: &mut S,
     tenant: &str,
-) -> io::Result<(PeerCertificate, Option<Signer>)> {
+) -> io::Result<(PeerCertificate, Chain, Option<Vouching>)> {
     let invalid = |what| io::Error::new(io::ErrorKind::InvalidData, what);
     let length = stream.read_u16().await?;
-    if length > LET_IN_BYTES_MAX {
-        return Err(invalid("the other cell says too much about the client"));
-    }
-    let mut said = vec![0; usize::from(length)];
+    let mut said = vec![0; usize::from(length & !UNVERIFIED)];
     stream.read_exact(&mut said).await?;
-    let LetIn { certificate } =
+    let LetIn { certificate, chain } =
         LetIn::decode(&said[..]).map_err(|_| invalid("the other cell does not say who it is"))?;
+    if length & UNVERIFIED != 0 {
+        let chain: Chain = chain.into_iter().map(CertificateDer::from).collect();
+        let shown = chain.first().and_then(read_certificate).filter(|of| sole_tenant_of(of) == Some(tenant));
+        return Ok((shown.ok_or_else(|| invalid("the client's certificate is not that tenant's"))?, chain, None));
+    }
     let none = LetInCertificate { not_before_ms: PeerCertificate::NONE_MS, ..Default::default() };
     let LetInCertificate { common_name, serial, not_before_ms, signer } = certificate.unwrap_or(none);
     let uris = vec![format!("{TENANT_URI_PREFIX}{tenant}")];
-    Ok((PeerCertificate { uris, common_name, serial, not_before_ms }, signer))
-}
-
-/// Connects to any member of the other cell. All may be away for a moment, or not know yet that the
-/// tenant has arrived.
-async fn reach(to: &OtherCell) -> io::Result<TlsStream<TcpStream>> {
-    let config = Arc::new(client_config(to).map_err(io::Error::other)?);
-    let mut endpoints = to.endpoints.clone();
-    endpoints.shuffle(&mut rand::rng());
-    let began = Instant::now();
-    loop {
-        let mut last = io::Error::other("the other cell has no address");
-        for endpoint in &endpoints {
-            match timeout(CONNECT_TIMEOUT, connect(endpoint, &config)).await {
-                Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => last = error,
-                Err(_) => last = io::ErrorKind::TimedOut.into(),
-            }
-        }
-        if began.elapsed() >= REACH_TIMEOUT {
-            return Err(last);
-        }
-        sleep(PAUSE).await;
-    }
-}
-
-async fn connect(endpoint: &str, config: &Arc<ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
-    let url = Url::parse(endpoint).map_err(io::Error::other)?;
-    let address = format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(2379));
-    let dialer = Dialer::new(&address).ok_or_else(|| io::Error::other(format!("{endpoint} names no host")))?;
-    dialer.tls(Arc::clone(config)).await
-}
-
-fn client_config(to: &OtherCell) -> Result<ClientConfig, Box<dyn std::error::Error + Send + Sync>> {
-    let roots = Roots::new(certificates_of(&to.trusted_ca)?)?;
-    let (_, own) = Certified::new(&to.certificate, PrivateKey::from_pem(&to.key)?)?.for_tls()?;
-    Ok(tenure_x509::client_config(roots, Some(own)))
+    Ok((PeerCertificate { uris, common_name, serial, not_before_ms }, Vec::new(), Some(Vouching { signer })))
 }

@@ -22,7 +22,7 @@ use crate::admin;
 use crate::http::services::Serves;
 use crate::identity::{NoTenant, Sharing, passed_on_tenant};
 use crate::net::admission::{
-    OtherEnd, Shown, check_administrator, check_monitor, check_named, check_not_former, check_welcome, identify,
+    OtherEnd, Shown, check_administrator, check_monitor, check_named, check_welcome, identify,
 };
 use crate::net::terms::{ListenerServices, Terms};
 use crate::tls::certificates::read_certificate;
@@ -136,10 +136,7 @@ fn check_early(terms: &Terms, sharing: Sharing, cell: &Cell, shown: &Shown) -> R
         Serves::Everything | Serves::Grpc | Serves::Http => {
             check_named(terms, shown, sharing, cell)?;
             match identify(terms, shown)?.tenant_in(cell) {
-                Some(tenant) => {
-                    check_welcome(&tenant, shown.certificate.as_ref(), &tenant.profile().trusted_ca)?;
-                    check_not_former(&tenant, shown)
-                }
+                Some(tenant) => check_welcome(&tenant, shown.certificate.as_ref(), &tenant.profile().trusted_ca),
                 None => Ok(()),
             }
         }

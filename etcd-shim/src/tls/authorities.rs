@@ -9,13 +9,16 @@
 //! - The cell's CA must have signed all other certificates. These include one that names another
 //!   `tenure://` identity beside the tenant, such as an administrator's, and one that names none.
 //!
+//! For a tenant that has moved in, the CAs of its former cells count beside this cell's
+//! ([`is_of_former_cell`]).
+//!
 //! So a tenant's CA opens that tenant and no other, whatever it signs. Listeners of the admin API
 //! do not use the tenants' CAs at all. `separation.rs` covers a tenant's CA that the cell's has
 //! signed.
 //!
 //! Life of a connection:
 //!
-//! 1. During its handshake, [`own_roots`] chooses the CAs by the certificate.
+//! 1. During its handshake, [`named_profile`] chooses the CAs by the certificate.
 //! 2. The listener or the server name can name the tenant too, and the trusted CAs can change
 //!    meanwhile. So the certificate is verified once more when the connection's tenant is known
 //!    (`net/admission.rs`).
@@ -24,20 +27,32 @@
 //! TLS sessions are not resumed where certificates are asked for. A resumed session would rely on
 //! what was trusted when it began.
 
+use std::slice::from_ref;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tenure_cell::Cell;
+use tenure_storage::{FormerCa, Profile};
 use tenure_x509::{KeyDigest, Purpose, Roots};
 
 use crate::identity::{PeerCertificate, sole_tenant_of};
 
-/// Returns the own CAs of the tenant that a certificate names. `None`: the cell's CA counts.
-///
-/// # Errors
-/// One of them cannot be read.
-pub(crate) fn own_roots(cell: &Cell, certificate: &PeerCertificate) -> Result<Option<Roots>, rustls::Error> {
-    let profile = sole_tenant_of(certificate).and_then(|name| cell.tenant(name)).map(|tenant| tenant.profile());
-    profile.filter(|profile| !profile.trusted_ca.is_empty()).map(|profile| roots_of(&profile.trusted_ca)).transpose()
+/// Returns the profile of the tenant that a certificate names. `None`: only the cell's CA counts.
+pub(crate) fn named_profile(cell: &Cell, certificate: &PeerCertificate) -> Option<Arc<Profile>> {
+    Some(cell.tenant(sole_tenant_of(certificate)?)?.profile())
+}
+
+/// Returns whether a former cell of a tenant has signed a certificate while it served that tenant.
+/// No CA may stand between the two, because this cell does not know whose CA that would be.
+pub(crate) fn is_of_former_cell(profile: &Profile, certificate: &PeerCertificate, leaf: &CertificateDer<'_>) -> bool {
+    let has_signed = |ca: &FormerCa| {
+        let verifies = |roots| signers_of(&roots, from_ref(leaf)).is_some();
+        ca.signed_ms.contains(&certificate.not_before_ms) && roots_of(from_ref(&ca.certificate)).is_ok_and(verifies)
+    };
+    // The list of a tenant that has left is not current: its cell may have replaced one of them.
+    let is_served = profile.served_by().is_none();
+    is_served && sole_tenant_of(certificate).is_some() && profile.former_cas().iter().any(has_signed)
 }
 
 pub(crate) fn roots_of(authorities: &[Bytes]) -> Result<Roots, rustls::Error> {
@@ -51,13 +66,8 @@ pub(crate) fn signers_of(roots: &Roots, chain: &[CertificateDer<'_>]) -> Option<
 }
 
 /// What a cell that proxies a client says of its CA: the digest of the key of the tenant's own CA
-/// that vouches for it. It is empty if that cell's CA does.
+/// that vouches for it. It is empty if a cell's CA does.
 pub(crate) type Signer = Vec<u8>;
-
-/// Returns the signer of a chain that was admitted by these `own` CAs. `None`: it counts no longer.
-pub(crate) fn signer_of(own: &[Bytes], chain: &[CertificateDer<'_>]) -> Option<Signer> {
-    if own.is_empty() { Some(Signer::new()) } else { Some(signers_of(&roots_of(own).ok()?, chain)?.last()?.to_vec()) }
-}
 
 /// Returns whether a signer counts for a tenant with these `own` CAs.
 pub(crate) fn is_trusted(own: &[Bytes], signer: &[u8]) -> bool {

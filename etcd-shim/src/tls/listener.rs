@@ -10,15 +10,15 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ClientHello, NoServerSessionStorage};
 use rustls::{CertificateError, ConfigBuilder, ServerConfig, WantsVerifier};
 use tenure_cell::Cell;
+use tenure_storage::Profile;
 use tenure_x509::{Certificate, KeyDigest, Purpose, Roots, verifier_of_clients};
 
 use crate::identity::PeerCertificate;
-use crate::tls::authorities::{own_roots, roots_of, signers_of};
+use crate::tls::authorities::{Signer, is_of_former_cell, named_profile, roots_of};
 use crate::tls::certificates::{TlsError, read_certificate, self_signed};
 use crate::tls::files::TlsFiles;
 use crate::tls::filter::OpenFilter;
@@ -78,21 +78,51 @@ impl Tls {
         Tls { filter: self.filter.with_any_name(), ..self.clone() }
     }
 
-    /// Returns whether one of a tenant's `own` CAs vouches for a chain. If it has none, the cell's
-    /// CA must.
-    pub(crate) fn vouches_for(&self, own: &[Bytes], chain: &[CertificateDer<'_>]) -> bool {
-        let signers = match own {
-            [] => self.served.current().of_cell.as_ref().and_then(|of_cell| signers_of(of_cell, chain)),
-            own => roots_of(own).ok().and_then(|own| Some(without(&own, signers_of(&own, chain)?))),
+    /// Verifies the chain of a client of the tenant with this profile. Without a profile only the
+    /// cell's CA counts. Returns the chain's signer, and its [foreign](Separation::foreign) ones.
+    fn verify(
+        &self,
+        profile: Option<&Profile>,
+        certificate: &PeerCertificate,
+        (leaf, between): (&CertificateDer<'_>, &[CertificateDer<'_>]),
+    ) -> Result<(Signer, Vec<KeyDigest>), rustls::Error> {
+        let signers_by = |roots: &Roots| roots.signers(leaf, between, Purpose::Client, UnixTime::now());
+        if let Some(profile) = profile.filter(|profile| !profile.trusted_ca.is_empty()) {
+            let own = roots_of(&profile.trusted_ca)?;
+            let mut signers = signers_by(&own)?;
+            let signer = signers.last().ok_or(CertificateError::UnknownIssuer)?.to_vec();
+            signers.retain(|key| !own.has_key(key));
+            return Ok((signer, self.separation.foreign(signers)));
+        }
+        let served = self.served.current();
+        let signers = match signers_by(served.of_cell.as_deref().ok_or(CertificateError::UnknownIssuer)?) {
+            // It was signed for an earlier tenant of the same name.
+            Ok(_) if profile.is_some_and(|of| certificate.not_before_ms < of.signed_from_ms()) => {
+                return Err(CertificateError::Revoked.into());
+            }
+            Err(_) if profile.is_some_and(|of| is_of_former_cell(of, certificate, leaf)) => Vec::new(),
+            signers => signers?,
         };
-        signers.is_some_and(|signers| self.separation.check(&self.separation.foreign(signers), None).is_ok())
+        self.filter.check(leaf, between)?;
+        Ok((Signer::new(), self.separation.foreign(signers)))
+    }
+
+    /// Returns who has signed a chain, if that counts for the tenant with this profile.
+    pub(crate) fn signer(
+        &self,
+        profile: Option<&Profile>,
+        certificate: &PeerCertificate,
+        chain: &[CertificateDer<'_>],
+    ) -> Option<Signer> {
+        let (signer, foreign) = self.verify(profile, certificate, chain.split_first()?).ok()?;
+        self.separation.check(&foreign, None).is_ok().then_some(signer)
     }
 
     /// Returns the configuration of one handshake.
     ///
     /// `tenants` has the tenants whose own CAs count; `None`: only the cell's CA does. `welcome`
-    /// gets a certificate that a CA vouches for, with its [foreign](Separation::foreign) signers,
-    /// and may refuse it. The client gets the alert of its error.
+    /// gets a certificate that a CA vouches for, or whose tenant another cell serves, with its
+    /// [foreign](Separation::foreign) signers. It may refuse it, with the alert of its error.
     pub(crate) fn choose(
         &self,
         hello: &ClientHello<'_>,
@@ -106,17 +136,18 @@ impl Tls {
                 // A client sends only certificates of listed CAs, and strangers must not see the
                 // tenants' CAs. An empty list allows every certificate.
                 let hints = if tenants.is_some() { Vec::new() } else { of_cell.subjects() };
-                let (filter, separation) = (self.filter.clone(), Arc::clone(&self.separation));
-                let verifier = verifier_of_clients(hints, move |leaf, between, now| {
+                let tls = self.clone();
+                let verifier = verifier_of_clients(hints, move |leaf, between, _| {
                     let unreadable = || Certificate::read(leaf).err().unwrap_or(CertificateError::BadEncoding);
                     let certificate = read_certificate(leaf).ok_or_else(unreadable)?;
-                    let own = tenants.as_ref().map_or(Ok(None), |cell| own_roots(cell, &certificate))?;
-                    let signers = own.as_ref().unwrap_or(&of_cell).signers(leaf, between, Purpose::Client, now)?;
-                    let signers = match own {
-                        Some(own) => without(&own, signers),
-                        None => filter.check(leaf, between).map(|()| signers)?,
+                    let profile = tenants.as_ref().and_then(|cell| named_profile(cell, &certificate));
+                    let is_proxied = profile.as_ref().is_some_and(|of| of.served_by().is_some());
+                    let foreign = match tls.verify(profile.as_deref(), &certificate, (leaf, between)) {
+                        // The cell that serves the tenant knows more CAs, and verifies it.
+                        Err(_) if is_proxied => tls.filter.check(leaf, between).map(|()| Vec::new())?,
+                        verified => verified?.1,
                     };
-                    Ok(welcome(certificate, separation.foreign(signers))?)
+                    Ok(welcome(certificate, foreign)?)
                 });
                 let builder = self.builder.clone().with_client_cert_verifier(verifier);
                 let mut config = builder.with_cert_resolver(Arc::clone(&served.plain.cert_resolver));
@@ -131,10 +162,4 @@ impl Tls {
         }
         Arc::new(config)
     }
-}
-
-/// Leaves a tenant's own CAs out of the signers of a chain.
-fn without(own: &Roots, mut signers: Vec<KeyDigest>) -> Vec<KeyDigest> {
-    signers.retain(|key| !own.has_key(key));
-    signers
 }

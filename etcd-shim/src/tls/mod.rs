@@ -7,6 +7,7 @@
 //! | `authorities.rs` | chooses between the cell's CA and a tenant's own |
 //! | `separation.rs` | keeps a tenant's CA from opening anything else |
 //! | `members.rs` | TLS between members |
+//! | `other_cell.rs` | TLS to a cell to which clients are proxied |
 //! | `peer_rules.rs` | tells members from clients |
 //! | `filter.rs` | revocation lists and allowed names |
 //! | [`files`] | settings for the certificates of listeners |
@@ -30,6 +31,7 @@ pub mod files;
 pub(crate) mod filter;
 pub(crate) mod listener;
 pub(crate) mod members;
+pub(crate) mod other_cell;
 pub(crate) mod peer_rules;
 pub mod protocol;
 pub(crate) mod reload;

@@ -25,12 +25,13 @@ fn text(reports: &[CellReport]) -> String {
     let row = |report: &CellReport| {
         let CellReport { name, status, placement, backup_until_seconds, .. } = report;
         if status.members.is_empty() {
-            return [vec![name.clone()], vec!["?".to_string(); 6]].concat();
+            return [vec![name.clone()], vec!["?".to_string(); 7]].concat();
         }
         let of = |used: String, most: Option<String>| most.map_or(used.clone(), |most| format!("{used} of {most}"));
         vec![
             name.clone(),
             format!("{} of {}", members_up(report), status.members.len()),
+            report.members_agree().map_or("-", |agree| if agree { "yes" } else { "no" }).to_string(),
             of(status.tenants.saturating_sub(1).to_string(), placement.tenants.map(|most| most.to_string())),
             of(bytes(status.stored_bytes), placement.stored_bytes.map(bytes)),
             bytes(status.disk_free_bytes),
@@ -42,7 +43,7 @@ fn text(reports: &[CellReport]) -> String {
             },
         ]
     };
-    let head = ["CELL", "MEMBERS UP", "TENANTS", "STORED", "DISK FREE", "CORDONED", "BACKUP UNTIL"];
+    let head = ["CELL", "MEMBERS UP", "AGREE", "TENANTS", "STORED", "DISK FREE", "CORDONED", "BACKUP UNTIL"];
     let mut text = table(&head, &reports.iter().map(row).collect::<Vec<_>>());
     for report in reports {
         for finding in &report.findings {
@@ -62,6 +63,8 @@ fn data(report: &CellReport) -> Value {
         "cell": name,
         "members": status.members.len(),
         "members_up": members_up(report),
+        "members_agree": report.members_agree(),
+        "compared_at": (status.compared_at_ms != 0).then(|| moment(status.compared_at_ms)),
         "tenants": status.tenants.saturating_sub(1),
         "stored_bytes": status.stored_bytes,
         "disk_free_bytes": status.disk_free_bytes,

@@ -7,12 +7,14 @@ use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::advice;
 use tenure_provisioner::cells::{Reached, find};
-use tenure_provisioner::credentials::{self, Credentials};
-use tenure_provisioner::fleet::placement::has_left;
+use tenure_provisioner::credentials::{self, CA_CERT, Credentials, FLAGS};
+use tenure_provisioner::fleet::placement::{has_left, is_remnant_of};
 use tenure_provisioner::output::{self, Format};
-use tenure_x509::files::{explain, only_certificates, read_pem};
+use tenure_provisioner::transfer::moves::forwarding::remnants;
+use tenure_x509::files::{certificates_of, explain, only_certificates, read_pem};
 
 use crate::args::{AdminCredentialsArgs, CredentialsArgs};
+use crate::commands::moves::settle_records;
 use crate::commands::print::{print, print_tenant};
 use crate::target::{Mistake, Target};
 
@@ -47,8 +49,7 @@ pub(crate) async fn issue(
     to: &CredentialsArgs,
     force: bool,
 ) -> anyhow::Result<()> {
-    let (mut cell, _) = target.tenant(name).await?;
-    let issued = signed(&mut cell, name, to).await?;
+    let (_, issued, _) = signed(target, name, to).await?;
     deliver(format, &issued, to, if force { Existing::Replaceable } else { Existing::Nothing })
 }
 
@@ -70,9 +71,22 @@ pub(crate) async fn rotate(
     if to.user.is_empty() {
         to.user = user.unwrap_or_default();
     }
-    let (mut cell, _) = target.tenant(name).await?;
-    let issued = signed(&mut cell, name, &to).await?;
+    let [flags, ca_pem] = [FLAGS, CA_CERT].map(|file| std::fs::read_to_string(dir.join(file)).unwrap_or_default());
+    let (mut cell, issued, works_there) = signed(target, name, &to).await?;
+    let has_moved = flags.contains("--etcd-servers") && !issued.endpoints.iter().any(|url| flags.contains(url));
+    if has_moved && !works_there {
+        bail!(
+            "clients that run with these files would be locked out, because a cell on their way has a member of version \
+             0.1.0: upgrade it first, or restart them with those of tenurectl tenant credentials {name} --out NEW-DIR"
+        );
+    }
     deliver(format, &issued, &to, Existing::Renewed)?;
+    if has_moved {
+        let new = certificates_of(&issued.ca_pem).unwrap_or_default();
+        let is_proxied = certificates_of(&ca_pem).unwrap_or_default().iter().all(|old| new.contains(old));
+        let when = if is_proxied { "when it suits you" } else { "now, because no known cell proxies the old ones" };
+        eprintln!("tenurectl: the tenant has other addresses: restart its clients with the new flags {when}");
+    }
     if !revoke_old {
         eprintln!("tenurectl: when nobody uses the old one any more: tenurectl tenant revoke {name} --serial {old}");
         return Ok(());
@@ -89,18 +103,27 @@ pub(crate) async fn rotate(
     Ok(())
 }
 
-async fn signed(cell: &mut Reached, name: &str, to: &CredentialsArgs) -> anyhow::Result<Credentials> {
+/// Returns the serving cell, new credentials, and whether they work at the cells that proxy too.
+async fn signed(target: &Target, name: &str, to: &CredentialsArgs) -> anyhow::Result<(Reached, Credentials, bool)> {
+    let (mut cell, tenant) = target.tenant(name).await?;
     if to.out.is_none() && to.format.is_none() {
         bail!(Mistake("where to? --out DIR, or --format kubernetes".to_string()));
     }
-    let issued = credentials::issue(cell, name, &to.user, to.days.saturating_mul(DAY_SECONDS)).await?;
+    let earlier = remnants(target.beside(&cell).await, &tenant).await?;
+    let mut issued = credentials::issue(&mut cell, name, &to.user, to.days.saturating_mul(DAY_SECONDS)).await?;
+    // A client that still has the addresses of an earlier cell has to trust that cell's servers.
+    for (Reached { status, .. }, _) in earlier.iter().filter(|(_, record)| !record.served_by.is_empty()) {
+        issued.ca_pem.extend(only_certificates(&status.ca_pem).ok().filter(|pem| !issued.ca_pem.contains(pem)));
+    }
     if let Some(url) = issued.endpoints.iter().find(|url| url.contains("//0.0.0.0:") || url.contains("//[::]:")) {
         eprintln!(
             "tenurectl: warning: no other machine reaches {url}: start the members with --advertise-client-urls, or \
              tenurectl cell access --address HOST"
         );
     }
-    Ok(issued)
+    let works_there =
+        earlier.iter().all(|(old, _)| !old.status.timeline.is_empty() && !cell.status.timeline.is_empty());
+    Ok((cell, issued, works_there))
 }
 
 /// What exists before credentials are delivered.
@@ -196,9 +219,13 @@ pub(crate) async fn revoke_all(
     let before = before.map(|text| output::milliseconds(text).ok_or_else(|| wanted(text))).transpose()?;
     let (mut cell, _) = target.tenant(&name).await?;
     let before_ms = before.unwrap_or(cell.status.now_ms);
-    let request = api::RevokeCredentialsRequest { tenant: name, all: true, before_ms, ..Default::default() };
+    let request = api::RevokeCredentialsRequest { tenant: name.clone(), all: true, before_ms, ..Default::default() };
     match cell.client.revoke_credentials(request).await {
-        Ok(answer) => print_tenant(format, &cell.cell, answer.into_inner().tenant),
+        Ok(answer) => {
+            // The certificates by which earlier cells proxy clients are revoked too.
+            settle_records(target, &cell, &name).await;
+            print_tenant(format, &cell.cell, answer.into_inner().tenant)
+        }
         Err(status) => {
             // A member of an older release does not report its time, so there is none to repeat. It
             // uses its own time in each call.
@@ -231,11 +258,11 @@ pub(crate) async fn set_trusted_ca(
     let (mut cell, tenant) = find(fleet.clone(), &name).await?;
     let request = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
     let answer = cell.client.set_trusted_ca(request.clone()).await.map_err(|status| cell.cell.call_error(status))?;
-    // A cell that proxies clients verifies them first, so it has to know the new CA too.
+    // Version 0.1.0 leaves the verdict to the cell that proxies, which has to know the CA too.
     let mut failures = Vec::new();
     for mut other in fleet.into_iter().filter(|other| other.cell.name != cell.cell.name) {
         let set = async {
-            if other.tenant(&name).await?.is_some_and(|of| has_left(&of) && of.created_at_ms == tenant.created_at_ms) {
+            if other.tenant(&name).await?.is_some_and(|of| has_left(&of) && is_remnant_of(&of, &tenant)) {
                 other.client.set_trusted_ca(request.clone()).await.map_err(|status| other.cell.call_error(status))?;
             }
             anyhow::Ok(())

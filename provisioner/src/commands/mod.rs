@@ -24,6 +24,49 @@ use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
 
 /// Runs the command that the command line names.
 pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
+    let Some(left) = left_by_interrupt(&cli.command) else { return dispatch(cli).await };
+    tokio::select! {
+        biased;
+        Ok(()) = tokio::signal::ctrl_c() => anyhow::bail!("interrupted: {left}"),
+        ended = dispatch(cli) => ended,
+    }
+}
+
+/// Returns what a long command leaves in the cells if it is interrupted.
+fn left_by_interrupt(command: &Commands) -> Option<String> {
+    let or_cancel = |name: &str| {
+        format!("the same command goes on from here; tenurectl tenant restore {name} --cancel deletes what has arrived")
+    };
+    Some(match command {
+        Commands::Tenant(TenantCommands::Move { name, .. }) => format!(
+            "{name:?} is in one of the two cells, and works; the same command goes on from here, and tenurectl tenant \
+             move {name} --cancel deletes an unfinished copy"
+        ),
+        Commands::Tenant(TenantCommands::Restore { name, args }) => or_cancel(args.new_name.as_ref().unwrap_or(name)),
+        Commands::Tenant(TenantCommands::Import { name, .. } | TenantCommands::Undelete { name }) => or_cancel(name),
+        Commands::Tenant(TenantCommands::Clone { name, .. }) => {
+            format!("the cell completes the copy by itself, unless you run tenurectl tenant restore {name} --cancel")
+        }
+        Commands::Cell(CellCommands::Drain { name, .. }) => format!(
+            "all tenants work, and cell {name:?} may be cordoned; the same command goes on from here, and tenurectl \
+             check lists unfinished moves"
+        ),
+        Commands::Cell(CellCommands::Restore(_)) => {
+            "some tenants may be missing; the same command goes on from here".to_string()
+        }
+        Commands::Backup(BackupCommands::Verify { .. }) => {
+            "a copy may be left; tenurectl tenant list shows it, and the next verification says how to delete it".into()
+        }
+        Commands::Tenant(_)
+        | Commands::Cell(_)
+        | Commands::Backup(_)
+        | Commands::Check
+        | Commands::Top(_)
+        | Commands::Completion { .. } => return None,
+    })
+}
+
+async fn dispatch(cli: Cli) -> anyhow::Result<()> {
     let Cli { target, output: format, command, .. } = cli;
     let target = &target;
     let cordoned = |is| PlacementChange { is_cordoned: Some(is), ..PlacementChange::default() };
@@ -60,7 +103,10 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
                 let new = restore::new_tenant(&name, &limits, &labels, false)?;
                 restore::clone(target, format, &from, at_revision.unwrap_or(0), new).await
             }
-            TenantCommands::Move { name, to_cell, how } => moves::run(target, format, &name, &to_cell, how).await,
+            TenantCommands::Move { name, to_cell: Some(to_cell), cancel: false, how } => {
+                moves::run(target, format, &name, &to_cell, how).await
+            }
+            TenantCommands::Move { name, .. } => moves::cancel(target, format, &name).await,
             TenantCommands::Get { name } => tenant::get(target, format, &name).await,
             TenantCommands::List { labels, deleting } => tenant::list(target, format, &labels, deleting).await,
             TenantCommands::Limits { name, limits } => tenant::limits(target, format, name, &limits).await,

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::cells::CellsError;
+use tenure_provisioner::cells::{CellsError, Reached};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::placement::how_to_open;
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::drain::{self, Drained, Left};
-use tenure_provisioner::transfer::moves::{Moved, complete, move_tenant};
+use tenure_provisioner::transfer::moves::forwarding::settle;
+use tenure_provisioner::transfer::moves::{self, Moved, complete, move_tenant};
 use tenure_provisioner::transfer::preflight::{MoveOptions, check};
 use tenure_provisioner::transfer::retire::{CellNeed, needs};
 
@@ -45,6 +46,9 @@ pub(super) async fn run(
     let old = from.cell.name.clone();
     if old == to_cell {
         eprintln!("tenurectl: {name:?} is in cell {to_cell:?} already");
+        if !how.dry_run {
+            settle_records(target, &to, name).await;
+        }
         return print_tenant(format, &to.cell, Some(tenant));
     }
     if how.dry_run {
@@ -56,10 +60,35 @@ pub(super) async fn run(
     warn_of_quota(&tenant);
     eprintln!(
         "tenurectl: {name:?} is served by {to_cell:?}; its writes waited {} ms. Cell {old:?} passes its clients on until they have \
-         new credentials: tenurectl tenant credentials {name} --out DIR, with a new DIR, then restart them with its flags",
+         its new address: tenurectl tenant rotate {name} --out DIR, then restart them with its flags when it suits you",
         pause.as_millis()
     );
+    settle_records(target, &to, name).await;
     print_tenant(format, &to.cell, Some(tenant))
+}
+
+/// Updates what the known cells keep of a tenant that `home` serves.
+pub(super) async fn settle_records(target: &Target, home: &Reached, name: &str) {
+    let fleet: Vec<_> = target.beside(home).await.into_iter().chain([home.clone()]).map(CellClient::from).collect();
+    settle(&fleet, &[name.to_string()], &Terminal::default()).await;
+}
+
+pub(super) async fn cancel(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {
+    let (home, tenant) = match target.tenant(name).await {
+        Err(error) if !is_in_several(&error) => return Err(error),
+        Ok((home, tenant)) if !tenant.is_elsewhere => (home, tenant),
+        Ok(_) | Err(_) => bail!(
+            "none of these cells serves {name:?}, so its move is decided, or its cell is not among them: repeat the \
+             move, and then move it back"
+        ),
+    };
+    let others = target.beside(&home).await;
+    let cells = moves::cancel(&mut home.clone().into(), &others, &tenant).await.context("cancel the move")?;
+    match cells.is_empty() {
+        true => eprintln!("tenurectl: no move of {name:?} is under way: nothing to cancel"),
+        false => eprintln!("tenurectl: the move of {name:?} to {} is cancelled", cells.join(", ")),
+    }
+    print_tenant(format, &home.cell, Some(tenant))
 }
 
 fn is_in_several(error: &anyhow::Error) -> bool {

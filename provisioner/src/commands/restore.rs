@@ -215,9 +215,6 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
     let (cell, tenant) = tokio::select! {
         imported = import => imported?,
         never = terminal.write_lines() => never,
-        _ = tokio::signal::ctrl_c() => bail!(
-            "interrupted: the same command goes on from here; tenurectl tenant restore {name} --cancel deletes what has arrived"
-        ),
     };
     drop(terminal);
     warn_of_quota(&tenant);

@@ -9,8 +9,9 @@ use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
 use tenure_provisioner::fleet::PROTECTED_LABEL;
-use tenure_provisioner::fleet::placement::{Order, choose};
+use tenure_provisioner::fleet::placement::{Order, choose, has_left};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
+use tenure_provisioner::transfer::moves::forwarding::delete_everywhere;
 use tenure_provisioner::transfer::warn_of_sharing;
 
 use crate::args::LimitArgs;
@@ -190,22 +191,33 @@ pub(crate) async fn disarm(target: &Target, format: Format, name: String) -> any
 
 pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: bool) -> anyhow::Result<()> {
     // The command may be a repetition of one whose response was lost.
-    let Some((mut cell, mut tenant)) = target.tenant_if_any(&name).await? else {
+    let Some((cell, mut tenant)) = target.tenant_if_any(&name).await? else {
         eprintln!("tenurectl: there is no tenant {name:?}: nothing to delete");
         return print_as(format, String::new, || json!({ "name": name, "state": "gone" }));
     };
     check_unprotected(&cell.cell, &tenant)?;
+    if has_left(&tenant) && target.cell.is_none() && target.endpoint.is_empty() {
+        let (urls, old) = (tenant.served_by.join(","), output::shell_word(&cell.cell.name));
+        let text = format!(
+            "tenant {name:?} has moved to the cell at {urls}: delete it there, or say --cell {old} to delete only what \
+             is left here"
+        );
+        return Err(cell.cell.call_error(tonic::Status::failed_precondition(text)).into());
+    }
     if !yes && !std::io::stdin().is_terminal() {
         bail!(Mistake(format!("tenant {name:?} would be deleted with all its data: say --yes")));
     }
-    if !tenant.is_elsewhere && name != "default" {
+    let mut others = Vec::new();
+    if has_left(&tenant) {
+        eprintln!("tenurectl: this only ends the proxying: the cell at {} keeps {name:?}", tenant.served_by.join(","));
+    } else if !tenant.is_elsewhere && name != "default" {
         eprintln!("tenurectl: {}", undo::of_deletion(&cell, &name).await);
+        others = target.beside(&cell).await;
     }
     if !yes {
         confirm(&name, &cell.cell, &tenant)?;
     }
-    let request = api::DeleteTenantRequest { name, id: Some(tenant.id) };
-    cell.client.delete_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
+    delete_everywhere(&cell, others, &tenant, &Terminal::default()).await?;
     tenant.set_state(State::Deleting);
     print_tenant(format, &cell.cell, Some(tenant))
 }

@@ -15,13 +15,15 @@ use tonic::Code;
 use super::cell::{Cell, Reached};
 use super::error::CellsError;
 use super::members::{Members, connections, is_without_backup};
-use super::placement::{CellPlacement, has_left};
+use super::placement::{CellPlacement, has_left, is_remnant_of};
 use super::retry::call;
 use crate::output::{bytes, moment, shell_word};
 
 /// The same thresholds as those of the alerts.
 const ENDS_SOON_MS: i64 = 30 * 86_400_000;
 const NEAR_LIMIT_PERCENT: u64 = 80;
+
+const DIFFERS: &str = "differs";
 
 /// Something that an administrator should know.
 #[derive(Clone, Debug, Serialize)]
@@ -71,7 +73,8 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
             let (name, homes) = (&tenant.name, homes.get(&tenant.name).map_or(&[][..], Vec::as_slice));
             let other = homes.iter().find(|(cell, of)| *cell != report.name && !of.is_elsewhere);
             if let Some((cell, other)) = other.filter(|_| !tenant.is_elsewhere) {
-                let (which, command) = match tenant.usage.as_ref().is_some_and(|usage| usage.revision <= 1) {
+                let (which, command) = match !has_data(tenant) {
+                    true if !has_data(other) && report.name < *cell => continue,
                     true => ("this one is empty", format!("tenant delete {name}")),
                     // A restored tenant keeps that time, also where it has no UID.
                     false if other.created_at_ms == tenant.created_at_ms => (
@@ -84,9 +87,15 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
                 };
                 report.add("duplicate", format!("cell {cell:?} serves a tenant {name:?} too, and {which}"), &command);
             } else if has_left(tenant) && homes.is_empty() && is_whole {
-                let what = format!("{name:?} has left, and no known cell has it: its old data is still here");
+                let what = format!("{name:?} has left, and no known cell has it");
                 report.add("leftover", what, &format!("tenant delete {name}"));
-            } else if has_left(tenant) && connections(tenant) > 0 {
+            } else if let Some((cell, _)) =
+                other.filter(|(_, of)| has_left(tenant) && has_data(tenant) && is_remnant_of(tenant, of))
+            {
+                let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(cell));
+                report.problem("leftover", format!("{name:?} has left, and its old data is still here"), remedy);
+            }
+            if has_left(tenant) && connections(tenant) > 0 {
                 let what = format!("{} connections of {name:?} are proxied to its cell", connections(tenant));
                 report.note("forwarding", what, format!("tenurectl tenant credentials {name} --out DIR"));
             }
@@ -96,6 +105,12 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
 }
 
 impl CellReport {
+    /// Returns whether the members have the same data. `None`: they have compared none.
+    pub fn members_agree(&self) -> Option<bool> {
+        let differs = self.findings.iter().any(|finding| finding.kind == DIFFERS);
+        (differs || self.status.compared_at_ms != 0).then_some(!differs)
+    }
+
     /// Adds a problem that this command of `tenurectl` mends in this cell.
     fn add(&mut self, kind: &'static str, what: String, command: &str) {
         self.problem(kind, what, format!("tenurectl {command} --cell {}", shell_word(&self.name)));
@@ -163,6 +178,13 @@ impl CellReport {
 
     async fn ask_member(&mut self, member: &mut Reached) -> Result<(), CellsError> {
         let status = member.cell.status().await?;
+        self.status.compared_at_ms = self.status.compared_at_ms.max(status.compared_at_ms);
+        for other in status.members.iter().filter(|other| !other.differing_tenants.is_empty()) {
+            let what = format!("member {:?} has other data of {}", other.name, other.differing_tenants.join(", "));
+            if self.findings.iter().all(|known| known.what != what) {
+                self.problem(DIFFERS, what, "etcdctl member remove, as in members-differ.md".to_string());
+            }
+        }
         for (file, seconds) in BTreeMap::from_iter(status.certificates_not_after_seconds) {
             let Some(ends) = self.ends(seconds * 1_000) else { continue };
             let ends = if seconds == 0 { "cannot be used" } else { &ends };
@@ -246,6 +268,10 @@ impl CellReport {
         }
         Ok(())
     }
+}
+
+fn has_data(tenant: &api::Tenant) -> bool {
+    tenant.usage.as_ref().is_some_and(|usage| usage.revision > 1)
 }
 
 fn end_ms(der: &[u8]) -> Option<i64> {

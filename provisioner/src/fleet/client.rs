@@ -33,6 +33,13 @@ impl CellClient {
             self.reached = reached;
         }
     }
+
+    /// Asks again if the cell had no timeline, because a new or upgraded one soon gets it.
+    pub(crate) async fn refresh_timeline(&mut self) {
+        if self.status.timeline.is_empty() {
+            self.reconnect().await;
+        }
+    }
 }
 
 impl From<Reached> for CellClient {

@@ -40,6 +40,12 @@ impl Members {
         }
     }
 
+    /// Returns each member that answers. A caller may have its credentials in memory, and then only
+    /// its own connection is known.
+    pub(crate) async fn beside(own: &Reached) -> Vec<Reached> {
+        Members::of(&own.cell).await.map_or_else(|_| vec![own.clone()], |members| members.reached)
+    }
+
     /// Returns the cell's tenants, each with its connections at all these members.
     ///
     /// # Errors

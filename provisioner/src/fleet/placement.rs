@@ -140,6 +140,12 @@ pub fn has_left(tenant: &api::Tenant) -> bool {
     tenant.is_elsewhere && !tenant.served_by.is_empty() && !tenant.is_awaited
 }
 
+/// Returns whether one cell's tenant is the forwarding record or an unfinished copy of another's.
+/// The time of the creation tells, because version 0.1.0 drops a UID on the way.
+pub fn is_remnant_of(remnant: &api::Tenant, tenant: &api::Tenant) -> bool {
+    remnant.is_elsewhere && (&remnant.name, remnant.created_at_ms) == (&tenant.name, tenant.created_at_ms)
+}
+
 /// Returns the tenant of that name and its cell, which must be one of `reached`.
 ///
 /// # Errors

@@ -7,13 +7,14 @@ use futures::{StreamExt as _, stream};
 use tenure_admin_api::v1 as api;
 
 use super::error::TransferError;
+use super::moves::forwarding::settle;
 use super::moves::{Moved, complete, move_tenant};
 use super::preflight::{MoveOptions, check};
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use crate::cells::{Cell, CellsError, Reached, place};
 use crate::fleet::CellClient;
 use crate::fleet::members::Members;
-use crate::fleet::placement::{Order, PlaceError, PlacementChange, change, choose};
+use crate::fleet::placement::{Order, PlaceError, PlacementChange, change, choose, has_left};
 
 /// The steps for the tenant `default`. The steps of all moves lie between them.
 pub const STEPS: [Step; 2] = [Step::Mark, Step::Count];
@@ -73,10 +74,20 @@ pub async fn drain(
     let failed: Vec<_> = stream::iter(tenants).map(leave).buffer_unordered(TENANTS_TOGETHER).collect().await;
     staying.extend(failed.into_iter().flatten());
 
+    let left = from.clone().tenants(api::ListTenantsRequest::default()).await?;
+    let left: Vec<_> = left.into_iter().filter(has_left).map(|tenant| tenant.name).collect();
+    settle(&fleet_of(from, others).await, &left, progress).await;
+
     report.step(Step::Count).await;
     let mut drained = Drained { left: Vec::new(), staying };
     count(&from.cell, &mut drained).await?;
     Ok(drained)
+}
+
+/// Returns the cells that answer.
+async fn fleet_of(from: &CellClient, others: &[Cell]) -> Vec<CellClient> {
+    let answers = join_all(others.iter().map(|cell| CellClient::connect(cell, None, from.retry))).await;
+    answers.into_iter().flatten().chain([from.clone()]).collect()
 }
 
 /// Completes the moves out of the cell and into it that ended before their last step. Returns the
@@ -91,8 +102,7 @@ async fn complete_moves(
     if away.is_empty() {
         return Ok(Vec::new());
     }
-    let answers = join_all(others.iter().map(|cell| CellClient::connect(cell, None, from.retry))).await;
-    let mut fleet: Vec<_> = answers.into_iter().flatten().chain([from.clone()]).collect();
+    let mut fleet = fleet_of(from, others).await;
     let (mut served, mut unfinished) = (BTreeSet::new(), Vec::new());
     for cell in &mut fleet {
         let all = cell.tenants(api::ListTenantsRequest::default()).await?;
@@ -171,6 +181,7 @@ async fn destination(
         match check(from, &mut client(cell.clone()), tenant, options).await {
             Ok(()) if is_named => return Ok(client(cell)),
             Ok(()) if cell.restores().await?.iter().any(|restore| restore.name == tenant.name) => begun.push(cell),
+            Ok(()) if cell.tenant(&tenant.name).await?.is_some_and(|copy| copy.is_awaited) => begun.push(cell),
             Ok(()) => fit.push(cell),
             Err(error) if is_named || error.status().is_some() => return Err(error),
             Err(error) => unfit.push(error.to_string()),

@@ -58,6 +58,12 @@ pub enum TransferError {
     /// The old cell did not let the tenant go, because its writes had waited too long.
     #[error(transparent)]
     GivenUp(CellsError),
+    #[error("cell {0:?} has a member of version 0.1.0")]
+    OldRelease(String),
+    #[error("the backup of cell {0:?} does not have the tenant yet")]
+    NotBackedUp(String),
+    #[error("somebody else has moved it meanwhile: tenurectl tenant list shows where it is")]
+    MovedMeanwhile,
     #[error("it came into the cell during the drain")]
     Newcomer,
     #[error("it is being written into this cell: let that end, or run tenurectl tenant restore {0} --cancel")]

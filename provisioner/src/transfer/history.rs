@@ -114,7 +114,11 @@ impl LiveHistory {
 
 impl HistorySource for LiveHistory {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
-        Ok(self.read(after, &pieces).await.map_err(|status| self.cell.cell.call_error(status))?)
+        match self.read(after, &pieces).await {
+            // Its code tells a client to try again.
+            Err(status) if status.message().contains("has moved to another cell") => Err(TransferError::MovedMeanwhile),
+            read => Ok(read.map_err(|status| self.cell.cell.call_error(status))?),
+        }
     }
 
     async fn reconnect(&mut self) {

@@ -6,21 +6,28 @@
 //! What must hold: [`Step::LetGo`] alone decides. If the move ends before it, the old cell goes on
 //! serving by itself. If it ends after it, the new cell serves the first client that the old one
 //! proxies, or after [`complete`].
+//!
+//! The old cell has the data until [`forwarding::settle`].
+
+mod cancel;
+pub mod forwarding;
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tenure_admin_api::v1 as api;
 use tenure_archive::PastEnd;
+use tenure_x509::files::certificates_of;
 use tokio::time::Instant;
 use tonic::Code;
 
+pub use self::cancel::cancel;
 use super::error::TransferError;
 use super::history::LiveHistory;
-use super::preflight::{MoveOptions, check, gives_way};
-use super::progress::{Progress, Reporter, Step, warn_of_sharing};
+use super::preflight::{MoveOptions, check, gives_way, prepare};
+use super::progress::{Progress, Reporter, Step, TransferNotice, warn_of_sharing};
 use super::writer::{HistoryWriter, NewTenant};
 use crate::cells::CellsError;
-use crate::credentials::{certificates_from, new_request};
 use crate::fleet::{CellClient, call, retry};
 
 pub const STEPS: [Step; 9] = [
@@ -118,21 +125,25 @@ async fn attempt(
 
     report.step(Step::Prepare).await;
     let mut go = prepare(writer.cell, name).await?;
-    // A cell that was new or being upgraded has a timeline by now, and then takes the tenant's UID.
-    if writer.cell.status.timeline.is_empty() {
-        writer.cell.reconnect().await;
+    writer.cell.refresh_timeline().await;
+    if writer.cell.status.timeline.is_empty() && !from.status.timeline.is_empty() {
+        report.notice(TransferNotice::LosesUid(name.clone(), writer.cell.cell.name.clone()));
     }
 
     report.step(Step::Pause).await;
     let pause = |number, resume| api::PauseTenantRequest { name: name.clone(), number, resume };
     let mut began;
-    retry!(from, {
+    let paused = retry!(from, {
         // A failed call may still be applied later. With the same number it would pause the tenant
         // again after writes that the new cell lacks, and the move would be decided.
         (go.number, began) = (rand::random(), Instant::now());
         call!(from.pause_tenant(pause(go.number, false)))
-    })?;
-    if let Err(error) = write_rest(&mut writer, &mut history, tenant).await {
+    });
+    if paused.as_ref().is_err_and(|error| !error.is_retryable()) {
+        writer.discard().await;
+    }
+    paused?;
+    if let Err(error) = write_rest(from, &mut writer, &mut history, tenant).await {
         // Without this the old cell goes on by itself, some seconds later.
         let _ = from.client.pause_tenant(pause(go.number, true)).await;
         return Err(error);
@@ -152,23 +163,9 @@ async fn attempt(
     Ok(Moved { tenant: serve(to, report).await?, pause })
 }
 
-/// Returns the request that lets a tenant go to this cell, without the number of its pause.
-async fn prepare(to: &mut CellClient, name: &str) -> Result<api::LetTenantGoRequest, TransferError> {
-    let (key_pem, csr_der) = new_request()?;
-    let request = api::PrepareMoveRequest { name: name.to_string(), csr_der };
-    let prepared = retry!(to.prepare_move(request.clone()))?;
-    Ok(api::LetTenantGoRequest {
-        name: request.name,
-        number: 0,
-        endpoints: prepared.endpoints,
-        ca_pem: certificates_from(&to.cell, &prepared.ca_pem)?,
-        certificate_pem: certificates_from(&to.cell, &prepared.certificate_pem)?,
-        key_pem,
-    })
-}
-
 /// Writes the rest of a paused tenant, which the new cell then has whole.
 async fn write_rest(
+    from: &mut CellClient,
     writer: &mut HistoryWriter<'_>,
     history: &mut LiveHistory,
     tenant: &api::Tenant,
@@ -182,6 +179,12 @@ async fn write_rest(
         writer.discard().await;
         return Err(TransferError::Forked);
     }
+    let cas = |pem: &str| certificates_of(pem).into_iter().flatten().map(|der| Bytes::from(der.to_vec())).collect();
+    let api::GetCellResponse { ca_pem, now_ms, .. } = call!(from.get_cell(api::GetCellRequest {}))?;
+    let [own, next]: [Vec<Bytes>; 2] = [cas(&ca_pem), cas(&writer.cell.status.ca_pem)];
+    // The first certificate of an issuer's file signs. Version 0.1.0 may have handed out its key.
+    let own = own.into_iter().next().filter(|_| !ca_pem.contains("PRIVATE KEY"));
+    let profile = profile.moved_on(&tenant.name, (own, now_ms), &next);
     let profile = if writer.cell.status.timeline.is_empty() { profile.without_lineage() } else { profile };
     let (end, profile) = (end.encode().into(), profile.encode().into());
     let (request, to) =

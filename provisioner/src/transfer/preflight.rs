@@ -3,12 +3,14 @@
 //! What must hold: a tenant that works in its cell works in the new one, and keeps having a backup.
 
 use tenure_admin_api::v1 as api;
+use tonic::Code;
 
 use super::error::TransferError;
 use super::writer::is_empty;
 use crate::cells::CellsError;
-use crate::fleet::members::is_without_backup;
-use crate::fleet::{CellClient, retry};
+use crate::credentials::{certificates_from, new_request};
+use crate::fleet::members::{Members, is_without_backup};
+use crate::fleet::{CellClient, PROTECTED_LABEL, retry};
 use crate::output;
 
 /// What an administrator accepts of a move.
@@ -34,15 +36,50 @@ pub async fn check(
         return Err(from.cell.call_error(refusal).into());
     }
     gives_way(to, &tenant.name).await?;
+    to.refresh_timeline().await;
     let why = match unfit(&to.status, tenant) {
         Some(why) => why,
         None if !options.without_backup && !keeps_backup(to).await? && keeps_backup(from).await? => {
             "it keeps no backup, and the tenant has one: start its members with --backup, or say --without-backup"
                 .to_string()
         }
-        None => return Ok(()),
+        None => match unreached(from, to, &tenant.name).await? {
+            Some(why) => why,
+            None => return Ok(()),
+        },
     };
     Err(TransferError::Unfit { cell: to.cell.name.clone(), why })
+}
+
+/// Returns the request that lets a tenant go to this cell, without the number of its pause.
+pub(super) async fn prepare(to: &mut CellClient, name: &str) -> Result<api::LetTenantGoRequest, TransferError> {
+    let (key_pem, csr_der) = new_request()?;
+    let request = api::PrepareMoveRequest { name: name.to_string(), csr_der };
+    let prepared = retry!(to.prepare_move(request.clone()))?;
+    Ok(api::LetTenantGoRequest {
+        name: request.name,
+        number: 0,
+        endpoints: prepared.endpoints,
+        ca_pem: certificates_from(&to.cell, &prepared.ca_pem)?,
+        certificate_pem: certificates_from(&to.cell, &prepared.certificate_pem)?,
+        key_pem,
+    })
+}
+
+/// Returns why a member of the old cell could not proxy clients to the new one. A member of version
+/// 0.1.0 cannot tell.
+async fn unreached(from: &mut CellClient, to: &mut CellClient, name: &str) -> Result<Option<String>, TransferError> {
+    let to = Some(prepare(to, name).await?);
+    let request = api::ForwardTenantRequest { name: name.to_string(), to, dry_run: true, ..Default::default() };
+    for mut member in Members::beside(from).await {
+        if let Err(status) = member.client.forward_tenant(request.clone()).await
+            && status.code() == Code::FailedPrecondition
+        {
+            let (old, why) = (&from.cell.name, status.message());
+            return Ok(Some(format!("cell {old:?} has to proxy the tenant's clients to it, and {why}")));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns whether the cell has a tenant of this name that a move replaces. An empty one gives way,
@@ -61,6 +98,9 @@ fn unfit(cell: &api::GetCellResponse, tenant: &api::Tenant) -> Option<String> {
     let usage = tenant.usage.clone().unwrap_or_default();
     if !cell.issues_credentials {
         return Some("it signs no certificates: start its members with --issuer-cert-file and its key".to_string());
+    }
+    if cell.timeline.is_empty() && tenant.labels.contains_key(PROTECTED_LABEL) {
+        return Some("a member runs version 0.1.0, which cannot protect the tenant: upgrade it first".to_string());
     }
     if cell.disk_free_bytes < usage.stored_bytes {
         let [free, stored] = [cell.disk_free_bytes, usage.stored_bytes].map(output::bytes);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::error::TransferError;
 use crate::cells::{CellsError, Reached};
 use crate::import::FollowError;
 
@@ -39,6 +40,8 @@ pub enum Step {
     LetGo,
     /// Tells the new cell that the move is decided.
     Serve,
+    /// Updates what earlier cells keep of a tenant.
+    Forward,
     /// Marks a cell, so that no new tenant is placed in it.
     Mark,
     /// Finds who still uses a drained cell.
@@ -109,6 +112,15 @@ pub enum TransferNotice {
     CopyStays(String, CellsError),
     #[error("{tenant:?} is served by {cell:?}; its writes waited {} ms", .pause.as_millis())]
     Moved { tenant: String, cell: String, pause: Duration },
+    #[error(
+        "warning: an earlier cell of {0:?} may keep its old data, or an old address of its cell: {1}. Later, move the \
+         tenant to the cell that it is in, which changes nothing else"
+    )]
+    NotSettled(String, Box<TransferError>),
+    #[error("warning: cell {1:?} has a member of version 0.1.0, so {0:?} may get another UID there")]
+    LosesUid(String, String),
+    #[error("cell {1:?} has nothing of {0:?} any more, and proxies none of its clients")]
+    RemnantDeleted(String, String),
     #[error("{0}; trying again")]
     Retrying(String),
     #[error("{0}: the import begins again")]

@@ -32,8 +32,8 @@ pub enum CellNeed {
     )]
     Clients { tenant: String, connections: u64 },
     #[error(
-        "cell {cell:?} proxies the clients of {tenant:?} to it: give them new credentials, and then run tenurectl \
-         tenant delete {tenant} --cell {}",
+        "cell {cell:?} proxies the clients of {tenant:?} to it: a drain points it at the tenant's cell, and tenurectl \
+         tenant delete {tenant} --cell {} ends that",
         shell_word(.cell)
     )]
     Proxied { cell: String, tenant: String },

@@ -220,7 +220,15 @@ impl Registry {
                     return Ok(Err(ArrivalRefusal::TenantExists.into()));
                 }
                 let asked = new_profile(pending, id, &row.name)?;
-                let signed_from_ms = signed_from_ms(&profile, replaced.map(|of| &*of.profile), &asked);
+                let mut signed_from_ms = signed_from_ms(&profile, replaced.map(|of| &*of.profile), &asked);
+                // Its own record was deleted here, and no other tenant has had the name since.
+                let former = pending.overlay.get(Family::Meta, &meta::former_key(&row.name))?;
+                let uid = profile.lineage(&row.name).uid.to_be_bytes();
+                if let Some(own) = former.and_then(|mark| mark.strip_prefix(&uid)?.try_into().ok())
+                    && replaced.is_none()
+                {
+                    signed_from_ms = i64::from_be_bytes(own);
+                }
                 if self.cell.rules.have_timelines() && signed_from_ms != profile.signed_from_ms() {
                     profile.lineage = Some(Lineage { signed_from_ms, ..profile.lineage(&row.name) });
                 }

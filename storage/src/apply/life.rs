@@ -103,6 +103,11 @@ impl Registry {
                 }
                 pending.notices.push(Notice::Recorded);
             }
+            LifeCommand::Compare if !self.tenants.contains_key(&id) => return Ok(Err(Refusal::TenantNotFound)),
+            LifeCommand::Compare => pending.compared = Some(id),
+            LifeCommand::Forward { to, drops_data } => {
+                return Ok(self.forward(pending, id, to, drops_data).map(|()| Reply::Configure));
+            }
         }
         if self.timeline != before {
             pending.overlay.put(Family::Meta, meta::timeline_key(), self.timeline.encode());

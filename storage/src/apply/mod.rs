@@ -221,7 +221,8 @@ impl<E: Engine> StateMachine<E> {
 
     /// Applies one batch of entries in order, each a raft index and its encoded [`Envelope`]s. The
     /// batch is atomic. It ends when all entries are applied or when it has changed
-    /// [`ROUND_BYTES`]. Returns the number of entries applied, which is at least one.
+    /// [`ROUND_BYTES`], or after an entry at which members compare their data. Returns the number
+    /// of entries applied, which is at least one.
     ///
     /// `tell` is called with the outcome of each command as soon as it is known: with the position
     /// of the entry, the position of the command in the entry, and its tenant. The caller has to
@@ -246,10 +247,11 @@ impl<E: Engine> StateMachine<E> {
             dirty: BTreeSet::new(),
             notices: Vec::new(),
             leases: Vec::new(),
+            compared: None,
         };
         let mut applied = 0;
         for (place, (index, commands)) in entries.iter().enumerate() {
-            if place > 0 && pending.overlay.written_bytes() >= ROUND_BYTES {
+            if place > 0 && (pending.overlay.written_bytes() >= ROUND_BYTES || pending.compared.is_some()) {
                 break;
             }
             let index = *index;
@@ -271,7 +273,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     fn write<R: Reader>(&mut self, pending: Pending<R>) -> Result<(), Fault> {
-        let Pending { overlay, dirty, notices, leases } = pending;
+        let Pending { overlay, dirty, notices, leases, compared } = pending;
         let mut batch = overlay.into_batch();
         for tenant in &dirty {
             batch.put(Family::Meta, meta::tenant_key(*tenant), self.registry.tenants[tenant].row.encode());
@@ -325,6 +327,9 @@ impl<E: Engine> StateMachine<E> {
         self.store.engine.note_writers(Writers { arrival, clients: !dirty.is_empty() });
         counts.written();
         self.publish(&dirty, notices);
+        if let Some(tenant) = compared {
+            self.observer.compare(self.registry.cell.applied_index, tenant);
+        }
         Ok(())
     }
 

@@ -30,6 +30,9 @@ pub trait Observer: Send + Sync {
     fn members_changed_at(&self, _applied_index: u64, membership: &Membership) {
         self.members_changed(membership);
     }
+    /// Members hash this tenant as it is at this index, which [`Store::view`](crate::Store::view)
+    /// shows during the call.
+    fn compare(&self, _index: u64, _: TenantId) {}
     /// The whole state was replaced by a later one. Leases and members are to be read again from
     /// the store.
     fn state_replaced(&self);

@@ -17,6 +17,8 @@ pub(super) struct Pending<R> {
     pub(super) notices: Vec<Notice>,
     /// For the journal. Unlike notices they stay if their tenant is deleted.
     pub(super) leases: Vec<LeaseChange>,
+    /// The tenant that members hash. The batch then ends with the entry, on all of them.
+    pub(super) compared: Option<TenantId>,
 }
 
 /// A fact that is published when the engine has the batch.

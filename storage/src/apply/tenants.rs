@@ -18,7 +18,7 @@ use crate::mvcc::write::Step;
 use crate::tenant::auth::{Auth, AuthCommand, Caller, Need};
 use crate::tenant::lineage::Lineage;
 use crate::tenant::profile::{Profile, TenantPhase};
-use crate::tenant::transit::Transit;
+use crate::tenant::transit::{OtherCell, Transit};
 use crate::types::TenantId;
 
 impl Registry {
@@ -103,9 +103,7 @@ impl Registry {
         if let Some(id) = self.names.get(&name) {
             return Ok((*id, false));
         }
-        if self.tenants.len() + self.deleted.len() + self.arrivals.len() >= TENANTS_MAX {
-            return Err(Refusal::TooManyTenants);
-        }
+        self.check_room()?;
         let id = TenantId(self.cell.next_tenant);
         self.cell.next_tenant += 1;
         self.names.insert(name.clone(), id);
@@ -117,6 +115,43 @@ impl Registry {
         pending.dirty.insert(id);
         pending.notices.push(Notice::Created { tenant: id, revision: self.tenants[&id].row.revision });
         Ok((id, true))
+    }
+
+    fn check_room(&self) -> Result<(), Refusal> {
+        let is_full = self.tenants.len() + self.deleted.len() + self.arrivals.len() >= TENANTS_MAX;
+        if is_full { Err(Refusal::TooManyTenants) } else { Ok(()) }
+    }
+
+    /// Runs [`LifeCommand::Forward`](crate::LifeCommand::Forward). The data goes as that of a
+    /// deleted tenant does, so it waits for this cell's backup.
+    pub(super) fn forward<R: Reader>(
+        &mut self,
+        pending: &mut Pending<R>,
+        id: TenantId,
+        to: Option<Box<OtherCell>>,
+        drops_data: bool,
+    ) -> Result<(), Refusal> {
+        let tenant = self.tenants.get(&id).ok_or(Refusal::TenantNotFound)?;
+        let to = match (&tenant.profile.transit, to) {
+            (_, Some(to)) if to.bytes() > OTHER_CELL_BYTES_MAX => return Err(MoveRefusal::TooLong.into()),
+            (Some(Transit::Moved { .. }), Some(to)) => *to,
+            (Some(Transit::Moved { to }), None) => to.clone(),
+            // A move back is cancelled.
+            (Some(Transit::Awaited { until_then: Some(to) }), None) if drops_data => to.clone(),
+            _ => return Err(MoveRefusal::GivenUp.into()),
+        };
+        let has_data = !tenant.is_empty() || tenant.auth.is_some() || tenant.row.usage.leases > 0;
+        let (name, is_replaced) = (tenant.row.name.clone(), self.arrivals.values().any(|of| of.replaces == Some(id)));
+        let profile = Profile { transit: Some(Transit::Moved { to }), ..Profile::clone(&tenant.profile) };
+        // An arrival knows the tenant that it replaces by its id, and drops the data itself.
+        if drops_data && has_data && !is_replaced {
+            self.check_room()?;
+            self.delete_tenant(pending, id)?;
+            self.create_tenant(pending, name, profile)?;
+        } else {
+            self.set_profile(pending, id, profile);
+        }
+        Ok(())
     }
 
     /// Checks that a tenant may be deleted or replaced. The admin API has a better text for it.
@@ -136,8 +171,15 @@ impl Registry {
         assert_eq!(self.names.remove(&row.name), Some(id), "a name is one tenant's");
         // Earlier changes of the same batch no longer matter to anyone.
         pending.dirty.remove(&id);
-        let uid = self.cell.rules.have_timelines().then(|| profile.lineage(&row.name).uid.to_be_bytes().to_vec());
-        pending.overlay.put(Family::Meta, meta::former_key(&row.name), Bytes::from(uid.unwrap_or_default()));
+        let mut mark = Vec::new();
+        if self.cell.rules.have_timelines() {
+            mark.extend(profile.lineage(&row.name).uid.to_be_bytes());
+            // It lives on in another cell, and may move back.
+            if profile.transit.as_ref().is_some_and(Transit::is_elsewhere) {
+                mark.extend(profile.signed_from_ms().to_be_bytes());
+            }
+        }
+        pending.overlay.put(Family::Meta, meta::former_key(&row.name), Bytes::from(mark));
         if self.timeline.is_backed_up() {
             // Readers find no row. The others stay until `LifeCommand::Release`.
             pending.overlay.delete(Family::Meta, meta::tenant_key(id));

@@ -7,6 +7,7 @@ use crate::error::Fault;
 use crate::piece::HistoryEnd;
 use crate::tenant::access::{Access, IssuedCertificate};
 use crate::tenant::profile::{Profile, TenantLimits};
+use crate::tenant::transit::OtherCell;
 
 /// A command that needs [`Rules::have_timelines`](crate::Rules::have_timelines).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +42,12 @@ pub enum LifeCommand {
     /// Adds what the cell lacks of these records. `are_later` says that they come from a future of
     /// this cell that was lost, so that its CAs, suspensions and moves hold too.
     Adopt { records: Vec<CellRecord>, are_later: bool },
+    /// Changes what is left of a tenant that another cell serves: where its clients go, and whether
+    /// its data stays. Without its data it gets another id.
+    Forward { to: Option<Box<OtherCell>>, drops_data: bool },
+    /// Changes nothing. It marks the point of the log at which all members hash the tenant
+    /// ([`Observer::compare`](crate::Observer::compare)).
+    Compare,
 }
 
 /// A part of a cell's own state, as its backup has it.
@@ -80,6 +87,7 @@ impl LifeCommand {
                 w.varint(u64::from(*rows_max));
             }
             LifeCommand::Release => w.u8(4),
+            LifeCommand::Compare => w.u8(11),
             LifeCommand::Prune { compact_revision, rows_max } => {
                 w.u8(5);
                 w.i64(*compact_revision);
@@ -105,6 +113,12 @@ impl LifeCommand {
                 w.varint(records.len() as u64);
                 records.iter().for_each(|record| w.bytes(&record.encode()));
                 w.u8(u8::from(*are_later));
+            }
+            LifeCommand::Forward { to, drops_data } => {
+                w.u8(10);
+                w.u8(u8::from(to.is_some()));
+                to.iter().for_each(|to| to.encode(w));
+                w.u8(u8::from(*drops_data));
             }
         }
     }
@@ -133,6 +147,11 @@ impl LifeCommand {
                 end: HistoryEnd::decode(&r.bytes()?).map_err(|_| r.corrupt("end of a history"))?,
                 profile: Profile::decode(r.bytes()?)?.into(),
             },
+            10 => LifeCommand::Forward {
+                to: r.bool()?.then(|| OtherCell::decode(r)).transpose()?.map(Box::new),
+                drops_data: r.bool()?,
+            },
+            11 => LifeCommand::Compare,
             _ => return Err(r.corrupt("life command kind, or one of a later release")),
         })
     }

@@ -45,7 +45,7 @@
 //! | meta | 4 | nothing: the member was removed |
 //! | meta | 5 | [`Profile`](crate::Profile): phase, limits, labels, credentials |
 //! | meta | 6 | the name of a deleted tenant, until its space is reclaimed |
-//! | meta | 7 | nothing: a tenant with this name was deleted |
+//! | meta | 7 | a deleted tenant's UID, and its `signed_from_ms` if it had left; or nothing |
 //! | meta | 8 | default limits of tenants |
 //! | meta | 9 | [`Auth`](crate::Auth): users and roles |
 //! | meta | 10 | [`meta::ArrivalRow`]: a tenant whose history arrives, and how far it has |

@@ -13,6 +13,7 @@ use crate::command::life::CellRecord;
 use crate::engine::{Cursor, Family, Reader};
 use crate::error::Fault;
 use crate::key::meta::{self, CellKey, CellRow, TenantRow};
+use crate::key::tenant_bounds;
 use crate::mvcc::history::{self, History};
 use crate::mvcc::pieces::Pieces;
 use crate::mvcc::read;
@@ -22,6 +23,9 @@ use crate::types::{LeaseId, Revision, TenantId};
 
 /// Changes of leases between two captures. With more, the journal is dropped.
 const LEASE_CHANGES_MAX: usize = 1 << 18;
+
+/// What the step to the next row costs, in bytes that take as long to hash.
+const ROW_COST_BYTES: usize = 64;
 
 /// What has changed between two captures.
 #[derive(Debug, Default)]
@@ -75,7 +79,48 @@ pub struct CapturedTenant {
     pub is_deleted: bool,
 }
 
+/// Where [`Capture::rows`] goes on. The default is the beginning.
+#[derive(Clone, Debug, Default)]
+pub struct RowsFrom {
+    family: usize,
+    key: Vec<u8>,
+}
+
 impl<V: Reader> Capture<V> {
+    /// Passes about `bytes_max` of all that is stored of a tenant to `take`, and returns where the
+    /// rest begins. All members pass the same bytes for one index of the log.
+    pub fn rows(
+        &self,
+        id: TenantId,
+        from: RowsFrom,
+        bytes_max: usize,
+        take: &mut dyn FnMut(&[u8]),
+    ) -> Result<Option<RowsFrom>, Fault> {
+        let (bounds, mut bytes) = (tenant_bounds(id), 0);
+        let mut take = |part: &[u8]| {
+            take(&(part.len() as u64).to_le_bytes());
+            take(part);
+        };
+        let families = [Family::Kv, Family::Head, Family::Rev, Family::Lease].into_iter();
+        for (number, family) in families.enumerate().skip(from.family) {
+            let lower = if number == from.family { (&from.key).max(&bounds.lower) } else { &bounds.lower };
+            let mut cursor = self.0.cursor(family, lower, &bounds.upper)?;
+            while let Some((key, value)) = cursor.entry() {
+                if bytes >= bytes_max {
+                    return Ok(Some(RowsFrom { family: number, key: key.to_vec() }));
+                }
+                bytes += key.len() + value.len() + ROW_COST_BYTES;
+                [family.name().as_bytes(), key, value].into_iter().for_each(&mut take);
+                cursor.advance()?;
+            }
+        }
+        // These are encoded anew, because the release that wrote a row has chosen its version.
+        take(&self.row(id)?.map(|(row, _)| row.encode()).unwrap_or_default());
+        take(&self.profile(id)?.encode());
+        take(&self.auth(id)?);
+        Ok(None)
+    }
+
     /// Returns the raft index of the last command that the view shows.
     pub fn index(&self) -> Result<u64, Fault> {
         let row = self.0.get(Family::Meta, &meta::cell_key())?.map(CellRow::decode).transpose()?;

@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-pub use self::capture::{Capture, CapturedTenant, Journal, LeaseChange};
+pub use self::capture::{Capture, CapturedTenant, Journal, LeaseChange, RowsFrom};
 pub use self::reader::{HashKv, RangeSummary, TenantReader};
 pub(crate) use self::shared::StoreShared;
 pub(crate) use self::tenant::StoredTenant;
@@ -119,7 +119,12 @@ impl<E: Engine> Store<E> {
     /// `None` if that is not known. Waits while the engine takes a batch. For one caller alone.
     pub fn capture(&self) -> (Capture<E::View<'_>>, Option<Journal>) {
         let mut journal = self.shared.journal.lock();
-        (Capture(Arc::new(self.engine.view())), journal.replace(Journal::default()))
+        (self.view(), journal.replace(Journal::default()))
+    }
+
+    /// Returns a view of all tenants.
+    pub fn view(&self) -> Capture<E::View<'_>> {
+        Capture(Arc::new(self.engine.view()))
     }
 
     /// Passes the keys of a history that arrives to `sink`, as they are after its last change.

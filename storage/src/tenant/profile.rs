@@ -13,13 +13,13 @@ use bytes::Bytes;
 
 use crate::codec::{Decoder, Encoder};
 use crate::error::{Fault, Refusal};
-use crate::limits::{LABELS_MAX, REVOKED_SERIALS_MAX};
+use crate::limits::{FORMER_CAS_MAX, LABELS_MAX, REVOKED_SERIALS_MAX};
 use crate::tenant::lineage::Lineage;
-use crate::tenant::transit::Transit;
+use crate::tenant::transit::{FormerCa, OtherCell, Transit};
 
 /// The second version adds the tenant's own CAs, the third its way to another cell, the fourth its
-/// lineage. A profile is written in the first version that has all of it, which older members can
-/// read too.
+/// lineage and its former cells. A profile is written in the first version that has all of it,
+/// which older members can read too.
 const PROFILE_VERSIONS: [u8; 4] = [1, 2, 3, 4];
 
 const DEFAULTS_VERSION: u8 = 1;
@@ -236,6 +236,8 @@ pub struct Profile {
     /// `None` for a tenant that was created before its cell had a timeline, and has not forked
     /// since. [`Profile::lineage`] has that of every tenant.
     pub lineage: Option<Lineage>,
+    /// The oldest first. It is empty without a lineage.
+    pub(crate) former_cas: Vec<FormerCa>,
     /// The cell's default limits, published to readers together with the tenant's own. Not part of
     /// the stored profile.
     pub(crate) defaults: Arc<TenantLimits>,
@@ -268,6 +270,22 @@ impl Profile {
         self.lineage.map_or(0, |lineage| lineage.signed_from_ms)
     }
 
+    /// Returns the CAs of the cells that have served the tenant. They count beside this cell's.
+    pub fn former_cas(&self) -> &[FormerCa] {
+        &self.former_cas
+    }
+
+    /// Returns the profile for the cell to which the tenant moves. `ca` has signed for it until
+    /// now. `next_cas` are left out, because that cell may replace them, and they must end then.
+    #[must_use]
+    pub fn moved_on(mut self, name: &str, (ca, now_ms): (Option<Bytes>, i64), next_cas: &[Bytes]) -> Self {
+        let signed_ms = self.signed_from_ms()..now_ms.saturating_add(1);
+        self.former_cas.extend(ca.map(|certificate| FormerCa { certificate, signed_ms }));
+        self.former_cas.retain(|of| !next_cas.contains(&of.certificate));
+        self.former_cas.drain(..self.former_cas.len().saturating_sub(FORMER_CAS_MAX));
+        self.with_lineage(name)
+    }
+
     /// Returns the lineage of the tenant with this name and profile.
     pub fn lineage(&self, name: &str) -> Lineage {
         self.lineage.unwrap_or_else(|| Lineage::derived(name, self.created_at_ms))
@@ -282,12 +300,17 @@ impl Profile {
     /// Returns the profile as members and programs without timelines can read it.
     #[must_use]
     pub fn without_lineage(self) -> Self {
-        Profile { lineage: None, ..self }
+        Profile { lineage: None, former_cas: Vec::new(), ..self }
     }
 
     /// Returns true if the tenant has moved to another cell.
     pub fn has_left(&self) -> bool {
         matches!(self.transit, Some(Transit::Moved { .. }))
+    }
+
+    /// Returns the cell to which the tenant's clients are proxied.
+    pub fn served_by(&self) -> Option<&OtherCell> {
+        self.transit.as_ref().and_then(Transit::served_by)
     }
 
     /// Returns true if this cell serves the tenant, and it has the [`PROTECTED_LABEL`].
@@ -310,6 +333,10 @@ impl Profile {
     /// unless these were set more often, and its phase unless that would allow more.
     pub fn take_guards(&mut self, later: &Profile) {
         self.add_revocations(later);
+        let moved_ms = |of: &Profile| of.former_cas.last().map(|ca| ca.signed_ms.end);
+        if self.lineage.is_some() && moved_ms(later) > moved_ms(self) {
+            self.former_cas.clone_from(&later.former_cas);
+        }
         self.lineage.iter_mut().for_each(|of| of.signed_from_ms = of.signed_from_ms.max(later.signed_from_ms()));
         let changes = |of: &Profile| of.lineage.map_or(0, |lineage| lineage.ca_changes);
         if changes(later) >= changes(self) {
@@ -378,6 +405,8 @@ impl Profile {
         }
         if let Some(lineage) = &self.lineage {
             lineage.encode(&mut w);
+            w.varint(self.former_cas.len() as u64);
+            self.former_cas.iter().for_each(|ca| ca.encode(&mut w));
         }
         if let Some(transit) = &self.transit {
             transit.encode(&mut w);
@@ -404,6 +433,7 @@ impl Profile {
             revoked: r.list(|r| Ok((Bytes::copy_from_slice(&r.bytes()?), r.i64()?)))?.into_iter().collect(),
             trusted_ca: if version >= PROFILE_VERSIONS[1] { decode_certificates(&mut r)? } else { Vec::new() },
             lineage: if version >= PROFILE_VERSIONS[3] { Some(Lineage::decode(&mut r)?) } else { None },
+            former_cas: if version >= PROFILE_VERSIONS[3] { r.list(FormerCa::decode)? } else { Vec::new() },
             transit: match version == PROFILE_VERSIONS[2] || (version > PROFILE_VERSIONS[2] && !r.is_empty()) {
                 true => Some(Transit::decode(&mut r)?),
                 false => None,
@@ -418,7 +448,6 @@ impl Profile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tenant::transit::OtherCell;
 
     #[test]
     fn a_profile_is_read_as_it_was_written() {
@@ -454,6 +483,7 @@ mod tests {
             assert_eq!(Profile::decode(moving.encode()).unwrap(), moving);
             for mut profile in [moving, profile.clone()] {
                 profile.lineage = Some(Lineage::new(7).forked(8, 9));
+                profile = profile.moved_on("acme", (Some(Bytes::from_static(b"ca")), 10), &[]);
                 assert_eq!(Profile::decode(profile.encode()).unwrap(), profile);
             }
         }
@@ -475,6 +505,18 @@ mod tests {
         assert_eq!(profile.revoke(Bytes::from_static(b"b"), 2_000, 0), Err(Refusal::TooManyRevoked));
         profile.revoke(Bytes::from_static(b"b"), 2_000, 1_000).unwrap();
         assert!(!profile.revoked.contains_key(&b"a"[..]));
+    }
+
+    #[test]
+    fn former_cas_have_a_bound_and_survive_going_back() {
+        let ca = |number: usize| Bytes::from(number.to_string());
+        let moved = |profile: Profile, at: usize| profile.moved_on("acme", (Some(ca(at)), at as i64), &[ca(3)]);
+        let (mut earlier, later) =
+            (moved(Profile::default(), 0), (0..FORMER_CAS_MAX + 2).fold(Profile::default(), moved));
+        let all: Vec<_> = later.former_cas().iter().map(|of| of.certificate.clone()).collect();
+        assert_eq!(all, [1, 2, 4, 5, 6, 7, 8, 9].map(ca));
+        earlier.take_guards(&later);
+        assert_eq!(earlier.former_cas(), later.former_cas());
     }
 
     #[test]

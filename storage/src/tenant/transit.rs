@@ -10,9 +10,16 @@
 //! | [`Transit::Moved`] | `Awaited` | the move is decided |
 //! | `Moved` | serves | the first connection that the old cell passes on says so |
 //!
+//! The old cell later drops the data, and keeps a forwarding record: an empty tenant that is
+//! `Moved` ([`LifeCommand::Forward`](crate::LifeCommand::Forward)).
+//!
 //! What must hold: the old cell alone decides, with one command. Until then it can go on serving,
 //! whatever the new cell has. From then on it never serves again. So one cell serves the tenant at
 //! any time, whoever stops on the way.
+
+use std::ops::Range;
+
+use bytes::Bytes;
 
 use crate::codec::{Decoder, Encoder};
 use crate::error::Fault;
@@ -39,6 +46,27 @@ pub struct OtherCell {
     /// The certificate by which it knows this cell, with its private key, in PEM.
     pub certificate: String,
     pub key: String,
+}
+
+/// The CA of a cell that has served the tenant. What it signed for the name meanwhile stays valid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FormerCa {
+    /// In DER.
+    pub certificate: Bytes,
+    /// Before and after this time the name may have been another tenant's in that cell.
+    pub signed_ms: Range<i64>,
+}
+
+impl FormerCa {
+    pub(crate) fn encode(&self, w: &mut Encoder) {
+        w.bytes(&self.certificate);
+        w.i64(self.signed_ms.start);
+        w.i64(self.signed_ms.end);
+    }
+
+    pub(crate) fn decode(r: &mut Decoder) -> Result<Self, Fault> {
+        Ok(FormerCa { certificate: Bytes::copy_from_slice(&r.bytes()?), signed_ms: r.i64()?..r.i64()? })
+    }
 }
 
 /// Leaves the private key out.

@@ -100,6 +100,9 @@ func (fault fault) run(t *testing.T, kind harness.Kind, seed uint64) {
 		patience = harness.Hang
 	}
 	flags := slices.Concat(fault.flags, []string{"--watch-progress-notify-interval", "1s"})
+	if kind == harness.Tenured {
+		flags = append(flags, "--corrupt-check-time", "1s")
+	}
 	var c *harness.Cluster
 	switch {
 	case fault.ofSystem:
@@ -122,6 +125,9 @@ func (fault fault) run(t *testing.T, kind harness.Kind, seed uint64) {
 	fault.strike(f)
 	f.Heal()
 	f.writes(50)
+	if kind == harness.Tenured && len(c.Members) > 1 {
+		f.agree()
+	}
 	for _, l := range f.loads {
 		l.verify()
 		if fault.gentle {
@@ -134,6 +140,14 @@ func (fault fault) run(t *testing.T, kind harness.Kind, seed uint64) {
 				report("tenant %s: a client that knows all members got an error: %s", l.tenant, failure)
 			}
 		}
+	}
+}
+
+// agree checks that the members compare their data, and that none has found a difference.
+func (f *faulty) agree() {
+	for _, m := range f.Members {
+		harness.Await(f.t, "a comparison at "+m.Name, func() bool { return scrape(f.t, m).sum("tenure_data_comparisons_total") > 0 })
+		harness.Equal(f.t, "differences at "+m.Name, scrape(f.t, m).sum("tenure_data_differences"), 0)
 	}
 }
 

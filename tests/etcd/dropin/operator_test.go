@@ -95,6 +95,9 @@ func TestReadOnlyAdministrator(t *testing.T) {
 	} {
 		tenurectl(t, want, append(strings.Fields(command), as...)...)
 	}
+	found := tenurectl(t, 1, append(as, "check", "-o", "json")...)
+	has(t, found, "no-backup")
+	harness.Equal(t, "a call of the check has failed", strings.Contains(found, "unreachable"), false)
 	pair := must(tls.LoadX509KeyPair(dir+"/admin.crt", dir+"/admin.key"))
 	connection := connect(t, admin, &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{pair}}).ActiveConnection()
 	api := string(must(os.ReadFile("../../../admin/api/proto/tenure/admin/v1/admin.proto")))

@@ -68,7 +68,7 @@ func TestRetire(t *testing.T) {
 	a.run("tenant", "create", "acme")
 	f.must("tenant", "move", "acme", "--to-cell", "b")
 	retire := []string{"cell", "retire", "b"}
-	has(t, f.fails(retire...), "cell cordon b", `the tenant "acme"`)
+	has(t, f.fails(retire...), "cell cordon b", `the tenant "acme"`, `cell "a" proxies the clients of "acme"`)
 	acme, own := b.account("acme").client(t), b.account("default").client(t)
 	_, err := own.Put(harness.Context(t), "key", "value")
 	harness.Must(t, err)
@@ -76,7 +76,7 @@ func TestRetire(t *testing.T) {
 
 	said, err := f.command("cell", "drain", "b", "--to-cell", "c", "--without-backup").CombinedOutput()
 	harness.Must(t, err)
-	has(t, string(said), `"default" has 1 keys`, `cell "a" proxies the clients of "acme"`)
+	has(t, string(said), `"default" has 1 keys`)
 	harness.Equal(t, "an all-clear", strings.Contains(string(said), "nobody uses"), false)
 	_, err = acme.Get(harness.Context(t), "key")
 	harness.Must(t, err)
@@ -86,7 +86,6 @@ func TestRetire(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, own.Close())
 	harness.Must(t, acme.Close())
-	f.must("tenant", "delete", "acme", "--cell", "a", "--yes")
 	harness.Await(t, "no further need", func() bool { return f.command(append(retire, "--keep-backup")...).Run() == nil })
 	has(t, f.fails(retire...), "--keep-backup")
 	f.must("cell", "remove", "b")

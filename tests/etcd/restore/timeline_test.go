@@ -33,7 +33,7 @@ func TestOneTimeLine(t *testing.T) {
 	f.must("tenant", "restore", "acme", "--at", inTheWest)
 	holds(east, "in the west")
 
-	f.must("tenant", "delete", "acme", "--cell", "east", "--yes")
+	east.run("tenant", "delete", "acme", "--yes")
 	east.moment()
 	has(t, f.fails("tenant", "restore", "acme", "--at", inTheWest), "tenant delete acme --cell west")
 	f.must("tenant", "restore", "acme", "--at", inTheEast)

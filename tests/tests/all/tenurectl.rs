@@ -227,6 +227,7 @@ const COMMANDS: &[&str] = &[
     "tenant protect acme",
     "tenant unprotect acme",
     "tenant usage acme",
+    "tenant move acme --cancel",
     "tenant credentials acme --out acme --force",
     "tenant credentials acme --format kubernetes",
     "tenant rotate acme --out acme",

@@ -8,6 +8,8 @@
 //! - [`ping_guard`] ends the connections of clients that ping too often or say nothing;
 //! - [`authority`] replaces an `:authority` that the HTTP/2 library would refuse.
 //!
+//! A connection that is proxied to another cell has none of them, but [`relay`].
+//!
 //! What must hold: no other wrapper loses, changes or reorders bytes, and each wakes the task when
 //! it can go on.
 
@@ -15,4 +17,5 @@ pub(crate) mod authority;
 pub(crate) mod cork;
 pub(crate) mod paced;
 pub(crate) mod ping_guard;
+pub(crate) mod relay;
 pub(crate) mod send_rate;

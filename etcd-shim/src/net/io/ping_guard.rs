@@ -120,7 +120,7 @@ impl Policy {
 
 /// Finds the frames in a stream of bytes.
 #[derive(Debug)]
-enum Frames {
+pub(super) enum Frames {
     /// Within the preface, with the number of bytes that match so far.
     Preface(usize),
     /// Within a frame's header, with the number of its bytes so far.
@@ -135,16 +135,16 @@ impl Frames {
         Frames::Preface(0)
     }
 
-    fn of_server() -> Self {
+    pub(super) fn of_server() -> Self {
         Frames::Header([0; FRAME_HEADER_BYTES], 0)
     }
 
-    fn is_between_frames(&self) -> bool {
+    pub(super) fn is_between_frames(&self) -> bool {
         matches!(self, Frames::Header(_, 0))
     }
 
     /// Reads more bytes. Calls `frame` with the type and flags of each frame that begins.
-    fn advance(&mut self, mut bytes: &[u8], frame: &mut dyn FnMut(u8, u8)) {
+    pub(super) fn advance(&mut self, mut bytes: &[u8], frame: &mut dyn FnMut(u8, u8)) {
         while let Some((first, rest)) = bytes.split_first() {
             match self {
                 Frames::Unknown => return,

@@ -116,6 +116,7 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         key_pem: s("secret"),
         ..Default::default()
     };
+    let forward = |to| api::ForwardTenantRequest { name: s("hooli"), id: 4, to, drop_data: true, dry_run: false };
     let profile = Profile::default().encode().to_vec();
     let arrive = api::AwaitTenantRequest { name: s("hooli"), id: 9, end: end.clone(), profile };
     let back = api::RestoreFromBackupRequest { tenant: s("hooli"), at_seconds: 7, id: 9, ..Default::default() };
@@ -233,6 +234,14 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
             "hooli",
             "",
             "OK",
+        ),
+        case("ForwardTenant", &forward(None), "hooli", "id=4 drop_data=true", "FailedPrecondition"),
+        case(
+            "ForwardTenant",
+            &forward(Some(Default::default())),
+            "hooli",
+            r#"id=4 to="" drop_data=true"#,
+            "FailedPrecondition",
         ),
         case("AwaitTenant", &arrive, "hooli", "id=9", "NotFound"),
         case("ServeTenant", &api::ServeTenantRequest { name: s("hooli") }, "hooli", "", "OK"),

@@ -116,6 +116,7 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         case("PauseTenant", &api::PauseTenantRequest { name: hooli(), number: 7, resume: false }, Again::Same),
         case("LetTenantGo", &go, Again::Same),
         case("PrepareMove", &api::PrepareMoveRequest { name: hooli(), csr_der: signing_request().1 }, Again::Another),
+        case("ForwardTenant", &api::ForwardTenantRequest { name: hooli(), id: 4, ..Default::default() }, Again::Same),
         case("BeginRestore", &begin("umbrella"), Again::NotThisCall),
         case("AwaitTenant", &arrive, Again::Same),
         case("ServeTenant", &api::ServeTenantRequest { name: "umbrella".to_string() }, Again::Same),

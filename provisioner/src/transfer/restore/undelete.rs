@@ -36,8 +36,8 @@ pub async fn undelete(
     for cell in fleet {
         match end_in(&cell, name).await {
             // That is the copy of an abandoned move, which lacks what came later.
-            Ok(past) if matches!(past.facts.newest.transit, Some(Transit::Awaited { .. })) => {}
-            Ok(past) => ends.push((cell, past)),
+            Ok((past, _)) if matches!(past.facts.newest.transit, Some(Transit::Awaited { .. })) => {}
+            Ok((past, has_moved)) => ends.push((cell, past, has_moved)),
             Err(TransferError::Cell(error)) if is_without_backup(&error) => {
                 reasons.push(error.to_string());
                 unknown.push(cell.cell.name.clone());
@@ -49,12 +49,17 @@ pub async fn undelete(
         }
     }
     // The clocks of two cells may disagree on whether a move came before the deletion.
-    let slack = |past: &PastHistory| if past.facts.newest.has_left() { OVERLAP_SECONDS } else { 0 };
-    let last = ends.into_iter().max_by_key(|(_, past)| past.facts.seconds - slack(past));
-    let (mut cell, mut past) = last.ok_or(TransferError::InNoBackup(reasons))?;
+    let uid = |past: &PastHistory| past.facts.newest.lineage(name).uid;
+    let deleted: Vec<_> = ends.iter().filter(|(.., has_moved)| !has_moved).map(|(_, of, _)| uid(of)).collect();
+    let last = ends.into_iter().max_by_key(|(_, past, has_moved)| {
+        let slack = if *has_moved && deleted.contains(&uid(past)) { OVERLAP_SECONDS } else { 0 };
+        (past.facts.seconds - slack, past.facts.newest.created_at_ms)
+    });
+    let (mut cell, mut past, has_moved) = last.ok_or(TransferError::InNoBackup(reasons))?;
     unknown.into_iter().for_each(|cell| Reporter(progress, name).notice(TransferNotice::MayHaveHadName(cell)));
+    cell.refresh_timeline().await;
     let unknown = |what: &str| TransferError::LastWriteUnknown(format!("cell {:?} {what}", cell.cell.name));
-    if past.facts.newest.has_left() {
+    if has_moved {
         return Err(unknown("has moved it to a cell that is not known, or whose backup lacks it"));
     } else if past.facts.is_older {
         return Err(unknown("lacks its last changes in the backup"));
@@ -66,20 +71,26 @@ pub async fn undelete(
     Ok((cell, tenant))
 }
 
-/// Returns the end of the last tenant of this name in a cell, once its backup has that.
-async fn end_in(cell: &CellClient, name: &str) -> Result<PastHistory, TransferError> {
+/// Returns the end of the last tenant of this name in a cell, once its backup has that, and
+/// whether the name has left the cell by a move.
+async fn end_in(cell: &CellClient, name: &str) -> Result<(PastHistory, bool), TransferError> {
     let mut failures = 0;
     loop {
         // The cell releases a deleted tenant only after the backup has all of it, so it is asked
         // before the backup.
         let mut known = cell.clone().tenants(api::ListTenantsRequest { deleting: true, ..Default::default() }).await?;
         known.retain(|of| of.name == name);
+        // The backup lacks a tenant that has left within the second in which it came.
+        let has_record = known.extract_if(.., |of| has_left(of)).count() > 0;
         let past = BackupReader::of_cell(cell.clone()).await?.past(name, Until::Newest).await;
         let lags = |facts: &PastFacts| !facts.newest.has_left() && (!facts.is_deleted || !known.is_empty());
         let is_pending =
             known.iter().any(|of| of.state() == api::State::Deleting) || past.as_ref().is_ok_and(|of| lags(&of.facts));
         if !is_pending {
-            return past;
+            return past.map(|past| {
+                let has_moved = has_record || past.facts.newest.has_left();
+                (past, has_moved)
+            });
         } else if !cell.retry.allows(&mut failures).await {
             let text =
                 "the backup or the disk is not done with the deletion: see tenurectl backup status, and try again";

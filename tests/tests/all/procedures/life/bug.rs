@@ -9,6 +9,10 @@ pub(super) enum Bug {
     IgnoresMoment,
     /// A forced cell gets a store that is as old as its data, so it learns of no later revocation.
     StaleStore,
+    /// A move leaves the earlier cells as they are.
+    DoesNotSettle,
+    /// A deletion forgets the earlier cells.
+    DeletesInOneCell,
 }
 
 impl Bug {
@@ -18,6 +22,8 @@ impl Bug {
             Bug::KeepsRevisions => "its clients have seen revision",
             Bug::IgnoresMoment => "and the model allows",
             Bug::StaleStore => "gets in",
+            Bug::DoesNotSettle => "old data stays",
+            Bug::DeletesInOneCell => "the deleted tenant stays",
         };
         failures.iter().any(|failure| failure.contains(finding))
     }

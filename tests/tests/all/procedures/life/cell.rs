@@ -62,6 +62,10 @@ impl SimCell {
         self.dir.path().join(name)
     }
 
+    pub(super) fn url(&self) -> String {
+        format!("https://{}", self.address.0)
+    }
+
     pub(super) fn admin(&self) -> CellClient {
         self.running.as_ref().unwrap().admin.clone()
     }

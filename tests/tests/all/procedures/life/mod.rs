@@ -11,8 +11,10 @@
 //! happens to a cell or its store (`world.rs`, `cell.rs`). A seed that runs alone meets the same
 //! events, but timing is not repeated. `TENURE_SIM_FIRST` and `TENURE_SIM_SEEDS` choose the seeds.
 //!
-//! Left out: moves, drains and cells of several members. Wrong clocks, packs and expiry need a
-//! virtual clock, which the simulation in `libs/archive` has.
+//! `travel.rs` has moves, drains and undelete, on three cells.
+//!
+//! Left out: cells of several members, and the loss of a cell during a move. Wrong clocks, packs
+//! and expiry need a virtual clock, which the simulation in `libs/archive` has.
 
 mod actions;
 mod bug;
@@ -20,8 +22,10 @@ mod cell;
 mod model;
 mod seed;
 mod transfers;
+mod travel;
 mod world;
 
+use std::ops::Range;
 use std::sync::Mutex;
 use std::thread;
 
@@ -41,6 +45,15 @@ const FAILURES_MAX: usize = 8;
 
 #[test]
 fn no_seed_breaks_a_promise() {
+    all_seeds(|seeds| World::new(seeds.clone(), None).run(&Event::draw(seeds.start / SEEDS_TOGETHER)));
+}
+
+#[test]
+fn no_seed_of_a_fleet_breaks_a_promise() {
+    all_seeds(|seeds| travel::run(seeds, None));
+}
+
+fn all_seeds(run: impl Fn(Range<u64>) -> Vec<String> + Sync) {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let first = number("TENURE_SIM_FIRST").unwrap_or(0);
     let count = number("TENURE_SIM_SEEDS").unwrap_or(small_or_full(3, 20) * SEEDS_TOGETHER);
@@ -52,7 +65,7 @@ fn no_seed_breaks_a_promise() {
             scope.spawn(|| {
                 while let Some(world) = next() {
                     let seeds = first.max(world * SEEDS_TOGETHER)..end.min((world + 1) * SEEDS_TOGETHER);
-                    let failed = World::new(seeds, None).run(&Event::draw(world));
+                    let failed = run(seeds);
                     failures.lock().unwrap().extend(failed);
                 }
             });
@@ -66,10 +79,16 @@ fn no_seed_breaks_a_promise() {
 fn every_planted_bug_is_found() {
     let events = [Event::Restart(0), Event::Force { cell: 0, bumps: true }].repeat(3);
     thread::scope(|scope| {
-        for bug in [Bug::KeepsRevisions, Bug::IgnoresMoment, Bug::StaleStore] {
+        for bug in [Bug::KeepsRevisions, Bug::IgnoresMoment, Bug::StaleStore, Bug::DoesNotSettle, Bug::DeletesInOneCell]
+        {
             let events = &events;
             scope.spawn(move || {
-                let failures = World::new(0..SEEDS_TOGETHER, Some(bug)).run(events);
+                let failures = match bug {
+                    Bug::DoesNotSettle | Bug::DeletesInOneCell => travel::run(0..SEEDS_TOGETHER, Some(bug)),
+                    Bug::KeepsRevisions | Bug::IgnoresMoment | Bug::StaleStore => {
+                        World::new(0..SEEDS_TOGETHER, Some(bug)).run(events)
+                    }
+                };
                 assert!(bug.is_among(&failures), "{bug:?} is not found: {}", failures.join("\n\n"));
             });
         }

@@ -79,26 +79,10 @@ impl Life {
     /// Changes keys, leases or users, or compacts. Other suites check what these commands do, so
     /// the model takes their result from the cell.
     pub(super) async fn write(&mut self, cells: &[SimCell], at: usize) -> Result<()> {
-        let (slot, random) = (&mut self.slots[at], &mut self.random);
+        let slot = &mut self.slots[at];
         let (cell, Some(held)) = (&cells[slot.cell], slot.now().cloned()) else { return Ok(()) };
-        let tenant = cell.member().tenant(&slot.name).unwrap();
         for _ in 0..if held.is_suspended { 0 } else { 4 } {
-            let (name, id) = (random.random_range(0..3).to_string(), LeaseId(random.random_range(1..3)));
-            let put = PutRequest::new(name.clone(), random.random::<u16>().to_string());
-            let command = match random.random_range(0..12) {
-                0..4 => Command::Put(put),
-                4 => Command::DeleteRange(KeyRange::Single(Bytes::from(name)).into()),
-                5..8 if slot.now().unwrap().data.leases.iter().any(|lease| lease.0 == id) => {
-                    Command::Put(put.with_lease(id))
-                }
-                5..8 => Command::LeaseGrant { id, ttl_seconds: random.random_range(1_000..2_000) },
-                8 => Command::LeaseRevoke { id },
-                9 => Command::Auth(AuthCommand::AddUser { name, password: None }),
-                10 => Command::Auth(AuthCommand::DeleteUser { name }),
-                _ => Command::Compact { revision: tenant.reader().revision() },
-            };
-            // A refusal, such as of a lease that does not exist, changes nothing.
-            let _ = tenant.propose(command).await?;
+            slot.change(cell, &mut self.random).await?;
             let data = slot.observe(cell).0.unwrap().data;
             slot.becomes(cell, &[Some(Held { data, ..held.clone() })])?;
         }
@@ -107,14 +91,10 @@ impl Life {
 
     pub(super) async fn issue(&mut self, cells: &[SimCell], at: usize) -> Result<()> {
         let slot = &mut self.slots[at];
-        let issued = issue(&mut cells[slot.cell].admin(), &slot.name, "", 0).await?;
-        let dir = cells[slot.cell].path(&issued.serial);
-        issued.write(&dir, false)?;
-        let [cacert, cert, key] = ["ca.crt", "client.crt", "client.key"].map(|file| Some(dir.join(file)));
-        let address = EtcdAddress { endpoints: issued.endpoints, tls: EtcdTls { cacert, cert, key }, user: None };
-        let (serial, uid) = (issued.serial, slot.now().unwrap().uid);
-        slot.certificates.push(Certificate { serial: serial.clone(), address, uid, is_revoked: false });
-        self.note(format!("  signed {serial}"));
+        let certificate = Certificate::issue(&cells[slot.cell], &slot.name, slot.now().unwrap().uid).await?;
+        let signed = format!("  signed {}", certificate.serial);
+        slot.certificates.push(certificate);
+        self.note(signed);
         Ok(())
     }
 
@@ -134,5 +114,37 @@ impl Life {
             self.snapshot = Some((file.into(), self.slots[at].now().unwrap().data.clone()));
         }
         Ok(())
+    }
+}
+
+impl Slot {
+    /// Runs one command of a client.
+    pub(super) async fn change(&self, cell: &SimCell, random: &mut StdRng) -> Result<()> {
+        let tenant = cell.member().tenant(&self.name).unwrap();
+        let (name, id) = (random.random_range(0..3).to_string(), LeaseId(random.random_range(1..3)));
+        let put = PutRequest::new(name.clone(), random.random::<u16>().to_string());
+        let command = match random.random_range(0..12) {
+            0..4 => Command::Put(put),
+            4 => Command::DeleteRange(KeyRange::Single(Bytes::from(name)).into()),
+            5..8 if tenant.reader().leases()?.iter().any(|lease| lease.0 == id) => Command::Put(put.with_lease(id)),
+            5..8 => Command::LeaseGrant { id, ttl_seconds: random.random_range(1_000..2_000) },
+            8 => Command::LeaseRevoke { id },
+            9 => Command::Auth(AuthCommand::AddUser { name, password: None }),
+            10 => Command::Auth(AuthCommand::DeleteUser { name }),
+            _ => Command::Compact { revision: tenant.reader().revision() },
+        };
+        // A refusal, such as of a lease that does not exist, changes nothing.
+        Ok(tenant.propose(command).await.map(drop)?)
+    }
+}
+
+impl Certificate {
+    pub(super) async fn issue(cell: &SimCell, name: &str, uid: u128) -> Result<Self> {
+        let issued = issue(&mut cell.admin(), name, "", 0).await?;
+        let dir = cell.path(&issued.serial);
+        issued.write(&dir, false)?;
+        let [cacert, cert, key] = ["ca.crt", "client.crt", "client.key"].map(|file| Some(dir.join(file)));
+        let address = EtcdAddress { endpoints: issued.endpoints, tls: EtcdTls { cacert, cert, key }, user: None };
+        Ok(Certificate { serial: issued.serial, address, uid, is_revoked: false })
     }
 }

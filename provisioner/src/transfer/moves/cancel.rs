@@ -1,0 +1,61 @@
+//! Cancels a move that is not decided.
+//!
+//! What must hold: a whole copy is deleted only when no move can be decided for it any more.
+//! Otherwise the old cell could let the tenant go to a cell that has nothing.
+
+use tenure_admin_api::v1 as api;
+use tonic::Code;
+
+use super::forwarding::forward;
+use crate::cells::{CellsError, Reached};
+use crate::fleet::placement::{has_left, is_remnant_of};
+use crate::fleet::{CellClient, call, retry};
+use crate::transfer::error::TransferError;
+
+/// Deletes what moves of a tenant have written into the `others`. `home` serves it. Returns the
+/// names of the cells that had something.
+pub async fn cancel(
+    home: &mut CellClient,
+    others: &[Reached],
+    tenant: &api::Tenant,
+) -> Result<Vec<String>, TransferError> {
+    let (name, mut cancelled) = (&tenant.name, Vec::new());
+    for mut cell in others.iter().cloned().map(CellClient::from) {
+        let arrivals = retry!(cell, cell.restores().await)?;
+        let mut had = arrivals.iter().any(|of| of.name == *name && of.source.starts_with(b"move "));
+        if had {
+            retry!(cell.cancel_restore(api::CancelRestoreRequest { name: name.clone() }))?;
+        }
+        let copy = retry!(cell, cell.tenant(name).await)?;
+        if let Some(copy) = copy.filter(|of| is_remnant_of(of, tenant) && !has_left(of)) {
+            outlast_pause(home, name).await?;
+            let (name, id) = (name.clone(), copy.id);
+            if copy.served_by.is_empty() {
+                retry!(cell.delete_tenant(api::DeleteTenantRequest { name: name.clone(), id: Some(id) }))?;
+            } else {
+                // The cell had a forwarding record before, and its clients still need that.
+                forward(&mut cell, api::ForwardTenantRequest { name, id, drop_data: true, ..Default::default() })
+                    .await?;
+            }
+            had = true;
+        }
+        cancelled.extend(had.then(|| cell.cell.name.clone()));
+    }
+    Ok(cancelled)
+}
+
+/// Pauses the tenant and resumes it. That succeeds only once every earlier pause is given up, and a
+/// move is decided only within its own pause.
+async fn outlast_pause(home: &mut CellClient, name: &str) -> Result<(), CellsError> {
+    let (number, mut failures) = (rand::random(), 0);
+    let request = |resume| api::PauseTenantRequest { name: name.to_string(), number, resume };
+    loop {
+        match call!(home.pause_tenant(request(false))) {
+            Err(error)
+                if error.status().is_some_and(|of| of.code() == Code::Aborted)
+                    && home.retry.allows(&mut failures).await => {}
+            paused => break drop(paused?),
+        }
+    }
+    retry!(home.pause_tenant(request(true))).map(drop)
+}
