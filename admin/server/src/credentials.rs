@@ -75,7 +75,7 @@ impl AdminCalls {
                 return Err(Status::invalid_argument("tenant: want none for a certificate of an administrator"));
             }
             (false, name) => {
-                let tenant = self.tenant(name).await?;
+                let tenant = self.served(name).await?;
                 if !tenant.profile().trusted_ca.is_empty() {
                     return Err(Status::failed_precondition(format!(
                         "tenant {name:?} trusts a CA of its own: let that sign a certificate with the URI SAN \

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{CellsError, Reached};
 use tenure_provisioner::fleet::CellClient;
-use tenure_provisioner::fleet::placement::how_to_open;
+use tenure_provisioner::fleet::placement::{has_left, how_to_open};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::drain::{self, Drained, Left};
@@ -19,6 +19,7 @@ use tenure_provisioner::transfer::retire::{CellNeed, needs};
 use crate::args::MoveArgs;
 use crate::commands::placement::among_others;
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
+use crate::commands::tenant::only_a_record;
 use crate::commands::terminal::Terminal;
 use crate::target::Target;
 
@@ -43,6 +44,9 @@ pub(super) async fn run(
         }
     }
     let (from, tenant) = found?;
+    if has_left(&tenant) {
+        return Err(only_a_record(&from.cell, &tenant).into());
+    }
     let old = from.cell.name.clone();
     if old == to_cell {
         eprintln!("tenurectl: {name:?} is in cell {to_cell:?} already");
@@ -71,6 +75,13 @@ pub(super) async fn run(
 pub(super) async fn settle_records(target: &Target, home: &Reached, name: &str) {
     let fleet: Vec<_> = target.beside(home).await.into_iter().chain([home.clone()]).map(CellClient::from).collect();
     settle(&fleet, &[name.to_string()], &Terminal::default()).await;
+    if target.known_cells().is_ok_and(|known| known.cells.len() > fleet.len()) {
+        eprintln!(
+            "tenurectl: warning: a cell that did not answer may proxy {name:?}, and its clients may be refused until \
+             you run tenurectl tenant move {name} --to-cell {}",
+            output::shell_word(&home.cell.name)
+        );
+    }
 }
 
 pub(super) async fn cancel(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {

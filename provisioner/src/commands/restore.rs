@@ -12,7 +12,7 @@ use tenure_etcd_client::{EtcdAddress, EtcdTls};
 use tenure_provisioner::cells::{CellsError, Reached};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::placement::has_left;
-use tenure_provisioner::output::{Format, moment, shell_word, table};
+use tenure_provisioner::output::{Format, moment, table};
 use tenure_provisioner::restore::FileHistory;
 use tenure_provisioner::transfer::backup::{BackupReader, PastHistory};
 use tenure_provisioner::transfer::clone::clone_tenant;
@@ -22,9 +22,9 @@ use tenure_provisioner::transfer::{NewTenant, TransferNotice, is_empty, restore}
 use tenure_storage::HistoryEnd;
 
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
-use crate::commands::backup::store::in_store;
+use crate::commands::backup::store::{LastFor, in_store};
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
-use crate::commands::tenant::{check_unprotected, home_of_new, read_labels};
+use crate::commands::tenant::{check_unprotected, home_of_new, only_a_record, read_labels};
 use crate::commands::terminal::Terminal;
 use crate::commands::undo;
 use crate::target::Target;
@@ -123,7 +123,7 @@ fn print_plan(format: Format, home: &Home, name: &str, source: &Source) -> anyho
 
 /// Finds a tenant as it was, to be restored in its place or beside it.
 async fn in_backup(target: &Target, name: &str, until: Until, args: &RestoreArgs) -> anyhow::Result<(Home, Source)> {
-    let (to, stored) = (args.new_name.as_deref().unwrap_or(name), in_store(&args.backup, None, false).await?);
+    let to = args.new_name.as_deref().unwrap_or(name);
     let (mut fleet, mut known) = (Vec::<CellClient>::new(), None);
     for mut cell in target.reached_for(name).await? {
         let tenant = cell.tenant(name).await?;
@@ -132,6 +132,10 @@ async fn in_backup(target: &Target, name: &str, until: Until, args: &RestoreArgs
         fleet.insert(if serves { 0 } else { fleet.len() }, cell.into());
         known = if serves { tenant } else { known.or(tenant) };
     }
+    // Only then does the backup decide who gets in.
+    let returns = to == name && known.as_ref().is_none_or(|tenant| has_left(tenant) || is_empty(tenant));
+    let stored = in_store(&args.backup, None, if returns { LastFor::Tenant(name) } else { LastFor::Nobody }).await?;
+    let first = fleet.first().filter(|_| returns).map(|cell| (**cell).clone());
     if to != name && stored.is_none() && known.as_ref().is_some_and(|tenant| !has_left(tenant)) {
         // Refuses a name that several cells serve, such as `default`.
         target.tenant(name).await?;
@@ -142,7 +146,12 @@ async fn in_backup(target: &Target, name: &str, until: Until, args: &RestoreArgs
             None => restore::past_in_fleet(fleet, name, until, known.as_ref()).await,
         }
     };
-    let past = find.await.with_context(|| of_backup(name))?;
+    let mut past = find.await.with_context(|| of_backup(name))?;
+    if let Some(first) = first.filter(|_| !past.facts.is_deleted && !past.facts.newest.has_left()) {
+        let all = target.beside(&first).await.into_iter().chain([first]).collect();
+        let ended = restore::ended_after(all, name, past.backup_until_seconds()).await;
+        past.facts.is_deleted = ended.contains_key(&past.facts.newest.lineage(name).uid_text());
+    }
     // A deleted tenant returns to its last cell, because its former cells proxy to that one.
     let is_gone = to == name && past.facts.is_deleted && known.as_ref().is_none_or(has_left);
     let home = match past.cell().filter(|_| is_gone) {
@@ -240,12 +249,7 @@ async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<Home
     match target.tenant_if_any(name).await? {
         // The cell would refuse it too, but only after the whole history is written.
         Some((Reached { cell, .. }, tenant)) if tenant.is_elsewhere && !tenant.served_by.is_empty() => {
-            let refusal = format!(
-                "the tenant is served by another cell, or was deleted there: in that case first run tenurectl tenant \
-                 delete {name} --cell {}",
-                shell_word(&cell.name)
-            );
-            return Err(cell.call_error(tonic::Status::failed_precondition(refusal)).into());
+            return Err(only_a_record(&cell, &tenant).into());
         }
         Some((cell, tenant)) if replace || is_empty(&tenant) => {
             check_unprotected(&cell.cell, &tenant)?;

@@ -33,10 +33,21 @@ pub(crate) async fn create(
     let request = api::CreateTenantRequest { name: name.clone(), limits: Some(limits), labels };
     let answer = cell.client.create_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
     let api::CreateTenantResponse { tenant, created } = answer.into_inner();
-    if !created {
+    if let Some(record) = tenant.as_ref().filter(|tenant| has_left(tenant)) {
+        return Err(only_a_record(&cell.cell, record).into());
+    } else if !created {
         eprintln!("tenurectl: tenant {name:?} was there already, and is as it was");
     }
     print_tenant(format, &cell.cell, tenant)
+}
+
+/// Refuses a command that needs a tenant or its name, if only its forwarding record was found.
+pub(super) fn only_a_record(cell: &Cell, record: &api::Tenant) -> CellsError {
+    let (name, urls, of) = (&record.name, record.served_by.join(","), output::shell_word(&cell.name));
+    cell.call_error(tonic::Status::failed_precondition(format!(
+        "the tenant is served by another cell, at {urls}: give the command there, or restore that cell if it is lost. \
+         If the tenant is gone for good there, tenurectl tenant delete {name} --cell {of} frees the name"
+    )))
 }
 
 /// Returns the cell for a tenant: the one that `--cell` names, or else the one that has the tenant
@@ -74,6 +85,10 @@ async fn home_in_any(target: &Target, name: &str) -> anyhow::Result<Reached> {
 async fn home_in(target: &Target, wanted: &str, name: &str) -> anyhow::Result<Reached> {
     let own = target.only_cell().await?;
     match find(target.others(wanted).await?, name).await {
+        Ok((cell, record)) if has_left(&record) && own.clone().tenant(name).await?.is_none() => {
+            Err(only_a_record(&cell.cell, &record).into())
+        }
+        Ok((_, record)) if has_left(&record) => Ok(own),
         Ok((cell, _)) => Err(CellsError::TenantElsewhere { tenant: name.to_string(), cell: cell.cell.name }.into()),
         Err(CellsError::NoTenant(_)) => Ok(own),
         Err(error) => Err(error.into()),
@@ -197,12 +212,7 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
     };
     check_unprotected(&cell.cell, &tenant)?;
     if has_left(&tenant) && target.cell.is_none() && target.endpoint.is_empty() {
-        let (urls, old) = (tenant.served_by.join(","), output::shell_word(&cell.cell.name));
-        let text = format!(
-            "tenant {name:?} has moved to the cell at {urls}: delete it there, or say --cell {old} to delete only what \
-             is left here"
-        );
-        return Err(cell.cell.call_error(tonic::Status::failed_precondition(text)).into());
+        return Err(only_a_record(&cell.cell, &tenant).into());
     }
     if !yes && !std::io::stdin().is_terminal() {
         bail!(Mistake(format!("tenant {name:?} would be deleted with all its data: say --yes")));

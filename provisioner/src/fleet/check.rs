@@ -68,6 +68,8 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
             homes.entry(tenant.name.clone()).or_default().push((report.name.clone(), tenant.clone()));
         }
     }
+    let urls_of = |of: &CellReport| of.status.members.iter().flat_map(|member| member.client_urls.clone()).collect();
+    let urls: BTreeMap<_, Vec<_>> = reports.iter().map(|of| (of.name.clone(), urls_of(of))).collect();
     for report in &mut reports {
         for tenant in report.tenants.take().unwrap_or_default().iter().filter(|of| of.name != "default") {
             let (name, homes) = (&tenant.name, homes.get(&tenant.name).map_or(&[][..], Vec::as_slice));
@@ -87,13 +89,23 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
                 };
                 report.add("duplicate", format!("cell {cell:?} serves a tenant {name:?} too, and {which}"), &command);
             } else if has_left(tenant) && homes.is_empty() && is_whole {
-                let what = format!("{name:?} has left, and no known cell has it");
+                let what =
+                    format!("{name:?} has left, and no known cell has it: restore its cell if that is lost, or else");
                 report.add("leftover", what, &format!("tenant delete {name}"));
             } else if let Some((cell, _)) =
                 other.filter(|(_, of)| has_left(tenant) && has_data(tenant) && is_remnant_of(tenant, of))
             {
                 let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(cell));
                 report.problem("leftover", format!("{name:?} has left, and its old data is still here"), remedy);
+            }
+            if let Some((cell, _)) = other.filter(|(_, of)| has_left(tenant) && is_remnant_of(tenant, of))
+                && !tenant.served_by.iter().any(|url| urls[cell].contains(url))
+            {
+                let what = format!(
+                    "{name:?} is proxied to {}, and not to the members of its cell",
+                    tenant.served_by.join(",")
+                );
+                report.note("forwarding", what, format!("tenurectl tenant move {name} --to-cell {}", shell_word(cell)));
             }
             if has_left(tenant) && connections(tenant) > 0 {
                 let what = format!("{} connections of {name:?} are proxied to its cell", connections(tenant));
@@ -142,7 +154,7 @@ impl CellReport {
             return Ok(());
         }
         if self.status.timeline.is_empty() {
-            let what = "a member runs version 0.1.0, which reports neither its certificates nor all moves";
+            let what = "it has only just started, or a member runs version 0.1.0, which does not report everything";
             self.problem("version", what.to_string(), "tenured --version on each member, and upgrade.md".to_string());
         }
         let own = cell.tls.cert.iter().filter_map(|file| certificates(file).ok()).flatten();

@@ -126,6 +126,11 @@ pub(super) fn is_damaged(error: &TransferError) -> bool {
 }
 
 impl PastHistory {
+    /// Returns the second up to which its backup reaches.
+    pub fn backup_until_seconds(&self) -> i64 {
+        self.backup.until_seconds
+    }
+
     /// Returns the cell that reads it, unless this program reads the store.
     pub fn cell(&self) -> Option<&CellClient> {
         if let Via::Cell(cell) = &self.backup.via { Some(cell) } else { None }

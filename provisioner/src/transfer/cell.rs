@@ -15,7 +15,7 @@ use tenure_storage::CellRecord;
 use super::backup::BackupReader;
 use super::error::TransferError;
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
-use super::restore::{Comeback, from_backup, is_same};
+use super::restore::{Comeback, ended_after, from_backup, is_same};
 use super::writer::{NewTenant, is_empty};
 use crate::cells::Reached;
 use crate::fleet::{CellClient, retry};
@@ -96,7 +96,7 @@ pub async fn whole_cell(
         Reporter(progress, name).notice(TransferNotice::CreatedLater(name.clone()));
     }
     let mut served = BTreeMap::new();
-    for mut other in others {
+    for mut other in others.iter().cloned() {
         let all = other.tenants(api::ListTenantsRequest::default()).await?.into_iter();
         served.extend(
             all.filter(|of| !of.is_elsewhere && of.name != "default").map(|of| (of.name, other.cell.name.clone())),
@@ -105,6 +105,13 @@ pub async fn whole_cell(
     let mut names: Vec<String> = names.into_iter().filter(|name| !moved.contains(name)).collect();
     for name in names.extract_if(.., |name| served.contains_key(name)) {
         rebuilt.left_out.push(TransferError::ServedElsewhere { cell: served[&name].clone(), tenant: name });
+    }
+    let ended = ended_after(others, "", until_seconds).await;
+    for of in if ended.is_empty() { Vec::new() } else { backup.survey(None, false).await? } {
+        let cell = of.lineage.filter(|_| of.gone_seconds == 0).and_then(|lineage| ended.get(&lineage.uid_text()));
+        if let Some((cell, at)) = cell.zip(names.iter().position(|name| *name == of.name && name != "default")) {
+            rebuilt.left_out.push(TransferError::EndedElsewhere { cell: cell.clone(), tenant: names.remove(at) });
+        }
     }
     let reader = &BackupReader::in_store(backup.clone()).await?;
     let restore = |name: String| async move {

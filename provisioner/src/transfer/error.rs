@@ -111,6 +111,11 @@ pub enum TransferError {
          another tenant, restore this one with tenant restore --backup and --as"
     )]
     ServedElsewhere { tenant: String, cell: String },
+    #[error(
+        "{tenant:?} has lived on in cell {cell:?}, and was deleted or moved there, so it is not restored here: \
+         tenurectl tenant undelete brings its last state back"
+    )]
+    EndedElsewhere { tenant: String, cell: String },
     #[error("restore {0:?}: {1}")]
     Restore(String, #[source] Box<TransferError>),
     #[error("the tenant has gone back in time during the move: give the command again")]

@@ -2,6 +2,7 @@
 
 pub mod undelete;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,8 +16,9 @@ use super::backup::{BackupReader, PastHistory, Until, is_damaged};
 use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
 use super::writer::{HistoryWriter, NewTenant, is_empty};
+use crate::cells::Reached;
 use crate::fleet::placement::has_left;
-use crate::fleet::{CellClient, retry};
+use crate::fleet::{CellClient, call, retry};
 use crate::restore::FileHistory;
 use crate::selection::KeySelection;
 
@@ -107,6 +109,19 @@ impl Comeback {
 pub(super) fn is_same(tenant: &api::Tenant, facts: &PastFacts) -> bool {
     let uid = facts.newest.lineage(&tenant.name).uid_text();
     tenant.lineage.as_ref().map_or(tenant.created_at_ms == facts.newest.created_at_ms, |lineage| lineage.uid == uid)
+}
+
+/// Returns by UID the tenants of this name, or all, that came into one of the cells after a second
+/// and have ended there. A backup that ends at that second lacks their last revocations.
+pub async fn ended_after(cells: Vec<Reached>, name: &str, seconds: i64) -> BTreeMap<String, String> {
+    let mut ended = BTreeMap::new();
+    for mut cell in cells {
+        let request = api::GetBackupRequest { tenant: name.to_string(), without_tenants: false };
+        let all = call!(cell.get_backup(request)).map(|backup| backup.tenants).unwrap_or_default().into_iter();
+        let later = all.filter(|of| of.since_seconds > seconds && of.deleted_seconds != 0);
+        ended.extend(later.filter_map(|of| Some((of.lineage?.uid, cell.cell.name.clone()))));
+    }
+    ended
 }
 
 /// Finds a tenant in the backup of whichever cell served it then. `present` has its name now, and

@@ -2,6 +2,8 @@ package restore
 
 import (
 	"encoding/json"
+	"os"
+	"slices"
 	"testing"
 
 	"tenure.dev/tests/harness"
@@ -85,7 +87,7 @@ func TestUndelete(t *testing.T) {
 func TestCellRestoreInAFleet(t *testing.T) {
 	t.Parallel()
 	backup := backupFlags(t, directory(t.TempDir()))
-	lost, east, rebuilt := startCell(t, backup...), startCell(t), startCell(t)
+	lost, east, rebuilt := startCell(t, backup...), startCell(t, backupFlags(t, directory(t.TempDir()))...), startCell(t)
 	lost.run("tenant", "create", "acme")
 	lost.run("tenant", "create", "globex")
 	lost.awaitFirstCopies()
@@ -95,4 +97,43 @@ func TestCellRestoreInAFleet(t *testing.T) {
 	f := newFleet(t, map[string]*cell{"east": east, "rebuilt": rebuilt})
 	has(t, f.fails(append([]string{"cell", "restore", "--cell", "rebuilt"}, backup...)...), `cell "east" serves a tenant "acme"`)
 	harness.Equal(t, "tenants", rebuilt.names(), "default globex")
+
+	east.moment()
+	east.run("tenant", "delete", "acme", "--yes")
+	east.moment()
+	has(t, f.fails(append([]string{"cell", "restore", "--cell", "rebuilt"}, backup...)...), `"acme" has lived on in cell "east"`)
+	said, err := f.command(append([]string{"tenant", "restore", "acme", "--at", at, "--cell", "rebuilt"}, backup...)...).CombinedOutput()
+	harness.Must(t, err)
+	has(t, string(said), "it needs new credentials")
+}
+
+// TestSupersededFolder restores out of the first folder of a cell that was rebuilt, and lost again.
+func TestSupersededFolder(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	backup := append(backupFlags(t, directory(dir)), "--backup-interval=1s")
+	first := startCell(t, backup...)
+	first.run("tenant", "create", "acme")
+	first.run("tenant", "create", "globex")
+	first.awaitFirstCopies()
+	at := first.moment()
+	first.Kill()
+	folders, err := os.ReadDir(dir)
+	harness.Must(t, err)
+	from := slices.Concat(backup[:len(backup)-1], []string{"--backup-cell", folders[0].Name()})
+
+	second, east := startCell(t, backup...), startCell(t)
+	f := newFleet(t, map[string]*cell{"second": second, "east": east})
+	second.run(append([]string{"cell", "restore"}, from...)...)
+	f.must("tenant", "move", "globex", "--to-cell", "east", "--without-backup")
+	has(t, second.refused("tenant", "credentials", "globex", "--out", "late"), east.url)
+	has(t, second.refused("tenant", "create", "globex"), east.url)
+	second.run("tenant", "suspend", "acme")
+	second.awaitFirstCopies()
+	second.moment()
+	second.Kill()
+	third := startCell(t)
+	has(t, third.refused(append([]string{"cell", "restore"}, from...)...), "went on in the folder")
+	has(t, third.refused(append([]string{"tenant", "restore", "acme", "--at", at}, from...)...), "went on in the folder")
+	third.run(append([]string{"tenant", "restore", "acme", "--at", at, "--as", "earlier"}, from...)...)
 }

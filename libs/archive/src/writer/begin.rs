@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_storage::{CellRecord, CellTimeline, LifeCommand, Profile, next_second_ms};
+use tenure_storage::{CellRecord, CellTimeline, LifeCommand, Profile, TenantPhase, next_second_ms};
 use tokio::time::Instant;
 
 use super::keeper::{Keeper, Known, Tracked, Uncopied};
@@ -187,7 +187,10 @@ fn later_records<L: Leader>(head: &FolderHead, leader: &L) -> Result<Vec<CellRec
         match leader.tenant(name).map(|(own, _)| own).filter(|own| own.lineage(name).uid != uid) {
             // The certificates of a later tenant of this name would open the cell's.
             Some(own) if own.created_at_ms < profile.created_at_ms => {
-                records.push(shut(name, Profile::clone(&own), head.last.until));
+                // New ones would be asked for by its name, so it stays shut until somebody looks.
+                let mut own = Profile::clone(&own);
+                own.phase = TenantPhase::Suspended;
+                records.push(shut(name, own, head.last.until));
             }
             None if gone_seconds != 0 && !profile.has_left() => records.push(shut(name, profile, gone_seconds)),
             Some(_) | None => {}

@@ -18,7 +18,7 @@ use tenure_provisioner::transfer::cell::{Rebuild, Rebuilt, whole_cell};
 use tenure_provisioner::transfer::verify::{self, Comparison, Verified};
 use tonic::Code;
 
-use self::store::in_store;
+use self::store::{LastFor, in_store};
 use crate::args::{BackupArgs, CellRestoreArgs};
 use crate::commands::print::{print_as, warn_of_quota};
 use crate::commands::terminal::Terminal;
@@ -87,7 +87,7 @@ pub(super) async fn list(
 }
 
 async fn list_cell(target: &Target, name: &str, args: &BackupArgs) -> anyhow::Result<OfCell> {
-    let (cell, backup) = match in_store(args, None, false).await? {
+    let (cell, backup) = match in_store(args, None, LastFor::Nobody).await? {
         Some(backup) => {
             let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
             let describe = |tenant: SurveyedTenant| get_backup_response::Tenant {
@@ -203,9 +203,9 @@ pub(super) async fn restore_cell(target: &Target, format: Format, args: CellRest
     // The new cell may write its own backup to the same place.
     let own = cell.client.get_backup(api::GetBackupRequest { without_tenants: true, ..Default::default() }).await;
     let own = own.ok().map(|own| own.into_inner().cell);
-    let backup = in_store(&args.backup, own.as_deref(), !args.allow_stale)
-        .await?
-        .context("say where the backup is: --backup URL")?;
+    let last_for = if args.allow_stale { LastFor::Nobody } else { LastFor::All };
+    let backup =
+        in_store(&args.backup, own.as_deref(), last_for).await?.context("say where the backup is: --backup URL")?;
     let how = Rebuild { at_seconds: args.at, keeps_revisions: args.keep_revisions, replaces_data: args.replace };
     let others = target.beside(&cell).await;
     let Rebuilt { seconds, tenants, left_out } = whole_cell(&cell, others, &backup, how, &Terminal::default()).await?;
@@ -237,7 +237,7 @@ pub(super) async fn verify(
         _ => target.only_cell().await?,
     });
     verify::check(&mut cell).await?;
-    let backup = match in_store(args, None, false).await? {
+    let backup = match in_store(args, None, LastFor::Nobody).await? {
         Some(backup) => BackupReader::in_store(backup).await?,
         None => BackupReader::of_cell(cell.clone()).await?,
     };

@@ -4,16 +4,24 @@ use anyhow::{Context as _, bail};
 use futures::future::join_all;
 use tenure_archive::{Archive, ArchiveError, OVERLAP_SECONDS, OperatorKeys, StoredBackup};
 use tenure_provisioner::output::moment;
+use tenure_storage::CellRecord;
 
 use crate::args::BackupArgs;
 
+/// For whom a folder has to be the last one, because a successor would have later revocations.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LastFor<'a> {
+    Nobody,
+    Tenant(&'a str),
+    All,
+}
+
 /// Opens the store that the flags name, or returns `None` if they name none. `own` is the folder of
-/// the cell that is being rebuilt, which is not the one that is looked for. With `wants_last` a
-/// folder that has a successor is refused.
+/// the cell that is being rebuilt, which is not the one that is looked for.
 pub(crate) async fn in_store(
     args: &BackupArgs,
     own: Option<&str>,
-    wants_last: bool,
+    last_for: LastFor<'_>,
 ) -> anyhow::Result<Option<StoredBackup>> {
     let Some(url) = &args.backup else {
         return Ok(None);
@@ -25,7 +33,7 @@ pub(crate) async fn in_store(
         Some(name) => Some(StoredBackup::open(&archive, name.trim().trim_end_matches('/')).await?),
         None => None,
     };
-    if chosen.is_some() && !wants_last {
+    if chosen.is_some() && last_for == LastFor::Nobody {
         return Ok(chosen);
     }
     let names = archive.cells().await?;
@@ -44,17 +52,18 @@ pub(crate) async fn in_store(
         }
     }
     if let Some(chosen) = chosen {
-        let Some(later) = successor(&(chosen.seconds().await?, chosen.clone()), &all).await? else {
+        let Some(later) = successor(&(chosen.seconds().await?, chosen.clone()), &all, last_for).await? else {
             return Ok(Some(chosen));
         };
+        let or = if last_for == LastFor::All { "say --allow-stale" } else { "restore it under another name with --as" };
         bail!(
             "that cell went on in the folder {later}, which has its later writes and revocations: take that one, \
-             with --at for an earlier moment, or say --allow-stale"
+             with --at for an earlier moment, or {or}"
         );
     }
     let mut candidates = Vec::new();
     for of in &all {
-        if successor(of, &all).await?.is_none() {
+        if successor(of, &all, LastFor::All).await?.is_none() {
             candidates.push(of);
         }
     }
@@ -80,22 +89,29 @@ pub(crate) async fn in_store(
     bail!("there are backups of several cells at {url}: say which with --backup-cell: {}", described.join(", "))
 }
 
-/// Returns a folder that began after this one had ended, and has had all its tenants. A cell whose
-/// restore was given up lacks some.
+/// Returns a folder that began after this one had ended, and has had these of its tenants. A cell
+/// whose restore was given up lacks some.
 async fn successor(
     ([_, until, _], backup): &([i64; 3], StoredBackup),
     all: &[([i64; 3], StoredBackup)],
+    last_for: LastFor<'_>,
 ) -> Result<Option<String>, ArchiveError> {
     for ([since, later_until, _], later) in all {
         let is_upgraded = later.name().starts_with(backup.name()) && until <= later_until;
         if later.former_folders().iter().any(|former| former == backup.name())
             && (*until <= since + OVERLAP_SECONDS || is_upgraded)
         {
-            let had = later.survey(None, false).await?;
+            let (had, records) = (later.survey(None, false).await?, later.records().await?);
             let is_there = |name: &String| {
                 had.iter().any(|of| of.name == *name && (of.gone_seconds != 0 || !of.copied_seconds.is_empty()))
+                    // It has moved on before it was copied.
+                    || records.iter().any(|record| matches!(record, CellRecord::Tenant(of, _) if of == name))
             };
-            if backup.tenants(None).await?.iter().all(is_there) {
+            let names = match last_for {
+                LastFor::Tenant(name) => [name.to_string()].into(),
+                LastFor::All | LastFor::Nobody => backup.tenants(None).await?,
+            };
+            if names.iter().all(is_there) {
                 return Ok(Some(later.name().to_string()));
             }
         }

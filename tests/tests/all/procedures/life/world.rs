@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::bug::Bug;
 use super::cell::{SimCell, now_seconds};
-use super::model::Slot;
+use super::model::{Held, Slot};
 use super::seed::Life;
 use super::transfers::Manner;
 
@@ -200,7 +200,10 @@ impl World {
         cell.start(if bumps { "--force-new-cluster --force-new-cluster-bump-revision" } else { "--force-new-cluster" });
         self.each_slot(at, async |slot, cell| {
             cell.admin().client.cancel_restore(api::CancelRestoreRequest { name: slot.name.clone() }).await?;
-            let allowed = slot.copied.as_ref().map_or(vec![None], |then| slot.comebacks(then));
+            let mut allowed = slot.copied.as_ref().map_or(vec![None], |then| slot.comebacks(then));
+            // It is suspended if a later tenant has had its name.
+            let succeeded = slot.copied.clone().filter(|_| slot.seen.len() > 1);
+            allowed.extend(succeeded.map(|then| Some(Held { is_suspended: true, ..then })));
             slot.forks(cell, &allowed)
         });
         Ok(())
