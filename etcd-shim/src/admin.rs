@@ -43,6 +43,9 @@ impl IssuerFlags {
     }
 }
 
+/// Time after which another cell counts as out of reach. One slow handshake must not refuse a move.
+const REACH_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// The parts of this member that the admin API asks.
 pub(crate) struct AdminHost {
     pub(crate) metrics: Sources,
@@ -74,7 +77,7 @@ impl Host for AdminHost {
     }
 
     fn reach(&self, to: OtherCell) -> BoxFuture<'static, std::io::Result<()>> {
-        Box::pin(async move { reach(&to, Duration::ZERO).await.map(drop) })
+        Box::pin(async move { reach(&to, REACH_TIMEOUT).await.map(drop) })
     }
 }
 

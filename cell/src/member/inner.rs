@@ -51,8 +51,9 @@ use crate::tenant_name::DEFAULT_TENANT;
 /// Added to a read's timeout, so that raft's thread can report the missing leader first.
 const READ_GRACE: Duration = Duration::from_secs(1);
 
-/// Time until all members should have applied that a tenant has moved.
-const MOVE_KNOWN: Duration = Duration::from_millis(100);
+/// Time until all members should have applied that a tenant has moved, and told its clients. Those
+/// repeat a refused request only once.
+const MOVE_KNOWN: Duration = Duration::from_millis(250);
 
 /// The lane of commands that belong to no tenant.
 const CELL_LANE: u32 = 0;

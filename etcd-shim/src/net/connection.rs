@@ -69,6 +69,9 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// connection must be closed within a second.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The same once the tenant has moved. Its requests wait for a while before they are refused.
+const MOVED_TIMEOUT: Duration = Duration::from_millis(1_500);
+
 /// Time that a new connection waits for a tenant that is about to arrive. Its writes wait as long.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -284,7 +287,7 @@ async fn identified<S>(
                 // requests need fail for that.
                 let may_return = matches!(reason, NoTenant::Revoked | NoTenant::OtherAuthority | NoTenant::Moved);
                 if may_return && leave.send(()).is_ok() {
-                    tokio::time::sleep(LEAVE_TIMEOUT).await;
+                    tokio::time::sleep(if reason == NoTenant::Moved { MOVED_TIMEOUT } else { LEAVE_TIMEOUT }).await;
                 }
             };
             tokio::select! {

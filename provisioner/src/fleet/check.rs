@@ -75,15 +75,16 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
             let (name, homes) = (&tenant.name, homes.get(&tenant.name).map_or(&[][..], Vec::as_slice));
             let other = homes.iter().find(|(cell, of)| *cell != report.name && !of.is_elsewhere);
             if let Some((cell, other)) = other.filter(|_| !tenant.is_elsewhere) {
-                let (which, command) = match !has_data(tenant) {
-                    true if !has_data(other) && report.name < *cell => continue,
-                    true => ("this one is empty", format!("tenant delete {name}")),
+                let (which, command) = match has_data(tenant) {
+                    // Of two empty ones, one may stay.
+                    false if !has_data(other) && report.name < *cell => continue,
+                    false => ("this one is empty", format!("tenant delete {name}")),
                     // A restored tenant keeps that time, also where it has no UID.
-                    false if other.created_at_ms == tenant.created_at_ms => (
+                    true if other.created_at_ms == tenant.created_at_ms => (
                         "both are one tenant: suspend the one that its clients do not use",
                         format!("tenant suspend {name}"),
                     ),
-                    false => {
+                    true => {
                         ("they are different tenants: one needs another name", format!("tenant clone {name} NEW-NAME"))
                     }
                 };
@@ -109,7 +110,7 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
             }
             if has_left(tenant) && connections(tenant) > 0 {
                 let what = format!("{} connections of {name:?} are proxied to its cell", connections(tenant));
-                report.note("forwarding", what, format!("tenurectl tenant credentials {name} --out DIR"));
+                report.note("forwarding", what, format!("tenurectl tenant rotate {name} --out DIR"));
             }
         }
     }

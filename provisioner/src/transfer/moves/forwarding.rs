@@ -59,17 +59,21 @@ async fn point(
     tenant: &api::Tenant,
 ) -> Result<(), TransferError> {
     let to = Some(prepare(&mut home, &tenant.name).await?);
-    // Otherwise it has moved on, and whoever has moved it updates the records.
-    if retry!(home, home.tenant(&tenant.name).await)?.is_none_or(|now| now.id != tenant.id || now.is_elsewhere) {
+    if has_moved_on(&mut home, tenant).await? {
         return Ok(());
     }
     forward(old, api::ForwardTenantRequest { name: record.name.clone(), id: record.id, to, ..Default::default() }).await
 }
 
+/// Returns whether the cell serves the tenant no more. Whoever has moved it updates the records.
+async fn has_moved_on(home: &mut CellClient, tenant: &api::Tenant) -> Result<bool, CellsError> {
+    Ok(retry!(home, home.tenant(&tenant.name).await)?.is_none_or(|now| now.id != tenant.id || now.is_elsewhere))
+}
+
 async fn drop_data(
     old: &mut CellClient,
     record: &api::Tenant,
-    home: CellClient,
+    mut home: CellClient,
     tenant: &api::Tenant,
     waits: &mut u32,
 ) -> Result<(), TransferError> {
@@ -80,6 +84,10 @@ async fn drop_data(
         }
     }
     *waits = if is_needed { 0 } else { *waits };
+    // The record may have later writes than that backup, if the tenant has passed through again.
+    if is_needed && has_moved_on(&mut home, tenant).await? {
+        return Ok(());
+    }
     let (name, id) = (record.name.clone(), record.id);
     forward(old, api::ForwardTenantRequest { name, id, drop_data: true, ..Default::default() }).await
 }
