@@ -714,6 +714,7 @@ calls! {
         async fn get_cell(&self, request: Request<api::GetCellRequest>) -> Result<Response<api::GetCellResponse>, Status> {
             self.respond(request, async |_| {
                 self.0.cell.read_barrier().await?;
+                self.0.cell.expect_timeline().await;
                 Ok(self.0.cell())
             })
             .await

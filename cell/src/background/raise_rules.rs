@@ -14,10 +14,12 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use prost::Message as _;
 use tenure_storage::{Command, Refusal, Rules, TenantId};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
+use crate::cell::Cell;
 use crate::error::CellError;
 use crate::member::inner::Inner;
 use crate::proto::peer_call::Call;
@@ -29,6 +31,31 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// Time between two log lines that name the member which holds this up.
 const SAY_PERIOD: Duration = Duration::from_secs(60);
+
+/// Time for which a member that hangs delays [`Cell::expect_timeline`].
+const EXPECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Cell {
+    /// Waits for the first timeline of a new or upgraded cell, unless a member holds that up. So
+    /// whoever finds no timeline afterwards knows that asking again is of no use.
+    pub async fn expect_timeline(&self) {
+        if self.0.store.timeline().id != 0 {
+            return;
+        }
+        let ids: Vec<u64> = self.membership().members.iter().map(|member| member.id).collect();
+        let knows = |id: u64| async move {
+            (id == self.member_id() || ask(&self.0, id).await >= Rules::NEWEST.number()).then_some(()).ok_or(())
+        };
+        let all = try_join_all(ids.into_iter().map(knows));
+        if self.0.store.rules().have_timelines() || matches!(timeout(EXPECT_TIMEOUT, all).await, Ok(Ok(_))) {
+            if let Some(term) = self.0.lessor.led_term() {
+                // The task repeats an attempt that fails.
+                let _ = attempt(&self.0, term).await;
+            }
+            let _ = self.know_timeline().await;
+        }
+    }
+}
 
 /// Raises the cell's rules while this member leads, until they are the newest that this release
 /// knows.

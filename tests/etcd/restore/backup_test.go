@@ -362,7 +362,8 @@ func TestMomentsBeforeAMove(t *testing.T) {
 	west := startCell(t, "--backup", directory(t.TempDir()), "--backup-key-file", keyFile(t, backupKey))
 	f := newFleet(t, map[string]*cell{"west": west, "east": startCell(t)})
 	f.must("tenant", "create", "acme", "--cell", "west")
-	client := west.account("acme").client(t)
+	acme := west.account("acme")
+	client := acme.client(t)
 	_, err := client.Put(harness.Context(t), "key", "before")
 	harness.Must(t, err)
 	west.awaitBackup(time.Now())
@@ -375,11 +376,8 @@ func TestMomentsBeforeAMove(t *testing.T) {
 	west.awaitBackup(time.Now())
 
 	f.must("tenant", "restore", "acme", "--cell", "west", "--at", before.Format(time.RFC3339), "--as", "acme-before")
-	for name, want := range map[string]string{"acme": "after", "acme-before": "before"} {
-		got, err := west.account(name).client(t).Get(harness.Context(t), "key")
-		harness.Must(t, err)
-		harness.Equal(t, name, string(got.Kvs[0].Value), want)
-	}
+	harness.Equal(t, "the tenant", get(t, acme, "key"), "after")
+	harness.Equal(t, "the copy", get(t, west.account("acme-before"), "key"), "before")
 }
 
 // TestUnusableBackups gives the commands what they cannot use. Each says so in one line, and leaves
