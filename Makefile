@@ -39,7 +39,7 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 .PHONY: run next build env dist manifests programs t test test-release test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
-  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-controls fuzz sim sim-backup sim-life lint \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-controls bench-fleet bench-crowd soak fuzz sim sim-backup sim-life lint \
   prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
@@ -185,7 +185,7 @@ etcd: needs-go
 
 # Compares tenured with a real etcd on this machine. Prints a table, and writes
 # target/bench/report.json, a chart for each workload, and the tables of docs/benchmarks.md and of
-# the pages that it names: its appendix and the README.
+# its appendix.
 # ARGS=--all adds the sections that take minutes each, and ARGS="--only fleet" runs one of them.
 # Another server can be compared too: make bench ARGS="--endpoint kine=127.0.0.1:2399".
 # `tenure-bench compare --help` lists all options.
@@ -199,6 +199,22 @@ bench-smoke: build etcd
 
 COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(TENURE_TOOLS)/etcd --dir target/bench \
   --document docs/benchmarks.md
+
+# Measure recorded control planes with etcd's own client (tests/etcd/fleet), and write their tables
+# in docs/benchmarks.md. ARGS selects a row: make bench-fleet ARGS=small/Tenure. TENURE_FLEET_SECONDS
+# shortens a run. The soak draws its figures in target/bench/soak.svg.
+bench-fleet: build etcd-tools
+	$(FLEET) 'TestCosts/$(ARGS)'
+
+bench-crowd: build etcd-tools
+	$(FLEET) 'TestCrowd/$(ARGS)'
+
+soak: build etcd-tools
+	mkdir -p target/bench
+	TENURE_FLEET_OUT=$(abspath target/bench) $(FLEET) TestSoak
+
+FLEET = TENURE_FLEET=1 TENURE_FULL=1 TENURED=$(abspath $(RELEASE))/tenured \
+  go test -C tests/etcd ./fleet -count=1 -v -timeout 0 -run
 
 # Measures a restore, clone, import and move of KEYS keys, and the other tenants' p99 meanwhile.
 KEYS ?= 1000000

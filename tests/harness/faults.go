@@ -36,13 +36,17 @@ func (f *Faults) env() []string {
 // Clear ends all faults.
 func (f *Faults) Clear() {
 	f.t.Helper()
-	for place := range int64(4) {
+	for place := range int64(5) {
 		f.set(place, 0)
 	}
 }
 
 // SlowSync makes each sync of a file take longer by this time.
 func (f *Faults) SlowSync(delay time.Duration) { f.set(0, delay.Microseconds()) }
+
+// DiskOperations limits the disk to this many operations a second, as a cloud does. Each sync is
+// one, and so are 256 KiB that were written before it.
+func (f *Faults) DiskOperations(perSecond int64) { f.set(4, perSecond) }
 
 // ShiftClock shifts the wall clock by this offset, which may be negative.
 func (f *Faults) ShiftClock(offset time.Duration) { f.set(1, offset.Milliseconds()) }

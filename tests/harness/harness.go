@@ -106,6 +106,16 @@ func Prepare(t testing.TB, path string, args ...string) *Server {
 	return s
 }
 
+// AddVariables sets variables of the environment from the next start on.
+func (s *Server) AddVariables(variables ...string) { s.env = append(s.env, variables...) }
+
+// AddFaults brings faults into a tenured from its next start on.
+func (s *Server) AddFaults() *Faults {
+	faults := newFaults(s.t, s.t.TempDir())
+	s.AddVariables(faults.env()...)
+	return faults
+}
+
 // Flag returns the value that follows a flag on the command line.
 func (s *Server) Flag(name string) string { return s.args[slices.Index(s.args, name)+1] }
 

@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -28,6 +29,8 @@ struct faults {
     volatile int64_t free_bytes_plus_1;
     // If not 0, every write to a file fails.
     volatile int64_t no_room;
+    // Limit of the disk's operations in a second; 0 for none.
+    volatile int64_t operations_per_second;
 };
 
 static struct faults none;
@@ -51,8 +54,30 @@ __attribute__((constructor)) static void map_faults(void) {
         next = (__typeof__(name) *)dlsym(RTLD_NEXT, #name); \
     return next(__VA_ARGS__)
 
+// Bytes of one operation of the disk, and those that no sync has paid for yet.
+#define OPERATION_BYTES (256 << 10)
+static _Atomic int64_t unsynced_bytes;
+
+// Queues the operations of a sync behind those of earlier ones. Returns how long they take.
+static int64_t queue_operations_us(void) {
+    static _Atomic int64_t idle_at;
+    int64_t rate = faults->operations_per_second;
+    if (rate <= 0)
+        return 0;
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    int64_t now = time.tv_sec * 1000000 + time.tv_nsec / 1000, before = idle_at, after;
+    int64_t own = (1 + atomic_exchange(&unsynced_bytes, 0) / OPERATION_BYTES) * 1000000 / rate;
+    do
+        after = (before > now ? before : now) + own;
+    while (!atomic_compare_exchange_weak(&idle_at, &before, after));
+    return after - now;
+}
+
 static void delay_sync(void) {
-    int64_t us = faults->sync_delay_us;
+    int64_t us = queue_operations_us();
+    if (us < faults->sync_delay_us)
+        us = faults->sync_delay_us;
     if (us > 0) {
         struct timespec delay = {us / 1000000, us % 1000000 * 1000};
         nanosleep(&delay, NULL);
@@ -127,41 +152,43 @@ int statvfs64(const char *restrict path, struct statvfs64 *restrict found) {
     return failed;
 }
 
-// Tells whether a write to this file fails because the disk is full.
-static int is_full(int file) {
+// Counts a write to a file. Tells whether it fails because the disk is full.
+static int is_full(int file, size_t count) {
     struct stat found;
-    if (!faults->no_room || fstat(file, &found) || !S_ISREG(found.st_mode))
+    if (!(faults->no_room || faults->operations_per_second) || fstat(file, &found) || !S_ISREG(found.st_mode))
         return 0;
-    errno = ENOSPC;
-    return 1;
+    unsynced_bytes += count;
+    if (faults->no_room)
+        errno = ENOSPC;
+    return faults->no_room != 0;
 }
 
 ssize_t write(int file, const void *bytes, size_t count) {
-    if (is_full(file))
+    if (is_full(file, count))
         return -1;
     NEXT(write, file, bytes, count);
 }
 
 ssize_t pwrite(int file, const void *bytes, size_t count, off_t at) {
-    if (is_full(file))
+    if (is_full(file, count))
         return -1;
     NEXT(pwrite, file, bytes, count, at);
 }
 
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t at) {
-    if (is_full(file))
+    if (is_full(file, count))
         return -1;
     NEXT(pwrite64, file, bytes, count, at);
 }
 
 int fallocate(int file, int mode, off_t at, off_t count) {
-    if (is_full(file))
+    if (is_full(file, 0))
         return -1;
     NEXT(fallocate, file, mode, at, count);
 }
 
 int fallocate64(int file, int mode, off64_t at, off64_t count) {
-    if (is_full(file))
+    if (is_full(file, 0))
         return -1;
     NEXT(fallocate64, file, mode, at, count);
 }

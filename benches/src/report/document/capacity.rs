@@ -68,22 +68,6 @@ pub(super) fn fleet_costs(figures: Figures<'_>) -> Option<String> {
     Some(table.finish()? + &origin(figures))
 }
 
-/// The README's figures: the largest fleets on three members. `None` if a size is missing.
-pub(super) fn headline(figures: Figures<'_>) -> Option<String> {
-    let entries = figures.0["fleet"].as_array()?;
-    let sizes = ["small", "medium", "busy"].map(|profile| fleet_entry(entries, profile, 3, OURS));
-    let ([small, medium, busy], cores) = (sizes.map(planes), &figures.0["run"]["cores"]);
-    sizes.iter().all(|entry| entry.is_object()).then(|| {
-        format!(
-            "**Figures.** On one machine with {cores} cores, a cell of three members serves **{small}** recorded control \
-             planes of 5 nodes, **{medium}** of 100 nodes or **{busy}** of 500 nodes, with a p99 below 50 ms. Each figure \
-             is the median of searches that vary: those for 500 nodes gave {}. [Benchmarks](docs/benchmarks.md) has the \
-             method, the same loads on etcd, and where etcd is better.\n",
-            searches(sizes[2]).replace(';', ","),
-        )
-    })
-}
-
 pub(super) fn round_trips(figures: Figures<'_>) -> Option<String> {
     let mut table = Table::new(&["clients", "round trip, ms", "p50 µs: Tenure", "etcd", "ratio"]);
     for entry in figures.0["round-trips"].as_array()? {

@@ -13,7 +13,6 @@
 //! name the run that they are from.
 //!
 //! The first page names the others by relative paths, in a comment that begins with `bench pages:`.
-//! One of them is the README, which has its figures between the comments `figures` and `/figures`.
 
 mod capacity;
 mod cases;
@@ -60,8 +59,6 @@ const BEGIN: &str = "<!-- bench: ";
 const BEGIN_END: &str = " -->\n";
 const END: &str = "<!-- end -->";
 const PAGES: &str = "<!-- bench pages: ";
-const HEADLINE: &str = "<!-- figures -->\n";
-const HEADLINE_END: &str = "<!-- /figures -->";
 
 /// Checks that a page and those that it names have a place for each table, so that a long run does
 /// not end with an error.
@@ -130,9 +127,7 @@ fn fill(page: &str, report: &Value, only: Option<&str>) -> anyhow::Result<String
         rest = after;
     }
     filled.push_str(rest);
-    let Some((before, after)) = filled.split_once(HEADLINE) else { return Ok(filled) };
-    let (old, after) = after.split_once(HEADLINE_END).with_context(|| format!("no `{HEADLINE_END}`"))?;
-    Ok([before, HEADLINE, new("fleet", capacity::headline).as_deref().unwrap_or(old), HEADLINE_END, after].concat())
+    Ok(filled)
 }
 
 #[cfg(test)]
@@ -186,7 +181,6 @@ mod tests {
             (empty_page().replace("bench: slower", "bench: faster"), "faster"),
             (String::new(), "slower"),
             ("<!-- bench: run -->\n".to_string(), END),
-            (empty_page() + HEADLINE, HEADLINE_END),
             (format!("{PAGES}lost{BEGIN_END}"), "lost"),
         ] {
             std::fs::write(&page, text).unwrap();
@@ -197,22 +191,18 @@ mod tests {
 
     /// Works on copies of the manual's pages, so it also fails if one of them loses a place.
     #[test]
-    fn a_report_reaches_the_appendix_and_the_readme() {
+    fn a_report_reaches_the_appendix() {
         let (root, dir) = (std::env::current_dir().unwrap().join(".."), tempfile::tempdir().unwrap());
         std::fs::create_dir_all(dir.path().join("docs/reference")).unwrap();
-        let pages = ["docs/benchmarks.md", "docs/reference/measurements.md", "README.md"].map(|page| {
+        let pages = ["docs/benchmarks.md", "docs/reference/measurements.md"].map(|page| {
             std::fs::copy(root.join(page), dir.path().join(page)).unwrap();
             dir.path().join(page)
         });
         let read = |page: usize| std::fs::read_to_string(&pages[page]).unwrap();
-        let (report, readme) = (serde_json::from_str(REPORT).unwrap(), read(2));
+        let report = serde_json::from_str(REPORT).unwrap();
         write_only(&pages[0], &report, Some("tenfold")).unwrap();
         assert!(read(1).contains(&tables(&report, "tenfold")));
-        assert_eq!(read(2), readme, "only the section `fleet` has figures of the README");
         write(&pages[0], &report).unwrap();
         assert!(read(0).contains(&tables(&report, "noisy")));
-        for figure in ["**600** recorded", "**90** of 100", "**25** of 500", "gave 30, 25, 9."] {
-            assert!(read(2).contains(figure), "{figure}");
-        }
     }
 }

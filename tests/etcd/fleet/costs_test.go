@@ -1,0 +1,95 @@
+package fleet
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"tenure.dev/tests/harness"
+)
+
+type costCase struct {
+	profile      string
+	hosting      hosting
+	planes       int
+	hasCloudDisk bool
+}
+
+// Fewer control planes have an etcd each, because their cost does not depend on their number.
+var costCases = sized(
+	[]costCase{{"small", tenants, 2, true}, {"small", sharedEtcd, 2, false}},
+	[]costCase{
+		{"small", tenants, 50, false}, {"small", sharedEtcd, 50, false}, {"small", ownEtcds, 10, false},
+		{"medium", tenants, 25, true}, {"busy", tenants, 10, true},
+	})
+
+// cost is that of one control plane, summed over three members.
+type cost struct {
+	millicores, memoryMiB, storedMiB, diskOperations, diskKiB float64
+	seen                                                      window
+}
+
+func TestCosts(t *testing.T) {
+	table := "| size | store | control planes | each: millicores | memory, MiB | disk, MiB | disk writes/s | KiB/s | p99 ms: writes | reads |\n" +
+		"|---|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
+	var costs []cost
+	seconds := harness.Number(t, "TENURE_FLEET_SECONDS", 0)
+	for _, c := range costCases {
+		name := string(c.hosting)
+		if c.hasCloudDisk {
+			name += ", cloud disk"
+		}
+		t.Run(c.profile+"/"+name, func(t *testing.T) {
+			of := measureCost(t, c, time.Duration(seconds)*time.Second)
+			row := fmt.Sprintf("| %s | %s | %d | %.1f | %.1f | %.1f | %.1f | %.0f | %.1f | %.1f |\n", c.profile, name, c.planes,
+				of.millicores, of.memoryMiB, of.storedMiB, of.diskOperations, of.diskKiB,
+				quantile(of.seen.Writes, 0.99), quantile(of.seen.Reads, 0.99))
+			t.Log(row)
+			costs, table = append(costs, of), table+row
+		})
+	}
+	isWhole := len(costs) == len(costCases) && seconds == 0
+	publish(t, isWhole, "docs/benchmarks.md", "costs", table+origin())
+	if isWhole && measures {
+		publish(t, isWhole, "README.md", "headline", fmt.Sprintf("**Figures.** A recorded control plane of 5 nodes, with its "+
+			"210 TLS connections and its backup, takes **%.1f millicores and %.0f MiB** of a cell of three members. "+
+			"In a shared etcd it takes %.1f millicores and %.0f MiB, and with an etcd of its own %.0f millicores and %.0f MiB. "+
+			"[Benchmarks](docs/benchmarks.md) has the method, larger control planes, and where etcd is better.\n",
+			costs[0].millicores, costs[0].memoryMiB, costs[1].millicores, costs[1].memoryMiB, costs[2].millicores, costs[2].memoryMiB))
+	}
+}
+
+// measureCost replays two cycles, unless another length is given. Memory and disk space are means
+// over the second half, when the history has its full length.
+func measureCost(t *testing.T, c costCase, length time.Duration) (of cost) {
+	s := newStore(t, c.hosting, 3)
+	s.hasCloudDisk = c.hasCloudDisk
+	settings := s.settings(c.profile, 0, c.planes)
+	l := startLoad(t, settings)
+	if length == 0 {
+		length = sized(1, time.Duration(2)) * cycle / settings.Speed
+	}
+	time.Sleep(length / 40)
+	l.take()
+	const samples = 20
+	before, planes := s.usage(), float64(c.planes)
+	for sample := range samples {
+		time.Sleep(length / samples)
+		if sample >= samples/2 {
+			of.memoryMiB += s.usage().memoryMiB / planes / (samples / 2)
+			of.storedMiB += s.storedMiB() / planes / (samples / 2)
+		}
+	}
+	after := s.usage()
+	of.seen = l.take()
+	each := planes * after.at.Sub(before.at).Seconds()
+	of.millicores = (after.cpuSeconds - before.cpuSeconds) * 1e3 / each
+	of.diskOperations = (after.diskOperations - before.diskOperations) / each
+	of.diskKiB = (after.diskKiB - before.diskKiB) / each
+	l.settle()
+	of.seen.mustHaveNoFailure(t)
+	if len(of.seen.Writes) == 0 || len(of.seen.Reads) == 0 || of.millicores <= 0 || of.memoryMiB <= 0 || of.storedMiB <= 0 {
+		t.Errorf("a figure is missing: %.1f millicores, %.1f MiB, %d writes", of.millicores, of.memoryMiB, len(of.seen.Writes))
+	}
+	return of
+}

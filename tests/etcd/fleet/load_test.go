@@ -1,0 +1,179 @@
+package fleet
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"os/exec"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"tenure.dev/tests/harness"
+)
+
+// loadVariable makes this program replay control planes. It has their loadSettings.
+const loadVariable = "TENURE_FLEET_LOAD"
+
+// planesOfProcess keeps a process below 20,000 open files.
+const planesOfProcess = 50
+
+type loadSettings struct {
+	Profile    string
+	Placements []placement
+	// First is the number of the first control plane.
+	First int
+	// Speed is how many times faster than recorded the requests come.
+	Speed time.Duration
+	// Starting is how many control planes of a process start at the same time.
+	Starting int
+}
+
+// window is what control planes have seen since they were last asked.
+type window struct {
+	Writes, Reads []time.Duration
+	Failed        int
+	FirstError    string
+}
+
+func (w *window) add(more window) {
+	w.Writes, w.Reads = append(w.Writes, more.Writes...), append(w.Reads, more.Reads...)
+	w.Failed, w.FirstError = w.Failed+more.Failed, cmp.Or(w.FirstError, more.FirstError)
+}
+
+func (w *window) mustHaveNoFailure(t *testing.T) {
+	t.Helper()
+	if w.Failed > 0 {
+		t.Errorf("%d requests failed, first: %s", w.Failed, w.FirstError)
+	}
+}
+
+// quantile returns milliseconds.
+func quantile(all []time.Duration, part float64) float64 {
+	if len(all) == 0 {
+		return 0
+	}
+	slices.Sort(all)
+	return all[int(float64(len(all)-1)*part)].Seconds() * 1e3
+}
+
+type tally struct {
+	sync.Mutex
+	window
+}
+
+func (t *tally) add(shape string, due time.Time, err error) {
+	t.Lock()
+	defer t.Unlock()
+	switch {
+	case err != nil:
+		t.window.add(window{Failed: 1, FirstError: fmt.Sprint(shape, ": ", err)})
+	case slices.Contains([]string{"create", "update", "delete", "grant"}, shape):
+		t.Writes = append(t.Writes, time.Since(due))
+	case slices.Contains([]string{"get", "list", "keys", "count"}, shape):
+		t.Reads = append(t.Reads, time.Since(due))
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+// serveLoad is the process of control planes. It answers each line of its input with a window.
+func serveLoad(encoded string) {
+	var s loadSettings
+	check(json.Unmarshal([]byte(encoded), &s))
+	p, planes, seen := readProfile(s.Profile), make([]*plane, len(s.Placements)), &tally{}
+	var all sync.WaitGroup
+	few := make(chan bool, s.Starting)
+	for i, at := range s.Placements {
+		all.Go(func() { few <- true; planes[i] = startPlane(p, at); <-few })
+	}
+	all.Wait()
+	for i, pl := range planes {
+		go pl.replay(s.First+i, s.Speed, seen)
+	}
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		if lines.Text() == "settle" {
+			for _, pl := range planes {
+				all.Go(pl.settle)
+			}
+			all.Wait()
+		}
+		seen.Lock()
+		taken := seen.window
+		seen.window = window{}
+		seen.Unlock()
+		check(json.NewEncoder(os.Stdout).Encode(taken))
+	}
+}
+
+// load is running control planes.
+type load struct {
+	t         *testing.T
+	processes []loadProcess
+}
+
+type loadProcess struct {
+	*exec.Cmd
+	questions io.Writer
+	answers   *json.Decoder
+}
+
+// startLoad returns when all control planes have their objects and their watches.
+func startLoad(t *testing.T, s loadSettings) *load {
+	l := &load{t: t}
+	t.Cleanup(l.end)
+	for part := range slices.Chunk(s.Placements, planesOfProcess) {
+		s.Placements = part
+		cmd := exec.Command(must(os.Executable()))
+		cmd.Env, cmd.Stderr = append(os.Environ(), loadVariable+"="+string(must(json.Marshal(s)))), os.Stderr
+		l.processes = append(l.processes, loadProcess{cmd, must(cmd.StdinPipe()), json.NewDecoder(must(cmd.StdoutPipe()))})
+		harness.Must(t, cmd.Start())
+		s.First += len(part)
+	}
+	l.take()
+	return l
+}
+
+func (l *load) take() window { return l.ask("take") }
+
+// settle is take once all control planes work, and no event is missing.
+func (l *load) settle() window { return l.ask("settle") }
+
+func (l *load) ask(question string) (all window) {
+	l.t.Helper()
+	for _, process := range l.processes {
+		_, _ = fmt.Fprintln(process.questions, question)
+	}
+	for _, process := range l.processes {
+		var seen window
+		if err := process.answers.Decode(&seen); err != nil {
+			l.t.Fatalf("the control planes have ended: %v", err)
+		}
+		all.add(seen)
+	}
+	return all
+}
+
+func (l *load) end() {
+	for _, process := range l.processes {
+		if process.Process != nil {
+			_ = process.Process.Kill()
+			_ = process.Wait()
+		}
+	}
+	l.processes = nil
+}

@@ -1,0 +1,55 @@
+// Package fleet replays recorded control planes with etcd's own client, connected as a
+// kube-apiserver connects: one client for each resource, each with mutual TLS to every member.
+//
+// The tests measure what a control plane costs (`make bench-fleet`), how crowds get through
+// (`make bench-crowd`) and whether anything grows over hours (`make soak`). Those targets set
+// TENURE_FLEET=1. Without it, the same tests run a few control planes for some seconds.
+//
+// Left out: the order of the requests within a phase of the recording.
+package fleet
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"tenure.dev/tests/harness"
+)
+
+var measures = os.Getenv("TENURE_FLEET") == "1"
+
+func TestMain(m *testing.M) {
+	if settings := os.Getenv(loadVariable); settings != "" {
+		serveLoad(settings)
+		return
+	}
+	harness.Main(m)
+}
+
+// sized returns the value for a short test or for a measurement.
+func sized[T any](short, measurement T) T {
+	if measures {
+		return measurement
+	}
+	return short
+}
+
+// publish prints a table. After a whole measurement it also replaces the text between the comments
+// `fleet: NAME` and `end` in a page.
+func publish(t *testing.T, isWhole bool, page, name, text string) {
+	t.Helper()
+	fmt.Printf("\n%s\n", text)
+	page = "../../../" + page
+	old, err := os.ReadFile(page)
+	harness.Must(t, err)
+	begin, end := "<!-- fleet: "+name+" -->\n", "<!-- end -->"
+	before, rest, _ := strings.Cut(string(old), begin)
+	_, after, found := strings.Cut(rest, end)
+	if !found {
+		t.Fatalf("%s has no place for %q", page, name)
+	}
+	if measures && isWhole && !t.Failed() {
+		harness.Must(t, os.WriteFile(page, []byte(before+begin+text+end+after), 0o644))
+	}
+}

@@ -1,0 +1,280 @@
+package fleet
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log"
+	"math"
+	"math/rand/v2"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"tenure.dev/tests/harness"
+)
+
+// patience is the deadline of a kube-apiserver's requests.
+const patience = time.Minute
+
+// placement says where a control plane keeps its state.
+type placement struct {
+	Endpoints         []string
+	CA, Cert, Key     string
+	Prefix            string
+	LeavesCompactions bool
+}
+
+// plane is one replayed control plane.
+type plane struct {
+	placement
+	profile   *profile
+	resources map[string]*resource
+	// Its kube-apiserver has more clients than resources. The others serve probes and compactions.
+	spare                    []*clientv3.Client
+	lease, revision, compact atomic.Int64
+}
+
+type resource struct {
+	recordedResource
+	name, directory string
+	client          *clientv3.Client
+	watching        context.Context
+	// The revisions of the newest acknowledged write, and of the newest event.
+	written, seen atomic.Int64
+
+	sync.Mutex
+	// resting has the objects that no open request changes.
+	resting []object
+}
+
+type object struct {
+	key      string
+	revision int64
+}
+
+func raise(number *atomic.Int64, to int64) {
+	for old := number.Load(); old < to && !number.CompareAndSwap(old, to); old = number.Load() {
+	}
+}
+
+// startPlane connects, lists each resource and watches it. It creates the objects that are missing.
+func startPlane(p *profile, at placement) *plane {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(must(os.ReadFile(at.CA)))
+	own := []tls.Certificate{must(tls.LoadX509KeyPair(at.Cert, at.Key))}
+	connect := func() *clientv3.Client {
+		return must(clientv3.New(clientv3.Config{
+			Endpoints: at.Endpoints, Logger: zap.NewNop(), TLS: &tls.Config{RootCAs: roots, Certificates: own},
+			DialKeepAliveTime: 30 * time.Second, DialKeepAliveTimeout: 10 * time.Second,
+		}))
+	}
+	pl := &plane{placement: at, profile: p, resources: map[string]*resource{}}
+	var starting sync.WaitGroup
+	for name, recorded := range p.Resources {
+		r := &resource{recordedResource: recorded, name: name, directory: at.Prefix + "/" + name + "/", client: connect()}
+		r.watching = clientv3.WithRequireLeader(context.Background())
+		pl.resources[name] = r
+		starting.Go(r.start)
+	}
+	for range p.Connections - len(p.Resources) {
+		client := connect()
+		pl.spare = append(pl.spare, client)
+		starting.Go(func() { insist(client, "health") })
+	}
+	starting.Wait()
+	check(pl.make(request{Shape: "grant"}))
+	pl.compact.Store(insist(pl.spare[0], "health").Header.Revision)
+	return pl
+}
+
+// insist repeats a read until it succeeds, as a reflector does.
+func insist(client *clientv3.Client, key string, options ...clientv3.OpOption) *clientv3.GetResponse {
+	for began := time.Now(); ; time.Sleep(time.Second) {
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		response, err := client.Get(ctx, key, options...)
+		cancel()
+		if err == nil || time.Since(began) > harness.Hang {
+			return must(response, err)
+		}
+	}
+}
+
+func (r *resource) start() {
+	list := insist(r.client, r.directory, clientv3.WithPrefix())
+	revision := list.Header.Revision
+	for _, kv := range list.Kvs {
+		r.resting = append(r.resting, object{string(kv.Key), kv.ModRevision})
+	}
+	for len(list.Kvs) == 0 && len(r.resting) < r.Keys {
+		// etcd allows 128 operations in a transaction.
+		puts := make([]clientv3.Op, min(100, r.Keys-len(r.resting)))
+		for i := range puts {
+			key := r.newKey()
+			puts[i] = clientv3.OpPut(key, value(r.name, key, r.ValueBytes))
+		}
+		revision = must(r.client.Txn(context.Background()).Then(puts...).Commit()).Header.Revision
+		for _, put := range puts {
+			r.resting = append(r.resting, object{string(put.KeyBytes()), revision})
+		}
+	}
+	r.seen.Store(revision)
+	if r.Watches > 0 {
+		go r.watch()
+	}
+}
+
+// watch follows the events. After a compaction it goes on from a list, as a watch cache does.
+func (r *resource) watch() {
+	for {
+		events := r.client.Watch(r.watching, r.directory, clientv3.WithPrefix(), clientv3.WithRev(r.seen.Load()+1),
+			clientv3.WithPrevKV(), clientv3.WithProgressNotify())
+		for response := range events {
+			for _, event := range response.Events {
+				if before := r.seen.Swap(event.Kv.ModRevision); before > event.Kv.ModRevision {
+					log.Fatalf("%s: an event of revision %d after %d", r.directory, event.Kv.ModRevision, before)
+				}
+			}
+			if response.CompactRevision != 0 {
+				r.seen.Store(insist(r.client, r.directory, clientv3.WithPrefix()).Header.Revision)
+			}
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+func (r *resource) newKey() string {
+	digits := max(r.KeyBytes-len(r.directory), 12)
+	return r.directory + strings.Repeat(fmt.Sprintf("%016x", rand.Uint64()), 1+digits/16)[:digits]
+}
+
+// replay makes the requests of the recording for ever, from a place in the cycle that differs for
+// each number. The loop is open: latency counts from the time at which a request was due.
+func (pl *plane) replay(number int, speed time.Duration, seen *tally) {
+	// The golden ratio spreads any number of control planes evenly.
+	_, part := math.Modf(float64(number) * (math.Phi - 1))
+	from, began := time.Duration(part*float64(cycle)), time.Now()
+	for start := -from; ; start += cycle {
+		for _, r := range pl.profile.schedule {
+			if start+r.due >= 0 {
+				due := began.Add((start + r.due) / speed)
+				time.Sleep(time.Until(due))
+				go func() { seen.add(r.Shape, due, pl.make(r)) }()
+			}
+		}
+	}
+}
+
+func (pl *plane) make(req request) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	r := pl.resources[req.Resource]
+	switch req.Shape {
+	case "create", "update", "delete":
+		return pl.write(ctx, r, req)
+	case "grant":
+		var granted *clientv3.LeaseGrantResponse
+		if granted, err = r.client.Grant(ctx, 3660); err == nil {
+			pl.lease.Store(int64(granted.ID))
+		}
+	case "get":
+		key := r.directory
+		if r.Lock(); len(r.resting) > 0 {
+			key = r.resting[0].key
+		}
+		r.Unlock()
+		_, err = r.client.Get(ctx, key)
+	case "list":
+		_, err = r.client.Get(ctx, r.directory, clientv3.WithPrefix(), clientv3.WithLimit(req.Limit))
+	case "keys":
+		_, err = r.client.Get(ctx, r.directory, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	case "count":
+		_, err = r.client.Get(ctx, r.directory, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	case "progress":
+		// It fails while the watch reconnects, and a kube-apiserver then just asks again.
+		_ = r.client.RequestProgress(r.watching)
+	case "status":
+		// A member that is down has no status, which is no failure of the control plane.
+		_, _ = pl.spare[0].Status(ctx, pl.Endpoints[rand.IntN(len(pl.Endpoints))])
+	case "compact":
+		// Up to the revision of a cycle ago.
+		if revision := pl.compact.Swap(pl.revision.Load()); !pl.LeavesCompactions && revision > 0 {
+			if _, err = pl.spare[0].Compact(ctx, revision); errors.Is(err, rpctypes.ErrCompacted) {
+				return nil
+			}
+		}
+	default:
+		err = errors.New("unknown shape")
+	}
+	return err
+}
+
+// write is a kube-apiserver's guarded change. Without an object to change, it creates one.
+func (pl *plane) write(ctx context.Context, r *resource, req request) error {
+	o := object{key: r.newKey()}
+	if r.Lock(); req.Shape != "create" && len(r.resting) > 0 {
+		o, r.resting = r.resting[0], r.resting[1:]
+	}
+	r.Unlock()
+	var options []clientv3.OpOption
+	if req.Leased {
+		options = append(options, clientv3.WithLease(clientv3.LeaseID(pl.lease.Load())))
+	}
+	change := clientv3.OpPut(o.key, value(r.name, o.key, req.ValueBytes), options...)
+	if req.Shape == "delete" && o.revision != 0 {
+		change = clientv3.OpDelete(o.key)
+	}
+	response, err := r.client.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(o.key), "=", o.revision)).
+		Then(change).Else(clientv3.OpGet(o.key)).Commit()
+	switch {
+	case err != nil:
+	case response.Succeeded:
+		o.revision = response.Header.Revision
+		raise(&r.written, o.revision)
+		raise(&pl.revision, o.revision)
+		if change.IsDelete() {
+			return nil
+		}
+	default:
+		// Its lease has expired, or a write that failed was applied.
+		kvs := response.Responses[0].GetResponseRange().Kvs
+		if len(kvs) == 0 {
+			return nil
+		}
+		if kvs[0].ModRevision < o.revision {
+			log.Fatalf("%s has lost its write of revision %d", o.key, o.revision)
+		}
+		o.revision = kvs[0].ModRevision
+	}
+	r.Lock()
+	defer r.Unlock()
+	r.resting = append(r.resting, o)
+	return err
+}
+
+// settle returns when each client has read from the store, and each watch has the event of every
+// write that was acknowledged before.
+func (pl *plane) settle() {
+	var all sync.WaitGroup
+	for _, r := range pl.resources {
+		all.Go(func() {
+			insist(r.client, r.directory)
+			written := r.written.Load()
+			for range harness.Attempts(harness.Hang) {
+				if r.Watches == 0 || r.seen.Load() >= written {
+					return
+				}
+			}
+			log.Fatalf("%s: no event of revision %d", r.directory, written)
+		})
+	}
+	all.Wait()
+}

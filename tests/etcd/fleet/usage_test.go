@@ -1,0 +1,85 @@
+package fleet
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+const mib = 1 << 20
+
+// usage is that of all members together, as Linux reports it.
+type usage struct {
+	at         time.Time
+	cpuSeconds float64
+	// memoryMiB divides shared pages among the processes that share them. peakMiB does not.
+	memoryMiB, peakMiB float64
+	files              float64
+	// The writes of all disks of the machine.
+	diskOperations, diskKiB float64
+}
+
+func read(path string) string {
+	text, _ := os.ReadFile(path)
+	return string(text)
+}
+
+// field returns the number at a place among the words that follow the last label in a text.
+func field(text, label string, place int) float64 {
+	words := strings.Fields(text[max(strings.LastIndex(text, label), 0):])
+	if place >= len(words) {
+		return 0
+	}
+	number, _ := strconv.ParseFloat(words[place], 64)
+	return number
+}
+
+func (s *store) usage() usage {
+	u := usage{at: time.Now()}
+	for _, member := range s.members {
+		dir := fmt.Sprintf("/proc/%d/", member.Pid())
+		stat := read(dir + "stat")
+		u.cpuSeconds += (field(stat, ")", 12) + field(stat, ")", 13)) / 100
+		u.memoryMiB += field(read(dir+"smaps_rollup"), "\nPss:", 1) / 1024
+		u.peakMiB += field(read(dir+"status"), "VmHWM:", 1) / 1024
+		files, _ := os.ReadDir(dir + "fd")
+		u.files += float64(len(files))
+	}
+	for _, device := range must(filepath.Glob("/sys/block/*/device")) {
+		stat := "stat " + read(filepath.Dir(device)+"/stat")
+		u.diskOperations += field(stat, "stat", 5)
+		u.diskKiB += field(stat, "stat", 7) / 2
+	}
+	return u
+}
+
+// storedMiB returns the space that the data directories take. A file with two names counts once.
+func (s *store) storedMiB() (total float64) {
+	for _, member := range s.members {
+		seen := map[uint64]bool{}
+		_ = filepath.Walk(member.DataDir, func(_ string, info fs.FileInfo, err error) error {
+			if err != nil {
+				return nil
+			}
+			if stat := info.Sys().(*syscall.Stat_t); !seen[stat.Ino] {
+				seen[stat.Ino], total = true, total+float64(stat.Blocks)*512/mib
+			}
+			return nil
+		})
+	}
+	return total
+}
+
+// origin says where figures come from.
+func origin() string {
+	commit, _ := exec.Command("git", "rev-parse", "--short=12", "HEAD").Output()
+	return fmt.Sprintf("\nMeasured on %s, commit %s, %d cores.\n",
+		time.Now().Format(time.DateOnly), strings.TrimSpace(string(commit)), runtime.NumCPU())
+}
