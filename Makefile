@@ -39,7 +39,7 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 .PHONY: run next build env dist manifests programs t test test-release test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
-  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-controls bench-fleet bench-crowd soak fuzz sim sim-backup sim-life lint \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-controls bench-fleet bench-crowd bench-instructions soak fuzz sim sim-backup sim-life lint \
   prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
@@ -202,7 +202,7 @@ COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(
 
 # Measure recorded control planes with etcd's own client (tests/etcd/fleet), and write their tables
 # in docs/benchmarks.md. ARGS selects a row: make bench-fleet ARGS=small/Tenure. TENURE_FLEET_SECONDS
-# shortens a run. The soak draws its figures in target/bench/soak.svg.
+# and TENURE_FLEET_PLANES change its size. The soak draws its figures in target/bench/soak.svg.
 bench-fleet: build etcd-tools
 	$(FLEET) 'TestCosts/$(ARGS)'
 
@@ -215,6 +215,10 @@ soak: build etcd-tools
 
 FLEET = TENURE_FLEET=1 TENURE_FULL=1 TENURED=$(abspath $(RELEASE))/tenured \
   go test -C tests/etcd ./fleet -count=1 -v -timeout 0 -run
+
+# Counts the instructions of a put, a kube txn and a get. ARGS names other builds of tenured.
+bench-instructions: build
+	PATH=$(RELEASE):$$PATH benches/instructions.sh $(RELEASE)/tenured $(ARGS)
 
 # Measures a restore, clone, import and move of KEYS keys, and the other tenants' p99 meanwhile.
 KEYS ?= 1000000

@@ -17,7 +17,7 @@ type costCase struct {
 
 // Fewer control planes have an etcd each, because their cost does not depend on their number.
 var costCases = sized(
-	[]costCase{{"small", tenants, 2, true}, {"small", sharedEtcd, 2, false}},
+	[]costCase{{"small", tenants, 2, true}, {"small", sharedEtcd, 2, false}}[:harness.ByTier(1, 2)],
 	[]costCase{
 		{"small", tenants, 50, false}, {"small", sharedEtcd, 50, false}, {"small", ownEtcds, 10, false},
 		{"medium", tenants, 25, true}, {"busy", tenants, 10, true},
@@ -33,11 +33,14 @@ func TestCosts(t *testing.T) {
 	table := "| size | store | control planes | each: millicores | memory, MiB | disk, MiB | disk writes/s | KiB/s | p99 ms: writes | reads |\n" +
 		"|---|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
 	var costs []cost
-	seconds := harness.Number(t, "TENURE_FLEET_SECONDS", 0)
+	seconds, planes := harness.Number(t, "TENURE_FLEET_SECONDS", 0), harness.Number(t, "TENURE_FLEET_PLANES", 0)
 	for _, c := range costCases {
 		name := string(c.hosting)
 		if c.hasCloudDisk {
 			name += ", cloud disk"
+		}
+		if planes > 0 {
+			c.planes = planes
 		}
 		t.Run(c.profile+"/"+name, func(t *testing.T) {
 			of := measureCost(t, c, time.Duration(seconds)*time.Second)
@@ -48,7 +51,7 @@ func TestCosts(t *testing.T) {
 			costs, table = append(costs, of), table+row
 		})
 	}
-	isWhole := len(costs) == len(costCases) && seconds == 0
+	isWhole := len(costs) == len(costCases) && seconds == 0 && planes == 0
 	publish(t, isWhole, "docs/benchmarks.md", "costs", table+origin())
 	if isWhole && measures {
 		publish(t, isWhole, "README.md", "headline", fmt.Sprintf("**Figures.** A recorded control plane of 5 nodes, with its "+

@@ -46,7 +46,7 @@ func TestSoak(t *testing.T) {
 			}
 			visiting, next = startLoad(t, s.settings("small", next, visitors)), next+visitors
 		}
-		if member := (step - steps/4) / sized(1, 4); step >= steps/4 && member < s.size && (step-steps/4)%sized(1, 4) == 0 {
+		if member := (step - steps/4) / 4; step == steps/4+4*member && member >= 0 && member < sized(1, s.size) {
 			harness.Equal(t, "exit status", s.members[member].Terminate().ExitCode(), 0)
 			s.members[member].Start()
 		}
