@@ -98,7 +98,8 @@ pub struct Config {
     /// alone. Default 4 MiB, at least 1.
     pub apply_bytes_max: usize,
     /// Upper limit on the newest entries kept in memory, in bytes. From there the apply thread and
-    /// peers that keep up read them, without the disk. Default 64 MiB.
+    /// peers that keep up read them, without the disk. Those that are applied and replicated leave
+    /// sooner. Default 64 MiB.
     pub log_cache_bytes_max: usize,
     /// Bytes in the log beyond which the state is flushed in the background and the log truncated.
     /// At twice this, the apply thread waits for the flush. So twice this limits the disk space of

@@ -92,6 +92,12 @@ impl Log {
         &*self.store
     }
 
+    /// Returns how many entries are in memory.
+    #[cfg(test)]
+    pub(crate) fn cached_entries(&self) -> usize {
+        self.tail.lock().entries.len()
+    }
+
     pub(crate) fn last_index(&self) -> u64 {
         self.tail.lock().last_index
     }
@@ -130,6 +136,17 @@ impl Log {
         if tail.cached(last.index).is_some_and(|entry| entry.term == last.term) {
             tail.persisted_index = tail.persisted_index.max(last.index);
             tail.evict(self.cache_bytes_max);
+        }
+    }
+
+    /// Frees the memory of the entries before `index`, which nobody is expected to read again. They
+    /// stay on the disk.
+    pub(crate) fn release_before(&self, index: u64) {
+        let mut tail = self.tail.lock();
+        let index = index.min(tail.persisted_index);
+        while tail.entries.front().is_some_and(|entry| entry.index < index) {
+            let gone = tail.entries.pop_front().expect("the front was there");
+            tail.entries_bytes -= entry_bytes(&gone);
         }
     }
 

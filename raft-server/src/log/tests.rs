@@ -405,6 +405,18 @@ fn only_what_is_on_disk_leaves_the_cache() {
     assert_eq!(log.last_index(), 22);
 }
 
+#[test]
+fn released_entries_leave_the_cache_once_they_are_on_disk() {
+    let log = tailed(usize::MAX);
+    log.append(&[entry(21, 1, 10), entry(22, 1, 10)]);
+    let left = [2, 15, 22].map(|index| {
+        log.release_before(index);
+        log.cached_entries()
+    });
+    assert_eq!(left, [21, 8, 3]);
+    assert_eq!(log.entries_between(2, 20, u64::MAX).unwrap().unwrap().len(), 18);
+}
+
 // A snapshot replaces entries, including some after it that another leader never committed. A crash
 // during its installation leaves the old log with a note, or the new one.
 #[test]

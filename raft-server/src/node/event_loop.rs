@@ -64,7 +64,7 @@ impl<R: Send + 'static> Node<R> {
         // nothing.
         let tick = Duration::from_millis(self.config.tick_ms);
         self.next_tick = (self.next_tick + tick).max(Instant::now());
-        self.events.on_tick(tick, self.is_sole_voter());
+        self.events.on_tick(tick);
         NodeEvent::Tick
     }
 
@@ -126,6 +126,9 @@ impl<R: Send + 'static> Node<R> {
         self.watch_disk();
         self.offer_snapshots();
         self.publish_progress();
+        // A leader keeps what a member still lacks, up to the size of the cache.
+        let lacking = self.raw.raft.prs().iter().filter(|_| self.is_leader()).map(|(_, of)| of.matched);
+        self.log.release_before(lacking.fold(self.raw.raft.raft_log.applied, u64::min));
     }
 
     /// Makes a leader hand over whose disk hangs. Such a leader goes on sending heartbeats, so

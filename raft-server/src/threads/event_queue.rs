@@ -6,9 +6,9 @@
 //! at once is woken by the first proposal of many, and syncs the disk for that one alone (decision
 //! 0006).
 //!
-//! A sole voter sleeps at once while events are rare. An event does not wake a thread that has
-//! yielded, and an engine compaction that got its processor may keep that for milliseconds. In a
-//! group each batch costs messages too, so larger batches are worth more there.
+//! While events are rare, the thread sleeps at once, because no batch would come together. Also, an
+//! event does not wake a thread that has yielded, and an engine compaction that got its processor
+//! may keep that for milliseconds.
 //!
 //! What must hold: no event waits while the thread sleeps. The thread announces that it is about to
 //! sleep, and then polls once more. A sender puts its event in, and then checks whether the thread
@@ -124,9 +124,9 @@ impl<E> EventReceiver<E> {
     }
 
     /// Decides by the events of the last tick whether to yield during the next.
-    pub(crate) fn on_tick(&mut self, tick: Duration, is_sole_voter: bool) {
+    pub(crate) fn on_tick(&mut self, tick: Duration) {
         let are_frequent = FREQUENT * self.taken.take() >= tick;
-        self.looks = if are_frequent || !is_sole_voter { LOOKS } else { 0 };
+        self.looks = if are_frequent { LOOKS } else { 0 };
     }
 
     #[cfg(test)]
@@ -168,19 +168,17 @@ mod tests {
     const LATER: Duration = Duration::from_secs(300);
 
     #[test]
-    fn a_sole_voter_yields_only_after_a_tick_with_many_events() {
+    fn the_thread_yields_only_after_a_tick_with_many_events() {
         let (sender, mut receiver) = queue(1);
         let looks = [0, 399, 400, 1].map(|events| {
             for _ in 0..events {
                 sender.send(()).unwrap();
                 receiver.recv_until(Instant::now() + LATER).unwrap();
             }
-            receiver.on_tick(Duration::from_millis(100), true);
+            receiver.on_tick(Duration::from_millis(100));
             receiver.looks
         });
         assert_eq!(looks, [0, 0, LOOKS, 0]);
-        receiver.on_tick(Duration::from_millis(100), false);
-        assert_eq!(receiver.looks, LOOKS);
     }
 
     // A lost wake-up would leave the thread asleep until its deadline, and this test with it.
