@@ -1,28 +1,31 @@
 //! Encoder and checked decoder of commands and row values: LEB128 numbers, length-prefixed
 //! strings.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 
 use crate::error::Fault;
 
+/// Room for the small fields after a long one. Otherwise the first of them would double the buffer.
+const FOLLOWING_BYTES: usize = 128;
+
 /// Encoder of commands and row values.
-pub(crate) struct Encoder(BytesMut);
+pub(crate) struct Encoder(Vec<u8>);
 
 impl Encoder {
     pub(crate) fn with_capacity(bytes: usize) -> Self {
-        Encoder(BytesMut::with_capacity(bytes))
+        Encoder(Vec::with_capacity(bytes))
     }
 
     pub(crate) fn u8(&mut self, value: u8) {
-        self.0.put_u8(value);
+        self.0.push(value);
     }
 
     pub(crate) fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
-            self.0.put_u8((value & 0x7f) as u8 | 0x80);
+            self.0.push((value & 0x7f) as u8 | 0x80);
             value >>= 7;
         }
-        self.0.put_u8((value & 0x7f) as u8);
+        self.0.push((value & 0x7f) as u8);
     }
 
     /// Writes a number in zigzag encoding, so that small negative numbers stay short.
@@ -31,8 +34,11 @@ impl Encoder {
     }
 
     pub(crate) fn bytes(&mut self, value: &[u8]) {
+        if value.len() > self.0.spare_capacity_mut().len() {
+            self.0.reserve(value.len() + FOLLOWING_BYTES);
+        }
         self.varint(value.len() as u64);
-        self.0.put_slice(value);
+        self.0.extend_from_slice(value);
     }
 
     pub(crate) fn strings(&mut self, values: &[String]) {
@@ -44,7 +50,7 @@ impl Encoder {
 
     /// Writes the last field of a row: the rest of the buffer, without a length.
     pub(crate) fn tail(&mut self, value: &[u8]) {
-        self.0.put_slice(value);
+        self.0.extend_from_slice(value);
     }
 
     /// Returns everything written so far.
@@ -53,7 +59,7 @@ impl Encoder {
     }
 
     pub(crate) fn finish(self) -> Bytes {
-        self.0.freeze()
+        self.0.into()
     }
 }
 
@@ -91,17 +97,18 @@ impl Decoder {
 
     pub(crate) fn varint(&mut self) -> Result<u64, Fault> {
         let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8()?;
-            if shift == 63 && byte > 1 {
+        for (place, byte) in self.rest.iter().enumerate() {
+            // The tenth byte has only the highest bit of the number.
+            if place == 9 && *byte > 1 {
                 return Err(self.corrupt("number"));
             }
-            value |= u64::from(byte & 0x7f) << shift;
+            value |= u64::from(byte & 0x7f) << (7 * place);
             if byte & 0x80 == 0 {
+                self.rest.advance(place + 1);
                 return Ok(value);
             }
         }
-        Err(self.corrupt("number"))
+        Err(self.corrupt(self.what))
     }
 
     pub(crate) fn varint_u32(&mut self) -> Result<u32, Fault> {

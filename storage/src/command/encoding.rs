@@ -29,7 +29,7 @@ const COMMAND_VERSIONS: [u8; 2] = [1, 2];
 impl Envelope {
     /// Returns the bytes to be proposed to raft.
     pub fn encode(&self) -> Bytes {
-        let mut w = Encoder::with_capacity(64);
+        let mut w = Encoder::with_capacity(256);
         w.u8(COMMAND_VERSIONS[usize::from(self.caller != Caller::Nobody)]);
         w.varint(u64::from(self.tenant.0));
         w.varint(self.member_id);

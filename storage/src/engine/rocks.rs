@@ -40,6 +40,9 @@ use super::removal::{self, REMOVED};
 use super::worker::Worker;
 use crate::error::Fault;
 
+/// Bytes that RocksDB adds to each row of a write, and to the write as a whole, at most.
+const ROW_FRAME_BYTES: usize = 12;
+
 /// A RocksDB database. See the module's essay.
 pub struct RocksEngine {
     current: Arc<ArcSwap<Database>>,
@@ -395,7 +398,9 @@ impl Engine for RocksEngine {
 
     fn write(&self, batch: &Batch) -> Result<(), Fault> {
         let current = self.current();
-        let mut writes = WriteBatch::default();
+        let rows = Family::ALL.into_iter().flat_map(|family| batch.changes(family));
+        let bytes = rows.map(|(key, value)| ROW_FRAME_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len));
+        let mut writes = WriteBatch::with_capacity_bytes(ROW_FRAME_BYTES + bytes.sum::<usize>());
         for family in Family::ALL {
             let handle = current.handle(family);
             for (lower, upper) in batch.cleared() {
