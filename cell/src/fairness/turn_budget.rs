@@ -1,9 +1,9 @@
 //! Limits on the work of a connection's task in one turn.
 //!
 //! Turns are short, so that other tasks get theirs. [`fairly`](super::task_turns::fairly) begins a
-//! turn before it polls the task, and ends it after that. The connection's socket counts the bytes
-//! that it writes here. Code that polls requests on the connection's task asks here whether there
-//! is time for another one.
+//! turn before it polls the task, and ends it after that. Code that polls requests on the
+//! connection's task asks here whether there is time for another one. The limit on bytes is for
+//! programs that embed a cell. Tenure's listeners do not use it (decision 0005).
 //!
 //! A budget belongs to one task. Its fields are atomic only because the task may move between
 //! threads.

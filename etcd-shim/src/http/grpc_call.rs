@@ -19,6 +19,7 @@ use crate::http::response_body::{PiecewiseBody, deadline_exceeded};
 use crate::http::running::Running;
 use crate::service::call::CallContext;
 use crate::service::router::{Router, SERVICES};
+use crate::wire::headers::find_header;
 use crate::wire::status::in_etcds_words;
 
 /// Answers one gRPC request.
@@ -117,7 +118,7 @@ fn refuse<B>(request: &Request<B>) -> Option<Response<Body>> {
         let text = format!("invalid gRPC request content-type {:?}", String::from_utf8_lossy(content_type));
         return Some(http_refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, Status::invalid_argument(text)));
     }
-    let version = request.headers().get("client-api-version");
+    let version = find_header(request.headers(), "client-api-version");
     if version.is_some_and(|version| std::str::from_utf8(version.as_bytes()).is_err()) {
         return Some(Status::invalid_argument("etcdserver: invalid client api version").into_http());
     }
@@ -138,7 +139,9 @@ fn http_refusal(code: StatusCode, status: Status) -> Response<Body> {
 }
 
 fn finish(path: &str, mut response: Response<Body>, deadline: Option<Instant>, mut running: Running) -> Response<Body> {
-    if let Some(status) = Status::from_header_map(response.headers()) {
+    if let Some(status) =
+        find_header(response.headers(), "grpc-status").and_then(|_| Status::from_header_map(response.headers()))
+    {
         let status = if status.code() == tonic::Code::Unimplemented && status.message().is_empty() {
             unknown_method(path)
         } else {

@@ -19,6 +19,7 @@ use tonic::{Code, Status};
 use crate::http::request_body::{Framing, PREFIX_BYTES};
 use crate::http::running::Running;
 use crate::service::call::ResponseContext;
+use crate::wire::headers::find_header;
 
 pub(crate) fn deadline_exceeded() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
@@ -133,8 +134,8 @@ impl http_body::Body for PiecewiseBody {
             match frame.into_data() {
                 Ok(data) => self.take_frame(data),
                 Err(trailers) => {
-                    let status = trailers.trailers_ref().and_then(Status::from_header_map);
-                    self.running.end(status.map_or(Code::Unknown, |status| status.code()));
+                    let status = trailers.trailers_ref().and_then(|of| find_header(of, "grpc-status"));
+                    self.running.end(status.map_or(Code::Unknown, |code| Code::from_bytes(code.as_bytes())));
                     self.behind.clear();
                     return Poll::Ready(Some(Ok(trailers)));
                 }

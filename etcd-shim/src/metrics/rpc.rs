@@ -19,6 +19,7 @@ use tonic::Code;
 use crate::metrics::durations::RequestDurations;
 use crate::metrics::text::{buckets, family, metric};
 use crate::process::log_limit::LogLimit;
+use crate::wire::headers::find_header;
 use tenure_cell::fairness::usage::TenantUse;
 
 const UNARY: &str = "unary";
@@ -351,7 +352,7 @@ impl RunningCall {
 
     /// Counts the call by the version that its client names.
     pub(crate) fn count_client(&self, headers: &http::HeaderMap) {
-        let named = headers.get("client-api-version");
+        let named = find_header(headers, "client-api-version");
         let version = named.and_then(|named| CLIENT_VERSIONS.iter().position(|known| named == known)).unwrap_or(0);
         self.traffic.counters.clients[usize::from(self.began.is_none())][version].fetch_add(1, Ordering::Relaxed);
     }

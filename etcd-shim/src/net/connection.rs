@@ -3,11 +3,10 @@
 //! Life of a connection:
 //!
 //! 1. TLS, if the listener's URL says so (`secure.rs`).
-//! 2. Its client is identified and admitted ([`identified`], `admission.rs`). A refused connection
+//! 2. Its client is identified and admitted ([`admitted`], `admission.rs`). A refused connection
 //!    is closed, and a log line says why.
 //! 3. [`served`] runs the HTTP library on it. From the socket upwards, the bytes pass through
-//!    `io/`: the tenant's send rate, the budget of a turn, the cork that joins small writes, and
-//!    the guard against pings.
+//!    `io/`: the tenant's send rate, the cork that joins small writes, and the guard against pings.
 //! 4. Each request gets the connection's identity and becomes a future that answers it
 //!    ([`Dispatch::answer`]). For HTTP/2 the library hands the future to its executor, [`Alive`],
 //!    which runs it on the connection's task if it is short (`inline_requests.rs`), else as a task
@@ -33,6 +32,7 @@ use std::time::Duration;
 use futures::future::{FutureExt as _, OptionFuture};
 use http::Request;
 use hyper::body::Incoming;
+use hyper::server::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulConnection;
@@ -57,13 +57,14 @@ use crate::net::handshakes::HANDSHAKE_TIMEOUT;
 use crate::net::inline_requests::{Driver, OwnRequests, may_be_short};
 use crate::net::io::authority::AnyAuthority;
 use crate::net::io::cork::cork;
-use crate::net::io::paced::Paced;
 use crate::net::io::ping_guard::PingGuard;
 use crate::net::io::send_rate::{Receiver, SendRate};
+use crate::net::limits::ConnectionLimits;
 use crate::net::pass_on::{let_in, pass_on};
 use crate::net::refused_stream::{NotProcessed, is_of_other_cell};
 use crate::net::secure::{check_signers, secure};
 use crate::net::terms::{ListenerServices, Terms};
+use crate::net::when_woken::when_woken;
 use crate::tls::separation::until_refused;
 
 /// Time that an HTTP/1 client gets to send its headers.
@@ -98,6 +99,10 @@ const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 
 /// Largest header list of a request.
 const HEADERS_BYTES_MAX: u32 = 16 << 10;
+
+/// Size of the table of headers that a client may refer to: half of HTTP/2's default. Go's client
+/// adds the `grpc-timeout` of each request, so the table fills, and takes about twice its size.
+const HEADER_TABLE_BYTES: u32 = 2 << 10;
 
 /// The executor that the HTTP library hands a connection's requests to. Every task of a listener
 /// holds a clone. When the last one is dropped, the listener has ended (`listener.rs`).
@@ -159,12 +164,12 @@ pub(crate) async fn asked_to_drain(mut draining: Draining) {
 /// requests on this connection. Running requests go on.
 pub(crate) async fn until_left<C: GracefulConnection>(
     mut connection: Pin<&mut C>,
-    leaving: impl Future<Output = ()>,
+    leaving: Pin<&mut impl Future<Output = ()>>,
     mut driver: Driver,
 ) -> Result<(), C::Error> {
     tokio::select! {
         ended = poll_fn(|task| driver.poll(task, connection.as_mut())) => return ended,
-        () = leaving => connection.as_mut().graceful_shutdown(),
+        () = when_woken(leaving) => connection.as_mut().graceful_shutdown(),
     }
     poll_fn(|task| driver.poll(task, connection.as_mut())).await
 }
@@ -201,7 +206,7 @@ async fn secured<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let Some(tls) = &terms.tls else {
-        let shown = Shown { end, ..Shown::default() };
+        let shown = Box::new(Shown { end, ..Shown::default() });
         return identified(terms, services, stream, shown, draining, alive).await;
     };
     let Some((stream, mut shown)) = Box::pin(secure(terms, services, tls, stream, end)).await else { return };
@@ -219,7 +224,51 @@ async fn identified<S>(
     terms: &Terms,
     services: &ListenerServices,
     stream: S,
-    shown: Shown,
+    shown: Box<Shown>,
+    draining: Draining,
+    alive: Alive,
+) where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    if terms.serves.is_for_operators() {
+        return Box::pin(of_operator(terms, services, stream, shown, draining, alive)).await;
+    }
+    let Some((stream, guest)) = Box::pin(admitted(terms, services, stream, *shown, &draining)).await else { return };
+    // The guest has followed the changes since before it was admitted, so that none is missed.
+    let (turns, used) = (Arc::clone(&services.turns), Arc::clone(&guest.used));
+    let alive = Alive { share: Some((Arc::clone(&turns), Arc::clone(&used))), ..alive };
+    let (leave, to_leave) = oneshot::channel::<()>();
+    let leaving = pin!(async {
+        tokio::select! {
+            () = asked_to_drain(draining) => {}
+            _ = to_leave => {}
+        }
+    });
+    let client = Client { identity: guest.identity.clone(), receiver: guest.receiver() };
+    let budget = Arc::<TurnBudget>::default();
+    let served = pin!(served(terms, services, stream, client, Arc::clone(&budget), leaving, alive));
+    let expelled = pin!(async {
+        let reason = guest.expelled(services).await;
+        tracing::info!(tenant = guest.identity.tenant(), %reason, "close a connection");
+        // The client reconnects with the certificate that counts now. None of its running requests
+        // need fail for that.
+        let may_return = matches!(reason, NoTenant::Revoked | NoTenant::OtherAuthority | NoTenant::Moved);
+        if may_return && leave.send(()).is_ok() {
+            tokio::time::sleep(if reason == NoTenant::Moved { MOVED_TIMEOUT } else { LEAVE_TIMEOUT }).await;
+        }
+    });
+    tokio::select! {
+        () = fairly(turns, used, Some(budget), served) => {}
+        () = when_woken(expelled) => {}
+    }
+}
+
+/// Serves an administrator, or a reader of metrics.
+async fn of_operator<S>(
+    terms: &Terms,
+    services: &ListenerServices,
+    stream: S,
+    shown: Box<Shown>,
     draining: Draining,
     alive: Alive,
 ) where
@@ -234,76 +283,56 @@ async fn identified<S>(
                 let is_read_only = shown.certificate.as_ref().is_some_and(is_read_only);
                 let revoked = until_refused(&services.http.cell, check);
                 tokio::select! {
-                    () = Box::pin(administered(services, stream, caller.clone(), is_read_only, draining, alive)) => {}
+                    () = administered(services, stream, caller.clone(), is_read_only, draining, alive) => {}
                     reason = revoked => services.refuse_administrator(&caller, Code::PermissionDenied, reason),
                 }
             }
             Err(reason) => services.refuse_administrator(&caller, Code::PermissionDenied, reason),
         }
-        return;
-    }
-    if terms.serves == Serves::Metrics {
+    } else {
         let check = || check_monitor(terms, &shown, services.sharing, &services.http.cell);
         match check() {
             Ok(identity) => {
-                let (client, leaving) = (Client { identity, receiver: None }, asked_to_drain(draining));
+                let (client, leaving) = (Client { identity, receiver: None }, pin!(asked_to_drain(draining)));
                 let refused = until_refused(&services.http.cell, || check().map(drop));
                 tokio::select! {
-                    () = Box::pin(served(terms, services, stream, client, Arc::default(), leaving, alive)) => {}
+                    () = served(terms, services, stream, client, Arc::default(), leaving, alive) => {}
                     reason = refused => services.refuse_connection(&shown, reason),
                 }
             }
             Err(reason) => services.refuse_connection(&shown, reason),
         }
-        return;
     }
+}
+
+/// Admits a tenant's client. `None`: the connection has ended, because it was refused or proxied.
+async fn admitted<S>(
+    terms: &Terms,
+    services: &ListenerServices,
+    stream: S,
+    shown: Shown,
+    draining: &Draining,
+) -> Option<(S, Guest)>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
     let proxy = Shown { end: shown.end, ..Shown::default() };
-    let (stream, shown) = match Box::pin(introduced(terms, services, stream, shown)).await {
-        Ok(introduced) => introduced,
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            return services.refuse_connection(&proxy, error);
-        }
-        Err(error) => return tracing::debug!(%error, "a client that another cell passes on"),
+    let refuse = |error: io::Error| match error.kind() == io::ErrorKind::PermissionDenied {
+        true => services.refuse_connection(&proxy, error),
+        false => tracing::debug!(%error, "a client that another cell passes on"),
     };
+    let (stream, shown) = introduced(terms, services, stream, shown).await.map_err(refuse).ok()?;
     let identity = identify(terms, &shown);
     if let Ok(identity) = &identity {
         arrived(services, identity).await;
     }
-    match identity.and_then(|identity| Guest::admit(terms, services, identity, &shown)) {
-        Ok(guest) if guest.served_by.is_some() => Box::pin(passed_on(services, stream, &guest, &shown, draining)).await,
-        Ok(guest) => {
-            // The guest has followed the changes since before it was admitted, so that none is
-            // missed.
-            let expelled = guest.expelled(services);
-            let (turns, used) = (Arc::clone(&services.turns), Arc::clone(&guest.used));
-            let alive = Alive { share: Some((Arc::clone(&turns), Arc::clone(&used))), ..alive };
-            let (leave, to_leave) = oneshot::channel::<()>();
-            let leaving = async {
-                tokio::select! {
-                    () = asked_to_drain(draining) => {}
-                    _ = to_leave => {}
-                }
-            };
-            let client = Client { identity: guest.identity.clone(), receiver: guest.receiver() };
-            let budget = Arc::<TurnBudget>::default();
-            let served = pin!(served(terms, services, stream, client, Arc::clone(&budget), leaving, alive));
-            let expelled = async {
-                let reason = expelled.await;
-                tracing::info!(tenant = guest.identity.tenant(), %reason, "close a connection");
-                // The client reconnects with the certificate that counts now. None of its running
-                // requests need fail for that.
-                let may_return = matches!(reason, NoTenant::Revoked | NoTenant::OtherAuthority | NoTenant::Moved);
-                if may_return && leave.send(()).is_ok() {
-                    tokio::time::sleep(if reason == NoTenant::Moved { MOVED_TIMEOUT } else { LEAVE_TIMEOUT }).await;
-                }
-            };
-            tokio::select! {
-                () = fairly(turns, used, Some(budget), served) => {}
-                () = expelled => {}
-            }
-        }
-        Err(reason) => services.refuse_connection(&shown, reason),
+    let guest = identity.and_then(|identity| Guest::admit(terms, services, identity, &shown));
+    let guest = guest.map_err(|reason| services.refuse_connection(&shown, reason)).ok()?;
+    if guest.served_by.is_none() {
+        return Some((stream, guest));
     }
+    Box::pin(passed_on(services, stream, &guest, &shown, draining.clone())).await;
+    None
 }
 
 /// Learns who the client is, if another cell passes it on. If that is the cell from which the
@@ -414,7 +443,7 @@ async fn administered<S>(
     });
     let connection = pin!(builder.serve_connection(TokioIo::new(stream), service).into_owned());
     let driver = Arc::<OwnRequests>::default().driver();
-    if let Err(error) = until_left(connection, asked_to_drain(draining), driver).await {
+    if let Err(error) = until_left(connection, pin!(asked_to_drain(draining)), driver).await {
         tracing::debug!(%error, "connection of an administrator ended");
     }
 }
@@ -432,44 +461,26 @@ async fn served<S>(
     stream: S,
     client: Client,
     budget: Arc<TurnBudget>,
-    leaving: impl Future<Output = ()>,
+    mut leaving: Pin<&mut impl Future<Output = ()>>,
     alive: Alive,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let limits = services.limits;
+    let limits = &services.limits;
     let Client { identity, receiver } = client;
     let used = alive.share.as_ref().map(|(_, used)| Arc::clone(used));
     let open = ConnectionRequests::default();
-    let (stream, uncork) = cork(Paced::new(SendRate::new(stream, receiver), Arc::clone(&budget)));
-    let io =
-        TokioIo::new(AnyAuthority::new(PingGuard::new(stream, open.clone(), limits.ping_interval_min, HEADER_TIMEOUT)));
+    let (stream, uncork) = cork(SendRate::new(stream, receiver));
+    let mut io = AnyAuthority::new(PingGuard::new(stream, open.clone(), limits.ping_interval_min, HEADER_TIMEOUT));
     let own = Arc::new(OwnRequests::new(budget));
     let driver = own.driver();
-    let mut builder = auto::Builder::new(Alive { own: Some(Arc::clone(&own)), ..alive });
+    let executor = Alive { own: Some(Arc::clone(&own)), ..alive };
     // Under TLS a port for HTTP has offered HTTP/2.
     let only_http2 = match (terms.serves, &terms.tls) {
         (Serves::Grpc, _) => Some(true),
         (Serves::Http, None) => Some(false),
         (Serves::Http | Serves::Everything | Serves::Metrics | Serves::Admin, _) => None,
     };
-    // A large chunk waits as it is. Otherwise it would be copied to a buffer that never shrinks.
-    builder.http1().writev(true);
-    // Bytes of a response in this buffer are no longer counted, so the buffer is small.
-    let buffer_bytes = HEADERS_BYTES_MAX as usize;
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(buffer_bytes);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .auto_date_header(false)
-        .keep_alive_interval(limits.keepalive_interval)
-        .keep_alive_timeout(limits.keepalive_timeout)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_header_list_size(HEADERS_BYTES_MAX)
-        .max_concurrent_streams(limits.streams_max)
-        .max_pending_accept_reset_streams(UNSEEN_RESETS_MAX)
-        .max_local_error_reset_streams(STREAM_ERRORS_MAX);
     let identity = Arc::new(identity);
     // One for each connection. So its requests change no reference count that requests of other
     // connections change too.
@@ -489,9 +500,19 @@ async fn served<S>(
             if is_of_other_cell(&response) { Err(NotProcessed::new()) } else { Ok(response) }
         }
     });
-    let connection = pin!(builder.serve_connection_with_upgrades(io, service).into_owned());
-    let connection = pin!(async {
-        let ended = until_left(connection, leaving, driver).await;
+    let connection = pin!(async move {
+        let is_http2 = tokio::select! {
+            is_http2 = io.is_http2() => is_http2?,
+            () = leaving.as_mut() => return Ok(()),
+        };
+        if is_http2 {
+            let connection = pin!(http2(executor, limits).serve_connection(TokioIo::new(io), service));
+            return Ok(until_left(connection, leaving, driver).await?);
+        }
+        let mut connection =
+            Box::pin(http1(executor).serve_connection_with_upgrades(TokioIo::new(io), service).into_owned());
+        let ended = until_left(connection.as_mut(), leaving, driver).await;
+        drop(connection);
         // On this task, so that a WebSocket takes turns and ends like any other connection.
         upgraded.serve_websocket().await;
         ended
@@ -501,4 +522,31 @@ async fn served<S>(
         Ok(Err(error)) => tracing::debug!(%error, "connection ended"),
         Err(error) => tracing::debug!(%error, "connection broken"),
     }
+}
+
+fn http1(executor: Alive) -> auto::Builder<Alive> {
+    let mut builder = auto::Builder::new(executor);
+    // A large chunk waits as it is. Otherwise it would be copied to a buffer that never shrinks.
+    builder.http1().writev(true);
+    // Bytes of a response in this buffer are no longer counted, so the buffer is small.
+    let buffer_bytes = HEADERS_BYTES_MAX as usize;
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(buffer_bytes);
+    builder
+}
+
+fn http2(executor: Alive, limits: &ConnectionLimits) -> http2::Builder<Alive> {
+    let mut builder = http2::Builder::new(executor);
+    builder
+        .timer(TokioTimer::new())
+        .auto_date_header(false)
+        .keep_alive_interval(limits.keepalive_interval)
+        .keep_alive_timeout(limits.keepalive_timeout)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .header_table_size(HEADER_TABLE_BYTES)
+        .max_header_list_size(HEADERS_BYTES_MAX)
+        .max_concurrent_streams(limits.streams_max)
+        .max_pending_accept_reset_streams(UNSEEN_RESETS_MAX)
+        .max_local_error_reset_streams(STREAM_ERRORS_MAX);
+    builder
 }

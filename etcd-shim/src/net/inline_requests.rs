@@ -49,6 +49,7 @@ use parking_lot::Mutex;
 
 use crate::identity::ConnectionIdentity;
 use crate::service::call::{CallContext, ShortCalls};
+use crate::wire::headers::find_header;
 use tenure_cell::fairness::turn_budget::TurnBudget;
 
 /// Most requests that one connection keeps.
@@ -60,7 +61,7 @@ type Kept = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// time.
 pub(crate) fn may_be_short<B>(request: &Request<B>) -> bool {
     let is_plain = |encoding: &HeaderValue| encoding == "identity";
-    request.headers().get("grpc-encoding").is_none_or(is_plain)
+    find_header(request.headers(), "grpc-encoding").is_none_or(is_plain)
         && matches!(
             request.uri().path(),
             "/etcdserverpb.KV/Range"

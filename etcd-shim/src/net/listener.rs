@@ -20,6 +20,7 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ use crate::net::connection::{Alive, ClientStream, connection};
 use crate::net::handshakes::Handshakes;
 use crate::net::slots::{ConnectionSlot, ListenerSlots};
 use crate::net::terms::{ListenerServices, Terms};
+use crate::net::when_woken::when_woken;
 use crate::tls::listener::Tls;
 
 /// Connections that may wait in the system's queue, unless `net.core.somaxconn` is lower. Further
@@ -249,9 +251,10 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
                 let mut cutting = cutting.clone();
                 tokio::spawn(async move {
                     let _slot = slot;
+                    let cut = pin!(cutting.wait_for(|cut| *cut));
                     tokio::select! {
                         () = connection(&shared.0, &shared.1, stream, draining.clone(), alive) => {}
-                        _ = cutting.wait_for(|cut| *cut) => {}
+                        _ = when_woken(cut) => {}
                     }
                 });
             }

@@ -34,3 +34,4 @@ mod refused_stream;
 mod secure;
 pub(crate) mod slots;
 pub(crate) mod terms;
+mod when_woken;

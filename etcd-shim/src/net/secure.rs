@@ -41,7 +41,7 @@ pub(super) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
     tls: &Tls,
     stream: S,
     end: OtherEnd,
-) -> Option<(Box<TlsStream<S>>, Shown)> {
+) -> Option<(Box<TlsStream<S>>, Box<Shown>)> {
     let has_hello = &AtomicBool::new(false);
     let secured = terms.handshakes.run(handshake(terms, services, tls, (stream, has_hello), end), has_hello).await;
     secured.unwrap_or_else(|| {
@@ -56,7 +56,7 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     tls: &Tls,
     (stream, has_hello): (S, &AtomicBool),
     end: OtherEnd,
-) -> Option<(Box<TlsStream<S>>, Shown)> {
+) -> Option<(Box<TlsStream<S>>, Box<Shown>)> {
     let refuse = |shown: &Shown, code, reason: &dyn std::fmt::Display| {
         if terms.serves == Serves::Admin {
             let caller = admin::caller(shown.certificate.as_ref(), end.user, end.address);
@@ -104,7 +104,7 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
             let foreign = foreign.get().cloned().unwrap_or_default();
             return Some((
                 Box::new(stream),
-                Shown { certificate, chain, server_name, end, foreign, ..Shown::default() },
+                Box::new(Shown { certificate, chain, server_name, end, foreign, ..Shown::default() }),
             ));
         }
         Err(failure) => failure,

@@ -59,6 +59,7 @@ use tonic::{Response, Status};
 
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::service::call::{Call, ResponseContext};
+use crate::wire::headers::find_header;
 use tenure_cell::error::{CellError, MembershipError};
 use tenure_cell::fairness::answer_bytes::{InFlight, Reservation};
 use tenure_cell::fairness::limits::in_force;
@@ -242,8 +243,9 @@ async fn check_user(tenant: &Tenant) -> Result<(), Status> {
 
 /// Returns the credentials that a client presented (docs/etcd-behaviour.md, "Request metadata").
 fn claim(call: &Call) -> Claim {
-    let token = call.metadata().get("token").or_else(|| call.metadata().get("authorization"));
-    let token = token.map(|token| String::from_utf8_lossy(token.as_encoded_bytes()));
+    let headers = call.metadata().as_ref();
+    let token = find_header(headers, "token").or_else(|| find_header(headers, "authorization"));
+    let token = token.map(|token| String::from_utf8_lossy(token.as_bytes()));
     Claim {
         token: token.map(|token| token.strip_prefix("Bearer ").unwrap_or(&token).into()),
         common_name: call.common_name(),
@@ -270,7 +272,7 @@ fn while_led<T: 'static>(
 /// Returns whether the client requires a leader. While there is none, its requests are refused and
 /// its streams end.
 pub fn wants_leader(metadata: &MetadataMap) -> bool {
-    metadata.get("hasleader").is_some_and(|value| value.as_encoded_bytes() == b"true")
+    find_header(metadata.as_ref(), "hasleader").is_some_and(|value| value == "true")
 }
 
 /// Returns a complete response header.

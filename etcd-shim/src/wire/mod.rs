@@ -16,6 +16,7 @@
 pub mod check;
 pub mod codec;
 pub mod from_proto;
+pub(crate) mod headers;
 pub(crate) mod status;
 pub mod stored;
 pub mod to_proto;

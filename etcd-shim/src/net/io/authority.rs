@@ -11,6 +11,7 @@
 //! unchanged, so that the library refuses them in its own way.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -63,6 +64,20 @@ impl<S> AnyAuthority<S> {
     }
 }
 
+impl<S: AsyncRead + Unpin> AnyAuthority<S> {
+    /// Returns whether the stream begins with HTTP/2's preface. Must precede the first read, which
+    /// gets those bytes too.
+    pub(crate) async fn is_http2(&mut self) -> io::Result<bool> {
+        let Some(rewriter) = &mut self.rewriter else { return Ok(false) };
+        while rewriter.input.len() < PREFACE.len() && PREFACE.starts_with(&rewriter.input) {
+            if poll_fn(|task| rewriter.poll_input(&mut self.stream, task)).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(rewriter.input.starts_with(PREFACE))
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Preface,
@@ -103,6 +118,15 @@ impl Head {
 }
 
 impl Rewriter {
+    /// Reads more input. Returns the number of bytes.
+    fn poll_input(&mut self, stream: &mut (impl AsyncRead + Unpin), task: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let mut space = [std::mem::MaybeUninit::uninit(); READ_BYTES];
+        let mut read = ReadBuf::uninit(&mut space);
+        ready!(Pin::new(stream).poll_read(task, &mut read))?;
+        self.input.extend_from_slice(read.filled());
+        Poll::Ready(Ok(read.filled().len()))
+    }
+
     /// Takes one step with the input.
     fn advance(&mut self) -> Result<(), Stuck> {
         match self.stage {
@@ -239,13 +263,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
                 (Err(Stuck::Malformed), _) => rewriter.stage = Stage::Passing,
                 (Err(Stuck::Incomplete), Stage::Passing) => this.rewriter = None,
                 (Err(Stuck::Incomplete), _) => {
-                    let mut space = [std::mem::MaybeUninit::uninit(); READ_BYTES];
-                    let mut read = ReadBuf::uninit(&mut space);
-                    ready!(Pin::new(&mut this.stream).poll_read(task, &mut read))?;
-                    if read.filled().is_empty() {
+                    if ready!(rewriter.poll_input(&mut this.stream, task))? == 0 {
                         return Poll::Ready(Ok(()));
                     }
-                    rewriter.input.extend_from_slice(read.filled());
                 }
             }
         }

@@ -3,7 +3,6 @@
 //! From the socket upwards:
 //!
 //! - [`send_rate`] sends a tenant no more bytes a second than its limit allows;
-//! - [`paced`] ends a write when the turn of the connection's task has written enough;
 //! - [`cork`] joins the small writes of one turn into one system call;
 //! - [`ping_guard`] ends the connections of clients that ping too often or say nothing;
 //! - [`authority`] replaces an `:authority` that the HTTP/2 library would refuse.
@@ -15,7 +14,6 @@
 
 pub(crate) mod authority;
 pub(crate) mod cork;
-pub(crate) mod paced;
 pub(crate) mod ping_guard;
 pub(crate) mod relay;
 pub(crate) mod send_rate;

@@ -160,9 +160,12 @@ impl Frames {
                     }
                 }
                 Frames::Header(header, len) => {
-                    header[*len] = *first;
-                    *len += 1;
-                    bytes = rest;
+                    if let (0, Some((whole, rest))) = (*len, bytes.split_first_chunk()) {
+                        (*header, *len, bytes) = (*whole, FRAME_HEADER_BYTES, rest);
+                    } else {
+                        header[*len] = *first;
+                        (*len, bytes) = (*len + 1, rest);
+                    }
                     if *len == FRAME_HEADER_BYTES {
                         let [a, b, c, kind, flags, ..] = *header;
                         let payload = u32::from_be_bytes([0, a, b, c]) as usize;
