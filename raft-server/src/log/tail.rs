@@ -139,12 +139,12 @@ impl Log {
         }
     }
 
-    /// Frees the memory of the entries before `index`, which nobody is expected to read again. They
-    /// stay on the disk.
-    pub(crate) fn release_before(&self, index: u64) {
+    /// Frees the memory of the entries before `index`, which nobody is expected to read again, down
+    /// to `kept_bytes`. They stay on the disk.
+    pub(crate) fn release_before(&self, index: u64, kept_bytes: usize) {
         let mut tail = self.tail.lock();
         let index = index.min(tail.persisted_index);
-        while tail.entries.front().is_some_and(|entry| entry.index < index) {
+        while tail.entries_bytes > kept_bytes && tail.entries.front().is_some_and(|entry| entry.index < index) {
             let gone = tail.entries.pop_front().expect("the front was there");
             tail.entries_bytes -= entry_bytes(&gone);
         }

@@ -409,8 +409,8 @@ fn only_what_is_on_disk_leaves_the_cache() {
 fn released_entries_leave_the_cache_once_they_are_on_disk() {
     let log = tailed(usize::MAX);
     log.append(&[entry(21, 1, 10), entry(22, 1, 10)]);
-    let left = [2, 15, 22].map(|index| {
-        log.release_before(index);
+    let left = [(22, usize::MAX), (15, 0), (22, 0)].map(|(index, kept_bytes)| {
+        log.release_before(index, kept_bytes);
         log.cached_entries()
     });
     assert_eq!(left, [21, 8, 3]);

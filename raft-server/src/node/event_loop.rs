@@ -15,6 +15,10 @@ use crate::transport::PeerMessage;
 /// other.
 const EVENTS_PER_TURN: usize = 256;
 
+/// Bytes of the log that stay in memory although they are applied. A new leader sends them to a
+/// member that lags a little, without reading the disk.
+const APPLIED_BYTES_KEPT: usize = 2 << 20;
+
 /// Election timeouts for which a leader's disk may accept nothing before the leader hands over.
 const DISK_PATIENCE_TIMEOUTS: usize = 5;
 
@@ -128,7 +132,7 @@ impl<R: Send + 'static> Node<R> {
         self.publish_progress();
         // A leader keeps what a member still lacks, up to the size of the cache.
         let lacking = self.raw.raft.prs().iter().filter(|_| self.is_leader()).map(|(_, of)| of.matched);
-        self.log.release_before(lacking.fold(self.raw.raft.raft_log.applied, u64::min));
+        self.log.release_before(lacking.fold(self.raw.raft.raft_log.applied, u64::min), APPLIED_BYTES_KEPT);
     }
 
     /// Makes a leader hand over whose disk hangs. Such a leader goes on sending heartbeats, so
