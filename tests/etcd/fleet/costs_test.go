@@ -63,14 +63,15 @@ func TestCosts(t *testing.T) {
 }
 
 // measureCost replays two cycles, unless another length is given. Memory and disk space are means
-// over the second half, when the history has its full length.
+// over the second half.
 func measureCost(t *testing.T, c costCase, length time.Duration) (of cost) {
 	s := newStore(t, c.hosting, 3)
 	s.hasCloudDisk = c.hasCloudDisk
 	settings := s.settings(c.profile, 0, c.planes)
+	settings.IsAged = true
 	l := startLoad(t, settings)
 	if length == 0 {
-		length = sized(1, time.Duration(2)) * cycle / settings.Speed
+		length = sized(cycle/2, 2*cycle) / settings.Speed
 	}
 	time.Sleep(length / 40)
 	l.take()
@@ -89,8 +90,8 @@ func measureCost(t *testing.T, c costCase, length time.Duration) (of cost) {
 	of.millicores = (after.cpuSeconds - before.cpuSeconds) * 1e3 / each
 	of.diskOperations = (after.diskOperations - before.diskOperations) / each
 	of.diskKiB = (after.diskKiB - before.diskKiB) / each
-	l.settle()
 	of.seen.mustHaveNoFailure(t)
+	l.settle().mustHaveNoFailure(t)
 	if len(of.seen.Writes) == 0 || len(of.seen.Reads) == 0 || of.millicores <= 0 || of.memoryMiB <= 0 || of.storedMiB <= 0 {
 		t.Errorf("a figure is missing: %.1f millicores, %.1f MiB, %d writes", of.millicores, of.memoryMiB, len(of.seen.Writes))
 	}

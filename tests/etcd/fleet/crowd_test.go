@@ -2,20 +2,25 @@ package fleet
 
 import (
 	"fmt"
+	"os"
 	"testing"
 	"time"
+
+	"tenure.dev/tests/harness"
 )
 
 // All control planes must get through when they come at once: after their one member was killed,
 // and when all kube-apiservers start and list together.
 func TestCrowd(t *testing.T) {
-	table := "| store | after kill -9: all work again, s | CPU, s | all start and list, s | CPU, s | peak memory, MiB |\n" +
-		"|---|---:|---:|---:|---:|---:|\n"
-	hostings, rows := sized([]hosting{tenants}, []hosting{tenants, sharedEtcd}), 0
-	for _, h := range hostings {
-		t.Run(string(h), func(t *testing.T) {
-			s := newStore(t, h, 1)
-			settings := s.settings("small", 0, sized(3, 100))
+	table := "| size | store | control planes | after kill -9: all work again, s | CPU, s | all start and list, s | CPU, s | peak memory, MiB |\n" +
+		"|---|---|---:|---:|---:|---:|---:|---:|\n"
+	cases, rows := sized([]costCase{{"small", tenants, 3, false}}, []costCase{
+		{"small", tenants, 100, false}, {"small", sharedEtcd, 100, false}, {"busy", tenants, 20, false}, {"busy", sharedEtcd, 20, false},
+	}), 0
+	for _, c := range cases {
+		t.Run(c.profile+"/"+string(c.hosting), func(t *testing.T) {
+			s := newStore(t, c.hosting, 1)
+			settings := s.settings(c.profile, 0, c.planes)
 			l := startLoad(t, settings)
 			l.settle()
 
@@ -26,15 +31,17 @@ func TestCrowd(t *testing.T) {
 
 			l.end()
 			settings.Starting = planesOfProcess
+			// This resets the peak of memory.
+			harness.Must(t, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", s.members[0].Pid()), []byte("5"), 0))
 			before := s.usage()
 			l = startLoad(t, settings)
 			listed := s.usage()
-			seen := l.settle()
-			seen.mustHaveNoFailure(t)
-			table += fmt.Sprintf("| %s | %.1f | %.1f | %.1f | %.1f | %.0f |\n", h, restarted.at.Sub(began).Seconds(), restarted.cpuSeconds,
+			l.settle().mustHaveNoFailure(t)
+			table += fmt.Sprintf("| %s | %s | %d | %.1f | %.1f | %.1f | %.1f | %.0f |\n", c.profile, c.hosting, c.planes,
+				restarted.at.Sub(began).Seconds(), restarted.cpuSeconds,
 				listed.at.Sub(before.at).Seconds(), listed.cpuSeconds-before.cpuSeconds, listed.peakMiB)
 			rows++
 		})
 	}
-	publish(t, rows == len(hostings), "docs/benchmarks.md", "crowd", table+origin())
+	publish(t, rows == len(cases), "docs/benchmarks.md", "crowd", table+origin())
 }

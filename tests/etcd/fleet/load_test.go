@@ -32,6 +32,8 @@ type loadSettings struct {
 	Speed time.Duration
 	// Starting is how many control planes of a process start at the same time.
 	Starting int
+	// IsAged says that they begin with the history of two cycles.
+	IsAged bool
 }
 
 // window is what control planes have seen since they were last asked.
@@ -46,7 +48,7 @@ func (w *window) add(more window) {
 	w.Failed, w.FirstError = w.Failed+more.Failed, cmp.Or(w.FirstError, more.FirstError)
 }
 
-func (w *window) mustHaveNoFailure(t *testing.T) {
+func (w window) mustHaveNoFailure(t *testing.T) {
 	t.Helper()
 	if w.Failed > 0 {
 		t.Errorf("%d requests failed, first: %s", w.Failed, w.FirstError)
@@ -73,7 +75,7 @@ func (t *tally) add(shape string, due time.Time, err error) {
 	switch {
 	case err != nil:
 		t.window.add(window{Failed: 1, FirstError: fmt.Sprint(shape, ": ", err)})
-	case slices.Contains([]string{"create", "update", "delete", "grant"}, shape):
+	case isWrite(shape):
 		t.Writes = append(t.Writes, time.Since(due))
 	case slices.Contains([]string{"get", "list", "keys", "count"}, shape):
 		t.Reads = append(t.Reads, time.Since(due))
@@ -103,7 +105,13 @@ func serveLoad(encoded string) {
 	}
 	all.Wait()
 	for i, pl := range planes {
-		go pl.replay(s.First+i, s.Speed, seen)
+		if s.IsAged {
+			all.Go(func() { pl.age(offset(s.First + i)) })
+		}
+	}
+	all.Wait()
+	for i, pl := range planes {
+		go pl.replay(offset(s.First+i), s.Speed, seen)
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if lines.Text() == "settle" {

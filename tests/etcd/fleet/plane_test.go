@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -50,6 +51,9 @@ type resource struct {
 	watching        context.Context
 	// The revisions of the newest acknowledged write, and of the newest event.
 	written, seen atomic.Int64
+	// owed is the acknowledged writes less the events. It says nothing once the watch has a gap.
+	owed   atomic.Int64
+	hasGap atomic.Bool
 
 	sync.Mutex
 	// resting has the objects that no open request changes.
@@ -59,6 +63,7 @@ type resource struct {
 type object struct {
 	key      string
 	revision int64
+	isLeased bool
 }
 
 func raise(number *atomic.Int64, to int64) {
@@ -112,7 +117,7 @@ func (r *resource) start() {
 	list := insist(r.client, r.directory, clientv3.WithPrefix())
 	revision := list.Header.Revision
 	for _, kv := range list.Kvs {
-		r.resting = append(r.resting, object{string(kv.Key), kv.ModRevision})
+		r.resting = append(r.resting, object{string(kv.Key), kv.ModRevision, kv.Lease != 0})
 	}
 	for len(list.Kvs) == 0 && len(r.resting) < r.Keys {
 		// etcd allows 128 operations in a transaction.
@@ -123,7 +128,7 @@ func (r *resource) start() {
 		}
 		revision = must(r.client.Txn(context.Background()).Then(puts...).Commit()).Header.Revision
 		for _, put := range puts {
-			r.resting = append(r.resting, object{string(put.KeyBytes()), revision})
+			r.resting = append(r.resting, object{string(put.KeyBytes()), revision, false})
 		}
 	}
 	r.seen.Store(revision)
@@ -139,11 +144,13 @@ func (r *resource) watch() {
 			clientv3.WithPrevKV(), clientv3.WithProgressNotify())
 		for response := range events {
 			for _, event := range response.Events {
-				if before := r.seen.Swap(event.Kv.ModRevision); before > event.Kv.ModRevision {
+				r.owed.Add(-1)
+				if before := r.seen.Swap(event.Kv.ModRevision); before >= event.Kv.ModRevision {
 					log.Fatalf("%s: an event of revision %d after %d", r.directory, event.Kv.ModRevision, before)
 				}
 			}
 			if response.CompactRevision != 0 {
+				r.hasGap.Store(true)
 				r.seen.Store(insist(r.client, r.directory, clientv3.WithPrefix()).Header.Revision)
 			}
 		}
@@ -156,12 +163,33 @@ func (r *resource) newKey() string {
 	return r.directory + strings.Repeat(fmt.Sprintf("%016x", rand.Uint64()), 1+digits/16)[:digits]
 }
 
-// replay makes the requests of the recording for ever, from a place in the cycle that differs for
-// each number. The loop is open: latency counts from the time at which a request was due.
-func (pl *plane) replay(number int, speed time.Duration, seen *tally) {
-	// The golden ratio spreads any number of control planes evenly.
+// offset returns where in the cycle the control plane of this number begins. The golden ratio
+// spreads any number of them evenly.
+func offset(number int) time.Duration {
 	_, part := math.Modf(float64(number) * (math.Phi - 1))
-	from, began := time.Duration(part*float64(cycle)), time.Now()
+	return time.Duration(part * float64(cycle))
+}
+
+// age makes the writes and compactions of the two cycles before an offset, without pauses. The
+// history then has its usual length, and each later compaction has a whole cycle to remove.
+func (pl *plane) age(from time.Duration) {
+	for start := -from - 2*cycle; start < 0; start += cycle {
+		for _, r := range pl.profile.schedule {
+			if due := start + r.due; due >= -2*cycle && due < 0 && (isWrite(r.Shape) || r.Shape == "compact") {
+				check(pl.make(r))
+			}
+		}
+	}
+}
+
+func isWrite(shape string) bool {
+	return shape == "create" || shape == "update" || shape == "delete" || shape == "grant"
+}
+
+// replay makes the requests of the recording for ever. The loop is open: latency counts from the
+// time at which a request was due.
+func (pl *plane) replay(from, speed time.Duration, seen *tally) {
+	began := time.Now()
 	for start := -from; ; start += cycle {
 		for _, r := range pl.profile.schedule {
 			if start+r.due >= 0 {
@@ -223,33 +251,39 @@ func (pl *plane) write(ctx context.Context, r *resource, req request) error {
 	if r.Lock(); req.Shape != "create" && len(r.resting) > 0 {
 		o, r.resting = r.resting[0], r.resting[1:]
 	}
+	// A recording may delete more objects than it creates.
+	deletes := req.Shape == "delete" && o.revision != 0 && len(r.resting) >= r.Keys
 	r.Unlock()
 	var options []clientv3.OpOption
 	if req.Leased {
 		options = append(options, clientv3.WithLease(clientv3.LeaseID(pl.lease.Load())))
 	}
-	change := clientv3.OpPut(o.key, value(r.name, o.key, req.ValueBytes), options...)
-	if req.Shape == "delete" && o.revision != 0 {
+	o.isLeased = o.isLeased || req.Leased
+	change := clientv3.OpPut(o.key, value(r.name, o.key, cmp.Or(req.ValueBytes, r.ValueBytes)), options...)
+	if deletes {
 		change = clientv3.OpDelete(o.key)
 	}
 	response, err := r.client.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(o.key), "=", o.revision)).
 		Then(change).Else(clientv3.OpGet(o.key)).Commit()
 	switch {
+	case err != nil && deletes:
+		return err
 	case err != nil:
 	case response.Succeeded:
+		r.owed.Add(1)
 		o.revision = response.Header.Revision
 		raise(&r.written, o.revision)
 		raise(&pl.revision, o.revision)
-		if change.IsDelete() {
+		if deletes {
 			return nil
 		}
 	default:
 		// Its lease has expired, or a write that failed was applied.
 		kvs := response.Responses[0].GetResponseRange().Kvs
-		if len(kvs) == 0 {
+		if len(kvs) == 0 && o.isLeased {
 			return nil
 		}
-		if kvs[0].ModRevision < o.revision {
+		if len(kvs) == 0 || kvs[0].ModRevision < o.revision {
 			log.Fatalf("%s has lost its write of revision %d", o.key, o.revision)
 		}
 		o.revision = kvs[0].ModRevision
@@ -260,20 +294,21 @@ func (pl *plane) write(ctx context.Context, r *resource, req request) error {
 	return err
 }
 
-// settle returns when each client has read from the store, and each watch has the event of every
-// write that was acknowledged before.
+// settle returns when each resource has taken a write, and its watch has the events of all writes
+// that were acknowledged.
 func (pl *plane) settle() {
 	var all sync.WaitGroup
 	for _, r := range pl.resources {
 		all.Go(func() {
-			insist(r.client, r.directory)
-			written := r.written.Load()
+			isWritten := false
 			for range harness.Attempts(harness.Hang) {
-				if r.Watches == 0 || r.seen.Load() >= written {
+				isWritten = isWritten || pl.make(request{Shape: "update", Resource: r.name}) == nil
+				hasEvents := r.seen.Load() >= r.written.Load() && (r.owed.Load() <= 0 || r.hasGap.Load())
+				if isWritten && (r.Watches == 0 || hasEvents) {
 					return
 				}
 			}
-			log.Fatalf("%s: no event of revision %d", r.directory, written)
+			log.Fatalf("%s: written %v, %d events are missing", r.directory, isWritten, r.owed.Load())
 		})
 	}
 	all.Wait()

@@ -22,7 +22,8 @@ type series struct {
 }
 
 // A fleet runs with compactions and a backup, while tenants come and go. After a quarter of the time
-// each member is restarted. No request may fail, and memory, files and disk space must level off.
+// each member is restarted. No request may fail, and memory, files, disk space and the median
+// latency must level off.
 func TestSoak(t *testing.T) {
 	planes, visitors, steps := sized(2, 100), sized(1, 3), sized(8, 240)
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(4, 7200))) * time.Second
@@ -30,15 +31,14 @@ func TestSoak(t *testing.T) {
 	l := startLoad(t, s.settings("small", 0, planes))
 	all := []*series{
 		{name: "memory, MiB", growthMax: 1.1}, {name: "open files", growthMax: 1.1}, {name: "disk space, MiB", growthMax: 1.25},
-		{name: "writes, p50 ms"}, {name: "writes, p99 ms"}, {name: "reads, p99 ms"},
+		{name: "writes, p50 ms", growthMax: 1.5}, {name: "writes, p99 ms"}, {name: "reads, p99 ms"},
 	}
 	var visiting *load
 	began, next := time.Now(), planes
 	for step := range steps {
 		if step%sized(4, 10) == 0 {
 			if visiting != nil {
-				seen := visiting.settle()
-				seen.mustHaveNoFailure(t)
+				visiting.settle().mustHaveNoFailure(t)
 				visiting.end()
 				for plane := next - visitors; plane < next; plane++ {
 					s.ctl("tenant", "delete", tenantName(plane), "--yes")
@@ -61,7 +61,7 @@ func TestSoak(t *testing.T) {
 		}
 		t.Logf("%6s %.1f", time.Since(began).Round(time.Second), figures)
 	}
-	l.settle()
+	l.settle().mustHaveNoFailure(t)
 	s.ctl("backup", "verify")
 
 	for _, of := range all {

@@ -19,7 +19,8 @@ const mib = 1 << 20
 type usage struct {
 	at         time.Time
 	cpuSeconds float64
-	// memoryMiB divides shared pages among the processes that share them. peakMiB does not.
+	// memoryMiB leaves out files in memory, because etcd maps its file while RocksDB reads through the
+	// page cache. peakMiB has the mapped ones.
 	memoryMiB, peakMiB float64
 	files              float64
 	// The writes of all disks of the machine.
@@ -47,7 +48,7 @@ func (s *store) usage() usage {
 		dir := fmt.Sprintf("/proc/%d/", member.Pid())
 		stat := read(dir + "stat")
 		u.cpuSeconds += (field(stat, ")", 12) + field(stat, ")", 13)) / 100
-		u.memoryMiB += field(read(dir+"smaps_rollup"), "\nPss:", 1) / 1024
+		u.memoryMiB += field(read(dir+"status"), "RssAnon:", 1) / 1024
 		u.peakMiB += field(read(dir+"status"), "VmHWM:", 1) / 1024
 		files, _ := os.ReadDir(dir + "fd")
 		u.files += float64(len(files))
