@@ -151,6 +151,15 @@ pub(crate) enum ClientStream {
     Unix(UnixStream),
 }
 
+impl ClientStream {
+    async fn readable(&self) -> io::Result<()> {
+        match self {
+            ClientStream::Tcp(stream) => stream.readable().await,
+            ClientStream::Unix(stream) => stream.readable().await,
+        }
+    }
+}
+
 /// Becomes true when connections must take no further requests and let the running ones end.
 pub(crate) type Draining = watch::Receiver<bool>;
 
@@ -181,6 +190,9 @@ pub(crate) async fn connection(
     draining: Draining,
     alive: Alive,
 ) {
+    if terms.tls.is_some() && !Box::pin(terms.handshakes.has_spoken(stream.readable())).await {
+        return tracing::debug!("a client that says nothing");
+    }
     match stream {
         ClientStream::Tcp(stream) => {
             // On a socket for both families, a client of IPv4 has a mapped address.

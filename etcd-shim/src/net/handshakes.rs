@@ -5,8 +5,9 @@
 //! handshakes that have begun go first.
 //!
 //! What must hold: no handshake is given up for another, unless the listener has no free slot
-//! (`slots.rs`) or no free place. Then clients get less time, so that a silent crowd cannot keep
-//! others out. Time in which a client waits for this member does not count against it.
+//! (`slots.rs`). Then clients get less time, so that a silent crowd cannot keep others out. A client
+//! takes a place only once it has spoken, and loses it if it leaves its hello unfinished while
+//! others wait. Time in which a client waits for this member does not count against it.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use tokio::time::{Instant, timeout};
 /// gives up by itself after 20 s.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same in a crowd: for a client that has sent no hello, and for one that has.
+/// The same without a free slot: for a client that has sent no hello, and for one that has.
 const SILENT_TIMEOUT: Duration = Duration::from_secs(1);
 const CROWDED_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -47,7 +48,18 @@ impl Handshakes {
         Arc::new(Handshakes { places, steps, entrance, is_crowded: AtomicBool::new(false) })
     }
 
-    /// Runs a handshake, which sets `has_hello` once the client has spoken. Returns `None` if the
+    /// Waits until a client's socket is readable. Returns false if that took too long.
+    pub(crate) async fn has_spoken(&self, readable: impl Future) -> bool {
+        let (mut readable, began) = (pin!(readable), Instant::now());
+        while timeout(SILENT_TIMEOUT, readable.as_mut()).await.is_err() {
+            if self.is_crowded.load(Ordering::Relaxed) || began.elapsed() >= HANDSHAKE_TIMEOUT {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Runs a handshake, which sets `has_hello` once the hello is whole. Returns `None` if the
     /// client took too long. It needs a task of its own, because each wake counts as the client's.
     pub(crate) async fn run<T>(&self, handshake: impl Future<Output = T>, has_hello: &AtomicBool) -> Option<T> {
         let _place = self.places.acquire().await;
@@ -59,8 +71,8 @@ impl Handshakes {
                 return Some(done);
             }
             drop(turn);
-            let is_crowded = self.is_crowded.load(Ordering::Relaxed) || self.places.available_permits() == 0;
-            let patience = match (is_crowded, has_hello.load(Ordering::Relaxed)) {
+            let patience = match (self.is_crowded.load(Ordering::Relaxed), has_hello.load(Ordering::Relaxed)) {
+                (false, false) if self.places.available_permits() == 0 => SILENT_TIMEOUT,
                 (false, _) => HANDSHAKE_TIMEOUT,
                 (true, false) => SILENT_TIMEOUT,
                 (true, true) => CROWDED_TIMEOUT,
@@ -109,7 +121,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_crowd_is_read_in_parts_and_makes_room() {
+    async fn more_slow_clients_than_places_all_get_in() {
+        let handshakes = Handshakes::new();
+        let slow =
+            async || handshakes.has_spoken(sleep(Duration::from_secs(3))).await && gets_in(&handshakes, true, 12).await;
+        assert!(join_all((0..2 * PLACES).map(|_| slow())).await.into_iter().all(|got_in| got_in));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_client_is_given_up_sooner_when_no_slot_is_free() {
+        let handshakes = Handshakes::new();
+        for (is_crowded, wanted) in [(false, HANDSHAKE_TIMEOUT), (true, SILENT_TIMEOUT)] {
+            handshakes.is_crowded.store(is_crowded, Ordering::Relaxed);
+            let began = Instant::now();
+            assert!(!handshakes.has_spoken(std::future::pending::<()>()).await);
+            assert_eq!(began.elapsed().as_secs(), wanted.as_secs());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unfinished_hellos_are_read_in_parts_and_make_room() {
         let (handshakes, began) = (Handshakes::new(), Instant::now());
         let silent =
             (0..2 * PLACES).map(|_| Arc::clone(&handshakes)).map(|of| async move { gets_in(&of, false, 99).await });

@@ -35,7 +35,7 @@ const PADDED: u8 = 8;
 const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
-/// HTTP/2's defaults, which the server does not change.
+/// HTTP/2's defaults. The server allows no more.
 const FRAME_BYTES_MAX: usize = 16 << 10;
 const TABLE_BYTES_MAX: usize = 4 << 10;
 
@@ -197,9 +197,10 @@ impl Rewriter {
 fn has_usual_authority(mut block: &[u8]) -> Option<bool> {
     thread_local!(static HUFFMAN: RefCell<HuffmanDecoder> = RefCell::new(HuffmanDecoder::new()));
     loop {
-        // RFC 7541: a field of the static table, or a literal with a name of it. 1 is `:authority`.
+        // RFC 7541: a new size of the table, a field of the static table, or a literal with a name
+        // of it. 1 is `:authority`.
         let (name, length, rest) = match block {
-            [0x82..=0x87, rest @ ..] => {
+            [0x20..=0x3e | 0x82..=0x87, rest @ ..] | [0x3f, 0x80..=0xff, 0..=0x7f, rest @ ..] => {
                 block = rest;
                 continue;
             }
@@ -302,6 +303,8 @@ mod tests {
         let coded = b"\x82\x86\x84\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";
         let blocks = [&coded[..], b"\x83\x44\x02/a\x01\x03a:1", b"\x41\x03a,/", &coded[..9], b"\x00\x01a\x01b"];
         assert_eq!(blocks.map(has_usual_authority), [Some(true), Some(true), Some(false), None, None]);
+        // Go's client first says that it takes the server's table of 2,048 bytes.
+        assert_eq!(has_usual_authority(&[b"\x3f\xe1\x0f", &coded[..]].concat()), Some(true));
     }
 
     fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
