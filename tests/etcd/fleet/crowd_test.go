@@ -12,8 +12,8 @@ import (
 // All control planes must get through when they come at once: after their one member was killed,
 // and when all kube-apiservers start and list together.
 func TestCrowd(t *testing.T) {
-	table := "| size | store | control planes | after kill -9: all work again, s | CPU, s | all start and list, s | CPU, s | peak memory, MiB |\n" +
-		"|---|---|---:|---:|---:|---:|---:|---:|\n"
+	table := "| size | store | control planes | after kill -9: all work again, s | CPU, s | all start and list, s | CPU, s | peak memory, MiB | a connected one's p99, ms |\n" +
+		"|---|---|---:|---:|---:|---:|---:|---:|---:|\n"
 	cases, rows := sized([]costCase{{"small", tenants, 3, false}}, []costCase{
 		{"small", tenants, 100, false}, {"small", sharedEtcd, 100, false}, {"busy", tenants, 20, false}, {"busy", sharedEtcd, 20, false},
 	}), 0
@@ -31,15 +31,21 @@ func TestCrowd(t *testing.T) {
 
 			l.end()
 			settings.Starting = planesOfProcess
+			// One more control plane is connected meanwhile. It is faster, so that it has a p99.
+			beside := s.settings("small", c.planes, 1)
+			beside.Speed = 20
+			connected := startLoad(t, beside)
 			// This resets the peak of memory.
 			harness.Must(t, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", s.members[0].Pid()), []byte("5"), 0))
 			before := s.usage()
 			l = startLoad(t, settings)
-			listed := s.usage()
+			listed, meanwhile := s.usage(), connected.take()
+			meanwhile.mustHaveNoFailure(t)
 			l.settle().mustHaveNoFailure(t)
-			table += fmt.Sprintf("| %s | %s | %d | %.1f | %.1f | %.1f | %.1f | %.0f |\n", c.profile, c.hosting, c.planes,
+			table += fmt.Sprintf("| %s | %s | %d | %.1f | %.1f | %.1f | %.1f | %.0f | %.0f |\n", c.profile, c.hosting, c.planes,
 				restarted.at.Sub(began).Seconds(), restarted.cpuSeconds,
-				listed.at.Sub(before.at).Seconds(), listed.cpuSeconds-before.cpuSeconds, listed.peakMiB)
+				listed.at.Sub(before.at).Seconds(), listed.cpuSeconds-before.cpuSeconds, listed.peakMiB,
+				quantile(meanwhile.Writes, 0.99))
 			rows++
 		})
 	}
