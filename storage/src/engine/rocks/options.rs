@@ -72,7 +72,10 @@ fn family_options(family: Family, cache: &Cache, write_buffer_bytes: usize) -> O
         table.set_bloom_filter(10.0, false);
         table.set_optimize_filters_for_memory(true);
     }
-    let mut cf = Options::default();
+    // Otherwise the blocks of a file stay in the cache after an engine compaction has removed it.
+    // RocksDB stops looking for them when next to none of those that it tried were there.
+    let uncaching = Options::default().get_options_from_string("uncache_aggressiveness=1000");
+    let mut cf = uncaching.expect("RocksDB has such an option");
     cf.set_block_based_table_factory(&table);
     cf.set_compression_type(DBCompressionType::Lz4);
     cf.set_bottommost_compression_type(DBCompressionType::Zstd);

@@ -25,6 +25,29 @@ fn flushed_files_count_as_arrears() {
     }
 }
 
+#[test]
+fn the_blocks_of_removed_files_leave_the_cache() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    let write = |seed| {
+        let mut batch = Batch::default();
+        (0..64).for_each(|key| batch.put(Family::Kv, vec![key], incompressible(seed, 16 << 10)));
+        engine.write(&batch).and_then(|()| engine.flush()).unwrap();
+    };
+    let cached_bytes = || engine.current().of_all(c"rocksdb.block-cache-usage")[0];
+    write(1);
+    (0..64).for_each(|key| drop(engine.current().get(Family::Kv, &[key], &ReadOptions::default()).unwrap()));
+    assert!(cached_bytes() > 1 << 20);
+    write(2);
+    engine.compact().unwrap();
+    // A background thread may be the last to let go of the file.
+    let began = std::time::Instant::now();
+    while cached_bytes() > 1 << 19 {
+        assert!(began.elapsed().as_secs() < 60, "{} bytes stay", cached_bytes());
+        std::thread::yield_now();
+    }
+}
+
 /// The files of a cleared range are removed without being read. Data beside the range must
 /// stay, and a view must keep its data. Nothing may come back, whatever an attempt that a crash
 /// interrupted has left.
