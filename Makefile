@@ -201,8 +201,8 @@ COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(
   --document docs/benchmarks.md
 
 # Measure recorded control planes with etcd's own client (tests/etcd/fleet), and write their tables
-# in docs/benchmarks.md. ARGS selects a row: make bench-fleet ARGS=small/Tenure. TENURE_FLEET_SECONDS
-# and TENURE_FLEET_PLANES change its size. The soak draws its figures in target/bench/soak.svg.
+# in docs/benchmarks.md. ARGS selects rows: make bench-fleet ARGS=small/Tenure. The soak draws its
+# figures in target/bench/soak.svg.
 bench-fleet: build etcd-tools
 	$(FLEET) 'TestCosts/$(ARGS)'
 

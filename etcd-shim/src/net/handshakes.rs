@@ -5,9 +5,9 @@
 //! handshakes that have begun go first.
 //!
 //! What must hold: no handshake is given up for another, unless the listener has no free slot
-//! (`slots.rs`). Then clients get less time, so that a silent crowd cannot keep others out. A client
-//! takes a place only once it has spoken, and loses it if it leaves its hello unfinished while
-//! others wait. Time in which a client waits for this member does not count against it.
+//! (`slots.rs`). Then clients get less time, so that a silent crowd cannot keep others out. A
+//! client takes a place only once it has spoken, and loses it if it leaves its hello unfinished
+//! while others wait. Time in which a client waits for this member does not count against it.
 
 use std::pin::pin;
 use std::sync::Arc;

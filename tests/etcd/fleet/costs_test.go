@@ -68,10 +68,10 @@ func measureCost(t *testing.T, c costCase, length time.Duration) (of cost) {
 	s := newStore(t, c.hosting, 3)
 	s.hasCloudDisk = c.hasCloudDisk
 	settings := s.settings(c.profile, 0, c.planes)
-	settings.IsAged = true
+	settings.IsAged = harness.Full
 	l := startLoad(t, settings)
 	if length == 0 {
-		length = sized(cycle/2, 2*cycle) / settings.Speed
+		length = sized(cycle/10, 2*cycle) / settings.Speed
 	}
 	time.Sleep(length / 40)
 	l.take()

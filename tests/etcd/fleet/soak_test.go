@@ -21,8 +21,8 @@ type series struct {
 	growthMax float64
 }
 
-// A fleet runs with compactions and a backup, while tenants come and go. After a quarter of the time
-// each member is restarted. No request may fail, and memory, files, disk space and the median
+// A fleet runs with compactions and a backup, while tenants come and go. After a quarter of the
+// time each member is restarted. No request may fail. Memory, files, disk space and the median
 // latency must level off.
 func TestSoak(t *testing.T) {
 	planes, visitors, steps := sized(2, 100), sized(1, 3), sized(8, 240)
