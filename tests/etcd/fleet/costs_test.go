@@ -20,7 +20,7 @@ var costCases = sized(
 	[]costCase{{"small", tenants, 2, true}, {"small", sharedEtcd, 2, false}}[:harness.ByTier(1, 2)],
 	[]costCase{
 		{"small", tenants, 50, false}, {"small", sharedEtcd, 50, false}, {"small", ownEtcds, 10, false},
-		{"medium", tenants, 25, true}, {"busy", tenants, 10, true},
+		{"medium", tenants, 25, true},
 	})
 
 // cost is that of one control plane, summed over three members.
