@@ -143,11 +143,8 @@ impl Log {
     /// to `kept_bytes`. They stay on the disk.
     pub(crate) fn release_before(&self, index: u64, kept_bytes: usize) {
         let mut tail = self.tail.lock();
-        let index = index.min(tail.persisted_index);
-        while tail.entries_bytes > kept_bytes && tail.entries.front().is_some_and(|entry| entry.index < index) {
-            let gone = tail.entries.pop_front().expect("the front was there");
-            tail.entries_bytes -= entry_bytes(&gone);
-        }
+        let through = index.min(tail.persisted_index).saturating_sub(1);
+        tail.evict_through(through, kept_bytes);
     }
 
     /// Returns the entries in `[low, high)`. Ends after the entry that reaches `bytes_max`, so
@@ -263,9 +260,11 @@ impl Tail {
     }
 
     fn evict(&mut self, bytes_max: usize) {
-        while self.entries_bytes > bytes_max
-            && self.entries.front().is_some_and(|entry| entry.index <= self.persisted_index)
-        {
+        self.evict_through(self.persisted_index, bytes_max);
+    }
+
+    fn evict_through(&mut self, through: u64, bytes_max: usize) {
+        while self.entries_bytes > bytes_max && self.entries.front().is_some_and(|entry| entry.index <= through) {
             let gone = self.entries.pop_front().expect("the front was there");
             self.entries_bytes -= entry_bytes(&gone);
         }
