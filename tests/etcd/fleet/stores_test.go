@@ -120,6 +120,6 @@ func (s *store) place(first, count int) (all []placement) {
 
 // settings returns those of a load that starts calmly, and is faster in a short test.
 func (s *store) settings(profile string, first, count int) loadSettings {
-	speed := time.Duration(harness.Number(s.t, "TENURE_FLEET_SPEED", sized(10, 1)))
+	speed := sized[time.Duration](10, 1)
 	return loadSettings{Profile: profile, Placements: s.place(first, count), First: first, Speed: speed, Starting: 2}
 }
