@@ -220,16 +220,16 @@ settings! {
     /// The flags that make [`RocksOptions`].
     #[derive(Clone, Debug)]
     pub struct EngineFlags {
-        /// Bytes of the engine's cache. Default: 64 MiB for each processor and at least 128 MiB,
-        /// but at most a sixteenth of the memory.
+        /// Bytes of the engine's cache, from 16MiB on. Default: 64 MiB for each processor and at
+        /// least 128 MiB, but at most a sixteenth of the memory.
         #[flag(Limits, "engine-cache-bytes", engine_bytes())]
         pub cache_bytes: Option<usize> = None,
-        /// Bytes of the engine's write buffers. Default: 32 MiB for each processor, from 64 to
-        /// 256 MiB, but at most a thirty-second of the memory.
+        /// Bytes of the engine's write buffers, from 16MiB on. Default: 32 MiB for each processor,
+        /// from 64 to 256 MiB, but at most a thirty-second of the memory.
         #[flag(Limits, "engine-write-buffer-bytes", engine_bytes())]
         pub write_buffer_bytes: Option<usize> = None,
-        /// Threads that write and compact the engine's files. Default: half of the processors, from
-        /// 2 to 16.
+        /// Threads that write and compact the engine's files, from 2 to 255. Default: half of the
+        /// processors, from 2 to 16.
         #[flag(Limits, "engine-threads", engine_threads())]
         pub threads: Option<u8> = None,
     }
@@ -256,8 +256,14 @@ impl EngineFlags {
 
 fn engine_bytes() -> Form<Option<usize>> {
     let read = |text: &str| {
-        let bytes = Some(parse_number(text)?).filter(|bytes| *bytes >= ENGINE_BYTES_MIN);
-        bytes.map(Some).ok_or_else(|| Invalid::new(text, format!("want at least {ENGINE_BYTES_MIN} bytes")))
+        let units = [("Gi", 1 << 30), ("Mi", 1 << 20), ("", 1)].into_iter();
+        let mut amounts = units.filter_map(|(unit, factor)| {
+            parse_number::<usize>(text.trim_end_matches('B').strip_suffix(unit)?).ok()?.checked_mul(factor)
+        });
+        let bytes = amounts.find(|bytes| *bytes >= ENGINE_BYTES_MIN);
+        bytes.map(Some).ok_or_else(|| {
+            Invalid::new(text, format!("want at least {ENGINE_BYTES_MIN} bytes, such as 256MiB or 2GiB"))
+        })
     };
     Form { kind: FlagKind::Number, read, show: |_| String::new() }
 }
@@ -325,6 +331,12 @@ fn initial_cluster() -> Form<InitialCluster> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_engine_takes_sizes_with_units() {
+        let sizes = ["16777216", "256MiB", "2Gi", "15MiB", "2G"].map(|text| (engine_bytes().read)(text).ok().flatten());
+        assert_eq!(sizes, [Some(16 << 20), Some(256 << 20), Some(2 << 30), None, None]);
+    }
 
     #[test]
     fn the_engine_grows_with_the_processors_within_the_memory() {

@@ -22,7 +22,8 @@ use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::{PeerIdentity, Peers, PeersConfig};
 use tenure_storage::apply::QUOTA_BYTES_DEFAULT;
 use tenure_storage::{
-    Command, Fault, LifeCommand, MembersCommand, Observer, Outcome, Refusal, RocksEngine, StateMachine, TenantId,
+    Command, Fault, LifeCommand, MembersCommand, Observer, Outcome, Refusal, RocksEngine, RocksOptions, StateMachine,
+    TenantId,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -387,6 +388,9 @@ fn open_member(
     let mut data_dir = DataDir::open(&config.data_dir, identity, &config.cluster_token, &first)?;
     let First { members, .. } = first;
     let disk = Disk::new(data_dir.path(), config.disk_reserve_bytes).map_err(OpenError::Disk)?;
+    let RocksOptions { block_cache_bytes: cache_bytes, write_buffer_bytes, background_threads: threads } =
+        config.engine;
+    tracing::info!(cache_bytes, write_buffer_bytes, threads, "sizes of the engine");
     let engine = Arc::new(RocksEngine::open(&data_dir.state(), &config.engine)?);
     engine.keep_free(disk.room_bytes());
     let Identity { member_id, cluster_id } = identity;
