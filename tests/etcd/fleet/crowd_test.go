@@ -54,3 +54,19 @@ func TestCrowd(t *testing.T) {
 	}
 	publish(t, rows == len(cases), "docs/benchmarks.md", "crowd", table+origin())
 }
+
+// No request may fail while each of three members is stopped on purpose and started again. The next
+// one is stopped when the clients are back, as the manual asks.
+func TestCrowdInARoll(t *testing.T) {
+	s := newStore(t, tenants, 3)
+	l := startLoad(t, s.settings("small", 0, sized(2, 100)))
+	for _, member := range s.members[:sized(1, 3)] {
+		connected := s.usage().files
+		harness.Equal(t, "exit status", member.Terminate().ExitCode(), 0)
+		member.Start()
+		harness.Await(t, "the clients", func() bool { return s.usage().files > sized(0.5, 0.98)*connected })
+		seen := l.settle()
+		seen.mustHaveNoFailure(t)
+		t.Logf("%d writes, p99 %.0f ms", len(seen.Writes), quantile(seen.Writes, 0.99))
+	}
+}
