@@ -23,6 +23,8 @@ LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)(?!.*
 
 HEADER = """The programs of Tenure contain the crates below, Rust's standard library (MIT OR Apache-2.0),
 and libstdc++ and libgcc (GPL-3.0-or-later WITH GCC-exception-3.1).
+tenurectl also has a description of the types in k8s.io/api and k8s.io/apimachinery (Apache-2.0;
+by The Kubernetes Authors).
 Where a crate or a library in it offers the GPL as one choice, Tenure takes the other.
 The texts follow the list. A crate that ships none is under the standard text of its licence.
 """

@@ -22,6 +22,7 @@ use crate::modules::Sources;
 const CRATES: &[(&str, &[&str])] = &[
     ("libs/x509", &[]),
     ("libs/etcd-file", &[]),
+    ("libs/kube-data", &[]),
     ("libs/etcd-client", &["libs/x509"]),
     ("storage", &[]),
     ("raft-server", &["storage"]),
@@ -34,7 +35,10 @@ const CRATES: &[(&str, &[&str])] = &[
         &["libs/x509", "libs/etcd-file", "storage", "libs/archive", "raft-server", "cell", "admin/api", "admin/server"],
     ),
     ("tenure", &["storage", "raft-server", "cell", "admin/server", "etcd-shim"]),
-    ("provisioner", &["libs/x509", "admin/api", "storage", "libs/archive", "libs/etcd-file", "libs/etcd-client"]),
+    (
+        "provisioner",
+        &["libs/x509", "admin/api", "storage", "libs/archive", "libs/etcd-file", "libs/etcd-client", "libs/kube-data"],
+    ),
     ("operator", &["libs/x509", "admin/api", "libs/archive", "libs/etcd-client", "provisioner"]),
 ];
 

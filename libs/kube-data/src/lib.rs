@@ -1,0 +1,33 @@
+//! What a kube-apiserver stores in an etcd: how it names keys, and how it encodes values. The crate
+//! depends on no other crate of the workspace, and reads no file and no network.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | [`KeyLayout`] | finds the `--etcd-prefix`, and the resource, namespace and name in a key |
+//! | [`ObjectSelection`] | chooses objects by the names that `kubectl` takes |
+//! | [`KubeObject`] | decodes a value, in JSON or in protobuf |
+//! | [`ObjectFacts`] | what controllers act on: owners, addresses, volumes |
+//! | [`reserve`] | marks addresses as taken in an allocator's bitmap |
+//!
+//! `definitions.txt` describes the protobuf of the built-in kinds. `TestDefinitions` in
+//! tests/apiserver generates it from the module `k8s.io/api`, whose `.proto` files alone do not say
+//! which fields the JSON inlines or omits.
+//!
+//! What must hold: tenants choose these bytes, so none of them causes a panic.
+//!
+//! Left out: decryption, CBOR, and conversions between versions other than that of a CRD.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod allocation;
+mod facts;
+mod key;
+mod object;
+mod protobuf;
+mod selection;
+
+pub use crate::allocation::reserve;
+pub use crate::facts::{ObjectFacts, ObjectOwner, ServiceAddress};
+pub use crate::key::{CRDS, KeyLayout, ObjectName, PREFIX_MARKERS};
+pub use crate::object::{KubeObject, Undecoded, encryption};
+pub use crate::selection::ObjectSelection;

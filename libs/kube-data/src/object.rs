@@ -1,0 +1,186 @@
+//! A stored value as the object that `kubectl` shows.
+
+use serde_json::{Value, json};
+
+use crate::protobuf::{ProtobufDecoder, WireMessage};
+
+/// What precedes the envelope of protobuf, which has the type as field 1 and the object as field 2.
+pub(crate) const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
+
+const CBOR_MAGIC: &[u8] = b"\xd9\xd9\xf7";
+
+/// Why a value is no object.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Undecoded {
+    #[error("kube-apiserver has encrypted it with {0:?}, and Tenure has no key for that")]
+    Encrypted(String),
+    #[error("it is damaged: it begins as {0} does, and is none")]
+    Damaged(&'static str),
+    #[error("it is stored as CBOR, which this release does not decode")]
+    Cbor,
+    #[error("it is no object of Kubernetes")]
+    Foreign,
+}
+
+/// Returns the provider and the name of the key with which a value is encrypted: `aesgcm:v1:key1`.
+pub fn encryption(value: &[u8]) -> Option<String> {
+    let rest = value.strip_prefix(b"k8s:enc:")?;
+    let parts: Vec<&[u8]> = rest[..rest.len().min(200)].splitn(4, |byte| *byte == b':').take(3).collect();
+    Some(String::from_utf8_lossy(&parts.join(&b':')).into_owned())
+}
+
+/// A decoded object.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KubeObject {
+    /// A map. It has no `resourceVersion`, because that is the key's revision.
+    pub json: Value,
+    /// False: `json` has only the type and the metadata.
+    pub is_kind_known: bool,
+    /// Fields of the protobuf that the definitions lack, and so `json` too.
+    pub unknown_fields: usize,
+}
+
+impl KubeObject {
+    /// # Errors
+    /// [`Undecoded`].
+    pub fn decode(value: &[u8]) -> Result<Self, Undecoded> {
+        if let Some(key) = encryption(value) {
+            return Err(Undecoded::Encrypted(key));
+        } else if let Some(envelope) = value.strip_prefix(PROTOBUF_MAGIC) {
+            return of_protobuf(envelope).ok_or(Undecoded::Damaged("protobuf"));
+        } else if value.starts_with(CBOR_MAGIC) {
+            return Err(Undecoded::Cbor);
+        }
+        match serde_json::from_slice::<Value>(value) {
+            Ok(mut json) if json["apiVersion"].is_string() && json["kind"].is_string() => {
+                if json["apiVersion"] == "apiextensions.k8s.io/v1beta1" {
+                    convert_crd(&mut json);
+                }
+                Ok(KubeObject { json, is_kind_known: true, unknown_fields: 0 })
+            }
+            Err(_) if value.starts_with(b"{") => Err(Undecoded::Damaged("JSON")),
+            Ok(_) | Err(_) => Err(Undecoded::Foreign),
+        }
+    }
+
+    pub fn is_secret(&self) -> bool {
+        self.json["apiVersion"] == "v1" && self.json["kind"] == "Secret"
+    }
+
+    /// Returns those who have written its fields, the latest first.
+    pub fn managers(&self) -> Vec<String> {
+        let mut entries: Vec<&Value> =
+            self.json["metadata"]["managedFields"].as_array().into_iter().flatten().collect();
+        entries.sort_by_key(|entry| std::cmp::Reverse(entry["time"].as_str()));
+        let mut names: Vec<String> =
+            entries.iter().filter_map(|entry| Some(entry["manager"].as_str()?.into())).collect();
+        names.dedup();
+        names
+    }
+
+    pub fn remove_managed_fields(&mut self) {
+        self.json.get_mut("metadata").and_then(|metadata| take(metadata, "managedFields"));
+    }
+
+    /// Replaces the data of a Secret by text that is no base64, so that no kube-apiserver takes it.
+    /// Annotations are masked too, because `kubectl apply` and others keep the data there too.
+    pub fn mask(&mut self) {
+        for path in ["/data", "/stringData", "/metadata/annotations"] {
+            let values = self.json.pointer_mut(path).and_then(Value::as_object_mut).into_iter();
+            values.flat_map(|map| map.values_mut()).for_each(|value| *value = json!("<masked>"));
+        }
+    }
+}
+
+fn of_protobuf(envelope: &[u8]) -> Option<KubeObject> {
+    let (envelope, mut decoder) = (WireMessage::split(envelope)?, ProtobufDecoder::default());
+    let of_type = WireMessage::split(envelope.get(1).bytes)?;
+    let (version, kind) = (of_type.text(1), Some(of_type.text(2)).filter(|kind| !kind.is_empty())?);
+    let (mut json, is_kind_known) = decoder.object(&version, &kind, envelope.get(2).bytes)?;
+    (json["apiVersion"], json["kind"]) = (version.into(), kind.into());
+    Some(KubeObject { json, is_kind_known, unknown_fields: decoder.unknown_fields })
+}
+
+fn take(object: &mut Value, name: &str) -> Option<Value> {
+    object.as_object_mut()?.remove(name)
+}
+
+/// A kube-apiserver stores a CRD as `v1beta1`, and serves only `v1`.
+fn convert_crd(crd: &mut Value) {
+    crd["apiVersion"] = json!("apiextensions.k8s.io/v1");
+    let Some(spec) = crd.get_mut("spec").filter(|spec| spec.is_object()) else { return };
+    take(spec, "version");
+    if spec["preserveUnknownFields"] != true {
+        take(spec, "preserveUnknownFields");
+    }
+    let shared = ["validation", "subresources", "additionalPrinterColumns", "selectableFields"];
+    let shared = shared.map(|name| (if name == "validation" { "schema" } else { name }, take(spec, name)));
+    let versions = spec.get_mut("versions").and_then(Value::as_array_mut).into_iter().flatten();
+    for version in versions.filter_map(Value::as_object_mut) {
+        version.extend(shared.iter().filter_map(|(name, value)| Some((name.to_string(), value.clone()?))));
+        let columns = version.get_mut("additionalPrinterColumns").and_then(Value::as_array_mut);
+        for column in columns.into_iter().flatten() {
+            if let Some(path) = take(column, "JSONPath") {
+                column["jsonPath"] = path;
+            }
+        }
+    }
+    if let Some(conversion) = spec.get_mut("conversion")
+        && let Some(client) = take(conversion, "webhookClientConfig")
+    {
+        let versions = take(conversion, "conversionReviewVersions");
+        conversion["webhook"] = json!({ "clientConfig": client, "conversionReviewVersions": versions });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::ObjectFacts;
+
+    /// A Secret with the name `a`, the data `k: v`, and a field that no definition has.
+    const SECRET: &[u8] =
+        b"k8s\0\x0a\x0c\x0a\x02v1\x12\x06Secret\x12\x0f\x0a\x03\x0a\x01a\x12\x06\x0a\x01k\x12\x01v\x78\x01";
+
+    #[test]
+    fn a_secret_is_decoded_and_masked() {
+        let mut secret = KubeObject::decode(SECRET).unwrap();
+        let with =
+            |data| json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "a" }, "data": { "k": data } });
+        assert_eq!((&secret.json, secret.unknown_fields, secret.is_secret()), (&with("dg=="), 1, true));
+        secret.mask();
+        assert_eq!(secret.json, with("<masked>"));
+    }
+
+    #[test]
+    fn what_is_not_decoded_is_named() {
+        for (value, wanted) in [
+            (&b"k8s:enc:aesgcm:v1:key1:\xff:"[..], Undecoded::Encrypted("aesgcm:v1:key1".into())),
+            (&SECRET[..SECRET.len() - 1], Undecoded::Damaged("protobuf")),
+            (b"{\"apiVersion\":", Undecoded::Damaged("JSON")),
+            (b"\xd9\xd9\xf7\xa0", Undecoded::Cbor),
+            (b"[1]", Undecoded::Foreign),
+        ] {
+            assert_eq!(KubeObject::decode(value), Err(wanted));
+        }
+        let other = KubeObject::decode(&[&SECRET[..12], b"Sekret", &SECRET[18..]].concat()).unwrap();
+        assert_eq!((other.is_kind_known, &other.json["metadata"]["name"]), (false, &json!("a")));
+        assert_eq!(other.json.get("data"), None);
+    }
+
+    proptest! {
+        #[test]
+        fn no_damage_causes_a_panic(changes in prop::collection::vec((0..SECRET.len(), any::<u8>()), 1..4)) {
+            let mut value = SECRET.to_vec();
+            changes.into_iter().for_each(|(at, byte)| value[at] = byte);
+            if let Ok(mut object) = KubeObject::decode(&value) {
+                ObjectFacts::of(&object);
+                object.mask();
+                object.remove_managed_fields();
+                prop_assert!(object.json.is_object());
+            }
+        }
+    }
+}
