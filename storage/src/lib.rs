@@ -90,6 +90,10 @@ pub use crate::watch::{CreateRefusal, EventBatch, WatchMessage, WatchSpec, Watch
 #[cfg(feature = "rocksdb")]
 pub type RocksPieces = Pieces<<RocksEngine as Engine>::View<'static>>;
 
+/// A history in a member's engine.
+#[cfg(feature = "rocksdb")]
+pub type RocksHistory = History<<RocksEngine as Engine>::View<'static>>;
+
 /// Entry points for the fuzzer. Not part of the public interface.
 #[doc(hidden)]
 pub mod fuzz {

@@ -33,6 +33,7 @@ use bytes::Bytes;
 use crate::codec::{Decoder, Encoder};
 use crate::error::Fault;
 use crate::key_value::KeyValue;
+use crate::limits::VERSION_OVERHEAD_BYTES;
 use crate::tenant::auth::Auth;
 use crate::types::{LeaseId, Revision};
 
@@ -246,6 +247,16 @@ fn decode_piece(content: Bytes) -> Result<Piece, Fault> {
 }
 
 impl PastChange {
+    /// Returns the fields, of which a tombstone has only the key. `None`: it is damaged.
+    pub fn fields(&self) -> Option<KeyValue<'_>> {
+        if self.is_tombstone { Some(KeyValue { key: &self.stored, ..KeyValue::default() }) } else { self.version() }
+    }
+
+    /// Returns the bytes by which this change of `key` counts against a quota.
+    pub fn size_bytes(&self, key: &[u8]) -> u64 {
+        (key.len() + if self.is_tombstone { 0 } else { self.stored.len() }) as u64 + VERSION_OVERHEAD_BYTES
+    }
+
     /// Returns the version's fields, or `None` if the change is a tombstone or not in stored form.
     pub(crate) fn version(&self) -> Option<KeyValue<'_>> {
         let kv = KeyValue::decode(&self.stored).ok()?;

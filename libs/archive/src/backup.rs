@@ -18,7 +18,7 @@ use crate::v2::messages::Listed;
 use crate::v2::names::parse_folder;
 use crate::v2::reach::Plan;
 use crate::v2::replay::replay;
-use crate::wanted::{PastEnd, PastPart, PastParts, RAISED_REVISIONS, Until};
+use crate::wanted::{NamedChanges, PastEnd, PastPart, PastParts, RAISED_REVISIONS, TimedParts, Until};
 
 /// The newest state of one folder.
 #[expect(clippy::large_enum_variant, reason = "each is in an `Arc` of its own")]
@@ -262,6 +262,18 @@ impl StoredBackup {
         Ok(records)
     }
 
+    /// Returns the changes since a second, of all tenants or of those with this name. It reads
+    /// whatever the cell's own folder has, so gaps are passed over.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn activity(&self, name: Option<&str>, seconds: i64) -> Result<NamedChanges, ArchiveError> {
+        match &*self.state(0).await? {
+            FolderState::Second(head) => head.activity(name, seconds).await,
+            FolderState::First(..) | FolderState::Empty => Ok(futures::stream::empty().boxed()),
+        }
+    }
+
     /// Finds the tenant that had this name at a moment.
     ///
     /// # Errors
@@ -453,6 +465,17 @@ impl FoundTenant {
             }
         }
         Ok(())
+    }
+
+    /// Returns the changes between this state and a later one. It reads the tenant's copy only for
+    /// a revision that nothing else has. `None`: it is in format 1, which has no such way.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn changes_until(&self, until: Until) -> Result<Option<TimedParts>, ArchiveError> {
+        let (FolderState::Second(head), Located::Second(plan)) = (&*self.state, &self.history) else { return Ok(None) };
+        let salt = head.folder.salt(plan.copy.name.tenant).await?;
+        head.changes(salt.ok_or_else(|| ArchiveError::Shredded(self.name.clone()))?, plan, until).await.map(Some)
     }
 
     /// Returns the history after the change at `after`. Its end has the tenant's settings of then,

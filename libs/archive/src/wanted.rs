@@ -1,7 +1,7 @@
 //! What a reader asks of a backup in any format, and what it gets.
 
 use futures::stream::BoxStream;
-use tenure_storage::{CellRecord, HistoryEnd, Piece, Profile};
+use tenure_storage::{CellRecord, HistoryEnd, PastChange, Piece, Profile};
 
 use crate::error::ArchiveError;
 
@@ -60,6 +60,35 @@ pub enum PastPart {
 
 /// A tenant as it was. After an error the history cannot be completed.
 pub type PastParts = BoxStream<'static, Result<PastPart, ArchiveError>>;
+
+/// Changes in their order, each with the second in which it was made, or 0 if that is not known.
+/// The tenant's state at that second lacks the change.
+pub type TimedChanges = Vec<(i64, PastChange)>;
+
+/// A part of the changes between two states. The end comes last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TimedPart {
+    Changes(TimedChanges),
+    End(ChangesEnd),
+}
+
+pub type TimedParts = BoxStream<'static, Result<TimedPart, ArchiveError>>;
+
+/// Changes with the name of their tenant.
+pub type NamedChanges = BoxStream<'static, Result<(String, TimedChanges), ArchiveError>>;
+
+/// Which changes were read, and how far they could be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangesEnd {
+    /// The revisions after which they begin, and with which they end.
+    pub from_revision: i64,
+    pub revision: i64,
+    /// `None` if they reach the wanted second or revision. Else the second at which they end,
+    /// before a gap, a restore, a move, a deletion, or the end of the folder.
+    pub cut_seconds: Option<i64>,
+    /// The folder and the tenant's id, if the tenant's changes can be followed to the folder's end.
+    pub goes_on_in: Option<(String, u32)>,
+}
 
 /// What stays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,6 @@ use crate::engine::{Family, Reader};
 use crate::error::{ArrivalRefusal, Fault};
 use crate::key::head::Head;
 use crate::key::lease;
-use crate::limits::VERSION_OVERHEAD_BYTES;
 use crate::piece::PastChange;
 use crate::types::{LeaseId, Revision};
 
@@ -21,7 +20,6 @@ impl<R: Reader> Writer<'_, R> {
     /// order.
     pub(crate) fn arrive(&mut self, change: &PastChange) -> Step<()> {
         let unsound = Ok(Err(ArrivalRefusal::Unsound { at: change.at }.into()));
-        let size_bytes = |key: &[u8], stored: usize| (key.len() + stored) as u64 + VERSION_OVERHEAD_BYTES;
         let (key, mut head, stored) = if change.is_tombstone {
             let key = change.stored.clone();
             let head = Head {
@@ -30,7 +28,7 @@ impl<R: Reader> Writer<'_, R> {
                 create_revision: 0,
                 version: 0,
                 lease: LeaseId::NONE,
-                size_bytes: size_bytes(&key, 0),
+                size_bytes: change.size_bytes(&key),
             };
             (key, head, Bytes::new())
         } else {
@@ -42,7 +40,7 @@ impl<R: Reader> Writer<'_, R> {
                 create_revision: kv.create_revision,
                 version: kv.version,
                 lease: LeaseId(kv.lease),
-                size_bytes: size_bytes(&key, change.stored.len()),
+                size_bytes: change.size_bytes(&key),
             };
             (key, head, change.stored.clone())
         };

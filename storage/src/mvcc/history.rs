@@ -40,6 +40,24 @@ impl Record {
         record_key(self.at, self.change.tombstone)
     }
 
+    pub fn at(&self) -> Revision {
+        self.at
+    }
+
+    /// Returns the key that was changed.
+    pub fn user_key(&self) -> &Bytes {
+        &self.change.user_key
+    }
+
+    pub fn is_tombstone(&self) -> bool {
+        self.change.tombstone
+    }
+
+    /// Returns the bytes by which the change counts against the quota.
+    pub fn size_bytes(&self) -> u64 {
+        self.change.size_bytes
+    }
+
     /// Returns the length of [`History::value`], without reading the value.
     pub fn value_bytes(&self) -> usize {
         match self.change.tombstone {
@@ -81,6 +99,10 @@ const PIECE_ROWS: usize = 2_000;
 impl<V: Reader> History<V> {
     pub(crate) fn new(view: V, tenant: TenantId, row: TenantRow) -> Self {
         History { view, tenant, row }
+    }
+
+    pub fn revision(&self) -> i64 {
+        self.row.revision
     }
 
     /// Returns the compact revision. -1 = never compacted.

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use tenure_storage::key_value::KeyValue;
 use tenure_storage::{
     ArrivalCommand, Auth, Command, Envelope, KeyRange, Labels, LeaseId, LifeCommand, MemoryEngine, Profile,
     RangeRequest, Refusal, Reply, Rules, TenantId, TenantLimits, TenantReader,
@@ -13,7 +14,7 @@ use tenure_storage::{
 use super::cell::machine;
 use crate::backup::FoundTenant;
 use crate::error::ArchiveError;
-use crate::wanted::{PastEnd, PastPart};
+use crate::wanted::{PastEnd, PastPart, TimedPart, Until};
 
 /// A tenant as its clients and its operator see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +53,32 @@ pub(super) struct Model {
     pub(super) ended_before: usize,
     /// The revoked serials of each UID, with the tick at which they were revoked.
     pub(super) revoked: BTreeMap<u128, BTreeSet<(u32, Bytes)>>,
+}
+
+impl Model {
+    /// Returns false if the changes up to a second do not lead from what the tenant held at a
+    /// moment to what it held at that second.
+    pub(super) async fn follows(&self, found: &FoundTenant, name: &str, held: &Held, until: i64) -> bool {
+        let read = async { found.changes_until(Until::Seconds(until)).await?.unwrap().try_collect::<Vec<_>>().await };
+        let Ok(mut parts) = read.await else { return true };
+        let Some(TimedPart::End(end)) = parts.pop() else { panic!("the changes have no end") };
+        let mut keys: BTreeMap<Vec<u8>, Vec<u8>> =
+            held.keys.iter().map(|stored| (KeyValue::decode(stored).unwrap().key.to_vec(), stored.clone())).collect();
+        for (_, change) in
+            parts.into_iter().flat_map(|part| if let TimedPart::Changes(all) = part { all } else { Vec::new() })
+        {
+            let key = change.fields().unwrap().key.to_vec();
+            if change.is_tombstone {
+                keys.remove(&key)
+            } else {
+                keys.insert(key, change.stored.to_vec())
+            };
+        }
+        let is_same = |(revision, of): &(i64, Held)| *revision == end.revision && of.keys.iter().eq(keys.values());
+        end.cut_seconds.is_some()
+            || end.revision < end.from_revision
+            || self.held.get(&(name.to_string(), until)).is_none_or(|had| had.iter().any(is_same))
+    }
 }
 
 /// Takes the commands of a restore.

@@ -486,10 +486,15 @@ impl World {
     ) -> Checked<Result<Profile, ArchiveError>> {
         let (mut backup, manner) = (backup.clone(), self.manner());
         for attempt in 1.. {
-            let restored =
-                async { model::restore(&backup.find(name, Until::Seconds(seconds)).await?, name, manner).await };
+            let restored = async {
+                let found = backup.find(name, Until::Seconds(seconds)).await?;
+                Ok((model::restore(&found, name, manner).await?, found))
+            };
             match restored.await {
-                Ok((revision, held, profile)) => {
+                Ok(((revision, held, profile), found)) => {
+                    let until = seconds + 1 + seconds % 19;
+                    let follows = self.model.follows(&found, name, &held, until).await;
+                    promise!(follows, "1: the changes of {name} after {seconds} do not lead to {until}");
                     let listed = backup.survey(Some(name), true);
                     return match self.compare(name, seconds, (revision, held)) {
                         Ok(()) => Ok(Ok(profile)),

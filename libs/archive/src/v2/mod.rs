@@ -12,10 +12,12 @@
 //! | `head.rs` | reads what the newest objects say of each tenant |
 //! | `reach.rs` | decides which moments can be restored, and from which sections |
 //! | `replay.rs` | joins a copy and sections into pieces |
+//! | `changes.rs` | reads sections alone, and gives each change its second |
 //!
 //! What must hold: a list of moments and a restore decide by the same code, from the store alone.
 
 pub(crate) mod chain;
+pub(crate) mod changes;
 pub(crate) mod folder;
 pub(crate) mod head;
 pub(crate) mod messages;

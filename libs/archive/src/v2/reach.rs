@@ -246,6 +246,18 @@ impl FolderHead {
         Ok((runs, rows))
     }
 
+    /// Returns all rows that continue a copy, the last second that they reach, and whether that is
+    /// the folder's last one.
+    pub(crate) async fn rows_after(
+        &self,
+        copy: &CopyName,
+    ) -> Result<(Vec<(SectionRow, RowPlace)>, i64, bool), ArchiveError> {
+        let tenant = &self.tenants[&copy.tenant];
+        let (runs, rows) = self.follow(tenant, copy, u64::MAX).await?;
+        let end = runs.of(copy, &self.chain).1;
+        Ok((rows, end.seconds.max(copy.seconds), !tenant.is_gone() && end == self.end_of(tenant)))
+    }
+
     /// Finds what a restore reads. `copies` has the listing of the tenant's copies.
     pub(crate) async fn plan(
         &self,

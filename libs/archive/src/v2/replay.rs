@@ -11,7 +11,8 @@ use tenure_storage::{Auth, HistoryEnd, LeaseId, NamedLeases, PastChange, Piece, 
 
 use super::folder::{Folder, Salt, frames, offload, open, section_label};
 use super::messages::{SecondMark, Segment};
-use super::reach::Plan;
+use super::names::CopyPart;
+use super::reach::{Plan, RowPlace};
 use crate::error::ArchiveError;
 use crate::keys::Key;
 use crate::wanted::{PastEnd, PastPart, PastParts};
@@ -24,27 +25,31 @@ const AHEAD_MAX: usize = 16;
 const WINDOW_BYTES: usize = 4 << 20;
 
 /// A sealed [`Segment`].
-struct Sealed {
-    place: String,
-    label: String,
-    key: Arc<Key>,
-    content: Bytes,
+pub(crate) struct Sealed {
+    pub(crate) place: String,
+    pub(crate) label: String,
+    pub(crate) key: Arc<Key>,
+    pub(crate) content: Bytes,
     /// `None` for a part of the copy.
-    until_seconds: Option<i64>,
+    pub(crate) until_seconds: Option<i64>,
 }
 
-/// Returns the pieces after the change at `after`. Without `keeps_history` the tenant comes back
-/// compacted, which saves writing most of its changes.
-pub(crate) fn replay(folder: &Folder, salt: Salt, plan: Plan, after: Revision, keeps_history: bool) -> PastParts {
-    let Plan { copy, rows, revision, compact_revision, .. } = plan;
-    let (tenant, copied) = (copy.name.tenant, copy.name.number);
+pub(crate) type SealedSegments = BoxStream<'static, Result<Sealed, ArchiveError>>;
+
+/// Reads the parts of a copy, and then the sections of these rows after the object `copied`.
+pub(crate) fn segments(
+    folder: &Folder,
+    (tenant, salt): (u32, Salt),
+    (parts, copied): (Vec<CopyPart>, u64),
+    rows: Vec<RowPlace>,
+) -> SealedSegments {
     let ahead = |longest: Option<u64>| {
         usize::try_from(AHEAD_BYTES / longest.unwrap_or(1).max(1)).unwrap_or(AHEAD_MAX).clamp(1, AHEAD_MAX)
     };
-    let parts_ahead = ahead(copy.parts.iter().map(|part| part.bytes).max());
+    let parts_ahead = ahead(parts.iter().map(|part| part.bytes).max());
     let rows_ahead = ahead(rows.iter().map(|row| row.range.end - row.range.start).max());
     let of_parts = folder.clone();
-    let parts = stream::iter(copy.parts).map(move |part| {
+    let parts = stream::iter(parts).map(move |part| {
         let folder = of_parts.clone();
         async move {
             let (key, content) = (Arc::new(folder.key(part.copy.key, &salt)?), folder.part(part).await?);
@@ -83,15 +88,19 @@ pub(crate) fn replay(folder: &Folder, salt: Salt, plan: Plan, after: Revision, k
             )))
         }
     });
-    let all = parts.buffered(parts_ahead).chain(sections.buffered(rows_ahead).try_flatten()).boxed();
+    parts.buffered(parts_ahead).chain(sections.buffered(rows_ahead).try_flatten()).boxed()
+}
+
+/// Returns the pieces after the change at `after`. Without `keeps_history` the tenant comes back
+/// compacted, which saves writing most of its changes.
+pub(crate) fn replay(folder: &Folder, salt: Salt, plan: Plan, after: Revision, keeps_history: bool) -> PastParts {
+    let Plan { copy, rows, revision, compact_revision, .. } = plan;
+    let tenant = copy.name.tenant;
+    let all = segments(folder, (tenant, salt), (copy.parts, copy.name.number), rows);
     let compacted = if keeps_history { compact_revision } else { i64::MAX };
     let joiner = Joiner { wanted_revision: revision, compacted, sent: after, ..Joiner::default() };
     let folder = folder.clone();
-    let next = move |(mut all, mut joiner, folder): (
-        BoxStream<'static, Result<Sealed, ArchiveError>>,
-        Box<Joiner>,
-        Folder,
-    )| async move {
+    let next = move |(mut all, mut joiner, folder): (SealedSegments, Box<Joiner>, Folder)| async move {
         while joiner.ready.is_empty() && !joiner.has_ended {
             let Some(sealed) = all.try_next().await? else {
                 joiner.end().ok_or_else(|| ArchiveError::Damaged(format!("copies/{tenant:08x}")))?;
