@@ -58,3 +58,8 @@ pub const AWAITS_BACKUP: &str = "the member serves once it has read its backup";
 pub fn protected(tenant: &str) -> String {
     format!("tenant {tenant:?} is protected: if it is to go, run tenurectl tenant unprotect {tenant}")
 }
+
+/// Returns why a tenant at its quota takes no write of an administrator.
+pub fn out_of_space(tenant: &str) -> String {
+    format!("tenant {tenant:?} is at its quota: run tenurectl tenant limits or tenant compact, and then tenant disarm")
+}

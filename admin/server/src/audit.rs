@@ -16,8 +16,8 @@
 //!
 //! So there is exactly one line, also for a malformed message and for a method that does not exist.
 //!
-//! Left out of the log: keys, certificates and signing requests. Texts that a caller can choose are
-//! cut at `TEXT_BYTES_MAX`.
+//! Left out of the log: values, private keys, certificates and signing requests. Texts that a
+//! caller can choose are cut at `TEXT_BYTES_MAX`.
 
 use std::fmt::{self, Write as _};
 use std::net::SocketAddr;
@@ -226,6 +226,8 @@ pub(crate) trait AuditedResponse {
     fn answered(&self, _words: &mut Words) {}
 }
 
+impl<T> AuditedResponse for futures::stream::BoxStream<'static, T> {}
+
 /// What one call of `WriteHistory` has written.
 #[derive(Default)]
 pub(crate) struct HistoryWritten {
@@ -360,6 +362,20 @@ requests! {
     },
     HashTenantRequest(name) => |request, words| words.add("revision", request.revision),
     ReadHistoryRequest(name),
+    ChangesRequest(tenant) => |request, words| {
+        for (name, moment) in [("from", request.from), ("to", request.to)] {
+            words.add_if_set(&format!("{name}_revision"), moment.unwrap_or_default().revision);
+            words.add_if_set(&format!("{name}_seconds"), moment.unwrap_or_default().seconds);
+        }
+        let parts = if request.value_key_parts.is_empty() { &request.key_parts } else { &request.value_key_parts };
+        parts.iter().for_each(|part| words.add_text("key_part", &String::from_utf8_lossy(part)));
+    },
+    ListActivityRequest(tenant) => |request, words| words.add("from_seconds", request.from_seconds),
+    WriteKeysRequest(tenant) => |request, words| {
+        for write in &request.writes {
+            words.add_text(if write.value.is_some() { "put" } else { "delete" }, &String::from_utf8_lossy(&write.key));
+        }
+    },
     PauseTenantRequest(name) => |request, words| {
         words.add("number", request.number);
         words.add_if_set("resume", request.resume);
@@ -432,6 +448,7 @@ responses! {
     ShredTenantResponse => |response, words| words.add("uid", &response.uid),
     AdoptCellResponse,
     HashTenantResponse,
+    WriteKeysResponse => |response, words| words.add("done", response.done.iter().filter(|done| **done).count()),
     PauseTenantResponse,
     LetTenantGoResponse,
     ForwardTenantResponse,

@@ -31,7 +31,7 @@ use crate::service::AdminCalls;
 const RELEASE_LOOK_PERIOD: Duration = Duration::from_millis(100);
 
 /// Returns an error of the backup as administrators get it. The store may answer later.
-fn status_of(error: ArchiveError) -> Status {
+pub(crate) fn status_of(error: ArchiveError) -> Status {
     let text = error.to_string();
     match error {
         ArchiveError::Store(_) => Status::unavailable(text),
@@ -50,7 +50,7 @@ fn status_of(error: ArchiveError) -> Status {
 }
 
 /// Returns the moment that a request names.
-fn until_of(at_seconds: i64, at_revision: i64) -> Result<Until, Status> {
+pub(crate) fn until_of(at_seconds: i64, at_revision: i64) -> Result<Until, Status> {
     match (at_seconds, at_revision) {
         (0, 0) => Ok(Until::Newest),
         (seconds, 0) if seconds > 0 => Ok(Until::Seconds(seconds)),
@@ -64,7 +64,7 @@ fn other_history() -> Status {
 }
 
 impl AdminCalls {
-    fn archiving(&self) -> Result<&Arc<Archiving>, Status> {
+    pub(crate) fn archiving(&self) -> Result<&Arc<Archiving>, Status> {
         let none = || Status::failed_precondition("this cell keeps no backup: start its members with --backup");
         self.host.archiving().ok_or_else(none)
     }

@@ -12,6 +12,7 @@
 //! | `space.rs` | compacts a tenant and clears its alarms |
 //! | `restore.rs` | writes tenants whose history comes from elsewhere |
 //! | `backups.rs` | reads the cell's backup, restores from it, and shreds |
+//! | `keys/` | reads the changes of a tenant's keys, and writes keys back |
 //! | `moves.rs` | takes the steps by which a tenant changes its cell |
 //! | `jobs.rs` | copies and restores tenants, whether a client waits or not |
 //! | [`issuer`] | signs certificates for tenants and administrators |
@@ -32,6 +33,7 @@ mod convert;
 mod credentials;
 pub mod issuer;
 mod jobs;
+mod keys;
 mod moves;
 mod restore;
 mod service;

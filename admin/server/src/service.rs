@@ -15,7 +15,7 @@
 //!
 //! - A repeated call changes nothing more and returns the present state. Only issuing a certificate
 //!   makes another one each time.
-//! - Of a tenant's data, the service sees only prefixes of keys and sizes.
+//! - No call that a read-only administrator may make returns a value of a key.
 //!
 //! Limits: requests have a few kilobytes. `GetUsage` reads all keys of a tenant on the reading
 //! threads, as a range of the tenant itself would, and counts at most [`PREFIXES_MAX`] prefixes.
@@ -35,6 +35,7 @@ use tenure_storage::limits::TENANTS_MAX;
 use tenure_storage::{
     AlarmKind, KeyRange, Labels, Limit, OtherCell, Profile, RangeRequest, TenantId, TenantPhase, Transit,
 };
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::audit::{AuditedCall, AuditedRequest, AuditedResponse};
@@ -53,6 +54,10 @@ pub(crate) const PREFIXES_MAX: usize = 1_000;
 /// Upper limit on the bytes of a prefix that is counted separately. Tenants choose their keys, and
 /// these must not fill the response.
 pub(crate) const PREFIX_BYTES_MAX: usize = 128;
+
+/// Calls that read changes from the backup at the same time, each with up to 100 MiB of its
+/// objects. A further one is refused as one of too many requests.
+const BACKUP_SCANS_MAX: usize = 3;
 
 /// Upper limit on the tenants in one page of a list.
 const PAGE_MAX: usize = 1_000;
@@ -107,6 +112,9 @@ impl Sharing {
     }
 }
 
+/// The response of a call that streams.
+pub(super) type Messages<T> = BoxStream<'static, Result<T, Status>>;
+
 /// The service. Cheap to clone.
 #[derive(Clone)]
 pub struct AdminService(Arc<AdminCalls>);
@@ -119,6 +127,7 @@ pub(super) struct AdminCalls {
     started_at_ms: i64,
     pub(super) clones: Jobs<api::CloneTenantRequest, Tenant>,
     pub(super) restores: crate::backup_jobs::BackupRestores,
+    pub(super) scans: Arc<Semaphore>,
 }
 
 /// Error for administrators while the member has not found a majority since it started.
@@ -129,7 +138,8 @@ impl AdminService {
     pub fn server(cell: Cell, host: impl Host, issuer: Option<IssuerFiles>, sharing: Sharing) -> AdminServer<Self> {
         issuer.iter().for_each(IssuerFiles::warn_of_key);
         let (host, (clones, restores)) = (Box::new(host), Default::default());
-        let calls = AdminCalls { cell, host, issuer, sharing, started_at_ms: now_ms(), clones, restores };
+        let scans = Arc::new(Semaphore::new(BACKUP_SCANS_MAX));
+        let calls = AdminCalls { cell, host, issuer, sharing, started_at_ms: now_ms(), clones, restores, scans };
         AdminServer::new(AdminService(Arc::new(calls))).max_decoding_message_size(tenure_admin_api::MESSAGE_BYTES_MAX)
     }
 
@@ -562,10 +572,10 @@ fn prefix_len(key: &[u8]) -> usize {
 
 /// Implements the API. A row names a call and the method of [`AdminCalls`] that answers it.
 macro_rules! calls {
-    ($($call:ident($asked:ident) -> $answer:ident = $method:ident,)* { $($others:tt)* }) => {
+    ($($call:ident($asked:ident) -> $answer:ty = $method:ident,)* { $($others:tt)* }) => {
         #[tonic::async_trait]
         impl Admin for AdminService {
-            $(async fn $call(&self, request: Request<api::$asked>) -> Result<Response<api::$answer>, Status> {
+            $(async fn $call(&self, request: Request<api::$asked>) -> Result<Response<$answer>, Status> {
                 self.respond(request, async |request| self.0.$method(request).await).await
             })*
             $($others)*
@@ -574,37 +584,47 @@ macro_rules! calls {
 }
 
 calls! {
-    create_tenant(CreateTenantRequest) -> CreateTenantResponse = create,
-    list_tenants(ListTenantsRequest) -> ListTenantsResponse = list,
-    update_tenant(UpdateTenantRequest) -> UpdateTenantResponse = update,
-    set_tenant_state(SetTenantStateRequest) -> SetTenantStateResponse = set_state,
-    delete_tenant(DeleteTenantRequest) -> DeleteTenantResponse = delete,
-    get_usage(GetUsageRequest) -> GetUsageResponse = prefixes,
-    revoke_credentials(RevokeCredentialsRequest) -> RevokeCredentialsResponse = revoke,
-    update_cell(UpdateCellRequest) -> GetCellResponse = update_cell,
-    update_access(UpdateAccessRequest) -> GetAccessResponse = update_access,
-    list_credentials(ListCredentialsRequest) -> ListCredentialsResponse = list_credentials,
-    compact_tenant(CompactTenantRequest) -> GetTenantResponse = compact,
-    disarm_tenant(DisarmTenantRequest) -> GetTenantResponse = disarm,
-    begin_restore(BeginRestoreRequest) -> BeginRestoreResponse = begin_restore,
-    finish_restore(FinishRestoreRequest) -> FinishRestoreResponse = finish_restore,
-    clone_tenant(CloneTenantRequest) -> CloneTenantResponse = clone_tenant,
-    get_backup(GetBackupRequest) -> GetBackupResponse = get_backup,
-    list_backup(GetBackupRequest) -> GetBackupResponse = list_backup,
-    list_backup_keys(ListBackupKeysRequest) -> ListBackupKeysResponse = list_backup_keys,
-    restore_from_backup(RestoreFromBackupRequest) -> RestoreFromBackupResponse = restore_from_backup,
-    finish_whole_restore(FinishWholeRestoreRequest) -> FinishWholeRestoreResponse = finish_whole_restore,
-    shred_tenant(ShredTenantRequest) -> ShredTenantResponse = shred_tenant,
-    adopt_cell(AdoptCellRequest) -> AdoptCellResponse = adopt_cell,
-    hash_restore(HashRestoreRequest) -> HashTenantResponse = hash_restore,
-    hash_tenant(HashTenantRequest) -> HashTenantResponse = hash_tenant,
-    pause_tenant(PauseTenantRequest) -> PauseTenantResponse = pause_tenant,
-    let_tenant_go(LetTenantGoRequest) -> LetTenantGoResponse = let_tenant_go,
-    forward_tenant(ForwardTenantRequest) -> ForwardTenantResponse = forward_tenant,
-    prepare_move(PrepareMoveRequest) -> PrepareMoveResponse = prepare_move,
-    await_tenant(AwaitTenantRequest) -> AwaitTenantResponse = await_tenant,
-    serve_tenant(ServeTenantRequest) -> ServeTenantResponse = serve_tenant,
+    create_tenant(CreateTenantRequest) -> api::CreateTenantResponse = create,
+    list_tenants(ListTenantsRequest) -> api::ListTenantsResponse = list,
+    update_tenant(UpdateTenantRequest) -> api::UpdateTenantResponse = update,
+    set_tenant_state(SetTenantStateRequest) -> api::SetTenantStateResponse = set_state,
+    delete_tenant(DeleteTenantRequest) -> api::DeleteTenantResponse = delete,
+    get_usage(GetUsageRequest) -> api::GetUsageResponse = prefixes,
+    revoke_credentials(RevokeCredentialsRequest) -> api::RevokeCredentialsResponse = revoke,
+    update_cell(UpdateCellRequest) -> api::GetCellResponse = update_cell,
+    update_access(UpdateAccessRequest) -> api::GetAccessResponse = update_access,
+    list_credentials(ListCredentialsRequest) -> api::ListCredentialsResponse = list_credentials,
+    compact_tenant(CompactTenantRequest) -> api::GetTenantResponse = compact,
+    disarm_tenant(DisarmTenantRequest) -> api::GetTenantResponse = disarm,
+    begin_restore(BeginRestoreRequest) -> api::BeginRestoreResponse = begin_restore,
+    finish_restore(FinishRestoreRequest) -> api::FinishRestoreResponse = finish_restore,
+    clone_tenant(CloneTenantRequest) -> api::CloneTenantResponse = clone_tenant,
+    get_backup(GetBackupRequest) -> api::GetBackupResponse = get_backup,
+    list_backup(GetBackupRequest) -> api::GetBackupResponse = list_backup,
+    list_backup_keys(ListBackupKeysRequest) -> api::ListBackupKeysResponse = list_backup_keys,
+    restore_from_backup(RestoreFromBackupRequest) -> api::RestoreFromBackupResponse = restore_from_backup,
+    finish_whole_restore(FinishWholeRestoreRequest) -> api::FinishWholeRestoreResponse = finish_whole_restore,
+    shred_tenant(ShredTenantRequest) -> api::ShredTenantResponse = shred_tenant,
+    adopt_cell(AdoptCellRequest) -> api::AdoptCellResponse = adopt_cell,
+    hash_restore(HashRestoreRequest) -> api::HashTenantResponse = hash_restore,
+    hash_tenant(HashTenantRequest) -> api::HashTenantResponse = hash_tenant,
+    pause_tenant(PauseTenantRequest) -> api::PauseTenantResponse = pause_tenant,
+    let_tenant_go(LetTenantGoRequest) -> api::LetTenantGoResponse = let_tenant_go,
+    forward_tenant(ForwardTenantRequest) -> api::ForwardTenantResponse = forward_tenant,
+    prepare_move(PrepareMoveRequest) -> api::PrepareMoveResponse = prepare_move,
+    await_tenant(AwaitTenantRequest) -> api::AwaitTenantResponse = await_tenant,
+    serve_tenant(ServeTenantRequest) -> api::ServeTenantResponse = serve_tenant,
+    write_keys(WriteKeysRequest) -> api::WriteKeysResponse = write_keys,
+    read_history(ReadHistoryRequest) -> Self::ReadHistoryStream = read_history,
+    list_changes(ChangesRequest) -> Self::ListChangesStream = list_changes,
+    read_changes(ChangesRequest) -> Self::ReadChangesStream = read_changes,
+    list_activity(ListActivityRequest) -> Self::ListActivityStream = list_activity,
     {
+        type ReadHistoryStream = Messages<api::ReadHistoryResponse>;
+        type ListChangesStream = Messages<api::ChangesResponse>;
+        type ReadChangesStream = Messages<api::ChangesResponse>;
+        type ListActivityStream = Messages<api::ListActivityResponse>;
+
         async fn get_tenant(
             &self,
             request: Request<api::GetTenantRequest>,
@@ -695,21 +715,6 @@ calls! {
             let request = request.into_inner();
             call.note_asked(&request);
             self.0.read_backup(request, source).await.map(Response::new)
-        }
-
-        type ReadHistoryStream = BoxStream<'static, Result<api::ReadHistoryResponse, Status>>;
-
-        async fn read_history(
-            &self,
-            request: Request<api::ReadHistoryRequest>,
-        ) -> Result<Response<Self::ReadHistoryStream>, Status> {
-            if !self.0.cell.is_set_up() {
-                return Err(self.0.waits());
-            }
-            let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
-            let request = request.into_inner();
-            call.note_asked(&request);
-            self.0.read_history(request).await.map(Response::new)
         }
 
         async fn get_cell(&self, request: Request<api::GetCellRequest>) -> Result<Response<api::GetCellResponse>, Status> {

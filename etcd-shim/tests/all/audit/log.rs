@@ -108,6 +108,8 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         labels: labels(),
         replace,
     };
+    let to = Some(api::PastMoment { seconds: 0, revision: 2 });
+    let scan = api::ChangesRequest { tenant: s("hooli"), to, key_parts: vec![b"/shop/".into()], ..Default::default() };
     let pause = |resume| api::PauseTenantRequest { name: s("hooli"), number: 7, resume };
     let go = api::LetTenantGoRequest {
         name: s("hooli"),
@@ -225,6 +227,10 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("CancelRestore", &cancel, "initech", "", "OK"),
         case("HashTenant", &api::HashTenantRequest { name: s("hooli"), revision: 2 }, "hooli", "revision=2", "OK"),
         case("ReadHistory", &api::ReadHistoryRequest { name: s("hooli"), after: None }, "hooli", "", "OK"),
+        case("ListChanges", &scan, "hooli", r#"to_revision=2 key_part="/shop/""#, "OK"),
+        case("ReadChanges", &scan, "hooli", r#"to_revision=2 key_part="/shop/""#, "OK"),
+        case("ListActivity", &api::ListActivityRequest::default(), "", "from_seconds=0", "FailedPrecondition"),
+        case("WriteKeys", &super::office::write_key("default", 1), "default", r#"put="k""#, "OK"),
         case("PauseTenant", &pause(false), "hooli", "number=7", "OK"),
         case("PauseTenant", &pause(true), "hooli", "number=7 resume=true", "OK"),
         case("LetTenantGo", &go, "hooli", r#"number=7 to="https://10.0.0.1:2379""#, "Aborted"),
@@ -277,6 +283,7 @@ fn answered(method: &str, answer: &[u8]) -> String {
             let answer = api::CreateTenantResponse::decode(answer).unwrap();
             format!("created=true id={}", answer.tenant.unwrap().id)
         }
+        "WriteKeys" => "done=1".to_string(),
         "DeleteTenant" => "deleted=true".to_string(),
         "BeginRestore" => format!("began=true id={}", api::BeginRestoreResponse::decode(answer).unwrap().id),
         "CancelRestore" => "cancelled=true".to_string(),

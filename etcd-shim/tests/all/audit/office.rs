@@ -44,3 +44,11 @@ pub(crate) fn history() -> (Vec<u8>, Vec<u8>) {
     let end = HistoryEnd { revision: 2, compact_revision: -1, auth: None };
     (piece.encode().to_vec(), end.encode().to_vec())
 }
+
+/// Returns a request that creates the key `k`.
+pub(super) fn write_key(tenant: &str, id: u32) -> tenure_admin_api::v1::WriteKeysRequest {
+    use tenure_admin_api::v1::write_keys_request::{Guard, Write};
+    let guards = vec![Guard { key: b"k".into(), revision: 0 }];
+    let writes = vec![Write { key: b"k".into(), value: Some(b"secret".into()), guards, is_strict: false }];
+    tenure_admin_api::v1::WriteKeysRequest { tenant: tenant.to_string(), id, writes }
+}

@@ -8,7 +8,7 @@ use tenure_admin_api::v1::{self as api, State};
 use tenure_etcd_shim::storage::{CellRecord, HistoryEnd, Profile};
 use tonic::Code;
 
-use super::office::{SERVICE, history, methods};
+use super::office::{SERVICE, history, methods, write_key};
 use crate::client::signing_request;
 use crate::scene::Scene;
 
@@ -26,8 +26,18 @@ enum Again {
 }
 
 /// Methods that return a stream or need a cell with a backup: tests/etcd/restore.
-const ELSEWHERE: [&str; 7] =
-    ["GetBackup", "ListBackup", "ListBackupKeys", "ReadBackup", "ReadHistory", "RestoreFromBackup", "ShredTenant"];
+const ELSEWHERE: [&str; 10] = [
+    "GetBackup",
+    "ListActivity",
+    "ListBackup",
+    "ListBackupKeys",
+    "ListChanges",
+    "ReadBackup",
+    "ReadChanges",
+    "ReadHistory",
+    "RestoreFromBackup",
+    "ShredTenant",
+];
 
 struct Case {
     method: &'static str,
@@ -96,6 +106,7 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         case("UpdateAccess", &api::UpdateAccessRequest { is_shared: Some(true), ..Default::default() }, Again::Same),
         case("GetAccess", &api::GetAccessRequest {}, Again::Same),
         case("CompactTenant", &api::CompactTenantRequest { name: acme(), revision: 1 }, Again::Same),
+        case("WriteKeys", &write_key("acme", 2), Again::Same),
         case("DisarmTenant", &api::DisarmTenantRequest { name: acme() }, Again::Same),
         case("RevokeCredentials", &serial, Again::Same),
         case("RevokeCredentials", &all, Again::Same),
