@@ -9,6 +9,7 @@ use rustls::ClientConfig;
 use tenure_x509::Roots;
 use tenure_x509::dial::{Dialer, UnusableFile, grpc_config, read_own, read_roots};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::error::{EtcdError, innermost};
@@ -35,7 +36,8 @@ pub struct EtcdTls {
 /// Where an etcd is, and who asks.
 #[derive(Clone, Debug)]
 pub struct EtcdAddress {
-    /// `http://HOST:PORT` or `https://HOST:PORT`, one for each member that may be used.
+    /// `http://HOST:PORT`, `https://HOST:PORT`, `unix:PATH` or `unixs:PATH`, one for each member
+    /// that may be used.
     pub endpoints: Vec<String>,
     pub tls: EtcdTls,
     /// Name and password.
@@ -49,21 +51,33 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 /// Connects to one member.
 pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls) -> Result<Channel, EtcdError> {
     let wrong = || EtcdError::Endpoint(endpoint.to_string());
-    let (scheme, address) = endpoint.split_once("://").ok_or_else(wrong)?;
-    let dialer = Dialer::new(address).ok_or_else(wrong)?;
+    let (scheme, rest) = endpoint.split_once(':').ok_or_else(wrong)?;
+    let socket = scheme.starts_with("unix").then(|| PathBuf::from(rest.strip_prefix("//").unwrap_or(rest)));
+    let dialer = match &socket {
+        // As for etcd's own client, a certificate names a socket by the name of its file.
+        Some(path) => {
+            let name = path.file_name().and_then(|name| name.to_str()?.split(':').next()).unwrap_or_default();
+            Dialer::new(&format!("{name}:0")).or_else(|| Dialer::new("localhost:0"))
+        }
+        None => rest.strip_prefix("//").and_then(Dialer::new),
+    };
+    let dialer = dialer.ok_or_else(wrong)?;
     let tls = match scheme {
-        "http" => None,
-        "https" => Some(Arc::new(client_config(tls)?)),
+        "http" | "unix" => None,
+        "https" | "unixs" => Some(Arc::new(client_config(tls)?)),
         _ => return Err(wrong()),
     };
     let to = Endpoint::from_shared(dialer.uri()).map_err(|_| wrong())?;
     let connector = tower::service_fn(move |_: Uri| {
-        let (dialer, tls) = (dialer.clone(), tls.clone());
+        let (dialer, tls, socket) = (dialer.clone(), tls.clone(), socket.clone());
         async move {
-            let stream: Box<dyn Socket> = match tls {
+            let mut stream: Box<dyn Socket> = match socket {
                 None => Box::new(dialer.plain().await?),
-                Some(config) => Box::new(dialer.tls(config).await?),
+                Some(path) => Box::new(UnixStream::connect(path).await?),
             };
+            if let Some(config) = tls {
+                stream = Box::new(dialer.tls_over(stream, config).await?);
+            }
             Ok::<_, std::io::Error>(TokioIo::new(stream))
         }
     });

@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 /// Flags are named as `tenurectl` has them, which is the program of this crate.
 #[derive(Debug, thiserror::Error)]
 pub enum EtcdError {
-    #[error("endpoint {0:?}: want https://HOST:PORT or http://HOST:PORT")]
+    #[error("endpoint {0:?}: want https://HOST:PORT or http://HOST:PORT, or unix:PATH for a socket")]
     Endpoint(String),
     #[error("read {}: {}: name a PEM file", .file.display(), tenure_x509::files::explain(.error))]
     File { file: PathBuf, error: rustls::pki_types::pem::Error },

@@ -17,9 +17,9 @@ use crate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::proto::etcdserverpb::watch_client::WatchClient;
 use crate::proto::etcdserverpb::{
     AuthRoleListRequest, AuthStatusRequest, AuthUserListRequest, AuthenticateRequest, LeaseLeasesRequest,
-    LeaseTimeToLiveRequest, RangeRequest, SnapshotRequest, SnapshotResponse, StatusRequest, WatchCreateRequest,
+    LeaseTimeToLiveRequest, RangeRequest, RangeResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
+    WatchCreateRequest,
 };
-use crate::proto::mvccpb::KeyValue;
 use crate::watch::{EtcdChange, EtcdEvents, EtcdWatch};
 
 /// Longest time for a call that returns one message. etcd gives up after 7 s.
@@ -34,6 +34,12 @@ const NO_KEY: &[u8] = &[0];
 /// The end of a range that has all keys after its first one.
 const ALL_KEYS: &[u8] = &[0];
 
+/// The keys of a kine. Before version 0.16 it lists and watches only whole folders.
+pub const KINE_KEYS: (&[u8], &[u8]) = (b"/", b"0");
+
+/// The one key outside of those that a kine changes by a new revision.
+const KINE_COMPACTION_KEY: &[u8] = b"compact_rev_key_apiserver";
+
 /// Metadata with the token of a user.
 const TOKEN: &str = "token";
 
@@ -47,6 +53,7 @@ pub struct Etcd {
     pub cluster_id: u64,
     /// The member's release, such as `3.5.21`.
     pub version: String,
+    is_kine: bool,
 }
 
 /// Whether an etcd has users and roles.
@@ -78,7 +85,7 @@ impl Etcd {
     async fn connect_to(endpoint: &str, address: &EtcdAddress) -> Result<Etcd, EtcdError> {
         let channel = connect(endpoint, &address.tls).await?;
         let endpoint = endpoint.to_string();
-        let mut etcd = Etcd { channel, token: None, endpoint, cluster_id: 0, version: String::new() };
+        let mut etcd = Etcd { channel, token: None, endpoint, cluster_id: 0, version: String::new(), is_kine: false };
         if let Some((name, password)) = &address.user {
             let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
             let mut client = AuthClient::new(etcd.channel.clone());
@@ -90,7 +97,10 @@ impl Etcd {
         if status.is_learner {
             return Err(EtcdError::Learner { endpoint: etcd.endpoint });
         }
-        if status.leader == 0 {
+        // A kine has no cluster, no members and no log.
+        etcd.is_kine =
+            status.header.as_ref().is_some_and(|of| of.cluster_id == 0 && of.member_id == 0) && status.raft_index == 0;
+        if status.leader == 0 && !etcd.is_kine {
             return Err(EtcdError::NoLeader { endpoint: etcd.endpoint });
         }
         etcd.cluster_id = status.header.unwrap_or_default().cluster_id;
@@ -102,15 +112,39 @@ impl Etcd {
         &self.endpoint
     }
 
+    /// Returns true for a kine, which keeps the keys in a database of SQL. It has no snapshots, no
+    /// users and no versions of keys, and the id of a lease is its TTL.
+    pub fn is_kine(&self) -> bool {
+        self.is_kine
+    }
+
     /// Returns the revision that includes every write acknowledged before this call.
     ///
     /// # Errors
     /// [`EtcdError`].
     pub async fn revision(&self) -> Result<i64, EtcdError> {
-        let request = RangeRequest { key: Bytes::from_static(NO_KEY), ..RangeRequest::default() };
-        let mut client = KvClient::new(self.channel.clone());
-        let read = self.within(client.range(self.request(request))).await?;
+        // Not every database of a kine takes a zero byte.
+        let read = self.get(if self.is_kine { KINE_COMPACTION_KEY } else { NO_KEY }, 0).await?;
         Ok(read.header.unwrap_or_default().revision)
+    }
+
+    /// Returns the revision up to which [`Etcd::watch`] will come, unless more is written.
+    ///
+    /// # Errors
+    /// [`EtcdError`].
+    pub async fn watched_revision(&self) -> Result<i64, EtcdError> {
+        let mut revision = self.revision().await?;
+        while self.is_kine
+            && self.get(KINE_COMPACTION_KEY, revision).await?.kvs.iter().any(|of| of.mod_revision == revision)
+        {
+            revision -= 1;
+        }
+        Ok(revision)
+    }
+
+    async fn get(&self, key: &'static [u8], revision: i64) -> Result<RangeResponse, EtcdError> {
+        let request = RangeRequest { key: Bytes::from_static(key), revision, ..RangeRequest::default() };
+        self.within(KvClient::new(self.channel.clone()).range(self.request(request))).await
     }
 
     /// Returns up to `limit` keys from `from` on, as they were at a revision. An empty `end` stands
@@ -128,15 +162,7 @@ impl Etcd {
             (if end.is_empty() { Bytes::from_static(b"\0") } else { end }, limit.try_into().unwrap_or(i64::MAX));
         let request = RangeRequest { key: from, range_end, revision, limit, ..RangeRequest::default() };
         let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
-        let put = |KeyValue { key, create_revision, mod_revision, version, value, lease }| EtcdChange {
-            is_deletion: false,
-            key,
-            create_revision,
-            mod_revision,
-            version,
-            value,
-            lease,
-        };
+        let put = |stored| EtcdChange::of(false, stored);
         Ok(self.within(client.range(self.request(request))).await?.kvs.into_iter().map(put).collect())
     }
 
@@ -155,6 +181,9 @@ impl Etcd {
     /// # Errors
     /// [`EtcdError`].
     pub async fn granted_ttls(&self, leases: Vec<i64>) -> Result<Vec<(i64, i64)>, EtcdError> {
+        if self.is_kine {
+            return Ok(leases.into_iter().filter(|id| *id > 0).map(|id| (id, id)).collect());
+        }
         let asked = futures::stream::iter(leases).map(|id| async move {
             let mut client = LeaseClient::new(self.channel.clone());
             let request = self.request(LeaseTimeToLiveRequest { id, keys: false });
@@ -201,13 +230,17 @@ impl Etcd {
     /// # Errors
     /// [`EtcdError`].
     pub async fn watch(&self, from: i64) -> Result<EtcdWatch, EtcdError> {
-        self.watch_range(ALL_KEYS, from).await
+        self.watch_range(if self.is_kine { KINE_KEYS } else { (NO_KEY, ALL_KEYS) }, from).await
     }
 
-    /// `range_end` is empty for `NO_KEY` alone.
-    async fn watch_range(&self, range_end: &'static [u8], from: i64) -> Result<EtcdWatch, EtcdError> {
+    /// `range_end` is empty for one key.
+    async fn watch_range(
+        &self,
+        (key, range_end): (&'static [u8], &'static [u8]),
+        from: i64,
+    ) -> Result<EtcdWatch, EtcdError> {
         let create = WatchCreateRequest {
-            key: Bytes::from_static(NO_KEY),
+            key: Bytes::from_static(key),
             range_end: Bytes::from_static(range_end),
             start_revision: from,
             ..WatchCreateRequest::default()
@@ -223,15 +256,13 @@ impl Etcd {
     /// # Errors
     /// [`EtcdError`].
     pub async fn compact_revision(&self) -> Result<Option<i64>, EtcdError> {
-        let request = RangeRequest { key: Bytes::from_static(NO_KEY), revision: 1, ..RangeRequest::default() };
-        let mut client = KvClient::new(self.channel.clone());
-        match self.within(client.range(self.request(request))).await {
+        match self.get(NO_KEY, 1).await {
             Ok(_) => return Ok(None),
             Err(EtcdError::Call { status, .. }) if status.message().contains("has been compacted") => {}
             Err(error) => return Err(error),
         }
         // A read does not say which revision it is, and a watch does.
-        let mut watch = self.watch_range(&[], 1).await?;
+        let mut watch = self.watch_range((NO_KEY, &[]), 1).await?;
         match tokio::time::timeout(CALL_TIMEOUT, watch.next()).await {
             Ok(Ok(EtcdEvents::Compacted(revision))) => Ok(Some(revision)),
             Ok(Err(error)) => Err(error),

@@ -1,4 +1,4 @@
-//! A client of etcd for programs that copy one: etcd 3.4 and newer, and a tenant of Tenure.
+//! A client of etcd for programs that copy one: etcd 3.4 and newer, kine, and a tenant of Tenure.
 //!
 //! [`Etcd::connect`] takes the first endpoint that can serve a copy. The [`Etcd`] reads the present
 //! revision and leases, fetches a snapshot ([`Etcd::snapshot`]), and follows all changes from a
@@ -22,6 +22,6 @@ mod watch;
 
 pub use connect::{EtcdAddress, EtcdTls};
 pub use error::EtcdError;
-pub use etcd::{Etcd, SnapshotParts, UsersState};
+pub use etcd::{Etcd, KINE_KEYS, SnapshotParts, UsersState};
 pub use members::EtcdMemberChange;
 pub use watch::{EtcdChange, EtcdEvents, EtcdWatch};

@@ -8,8 +8,8 @@ use tonic::Streaming;
 use crate::error::EtcdError;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::proto::mvccpb::Event;
 use crate::proto::mvccpb::event::EventType;
+use crate::proto::mvccpb::{Event, KeyValue};
 
 /// One change of one key. A deletion has only the key and `mod_revision`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,15 +73,17 @@ impl EtcdWatch {
 }
 
 fn change(event: Event) -> EtcdChange {
-    let is_deletion = event.r#type() == EventType::Delete;
-    let kv = event.kv.unwrap_or_default();
-    EtcdChange {
-        is_deletion,
-        key: kv.key,
-        create_revision: kv.create_revision,
-        mod_revision: kv.mod_revision,
-        version: kv.version,
-        value: kv.value,
-        lease: kv.lease,
+    EtcdChange::of(event.r#type() == EventType::Delete, event.kv.unwrap_or_default())
+}
+
+impl EtcdChange {
+    /// A kine counts no versions, so its keys get 1 as they are created and 2 afterwards.
+    pub(crate) fn of(is_deletion: bool, stored: KeyValue) -> Self {
+        let KeyValue { key, mut create_revision, mod_revision, mut version, value, lease } = stored;
+        if version == 0 && !is_deletion {
+            create_revision = if create_revision == 0 { mod_revision } else { create_revision };
+            version = if create_revision == mod_revision { 1 } else { 2 };
+        }
+        EtcdChange { is_deletion, key, create_revision, mod_revision, version, value, lease }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use rustls::pki_types::{ServerName, pem};
 use rustls::sign::SingleCertAndKey;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -43,7 +44,16 @@ impl Dialer {
     }
 
     pub async fn tls(&self, config: Arc<ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
-        TlsConnector::from(config).connect(self.host.clone(), self.plain().await?).await
+        self.tls_over(self.plain().await?, config).await
+    }
+
+    /// Speaks TLS with the host over a connection of the caller.
+    pub async fn tls_over<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        config: Arc<ClientConfig>,
+    ) -> io::Result<TlsStream<S>> {
+        TlsConnector::from(config).connect(self.host.clone(), stream).await
     }
 }
 

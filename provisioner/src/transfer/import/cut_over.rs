@@ -26,8 +26,9 @@ impl Following<'_, '_> {
     pub(super) async fn cut_over(&mut self, keep_revisions: bool) -> Result<Option<api::Tenant>, TransferError> {
         self.report.step(Step::CutOver).await;
         let changed = self.follower.followed().changed;
-        let end = match self.end().await {
-            Ok(end) => end,
+        let read = async { Ok((self.end().await?, self.source.etcd.watched_revision().await?)) };
+        let (end, watched) = match read.await {
+            Ok(read) => read,
             Err(TransferError::Etcd(error)) if error.may_pass() => {
                 self.report.notice(TransferNotice::Retrying(error.to_string()));
                 self.source.reconnect().await;
@@ -35,7 +36,7 @@ impl Following<'_, '_> {
             }
             Err(error) => return Err(error),
         };
-        if !self.has_all_until(end.revision).await {
+        if !self.has_all_until(watched.min(end.revision)).await {
             self.report.notice(TransferNotice::WatchLags);
             return Ok(None);
         }
@@ -57,7 +58,7 @@ impl Following<'_, '_> {
         }
         let opened = self.writer.open(&end, keep_revisions).await?;
         // The tenant is open. An etcd that is gone by now cannot have been written to.
-        if let Ok(revision) = self.source.etcd.revision().await
+        if let Ok(revision) = self.source.etcd.watched_revision().await
             && self.has_all_until(revision).await
             && let missing = self.follower.followed().changed
             && missing != changed
@@ -104,6 +105,12 @@ impl Following<'_, '_> {
 
     /// Makes the leases those of the etcd, and returns the end of its history.
     async fn end(&mut self) -> Result<HistoryEnd, TransferError> {
+        if self.source.etcd.is_kine() {
+            // It is not known from which revision on an earlier command has left no change out.
+            let revision = self.source.etcd.revision().await?;
+            let compact_revision = self.base.as_ref().map_or(revision, |base| base.end.revision);
+            return Ok(HistoryEnd { revision, compact_revision, auth: None });
+        }
         self.send_leases().await?;
         let auth = self.auth().await?;
         let compacted = self.source.etcd.compact_revision().await?.unwrap_or(-1);

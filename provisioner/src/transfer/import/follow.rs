@@ -108,7 +108,7 @@ impl Following<'_, '_> {
     async fn look(&mut self, distance: &mut Distance) -> Result<(), TransferError> {
         // Read first, so that the etcd's own revision cannot be lower.
         let known = self.follower.followed().revision.max(self.writer.after.main);
-        match self.source.etcd.revision().await {
+        match self.source.etcd.watched_revision().await {
             Ok(revision) if revision < known => {
                 return Err(TransferError::Differs(format!(
                     "the etcd is at revision {revision} and the copy at {known}, so that is another etcd or was restored"

@@ -4,6 +4,8 @@
 //! if it is still there, and no new snapshot is needed. If the etcd has compacted it, what the cell
 //! has is deleted and the import begins again.
 //!
+//! A kine has no snapshots, so its keys are listed at one revision instead (`listing.rs`).
+//!
 //! The cut-over has these parts. Each begins when the one before is done, and a write to the etcd
 //! in between leads back to the first (`cut_over.rs`):
 //!
@@ -15,6 +17,7 @@
 
 mod cut_over;
 mod follow;
+mod listing;
 mod report;
 mod source;
 
@@ -22,8 +25,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_admin_api::v1 as api;
+use tenure_storage::HistoryEnd;
 
 use self::follow::{Base, Following};
+use self::listing::KeyListing;
 pub use self::source::EtcdSource;
 use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
@@ -58,13 +63,22 @@ pub async fn import(
             writer.discard().await;
         }
         let (queue, follower, snapshot) = read?;
-        let mut base = None;
-        if let Some(mut snapshot) = snapshot {
-            base = Some(Base { auth_revision: snapshot.info().auth_revision, end: snapshot.end(None)? });
-            report.step(Step::Write).await;
-            report.bytes(0, snapshot.info().bytes);
-            writer.write(&mut snapshot).await?;
-        }
+        let base = match snapshot {
+            None => None,
+            Some(BaseCopy::Snapshot(mut snapshot)) => {
+                let base = Base { auth_revision: snapshot.info().auth_revision, end: snapshot.end(None)? };
+                report.step(Step::Write).await;
+                report.bytes(0, snapshot.info().bytes);
+                writer.write(&mut snapshot).await?;
+                Some(base)
+            }
+            Some(BaseCopy::Listing(mut listing, revision)) => {
+                report.step(Step::Write).await;
+                report.bytes(0, listing.bytes);
+                writer.write(&mut listing).await?;
+                Some(Base { auth_revision: 0, end: HistoryEnd { revision, compact_revision: revision, auth: None } })
+            }
+        };
         report.step(Step::Follow).await;
         let following = Following { source: &mut source, writer: &mut writer, report, follower, queue, base };
         match following.follow(silence, keep_revisions).await {
@@ -81,21 +95,35 @@ pub async fn import(
     }
 }
 
+/// What an import begins with.
+enum BaseCopy {
+    Snapshot(Arc<FileHistory>),
+    /// The keys of a kine at a revision.
+    Listing(KeyListing, i64),
+}
+
 /// Watches the etcd from the last change on that the cell has. If it has none, the snapshot is
 /// fetched after the watch has begun.
 async fn read(
     source: &mut EtcdSource,
     writer: &HistoryWriter<'_>,
-) -> Result<(ChangeQueue, Follower, Option<Arc<FileHistory>>), TransferError> {
+) -> Result<(ChangeQueue, Follower, Option<BaseCopy>), TransferError> {
     let queue = ChangeQueue::create(&source.spool)?;
     if writer.after.main > 0 {
         return Ok((queue.clone(), source.follow(WatchStart::after_change(writer.after), queue), None));
     }
-    let revision = source.etcd.revision().await?;
+    let revision = source.etcd.watched_revision().await?;
     let follower = source.follow(WatchStart::after_revision(revision), queue.clone());
+    if source.etcd.is_kine() {
+        return Ok((
+            queue,
+            follower,
+            Some(BaseCopy::Listing(source.listing(revision, writer.report).await?, revision)),
+        ));
+    }
     let snapshot = source.snapshot(writer.cell.retry, writer.report).await?;
     if source.selection.is_all() {
         follower.know_leases(snapshot.lease_ids()?);
     }
-    Ok((queue, follower, Some(snapshot)))
+    Ok((queue, follower, Some(BaseCopy::Snapshot(snapshot))))
 }

@@ -3,16 +3,18 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
-use tenure_etcd_client::{Etcd, EtcdAddress, EtcdError};
+use tenure_etcd_client::{Etcd, EtcdAddress, EtcdError, KINE_KEYS};
 use tenure_storage::{PastChange, Revision};
 
+use super::listing::KeyListing;
 use crate::fleet::RetryPolicy;
 use crate::import::{ChangeQueue, FollowError, Follower, SpoolError, WatchStart, fetch_snapshot, past_change, path_of};
 use crate::restore::FileHistory;
 use crate::selection::KeySelection;
 use crate::transfer::error::TransferError;
-use crate::transfer::progress::{Reporter, Step, TransferNotice};
+use crate::transfer::progress::{ProgressEvent, Reporter, Step, TransferNotice};
 use crate::transfer::restore::check_file;
 
 /// Bytes that one read of the etcd's keys aims at. An etcd counts all further keys for each read,
@@ -67,30 +69,59 @@ impl EtcdSource {
         Ok(history)
     }
 
-    /// Returns the hash that `HashRestore` gives for the selected keys at a revision.
-    pub(super) async fn hash(&self, revision: i64) -> Result<Vec<u8>, TransferError> {
+    /// Passes the selected keys of a revision to `take`, in their order.
+    async fn list(
+        &self,
+        revision: i64,
+        take: &mut (dyn FnMut(PastChange) -> Result<(), TransferError> + Send),
+    ) -> Result<(), TransferError> {
         let prefix = &self.selection.prefix;
         let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
         end.last_mut().into_iter().for_each(|last| *last += 1);
-        let (mut from, mut limit, mut hash) =
-            (if prefix.is_empty() { vec![0].into() } else { prefix.clone() }, PAGE_KEYS_MIN, Sha256::new());
+        let (mut from, end): (Bytes, Bytes) = match self.etcd.is_kine() {
+            true => (KINE_KEYS.0.into(), KINE_KEYS.1.into()),
+            false => (if prefix.is_empty() { vec![0].into() } else { prefix.clone() }, end.into()),
+        };
+        let (mut limit, mut before) = (PAGE_KEYS_MIN, Bytes::new());
         loop {
-            let page = self.etcd.keys((from, end.clone().into()), revision, limit).await?;
-            let mut bytes = 1;
-            for key in &page {
-                let selected = self.selection.select(past_change(Revision::default(), key));
-                if let Some(PastChange { stored, .. }) =
-                    selected.map_err(|_| FollowError::Selection(key.mod_revision))?
-                {
-                    hash.update((stored.len() as u64).to_le_bytes());
-                    hash.update(&stored);
-                    bytes += stored.len();
-                }
+            let page = self.etcd.keys((from, end.clone()), revision, limit).await?;
+            // A kine whose database ignores the zero byte begins with the last key again.
+            for key in page.iter().filter(|of| of.key != before) {
+                let selected = self.selection.select(past_change(Revision { main: key.mod_revision, sub: 0 }, key));
+                selected.map_err(|_| FollowError::Selection(key.mod_revision))?.map_or(Ok(()), &mut *take)?;
             }
-            let Some(last) = page.last().filter(|_| page.len() == limit) else { return Ok(hash.finalize().to_vec()) };
-            from = [&last.key[..], &[0]].concat().into();
+            let Some(last) = page.last().filter(|_| page.len() == limit) else { return Ok(()) };
+            let bytes = 1 + page.iter().map(|of| of.key.len() + of.value.len()).sum::<usize>();
+            (from, before) = ([&last.key[..], &[0]].concat().into(), last.key.clone());
             limit = (PAGE_BYTES / bytes.div_ceil(limit)).clamp(PAGE_KEYS_MIN, (4 * limit).min(PAGE_KEYS_MAX));
         }
+    }
+
+    /// Returns the hash that `HashRestore` gives for the selected keys at a revision.
+    pub(super) async fn hash(&self, revision: i64) -> Result<Vec<u8>, TransferError> {
+        let mut hash = Sha256::new();
+        let mut add = |PastChange { stored, .. }| {
+            hash.update((stored.len() as u64).to_le_bytes());
+            hash.update(&stored);
+            Ok(())
+        };
+        self.list(revision, &mut add).await?;
+        Ok(hash.finalize().to_vec())
+    }
+
+    /// Reads the keys of a kine, in place of a snapshot.
+    pub(super) async fn listing(&self, revision: i64, report: Reporter<'_>) -> Result<KeyListing, TransferError> {
+        report.step(Step::FetchSnapshot).await;
+        let mut listing = KeyListing::create(&self.spool)?;
+        let mut add = |change: PastChange| {
+            if !self.allow_unreadable_values {
+                self.selection.check_values(std::slice::from_ref(&change))?;
+            }
+            report.event(ProgressEvent::Written(change.stored.len() as u64));
+            Ok(listing.add(&change)?)
+        };
+        self.list(revision, &mut add).await?;
+        Ok(listing)
     }
 
     /// Connects to a member that answers. Without one the old connection stays.
