@@ -39,7 +39,7 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 .PHONY: run next build env dist manifests programs t test test-release test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
-  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-controls bench-fleet bench-crowd bench-instructions soak fuzz sim sim-backup sim-life lint \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-controls bench-fleet bench-crowd bench-instructions soak fuzz sim sim-backup sim-life lint \
   prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
@@ -153,7 +153,7 @@ test-sources: programs tools
 	tests/etcd/restore/sources.sh
 
 test-apiserver: programs tools
-	tests/go-test.sh apiserver/.
+	tests/go-test.sh apiserver/. apiserver/kinds
 
 # Runs the operator and the chart in a Kubernetes whose pods are processes. TENURE_HOSTED sets how
 # many of 50 Secrets start a kube-apiserver.
@@ -165,6 +165,7 @@ test-operator: programs tools
 tools: etcd-tools kubernetes-tools
 
 kubernetes-tools: helm
+	$(if $(TENURE_FULL),GOBIN=$(abspath $(TENURE_TOOLS)) go install github.com/k3s-io/kine@v0.17.6)
 	$(if $(TAKES_PREBUILT),cp -f $(addprefix $(PREBUILT)/bin/kube,-apiserver -controller-manager ctl) $(TENURE_TOOLS),\
 	  cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool)
 
@@ -231,6 +232,10 @@ SCALE ?= 1
 bench-restores: build etcd-tools
 	$(RELEASE)/tenure-bench restores --programs $(RELEASE) --tools $(TENURE_TOOLS) --scale $(SCALE) $(ARGS)
 
+# Measures inspect, diff and a snapshot of a tenant with KEYS keys.
+bench-inside: build etcd-tools
+	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/inside.sh $(KEYS)
+
 # Measures what other processes do to the p99 of quiet clients on this machine.
 bench-controls: build
 	mkdir -p target/bench
@@ -238,7 +243,7 @@ bench-controls: build
 
 # Runs each fuzz target for FUZZ_SECONDS, on nightly Rust, in a target directory of its own.
 fuzz: $(ROCKSDB) needs-fuzz
-	@for target in authority certificate etcd_file key_decoding requests; do \
+	@for target in authority certificate etcd_file key_decoding kube_data requests; do \
 	  mkdir -p $(CACHE)/fuzz-corpus/$$target; \
 	  PATH=$(CACHE)/cargo-fuzz/bin:$$PATH CARGO_TARGET_DIR=$(CACHE)/fuzz-target \
 	    cargo +nightly fuzz run --fuzz-dir fuzz $$target $(CACHE)/fuzz-corpus/$$target -- -max_total_time=$(FUZZ_SECONDS) -max_len=4096 \

@@ -4,6 +4,7 @@
 //! default. A text is one paragraph, because a second one makes clap double the lines of the help.
 
 mod moment;
+pub(crate) mod past;
 
 use std::path::PathBuf;
 
@@ -16,6 +17,7 @@ use tenure_provisioner::output::Format;
 use tenure_provisioner::selection::KeySelection;
 
 use self::moment::moment;
+use self::past::{PastCommands, ReportArgs};
 use crate::target::{Mistake, Target};
 
 const EXIT_STATUS: &str = "\
@@ -58,6 +60,9 @@ pub(crate) enum Commands {
     /// Shows all known cells and what is wrong with them, each with its remedy; exits with 1 if
     /// there is a problem. Changes nothing.
     Check,
+    /// Writes one page of HTML about all known cells or one tenant: findings, sizes, restorable
+    /// times, and writes and deletions over time. It has no values, and needs no network.
+    Report(ReportArgs),
     /// Shows what each tenant does, as it happens.
     Top(TopArgs),
     /// Prints the script that completes tenurectl's commands in a shell.
@@ -414,8 +419,8 @@ fn seconds(text: &str) -> Result<u64, std::num::ParseIntError> {
 /// What to import, and how.
 #[derive(Args)]
 pub(crate) struct ImportArgs {
-    /// The etcd: https://HOST:PORT or http://HOST:PORT of a member. May be repeated for more
-    /// members.
+    /// The etcd or kine: https://HOST:PORT, http://HOST:PORT, unix:PATH or unixs:PATH of a member.
+    /// May be repeated for more members.
     #[arg(long, value_name = "URL", required = true, value_delimiter = ',')]
     pub(crate) from: Vec<String>,
     /// PEM file with the CA certificate of the etcd. Default: the CAs of this system.
@@ -458,9 +463,13 @@ pub(crate) struct ImportArgs {
 /// What to restore, and how.
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// File that etcdctl snapshot save wrote, or the member/snap/db of a stopped etcd.
+    /// File that etcdctl snapshot save wrote, or the member/snap/db of a stopped etcd. It may be
+    /// packed with zip, gzip, zlib, zstd or tar; - is standard input.
     #[arg(long, value_name = "FILE", required_unless_present_any = ["cancel", "at_revision", "at"])]
     pub(crate) from: Option<PathBuf>,
+    /// Directory in which --from is unpacked. Default: that of the system for temporary files.
+    #[arg(long, value_name = "DIR", requires = "from")]
+    pub(crate) spool: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) selection: SelectionArgs,
     /// Returns the tenant to this revision of its own, from the backup if it is compacted. Its
@@ -531,8 +540,8 @@ pub(crate) enum TenantCommands {
         #[command(flatten)]
         args: RestoreArgs,
     },
-    /// Makes a tenant of an etcd that runs, or of a tenant of another cell, while it serves. An
-    /// interrupted import continues when the command is given again.
+    /// Makes a tenant of an etcd or a kine that runs, or of a tenant of another cell, while it
+    /// serves. An interrupted import continues when the command is given again.
     Import {
         /// Name of the tenant.
         name: String,
@@ -662,6 +671,8 @@ pub(crate) enum TenantCommands {
         /// Name of the tenant.
         name: String,
     },
+    #[command(flatten)]
+    Past(PastCommands),
     /// Makes a key for a client of a tenant and a certificate signed by the cell, with the flags
     /// for a kube-apiserver.
     Credentials {

@@ -4,6 +4,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`transfer`] | restore, import, clone, move, drain and verify, as named steps |
+//! | [`past`], [`report`] | look into a tenant, list its changes, undo some; a page of HTML |
 //! | [`fleet`] | reaches a cell, repeats calls, places tenants |
 //! | [`restore`], [`import`], [`selection`] | read the history of an etcd |
 //! | [`cells`], [`connect`] | the address book; connections to one member |
@@ -28,6 +29,8 @@ pub mod fleet;
 pub mod import;
 pub mod limits;
 pub mod output;
+pub mod past;
+pub mod report;
 pub mod restore;
 pub mod selection;
 pub mod transfer;

@@ -17,6 +17,7 @@ mod target;
 use std::process::ExitCode;
 
 use clap::Parser as _;
+use tenure_provisioner::output::printable;
 
 use crate::args::Cli;
 use crate::commands::exit;
@@ -41,6 +42,6 @@ fn fail(error: &anyhow::Error, status: u8) -> ExitCode {
     // Some errors have the text of their cause in their own.
     let join = |line: String, cause: String| if line.contains(&cause) { line } else { format!("{line}: {cause}") };
     let line = error.chain().map(ToString::to_string).reduce(join).unwrap_or_default();
-    eprintln!("tenurectl: {}", line.replace('\n', " "));
+    eprintln!("tenurectl: {}", printable(&line.replace('\n', " ")));
     ExitCode::from(status)
 }

@@ -18,6 +18,9 @@ pub enum Format {
     Yaml,
 }
 
+/// A longer text does not widen its column further, because one long key would pad every row.
+const WIDTH_MAX: usize = 512;
+
 /// Returns a table with a head. Two blanks separate the columns.
 pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
@@ -26,14 +29,15 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     for row in all() {
         let row: Vec<String> = row;
         for (width, cell) in widths.iter_mut().zip(&row) {
-            *width = (*width).max(cell.chars().count());
+            *width = (*width).max(cell.chars().count()).min(WIDTH_MAX);
         }
     }
     let mut out = String::new();
     for row in all() {
-        // `format!` would panic at a width above 65,535, which a long key can have.
-        let cells =
-            widths.iter().zip(&row).map(|(width, cell)| cell.clone() + &" ".repeat(width - cell.chars().count()));
+        let cells = widths
+            .iter()
+            .zip(&row)
+            .map(|(width, cell)| cell.clone() + &" ".repeat(width.saturating_sub(cell.chars().count())));
         out.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
         out.push('\n');
     }
@@ -50,7 +54,7 @@ fn needs_escape(c: char) -> bool {
 
 /// Escapes control characters. Tenants choose their keys, which must not control the terminal of an
 /// administrator.
-fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     let escaped = |c: char| match needs_escape(c) {
         true => c.escape_default().to_string(),
         false => c.to_string(),
@@ -69,11 +73,37 @@ pub fn data(format: Format, value: &Value) -> String {
     let text = match format {
         Format::Yaml => {
             let mut out = String::new();
-            yaml(&mut out, value, 0);
+            yaml(&mut out, value, 0, Value::to_string);
             out
         }
         Format::Json | Format::Table => format!("{value:#}\n"),
     };
+    escaped(format, &text)
+}
+
+/// Returns YAML as [`data`] does, but without quotes around words that need none.
+pub fn manifest(value: &Value) -> String {
+    let scalar = |value: &Value| {
+        let is_word = |text: &&str| {
+            text.starts_with(|c: char| c.is_ascii_alphabetic())
+                && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
+                && !["y", "n", "yes", "no", "on", "off", "true", "false", "null"].contains(&&*text.to_lowercase())
+        };
+        value.as_str().filter(is_word).map_or_else(|| value.to_string(), String::from)
+    };
+    let mut text = String::new();
+    yaml(&mut text, value, 0, scalar);
+    // The first field of an item follows its dash.
+    let mut is_item = false;
+    let join = |line: &str| {
+        let line = if is_item { line.trim_start() } else { line };
+        is_item = line.trim_start() == "-";
+        format!("{line}{}", if is_item { ' ' } else { '\n' })
+    };
+    escaped(Format::Yaml, &text.lines().map(join).collect::<String>())
+}
+
+fn escaped(format: Format, text: &str) -> String {
     // `serde_json` has escaped those below U+0020. The others can only stand inside of strings.
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -89,20 +119,20 @@ pub fn data(format: Format, value: &Value) -> String {
     out
 }
 
-/// Writes YAML in block style. Scalars are written as in JSON, which is valid YAML.
-fn yaml(out: &mut String, value: &Value, depth: usize) {
+/// Writes YAML in block style. A scalar that is written as in JSON is valid YAML.
+fn yaml(out: &mut String, value: &Value, depth: usize, write: fn(&Value) -> String) {
     let indent = "  ".repeat(depth);
     match value {
         Value::Object(map) if !map.is_empty() => {
             for (name, value) in map {
-                out.push_str(&format!("{indent}{}:", Value::from(name.as_str())));
-                nested(out, value, depth + 1);
+                out.push_str(&format!("{indent}{}:", write(&Value::from(name.as_str()))));
+                nested(out, value, depth + 1, write);
             }
         }
         Value::Array(items) if !items.is_empty() => {
             for item in items {
                 out.push_str(&format!("{indent}-"));
-                nested(out, item, depth + 1);
+                nested(out, item, depth + 1, write);
             }
         }
         scalar @ (Value::Null
@@ -110,18 +140,18 @@ fn yaml(out: &mut String, value: &Value, depth: usize) {
         | Value::Number(_)
         | Value::String(_)
         | Value::Array(_)
-        | Value::Object(_)) => out.push_str(&format!("{indent}{scalar}\n")),
+        | Value::Object(_)) => out.push_str(&format!("{indent}{}\n", write(scalar))),
     }
 }
 
-fn nested(out: &mut String, value: &Value, depth: usize) {
+fn nested(out: &mut String, value: &Value, depth: usize, write: fn(&Value) -> String) {
     let is_block =
         value.as_object().is_some_and(|map| !map.is_empty()) || value.as_array().is_some_and(|list| !list.is_empty());
     if is_block {
         out.push('\n');
-        yaml(out, value, depth);
+        yaml(out, value, depth, write);
     } else {
-        out.push_str(&format!(" {value}\n"));
+        out.push_str(&format!(" {}\n", write(value)));
     }
 }
 
@@ -309,6 +339,9 @@ mod tests {
         assert_eq!(document["list"][2][0].as_bool(), Some(true));
         assert_eq!(document["yes"].as_str(), Some("no"));
         assert_eq!(document["list"][0].as_str(), Some("one"));
+        let plain = manifest(&value);
+        assert_eq!(<saphyr::Yaml<'_> as saphyr::LoadableYamlNode>::load_from_str(&plain).unwrap(), read);
+        assert!(plain.contains("  - deep: []\n") && plain.ends_with("\"yes\": \"no\"\n"), "{plain}");
     }
 
     #[test]

@@ -79,6 +79,14 @@ impl Meta {
     }
 }
 
+/// Returns how long the database is that begins with these bytes, by its own account. Its file may
+/// have some unused pages more. `None`: they are no beginning of one.
+pub fn database_bytes(head: &[u8]) -> Option<u64> {
+    let places = [0].into_iter().chain(PAGE_BYTES_LOG2.map(|log2| 1 << log2));
+    let meta_at = |at: usize| Meta::read(head.get(at..)?).ok().filter(|meta| at == 0 || meta.page_bytes == at as u64);
+    places.filter_map(meta_at).map(|meta| meta.pages.saturating_mul(meta.page_bytes)).max()
+}
+
 /// A file of bbolt at the time of its last transaction.
 #[derive(Debug)]
 pub(crate) struct Image {

@@ -58,5 +58,7 @@ mod tests;
 
 pub use error::FileError;
 pub use file::{Entries, EtcdFile, FileInfo};
+pub use image::database_bytes;
+pub use recognize::other as other_file;
 pub use records::{Change, ChangeKind, ChangePosition, SavedLease, SavedPermission, SavedRole, SavedUser};
 pub use writer::{Element, Layout, PAGE_BYTES, Pages, Tree};

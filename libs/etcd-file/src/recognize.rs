@@ -14,7 +14,12 @@ const KINDS: [(usize, &[u8], &str, &str); 9] = [
     (0, b"\x04\x22\x4d\x18", "a file compressed with lz4", "unpack it with unlz4 first"),
     (0, b"PK\x03\x04", "a zip archive", "unpack it first"),
     (257, b"ustar", "a tar archive", "unpack it first"),
-    (0, b"SQLite format 3\0", "a database of SQLite, as k3s has without etcd", WANTED),
+    (
+        0,
+        b"SQLite format 3\0",
+        "a database of SQLite, as k3s has without etcd",
+        "import it from its kine, with tenurectl tenant import",
+    ),
     // Behind its length, the first record has the type of a checksum.
     (8, b"\x08\x04\x10", "a write-ahead log of etcd", "name member/snap/db of the same etcd, and stop it before"),
 ];
@@ -24,7 +29,7 @@ const STORE_OF_V2: &[u8] = br#"{"Root":{"Path":"/""#;
 
 /// Returns the error for a file that has no page of bbolt at its beginning. `head` is the first
 /// 512 bytes, or the whole file.
-pub(crate) fn other(head: &[u8]) -> FileError {
+pub fn other(head: &[u8]) -> FileError {
     if head.windows(STORE_OF_V2.len()).any(|window| window == STORE_OF_V2) {
         let what = "a store of etcd's v2 API";
         return FileError::Other { what, next: "name the file db beside it, which has the keys of v3" };

@@ -8,6 +8,7 @@ use tenure_provisioner::cells::CellsError;
 use tenure_provisioner::connect::ConnectError;
 use tenure_provisioner::credentials::CredentialsError;
 use tenure_provisioner::fleet::placement::PlaceError;
+use tenure_provisioner::past::PastError;
 use tenure_provisioner::transfer::TransferError;
 use tonic::{Code, Status};
 
@@ -32,6 +33,11 @@ pub(crate) fn status_of(error: &anyhow::Error) -> u8 {
         }
         if cause.downcast_ref().is_some_and(EtcdError::may_pass) {
             return Some(UNAVAILABLE);
+        }
+        match cause.downcast_ref() {
+            Some(PastError::Cell(error)) => return Some(of_cells(error)),
+            Some(PastError::Absent(_)) => return Some(NOT_FOUND),
+            Some(_) | None => {}
         }
         let of_transfer = || cause.downcast_ref().and_then(of_transfer);
         cause.downcast_ref().map(of_cells).or(cause.downcast_ref().map(of_place)).or_else(of_transfer)

@@ -7,6 +7,7 @@ mod check;
 mod credentials;
 pub(crate) mod exit;
 mod moves;
+mod past;
 mod placement;
 mod print;
 mod restore;
@@ -20,6 +21,7 @@ use tenure_admin_api::v1::State;
 use tenure_provisioner::fleet::PROTECTED_LABEL;
 use tenure_provisioner::fleet::placement::PlacementChange;
 
+use crate::args::past::PastCommands;
 use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
 
 /// Runs the command that the command line names.
@@ -47,6 +49,9 @@ fn left_by_interrupt(command: &Commands) -> Option<String> {
         Commands::Tenant(TenantCommands::Clone { name, .. }) => {
             format!("the cell completes the copy by itself, unless you run tenurectl tenant restore {name} --cancel")
         }
+        Commands::Tenant(TenantCommands::Past(PastCommands::Undo(_))) => {
+            "if it had begun to write, some objects are back; the same command with the same moment goes on".into()
+        }
         Commands::Cell(CellCommands::Drain { name, .. }) => format!(
             "all tenants work, and cell {name:?} may be cordoned; the same command goes on from here, and tenurectl \
              check lists unfinished moves"
@@ -61,6 +66,7 @@ fn left_by_interrupt(command: &Commands) -> Option<String> {
         | Commands::Cell(_)
         | Commands::Backup(_)
         | Commands::Check
+        | Commands::Report(_)
         | Commands::Top(_)
         | Commands::Completion { .. } => return None,
     })
@@ -125,6 +131,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             }
             TenantCommands::Delete { name, yes } => tenant::delete(target, format, name, yes).await,
             TenantCommands::Undelete { name } => undo::undelete(target, format, &name).await,
+            TenantCommands::Past(command) => past::run(target, format, command).await,
             TenantCommands::Usage { name } => tenant::usage(target, format, name).await,
             TenantCommands::Credentials { name, to, force } => {
                 credentials::issue(target, format, &name, &to, force).await
@@ -149,6 +156,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             BackupCommands::Shred { name, uid, yes: _ } => backup::keys::shred(target, format, name, uid).await,
             BackupCommands::Verify { names, at, backup } => backup::verify(target, format, names, at, &backup).await,
         },
+        Commands::Report(args) => past::report(target, args).await,
         Commands::Check => check::run(target, format).await,
         Commands::Top(args) => top::run(target, format, &args).await,
         Commands::Completion { shell } => {

@@ -18,6 +18,7 @@ use tenure_provisioner::transfer::backup::{BackupReader, PastHistory};
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::Comeback;
+use tenure_provisioner::transfer::restore::unpack::unpack;
 use tenure_provisioner::transfer::{NewTenant, TransferNotice, is_empty, restore};
 use tenure_storage::HistoryEnd;
 
@@ -56,7 +57,9 @@ pub(super) async fn restore(target: &Target, format: Format, name: String, args:
         (None, None) if args.cancel => return cancel(target, format, name).await,
         (None, None) => {
             let (selection, unreadable) = (args.selection.read(), args.selection.allow_unreadable_values);
-            let file = restore::check_file(&path, selection, unreadable, &name, &terminal).await;
+            let unpacked =
+                unpack(&path, args.spool.as_deref(), &name, &terminal).await.with_context(|| of_file(&path))?;
+            let file = restore::check_file(unpacked.path(), selection, unreadable, &name, &terminal).await;
             let file = file.with_context(|| of_file(&path))?;
             let end = file.end(args.bump_revision).with_context(|| of_file(&path))?;
             (home(target, &name, args.replace).await?, Source::File(file, end))
@@ -227,6 +230,9 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
     };
     drop(terminal);
     warn_of_quota(&tenant);
+    if tenant.usage.as_ref().is_some_and(|usage| usage.keys == 0) {
+        eprintln!("tenurectl: warning: {name:?} has no keys: check --from and --prefix before a client uses it");
+    }
     eprintln!(
         "tenurectl: {name:?} is open, and nothing may write to the old etcd any more. Next: tenurectl tenant credentials {name} \
          --out DIR, then start the clients with the flags in DIR/apiserver-flags"

@@ -24,7 +24,7 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
-    fn bar(&self, tenant: &str) -> ProgressBar {
+    pub(super) fn bar(&self, tenant: &str) -> ProgressBar {
         let new = || ProgressBar::new(0).with_style(style(WITHOUT_END)).with_finish(ProgressFinish::AndClear);
         let add = || self.all.add(new().with_prefix(tenant.to_string()));
         self.bars.lock().entry(tenant.to_string()).or_insert_with(add).clone()
@@ -36,7 +36,8 @@ impl Terminal {
             tokio::time::sleep(LINE_PERIOD).await;
             for (tenant, bar) in self.bars.lock().iter().filter(|_| !std::io::stderr().is_terminal()) {
                 let bytes = match bar.length() {
-                    None | Some(0) => String::new(),
+                    None | Some(0) if bar.position() == 0 => String::new(),
+                    None | Some(0) => format!(": {}", output::bytes(bar.position())),
                     Some(total) => format!(": {} of {}", output::bytes(bar.position()), output::bytes(total)),
                 };
                 eprintln!("tenurectl: {tenant}: {}{bytes}", bar.message());
@@ -72,7 +73,11 @@ impl Progress for Terminal {
         match event {
             ProgressEvent::Bytes { done, total } => with(WITH_END, total).set_position(done),
             ProgressEvent::Written(bytes) => self.bar(tenant).inc(bytes),
-            ProgressEvent::State(text) => with(TEXT_ALONE, 0).set_message(text),
+            ProgressEvent::State(text) => {
+                let bar = with(TEXT_ALONE, 0);
+                bar.set_position(0);
+                bar.set_message(text);
+            }
             ProgressEvent::TransferNotice(notice) => self.all.suspend(|| eprintln!("tenurectl: {notice}")),
             ProgressEvent::Ended => drop(self.bars.lock().remove(tenant)),
         }

@@ -53,6 +53,13 @@ pub struct CellReport {
     signed: BTreeMap<String, Vec<Signed>>,
 }
 
+impl CellReport {
+    /// Returns the tenants that the cell serves, as far as they are known.
+    pub fn served(&self) -> impl Iterator<Item = &api::Tenant> {
+        self.tenants.iter().flatten().filter(|tenant| !tenant.is_elsewhere)
+    }
+}
+
 type Signed = api::list_credentials_response::Certificate;
 
 /// Returns a report of each cell. `is_whole` says that the fleet has no others.
@@ -86,7 +93,7 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
         }
     }
     for report in &mut reports {
-        let tenants = report.tenants.take().unwrap_or_default();
+        let tenants = report.tenants.clone().unwrap_or_default();
         for tenant in tenants.iter().filter(|of| !of.is_elsewhere) {
             let former = of_former.remove(&(tenant.name.clone(), tenant.created_at_ms));
             report.look_at_certificates(tenant, former.unwrap_or_default());

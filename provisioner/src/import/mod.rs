@@ -28,4 +28,5 @@ mod spool;
 pub(crate) use follower::past_change;
 pub use follower::{FollowError, Followed, Follower, WatchStart};
 pub use queue::{ChangeQueue, pieces_of};
+pub(crate) use spool::free_bytes;
 pub use spool::{SpoolError, fetch_snapshot, path_of};

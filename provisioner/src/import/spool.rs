@@ -58,7 +58,7 @@ pub fn path_of(file: &File) -> PathBuf {
 }
 
 /// Returns what this user may still write.
-fn free_bytes(dir: &Path) -> io::Result<u64> {
+pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
     let space = rustix::fs::statvfs(dir)?;
     Ok(space.f_bavail.saturating_mul(space.f_frsize))
 }

@@ -48,6 +48,10 @@ pub enum Step {
     Count,
     Compare,
     DeleteCopy,
+    /// Makes a database of a packed file.
+    Unpack,
+    /// Reads a tenant's changes.
+    Read,
 }
 
 /// What happens within a step.

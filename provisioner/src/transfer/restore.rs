@@ -1,6 +1,7 @@
 //! Makes a tenant of an etcd's database file, or of a moment in a backup.
 
 pub mod undelete;
+pub mod unpack;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -42,8 +42,8 @@ func TestPages(t *testing.T) {
 		text, err := os.ReadFile(page)
 		harness.Must(t, err)
 		blocks, name := block.FindAllStringSubmatch(string(text), -1), strings.TrimSuffix(filepath.Base(page), ".md")
-		// The package platform runs the operator's pages.
-		if len(blocks) == 0 || strings.HasPrefix(name, "operator-") {
+		// Those pages need Kubernetes, so the tests in tests/apiserver run them.
+		if len(blocks) == 0 || strings.HasPrefix(name, "operator-") || name == "deleted-objects" {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {

@@ -146,6 +146,15 @@ page_continuous-backup() {
   NEXT=3; next; NEXT=6; acme_is_whole; is_raised
 }
 
+page_look-inside() {
+  openssl rand -hex 32 > backup.key
+  cell "${BACKUP[@]}"; acme
+  as_acme put /registry/deployments/shop/web '{"apiVersion":"apps/v1","kind":"Deployment"}'
+  backed_up; as_acme del /registry/deployments/shop/web
+  ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS%%,*} as_acme snapshot save etcd-snapshot; gzip etcd-snapshot
+  next 5 > said; grep -q '^kind: Deployment' said; [ -s fleet.html ]
+}
+
 page_import() {
   cell; old_etcd; next
   beside import.log; await grep -qs 'has caught up' import.log; kill $!

@@ -250,7 +250,7 @@ const COMMANDS: &[&str] = &[
 ];
 
 /// Commands that print no data. Their result is files, or text that a shell reads. An import needs
-/// an etcd, others a second cell or a backup that is complete: tests/etcd/restore.
+/// an etcd, others keys, a second cell or a backup that is complete: tests/etcd/restore.
 const WITHOUT_DATA: &[&str] = &[
     "cell init",
     "cell add",
@@ -265,6 +265,12 @@ const WITHOUT_DATA: &[&str] = &[
     "backup keys",
     "backup shred",
     "tenant undelete",
+    "tenant inspect",
+    "tenant diff",
+    "tenant log",
+    "tenant show",
+    "tenant undo",
+    "report",
 ];
 
 /// The subcommands that `--help` lists for a command.

@@ -5,3 +5,4 @@ mod fleet;
 mod life;
 mod moves;
 mod restores;
+mod undo;

@@ -1,0 +1,26 @@
+//! Why a tenant's past cannot be shown or brought back.
+
+use crate::cells::CellsError;
+use crate::restore::RestoreError;
+
+/// What went wrong, and what to do next.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PastError {
+    #[error(transparent)]
+    Cell(#[from] CellsError),
+    #[error(transparent)]
+    File(#[from] RestoreError),
+    #[error("write a temporary file: {0}: name a directory with more room in TMPDIR")]
+    Spool(#[from] std::io::Error),
+    #[error("more than {0} are selected: choose fewer, with --namespace or --resource")]
+    TooMany(&'static str),
+    #[error("{0} did not exist at that moment, or has another name: see tenurectl tenant log and tenant inspect")]
+    Absent(String),
+    #[error("{0}")]
+    Unwritable(String),
+    #[error("there are several: {0}: choose one with --namespace, with the resource's group, or by its key")]
+    Ambiguous(String),
+    #[error("{object} was already being deleted at that moment, since {since}: take --to {before}, or an earlier one")]
+    Terminating { object: String, since: String, before: String },
+}

@@ -1,0 +1,241 @@
+//! What fills a tenant or an etcd's file, and who writes most.
+//!
+//! Changes come in the order of time, and sizes are wanted by key. So they are first divided among
+//! temporary files by a hash of their key, and each file is then added up by itself.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher as _, RandomState};
+
+use serde::Serialize;
+use tenure_admin_api::v1::{self as api, KeyChange, PastMoment};
+use tenure_kube_data::{KeyLayout, KubeObject, ObjectName, ObjectSelection, Undecoded};
+use tenure_storage::Revision;
+
+use super::error::PastError;
+use super::reader::{PastReader, Values, request_for};
+use super::spool::ChangeSpool;
+use crate::restore::{FileHistory, RestoreError};
+
+/// Files among which the keys are divided. Memory holds the keys of one.
+const SPOOLS: usize = 128;
+
+/// Resources or namespaces that are counted separately, and the bytes of one's name. Tenants choose
+/// them, so further ones count as [`OTHERS`].
+const GROUPS_MAX: usize = 20_000;
+const GROUP_BYTES_MAX: usize = 512;
+
+/// The name under which all count that have no row of their own.
+pub const OTHERS: &str = "(others)";
+
+/// What some keys store. Bytes are counted as the quota counts them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct StoredSizes {
+    pub objects: u64,
+    pub live_bytes: u64,
+    /// Earlier versions and deletions, which a compaction frees.
+    pub history_bytes: u64,
+    /// Puts and deletions since the last compaction.
+    pub writes: u64,
+}
+
+impl StoredSizes {
+    pub fn add(&mut self, other: &StoredSizes) {
+        self.objects += other.objects;
+        self.live_bytes += other.live_bytes;
+        self.history_bytes += other.history_bytes;
+        self.writes += other.writes;
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.live_bytes + self.history_bytes
+    }
+}
+
+/// One object among the largest or the most often written.
+#[derive(Clone, Debug)]
+pub struct RankedObject {
+    pub key: Vec<u8>,
+    pub object: ObjectName,
+    pub sizes: StoredSizes,
+    /// Its field managers, the latest first, or why they are not known. `None`: it was not read.
+    pub managers: Option<Result<Vec<String>, Undecoded>>,
+}
+
+/// A tenant at one revision.
+#[derive(Debug, Default)]
+pub struct Inspection {
+    pub revision: i64,
+    pub compact_revision: i64,
+    pub total: StoredSizes,
+    pub resources: BTreeMap<String, StoredSizes>,
+    /// The empty name has cluster-wide objects, and keys that are not Kubernetes'.
+    pub namespaces: BTreeMap<String, StoredSizes>,
+    pub largest: Vec<RankedObject>,
+    pub most_written: Vec<RankedObject>,
+}
+
+struct Tally {
+    spools: Vec<ChangeSpool>,
+    hasher: RandomState,
+}
+
+impl Tally {
+    fn new() -> Self {
+        Tally { spools: (0..SPOOLS).map(|_| ChangeSpool::new()).collect(), hasher: RandomState::new() }
+    }
+
+    fn add(&mut self, change: &KeyChange) -> Result<(), PastError> {
+        let at = usize::try_from(self.hasher.hash_one(&change.key) % SPOOLS as u64).unwrap_or(0);
+        Ok(self.spools[at].add(change)?)
+    }
+
+    /// Adds the changes up, without those that a compaction removes. Keeps `ranks` objects of each
+    /// ranking.
+    fn sum(
+        self,
+        all: &mut Inspection,
+        layout: &KeyLayout,
+        selection: &ObjectSelection,
+        ranks: usize,
+    ) -> Result<(), PastError> {
+        for spool in self.spools {
+            let mut keys = HashMap::<Vec<u8>, StoredSizes>::new();
+            for change in spool.read()? {
+                let KeyChange { key, revision, is_deletion, bytes, .. } = change?;
+                let (sizes, is_kept) = (keys.entry(key).or_default(), revision > all.compact_revision);
+                if is_kept {
+                    sizes.history_bytes += sizes.live_bytes + if is_deletion { bytes } else { 0 };
+                    sizes.writes += 1;
+                } else if is_deletion && revision == all.compact_revision {
+                    sizes.history_bytes += bytes;
+                }
+                (sizes.objects, sizes.live_bytes) = if is_deletion { (0, 0) } else { (1, bytes) };
+            }
+            for (key, sizes) in keys.into_iter().filter(|(_, sizes)| sizes.bytes() > 0) {
+                let object = layout.name(&key);
+                if !selection.has(&key, &object) {
+                    continue;
+                }
+                all.total.add(&sizes);
+                count(&mut all.resources, &object.resource, &sizes);
+                count(&mut all.namespaces, &object.namespace, &sizes);
+                let ranked = RankedObject { key, object, sizes, managers: None };
+                rank(&mut all.largest, ranks, &ranked, |of| of.live_bytes);
+                rank(&mut all.most_written, ranks, &ranked, |of| of.writes.saturating_sub(1));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn count(groups: &mut BTreeMap<String, StoredSizes>, name: &str, sizes: &StoredSizes) {
+    if let Some(group) = groups.get_mut(name) {
+        return group.add(sizes);
+    }
+    let has_room = groups.len() < GROUPS_MAX && name.len() <= GROUP_BYTES_MAX;
+    groups.entry(if has_room { name } else { OTHERS }.to_string()).or_default().add(sizes);
+}
+
+/// Keeps the objects with the highest figure above 0, and among equal ones the lowest keys.
+fn rank(ranking: &mut Vec<RankedObject>, ranks: usize, new: &RankedObject, figure: fn(&StoredSizes) -> u64) {
+    let at = ranking.partition_point(|of| (figure(&of.sizes), &new.key) > (figure(&new.sizes), &of.key));
+    if at < ranks && figure(&new.sizes) > 0 {
+        ranking.insert(at, new.clone());
+        ranking.truncate(ranks);
+    }
+}
+
+/// The last values of the most often written objects.
+struct LastValues(HashMap<Vec<u8>, Vec<u8>>);
+
+impl LastValues {
+    fn of(all: &Inspection) -> Self {
+        LastValues(all.most_written.iter().map(|of| (of.key.clone(), Vec::new())).collect())
+    }
+
+    fn note(&mut self, key: &[u8], value: &[u8]) {
+        if let Some(last) = self.0.get_mut(key).filter(|_| !value.is_empty()) {
+            value.clone_into(last);
+        }
+    }
+
+    fn name_managers(&self, all: &mut Inspection) {
+        for ranked in &mut all.most_written {
+            let value = self.0.get(&ranked.key).filter(|value| !value.is_empty());
+            ranked.managers = value.map(|value| KubeObject::decode(value).map(|object| object.managers()));
+        }
+    }
+}
+
+/// Inspects a tenant as it was. Only for the field managers are values read, and only if the
+/// administrator may.
+///
+/// # Errors
+/// [`PastError`].
+pub async fn of_tenant(
+    reader: &mut PastReader<'_>,
+    selection: &ObjectSelection,
+    at: PastMoment,
+    ranks: usize,
+) -> Result<Inspection, PastError> {
+    let mut tally = Tally::new();
+    let end = reader.scan(request_for(selection, None, at), Values::None, &mut |change| tally.add(&change)).await?;
+    let mut all =
+        Inspection { revision: end.revision, compact_revision: end.compact_revision, ..Inspection::default() };
+    tally.sum(&mut all, &reader.layout, selection, ranks)?;
+    let mut last = LastValues::of(&all);
+    if !last.0.is_empty() {
+        let request =
+            api::ChangesRequest { to: Some(at), key_parts: last.0.keys().cloned().collect(), ..Default::default() };
+        let mut take = |change: KeyChange| {
+            last.note(&change.key, &change.value);
+            Ok(())
+        };
+        reader.scan(request, Values::IfAllowed, &mut take).await?;
+        last.name_managers(&mut all);
+    }
+    Ok(all)
+}
+
+/// Inspects an etcd's file. It blocks, and calls `progress` with the bytes of each part.
+///
+/// # Errors
+/// [`PastError`].
+pub fn of_file(
+    file: &FileHistory,
+    selection: &ObjectSelection,
+    ranks: usize,
+    progress: &dyn Fn(u64),
+) -> Result<Inspection, PastError> {
+    type Take<'a> = &'a mut dyn FnMut(KeyChange, &[u8]) -> Result<(), PastError>;
+    let scan = |after: i64, take: Take<'_>| {
+        for piece in file.pieces(Revision { main: after.max(0), sub: 0 }) {
+            let piece = piece?;
+            progress(piece.stored_bytes() as u64);
+            for change in &piece.changes {
+                let (revision, is_deletion) = (change.at.main, change.is_tombstone);
+                let fields = change.fields().ok_or(RestoreError::Change(revision))?;
+                let (key, bytes) = (fields.key.to_vec(), change.size_bytes(fields.key));
+                take(KeyChange { key, revision, is_deletion, bytes, ..KeyChange::default() }, fields.value)?;
+            }
+        }
+        Ok::<_, PastError>(())
+    };
+    let (mut tally, mut layout, info) = (Tally::new(), KeyLayout::default(), file.info());
+    scan(0, &mut |change, _| {
+        layout.learn(&change.key);
+        tally.add(&change)
+    })?;
+    let mut all =
+        Inspection { revision: info.revision, compact_revision: info.compact_revision, ..Inspection::default() };
+    tally.sum(&mut all, &layout, selection, ranks)?;
+    let mut last = LastValues::of(&all);
+    if !last.0.is_empty() {
+        scan(info.compact_revision, &mut |change, value| {
+            last.note(&change.key, value);
+            Ok(())
+        })?;
+        last.name_managers(&mut all);
+    }
+    Ok(all)
+}

@@ -1,0 +1,169 @@
+//! Reads a tenant's changes from whichever cell has them.
+
+use tenure_admin_api::v1::{self as api, KeyChange, PastMoment, changes_response::End};
+use tenure_kube_data::{KeyLayout, ObjectSelection, PREFIX_MARKERS};
+use tonic::{Code, Status, Streaming};
+
+use super::error::PastError;
+use crate::cells::{CellsError, Reached, find};
+use crate::fleet::members::is_without_backup;
+use crate::fleet::{CellClient, call, retry};
+use crate::transfer::{Progress, ProgressEvent, Step};
+
+/// Attempts to begin a read. Each may wait for the backup's store.
+const ATTEMPTS: u32 = 5;
+
+/// What a read returns of values.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Values {
+    None,
+    Needed,
+    /// A read-only administrator gets the changes without them.
+    IfAllowed,
+}
+
+/// Returns a request for the selected keys, and for those that show their prefix.
+pub(super) fn request_for(
+    selection: &ObjectSelection,
+    from: Option<PastMoment>,
+    to: PastMoment,
+) -> api::ChangesRequest {
+    let (value_key_parts, mut key_parts) = (selection.key_parts(), selection.key_parts());
+    if !key_parts.is_empty() {
+        key_parts
+            .extend(PREFIX_MARKERS.iter().take(if from.is_some() { usize::MAX } else { 1 }).map(|of| (*of).into()));
+    }
+    api::ChangesRequest { from, to: Some(to), key_parts, value_key_parts, ..Default::default() }
+}
+
+/// The past of one tenant. It may be in the backups of several cells, if the tenant has moved.
+pub struct PastReader<'a> {
+    pub(super) name: String,
+    /// The one that serves the tenant comes first.
+    pub(crate) cells: Vec<CellClient>,
+    /// `None`: the tenant is deleted.
+    pub present: Option<api::Tenant>,
+    /// What the keys have shown that were read so far.
+    pub(super) layout: KeyLayout,
+    pub(crate) progress: &'a dyn Progress,
+    spans: Option<Vec<(i64, i64)>>,
+}
+
+impl<'a> PastReader<'a> {
+    /// # Errors
+    /// If a cell does not answer, or several serve a tenant of this name.
+    pub async fn open(mut cells: Vec<Reached>, name: &str, progress: &'a dyn Progress) -> Result<Self, CellsError> {
+        let present = match find(cells.clone(), name).await {
+            Ok((home, tenant)) => {
+                cells.sort_by_key(|of| of.cell != home.cell);
+                Some(tenant)
+            }
+            Err(CellsError::NoTenant(_)) => None,
+            Err(error) => return Err(error),
+        };
+        let cells = cells.into_iter().map(CellClient::from).collect();
+        Ok(PastReader { name: name.to_string(), cells, present, layout: KeyLayout::default(), progress, spans: None })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn uid(&self) -> String {
+        self.present.as_ref().and_then(|tenant| tenant.lineage.clone()).unwrap_or_default().uid
+    }
+
+    /// Passes the changes to `take`, in their order.
+    pub(super) async fn scan(
+        &mut self,
+        request: api::ChangesRequest,
+        values: Values,
+        take: &mut (dyn FnMut(KeyChange) -> Result<(), PastError> + Send),
+    ) -> Result<End, PastError> {
+        self.progress.step(&self.name, Step::Read).await;
+        let (at, mut messages) =
+            self.begin(api::ChangesRequest { tenant: self.name.clone(), uid: self.uid(), ..request }, values).await?;
+        loop {
+            let lost = || Status::unavailable("the connection to the cell was lost: give the command again");
+            let message = messages.message().await.and_then(|message| message.ok_or_else(lost));
+            let message = message.map_err(|status| self.cells[at].cell.call_error(status))?;
+            self.progress.event(&self.name, ProgressEvent::Written(message.read_bytes));
+            for change in message.changes {
+                self.layout.learn(&change.key);
+                take(change)?;
+            }
+            if let Some(end) = message.end {
+                return Ok(end);
+            }
+        }
+    }
+
+    /// Returns the first cell that has the changes. The refusal of the first that knows the tenant
+    /// counts. Only the cell that serves a tenant has its present.
+    async fn begin(
+        &self,
+        request: api::ChangesRequest,
+        values: Values,
+    ) -> Result<(usize, Streaming<api::ChangesResponse>), CellsError> {
+        let is_present = self.present.is_some() && request.from.or(request.to) == Some(PastMoment::default());
+        let (mut refusal, code) = (None, |error: &CellsError| error.status().map(Status::code));
+        for (at, cell) in self.cells.iter().enumerate().take(if is_present { 1 } else { usize::MAX }) {
+            let mut cell = cell.clone();
+            cell.retry.attempts = ATTEMPTS;
+            let read = if values == Values::None { None } else { Some(retry!(cell.read_changes(request.clone()))) };
+            let is_denied =
+                |error: &CellsError| values == Values::IfAllowed && code(error) == Some(Code::PermissionDenied);
+            let begun = match read.filter(|read| !read.as_ref().is_err_and(is_denied)) {
+                Some(read) => read,
+                None => retry!(cell.list_changes(request.clone())),
+            };
+            match begun {
+                Ok(messages) => return Ok((at, messages)),
+                Err(error) if code(&error) == Some(Code::NotFound) && self.present.is_none() => {}
+                Err(error) => refusal = refusal.or(Some(error)),
+            }
+        }
+        Err(refusal.unwrap_or_else(|| CellsError::NoTenant(self.name.clone())))
+    }
+
+    /// Returns the present second, or the last one of a deleted tenant. `None`: no backup has it.
+    ///
+    /// # Errors
+    /// [`CellsError::Call`].
+    pub async fn last_seconds(&mut self) -> Result<Option<i64>, CellsError> {
+        let last = self.spans().await?.into_iter().map(|(_, until)| until).max();
+        Ok(last.map(|last| if self.present.is_some() { self.cells[0].status.now_ms / 1_000 } else { last }))
+    }
+
+    /// Returns the first and the last second of each span that the cells' backups have, in order.
+    pub(crate) async fn spans(&mut self) -> Result<Vec<(i64, i64)>, CellsError> {
+        if let Some(spans) = &self.spans {
+            return Ok(spans.clone());
+        }
+        let (request, uid) = (api::GetBackupRequest { tenant: self.name.clone(), without_tenants: false }, self.uid());
+        let mut spans = Vec::new();
+        for cell in &mut self.cells {
+            let tenants = match call!(cell.list_backup(request.clone())) {
+                Err(error) if is_without_backup(&error) => continue,
+                listed => listed?.tenants.into_iter(),
+            };
+            let own = tenants.filter(|of| uid.is_empty() || of.lineage.as_ref().is_some_and(|of| of.uid == uid));
+            spans.extend(
+                own.flat_map(|of| of.restorable.unwrap_or_default().spans)
+                    .map(|of| (of.from_seconds, of.until_seconds)),
+            );
+        }
+        spans.sort_unstable();
+        Ok(self.spans.insert(spans).clone())
+    }
+
+    /// Looks for the prefix in all keys, if a selection needs it and no read has shown it.
+    pub(super) async fn find_layout(&mut self, selection: &ObjectSelection, at: PastMoment) -> Result<(), PastError> {
+        if self.layout.is_empty() && selection.needs_layout() {
+            let to = Some(if self.present.is_some() { PastMoment::default() } else { at });
+            let request = api::ChangesRequest { to, key_parts: vec![PREFIX_MARKERS[0].into()], ..Default::default() };
+            self.scan(request, Values::None, &mut |_| Ok(())).await?;
+        }
+        Ok(())
+    }
+}

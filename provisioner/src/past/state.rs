@@ -1,0 +1,65 @@
+//! The objects of one moment, with their values.
+
+use std::collections::BTreeMap;
+
+use tenure_admin_api::v1::{self as api, KeyChange, PastMoment};
+use tenure_kube_data::{ObjectName, ObjectSelection};
+
+use super::error::PastError;
+use super::reader::{PastReader, Values, request_for};
+
+/// Bytes of the keys and values of one moment in memory. A larger selection is refused.
+const STATE_BYTES_MAX: usize = 512 << 20;
+
+/// The newest version of each key that exists.
+pub(super) type Versions = BTreeMap<Vec<u8>, KeyChange>;
+
+/// Returns the wanted keys of a request's moment, and its revision.
+pub(super) async fn versions(
+    reader: &mut PastReader<'_>,
+    request: api::ChangesRequest,
+    is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
+) -> Result<(Versions, i64), PastError> {
+    let (mut all, mut bytes) = (Versions::new(), 0);
+    let cost = |of: &KeyChange| 2 * of.key.len() + of.value.len() + 128;
+    let mut take = |change: KeyChange| {
+        bytes -= all.remove(&change.key).as_ref().map_or(0, cost);
+        if !change.is_deletion && is_wanted(&change.key) {
+            bytes += cost(&change);
+            all.insert(change.key.clone(), change);
+        }
+        if bytes > STATE_BYTES_MAX { Err(PastError::TooMany("512 MiB")) } else { Ok(()) }
+    };
+    let revision = reader.scan(request, Values::Needed, &mut take).await?.revision;
+    Ok((all, revision))
+}
+
+/// Returns the one object that `text` names: `RESOURCE/NAME`, or else its key. A built-in resource
+/// is preferred to a custom one of the same name.
+///
+/// # Errors
+/// [`PastError::Absent`], [`PastError::Ambiguous`], and those of the cells.
+pub async fn object(
+    reader: &mut PastReader<'_>,
+    (text, namespace): (&str, Option<String>),
+    at: PastMoment,
+) -> Result<(ObjectName, KeyChange), PastError> {
+    let mut selection = ObjectSelection::default();
+    selection.namespaces.extend(namespace.clone());
+    selection.keys.extend(Some(text.to_string()).filter(|text| !text.starts_with('/')));
+    if text.contains('/') {
+        selection.add(text);
+    }
+    let (all, _) = versions(reader, request_for(&selection, None, at), &|_| true).await?;
+    reader.find_layout(&selection, at).await?;
+    let named = all.into_values().map(|version| (reader.layout.name(&version.key), version));
+    let mut found: Vec<_> = named.filter(|(name, version)| selection.has(&version.key, name)).collect();
+    if found.iter().any(|(name, _)| !name.resource.contains('.')) {
+        found.retain(|(name, _)| !name.resource.contains('.'));
+    }
+    if found.len() > 1 {
+        let keys: Vec<_> = found.iter().take(3).map(|(_, version)| String::from_utf8_lossy(&version.key)).collect();
+        return Err(PastError::Ambiguous(keys.join(", ")));
+    }
+    found.pop().ok_or_else(|| PastError::Absent(namespace.map_or(text.to_string(), |of| format!("{text} in {of}"))))
+}

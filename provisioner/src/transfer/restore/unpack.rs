@@ -1,0 +1,220 @@
+//! Finds the database in a file as k3s, RKE2 and Gardener save it: packed once or several times.
+//!
+//! What must hold: only the database and zip archives are written, into files without a name. A
+//! database says how long it is, so content without an end is refused soon after that length.
+
+use std::fs::{self, File};
+use std::io::{self, Cursor, IsTerminal as _, Read, Seek as _};
+use std::path::{Path, PathBuf};
+
+use flate2::read::{MultiGzDecoder, ZlibDecoder};
+use tenure_etcd_file::{FileError, database_bytes, other_file};
+use tokio::sync::watch;
+
+use crate::import::{free_bytes, path_of};
+use crate::output::bytes;
+use crate::transfer::progress::{Progress, ProgressEvent, Step};
+
+/// Bytes by which content is recognized. They have both first pages of a database.
+const HEAD_BYTES: u64 = 128 << 10;
+
+/// What a file may have beyond the length of its database. bbolt adds up to 16 MiB of unused pages.
+const SPARE_BYTES: u64 = 64 << 20;
+
+/// What an archive may have beside the database, such as an etcd's write-ahead log.
+const OTHER_BYTES_MAX: u64 = 4 << 30;
+
+/// What a tar archive may have between two files.
+const HEADER_BYTES_MAX: u64 = 1 << 20;
+
+/// Packings inside each other.
+const DEPTH_MAX: usize = 4;
+
+/// Why there is no database.
+#[derive(Debug, thiserror::Error)]
+pub enum UnpackError {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("it cannot be unpacked: {0}: if it is whole, and --spool has room, unpack it yourself")]
+    Io(#[from] io::Error),
+    #[error("write a file in {dir}: {1}: name another directory with --spool", dir = .0.display())]
+    Spool(PathBuf, #[source] io::Error),
+    #[error("standard input is a terminal: pipe the snapshot into the command, or name its file")]
+    Terminal,
+    #[error("it unpacks to far more than its database, or without end: unpack it yourself, and name the database")]
+    Endless,
+    #[error("the archive has {0} of etcd: unpack it yourself, and name the snapshot or member/snap/db")]
+    NotOne(&'static str),
+    #[error("it needs {} in {}, which has less free: name another directory with --spool", bytes(*.0), .1.display())]
+    Space(u64, PathBuf),
+}
+
+/// A database that can be opened by its path for as long as this exists.
+pub struct Unpacked {
+    path: PathBuf,
+    _file: Option<File>,
+}
+
+impl Unpacked {
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Packing {
+    Gzip,
+    Zlib,
+    Zstd,
+    Tar,
+    Zip,
+}
+
+fn packing_of(head: &[u8]) -> Option<Packing> {
+    match head {
+        _ if head.get(257..262) == Some(b"ustar") => Some(Packing::Tar),
+        [0x1f, 0x8b, ..] => Some(Packing::Gzip),
+        [0x78, 0x01 | 0x5e | 0x9c | 0xda, ..] => Some(Packing::Zlib),
+        // `pzstd` begins with a frame that decoders skip.
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Some(Packing::Zstd),
+        [b'P', b'K', 3, 4, ..] => Some(Packing::Zip),
+        _ => None,
+    }
+}
+
+fn head_of(input: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    input.take(HEAD_BYTES).read_to_end(&mut head)?;
+    Ok(head)
+}
+
+/// Unpacks a file, a pipe, or standard input as `-`. Anything else stays where it is, and whoever
+/// opens it says what is wrong with it. The default of `spool` is the directory of temporary files.
+pub async fn unpack(
+    path: &Path,
+    spool: Option<&Path>,
+    tenant: &str,
+    progress: &dyn Progress,
+) -> Result<Unpacked, UnpackError> {
+    let (path, spool) = (path.to_path_buf(), spool.map_or_else(std::env::temp_dir, Path::to_path_buf));
+    let (tell, mut told) = watch::channel(0);
+    let unpacked = tokio::task::spawn_blocking(move || {
+        let is_stream = fs::metadata(&path).is_ok_and(|of| !of.is_file() && !of.is_dir());
+        let is_packed =
+            || File::open(&path).and_then(|mut file| head_of(&mut file)).is_ok_and(|of| packing_of(&of).is_some());
+        let mut input: Box<dyn Read> = match path.as_os_str() == "-" {
+            true if io::stdin().is_terminal() => return Err(UnpackError::Terminal),
+            true => Box::new(io::stdin()),
+            false if is_stream || is_packed() => Box::new(File::open(&path)?),
+            false => return Ok(Unpacked { path, _file: None }),
+        };
+        tempfile::tempfile_in(&spool).map_err(|error| UnpackError::Spool(spool.clone(), error))?;
+        let mut search = Search { spool, found: None, allowed: &OTHER_BYTES_MAX.into(), tell: &tell };
+        let searched = search.read(&mut input, 0, false);
+        if search.allowed.get() == 0 {
+            return Err(UnpackError::Endless);
+        }
+        let file = searched.and(search.found.ok_or(UnpackError::NotOne("no database")))?;
+        Ok(Unpacked { path: path_of(&file), _file: Some(file) })
+    });
+    let mut shown = 0;
+    while told.changed().await.is_ok() {
+        if shown == 0 {
+            progress.step(tenant, Step::Unpack).await;
+        }
+        let done = *told.borrow_and_update();
+        progress.event(tenant, ProgressEvent::Written(done - std::mem::replace(&mut shown, done)));
+    }
+    unpacked.await.map_err(io::Error::other)?
+}
+
+struct Search<'a> {
+    spool: PathBuf,
+    found: Option<File>,
+    /// Bytes that may still come out of decoders.
+    allowed: &'a std::cell::Cell<u64>,
+    tell: &'a watch::Sender<u64>,
+}
+
+/// The output of a decoder. It fails when nothing more is allowed.
+struct Counted<'a, R>(R, &'a std::cell::Cell<u64>, Option<&'a watch::Sender<u64>>);
+
+impl<R: Read> Read for Counted<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read(buffer)?;
+        self.1.set(self.1.get().saturating_sub(read as u64));
+        self.2.inspect(|tell| tell.send_modify(|done| *done += read as u64));
+        if self.1.get() == 0 { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(read) }
+    }
+}
+
+impl Search<'_> {
+    /// Looks for the database in some content. An archive may have other files too.
+    fn read(&mut self, input: &mut dyn Read, depth: usize, is_in_archive: bool) -> Result<(), UnpackError> {
+        let head = head_of(input)?;
+        let (length, packing) = (database_bytes(&head), packing_of(&head));
+        if length.is_none() && packing.is_none() {
+            let error = || if head.is_empty() { FileError::Empty } else { other_file(&head[..head.len().min(512)]) };
+            return if is_in_archive { Ok(()) } else { Err(error().into()) };
+        }
+        let mut input = Cursor::new(head).chain(input);
+        let Some(packing) = packing.filter(|_| length.is_none()) else {
+            return self.keep(&mut input, length.unwrap_or(0), depth);
+        };
+        if depth == DEPTH_MAX {
+            return Err(UnpackError::Endless);
+        }
+        let mut decoded = |decoder: &mut dyn Read| {
+            self.read(&mut Counted(decoder, self.allowed, Some(self.tell)), depth + 1, is_in_archive)
+        };
+        match packing {
+            Packing::Gzip => decoded(&mut MultiGzDecoder::new(input)),
+            Packing::Zlib => decoded(&mut ZlibDecoder::new(input)),
+            Packing::Zstd => decoded(&mut zstd::Decoder::new(input)?),
+            Packing::Tar => {
+                // The library reads long names into memory, however long they are.
+                let allowed = HEADER_BYTES_MAX.into();
+                let mut archive = tar::Archive::new(Counted(input, &allowed, None));
+                for entry in archive.entries()? {
+                    let mut entry = entry?;
+                    allowed.set(u64::MAX);
+                    self.read(&mut entry, depth + 1, true)?;
+                    io::copy(&mut Counted(entry, self.allowed, None), &mut io::sink())?;
+                    allowed.set(HEADER_BYTES_MAX);
+                }
+                // The checksum of a compressed archive is at its end.
+                Ok(io::copy(&mut archive.into_inner().0, &mut io::sink()).map(drop)?)
+            }
+            Packing::Zip => {
+                let room = free_bytes(&self.spool)? / 2;
+                let copy = self.copy(&mut input, room)?.ok_or_else(|| UnpackError::Space(room, self.spool.clone()))?;
+                let mut archive = zip::ZipArchive::new(io::BufReader::new(copy)).map_err(io::Error::from)?;
+                for at in 0..archive.len() {
+                    let entry = archive.by_index(at).map_err(io::Error::from)?;
+                    self.read(&mut Counted(entry, self.allowed, Some(self.tell)), depth + 1, true)?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn keep(&mut self, input: &mut dyn Read, length: u64, depth: usize) -> Result<(), UnpackError> {
+        if self.found.is_some() {
+            return Err(UnpackError::NotOne("several databases"));
+        } else if free_bytes(&self.spool)? < length {
+            return Err(UnpackError::Space(length, self.spool.clone()));
+        }
+        // The database passes through each decoder.
+        self.allowed.set(self.allowed.get() + length * depth as u64);
+        self.found = Some(self.copy(input, length + SPARE_BYTES)?.ok_or(UnpackError::Endless)?);
+        Ok(())
+    }
+
+    /// Returns `None` if there are more than so many bytes.
+    fn copy(&self, input: &mut dyn Read, bytes_max: u64) -> io::Result<Option<File>> {
+        let mut file = tempfile::tempfile_in(&self.spool)?;
+        let copied = io::copy(&mut input.take(bytes_max + 1), &mut file)?;
+        file.rewind()?;
+        Ok((copied <= bytes_max).then_some(file))
+    }
+}
