@@ -48,8 +48,9 @@ func startCustomer(t *testing.T) customer {
 	c.socket, c.controlPlane = cell.DataDir+"/admin.sock", startControlPlaneWith(t, "acme", "acme", flags, etcdClient(t, cell.Endpoints["acme"]))
 	c.sh(`kubectl config set-cluster c --insecure-skip-tls-verify --server ` + c.config.Host + `
 		kubectl config set-credentials u --token ` + token + `; kubectl config set-context c --cluster c --user u; kubectl config use-context c`)
+	// The node has no kubelet, and would get a taint after a minute.
 	harness.Prepare(t, harness.Tool(t, "kube-controller-manager"), "--kubeconfig="+c.dir+"/.kube/config", "--leader-elect=false",
-		"--secure-port=0", "--kube-api-qps=200", "--flex-volume-plugin-dir="+t.TempDir()).Launch()
+		"--secure-port=0", "--kube-api-qps=200", "--node-startup-grace-period=1h", "--flex-volume-plugin-dir="+t.TempDir()).Launch()
 	return c
 }
 
