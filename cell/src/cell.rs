@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::{PeerStats, Peers};
-use tenure_storage::{ArrivalRefusal, AuthRefusal, Refusal, RocksEngine, Rules, Store};
+use tenure_storage::{ArrivalRefusal, AuthRefusal, Refusal, RocksEngine, Rules, Store, TenantId};
 use tokio::sync::Semaphore;
 
 use crate::error::CellError;
@@ -68,6 +68,11 @@ impl Cell {
     /// Returns the names of all tenants, in the order in which they were created.
     pub fn tenant_names(&self) -> Vec<String> {
         self.0.store.tenants().into_iter().map(|(_, name)| name).collect()
+    }
+
+    /// Returns their ids.
+    pub fn tenant_ids(&self) -> Vec<TenantId> {
+        self.0.store.tenants().into_iter().map(|(id, _)| id).collect()
     }
 
     pub fn member_id(&self) -> u64 {

@@ -5,9 +5,9 @@
 //! has never called costs nothing. Every method is there from the first scrape on, at zero.
 //! Otherwise Prometheus would miss the first step of a counter in its rates.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -20,6 +20,7 @@ use crate::metrics::durations::RequestDurations;
 use crate::metrics::text::{buckets, family, metric};
 use crate::process::log_limit::LogLimit;
 use crate::wire::headers::find_header;
+use tenure_cell::Cell;
 use tenure_cell::fairness::usage::TenantUse;
 
 const UNARY: &str = "unary";
@@ -183,6 +184,8 @@ impl TenantCounters {
 pub(crate) struct RpcMetrics {
     durations: Arc<RequestDurations>,
     tenants: Arc<RwLock<HashMap<TenantId, Arc<TenantCounters>>>>,
+    /// Tenants that had counters when those of deleted ones were last removed.
+    kept: Arc<AtomicUsize>,
     health: Arc<HealthAnswers>,
     /// Each method has a histogram: `--metrics=extensive`.
     pub(crate) is_extensive: bool,
@@ -191,7 +194,8 @@ pub(crate) struct RpcMetrics {
 impl Default for RpcMetrics {
     fn default() -> Self {
         let durations = Arc::new(RequestDurations::new(METHODS.len()));
-        RpcMetrics { durations, tenants: Arc::default(), health: Arc::default(), is_extensive: false }
+        let (tenants, kept, health) = Default::default();
+        RpcMetrics { durations, tenants, kept, health, is_extensive: false }
     }
 }
 
@@ -260,14 +264,26 @@ impl RpcMetrics {
         Arc::clone(&self.of(tenant).used)
     }
 
+    /// Does the same for a new connection. Whenever twice as many tenants have counters, it removes
+    /// those of deleted ones, because a member may never be scraped.
+    pub(crate) fn connected(&self, cell: &Cell, tenant: TenantId) -> Arc<TenantUse> {
+        if self.tenants.read().len() > 2 * self.kept.load(Ordering::Relaxed) {
+            self.retain(&cell.tenant_ids().into_iter().collect());
+        }
+        self.used(tenant)
+    }
+
     /// Returns a copy of the tenant's counters, or `None` if it has never called.
     pub(crate) fn traffic(&self, tenant: TenantId) -> Option<TenantTraffic> {
         self.tenants.read().get(&tenant).map(|counters| counters.traffic())
     }
 
-    /// Removes the counters of tenants for which `kept` returns false.
-    pub(crate) fn retain(&self, kept: impl Fn(TenantId) -> bool) {
-        self.tenants.write().retain(|tenant, _| kept(*tenant));
+    /// Removes the counters of deleted tenants. Ids grow, so an id after the last known one belongs
+    /// to a tenant created meanwhile.
+    pub(crate) fn retain(&self, known: &BTreeSet<TenantId>) {
+        let mut tenants = self.tenants.write();
+        tenants.retain(|tenant, _| tenant.0 == 0 || Some(tenant) > known.last() || known.contains(tenant));
+        self.kept.store(tenants.len(), Ordering::Relaxed);
     }
 
     /// Appends the durations of all tenants' calls.
@@ -384,9 +400,23 @@ impl Drop for RunningCall {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
+    use crate::service::testing::TestCell;
+
+    #[tokio::test]
+    async fn deleted_tenants_do_not_pile_up_without_a_scrape() {
+        let test = TestCell::open().await;
+        let (cell, metrics) = (test.context().cell, RpcMetrics::default());
+        let stays = cell.tenant("default").unwrap().id();
+        let used = metrics.connected(&cell, stays);
+        for _ in 0..20 {
+            let tenant = cell.create_tenant("visitor").await.unwrap();
+            metrics.connected(&cell, tenant.id());
+            cell.delete_tenant(&tenant).await.unwrap();
+        }
+        assert!(metrics.tenants.read().len() <= 5);
+        assert!(Arc::ptr_eq(&used, &metrics.used(stays)));
+    }
 
     #[test]
     fn each_tenant_counts_its_own() {

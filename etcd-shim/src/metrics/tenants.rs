@@ -176,10 +176,7 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
         }
     }
     phases[3].1 = cell.deleted_tenants().len() as u64;
-    // The counters of deleted tenants are dropped. Ids grow, so that an id after the last known one
-    // belongs to a tenant created meanwhile.
-    let last = known.last().copied();
-    rpc_metrics.retain(|tenant| tenant.0 == 0 || Some(tenant) > last || known.contains(&tenant));
+    rpc_metrics.retain(&known);
     if let Some(counters) = others.0.lock().sum(counted_by_others) {
         other.get_or_insert_default().counters = counters;
     }

@@ -220,7 +220,7 @@ impl Guest {
                 if tenant.reader().is_elsewhere() && served_by.is_none() {
                     return Err(NoTenant::Awaited);
                 }
-                let used = services.http.metrics.rpc.used(tenant.id());
+                let used = services.http.metrics.rpc.connected(&services.http.cell, tenant.id());
                 identity.admit(Some(tenant.charged_to(Arc::clone(&used))));
                 // A tenant gets at most three quarters of a shared listener's connections. On its
                 // own listener, or as the only tenant, it takes a slot from nobody.
