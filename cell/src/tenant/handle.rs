@@ -11,7 +11,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tenure_storage::limits::RECLAIM_ROWS_MAX;
-use tenure_storage::{Command, Fault, Limit, Outcome, Profile, ReadError, Reply, RocksEngine, TenantId, TenantReader};
+use tenure_storage::{
+    Command, Fault, LifeCommand, Limit, Outcome, Profile, ReadError, Reply, RocksEngine, TenantId, TenantReader,
+};
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 
 use crate::error::CellError;
@@ -192,10 +194,14 @@ impl Tenant {
     pub async fn reclaim(&self, revision: i64) -> Result<(), CellError> {
         let cell = &self.0.cell;
         while self.reader().state().reclaimed_revision < revision {
-            // Only the leader knows how far the backup has come, so its steps are waited for.
+            // Only the leader knows how far the backup has come, so others wait for its steps.
             if cell.store.timeline().is_backed_up() && cell.retention.is_on() && !self.is_deleted() {
-                self.read_barrier().await?;
-                tokio::time::sleep(RECLAIM_LOOK_PERIOD).await;
+                let until = if cell.raft.status().is_leader { cell.retention.reclaimable(self.id()) } else { 0 };
+                let step = LifeCommand::Reclaim { until, rows_max: RECLAIM_ROWS_MAX }.into();
+                if until < revision || cell.propose(self.id(), step).await?.result? != (Reply::Reclaim { more: true }) {
+                    self.read_barrier().await?;
+                    tokio::time::sleep(RECLAIM_LOOK_PERIOD).await;
+                }
                 continue;
             }
             let reply = self.propose(Command::Reclaim { rows_max: RECLAIM_ROWS_MAX }).await?.result?;

@@ -195,7 +195,16 @@ pub(crate) async fn compact(
 ) -> anyhow::Result<()> {
     let (mut cell, tenant) = target.tenant(&name).await?;
     let revision = revision.unwrap_or_else(|| tenant.usage.unwrap_or_default().revision);
-    let compacted = cell.client.compact_tenant(api::CompactTenantRequest { name, revision }).await;
+    let compacted = loop {
+        match cell.client.compact_tenant(api::CompactTenantRequest { name: name.clone(), revision }).await {
+            // A long history outlasts one call. A cell that hangs fails the next line.
+            Err(status) if status.code() == tonic::Code::Cancelled => {
+                target.tenant(&name).await?;
+                eprintln!("tenurectl: the cell is still releasing the space, and goes on if you interrupt this");
+            }
+            compacted => break compacted,
+        }
+    };
     print_tenant(format, &cell.cell, compacted.map_err(|status| cell.cell.call_error(status))?.into_inner().tenant)
 }
 
