@@ -131,7 +131,7 @@ pub trait Engine: Send + Sync + 'static {
     /// work unfinished, which does no harm. For an engine that is flushed and no longer written to.
     fn stop_compacting(&self);
 
-    /// Says whose changes the last batch had. It changes only how fast files are written.
+    /// Says whose changes the last batch had. It changes only how fast a history arrives.
     fn note_writers(&self, _: Writers) {}
 
     fn pacing(&self) -> Pacing {
@@ -178,13 +178,13 @@ pub struct Writers {
     pub clients: bool,
 }
 
-/// How an engine writes its files.
+/// How fast a history may arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pacing {
-    /// As fast as it can.
+    /// As fast as the engine takes it.
     Free,
-    /// Slowly, because a history arrives while clients write.
+    /// With pauses, because clients write too.
     Even,
-    /// It does not keep up with both.
+    /// The engine does not keep up with both.
     Behind,
 }

@@ -10,7 +10,6 @@
 
 mod options;
 mod pacing;
-mod rate_limiter;
 mod throttle;
 
 use std::ffi::CStr;
@@ -31,8 +30,7 @@ use self_cell::self_cell;
 
 pub use self::options::RocksOptions;
 use self::options::{database_options, families};
-use self::pacing::{Arrears, Pacer};
-use self::rate_limiter::RateLimiter;
+use self::pacing::Pacer;
 use self::throttle::Throttle;
 use super::batch::{Batch, Family};
 use super::interface::{Cursor, Engine, IsRight, Pacing, Reader, Writers};
@@ -57,7 +55,6 @@ pub struct RocksEngine {
     /// for them.
     left_bytes: AtomicU64,
     throttle: Throttle,
-    /// Before `flusher`, so that its limit ends before the last flush is waited for.
     pacer: Pacer,
     /// Worker that flushes on request.
     flusher: Worker,
@@ -135,17 +132,16 @@ impl RocksEngine {
         std::fs::create_dir_all(dir)?;
         let name = active_name(dir)?;
         remove_others(dir, Some(&name), None)?;
-        let limiter = RateLimiter::new();
-        let db = open_database(&dir.join(&name), options, &limiter)?;
+        let db = open_database(&dir.join(&name), options)?;
         let mut no_wal = WriteOptions::default();
         no_wal.disable_wal(true);
         let database = Database { db, files: Files { name, superseded_in: OnceLock::new() } };
         let current = Arc::new(ArcSwap::from_pointee(database));
         let kept_free_bytes = Arc::<AtomicU64>::default();
         let remover = Arc::new(removal::start(dir, NAME_PREFIX, Arc::clone(&kept_free_bytes))?);
-        let (paced, buffer_bytes) = (Arc::clone(&current), options.write_buffer_bytes as u64 / 2);
+        let paced = Arc::clone(&current);
         Ok(RocksEngine {
-            pacer: Pacer::start(limiter, move || paced.load().arrears(buffer_bytes))?,
+            pacer: Pacer::start(move || paced.load().level0_files())?,
             flusher: start_flusher(Arc::clone(&current), Arc::clone(&remover))?,
             current,
             base: dir.to_path_buf(),
@@ -270,15 +266,6 @@ impl Database {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
-    /// `buffer_bytes`: the size of one family's write buffer.
-    fn arrears(&self, buffer_bytes: u64) -> Arrears {
-        Arrears {
-            level0_files: self.level0_files(),
-            is_buffer_short: self.of_all(c"rocksdb.num-immutable-mem-table").iter().any(|buffers| *buffers > 0)
-                && self.of_all(c"rocksdb.cur-size-active-mem-table").iter().any(|bytes| *bytes > buffer_bytes / 2),
-        }
-    }
-
     /// Returns the files in level 0 of the family that has the most.
     fn level0_files(&self) -> u64 {
         self.of_all(c"rocksdb.num-files-at-level0").into_iter().max().unwrap_or(0)
@@ -314,7 +301,7 @@ fn handle_in(db: &DB, family: Family) -> &ColumnFamily {
 /// one piece, which must fit into a shard.
 const CACHE_SHARD_BITS: i32 = 3;
 
-fn open_database(dir: &Path, options: &RocksOptions, limiter: &RateLimiter) -> Result<DB, Fault> {
+fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fault> {
     let mut of_cache = LruCacheOptions::default();
     of_cache.set_capacity(options.block_cache_bytes);
     of_cache.set_num_shard_bits(CACHE_SHARD_BITS);
@@ -324,7 +311,7 @@ fn open_database(dir: &Path, options: &RocksOptions, limiter: &RateLimiter) -> R
     // limited.
     env.lower_thread_pool_cpu_priority();
     env.lower_high_priority_thread_pool_cpu_priority();
-    let mut database = limiter.govern(database_options(options));
+    let mut database = database_options(options);
     database.set_env(&env);
     DB::open_cf_descriptors(&database, dir, families(&cache, options)).map_err(fault)
 }
@@ -419,7 +406,7 @@ impl Engine for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), Fault> {
-        self.pacer.hurry(|| self.current().flush(&self.remover))
+        self.current().flush(&self.remover)
     }
 
     fn begin_flush(&self) -> Result<(), Fault> {
@@ -434,7 +421,7 @@ impl Engine for RocksEngine {
     }
 
     fn compact(&self) -> Result<(), Fault> {
-        self.pacer.hurry(|| self.rewrite(None))
+        self.rewrite(None)
     }
 
     fn give_back(&self, lower: &[u8], upper: &[u8]) -> Result<(), Fault> {
@@ -486,9 +473,7 @@ impl Engine for RocksEngine {
     /// The copy's files are hard links. They take no space until the originals are removed.
     fn checkpoint(&self, dir: &Path, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let current = self.current();
-        Checkpoint::new(&current.db)
-            .and_then(|checkpoint| self.pacer.hurry(|| checkpoint.create_checkpoint(dir)))
-            .map_err(fault)?;
+        Checkpoint::new(&current.db).and_then(|checkpoint| checkpoint.create_checkpoint(dir)).map_err(fault)?;
         let cache = Cache::new_lru_cache(1 << 20);
         let options = database_options(&self.options);
         let copy = DB::open_cf_descriptors_read_only(&options, dir, families(&cache, &self.options), false);
@@ -505,7 +490,7 @@ impl Engine for RocksEngine {
         std::fs::rename(dir, self.base.join(&name))?;
         // Opened before it becomes the current database, so that a copy that cannot be opened does
         // not replace the data.
-        let db = open_database(&self.base.join(&name), &self.options, self.pacer.limiter())?;
+        let db = open_database(&self.base.join(&name), &self.options)?;
         is_right(&|family, key| {
             let value = db.get_pinned_cf(handle_in(&db, family), key).map_err(fault)?;
             Ok(value.map(|value| Bytes::copy_from_slice(&value)))

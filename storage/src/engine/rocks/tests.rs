@@ -20,8 +20,7 @@ fn flushed_files_count_as_arrears() {
         let mut batch = Batch::default();
         batch.put(Family::Kv, vec![1], Bytes::new());
         engine.write(&batch).and_then(|()| engine.flush()).unwrap();
-        let Arrears { level0_files, is_buffer_short } = engine.current().arrears(0);
-        assert_eq!((level0_files, is_buffer_short), (files, false));
+        assert_eq!(engine.current().level0_files(), files);
     }
 }
 
