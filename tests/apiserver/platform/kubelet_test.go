@@ -93,7 +93,11 @@ func (k *kubelet) run(ctx context.Context, first *corev1.Pod) {
 			continue
 		}
 		if pod.DeletionTimestamp != nil {
-			running.stop(syscall.SIGTERM)
+			if running != nil {
+				grace := time.AfterFunc(time.Until(pod.DeletionTimestamp.Time), func() { _ = running.cmd.Process.Kill() })
+				running.stop(syscall.SIGTERM)
+				grace.Stop()
+			}
 			_ = pods.Delete(ctx, pod.Name, *metav1.NewDeleteOptions(0))
 			return
 		}
