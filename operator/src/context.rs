@@ -18,6 +18,7 @@ use crate::link::{CellLink, SharedLinks};
 use crate::listings::Listings;
 use crate::objects::{ApiObject, MANAGER, merge, remove_nulls};
 use crate::problem::{OUTDATED, Problem};
+use crate::reservations::Reservations;
 
 const FINALIZER: &str = "tenure.dev/cleanup";
 
@@ -35,6 +36,7 @@ pub(crate) struct Operator {
     pub(crate) resync: Duration,
     pub(crate) links: SharedLinks,
     pub(crate) jobs: TenantJobs,
+    pub(crate) reservations: Reservations,
     pub(crate) listings: Listings,
     /// Is held while a tenant is placed in a cell with a capacity.
     pub(crate) placing: tokio::sync::Mutex<()>,
@@ -59,6 +61,7 @@ impl Operator {
             resync,
             links,
             jobs: TenantJobs::new(resync),
+            reservations: Reservations::new(resync * 10),
             listings,
             placing,
             cell_changes,

@@ -64,8 +64,6 @@ pub(crate) struct JobState {
 struct TenantJob {
     uid: Option<String>,
     work: TenantWork,
-    /// What the tenant adds to its new cell.
-    bytes: u64,
     progress: JobProgress,
     task: AbortHandle,
 }
@@ -116,7 +114,7 @@ impl TenantJobs {
     pub(crate) fn ensure<F: Future<Output = Result<(), Problem>> + Send + 'static>(
         &self,
         object: &TenantObject,
-        (work, bytes): (TenantWork, u64),
+        work: TenantWork,
         start: impl FnOnce(JobProgress) -> F,
     ) -> JobState {
         if let Some(state) = self.present(object, &work) {
@@ -145,7 +143,7 @@ impl TenantJobs {
             (state.failures, state.operation.phase) = (state.failures + 1, FAILED.to_string());
             let _ = changed.try_send(own_key);
         });
-        all.insert(key, TenantJob { uid: object.uid(), work, bytes, progress, task: task.abort_handle() });
+        all.insert(key, TenantJob { uid: object.uid(), work, progress, task: task.abort_handle() });
         state
     }
 
@@ -158,14 +156,6 @@ impl TenantJobs {
         let all = self.all.lock();
         let job = all.get(&key_of(object))?;
         Some((job.work.clone(), job.progress.0.lock().failure.clone()?))
-    }
-
-    /// Returns the tenants and bytes that are on their way into a cell.
-    pub(crate) fn arriving(&self, cell: &str) -> (u64, u64) {
-        let all = self.all.lock();
-        let jobs =
-            all.values().filter(|job| matches!(&job.work, TenantWork::Copy(to) | TenantWork::Move(to) if to == cell));
-        jobs.fold((0, 0), |(tenants, bytes), job| (tenants + 1, bytes + job.bytes))
     }
 
     /// Waits until a job begins or ends. Returns namespace and name of its `Tenant`.

@@ -27,6 +27,7 @@ mod pki;
 mod planes;
 mod problem;
 mod process;
+mod reservations;
 mod tenant;
 
 use std::io::Write as _;

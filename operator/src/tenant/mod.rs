@@ -59,6 +59,7 @@ pub(crate) async fn reconcile(
     operator: Arc<Operator>,
     seen: Arc<PartialObjectMeta<TenantObject>>,
 ) -> Result<Duration, Problem> {
+    operator.reservations.load(&operator.client).await?;
     let objects = operator.api_beside::<TenantObject>(&*seen);
     let Some(mut object) = objects.get_opt(&seen.name_any()).await? else { return Ok(Duration::MAX) };
     let is_deleted = object.metadata.deletion_timestamp.is_some();
@@ -84,6 +85,7 @@ pub(crate) async fn reconcile(
     let (ready, pending) = match outcome {
         Ok(Reconciled::Released) => {
             set_finalizer(&objects, &mut scope.object, false).await?;
+            operator.reservations.release(&scope.object);
             return Ok(Duration::MAX);
         }
         Ok(Reconciled::Served(pending)) => (Ok(()), pending),
@@ -130,6 +132,7 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
             TenantStep::Place(cell) => scope.place(&survey, cell).await?,
             TenantStep::Create => {
                 scope.create(&survey).await?;
+                operator.reservations.release(&scope.object);
                 turn = None;
             }
             TenantStep::Bind { cell, name, moving_to } => scope.bind(&survey, cell, name, moving_to).await?,

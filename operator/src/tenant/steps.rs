@@ -31,7 +31,9 @@ pub(super) struct TenantScope<'a> {
 
 impl TenantScope<'_> {
     pub(super) async fn save(&mut self) -> Result<(), Problem> {
-        write_status(&self.operator.api_beside(&self.object), &mut self.object, &self.status).await
+        write_status(&self.operator.api_beside(&self.object), &mut self.object, &self.status).await?;
+        self.operator.reservations.renew(&self.object, &self.status, 0);
+        Ok(())
     }
 
     pub(super) async fn event(&self, reason: &str, message: &str) {
@@ -80,8 +82,9 @@ impl TenantScope<'_> {
                     }
                     found => found?,
                 };
-                let (bytes, cell) = (data.bytes(), link.patient());
-                operator.jobs.ensure(&self.object, (work, bytes), |progress| source::copy(cell, new, data, progress))
+                operator.reservations.renew(&self.object, &self.status, data.bytes());
+                let cell = link.patient();
+                operator.jobs.ensure(&self.object, work, |progress| source::copy(cell, new, data, progress))
             }
         };
         self.report(job, Problem::new("Creating", "the source is being copied"))
@@ -160,7 +163,7 @@ impl TenantScope<'_> {
     pub(super) async fn work(&mut self, survey: &TenantSurvey, work: TenantWork) -> Result<(), Problem> {
         let (home, tenant) = survey.answer(&self.home())?;
         let (mut home, tenant) = (home.patient(), tenant.unwrap_or_default());
-        let (jobs, bytes) = (&self.operator.jobs, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
+        let jobs = &self.operator.jobs;
         // That cell may have a copy, which only it can serve or delete.
         let target = |to: &str| {
             let (link, _) = survey.answer(to).map_err(|why| {
@@ -171,7 +174,7 @@ impl TenantScope<'_> {
         match work.clone() {
             TenantWork::Move(to) => {
                 let link = target(&to)?.patient();
-                let job = jobs.ensure(&self.object, (work, bytes), |progress| leave(home, link, tenant.name, progress));
+                let job = jobs.ensure(&self.object, work, |progress| leave(home, link, tenant.name, progress));
                 self.report(job, Problem::new("Moving", format!("the tenant moves to Cell {to}")))?;
                 Err(Problem::new(OUTDATED, "the tenant has moved"))
             }
@@ -179,7 +182,7 @@ impl TenantScope<'_> {
                 // The `Cell` may have been deleted.
                 let to = self.status.moving_to.as_ref().filter(|to| survey.facts.cell(to).is_some());
                 let others = Vec::from_iter(to.map(|to| target(to)).transpose()?.map(|link| (**link).clone()));
-                let job = jobs.ensure(&self.object, (work, 0), |_| async move {
+                let job = jobs.ensure(&self.object, work, |_| async move {
                     Ok(cancel(&mut home, &others, &tenant).await.map(drop)?)
                 });
                 self.report(job, Problem::new("Cancelling", "the copy of a move is being deleted"))?;
@@ -190,7 +193,7 @@ impl TenantScope<'_> {
             TenantWork::Forward | TenantWork::Copy(_) => {
                 let (fleet, mut formers) = (survey.fleet(), self.status.former_cells.iter().flatten());
                 let are_up = formers.try_for_each(|former| survey.answer(former).map(drop));
-                let job = jobs.ensure(&self.object, (work, 0), |progress| async move {
+                let job = jobs.ensure(&self.object, work, |progress| async move {
                     settle(&fleet, &[tenant.name], &progress).await;
                     are_up
                 });

@@ -239,7 +239,7 @@ async fn weigh(
         let message = "would shut out certificates that name none: run tenurectl cell access --shared";
         return Err(Problem::new("CellNotShared", format!("a tenant in Cell {} {message}", link.name)));
     }
-    let (tenants, bytes) = operator.jobs.arriving(&link.name);
+    let (tenants, bytes) = operator.reservations.arriving(&link.name);
     link.refresh().await?;
     link.status.tenants += tenants;
     link.status.stored_bytes += bytes;

@@ -166,6 +166,10 @@ func TestDrain(t *testing.T) {
 
 	random, kills, phases := rand.New(rand.NewPCG(42, 0)), 0, map[string]bool{}
 	c.underLoad("drain", slices.Collect(maps.Values(clients)), func() {
+		// The last operator has begun moves that fill the small cell. The next tends to see them last.
+		kill()
+		c.sh(`kubectl get tenants t0 t1 t10 -o json | sed 's/"nameInCell":/"movingTo": "small", &/' |
+			kubectl apply --server-side --subresource=status --field-manager=tenure-operator -f -`)
 		c.setCell("west", `"drain": true`)
 		life := 500 * time.Millisecond
 		c.eventually(func() error {
