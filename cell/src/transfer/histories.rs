@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_storage::{HistoryEnd, Piece, Pieces, Profile, ReadError, Revision, RocksPieces};
+use tenure_storage::{HistoryEnd, Piece, Pieces, Profile, ReadError, Revision, RocksEngine, RocksPieces, TenantReader};
 use tokio::time::sleep;
 
 use crate::error::CellError;
@@ -43,10 +43,7 @@ impl HistoryReader {
     pub async fn open(tenant: &Tenant, after: Revision) -> Result<Self, CellError> {
         // Whatever was acknowledged before is in it.
         tenant.read_barrier().await?;
-        let opened = tenant.read(move |reader| {
-            let (history, revision) = (reader.history()?, reader.revision());
-            Ok::<_, ReadError>(Pieces::until(history, after, revision)?)
-        });
+        let opened = tenant.read(move |reader| pieces_of_now(reader, after));
         let pieces = Arc::new(Mutex::new(Some(tenant.answered(opened.await?)?)));
         Ok(HistoryReader { tenant: tenant.clone(), pieces, ready: VecDeque::new(), end: None })
     }
@@ -82,5 +79,38 @@ impl HistoryReader {
         }
         let end = self.end.clone().expect("the loop ends with one of them");
         Ok(HistoryPart::End(end, self.tenant.profile()))
+    }
+}
+
+fn pieces_of_now(reader: &TenantReader<RocksEngine>, after: Revision) -> Result<RocksPieces, ReadError> {
+    let history = reader.history()?;
+    // The tenant's own revision may be later by now.
+    let revision = history.revision();
+    Ok(Pieces::until(history, after, revision)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_storage::{Command, PutRequest};
+
+    use super::*;
+    use crate::testing::TestCell;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_history_opens_while_its_tenant_writes() {
+        let test = TestCell::open().await;
+        let tenant = test.tenant("other");
+        let writer = tenant.clone();
+        let writes = tokio::spawn(async move {
+            for _ in 0..5_000 {
+                writer.propose(Command::Put(PutRequest::new("key", "value"))).await.unwrap().result.unwrap();
+            }
+        });
+        let reader = tenant.reader();
+        while !writes.is_finished() {
+            let acknowledged = reader.revision();
+            assert!(pieces_of_now(reader, Revision::default()).unwrap().revision() >= acknowledged);
+        }
+        writes.await.unwrap();
     }
 }
