@@ -199,7 +199,11 @@ pub(crate) async fn compact(
         match cell.client.compact_tenant(api::CompactTenantRequest { name: name.clone(), revision }).await {
             // A long history outlasts one call. A cell that hangs fails the next line.
             Err(status) if status.code() == tonic::Code::Cancelled => {
-                target.tenant(&name).await?;
+                let (_, present) = target.tenant(&name).await?;
+                anyhow::ensure!(
+                    (present.id, present.created_at_ms) == (tenant.id, tenant.created_at_ms),
+                    "tenant {name:?} was replaced or moved meanwhile: repeat the command if you mean the present one"
+                );
                 eprintln!("tenurectl: the cell is still releasing the space, and goes on if you interrupt this");
             }
             compacted => break compacted,
