@@ -23,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait for a member to accept or refuse the certificate. The call is sent then.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Longest time for a call. Members end calls earlier than that.
+/// Longest time for a call. Members end all calls but a compaction earlier than that.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a connection with a call is checked while nothing arrives, and how long the member may

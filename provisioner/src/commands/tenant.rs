@@ -198,10 +198,10 @@ pub(crate) async fn compact(
     let compacted = loop {
         match cell.client.compact_tenant(api::CompactTenantRequest { name: name.clone(), revision }).await {
             // A long history outlasts one call. A cell that hangs fails the next line.
-            Err(status) if status.code() == tonic::Code::Cancelled => {
-                let (_, present) = target.tenant(&name).await?;
+            Err(status) if status.message() == tonic::TimeoutExpired(()).to_string() => {
+                let present = cell.tenant(&name).await?.filter(|present| !present.is_elsewhere);
                 anyhow::ensure!(
-                    (present.id, present.created_at_ms) == (tenant.id, tenant.created_at_ms),
+                    present.is_some_and(|it| (it.id, it.created_at_ms) == (tenant.id, tenant.created_at_ms)),
                     "tenant {name:?} was replaced or moved meanwhile: repeat the command if you mean the present one"
                 );
                 eprintln!("tenurectl: the cell is still releasing the space, and goes on if you interrupt this");
