@@ -60,7 +60,8 @@ impl Reservations {
     /// size of a copy, if the caller knows it.
     pub(crate) fn renew(&self, object: &impl ResourceExt, status: &TenantObjectStatus, source_bytes: u64) {
         let (key, mut all) = ((object.namespace(), object.name_any()), self.all.lock());
-        let known_bytes = all.remove(&key).map_or(0, |last| last.bytes).max(source_bytes);
+        let copied_bytes = status.operation.as_ref().and_then(|of| of.total_bytes).unwrap_or(0).unsigned_abs();
+        let known_bytes = all.remove(&key).map_or(0, |last| last.bytes).max(source_bytes).max(copied_bytes);
         let to = if status.name_in_cell.is_none() { &status.cell } else { &status.moving_to };
         if let Some(cell) = to.clone() {
             let bytes = status.usage.as_ref().map_or(known_bytes, |usage| usage.stored_bytes.unsigned_abs());
@@ -101,5 +102,7 @@ mod tests {
         assert_eq!(renew("move", moving, 0), [(2, 27), (0, 0)]);
         assert_eq!(renew("copy", json!({"cell": "east", "nameInCell": "c"}), 0), [(1, 20), (0, 0)]);
         assert_eq!(renew("move", json!({"cell": "east", "nameInCell": "m"}), 0), [(0, 0), (0, 0)]);
+        let operation = json!({"type": "Copy", "phase": "Copying", "totalBytes": 9});
+        assert_eq!(renew("begun before", json!({"cell": "west", "operation": operation}), 0), [(0, 0), (1, 9)]);
     }
 }

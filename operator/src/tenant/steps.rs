@@ -14,7 +14,7 @@ use tenure_provisioner::transfer::preflight::{MoveOptions, check};
 use super::source;
 use super::survey::TenantSurvey;
 use crate::api::amount::{check_within, limits_of};
-use crate::api::tenant::{NAME_ANNOTATION, TenantObject, TenantObjectStatus};
+use crate::api::tenant::{NAME_ANNOTATION, ReportedUsage, TenantObject, TenantObjectStatus};
 use crate::context::{Operator, READY, set_condition, write_status};
 use crate::jobs::{JobProgress, JobState, TenantWork};
 use crate::kept;
@@ -38,6 +38,12 @@ impl TenantScope<'_> {
 
     pub(super) async fn event(&self, reason: &str, message: &str) {
         self.operator.event(&self.object, EventType::Normal, reason, message).await;
+    }
+
+    pub(super) fn report_usage(&mut self, tenant: &api::Tenant) {
+        let api::Usage { keys, stored_bytes, leases, revision, .. } = tenant.usage.clone().unwrap_or_default();
+        let [keys, stored_bytes, leases] = [keys, stored_bytes, leases].map(u64::cast_signed);
+        self.status.usage = Some(ReportedUsage { keys, stored_bytes, leases, revision });
     }
 
     pub(super) fn home(&self) -> String {
@@ -135,9 +141,12 @@ impl TenantScope<'_> {
     /// Returns why the tenant would not work in that cell, or else announces its move.
     pub(super) async fn announce(&mut self, survey: &TenantSurvey, to: &str) -> Result<Option<Problem>, Problem> {
         let ((mut from, tenant), (mut link, _)) = (survey.answer(&self.home())?, survey.answer(to)?);
-        if let Err(unfit) = check(&mut from, &mut link, &tenant.unwrap_or_default(), MoveOptions::default()).await {
+        let tenant = tenant.unwrap_or_default();
+        if let Err(unfit) = check(&mut from, &mut link, &tenant, MoveOptions::default()).await {
             return Ok(Some(unfit.into()));
         }
+        // The reservation takes its size from the status, which may have none yet.
+        self.report_usage(&tenant);
         self.status.moving_to = Some(to.to_string());
         self.save().await?;
         self.event("Moving", &format!("the tenant moves from Cell {} to {to}", from.name)).await;

@@ -7,7 +7,7 @@ use super::steps::TenantScope;
 use super::survey::TenantSurvey;
 use super::{kamaji, settings};
 use crate::api::schema::short_hash;
-use crate::api::tenant::{ReportedUsage, TrustedCell};
+use crate::api::tenant::TrustedCell;
 use crate::context::{now_seconds, time_of};
 use crate::problem::Problem;
 
@@ -17,9 +17,8 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     let now = time_of(now_seconds());
     let (mut link, tenant) = survey.answer(&scope.home())?;
     let (tenant, reach) = (tenant.unwrap_or_default(), CellReach::of(scope, &link).await);
-    let api::Usage { keys, stored_bytes, leases, revision, alarms, .. } = tenant.usage.clone().unwrap_or_default();
-    let [keys, stored_bytes, leases] = [keys, stored_bytes, leases].map(u64::cast_signed);
-    scope.status.usage = Some(ReportedUsage { keys, stored_bytes, leases, revision });
+    let api::Usage { alarms, .. } = tenant.usage.clone().unwrap_or_default();
+    scope.report_usage(&tenant);
 
     // One failure must not hold up the others: a wrong limit would let the certificate expire.
     let mut is_fenced = false;

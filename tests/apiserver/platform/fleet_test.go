@@ -170,6 +170,11 @@ func TestDrain(t *testing.T) {
 		kill()
 		c.sh(`kubectl get tenants t0 t1 t10 -o json | sed 's/"nameInCell":/"movingTo": "small", &/' |
 			kubectl apply --server-side --subresource=status --field-manager=tenure-operator -f -`)
+		// A Tenant without a size in its status must not reserve room for no bytes.
+		c.sh(`kubectl patch tenant t2 --subresource=status --type=merge -p '{"status": {"usage": null}}'`)
+		c.start("/bin/sh", "-c", `exec kubectl get tenant t2 --watch \
+			-o jsonpath='to {.status.movingTo} bytes {.status.usage.storedBytes}{"\n"}' > ~/moves`)
+		c.await("1", "grep -c bytes ~/moves")
 		c.setCell("west", `"drain": true`)
 		life := 500 * time.Millisecond
 		c.eventually(func() error {
@@ -189,6 +194,7 @@ func TestDrain(t *testing.T) {
 	})
 	t.Logf("%d kills; phases in the status: %v", kills, slices.Sorted(maps.Keys(phases)))
 	harness.Equal(t, "Tenants in the small cell", strings.Count(c.field("tenants", "..status.cell"), "small"), 3)
+	c.sh(`grep 'to large bytes [0-9]' ~/moves && ! grep 'to large bytes $' ~/moves`)
 	for name, old := range clients {
 		harness.Equal(t, "keys of "+name, c.keys(c.etcd(name), ""), c.keys(old, ""))
 		harness.Must(t, old.Close())
