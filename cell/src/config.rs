@@ -237,20 +237,33 @@ settings! {
 
 impl EngineFlags {
     /// Returns the options for the memory and the processors that this process may use.
-    pub fn options(&self) -> RocksOptions {
+    ///
+    /// # Errors
+    /// The cache and the write buffers would take all of that memory.
+    pub fn options(&self) -> Result<RocksOptions, String> {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         self.options_within(usable_memory_bytes().unwrap_or(usize::MAX), processors)
     }
 
     /// More processors serve more tenants, so they get more of the memory.
-    fn options_within(&self, memory_bytes: usize, processors: usize) -> RocksOptions {
+    fn options_within(&self, memory_bytes: usize, processors: usize) -> Result<RocksOptions, String> {
         let share = |wanted: usize, part: usize| wanted.min(memory_bytes / part).max(ENGINE_BYTES_MIN);
         let threads = u8::try_from(processors / 2).unwrap_or(u8::MAX).clamp(2, 16);
-        RocksOptions {
+        let options = RocksOptions {
             block_cache_bytes: self.cache_bytes.unwrap_or(share(processors.max(2) * (64 << 20), 16)),
             write_buffer_bytes: self.write_buffer_bytes.unwrap_or(share(processors.clamp(2, 8) * (32 << 20), 32)),
             background_threads: self.threads.unwrap_or(threads).into(),
+        };
+        let bytes = options.block_cache_bytes.saturating_add(options.write_buffer_bytes);
+        if bytes >= memory_bytes {
+            return Err(format!(
+                "the engine would take {} MiB, but this member may use only {} MiB: \
+                 lower --engine-cache-bytes or --engine-write-buffer-bytes, or give it more memory",
+                bytes >> 20,
+                memory_bytes >> 20
+            ));
         }
+        Ok(options)
     }
 }
 
@@ -261,9 +274,7 @@ fn engine_bytes() -> Form<Option<usize>> {
             parse_number::<usize>(text.trim_end_matches('B').strip_suffix(unit)?).ok()?.checked_mul(factor)
         });
         let bytes = amounts.find(|bytes| *bytes >= ENGINE_BYTES_MIN);
-        bytes.map(Some).ok_or_else(|| {
-            Invalid::new(text, format!("want at least {ENGINE_BYTES_MIN} bytes, such as 256MiB or 2GiB"))
-        })
+        bytes.map(Some).ok_or_else(|| Invalid::new(text, "want a whole number of bytes, MiB or GiB, from 16MiB on"))
     };
     Form { kind: FlagKind::Number, read, show: |_| String::new() }
 }
@@ -341,13 +352,15 @@ mod tests {
     #[test]
     fn the_engine_grows_with_the_processors_within_the_memory() {
         let sizes = |flags: &EngineFlags, gib: usize, processors| {
-            let options = flags.options_within(gib << 30, processors);
+            let options = flags.options_within(gib << 30, processors).unwrap();
             (options.block_cache_bytes >> 20, options.write_buffer_bytes >> 20, options.background_threads)
         };
         let derived =
             [(1, 2), (8, 1), (8, 64), (256, 8), (256, 64)].map(|(gib, of)| sizes(&EngineFlags::default(), gib, of));
         assert_eq!(derived, [(64, 32, 2), (128, 64, 2), (512, 256, 16), (512, 256, 4), (4_096, 256, 16)]);
         let flags = EngineFlags { cache_bytes: Some(1 << 30), write_buffer_bytes: Some(16 << 20), threads: Some(3) };
-        assert_eq!(sizes(&flags, 1, 2), (1_024, 16, 3));
+        assert_eq!(sizes(&flags, 2, 2), (1_024, 16, 3));
+        let refusal = flags.options_within(1 << 30, 2).unwrap_err();
+        assert!(refusal.contains("take 1040 MiB, but this member may use only 1024 MiB"), "{refusal}");
     }
 }

@@ -300,7 +300,7 @@ impl Given {
         builder.tls_protocol = protocol;
         let auto_compaction = flags.auto_compaction.auto_compaction();
         builder.cell.auto_compaction = auto_compaction.map_err(|(flag, invalid)| FlagError::value(flag, &invalid))?;
-        builder.cell.engine = flags.engine.options();
+        builder.cell.engine = flags.engine.options().map_err(FlagError)?;
         check_cell(&builder.cell)?;
         check_peer_urls(&builder)?;
         Ok(CommandLine {
