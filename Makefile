@@ -243,7 +243,7 @@ bench-controls: build
 
 # Runs each fuzz target for FUZZ_SECONDS, on nightly Rust, in a target directory of its own.
 fuzz: $(ROCKSDB) needs-fuzz
-	@for target in authority certificate etcd_file key_decoding kube_data requests; do \
+	@for target in authority certificate etcd_file key_decoding kube_data requests units; do \
 	  mkdir -p $(CACHE)/fuzz-corpus/$$target; \
 	  PATH=$(CACHE)/cargo-fuzz/bin:$$PATH CARGO_TARGET_DIR=$(CACHE)/fuzz-target \
 	    cargo +nightly fuzz run --fuzz-dir fuzz $$target $(CACHE)/fuzz-corpus/$$target -- -max_total_time=$(FUZZ_SECONDS) -max_len=4096 \

@@ -21,20 +21,22 @@ use crate::modules::Sources;
 /// them; no crate of the product imports tests or benches.
 const CRATES: &[(&str, &[&str])] = &[
     ("libs/durable", &[]),
+    ("libs/units", &[]),
     ("libs/x509", &[]),
     ("libs/etcd-file", &[]),
     ("libs/kube-data", &[]),
     ("libs/etcd-client", &["libs/x509"]),
     ("storage", &["libs/durable"]),
     ("raft-server", &["libs/durable", "storage"]),
-    ("libs/archive", &["libs/durable", "storage"]),
-    ("cell", &["libs/durable", "storage", "libs/archive", "raft-server"]),
+    ("libs/archive", &["libs/durable", "libs/units", "storage"]),
+    ("cell", &["libs/durable", "libs/units", "storage", "libs/archive", "raft-server"]),
     ("admin/api", &[]),
-    ("admin/server", &["libs/durable", "libs/x509", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
+    ("admin/server", &["libs/x509", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
     (
         "etcd-shim",
         &[
             "libs/durable",
+            "libs/units",
             "libs/x509",
             "libs/etcd-file",
             "storage",
@@ -50,6 +52,7 @@ const CRATES: &[(&str, &[&str])] = &[
         "provisioner",
         &[
             "libs/durable",
+            "libs/units",
             "libs/x509",
             "admin/api",
             "storage",
@@ -59,7 +62,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "libs/kube-data",
         ],
     ),
-    ("operator", &["libs/x509", "admin/api", "libs/archive", "libs/etcd-client", "provisioner"]),
+    ("operator", &["libs/units", "libs/x509", "admin/api", "libs/archive", "libs/etcd-client", "provisioner"]),
 ];
 
 /// The order of folders and files in a crate's `src`. Each may import those further right. Those in
