@@ -48,7 +48,7 @@ pub enum FlagKind {
     /// True or false. The flag may stand alone (`--f`), as Go's do.
     Switch,
     Number,
-    /// As Go writes it: `5s`, `1h30m`.
+    /// With its units: `5s`, `1h30m`, `7d`.
     Duration,
     Text,
     /// Text, of a flag that may be given again: the values follow each other, one a line.
@@ -171,16 +171,21 @@ pub fn number<T: TryFrom<i64> + Display>() -> Form<T> {
     Form { kind: FlagKind::Number, read: parse_number, show: T::to_string }
 }
 
-/// A duration as Go writes it.
+/// A number of bytes, with or without a unit.
+pub fn bytes<T: TryFrom<i64> + Display>() -> Form<T> {
+    Form { read: parse_bytes, ..number() }
+}
+
+/// A duration with its units.
 pub fn duration() -> Form<Duration> {
     Form { kind: FlagKind::Duration, read: parse_duration, show: |value| show_duration(*value) }
 }
 
-/// A number of milliseconds.
+/// A number of milliseconds, or a duration.
 pub fn milliseconds() -> Form<Duration> {
     Form {
         kind: FlagKind::Number,
-        read: |text| parse_number(text).map(Duration::from_millis),
+        read: |text| parse_whole(text, Duration::from_millis(1)).map(Duration::from_millis),
         show: |value| value.as_millis().to_string(),
     }
 }
@@ -245,6 +250,22 @@ pub fn parse_number<T: TryFrom<i64>>(text: &str) -> Result<T, Invalid> {
     number.ok_or_else(|| Invalid::new(text, "want a number"))
 }
 
+/// Reads a number of bytes that Go's 64 bits hold: `-1`, `1000000`, `8GiB`.
+///
+/// # Errors
+/// [`Invalid`].
+pub fn parse_bytes<T: TryFrom<i64>>(text: &str) -> Result<T, Invalid> {
+    let bytes = tenure_units::size(text).map_or_else(|| text.parse().ok(), |bytes| i64::try_from(bytes).ok());
+    let bytes = bytes.and_then(|bytes| T::try_from(bytes).ok());
+    bytes.ok_or_else(|| Invalid::new(text, "want a number of bytes such as 1000000, 20M or 8GiB"))
+}
+
+/// Reads a setting that counts in `unit`: a bare number, or a duration of so many whole units.
+pub(crate) fn parse_whole(text: &str, unit: Duration) -> Result<u64, Invalid> {
+    let count = tenure_units::count_of(text, unit);
+    count.ok_or_else(|| Invalid::new(text, "want a number without a fraction, or a duration such as 5s"))
+}
+
 fn parse_switch(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -253,38 +274,12 @@ fn parse_switch(text: &str) -> Option<bool> {
     }
 }
 
-/// Reads a duration of Go: `300ms`, `1h30m`, `0`.
+/// Reads a duration: `300ms`, `1h30m`, `7d`, `0`.
 ///
 /// # Errors
 /// [`Invalid`].
 pub fn parse_duration(text: &str) -> Result<Duration, Invalid> {
-    sum_of_units(text).ok_or_else(|| Invalid::new(text, "want a duration such as 5s or 10m"))
-}
-
-fn sum_of_units(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, tail) = rest.split_at_checked(digits)?;
-        let unit_len = tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at_checked(unit_len)?;
-        let seconds = match unit {
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 1e-3,
-            "us" | "µs" => 1e-6,
-            "ns" => 1e-9,
-            _ => return None,
-        };
-        total = total.checked_add(Duration::try_from_secs_f64(number.parse::<f64>().ok()? * seconds).ok()?)?;
-        rest = tail;
-    }
-    (!text.is_empty()).then_some(total)
+    tenure_units::duration(text).ok_or_else(|| Invalid::new(text, "want a duration such as 5s or 10m"))
 }
 
 /// Writes a duration in its largest whole unit.

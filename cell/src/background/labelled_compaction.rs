@@ -6,7 +6,7 @@
 //!
 //! Every member notes the revisions, so that the next leader goes on. The leader alone proposes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,8 @@ const PERIOD: Duration = Duration::from_secs(5);
 pub(crate) async fn compact_labelled(cell: Weak<Inner>) {
     // Only tenants that have something to compact are here.
     let mut noted = BTreeMap::<TenantId, (Instant, i64)>::new();
+    // The log names each tenant once whose label is not understood.
+    let mut unreadable = BTreeSet::new();
     loop {
         tokio::time::sleep(PERIOD).await;
         let Some(cell) = cell.upgrade() else { return };
@@ -28,7 +30,11 @@ pub(crate) async fn compact_labelled(cell: Weak<Inner>) {
         for (tenant, revision) in cell.store.revisions() {
             let Some(reader) = cell.store.reader(tenant) else { continue };
             let profile = reader.profile();
-            let seconds = profile.labels.get(HISTORY_LABEL).and_then(|seconds| seconds.trim().parse().ok());
+            let Some(label) = profile.labels.get(HISTORY_LABEL).filter(|label| !label.is_empty()) else { continue };
+            let seconds = tenure_units::count_of(label, Duration::from_secs(1));
+            if seconds.is_none() && unreadable.insert(tenant) {
+                tracing::warn!(%tenant, label, "the tenant is not compacted: set {HISTORY_LABEL} to seconds, such as 300");
+            }
             let Some(seconds @ 1..) = seconds else { continue };
             let compacted = reader.state().compact_revision.max(1);
             if revision <= compacted || profile.transit.as_ref().is_some_and(Transit::is_elsewhere) {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::Limits;
-use tenure_provisioner::limits::{self, Setting};
+use tenure_provisioner::limits;
 
 use crate::problem::Problem;
 
@@ -30,12 +30,9 @@ impl Amount {
 
 /// Reads `500`, `20M` or `1.5Gi`. `none` is 0.
 pub(crate) fn parse(text: &str) -> Option<u64> {
-    let (whole, rest) = text.split_once('.').unwrap_or((text, ""));
-    let decimals = u32::try_from(rest.bytes().take_while(u8::is_ascii_digit).count()).ok()?;
-    match limits::parse(&format!("{whole}{rest}")).ok()? {
-        Setting::To(value) => Some(value.div_ceil(10_u64.checked_pow(decimals)?)),
-        Setting::Default => None,
-    }
+    // In Kubernetes a point always begins a fraction, also in a number without a unit.
+    let amount = tenure_units::size(text).or_else(|| tenure_units::size(&format!("{text}B")));
+    if text == "none" { Some(0) } else { amount.filter(|amount| *amount > 0) }
 }
 
 /// Returns `storedBytes` for `stored_bytes`.
