@@ -16,14 +16,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenure_cell::settings;
-use tenure_cell::settings::{Flag, FlagKind, Settings, one_of, parse_duration, parse_number, switch, text};
+use tenure_cell::settings::{Flag, FlagKind, Invalid, Settings, one_of, parse_duration, parse_number, switch, text};
 use tenure_cell::{AutoCompactionFlags, CellConfig, EngineFlags};
 
 use crate::admin::IssuerFlags;
 use crate::builder::Builder;
 pub use crate::config::error::FlagError;
 use crate::config::etcd_flags::{NOT_BUILT, OTHER_NAMES, WITHOUT_EFFECT};
-use crate::config::file;
+use crate::config::file::{self, FileFlags};
 use crate::config::listeners::{ListenFlags, listen_url};
 use crate::process::logging::LogSettings;
 use crate::service::auth::jwt::Jwt;
@@ -39,6 +39,15 @@ const SIMPLE_TOKEN: &str = "simple";
 
 /// Longest election timeout, as in etcd.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
+
+/// A bare number in a configuration file is nanoseconds, as in etcd. Below these times its writer
+/// has meant seconds or milliseconds.
+const BARE_MIN: Duration = Duration::from_millis(1);
+const BARE_MINS: [(&str, Duration); 3] = [
+    ("backup-retention", Duration::from_secs(10 * 60)),
+    ("corrupt-check-time", Duration::from_secs(1)),
+    ("compact-hash-check-time", Duration::from_secs(1)),
+];
 
 settings! {
     /// Every flag that is in effect.
@@ -131,8 +140,11 @@ pub fn parse(
     let unknown_variables = given.read_environment(&known, environment);
     let command_line = match given.0.get("config-file").filter(|path| !path.is_empty()) {
         Some(path) => {
-            let (instead, unknown_keys) = Given::of_file(&known, Path::new(path))?;
+            let read = file::read(Path::new(path));
+            let mut file = read.map_err(|error| FlagError(format!("configuration file: {error}")))?;
+            let (instead, unknown_keys) = Given::of_file(&known, &mut file)?;
             let mut command_line = instead.command_line(unknown_keys)?;
+            command_line.builder.warnings = file.warnings;
             let ignored = given.0.keys().filter(|name| **name != "config-file");
             command_line.warnings.without_effect.extend(ignored);
             command_line
@@ -214,18 +226,21 @@ impl Given {
         unknown
     }
 
-    /// Reads a configuration file. Returns its flags, and its keys that name no flag.
-    fn of_file(known: &Known, path: &Path) -> Result<(Self, Vec<String>), FlagError> {
+    /// Takes the flags of a configuration file. Also returns its keys that name no flag.
+    fn of_file(known: &Known, file: &mut FileFlags) -> Result<(Self, Vec<String>), FlagError> {
         let mut given = Given::default();
         let mut unknown = Vec::new();
-        for (key, value) in file::read(path).map_err(|error| FlagError(format!("configuration file: {error}")))? {
+        for (key, value) in file.flags.drain(..) {
             match known.flag(&key) {
                 Some(("config-file" | "version" | "help", _)) | None => unknown.push(key),
-                // A duration of Go in JSON.
-                Some((name, FlagKind::Duration)) if value.parse::<u64>().is_ok() => {
-                    given.set(name, FlagKind::Duration, format!("{value}ns"));
+                Some((name, kind)) => {
+                    // A flag may have several names.
+                    if given.0.contains_key(name) {
+                        file.warnings.push(file::repeated(name));
+                    }
+                    let value = of_json_number(name, kind, &value)?.unwrap_or(value);
+                    given.set(name, kind, in_one_text(kind, value));
                 }
-                Some((name, kind)) => given.set(name, kind, in_one_text(kind, value)),
             }
         }
         Ok((given, unknown))
@@ -272,6 +287,10 @@ impl Given {
 
     /// Makes a command line of the flags, and checks what they say together.
     fn command_line(&self, mut unknown_variables: Vec<String>) -> Result<CommandLine, FlagError> {
+        // Such a path would name another file, and such a data directory would be empty.
+        if let Some((name, text)) = self.0.iter().find(|(_, text)| text.contains(char::REPLACEMENT_CHARACTER)) {
+            return Err(FlagError::value(name, &Invalid::new(text, "want UTF-8")));
+        }
         let mut flags = AllFlags::default();
         self.fill(&mut flags)?;
         let without_effect = self.check_etcds()?;
@@ -314,6 +333,24 @@ impl Given {
 /// Returns the text of a flag from a variable or a file, where commas separate repeated values.
 fn in_one_text(kind: FlagKind, value: String) -> String {
     if kind == FlagKind::Repeated { value.replace(',', "\n") } else { value }
+}
+
+/// Returns the text of a flag for a value of a file, where etcd takes numbers as JSON does.
+fn of_json_number(name: &str, kind: FlagKind, value: &str) -> Result<Option<String>, FlagError> {
+    // Helm writes 8589934592 as 8.589934592e+09.
+    let is_whole = value.parse::<f64>().is_ok_and(|number| number.fract() == 0.0);
+    let Some(number) = tenure_units::size(value).filter(|_| is_whole) else { return Ok(None) };
+    let least = BARE_MINS.iter().find(|(flag, _)| *flag == name).map_or(BARE_MIN, |(_, least)| *least);
+    let has_effect = WITHOUT_EFFECT.iter().all(|(flag, _)| *flag != name);
+    match kind {
+        FlagKind::Duration if number > 0 && Duration::from_nanos(number) < least && has_effect => {
+            let want = format!("a number without a unit is nanoseconds: give the unit, as in {number}s or {number}h");
+            Err(FlagError::value(name, &Invalid::new(value, want)))
+        }
+        FlagKind::Duration if number > 0 => Ok(Some(format!("{number}ns"))),
+        FlagKind::Duration | FlagKind::Number => Ok(Some(number.to_string())),
+        FlagKind::Switch | FlagKind::Text | FlagKind::Repeated => Ok(None),
+    }
 }
 
 fn check_cell(cell: &CellConfig) -> Result<(), FlagError> {

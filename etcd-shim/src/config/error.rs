@@ -4,7 +4,7 @@ use tenure_cell::settings::Invalid;
 
 /// Description of a mistake in a command line, in one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
+#[error("{}", tenure_units::without_passwords(.0))]
 pub struct FlagError(pub(crate) String);
 
 impl FlagError {

@@ -1,49 +1,95 @@
 //! etcd's `--config-file`: flags by their names in YAML, those of TLS in sections of their own.
 //!
 //! As in etcd, a configuration file stands for the whole command line: flags and variables beside
-//! it do not count, and keys that mean nothing are passed over. Scalars are taken as they are
-//! written, so a value means what it means as a flag; a duration may also be a bare number, of
-//! nanoseconds, and a list stands for the same between commas.
+//! it do not count, and keys that mean nothing are passed over. Of equal keys the last one counts,
+//! and of several documents the first. Scalars are taken as they are written, so a value means what
+//! it means as a flag, and a list stands for the same between commas.
+//!
+//! What must hold: whatever the file says counts, is refused, or is named in a warning.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use saphyr::{Yaml, YamlLoader};
-use saphyr_parser::Parser;
+use saphyr_parser::{Event, Parser, Span, SpannedEventReceiver, Tag};
 use tenure_x509::files;
 
 /// The sections whose keys are flags behind a prefix.
 const SECTIONS: &[(&str, &str)] = &[("client-transport-security", ""), ("peer-transport-security", "peer-")];
 
-/// Reads a file: flags as text, in the file's order.
+/// What a file says.
+#[derive(Debug, Default)]
+pub(crate) struct FileFlags {
+    /// As text, in the file's order.
+    pub(crate) flags: Vec<(String, String)>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Reads a file.
 ///
 /// # Errors
 /// One line that says what is wrong with the file.
-pub(crate) fn read(path: &Path) -> Result<Vec<(String, String)>, String> {
+pub(crate) fn read(path: &Path) -> Result<FileFlags, String> {
     let text = files::read(path).map_err(|error| format!("read {}: {error}", path.display()))?;
     parse(&files::decode(&text)).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
-    let mut loader = YamlLoader::<Yaml<'_>>::default();
-    // What a value is the flag knows.
-    loader.early_parse(false);
-    Parser::new_from_str(text).load(&mut loader, false).map_err(|error| error.to_string().replace('\n', " "))?;
-    let mut flags = Vec::new();
-    match loader.into_documents().first() {
-        None => {}
-        Some(document) if document.is_mapping() => section(document, "", &mut flags)?,
-        Some(document) if scalar(document).is_some_and(|text| is_null(&text)) => {}
-        Some(_) => return Err("want a mapping of flags to values".to_string()),
+/// A loader that keeps both of two equal keys. It gives each scalar its position as its tag, which
+/// makes it unlike all others.
+struct KeepingAll<'a>(YamlLoader<'a, Yaml<'a>>);
+
+impl<'a> SpannedEventReceiver<'a> for KeepingAll<'a> {
+    fn on_event(&mut self, mut event: Event<'a>, span: Span) {
+        if let Event::Scalar(.., tag) = &mut event {
+            *tag = Some(Cow::Owned(Tag { handle: String::new(), suffix: span.start.index().to_string() }));
+        }
+        self.0.on_event(event, span);
     }
-    Ok(flags)
 }
 
-fn section(mapping: &Yaml<'_>, prefix: &str, flags: &mut Vec<(String, String)>) -> Result<(), String> {
-    for (key, value) in mapping.as_mapping().into_iter().flatten() {
-        let key = scalar(key).ok_or("a key is not a scalar")?;
-        let inner = SECTIONS.iter().find(|(name, _)| prefix.is_empty() && *name == key);
+fn parse(text: &str) -> Result<FileFlags, String> {
+    // The parser would take it for the end of the file.
+    if text.contains('\0') {
+        return Err("it has zero bytes, so it is damaged or no text: save it as UTF-8".to_string());
+    }
+    let mut loader = KeepingAll(YamlLoader::default());
+    // What a value is the flag knows.
+    loader.0.early_parse(false);
+    let parsed = Parser::new_from_str(text).load(&mut loader, true);
+    if let Some(error) = parsed.as_ref().err().or(loader.0.error()) {
+        return Err(error.to_string().replace('\n', " "));
+    }
+    let (mut file, documents) = (FileFlags::default(), loader.0.into_documents());
+    let mut documents = documents.iter().filter(|document| !scalar(document).is_some_and(|text| is_null(&text)));
+    match documents.next() {
+        None => file.warnings.push("the configuration file is empty, so all settings have their defaults".to_string()),
+        Some(document) if document.is_mapping() => section(document, "", &mut file)?,
+        Some(_) => return Err("want a mapping of flags to values".to_string()),
+    }
+    if documents.next().is_some() {
+        file.warnings.push("the configuration file has several documents, and the first counts: remove the ---".into());
+    }
+    Ok(file)
+}
+
+/// Returns the warning of a key that a file sets more than once.
+pub(crate) fn repeated(key: &str) -> String {
+    format!("the configuration file has {key} more than once, and only the last counts: remove the others")
+}
+
+fn section(mapping: &Yaml<'_>, prefix: &str, file: &mut FileFlags) -> Result<(), String> {
+    let entries = mapping.as_mapping().into_iter().flatten().map(|(key, value)| Some((scalar(key)?, value)));
+    let entries = entries.collect::<Option<Vec<_>>>().ok_or("a key is not a scalar")?;
+    let last: BTreeMap<_, _> = entries.iter().enumerate().map(|(at, (key, _))| (key, at)).collect();
+    for (at, (key, value)) in entries.iter().enumerate() {
+        if last.get(key) != Some(&at) {
+            file.warnings.push(repeated(&format!("{prefix}{key}")));
+            continue;
+        }
+        let inner = SECTIONS.iter().find(|(name, _)| prefix.is_empty() && name == key);
         if let (Some((_, prefix)), Yaml::Mapping(_)) = (inner, value) {
-            section(value, prefix, flags)?;
+            section(value, prefix, file)?;
             continue;
         }
         let text = match value.as_sequence() {
@@ -52,7 +98,7 @@ fn section(mapping: &Yaml<'_>, prefix: &str, flags: &mut Vec<(String, String)>) 
         };
         let text = text.ok_or_else(|| format!("the value of {key} is neither a scalar nor a list of them"))?;
         if !is_null(&text) {
-            flags.push((format!("{prefix}{key}"), text));
+            file.flags.push((format!("{prefix}{key}"), text));
         }
     }
     Ok(())
@@ -73,7 +119,7 @@ mod tests {
     use super::*;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
-        parse(text).unwrap()
+        parse(text).unwrap().flags
     }
 
     #[test]
@@ -100,8 +146,30 @@ mod tests {
     }
 
     #[test]
+    fn what_does_not_count_is_named_in_a_warning() {
+        let section = "peer-transport-security";
+        for (text, flags, warning) in [
+            ("name: a\nwal-dir: w\nname: b\n", "wal-dir=w name=b", "has name more than once"),
+            ("name: a\n'name': a\n", "name=a", "has name more than once"),
+            ("name: a\nname:\n", "", "has name more than once"),
+            (&format!("{section}: {{key-file: a, key-file: b}}"), "peer-key-file=b", "has peer-key-file more"),
+            (&format!("{section}: {{key-file: a}}\n{section}: {{cert-file: b}}"), "peer-cert-file=b", section),
+            ("---\n# head\n---\nname: a\n---\nname: b\n", "name=a", "several documents"),
+            ("# name: a\n", "", "is empty"),
+        ] {
+            let file = parse(text).unwrap();
+            let read: Vec<_> = file.flags.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            assert_eq!(read.join(" "), flags, "{text}");
+            assert!(matches!(&file.warnings[..], [only] if only.contains(warning)), "{text}: {file:?}");
+        }
+        assert_eq!(parse("---\nname: &a a\nwal-dir: *a\n---\n").unwrap().warnings, [""; 0]);
+    }
+
+    #[test]
     fn what_is_no_configuration_is_one_line() {
-        for text in ["- a\n- b\n", "name: {a: b}\n", "a: [b\n", "\"", "just text", "? [a]\n: b\n"] {
+        let failed_loads = ["\0\0\0\0", "name: a\n\0wal-dir: w\n", "&k name: a\n*k : b\n"];
+        let others = ["- a\n- b\n", "name: {a: b}\n", "a: [b\n", "\"", "just text", "? [a]\n: b\n"];
+        for text in failed_loads.into_iter().chain(others) {
             let error = parse(text).unwrap_err();
             assert!(!error.is_empty() && !error.contains('\n'), "{text:?}: {error}");
         }

@@ -186,6 +186,77 @@ fn a_configuration_file_stands_for_all_flags() {
     assert!(run(&[&file], &[]).unwrap_err().contains("invalid value \"many\" for flag -max-txn-ops"));
 }
 
+fn of_file(content: impl AsRef<[u8]>) -> Result<Flags, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, content).unwrap();
+    run(&[&format!("--config-file={}", file.path().display())], &[])
+}
+
+#[test]
+fn a_file_is_never_taken_for_another_one() {
+    let flags = of_file("data-dir: d\nquota-backend-bytes: 1\nquota-backend-bytes: 2\n").unwrap();
+    assert_eq!((flags.data_dir.to_str(), flags.quota_backend_bytes), (Some("d"), 2));
+    assert_eq!(of_file(b"# Z\xfcrich\nname: m1\n").unwrap().name, "m1");
+    assert!(of_file(b"data-dir: z\xfcrich\n").unwrap_err().ends_with("for flag -data-dir: want UTF-8"));
+    assert!(of_file([0; 4_096]).unwrap_err().contains("zero bytes"));
+}
+
+#[test]
+fn a_bare_number_of_a_file_is_nanoseconds_only_where_it_was_meant_so() {
+    for line in [
+        "backup-retention: 604800",
+        "backup-retention: 31536000000",
+        "corrupt-check-time: 24",
+        "corrupt-check-time: 86400000",
+        "peer-healthy-after: 5",
+        "grpc-keepalive-timeout: 20",
+    ] {
+        assert!(of_file(line).unwrap_err().contains("is nanoseconds: give the unit"), "{line}");
+    }
+    for line in ["backup-retention: 0", "backup-retention: 0s", "backup-retention: 900ms"] {
+        assert!(of_file(line).unwrap_err().contains("such as 7d or 36h, of at least 1s"), "{line}");
+    }
+    for line in [
+        "backup-retention: 7d",
+        "backup-retention: 604800000000000",
+        "corrupt-check-time: 0",
+        "corrupt-check-time: 6e+10",
+        "warning-apply-duration: 1000000",
+        "raft-read-timeout: 5",
+    ] {
+        assert!(of_file(line).is_ok(), "{line}");
+    }
+}
+
+#[test]
+fn every_size_and_time_takes_units() {
+    for (text, bytes) in [("8388608", 8 << 20), ("8Mi", 8 << 20), ("1.5MiB", 3 << 19), ("8M", 8_000_000)] {
+        let given = ["quota-backend-bytes", "disk-reserve-bytes", "max-request-bytes", "restore-bytes-per-second"];
+        let flags = of_file(given.map(|flag| format!("{flag}: {text}\n")).concat()).unwrap();
+        let read =
+            [flags.quota_backend_bytes as u64, flags.disk_reserve_bytes.unwrap(), flags.max_request_bytes as u64];
+        assert_eq!(read, [bytes; 3], "{text}");
+    }
+    assert!(run(&["--engine-cache-bytes=0.02G", "--engine-write-buffer-bytes=16MiB"], &[]).is_ok());
+    assert_eq!(run(&[], &[("ETCD_QUOTA_BACKEND_BYTES", "-1")]).unwrap().quota_backend_bytes, -1);
+    let flags = of_file("quota-backend-bytes: 8.589934592e+09\nsnapshot-count: 1e+06\n").unwrap();
+    assert_eq!((flags.quota_backend_bytes, flags.snapshot_count), (8 << 30, 1_000_000));
+
+    let times = ["--election-timeout=2s", "--auth-token-ttl=1h", "--auto-compaction-retention=2d"];
+    let flags = run(&times, &[]).unwrap();
+    assert_eq!([flags.election_timeout, flags.users.token_ttl], [2, 3_600].map(Duration::from_secs));
+    assert_eq!(flags.auto_compaction, Some(AutoCompaction::Periodic(Duration::from_secs(48 * 3_600))));
+    assert!(run(&["--heartbeat-interval=0.1"], &[]).unwrap_err().contains("without a fraction"));
+}
+
+#[test]
+fn a_refusal_has_no_password() {
+    for argument in ["--initial-cluster=a=ftp://u:s3cr3t@h:1", "--discovery=https://u:s3cr3t@h", "s3://u:s3cr3t@b"] {
+        let error = run(&[argument], &[]).unwrap_err();
+        assert!(error.contains("://u:xxxxx@") && !error.contains("s3cr3t"), "{error}");
+    }
+}
+
 #[test]
 fn the_help_names_each_flag_with_its_default() {
     let text = usage();
