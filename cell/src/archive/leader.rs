@@ -35,7 +35,7 @@ impl CellLeader {
         // After a fault this member's data must not reach the backup.
         self.cell
             .upgrade()
-            .filter(|cell| cell.failure.0.borrow().is_none())
+            .filter(|cell| cell.failure.cause.borrow().is_none())
             .ok_or_else(|| CellError::Stopped.to_string())
     }
 

@@ -16,7 +16,7 @@ mod timeline;
 
 use std::sync::Arc;
 
-use tenure_archive::{Archive, Keep};
+use tenure_archive::{Archive, Keep, short_retention};
 
 pub use self::archiving::{ArchiveProgress, Archiving};
 pub use self::settings::{BackupSettings, BackupSettingsError};
@@ -25,6 +25,9 @@ use crate::cell::Cell;
 impl Cell {
     /// Keeps an archive of this cell while this member leads. Call it once, when the cell is open.
     pub fn keep_archive(&self, archive: &Archive, keep: Keep) -> Arc<Archiving> {
+        if let Some(warning) = short_retention(keep.seconds) {
+            tracing::warn!("{warning}");
+        }
         let archiving = Arc::new(Archiving::new(self, archive, keep));
         self.0.retention.keep_for(Arc::clone(&archiving.keeper));
         let mut tasks = self.0.tasks.lock();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_archive::{Archive, ArchiveError, Keep, OperatorKeys};
 
 use crate::settings;
-use crate::settings::{duration, file, number, text};
+use crate::settings::{Form, Invalid, duration, file, number, parse_duration, text};
 
 settings! {
     /// Where a cell keeps its backup, and how long.
@@ -21,13 +21,22 @@ settings! {
         /// lines may have former keys.
         #[flag(Administration, "backup-key-file", file())]
         pub key_file: Option<PathBuf> = None,
-        /// Time for which a tenant can be restored as it was at any second.
-        #[flag(Administration, "backup-retention", duration())]
+        /// Time for which a tenant can be restored as it was at any second, such as 7d or 36h.
+        #[flag(Administration, "backup-retention", retention())]
         pub retention: Duration = Duration::from_secs(7 * 24 * 60 * 60),
         /// Copies of each tenant that stay in the backup, however old they are.
         #[flag(Administration, "backup-copies", number())]
         pub copies: usize = 1,
     }
+}
+
+/// 0 is refused, because it may mean to keep nothing or, as for compaction, everything.
+fn retention() -> Form<Duration> {
+    let read = |text: &str| {
+        let retention = parse_duration(text).ok().filter(|retention| retention.as_secs() > 0);
+        retention.ok_or_else(|| Invalid::new(text, "want a duration such as 7d or 36h, of at least 1s"))
+    };
+    Form { read, ..duration() }
 }
 
 /// Why the settings of the backup cannot be used.

@@ -1,5 +1,7 @@
 //! Errors of the archive. Each is one line that names the cause and the next step.
 
+use tenure_units::without_passwords;
+
 use crate::keys::KeyError;
 use crate::moment::show_time;
 
@@ -7,12 +9,13 @@ use crate::moment::show_time;
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     #[error(
-        "{0:?} is no place for backups: want s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or file:///DIRECTORY"
+        "{:?} is no place for backups: want s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or file:///DIRECTORY",
+        without_passwords(.0)
     )]
     Url(String),
     #[error(transparent)]
     Key(#[from] KeyError),
-    #[error("the store of backups does not do it: {}", with_causes(.0))]
+    #[error("the store of backups does not do it: {}", without_passwords(&with_causes(.0)))]
     Store(#[from] object_store::Error),
     /// The object exists.
     #[error("the backup of this cell was made with another key than the one given: add that key to the key file")]

@@ -51,5 +51,5 @@ pub use crate::v1::section::next_section;
 pub use crate::v2::names::folder_name;
 pub use crate::wanted::{
     COPY_INFIX, COPY_LABEL, ChangesEnd, Keep, NamedChanges, OVERLAP_SECONDS, PastEnd, PastPart, PastParts,
-    RAISED_REVISIONS, TimedChanges, TimedPart, TimedParts, Until, batches,
+    RAISED_REVISIONS, TimedChanges, TimedPart, TimedParts, Until, batches, short_retention,
 };

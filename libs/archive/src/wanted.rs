@@ -98,3 +98,16 @@ pub struct Keep {
     /// So many copies of each tenant stay, however old they are.
     pub copies: usize,
 }
+
+/// Under an hour nobody notices a mistake before its past is gone. Such a retention is for tests.
+const SHORT_RETENTION_SECONDS: i64 = 60 * 60;
+
+/// Returns the warning for a retention that is probably a mistake, such as `1m` for a month.
+pub fn short_retention(seconds: i64) -> Option<String> {
+    (seconds < SHORT_RETENTION_SECONDS).then(|| {
+        format!(
+            "the backup keeps only the last {seconds} s, and deletes all earlier moments and deleted tenants: \
+             unless you mean that, raise --backup-retention, such as to 7d"
+        )
+    })
+}

@@ -16,6 +16,7 @@ use crate::v2::chain::{Chain, parts_of, whole_copies};
 use crate::v2::folder::{Inventory, Opened};
 use crate::v2::messages::{Contents, SectionRow};
 use crate::v2::names::{ChainLink, CopyName, CopyPart, STEP, damage_place, folder_name, parse_folder, salt_place};
+use crate::wanted::short_retention;
 
 /// Objects and bytes that one pass reads to find damage. The newest come first. A larger backup
 /// has fewer passes, so each reads a fiftieth of its objects more.
@@ -290,6 +291,9 @@ impl<L: Leader> Upkeep<L> {
                 .filter(|place| place.rsplit_once('.').is_some_and(|(stem, _)| stems.contains(stem)))
                 .cloned(),
         );
+        if let Some(warning) = short_retention(keep.seconds).filter(|_| !doomed.is_empty() || !forgotten.is_empty()) {
+            tracing::warn!(objects = doomed.len(), deleted_tenants = forgotten.len(), "{warning}");
+        }
         // A store may lock some objects, which must not keep the others.
         let delete = |places: Vec<String>| folder.delete(places.iter().map(|place| folder.at(place)).collect());
         let mut result = delete(doomed).await;

@@ -9,7 +9,7 @@ pub(super) mod store;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::{Value, json};
 use tenure_admin_api::v1::{self as api, get_backup_response};
-use tenure_archive::{SurveyedTenant, Until};
+use tenure_archive::{SurveyedTenant, Until, short_retention};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
@@ -182,6 +182,10 @@ async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
     let mut members = Members::of(&cell).await?;
     members.unanswered.iter().for_each(|error| eprintln!("tenurectl: warning: {error}"));
     let (cell, state) = (cell.name, members.backup().await?);
+    // A member of version 0.1.0 does not tell its retention.
+    if let Some(warning) = short_retention(state.retention_seconds).filter(|_| state.retention_seconds > 0) {
+        eprintln!("tenurectl: warning: cell {cell:?}: {warning}");
+    }
     let problem = state.problem.clone();
     let (behind, uncopied) = (format!("{} s", state.behind_seconds), state.uncopied_tenants.to_string());
     let row = vec![cell.clone(), state.cell.clone(), time(state.until_seconds), behind, uncopied, problem.clone()];
