@@ -31,6 +31,7 @@ use std::time::Duration;
 use tenure_admin::issuer::IssuerFiles;
 use tenure_admin::{AdminService, share};
 use tenure_raft_server::transport::peers::{self, PeerListener, PeerTls};
+use tenure_storage::{Limit, TenantLimits};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use url::Url;
@@ -62,7 +63,7 @@ use tenure_cell::archive::{BackupSettings, BackupSettingsError};
 use tenure_cell::background::auto_compaction::AutoCompaction;
 use tenure_cell::client::Client;
 use tenure_cell::data_dir::DataDir;
-use tenure_cell::fairness::answer_bytes::{Budget, InFlight};
+use tenure_cell::fairness::answer_bytes::InFlight;
 use tenure_cell::member::logins::{BCRYPT_COST_DEFAULT, Users};
 use tenure_cell::settings::{FlagKind, Form, file, names, switch};
 use tenure_cell::urls::{check_member_url, is_unspecified};
@@ -122,6 +123,8 @@ settings! {
         pub(crate) jwt: Option<Arc<Jwt>> = None,
         pub(crate) extensive_metrics: bool = false,
         pub(crate) admin_socket: bool = false,
+        /// Warnings of the configuration file, for the log.
+        pub(crate) warnings: Vec<String> = Vec::new(),
     }
 }
 
@@ -509,6 +512,7 @@ impl Builder {
         if let (Some(TlsFiles::Files { trusted_ca_file, .. }), Some(issuer)) = (&mut self.tls, &self.issuer) {
             trusted_ca_file.get_or_insert_with(|| issuer.cert_file.clone());
         }
+        self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         self.correct_as_etcd();
         let backup = self.backup.open()?;
         let issuer_file = self.issuer.as_ref().map(|issuer| issuer.cert_file.clone());
@@ -562,22 +566,26 @@ impl Builder {
             listeners.into_iter().partition(|listener| listener.serves().is_for_operators());
         for_operators.extend(self.bind_admin_socket());
         let open_requests = cell.open_requests();
-        let in_flight = InFlight::new(Budget::of_this_process(), open_requests.clone());
+        let memory = self.cell.memory();
+        let in_flight = InFlight::within(memory.responses, open_requests.clone());
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
         let archiving = Arc::clone(&metrics.archiving);
         self.issuer.iter().for_each(|issuer| metrics.certificate_files.follow_file(issuer.cert_file.clone()));
         let host = AdminHost { metrics: metrics.clone(), separation: Arc::clone(&separation) };
+        let mut highest = TenantLimits::default();
+        highest.set(Limit::RequestBytes, Some(self.limits.max_request_bytes as u64));
+        highest.set(Limit::ResponseBytesInFlight, Some(context.in_flight.bytes_max() as u64));
         let services = ListenerServices {
             http: http::services::Services {
                 cell: cell.clone(),
                 router: Router::new(&context, self.progress_period),
-                arriving: InFlight::new(Budget::of_this_process(), open_requests.clone()),
+                arriving: InFlight::within(memory.requests, open_requests.clone()),
                 metrics,
                 access: Arc::new(self.access.clone()),
             },
-            admin: AdminService::server(cell.clone(), host, self.issuer.clone(), sharing),
+            admin: AdminService::server_within(cell.clone(), host, self.issuer.clone(), sharing, highest),
             sharing,
-            slots: ConnectionSlots::new(for_clients.len(), for_operators.len()),
+            slots: ConnectionSlots::of(&memory, for_clients.len(), for_operators.len()),
             turns: cell.turns(),
             limits: self.connections,
             refused: Arc::default(),
@@ -661,7 +669,12 @@ impl Builder {
                 Some(listener)
             }
             Err(error) => {
-                tracing::warn!(%error, path = %path.display(), "serve the admin API on a socket file");
+                tracing::warn!(
+                    %error,
+                    path = %path.display(),
+                    "cannot serve the admin API on a socket file: use --listen-admin-urls, or a --data-dir with a \
+                     shorter path on a file system that has sockets"
+                );
                 None
             }
         }

@@ -31,9 +31,9 @@ use futures::stream::BoxStream;
 use tenure_admin_api::v1::admin_server::{Admin, AdminServer};
 use tenure_admin_api::v1::{self as api, get_cell_response, get_usage_response, top_response};
 use tenure_storage::key_value::KeyValue;
-use tenure_storage::limits::TENANTS_MAX;
+use tenure_storage::limits::{TENANTS_MAX, WATCHERS_PER_TENANT_MAX};
 use tenure_storage::{
-    AlarmKind, KeyRange, Labels, Limit, OtherCell, Profile, RangeRequest, TenantId, TenantPhase, Transit,
+    AlarmKind, KeyRange, Labels, Limit, OtherCell, Profile, RangeRequest, TenantId, TenantLimits, TenantPhase, Transit,
 };
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
@@ -46,7 +46,7 @@ use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
 use tenure_cell::fairness::usage::TenantUse;
-use tenure_cell::{Cell, MemberState, Tenant, TenantUpdate, majority_lost, may_be_deleted, now_ms};
+use tenure_cell::{Cell, MemberState, Stall, Tenant, TenantUpdate, majority_lost, may_be_deleted, now_ms};
 
 /// Number of prefixes that are counted separately. The keys of all others count as "other".
 pub(crate) const PREFIXES_MAX: usize = 1_000;
@@ -124,6 +124,8 @@ pub(super) struct AdminCalls {
     pub(super) host: Box<dyn Host>,
     pub(super) issuer: Option<IssuerFiles>,
     pub(super) sharing: Sharing,
+    /// This member allows no more, whatever is set for a tenant.
+    highest: TenantLimits,
     started_at_ms: i64,
     pub(super) clones: Jobs<api::CloneTenantRequest, Tenant>,
     pub(super) restores: crate::backup_jobs::BackupRestores,
@@ -136,10 +138,23 @@ const WAITS: &str = "the member waits for a majority of the cell: tenurectl cell
 impl AdminService {
     /// Creates the service. Without an issuer it signs no certificates.
     pub fn server(cell: Cell, host: impl Host, issuer: Option<IssuerFiles>, sharing: Sharing) -> AdminServer<Self> {
+        Self::server_within(cell, host, issuer, sharing, TenantLimits::default())
+    }
+
+    /// Does the same for a member that allows no tenant more than `highest`.
+    pub fn server_within(
+        cell: Cell,
+        host: impl Host,
+        issuer: Option<IssuerFiles>,
+        sharing: Sharing,
+        mut highest: TenantLimits,
+    ) -> AdminServer<Self> {
+        highest.set(Limit::Watchers, Some(WATCHERS_PER_TENANT_MAX as u64));
         issuer.iter().for_each(IssuerFiles::warn_of_key);
         let (host, (clones, restores)) = (Box::new(host), Default::default());
         let scans = Arc::new(Semaphore::new(BACKUP_SCANS_MAX));
-        let calls = AdminCalls { cell, host, issuer, sharing, started_at_ms: now_ms(), clones, restores, scans };
+        let calls =
+            AdminCalls { cell, host, issuer, sharing, highest, started_at_ms: now_ms(), clones, restores, scans };
         AdminServer::new(AdminService(Arc::new(calls))).max_decoding_message_size(tenure_admin_api::MESSAGE_BYTES_MAX)
     }
 
@@ -239,12 +254,16 @@ impl AdminCalls {
         }
     }
 
+    /// Returns the limit in force where this one is set. 0 stays: only the member's bound holds.
+    fn in_force(&self, limit: Limit, set: Option<u64>) -> u64 {
+        set.unwrap_or_else(|| default_limit(limit)).min(self.highest.get(limit).unwrap_or(u64::MAX))
+    }
+
     pub(super) fn describe(&self, tenant: &Tenant) -> api::Tenant {
         let profile = tenant.profile();
         let quota_bytes = u64::try_from(tenant.quota_bytes()).unwrap_or(0);
         let effective = |limit| {
-            let own = || profile.limit(limit).unwrap_or_else(|| default_limit(limit));
-            Some(if limit == Limit::StoredBytes { quota_bytes } else { own() })
+            Some(if limit == Limit::StoredBytes { quota_bytes } else { self.in_force(limit, profile.limit(limit)) })
         };
         api::Tenant {
             name: tenant.name().to_string(),
@@ -492,8 +511,8 @@ impl AdminCalls {
         let tenants = || names.iter().filter_map(|name| self.cell.tenant(name));
         let (defaults, quota_bytes) = (self.cell.store().defaults(), self.cell.store().quota_bytes());
         let quota_bytes = u64::try_from(quota_bytes).unwrap_or(0);
-        let or = |limit| if limit == Limit::StoredBytes { quota_bytes } else { default_limit(limit) };
-        let default = |limit| Some(defaults.get(limit).unwrap_or_else(|| or(limit)));
+        let quota = |limit| (limit == Limit::StoredBytes).then_some(quota_bytes);
+        let default = |limit| Some(self.in_force(limit, defaults.get(limit).or(quota(limit))));
         api::GetCellResponse {
             cluster_id: self.cell.cluster_id(),
             members: members.collect(),
@@ -529,6 +548,14 @@ impl AdminCalls {
         cell.certificates_not_after_seconds.extend(self.host.certificates_not_after_seconds());
         cell.problem = majority_lost(&health).or_else(|| self.awaits_backup()).unwrap_or_default();
         cell
+    }
+
+    /// Refuses while this member has stalled, so that a client turns to the next one. A member that
+    /// only lacks a leader waits for one.
+    fn check_progress(&self) -> Result<(), Status> {
+        let Some(stall) = self.cell.stall().filter(|stall| *stall != Stall::Confirm) else { return Ok(()) };
+        let name = self.cell.membership().member(self.cell.member_id()).map(|own| own.name.clone()).unwrap_or_default();
+        Err(Status::unavailable(format!("member {name:?} {stall}")))
     }
 
     /// Returns why a forced member does not serve yet, if that is so.
@@ -719,6 +746,7 @@ calls! {
 
         async fn get_cell(&self, request: Request<api::GetCellRequest>) -> Result<Response<api::GetCellResponse>, Status> {
             self.respond(request, async |_| {
+                self.0.check_progress()?;
                 self.0.cell.read_barrier().await?;
                 self.0.cell.expect_timeline().await;
                 Ok(self.0.cell())

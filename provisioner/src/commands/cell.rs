@@ -15,7 +15,7 @@ use tenure_provisioner::output::{self, Format, limit_text};
 use tenure_provisioner::transfer::SHUT_OUT;
 
 use crate::args::{InitArgs, LimitArgs};
-use crate::commands::print::{print, print_as};
+use crate::commands::print::{explain_limits, print, print_as};
 use crate::target::{Mistake, Target, complete};
 
 pub(crate) fn init(args: &InitArgs) -> anyhow::Result<()> {
@@ -118,7 +118,14 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
     let status = cell.status().await?;
     let rows = || status.members.iter().map(output::member_row).collect::<Vec<_>>();
     print_as(format, || output::table(&output::MEMBER_HEAD, &rows()), || cell_status_data(&cell, &status))?;
+    let voters = || status.members.iter().filter(|member| !member.is_learner);
+    let working = voters().filter(|member| member.health.as_ref().is_none_or(|health| health.is_up)).count();
     match status.problem.as_str() {
+        "" if 2 * working <= voters().count() => bail!(
+            "only {working} of {} voters make progress: mend what the others fail at, as in \
+             docs/operations/sick-machines.md",
+            voters().count()
+        ),
         "" => Ok(()),
         problem if problem.starts_with(tenure_admin_api::AWAITS_BACKUP) => bail!("{problem}"),
         problem => bail!("{problem}: {}", advice::MAJORITY_LOST),
@@ -134,7 +141,9 @@ pub(crate) async fn limits(target: &Target, format: Format, limits: &LimitArgs) 
         let answer = reached.client.update_cell(request).await.map_err(|status| reached.cell.call_error(status))?;
         reached.status = answer.into_inner();
     }
-    let limits = output::limits(&reached.status.default_limits.unwrap_or_default());
+    let in_force = reached.status.default_limits.unwrap_or_default();
+    let limits = output::limits(&in_force);
+    explain_limits(format, &set, &in_force);
     let row = |limit: &TenantLimit| vec![limit.name.to_string(), limit_text(&limits, limit)];
     print_as(
         format,

@@ -4,6 +4,7 @@ use std::io::Write as _;
 
 use anyhow::Context as _;
 use serde_json::Value;
+use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::Cell;
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
@@ -32,6 +33,26 @@ pub(crate) fn print_tenant(format: Format, cell: &Cell, tenant: Option<api::Tena
         || output::table(&TENANT_HEAD, &[tenant_row(&cell.name, &tenant)]),
         || output::tenant(&cell.name, &tenant),
     )
+}
+
+/// Limits that a member has a bound for, which also holds with `none`.
+const BOUNDED: [&str; 5] = ["response_bytes_in_flight", "watchers", "connections", "leases", "request_bytes"];
+
+/// Warns of limits that are set higher than the member allows, and says where `none` has a bound.
+pub(super) fn explain_limits(format: Format, set: &api::Limits, in_force: &api::Limits) {
+    let mut bounded = Vec::new();
+    for limit in TENANT_LIMITS.iter().filter(|limit| BOUNDED.contains(&limit.name)) {
+        match ((limit.get)(set), (limit.get)(in_force).unwrap_or(0)) {
+            (_, 0) => bounded.push(limit.name),
+            (Some(set), most) if set > most => {
+                eprintln!("tenurectl: warning: {} is set to {set}, but the member allows only {most}", limit.name);
+            }
+            _ => {}
+        }
+    }
+    if matches!(format, Format::Table) && !bounded.is_empty() {
+        eprintln!("tenurectl: the members' own bounds hold for {}: --help names them", bounded.join(", "));
+    }
 }
 
 /// Warns if the tenant has as much as it may store, so that its clients cannot write.
