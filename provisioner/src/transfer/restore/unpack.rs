@@ -109,12 +109,14 @@ pub async fn unpack(
             false => return Ok(Unpacked { path, _file: None }),
         };
         tempfile::tempfile_in(&spool).map_err(|error| UnpackError::Spool(spool.clone(), error))?;
-        let mut search = Search { spool, found: None, allowed: &OTHER_BYTES_MAX.into(), tell: &tell };
+        let allowed = &OTHER_BYTES_MAX.into();
+        let mut search = Search { spool, found: None, databases: 0, passed_over: None, allowed, tell: &tell };
         let searched = search.read(&mut input, 0, false);
         if search.allowed.get() == 0 {
             return Err(UnpackError::Endless);
         }
-        let file = searched.and(search.found.ok_or(UnpackError::NotOne("no database")))?;
+        let missing = search.passed_over.unwrap_or(UnpackError::NotOne("no database"));
+        let file = searched.and(search.found.ok_or(missing))?;
         Ok(Unpacked { path: path_of(&file), _file: Some(file) })
     });
     let mut shown = 0;
@@ -131,6 +133,10 @@ pub async fn unpack(
 struct Search<'a> {
     spool: PathBuf,
     found: Option<File>,
+    /// Databases that were seen, sound or not.
+    databases: usize,
+    /// Why the first file of an archive was not searched to its end.
+    passed_over: Option<UnpackError>,
     /// Bytes that may still come out of decoders.
     allowed: &'a std::cell::Cell<u64>,
     tell: &'a watch::Sender<u64>,
@@ -148,7 +154,28 @@ impl<R: Read> Read for Counted<'_, R> {
     }
 }
 
+/// A file of an archive, and whether the archive has failed to give its bytes.
+struct Entry<R>(R, bool);
+
+impl<R: Read> Read for Entry<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).inspect_err(|_| self.1 = true)
+    }
+}
+
 impl Search<'_> {
+    /// Looks into one file of an archive. A cut log beside the database must not spoil the archive.
+    fn read_entry(&mut self, entry: impl Read, depth: usize) -> Result<(), UnpackError> {
+        let (mut entry, databases) = (Entry(entry, false), self.databases);
+        match self.read(&mut entry, depth, true) {
+            Err(error) if !entry.1 && self.databases == databases => {
+                self.passed_over.get_or_insert(error);
+                Ok(())
+            }
+            read => read,
+        }
+    }
+
     /// Looks for the database in some content. An archive may have other files too.
     fn read(&mut self, input: &mut dyn Read, depth: usize, is_in_archive: bool) -> Result<(), UnpackError> {
         let head = head_of(input)?;
@@ -178,7 +205,7 @@ impl Search<'_> {
                 for entry in archive.entries()? {
                     let mut entry = entry?;
                     allowed.set(u64::MAX);
-                    self.read(&mut entry, depth + 1, true)?;
+                    self.read_entry(&mut entry, depth + 1)?;
                     io::copy(&mut Counted(entry, self.allowed, None), &mut io::sink())?;
                     allowed.set(HEADER_BYTES_MAX);
                 }
@@ -191,7 +218,7 @@ impl Search<'_> {
                 let mut archive = zip::ZipArchive::new(io::BufReader::new(copy)).map_err(io::Error::from)?;
                 for at in 0..archive.len() {
                     let entry = archive.by_index(at).map_err(io::Error::from)?;
-                    self.read(&mut Counted(entry, self.allowed, Some(self.tell)), depth + 1, true)?;
+                    self.read_entry(Counted(entry, self.allowed, Some(self.tell)), depth + 1)?;
                 }
                 Ok(())
             }
@@ -199,6 +226,7 @@ impl Search<'_> {
     }
 
     fn keep(&mut self, input: &mut dyn Read, length: u64, depth: usize) -> Result<(), UnpackError> {
+        self.databases += 1;
         if self.found.is_some() {
             return Err(UnpackError::NotOne("several databases"));
         } else if free_bytes(&self.spool)? < length {
