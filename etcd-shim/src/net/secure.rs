@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rustls::CertificateError;
 use rustls::server::Acceptor;
+use rustls::{CertificateError, InvalidMessage};
 use tenure_cell::Cell;
 use tenure_x509::{KeyDigest, reason_of};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -33,6 +33,8 @@ use crate::tls::listener::Tls;
 /// is closed with unread bytes, and the client would see that in place of the alert.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 256 << 10;
+
+const NO_TLS: &str = "the client speaks no TLS: give it an https URL, or turn off the PROXY protocol of its proxy";
 
 /// Does the handshake. `None`: it has failed, and the log says why.
 pub(super) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
@@ -69,6 +71,7 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         if error.kind() == io::ErrorKind::InvalidData {
             let error = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
                 Some(rustls::Error::InvalidCertificate(why)) => format!("invalid peer certificate: {}", reason_of(why)),
+                Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => NO_TLS.to_string(),
                 Some(_) | None => error.to_string(),
             };
             refuse(&Shown { end, ..Shown::default() }, Code::Unauthenticated, &format!("TLS handshake: {error}"));

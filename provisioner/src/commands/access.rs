@@ -2,7 +2,11 @@
 //! that it has signed.
 
 use std::net::Ipv6Addr;
+use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::join_all;
+use rustls::CertificateError;
 use serde_json::json;
 use tenure_admin_api::v1::list_credentials_response::Certificate;
 use tenure_admin_api::{ADMIN_URI, READ_ONLY_ADMIN_URI, v1 as api};
@@ -11,10 +15,16 @@ use tenure_provisioner::fleet::check::is_revoked;
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::SHUT_OUT;
 use tenure_provisioner::transfer::moves::forwarding::remnants;
+use tenure_x509::Roots;
+use tenure_x509::dial::{Dialer, grpc_config};
+use tenure_x509::files::certificates_of;
 
 use crate::args::AccessArgs;
 use crate::commands::print::print_as;
 use crate::target::Target;
+
+/// Time after which a member's certificate is left unchecked.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Completes an address to a URL. The cell checks it.
 fn url_of(address: &str) -> String {
@@ -25,8 +35,37 @@ fn url_of(address: &str) -> String {
     format!("{scheme}://{host}{port}")
 }
 
+/// Returns whether a client that asks for `address` would refuse the certificate of the member at
+/// `member_url` for its names. `None`: the member is not reached, or has another CA.
+async fn lacks_name(member_url: &str, address: &str, ca_pem: &str) -> Option<bool> {
+    let dialer = |url: &str| Dialer::new(url.strip_prefix("https://")?);
+    let config = Arc::new(grpc_config(Roots::new(certificates_of(ca_pem).ok()?).ok()?, None));
+    let (member, named) = (dialer(member_url)?, dialer(address)?);
+    let handshake = async { named.tls_over(member.plain().await?, config).await };
+    let Err(error) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.ok()? else { return Some(false) };
+    let Some(rustls::Error::InvalidCertificate(why)) = error.get_ref()?.downcast_ref() else { return None };
+    matches!(why, CertificateError::NotValidForNameContext { .. }).then_some(true)
+}
+
+/// Warns of members whose certificates lack an address. That is no reason to refuse it, because the
+/// operator renews the certificates only once the address is set.
+async fn warn_of_certificates(status: &api::GetCellResponse, address: &str) {
+    let lacks = async |member: &api::get_cell_response::Member| {
+        let url = member.client_urls.iter().find(|url| url.starts_with("https://"))?;
+        lacks_name(url, address, &status.ca_pem).await?.then(|| member.name.clone())
+    };
+    let members: Vec<_> = join_all(status.members.iter().map(lacks)).await.into_iter().flatten().collect();
+    if !members.is_empty() {
+        eprintln!(
+            "tenurectl: warning: clients of {address} will refuse {}: add that host to the members' certificates with \
+             tenurectl cell init --add-members, unless the operator runs the cell",
+            output::printable(&members.join(", "))
+        );
+    }
+}
+
 pub(crate) async fn run(target: &Target, format: Format, args: AccessArgs) -> anyhow::Result<()> {
-    let Reached { cell, mut client, .. } = target.only_cell().await?;
+    let Reached { cell, mut client, status, .. } = target.only_cell().await?;
     let client_urls = args.address.iter().map(|address| url_of(address)).collect();
     let request = api::UpdateAccessRequest { is_shared: args.shared, client_urls, reset_client_urls: args.no_address };
     let answer = match request == api::UpdateAccessRequest::default() {
@@ -35,6 +74,9 @@ pub(crate) async fn run(target: &Target, format: Format, args: AccessArgs) -> an
     };
     let api::GetAccessResponse { is_shared, client_urls } =
         answer.map_err(|status| cell.call_error(status))?.into_inner();
+    if !args.address.is_empty() {
+        join_all(client_urls.iter().map(|address| warn_of_certificates(&status, address))).await;
+    }
     if args.shared == Some(true) {
         eprintln!("tenurectl: warning: {SHUT_OUT}");
     }
