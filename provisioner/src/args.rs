@@ -3,10 +3,11 @@
 //! Doc comments here are the help texts: each says what the command or flag does, its unit and its
 //! default. A text is one paragraph, because a second one makes clap double the lines of the help.
 
-mod moment;
+pub(crate) mod moment;
 pub(crate) mod past;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::builder::{FalseyValueParser, StyledStr};
 use clap::{Arg, ArgMatches, Args, FromArgMatches, Parser, Subcommand, ValueEnum};
@@ -171,7 +172,8 @@ fn capacity(text: &str) -> Result<u64, String> {
 }
 
 fn days(text: &str) -> Result<u64, &'static str> {
-    text.trim().parse().ok().filter(|days| *days > 0).ok_or("want a number of days from 1 to 3650")
+    let days = tenure_units::count_of(text, Duration::from_secs(24 * 60 * 60));
+    days.filter(|days| *days > 0).ok_or("want a number of days from 1 to 3650")
 }
 
 #[derive(Args)]
@@ -411,9 +413,8 @@ impl SelectionArgs {
     }
 }
 
-/// Reads seconds, with or without their unit.
-fn seconds(text: &str) -> Result<u64, std::num::ParseIntError> {
-    text.strip_suffix('s').unwrap_or(text).parse()
+fn seconds(text: &str) -> Result<Duration, &'static str> {
+    tenure_units::duration_in(text, Duration::from_secs(1)).ok_or("want seconds, or a duration such as 500ms or 2m")
 }
 
 /// What to import, and how.
@@ -444,7 +445,7 @@ pub(crate) struct ImportArgs {
     pub(crate) cut_over: bool,
     /// With --cut-over: how many seconds without a write show that nothing writes any more.
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds)]
-    pub(crate) silence: u64,
+    pub(crate) silence: Duration,
     /// Replaces the tenant of this name. It serves until the import ends, and keeps its limits,
     /// labels and credentials. Its clients then read everything again.
     #[arg(long)]
@@ -705,9 +706,9 @@ pub(crate) enum TenantCommands {
         /// Revokes all certificates that were issued before now.
         #[arg(long, conflicts_with = "serial")]
         all: bool,
-        /// With --all: a time in place of now, as 2026-01-31T12:00:00Z. A repeated command with the
-        /// same time spares certificates issued since.
-        #[arg(long, value_name = "TIME", requires = "all")]
+        /// With --all: a moment in place of now, such as 2026-01-31T12:00:00Z or -10m. A repeated
+        /// command with the same moment spares certificates issued since.
+        #[arg(long, value_name = "TIME", requires = "all", allow_hyphen_values = true)]
         before: Option<String>,
     },
     /// Sets the CA that signs this tenant's client certificates, or returns to the cell's.
@@ -741,8 +742,8 @@ pub(crate) struct TopArgs {
     #[arg(long, value_enum, default_value_t)]
     pub(crate) sort: Sort,
     /// Seconds from one measurement to the next.
-    #[arg(long, default_value_t = 2.0)]
-    pub(crate) interval: f64,
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    pub(crate) interval: Duration,
     /// Prints one measurement and ends.
     #[arg(long)]
     pub(crate) once: bool,

@@ -41,7 +41,7 @@ pub struct TlsFiles {
 /// Why there is no connection to a member.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    #[error("endpoint {0:?}: want unix:PATH or https://HOST:PORT")]
+    #[error("endpoint {:?}: want unix:PATH or https://HOST:PORT", tenure_units::without_passwords(.0))]
     Endpoint(String),
     #[error(
         "{0} needs --cacert, --cert and --key: the CA of the cell, and an administrator's certificate (tenure://admin)"

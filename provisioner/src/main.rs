@@ -18,12 +18,13 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 use tenure_provisioner::output::printable;
+use tenure_units::without_passwords;
 
 use crate::args::Cli;
 use crate::commands::exit;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::try_parse().unwrap_or_else(|error| exit_with(&error));
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&error.into(), exit::OTHER),
@@ -38,10 +39,20 @@ fn main() -> ExitCode {
     }
 }
 
+/// Prints the help, or a mistake in the command line. Both repeat what the user has given.
+fn exit_with(error: &clap::Error) -> ! {
+    let text = error.to_string();
+    match without_passwords(&text) {
+        same if same == text => error.exit(),
+        hidden => eprint!("{hidden}"),
+    }
+    std::process::exit(error.exit_code())
+}
+
 fn fail(error: &anyhow::Error, status: u8) -> ExitCode {
     // Some errors have the text of their cause in their own.
     let join = |line: String, cause: String| if line.contains(&cause) { line } else { format!("{line}: {cause}") };
     let line = error.chain().map(ToString::to_string).reduce(join).unwrap_or_default();
-    eprintln!("tenurectl: {}", printable(&line.replace('\n', " ")));
+    eprintln!("tenurectl: {}", printable(&without_passwords(&line).replace('\n', " ")));
     ExitCode::from(status)
 }

@@ -8,6 +8,10 @@ use futures::future::join_all;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{Cell, Cells, CellsError, ENDPOINT_DEFAULT, Reached, find};
 use tenure_provisioner::connect::TlsFiles;
+use tenure_units::without_passwords;
+
+/// Name of this machine's member while no cell is known. Output shows it, so `--cell` takes it.
+const LOCAL: &str = "local";
 
 /// A mistake in the command line that only the command finds.
 #[derive(Debug, thiserror::Error)]
@@ -65,24 +69,23 @@ impl Target {
         if !self.endpoint.is_empty() || self.cell.is_some() {
             return self.endpoint.clone();
         }
-        let text = std::env::var("TENURECTL_ENDPOINT").unwrap_or_default();
-        text.split(',').filter(|endpoint| !endpoint.is_empty()).map(str::to_string).collect()
+        let text = std::env::var_os("TENURECTL_ENDPOINT").unwrap_or_default();
+        text.to_string_lossy().split(',').filter(|endpoint| !endpoint.is_empty()).map(str::to_string).collect()
     }
 
     /// Returns the cells that the flags choose, whether they answer or not.
     pub(crate) fn chosen(&self) -> anyhow::Result<Vec<Cell>> {
         let endpoints = self.endpoints();
         if !endpoints.is_empty() {
-            let name = self.cell.clone().unwrap_or_else(|| endpoints.join(","));
+            let name = self.cell.clone().unwrap_or_else(|| without_passwords(&endpoints.join(",")));
             return Ok(vec![Cell { name, endpoints, tls: self.tls() }]);
         }
         let known = self.known_cells()?;
-        Ok(match &self.cell {
-            Some(name) => vec![known.named(name)?.clone()],
-            None if known.cells.is_empty() => {
-                let (name, endpoints) = ("local".to_string(), vec![local_endpoint()]);
-                vec![Cell { name, endpoints, tls: TlsFiles::default() }]
+        Ok(match self.cell.as_deref() {
+            None | Some(LOCAL) if known.cells.is_empty() => {
+                vec![Cell { name: LOCAL.to_string(), endpoints: vec![local_endpoint()], tls: TlsFiles::default() }]
             }
+            Some(name) => vec![known.named(name)?.clone()],
             None => known.cells,
         })
     }

@@ -150,3 +150,73 @@ fn a_shell_reads_the_line_of_an_added_member_whatever_its_directory() {
         assert!(words.contains(wanted), "{words}");
     }
 }
+
+#[test]
+fn no_message_has_a_password() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("key"), "07".repeat(32)).unwrap();
+    for (line, code, text) in [
+        ("tenant import a --from postgres://u:s3cr3t,s3cr3t@db/kine", 1, "start a kine on it"),
+        ("tenant import a --from u:s3cr3t@tcp(db:3306)/kine", 1, "start a kine on it"),
+        ("tenant import a --from https://u:s3cr3t,s3cr3t@etcd:2379", 1, "give the user with --from-user"),
+        ("tenant import a postgres://u:s3cr3t@db/kine", 2, "postgres://u:xxxxx@db/kine"),
+        ("tenant list --endpoint https://u:s3cr3t@m1:2382", 1, "https://u:xxxxx@m1:2382"),
+        ("backup list --backup ftp://u:s3cr3t@host/path --backup-key-file key", 1, "ftp://u:xxxxx@host/path"),
+    ] {
+        let said = fails(dir.path(), &line.split(' ').collect::<Vec<_>>(), code);
+        assert!(said.contains(text) && !said.contains("s3cr3t"), "{line}: {said}");
+    }
+}
+
+#[test]
+fn a_moment_is_refused_where_it_is_given() {
+    let dir = tempfile::tempdir().unwrap();
+    for (moment, text) in [
+        ("26-12-20 13:00Z", "all four digits"),
+        ("1970-01-01T00:00:00Z", "after 1970"),
+        ("2026-12-20 13:00-14:00", "span of time"),
+    ] {
+        assert!(fails(dir.path(), &["tenant", "restore", "a", "--at", moment], 2).contains(text), "{moment}");
+        assert!(fails(dir.path(), &["tenant", "revoke", "a", "--all", "--before", moment], 1).contains(text));
+    }
+}
+
+#[test]
+fn only_the_database_of_an_archive_has_to_be_sound() {
+    use std::io::Write as _;
+
+    let gzip = |content: &[u8]| {
+        let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        packer.write_all(content).unwrap();
+        packer.finish().unwrap()
+    };
+    let tgz = |files: &[&[u8]]| {
+        let mut archive = tar::Builder::new(Vec::new());
+        for (number, content) in files.iter().enumerate() {
+            let mut header = tar::Header::new_ustar();
+            header.set_size(content.len() as u64);
+            archive.append_data(&mut header, number.to_string(), *content).unwrap();
+        }
+        gzip(&archive.into_inner().unwrap())
+    };
+    let snapshot = &include_bytes!("../../libs/etcd-file/tests/fixtures/etcd-3.7.snapshot.gz")[..];
+    let log = gzip(b"a line of a log");
+    let (cut_log, cut_snapshot, deep) = (&log[..log.len() - 9], &snapshot[..snapshot.len() - 9], tgz(&[&log]));
+    let mut damaged = tgz(&[snapshot, cut_log]);
+    let checksum = damaged.len() - 6;
+    damaged[checksum] ^= 1;
+    let dir = tempfile::tempdir().unwrap();
+    for (archive, refusal) in [
+        (tgz(&[cut_log, snapshot, cut_log]), None),
+        (tgz(&[&deep, snapshot]), None),
+        (tgz(&[&log, cut_snapshot]), Some("cannot be unpacked")),
+        (tgz(&[&tgz(&[snapshot])]), Some("without end")),
+        (tgz(&[snapshot, snapshot]), Some("several databases")),
+        (damaged, Some("checksum")),
+    ] {
+        std::fs::write(dir.path().join("archive"), archive).unwrap();
+        let output = tenurectl(dir.path(), &["tenant", "inspect", "--from", "archive"]);
+        assert_eq!(output.status.success(), refusal.is_none(), "{refusal:?}: {output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(refusal.unwrap_or_default()), "{output:?}");
+    }
+}

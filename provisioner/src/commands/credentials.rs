@@ -13,7 +13,7 @@ use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::moves::forwarding::remnants;
 use tenure_x509::files::{certificates_of, explain, only_certificates, read_pem};
 
-use crate::args::{AdminCredentialsArgs, CredentialsArgs};
+use crate::args::{AdminCredentialsArgs, CredentialsArgs, moment};
 use crate::commands::moves::settle_records;
 use crate::commands::print::{print, print_tenant};
 use crate::commands::tenant::only_a_record;
@@ -72,7 +72,11 @@ pub(crate) async fn rotate(
     if to.user.is_empty() {
         to.user = user.unwrap_or_default();
     }
-    let [flags, ca_pem] = [FLAGS, CA_CERT].map(|file| std::fs::read_to_string(dir.join(file)).unwrap_or_default());
+    let read = |file| match read_pem(&dir.join(file)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
+        read => read.with_context(|| format!("read {}", dir.join(file).display())),
+    };
+    let (flags, ca_pem) = (read(FLAGS)?, read(CA_CERT)?);
     let (mut cell, issued, works_there) = signed(target, name, &to).await?;
     let has_moved = flags.contains("--etcd-servers") && !issued.endpoints.iter().any(|url| flags.contains(url));
     if has_moved && !works_there {
@@ -216,8 +220,8 @@ pub(crate) async fn revoke_all(
     name: String,
     before: Option<&str>,
 ) -> anyhow::Result<()> {
-    let wanted = |text: &str| Mistake(format!("--before {text:?}: want a moment such as 2026-01-31T12:00:00Z"));
-    let before = before.map(|text| output::milliseconds(text).ok_or_else(|| wanted(text))).transpose()?;
+    let read = |text| moment::milliseconds(text).map_err(|error| Mistake(format!("--before {text:?}: {error}")));
+    let before = before.map(read).transpose()?;
     let (mut cell, _) = target.tenant(&name).await?;
     let before_ms = before.unwrap_or(cell.status.now_ms);
     let request = api::RevokeCredentialsRequest { tenant: name.clone(), all: true, before_ms, ..Default::default() };

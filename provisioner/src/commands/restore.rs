@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
@@ -28,7 +27,7 @@ use crate::commands::print::{print_as, print_tenant, warn_of_quota};
 use crate::commands::tenant::{check_unprotected, home_of_new, only_a_record, read_labels};
 use crate::commands::terminal::Terminal;
 use crate::commands::undo;
-use crate::target::Target;
+use crate::target::{Mistake, Target};
 
 /// Where a restore goes.
 struct Home {
@@ -208,7 +207,21 @@ pub(super) async fn clone(
     print_tenant(format, &cell.cell, Some(tenant))
 }
 
+/// Refuses the URL of a kine's database, and one with a password. Neither is repeated, because
+/// nothing tells where a password with a comma or a space ends.
+fn check_source(url: &str) -> Result<(), Mistake> {
+    let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
+    if ["postgres", "postgresql", "mysql", "sqlite", "nats"].contains(&scheme) || url.contains("@tcp(") {
+        Err(Mistake("--from names a database: start a kine on it, and give the URL at which that kine listens".into()))
+    } else if url.contains('@') && !scheme.starts_with("unix") {
+        Err(Mistake("--from has a user: want https://HOST:PORT, and give the user with --from-user".into()))
+    } else {
+        Ok(())
+    }
+}
+
 pub(super) async fn import(target: &Target, format: Format, name: String, args: ImportArgs) -> anyhow::Result<()> {
+    args.from.iter().try_for_each(|url| check_source(url))?;
     let terminal = Terminal::default();
     let import = async {
         let user = args.from_user.as_ref().map(|user| user.split_once(':').context("--from-user: want USER:PASSWORD"));
@@ -220,7 +233,7 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
             EtcdSource::connect(address, args.selection.read(), args.selection.allow_unreadable_values, spool).await?;
         let Home { mut cell, replaced } = home(target, &name, args.replace).await?;
         let new = new_tenant(&name, &args.limits, &args.labels, replaced.is_some())?;
-        let silence = args.cut_over.then(|| Duration::from_secs(args.silence));
+        let silence = args.cut_over.then_some(args.silence);
         let tenant = import::import(&mut cell, new, source, silence, !args.replace, &terminal).await?;
         anyhow::Ok((cell, tenant))
     };

@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
-use tenure_provisioner::fleet::PROTECTED_LABEL;
 use tenure_provisioner::fleet::placement::{Order, choose, has_left};
+use tenure_provisioner::fleet::{PROTECTED_LABEL, plain_label};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
 use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::moves::forwarding::delete_everywhere;
 use tenure_provisioner::transfer::warn_of_sharing;
 
 use crate::args::LimitArgs;
-use crate::commands::print::{print_as, print_tenant};
+use crate::commands::print::{explain_limits, print_as, print_tenant};
 use crate::commands::terminal::Terminal;
 use crate::commands::undo;
 use crate::target::{Answering, Mistake, Target, complete};
@@ -128,8 +128,9 @@ pub(crate) async fn limits(target: &Target, format: Format, name: String, limits
         let changed = cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
         tenant = changed.into_inner().tenant.unwrap_or_default();
     }
-    let effective = output::limits(&tenant.effective_limits.unwrap_or_default());
-    let own = output::limits(&tenant.limits.unwrap_or_default());
+    let [set, in_force] = [tenant.limits, tenant.effective_limits].map(Option::unwrap_or_default);
+    let [own, effective] = [&set, &in_force].map(output::limits);
+    explain_limits(format, &set, &in_force);
     let row = |limit: &TenantLimit| {
         let source = if own.get(limit.name).is_some() { "tenant" } else { "cell" };
         vec![limit.name.to_string(), limit_text(&effective, limit), source.to_string()]
@@ -175,7 +176,7 @@ pub(super) fn check_unprotected(cell: &Cell, tenant: &api::Tenant) -> Result<(),
 pub(super) fn read_labels(given: &[String]) -> anyhow::Result<HashMap<String, String>> {
     let pair = |text: &String| {
         let (name, value) = text.split_once('=').ok_or_else(|| Mistake(format!("label {text:?}: want NAME=VALUE")))?;
-        Ok((name.to_string(), value.to_string()))
+        Ok((name.to_string(), plain_label(name, value).map_err(Mistake)?))
     };
     given.iter().map(pair).collect()
 }

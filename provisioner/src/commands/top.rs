@@ -233,13 +233,12 @@ pub(crate) async fn run(target: &Target, format: Format, options: &TopArgs) -> a
 }
 
 async fn watch(mut members: Vec<Reached>, options: &TopArgs, format: Format) -> anyhow::Result<()> {
-    let interval = Duration::try_from_secs_f64(options.interval).context("--interval: want seconds")?;
     let mut before = measure(&mut members).await?;
     let mut resources = options.resources.then(Resources::default);
     let is_live = !options.once && std::io::stdout().is_terminal();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(interval) => {}
+            () = tokio::time::sleep(options.interval) => {}
             interrupted = tokio::signal::ctrl_c() => return interrupted.context("wait for an interrupt"),
         }
         let now = measure(&mut members).await?;

@@ -10,8 +10,11 @@ pub mod members;
 pub mod placement;
 mod retry;
 
+use std::time::Duration;
+
 pub use self::cell::Unanswered;
 pub use self::client::CellClient;
+use self::placement::{STORED_BYTES_LABEL, TENANTS_LABEL};
 pub use self::retry::{RetryPolicy, is_retryable, is_unanswered};
 pub(crate) use self::retry::{call, retry};
 
@@ -20,3 +23,17 @@ pub const PROTECTED_LABEL: &str = tenure_storage::profile::PROTECTED_LABEL;
 
 /// The label of a tenant that its cell compacts, with the seconds of history that stay.
 pub const HISTORY_LABEL: &str = tenure_storage::profile::HISTORY_LABEL;
+
+/// Returns the value of a label as members and `tenurectl` of every release read it: `300` for `5m`.
+///
+/// # Errors
+/// One line, if Tenure reads this label and would not understand the value.
+pub fn plain_label(name: &str, value: &str) -> Result<String, String> {
+    let (number, want) = match name {
+        _ if value.is_empty() || value.parse::<u64>().is_ok() => return Ok(value.to_string()),
+        HISTORY_LABEL => (tenure_units::count_of(value, Duration::from_secs(1)), "seconds, or a duration such as 5m"),
+        TENANTS_LABEL | STORED_BYTES_LABEL => (tenure_units::size(value), "a number such as 500 or 100GiB"),
+        _ => return Ok(value.to_string()),
+    };
+    number.map(|number| number.to_string()).ok_or_else(|| format!("label {name} is {value:?}: want {want}"))
+}

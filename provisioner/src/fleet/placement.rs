@@ -13,8 +13,8 @@ use crate::output::shell_word;
 pub const UNSCHEDULABLE_LABEL: &str = "tenure.dev/unschedulable";
 
 /// Labels of the same tenant with the cell's capacity.
-const TENANTS_LABEL: &str = "tenure.dev/capacity-tenants";
-const STORED_BYTES_LABEL: &str = "tenure.dev/capacity-stored-bytes";
+pub(super) const TENANTS_LABEL: &str = "tenure.dev/capacity-tenants";
+pub(super) const STORED_BYTES_LABEL: &str = "tenure.dev/capacity-stored-bytes";
 
 /// Whether new tenants are placed in a cell, and up to which load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct PlacementChange {
 impl CellPlacement {
     pub(super) fn of(default: Option<api::Tenant>) -> Self {
         let labels = default.unwrap_or_default().labels;
-        let number = |label: &str| labels.get(label)?.parse().ok();
+        let number = |label: &str| tenure_units::size(labels.get(label)?);
         let is_cordoned = labels.contains_key(UNSCHEDULABLE_LABEL);
         CellPlacement { is_cordoned, tenants: number(TENANTS_LABEL), stored_bytes: number(STORED_BYTES_LABEL) }
     }

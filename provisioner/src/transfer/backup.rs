@@ -139,7 +139,8 @@ impl PastHistory {
     fn request(&self) -> api::RestoreFromBackupRequest {
         let (at_seconds, at_revision) = match self.until {
             Until::Newest => (0, 0),
-            Until::Seconds(seconds) => (seconds, 0),
+            // 0 would mean the newest moment.
+            Until::Seconds(seconds) => (seconds.max(1), 0),
             Until::Revision(revision) => (0, revision),
         };
         let folders = match &self.backup.via {
