@@ -225,8 +225,33 @@ pub enum Fault {
     )]
     Outdated { last_index: u64, acknowledged_index: u64 },
     /// Bytes read back differ from the bytes written.
-    #[error("corrupt {what} at {key:02x?}")]
+    #[error("corrupt {what} {}", place(what, key))]
     Corrupt { what: &'static str, key: Vec<u8> },
+}
+
+impl Fault {
+    /// Returns whether the disk has lost or changed what this member wrote. A restart does not mend
+    /// that. A row that passes its checksum and cannot be decoded is no damage, because all members
+    /// may have that row.
+    pub fn is_damage(&self) -> bool {
+        Fault::tells_of_damage(&self.to_string())
+    }
+
+    /// Returns the same for a text that contains that of a fault, such as a panic's message.
+    pub fn tells_of_damage(text: &str) -> bool {
+        // The first is how RocksDB and raft-engine both begin the text of a failed check.
+        ["Corruption: ", "corrupt raft log", "corrupt name of the active database"]
+            .iter()
+            .any(|sign| text.contains(sign))
+    }
+}
+
+/// Returns where corrupt bytes are. The key of an entry of the log is its index.
+fn place(what: &str, key: &[u8]) -> String {
+    match key.try_into() {
+        Ok(index) if what.ends_with("entry") => u64::from_be_bytes(index).to_string(),
+        Ok(_) | Err(_) => format!("at {key:02x?}"),
+    }
 }
 
 /// Failure of a read: a refusal, caused by the request, or a fault of this member.

@@ -88,6 +88,7 @@ fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
         Some(parent) => parent,
+        None if path.as_os_str().is_empty() => Path::new("."),
         None => path,
     }
 }

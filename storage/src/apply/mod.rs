@@ -80,6 +80,21 @@ impl<E: Engine> Copier<E> {
             None => Ok(0),
         }
     }
+
+    /// Checks every checksum of a copy, which this member or another has written.
+    ///
+    /// # Errors
+    /// A [`Fault`]: the copy must not be used.
+    pub fn verify(&self, dir: &Path) -> Result<(), Fault> {
+        self.0.verify_copy(dir)
+    }
+}
+
+impl<E: Engine> Store<E> {
+    /// Returns a writer of copies.
+    pub fn copier(&self) -> Copier<E> {
+        Copier(Arc::clone(&self.engine))
+    }
 }
 
 impl<E: Engine> StateMachine<E> {
@@ -146,7 +161,7 @@ impl<E: Engine> StateMachine<E> {
 
     /// Returns a writer of copies of this state, for use on any thread.
     pub fn copier(&self) -> Copier<E> {
-        Copier(Arc::clone(&self.store.engine))
+        self.store.copier()
     }
 
     /// Replaces the whole state by the copy in `dir`, whose applied index must be `index`, and

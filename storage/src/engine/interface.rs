@@ -154,6 +154,15 @@ pub trait Engine: Send + Sync + 'static {
     /// Any [`Fault`] means that there is no copy. The engine continues to work.
     fn checkpoint(&self, dir: &Path, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault>;
 
+    /// Checks every checksum of a copy that [`Engine::checkpoint`] wrote, here or on another
+    /// member. The default is for an engine without checksums.
+    ///
+    /// # Errors
+    /// Any [`Fault`] means that the copy must not be used.
+    fn verify_copy(&self, _dir: &Path) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Replaces the data by a copy that [`Engine::checkpoint`] wrote, and takes over its directory.
     /// `is_right` first checks that the copy is the expected one. Earlier views keep the old data.
     /// The new data is durable on return. After a crash or an error, the engine has either the old

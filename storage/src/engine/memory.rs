@@ -14,8 +14,9 @@ use super::interface::{Cursor, Engine, IsRight, Reader};
 use crate::codec::{self, Encoder};
 use crate::error::Fault;
 
-/// File name of a checkpoint.
+/// File names of a checkpoint: its rows, and their CRC-32C.
 const CHECKPOINT: &str = "rows";
+const CHECKSUM: &str = "checksum";
 
 type Maps = [BTreeMap<Vec<u8>, Bytes>; Family::ALL.len()];
 
@@ -116,8 +117,16 @@ impl Engine for MemoryEngine {
             }
         }
         std::fs::create_dir(dir)?;
-        std::fs::write(dir.join(CHECKPOINT), w.finish())?;
+        let rows = w.finish();
+        std::fs::write(dir.join(CHECKSUM), crc32c::crc32c(&rows).to_le_bytes())?;
+        std::fs::write(dir.join(CHECKPOINT), rows)?;
         Ok(maps[family.index()].get(key).cloned())
+    }
+
+    fn verify_copy(&self, dir: &Path) -> Result<(), Fault> {
+        let checksum = crc32c::crc32c(&std::fs::read(dir.join(CHECKPOINT))?).to_le_bytes();
+        let is_sound = std::fs::read(dir.join(CHECKSUM))? == checksum;
+        if is_sound { Ok(()) } else { Err(Fault::Engine("Corruption: checksum mismatch".to_owned())) }
     }
 
     fn replace(&self, dir: &Path, is_right: &IsRight<'_>) -> Result<(), Fault> {

@@ -74,6 +74,11 @@ impl<A: Engine, B: Engine> Engine for Mirror<A, B> {
         Ok(a)
     }
 
+    fn verify_copy(&self, dir: &Path) -> Result<(), Fault> {
+        self.0.verify_copy(&dir.join("a"))?;
+        self.1.verify_copy(&dir.join("b"))
+    }
+
     fn replace(&self, dir: &Path, is_right: &IsRight<'_>) -> Result<(), Fault> {
         self.0.replace(&dir.join("a"), is_right)?;
         self.1.replace(&dir.join("b"), is_right)

@@ -11,9 +11,9 @@
 mod options;
 mod pacing;
 mod throttle;
+mod verify;
 
 use std::ffi::CStr;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -23,8 +23,8 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, DBCompressionType, DBRawIterator, Env,
-    FlushOptions, LruCacheOptions, Options, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
+    BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, DBCompressionType, DBRawIterator, FlushOptions,
+    LruCacheOptions, Options, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
 };
 use self_cell::self_cell;
 
@@ -32,6 +32,7 @@ pub use self::options::RocksOptions;
 use self::options::{database_options, families};
 use self::pacing::Pacer;
 use self::throttle::Throttle;
+use self::verify::{Reading, open_copy, verify};
 use super::batch::{Batch, Family};
 use super::interface::{Cursor, Engine, IsRight, Pacing, Reader, Writers};
 use super::removal::{self, REMOVED};
@@ -92,7 +93,6 @@ impl Drop for Files {
 /// Text file that names the directory of the current database. Without it, that is the base
 /// directory itself, until a copy from another member first replaces the data.
 const ACTIVE: &str = "ACTIVE";
-const ACTIVE_NEW: &str = "ACTIVE.new";
 
 /// Prefix of the directories of databases that came from other members. A number follows it.
 const NAME_PREFIX: &str = "db-";
@@ -129,7 +129,7 @@ impl RocksEngine {
     /// [`Fault::Engine`] with RocksDB's text, for instance if another process has locked the
     /// directory.
     pub fn open(dir: &Path, options: &RocksOptions) -> Result<Self, Fault> {
-        std::fs::create_dir_all(dir)?;
+        tenure_durable::create_directories(dir, tenure_durable::USUAL_DIRECTORY)?;
         let name = active_name(dir)?;
         remove_others(dir, Some(&name), None)?;
         let db = open_database(&dir.join(&name), options)?;
@@ -154,6 +154,23 @@ impl RocksEngine {
             remover,
             kept_free_bytes,
         })
+    }
+
+    /// Checks every block of the database in `dir`, which no engine has open.
+    ///
+    /// # Errors
+    /// A [`Fault`]: [damage](Fault::is_damage), or files that cannot be read.
+    pub fn verify_closed(dir: &Path) -> Result<(), Fault> {
+        verify(&dir.join(active_name(dir)?), Reading::Quick)
+    }
+
+    /// Checks every block of a copy that [`Engine::checkpoint`] wrote. It reads from the disk and
+    /// not from a cache, at 16 MiB a second.
+    ///
+    /// # Errors
+    /// Same as [`RocksEngine::verify_closed`].
+    pub fn verify_in_background(dir: &Path) -> Result<(), Fault> {
+        verify(dir, Reading::Background)
     }
 
     /// Sets how much of the disk must stay free. The space of removed files is released slowly only
@@ -306,14 +323,9 @@ fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fault> {
     of_cache.set_capacity(options.block_cache_bytes);
     of_cache.set_num_shard_bits(CACHE_SHARD_BITS);
     let cache = Cache::new_lru_cache_opts(&of_cache);
-    let mut env = Env::new().map_err(fault)?;
-    // Requests have priority. Flushes and engine compactions can wait, and what they hold is
-    // limited.
-    env.lower_thread_pool_cpu_priority();
-    env.lower_high_priority_thread_pool_cpu_priority();
-    let mut database = database_options(options);
-    database.set_env(&env);
-    DB::open_cf_descriptors(&database, dir, families(&cache, options)).map_err(fault)
+    // The engine's threads keep the priority of the process. With a lower one they would wait for
+    // every busy program of the machine, and writes stop when flushes or compactions fall behind.
+    DB::open_cf_descriptors(&database_options(options), dir, families(&cache, options)).map_err(fault)
 }
 
 /// Returns the name of the current database's directory inside the base directory.
@@ -330,19 +342,9 @@ fn active_name(base: &Path) -> Result<String, Fault> {
     number.map(|_| name.to_string()).ok_or_else(damaged)
 }
 
-/// Records the name of the current database durably: the new file is written, synced and renamed.
-fn set_active(base: &Path, name: &str) -> Result<(), Fault> {
-    let new = base.join(ACTIVE_NEW);
-    let mut file = std::fs::File::create(&new)?;
-    file.write_all(format!("{name}\n").as_bytes())?;
-    file.sync_all()?;
-    std::fs::rename(&new, base.join(ACTIVE))?;
-    Ok(std::fs::File::open(base)?.sync_all()?)
-}
-
 /// Removes databases in `base`: all except `kept`, or only `gone`. The database in the base
 /// directory itself consists of all files there except the directories of other databases, the file
-/// that names the current one, and the files whose space is being released.
+/// that names the current one with its hidden draft, and the files whose space is being released.
 fn remove_others(base: &Path, kept: Option<&str>, gone: Option<&str>) -> Result<(), Fault> {
     for entry in std::fs::read_dir(base)? {
         let entry = entry?;
@@ -350,6 +352,7 @@ fn remove_others(base: &Path, kept: Option<&str>, gone: Option<&str>) -> Result<
         let file_name = file_name.to_string_lossy();
         let name = if file_name.starts_with(NAME_PREFIX) { &file_name } else { "" };
         if file_name.starts_with(ACTIVE)
+            || file_name.starts_with('.')
             || file_name == REMOVED
             || kept == Some(name)
             || gone.is_some_and(|gone| gone != name)
@@ -474,12 +477,13 @@ impl Engine for RocksEngine {
     fn checkpoint(&self, dir: &Path, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let current = self.current();
         Checkpoint::new(&current.db).and_then(|checkpoint| checkpoint.create_checkpoint(dir)).map_err(fault)?;
-        let cache = Cache::new_lru_cache(1 << 20);
-        let options = database_options(&self.options);
-        let copy = DB::open_cf_descriptors_read_only(&options, dir, families(&cache, &self.options), false);
-        let copy = copy.map_err(fault)?;
+        let copy = open_copy(dir, &database_options(&self.options))?;
         let value = copy.get_pinned_cf(handle_in(&copy, family), key).map_err(fault)?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
+    fn verify_copy(&self, dir: &Path) -> Result<(), Fault> {
+        verify(dir, Reading::Quick)
     }
 
     fn replace(&self, dir: &Path, is_right: &IsRight<'_>) -> Result<(), Fault> {
@@ -487,7 +491,7 @@ impl Engine for RocksEngine {
         let number =
             before.files.name.strip_prefix(NAME_PREFIX).and_then(|number| number.parse::<u64>().ok()).unwrap_or(0);
         let name = format!("{NAME_PREFIX}{}", number + 1);
-        std::fs::rename(dir, self.base.join(&name))?;
+        tenure_durable::rename(dir, &self.base.join(&name))?;
         // Opened before it becomes the current database, so that a copy that cannot be opened does
         // not replace the data.
         let db = open_database(&self.base.join(&name), &self.options)?;
@@ -495,7 +499,7 @@ impl Engine for RocksEngine {
             let value = db.get_pinned_cf(handle_in(&db, family), key).map_err(fault)?;
             Ok(value.map(|value| Bytes::copy_from_slice(&value)))
         })?;
-        set_active(&self.base, &name)?;
+        tenure_durable::write_whole(&self.base.join(ACTIVE), format!("{name}\n").as_bytes(), 0o666)?;
         let new = Database { db, files: Files { name, superseded_in: OnceLock::new() } };
         self.current.store(Arc::new(new));
         // Fails only if it was already set, to the same value.
