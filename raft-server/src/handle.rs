@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use bytes::Bytes;
+use tenure_storage::Fault;
 use tokio::sync::{oneshot, watch};
 
 use crate::error::{ChangeError, ProposeError, ReadError};
@@ -13,10 +15,10 @@ use crate::position::Position;
 use crate::proposals::pending::PendingProposal;
 use crate::proposals::waiting::{Proposal, Waiter};
 use crate::shared::Shared;
-use crate::snapshot::{OutgoingSnapshot, SnapshotOffer};
-use crate::status::{Leadership, Progress};
+use crate::snapshot::{self, OutgoingSnapshot, SnapshotOffer};
+use crate::status::{Leadership, Progress, Stall};
 use crate::transport::peers::Peers;
-use crate::transport::{Local, Network, PeerMessage};
+use crate::transport::{FetchEnd, Local, Network, PeerMessage};
 
 /// A running member. Cheap to clone. A handle may outlive its member, and then refuses everything.
 pub struct Handle<R> {
@@ -215,6 +217,32 @@ impl<R: Send + 'static> Handle<R> {
         }
     }
 
+    /// Returns the work that this member fails at. `None`: it makes progress, or has nothing to do.
+    pub fn stall(&self) -> Option<Stall> {
+        let status = &self.shared.status;
+        let verdict = *status.verdict.lock();
+        if verdict.ends_at.is_some_and(|ends_at| ends_at < Instant::now()) {
+            return Some(Stall::Thread);
+        }
+        let has_ended = match verdict.stall? {
+            Stall::Confirm => self.shared.reads.rounds.lock().confirmations().0 > verdict.confirmed_rounds,
+            Stall::Log | Stall::Apply | Stall::Receive | Stall::Commit | Stall::Space | Stall::Snapshot => {
+                status.applied_index.load(Ordering::Acquire) > verdict.applied_index
+            }
+            Stall::Forward | Stall::Thread => false,
+        };
+        verdict.stall.filter(|_| !has_ended)
+    }
+
+    /// Reads the applied entries of the log from the disk, which checks them. Blocks.
+    ///
+    /// # Errors
+    /// A [`Fault`] of the log.
+    pub fn verify_log(&self) -> Result<(), Fault> {
+        let applied_index = self.shared.status.applied_index.load(Ordering::Acquire);
+        self.shared.log.upgrade().map_or(Ok(()), |log| log.verify_through(applied_index))
+    }
+
     /// Returns the ids of the voters, ascending.
     pub fn voters(&self) -> Arc<[u64]> {
         Arc::clone(&self.shared.members.read())
@@ -264,10 +292,10 @@ impl<R: Send + 'static> Handle<R> {
     }
 
     /// Reports the end of [`Transport::fetch`](crate::Transport::fetch): the directory is complete
-    /// and durable, or it could not be fetched. Not for async threads, because it waits for
-    /// capacity in the event queue.
+    /// and durable, or it could not be fetched. Not for async threads, because it reads the whole
+    /// directory, and waits for capacity in the event queue.
     pub fn snapshot_fetched(&self, offer: SnapshotOffer, complete: bool) {
-        let _ = self.shared.events.send(NodeEvent::Fetched { offer, complete });
+        Local::snapshot_fetched(self, offer, complete);
     }
 
     /// Returns the index of the newest change of members that is in force. Once it is applied here,
@@ -325,8 +353,30 @@ impl<R: Send + 'static> Local for Handle<R> {
         Handle::outgoing_snapshot(self, at)
     }
 
-    fn snapshot_fetched(&self, offer: SnapshotOffer, complete: bool) {
-        Handle::snapshot_fetched(self, offer, complete);
+    fn snapshot_fetched(&self, offer: SnapshotOffer, complete: bool) -> FetchEnd {
+        let verified = self.shared.snapshotter.upgrade().filter(|_| complete).map(|state| state.verify(&offer.path));
+        let end = match verified {
+            Some(Ok(())) => FetchEnd::Complete,
+            None => FetchEnd::GivenUp,
+            Some(Err(fault)) => {
+                tracing::warn!(
+                    from = format!("{:x}", offer.from),
+                    %fault,
+                    "refuse a snapshot; if that repeats, try another leader with etcdctl move-leader, \
+                     and then check this member's disk"
+                );
+                snapshot::remove(&offer.path);
+                FetchEnd::Refused
+            }
+        };
+        let _ = self.shared.events.send(NodeEvent::Fetched { offer, complete: end == FetchEnd::Complete });
+        end
+    }
+
+    fn snapshot_refused(&self, at: Position) {
+        if self.shared.outgoing.named(at).is_some() {
+            self.shared.outgoing.set(None);
+        }
     }
 
     fn report_unreachable(&self, id: u64) {

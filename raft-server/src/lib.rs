@@ -56,6 +56,7 @@
 //! | `node` | raft's thread |
 //! | `apply_thread`, `log_thread` | the two threads beside it |
 //! | `shared`, `reads` | what threads and handles share; linearizable reads |
+//! | `health` | which work stands still, and what follows from that |
 //! | `event`, `status` | what wakes raft's thread; what it publishes |
 //! | `transport` | the way to other members |
 //! | `log` | entries on disk and in memory |
@@ -75,6 +76,7 @@ mod config;
 mod error;
 mod event;
 mod handle;
+mod health;
 mod log;
 mod log_thread;
 mod metrics;
@@ -106,7 +108,7 @@ pub use crate::position::{Conf, Position};
 pub use crate::snapshot::{OutgoingSnapshot, SnapshotOffer, Snapshotter};
 pub use crate::start::{JoinGuard, start, start_on};
 pub use crate::state_machine::{CommittedEntry, StateMachine};
-pub use crate::status::{Leadership, Progress};
+pub use crate::status::{Leadership, Progress, Stall};
 pub use crate::threads::time_slice::{SHORTEST_SLICE, ask_for_slices};
 pub use crate::threads::yield_behind::behind_ready_tasks;
 pub use crate::transport::{NoPeers, Transport};

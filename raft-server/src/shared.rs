@@ -1,20 +1,21 @@
 //! The state that a member's threads and its handles share: waiting proposals, the published
 //! status, and the way to stop.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::error::ProposeError;
 use crate::event::NodeEvent;
+use crate::log::Log;
 use crate::metrics::Metrics;
 use crate::proposals::queue::ProposalQueue;
 use crate::proposals::waiting::{Proposal, ReplySender, Waiter, Waiting};
 use crate::reads::exchange::{Reads, send_reads};
 use crate::reads::rounds::ReadSender;
-use crate::snapshot::Outgoing;
+use crate::snapshot::{Outgoing, Snapshotter};
 use crate::status::{Leadership, Progress, StatusCells};
 use crate::threads::event_queue::EventSender;
 use crate::threads::replies::Replies;
@@ -24,6 +25,9 @@ pub(crate) struct Shared<R> {
     /// Random number that tells this life of the member from others. Never 0.
     pub(crate) life: u64,
     pub(crate) outgoing: Arc<Outgoing>,
+    /// Weak, because a handle may outlive its member, whose files must be closed then.
+    pub(crate) log: Weak<Log>,
+    pub(crate) snapshotter: Weak<dyn Snapshotter>,
     pub(crate) queue: Mutex<ProposalQueue<R>>,
     pub(crate) waiting: Waiting<R>,
     pub(crate) reads: Arc<Reads<R>>,

@@ -5,11 +5,12 @@
 //!
 //! Life of a snapshot:
 //!
-//! 1. The leader writes one when raft asks for it, on a thread of its own, and offers it. Raft's
-//!    message contains only its name.
+//! 1. The leader writes one when raft asks for it, on a thread of its own, verifies it, and
+//!    offers it. A leader that finds damage stops, so the next leader sends its own state. Raft's
+//!    message contains only the snapshot's name.
 //! 2. The lagging member fetches the directory through its transport
 //!    ([`Transport::fetch`](crate::Transport::fetch)). Raft hears of the snapshot when it is
-//!    complete.
+//!    complete, and verified there too.
 //! 3. The log notes which snapshot is about to be installed.
 //! 4. The state machine switches to the fetched directory, durably.
 //! 5. The log removes its entries, begins after the snapshot, and removes the note.
@@ -58,6 +59,16 @@ pub trait Snapshotter: Send + Sync {
     /// # Errors
     /// A [`Fault`]. The caller removes what is in `dir` then, and the member goes on.
     fn write_to(&self, dir: &Path) -> Result<u64, Fault>;
+
+    /// Checks every checksum of a directory that this member or another has written with
+    /// [`Snapshotter::write_to`]. The default is for a state without checksums.
+    ///
+    /// # Errors
+    /// A [`Fault`]: the copy is not used. [Damage](Fault::is_damage) in a member's own copy stops
+    /// that member.
+    fn verify(&self, _dir: &Path) -> Result<(), Fault> {
+        Ok(())
+    }
 }
 
 /// A snapshot that is offered. Its directory is removed with the last reference.

@@ -19,10 +19,11 @@ use crate::config::{Config, FaultHandler};
 use crate::error::{MemberFault, StartError};
 use crate::event::NodeEvent;
 use crate::handle::{Handle, HandleLimits};
+use crate::health::Health;
 use crate::log::{BOOTSTRAP_INDEX, EngineLog, Log, LogStore, LogWrite, RaftStorage, Recovered};
 use crate::log_thread::{WriteQueue, Written};
 use crate::node::raft_logger;
-use crate::node::state::{DiskWatch, Node, ReadRoleSource, Snapshots};
+use crate::node::state::{Node, ReadRoleSource, Snapshots};
 use crate::position::{Conf, Position};
 use crate::proposals::forward::{Intakes, Sending};
 use crate::proposals::lanes::Lanes;
@@ -51,7 +52,6 @@ pub fn start<S: StateMachine>(
     transport: impl Transport + 'static,
 ) -> Result<(Handle<S::Reply>, JoinGuard), StartError> {
     config.validate()?;
-    std::fs::create_dir_all(&config.data_dir).map_err(Fault::Io)?;
     let log = EngineLog::open(&config.data_dir, config.log_bytes_flush)?;
     start_on(config, state_machine, Arc::new(log), transport)
 }
@@ -146,11 +146,14 @@ pub(crate) fn assemble<S: StateMachine>(
         ..StatusCells::default()
     });
     let replies = Replies::on(config.reply_runtime.as_ref()).map_err(Fault::from)?;
+    let snapshotter = state_machine.snapshotter();
     let shared = Arc::new(Shared {
         id: config.id,
         queue: Mutex::new(ProposalQueue { lanes, will_poll: false }),
         life,
         outgoing: Arc::clone(&log.outgoing),
+        log: Arc::downgrade(&log),
+        snapshotter: Arc::downgrade(&snapshotter),
         waiting: Waiting::new(),
         reads: Arc::new(Reads {
             member_id: config.id,
@@ -204,9 +207,10 @@ pub(crate) fn assemble<S: StateMachine>(
         intakes: Intakes::default(),
         leads_term: None,
         commits: Default::default(),
-        disk: DiskWatch::default(),
+        health: Health::new(config.election_timeout_ticks),
+        probe: None,
         snapshots: Snapshots {
-            snapshotter: state_machine.snapshotter(),
+            snapshotter,
             making: false,
             made: 0,
             idle_ticks: 0,

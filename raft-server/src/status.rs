@@ -1,7 +1,10 @@
-//! The state that a member publishes. Anybody may read it, without a lock. Callers get it as a
+//! The state that a member publishes. Anybody may read it, without waiting. Callers get it as a
 //! [`Status`](crate::Status) (`handle.rs`).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
 
 /// The leader, as this member knows it. Sent whenever a field changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,6 +24,43 @@ pub struct Progress {
     /// True if the leader heard from the member within the last election timeout.
     pub is_active: bool,
     pub is_learner: bool,
+}
+
+/// Work that a member has failed at for several election timeouts, so that it cannot serve its
+/// clients. The text follows the member's name, and says where to look. Later releases add kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Stall {
+    #[error("cannot write its log: check the disk of its log")]
+    Log,
+    #[error("cannot apply its log: check the disk of its data directory")]
+    Apply,
+    #[error("cannot confirm reads: check its connections to the other members, in both directions")]
+    Confirm,
+    #[error("cannot receive entries: check that large packets reach it from the leader")]
+    Receive,
+    #[error("cannot send writes to the leader: check that large packets reach the leader from it")]
+    Forward,
+    #[error("cannot commit as the leader: check the other members, and the network to them")]
+    Commit,
+    #[error("cannot accept entries: free space on its disk")]
+    Space,
+    /// The only kind that ends without help.
+    #[error("cannot serve until it has fetched a snapshot")]
+    Snapshot,
+    #[error("cannot run its replication: check its disks, and whatever takes its log lines")]
+    Thread,
+}
+
+/// The health of this member at the last tick.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Verdict {
+    pub(crate) stall: Option<Stall>,
+    /// How far the member had come, so that a reader sees progress before the next tick.
+    pub(crate) applied_index: u64,
+    pub(crate) confirmed_rounds: u64,
+    /// Raft's thread hangs if no later verdict has come by then.
+    pub(crate) ends_at: Option<Instant>,
 }
 
 /// Status written by the member's threads. Each field was right at some moment; together they need
@@ -45,6 +85,7 @@ pub(crate) struct StatusCells {
     /// member is then alone in its group and leads it. It has applied everything that an earlier
     /// life of its own, or a member that is gone, may have acknowledged.
     pub(crate) reads_freely: AtomicBool,
+    pub(crate) verdict: Mutex<Verdict>,
 }
 
 impl StatusCells {

@@ -40,7 +40,7 @@ use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, R
 use tenure_storage::Fault;
 
 use super::prefilled_files::FilledFiles;
-use super::store::{Appended, LogStore, LogWrite, Recovered, hard_state_after};
+use super::store::{Appended, LogStore, LogWrite, Recovered, hard_state_after, verify_entries};
 use super::synced_mark::{Mark, MarkFile};
 use crate::position::{Conf, Position};
 
@@ -112,14 +112,28 @@ impl EngineLog {
             Ok(engine) => (engine, None),
             // Most likely a torn tail, which the next attempt cuts off. In case it is more, it must
             // not be lost.
-            Err(raft_engine::Error::Corruption(_)) => {
+            Err(broken @ raft_engine::Error::Corruption(_)) => {
                 let kept = keep_newest_file(Path::new(dir))?;
-                (Engine::open_with_file_system(config, files).map_err(fault)?, kept)
+                // raft-engine also tries to cut an older file, which it has opened for reading.
+                let is_older = |error: &raft_engine::Error| error.to_string().contains("ftruncate");
+                let engine = Engine::open_with_file_system(config, files);
+                (engine.map_err(|error| fault(if is_older(&error) { broken } else { error }))?, kept)
             }
             Err(error) => return Err(fault(error)),
         };
         let mark = Mutex::new(MarkFile::open(Path::new(dir))?);
         Ok(EngineLog { engine, batch: Mutex::new(LogBatch::default()), mark, kept })
+    }
+
+    /// Opens the log in `dir`, as a start does, and reads all its entries.
+    ///
+    /// # Errors
+    /// Same as [`EngineLog::open`], and [`Fault::Corrupt`] for a log that lacks anything.
+    pub fn verify_closed(dir: &Path) -> Result<(), Fault> {
+        let log = EngineLog::open(dir, FILE_BYTES_MIN)?;
+        let Recovered { member_id, truncated, last_index, .. } = log.recover()?;
+        member_id.ok_or_else(|| log.lost(0))?;
+        verify_entries(&log, || truncated.index + 1, last_index)
     }
 
     fn record(&self, key: &[u8]) -> Option<Vec<u8>> {
@@ -377,6 +391,8 @@ fn keep_newest_file(dir: &Path) -> Result<Option<PathBuf>, Fault> {
     let Some(newest) = files.into_iter().max() else { return Ok(None) };
     let kept = newest.with_extension("rotten");
     std::fs::copy(&newest, &kept)?;
+    std::fs::File::open(&kept)?.sync_all()?;
+    tenure_durable::sync_name(&kept)?;
     Ok(Some(kept))
 }
 

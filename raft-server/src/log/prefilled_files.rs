@@ -58,7 +58,7 @@ impl FilledFiles {
     /// # Errors
     /// The directory cannot be created or read, or the thread cannot be started.
     pub(super) fn open(dir: &Path, file_bytes: u64) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
+        tenure_durable::create_directories(dir, tenure_durable::USUAL_DIRECTORY)?;
         let filler = Filler { spare: dir.join(SPARE), new: dir.join(SPARE_NEW), file_bytes };
         if fs::metadata(&filler.spare).is_ok_and(|spare| spare.len() != file_bytes) {
             // Files had another size in an earlier life.
@@ -156,14 +156,18 @@ impl FileSystem for FilledFiles {
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Self::Handle> {
         let path = path.as_ref();
+        let has_spare = is_of_entries(path) && fs::rename(&self.spare, path).is_ok();
         if is_of_entries(path) {
-            let renamed = fs::rename(&self.spare, path);
             self.want();
-            if renamed.is_ok() {
-                return DefaultFileSystem.open(path, Permission::ReadWrite);
-            }
         }
-        DefaultFileSystem.create(path)
+        let file = if has_spare {
+            DefaultFileSystem.open(path, Permission::ReadWrite)
+        } else {
+            DefaultFileSystem.create(path)
+        }?;
+        // raft-engine syncs the directory for later files, but not for its first.
+        tenure_durable::sync_name(path)?;
+        Ok(file)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {

@@ -135,3 +135,18 @@ pub(crate) fn entry_bytes(entry: &Entry) -> usize {
     const AROUND_BYTES: usize = 48;
     entry.data.len() + entry.context.len() + AROUND_BYTES
 }
+
+/// Reads entries from the disk, which checks them. `first` returns the first entry that the log
+/// keeps. That may change meanwhile, and the file of a truncated entry may be used again.
+pub(super) fn verify_entries(store: &dyn LogStore, first: impl Fn() -> u64, last: u64) -> Result<(), Fault> {
+    const STEP_BYTES: u64 = 1 << 20;
+    let mut next = first();
+    while next <= last {
+        match store.entries(next, last + 1, STEP_BYTES) {
+            Ok(entries) => next += entries.len() as u64,
+            Err(fault) if next >= first() => return Err(fault),
+            Err(_) => next = first(),
+        }
+    }
+    Ok(())
+}

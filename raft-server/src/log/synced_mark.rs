@@ -79,6 +79,7 @@ impl MarkFile {
     pub(super) fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(FILE);
         let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
+        tenure_durable::sync_name(&path)?;
         let mut bytes = Vec::new();
         (&mut file).take(2 * BYTES as u64).read_to_end(&mut bytes)?;
         let found = Mark::decode(&bytes);

@@ -170,6 +170,14 @@ impl Log {
         self.store.entries(low, from_disk_until, bytes_max).map(Some)
     }
 
+    /// Reads the entries up to this durable one from the disk, which checks them.
+    ///
+    /// # Errors
+    /// A [`Fault`] if the disk cannot be read, or has lost an entry.
+    pub(crate) fn verify_through(&self, index: u64) -> Result<(), Fault> {
+        super::store::verify_entries(&*self.store, || self.truncated().index + 1, index)
+    }
+
     /// Hides the entries up to `through`. The caller has [`LogStore::truncate`] called afterwards.
     ///
     /// # Errors

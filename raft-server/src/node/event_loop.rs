@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tenure_storage::Fault;
 
-use super::state::{DiskWatch, Node, raft_fault};
+use super::state::{Node, raft_fault};
 use crate::event::NodeEvent;
 use crate::proposals::waiting::Waiter;
 use crate::snapshot;
@@ -18,9 +18,6 @@ const EVENTS_PER_TURN: usize = 256;
 /// Bytes of the log that stay in memory although they are applied. A new leader sends them to a
 /// member that lags a little, without reading the disk.
 const APPLIED_BYTES_KEPT: usize = 2 << 20;
-
-/// Election timeouts for which a leader's disk may accept nothing before the leader hands over.
-const DISK_PATIENCE_TIMEOUTS: usize = 5;
 
 impl<R: Send + 'static> Node<R> {
     /// Runs until the member is asked to stop.
@@ -102,7 +99,7 @@ impl<R: Send + 'static> Node<R> {
     }
 
     fn on_tick(&mut self) {
-        if self.lacks_entries() || self.lags_in_applying() {
+        if self.lacks_entries() || self.lags_in_applying() || (self.health.abstains() && !self.is_leader()) {
             // The election timeout goes on, so that the member need not wait for a whole one
             // afterwards.
             self.raw.raft.election_elapsed += 1;
@@ -127,32 +124,12 @@ impl<R: Send + 'static> Node<R> {
         if self.sending.on_tick() {
             self.send_again();
         }
-        self.watch_disk();
+        self.watch_health();
         self.offer_snapshots();
         self.publish_progress();
         // A leader keeps what a member still lacks, up to the size of the cache.
         let lacking = self.raw.raft.prs().iter().filter(|_| self.is_leader()).map(|(_, of)| of.matched);
         self.log.release_before(lacking.fold(self.raw.raft.raft_log.applied, u64::min), APPLIED_BYTES_KEPT);
-    }
-
-    /// Makes a leader hand over whose disk hangs. Such a leader goes on sending heartbeats, so
-    /// nobody stands for election. But it may apply only what is on its disk, so its clients would
-    /// wait for their replies, and for the end of their leases, for ever. It cannot come back,
-    /// because its vote waits for the disk too.
-    fn watch_disk(&mut self) {
-        let log = &self.raw.raft.raft_log;
-        let persisted_index = log.persisted;
-        if persisted_index == log.last_index() || persisted_index != self.disk.persisted_index {
-            self.disk = DiskWatch { persisted_index, ticks: 0 };
-            return;
-        }
-        self.disk.ticks += 1;
-        let patience = DISK_PATIENCE_TIMEOUTS * self.config.election_timeout_ticks;
-        if self.disk.ticks.is_multiple_of(patience) && self.is_leader() && !self.is_alone() {
-            let stood_still_ms = self.disk.ticks as u64 * self.config.tick_ms;
-            tracing::warn!(stood_still_ms, "the log's disk accepts no writes: hand over leadership");
-            self.transfer(0);
-        }
     }
 
     pub(crate) fn on_applied(&mut self) {

@@ -77,14 +77,7 @@ impl<R: Send + 'static> Node<R> {
         if !self.is_leader() {
             return;
         }
-        let own = self.config.id;
-        let voters = &self.conf.state.voters;
-        let furthest = || {
-            let progress = self.raw.raft.prs().iter();
-            let able = progress.filter(|(id, of)| **id != own && of.recent_active && voters.contains(id));
-            able.max_by_key(|(id, of)| (of.matched, **id)).map(|(id, _)| *id)
-        };
-        if let Some(to) = if to == 0 { furthest() } else { Some(to) } {
+        if let Some(to) = if to == 0 { self.successor() } else { Some(to) } {
             self.raw.transfer_leader(to);
         }
     }

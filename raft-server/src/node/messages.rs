@@ -26,6 +26,7 @@ impl<R: Send + 'static> Node<R> {
     }
 
     pub(super) fn on_raft_message(&mut self, mut message: Box<Message>) {
+        self.read_note(&message);
         match message.get_msg_type() {
             // Commands arrive as `Forward`.
             MessageType::MsgPropose => return,

@@ -3,7 +3,8 @@
 //!
 //! Each turn takes the events that are there, and then does everything that they may have made
 //! possible ([`event_loop`]): propose the next batch ([`propose`]), begin a read round ([`reads`]),
-//! carry out what raft is ready for ([`ready`]), and publish the state ([`publish`]).
+//! carry out what raft is ready for ([`ready`]), and publish the state ([`publish`]). Each tick
+//! also looks for work that stands still ([`health`]).
 //!
 //! # Batches
 //!
@@ -52,6 +53,7 @@
 
 mod commit;
 mod event_loop;
+mod health;
 mod members;
 mod messages;
 mod propose;

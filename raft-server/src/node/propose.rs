@@ -145,6 +145,7 @@ impl<R: Send + 'static> Node<R> {
             return;
         }
         self.commits.forwarders.insert(message.from);
+        self.health.on_forward(message.from);
         let (life, paused) = (message.life, self.append_paused());
         // The sender has it proposed again when it applies an entry of a later term.
         let only_in = Some(message.term);

@@ -181,7 +181,10 @@ impl<R: Send + 'static> Node<R> {
     }
 
     pub(crate) fn send(&mut self, messages: Vec<Message>) {
-        self.outgoing.extend(messages.into_iter().map(|message| PeerMessage::Raft(Box::new(message))));
+        for mut message in messages {
+            self.add_note(&mut message);
+            self.outgoing.push(PeerMessage::Raft(Box::new(message)));
+        }
     }
 
     /// Makes the changes of members among the entries, and writes the new configuration to the disk

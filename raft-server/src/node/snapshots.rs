@@ -107,7 +107,8 @@ impl<R: Send + 'static> Node<R> {
         let (snapshotter, events) = (Arc::clone(&self.snapshots.snapshotter), self.shared.events.clone());
         let write = move || {
             // Whatever happens to the writer, raft's thread must hear that it has ended.
-            let written = std::panic::catch_unwind(AssertUnwindSafe(|| snapshotter.write_to(&path)));
+            let write = || snapshotter.write_to(&path).and_then(|index| snapshotter.verify(&path).map(|()| index));
+            let written = std::panic::catch_unwind(AssertUnwindSafe(write));
             let written = written.unwrap_or_else(|_| Err(Fault::Engine("writing a snapshot panicked".to_owned())));
             let written = written.map(|index| (index, path.clone(), snapshot::bytes_in(&path)));
             if written.is_err() {
@@ -128,6 +129,7 @@ impl<R: Send + 'static> Node<R> {
         self.snapshots.making = false;
         let (index, path, bytes) = match made {
             Ok(made) => made,
+            Err(fault) if fault.is_damage() => return Err(fault),
             Err(fault) => {
                 // Raft asks again.
                 tracing::warn!(%fault, "write a snapshot");

@@ -8,10 +8,13 @@ use std::time::Instant;
 
 use raft::{RawNode, StateRole};
 use tenure_storage::Fault;
+use tokio::sync::oneshot;
 
 use crate::apply_thread::{ApplyHere, ApplySignal};
 use crate::config::Config;
+use crate::error::ReadError;
 use crate::event::NodeEvent;
+use crate::health::Health;
 use crate::log::{Log, LogWrite, RaftStorage};
 use crate::log_thread::WriteQueue;
 use crate::position::{Conf, Position};
@@ -62,7 +65,9 @@ pub(crate) struct Node<R> {
     /// The term that this member led at the last turn.
     pub(crate) leads_term: Option<u64>,
     pub(crate) commits: Commits,
-    pub(crate) disk: DiskWatch,
+    pub(crate) health: Health,
+    /// This member's own read, which waits for as long as it has a receiver.
+    pub(crate) probe: Option<oneshot::Receiver<Result<u64, ReadError>>>,
     pub(crate) snapshots: Snapshots,
 }
 
@@ -91,13 +96,6 @@ pub(crate) struct Commits {
     pub(super) vouched: BTreeMap<u64, u64>,
     /// Answers with a read point that is not committed yet, two for each member at most.
     pub(super) read_answers: Vec<Message>,
-}
-
-/// Ticks for which the log's disk has accepted nothing.
-#[derive(Default)]
-pub(crate) struct DiskWatch {
-    pub(super) persisted_index: u64,
-    pub(super) ticks: usize,
 }
 
 /// Snapshots on their way to or from this member.

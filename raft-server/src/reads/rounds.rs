@@ -152,6 +152,8 @@ pub(crate) struct ReadRounds {
     timeout_ticks: usize,
     /// Readers that have timed out so far.
     pub(crate) timed_out: u64,
+    /// Rounds that were confirmed so far, and the read point of the last one.
+    confirmations: (u64, u64),
 }
 
 impl ReadRounds {
@@ -171,7 +173,13 @@ impl ReadRounds {
             follower_turn: 0,
             timeout_ticks,
             timed_out: 0,
+            confirmations: (0, 0),
         }
+    }
+
+    /// Returns how many rounds were confirmed so far, and the read point of the last one.
+    pub(crate) fn confirmations(&self) -> (u64, u64) {
+        self.confirmations
     }
 
     /// Takes one step of the machine: the new state, and what the caller has to do.
@@ -373,6 +381,7 @@ impl ReadRounds {
         if self.underway.range(..=last).any(|round| !round.members.is_empty()) {
             return None;
         }
+        self.confirmations = (self.confirmations.0 + 1, index);
         let readers = self.underway.drain(..=last).flat_map(|round| round.readers);
         let ready = readers.map(|reader| reader.sender).collect();
         Some((ready, self.step(RoundEvent::ReadersWait)))
@@ -383,6 +392,7 @@ impl ReadRounds {
     /// rounds. The name of a round that was repeated since is ignored.
     pub(crate) fn confirm(&mut self, name: &[u8], index: u64) -> BTreeMap<u64, Vec<u8>> {
         let Some(last) = self.position_of(name) else { return BTreeMap::new() };
+        self.confirmations = (self.confirmations.0 + 1, index);
         let action = self.step(RoundEvent::RaftConfirms);
         debug_assert_eq!(action, RoundAction::Wait);
         let (mut readers, mut members) = (Vec::new(), BTreeMap::new());

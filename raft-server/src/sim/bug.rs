@@ -21,4 +21,16 @@ pub(crate) enum Bug {
     /// Members do not learn the addresses of others from each other, so one that was away answers
     /// to old addresses.
     OldAddresses,
+    /// A leader looks at its log alone, and not at whether it applies.
+    BlindToApply,
+    /// A leader hands over only to a member that has its whole log.
+    NoStepDown,
+    /// A leader does not notice that the commands of others get lost on their way to it.
+    DeafToForwards,
+    /// A member that knows a leader counts as one that can confirm reads.
+    HeartbeatIsHealth,
+    /// A member takes the others for prompt, whatever they say.
+    OthersArePrompt,
+    /// Nobody verifies a snapshot.
+    UnverifiedSnapshot,
 }

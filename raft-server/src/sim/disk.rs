@@ -16,6 +16,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use raft::eraftpb::Entry;
@@ -31,12 +32,19 @@ pub(super) struct Disk {
     pub(super) log: Arc<SimLog>,
     pub(super) engine: Arc<MemoryEngine>,
     pub(super) snapshots: PathBuf,
+    /// True if the state's files have a flipped bit, which only copies of them show.
+    pub(super) is_rotten: Arc<AtomicBool>,
 }
 
 impl Disk {
     pub(super) fn new(dir: &Path, id: u64, bug: Bug) -> Self {
         let log = SimLog { log: MemoryLog::default(), state: Mutex::default(), records_late: bug == Bug::LateRecord };
-        Disk { log: Arc::new(log), engine: Arc::new(MemoryEngine::new()), snapshots: dir.join(format!("m{id}")) }
+        Disk {
+            log: Arc::new(log),
+            engine: Arc::new(MemoryEngine::new()),
+            snapshots: dir.join(format!("m{id}")),
+            is_rotten: Arc::default(),
+        }
     }
 
     /// Flushes the engine, as it does by itself to free memory.
@@ -48,6 +56,18 @@ impl Disk {
     pub(super) fn recover(&self) {
         self.engine.crash();
         *self.log.state.lock() = State::default();
+    }
+}
+
+/// Flips a bit of the last value in a copy of the state. The copy can still be read.
+pub(super) fn rot(copy: &Path) {
+    for file in std::fs::read_dir(copy).expect("the copy is there") {
+        let path = file.expect("the copy can be listed").path();
+        let mut bytes = std::fs::read(&path).expect("the copy can be read");
+        if let Some(at) = bytes.windows(b"<value".len()).rposition(|window| window == b"<value") {
+            bytes[at] ^= 1;
+            std::fs::write(&path, bytes).expect("the copy can be written");
+        }
     }
 }
 

@@ -1,17 +1,20 @@
 //! One simulated member in its current life. Its disk survives it.
 //!
-//! A life ends at the first [`Fault`]. Memory has none, so a fault means that the power failed.
+//! A life ends at the first [`Fault`]. Memory has none, so a fault means that the power failed,
+//! or that the member has found its own rot.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_storage::{Fault, MemoryEngine, NoObserver, Outcome, StateMachine as Storage, Store, TenantId};
 
 use super::bug::Bug;
-use super::disk::Disk;
+use super::disk::{Disk, rot};
+use crate::health::Note;
 use crate::log_thread::{self, QueuedWrites, Written};
 use crate::position::Conf;
 use crate::reads::rounds::ReadRole;
@@ -67,6 +70,7 @@ pub(super) struct SimMachine {
     /// The tenant's revision by applied index.
     revisions: Revisions,
     directory: Arc<Mutex<Directory>>,
+    is_rotten: Arc<AtomicBool>,
 }
 
 type Revisions = Arc<Mutex<BTreeMap<u64, i64>>>;
@@ -133,19 +137,33 @@ impl StateMachine for SimMachine {
     }
 
     fn snapshotter(&self) -> Arc<dyn Snapshotter> {
-        struct Copy(tenure_storage::Copier<MemoryEngine>);
-        impl Snapshotter for Copy {
-            fn write_to(&self, dir: &Path) -> Result<u64, Fault> {
-                self.0.write_to(dir)
-            }
-        }
-        Arc::new(Copy(self.storage.copier()))
+        Arc::new(SimCopier { copier: self.storage.copier(), is_rotten: Arc::clone(&self.is_rotten), bug: self.bug })
     }
 
     fn install(&mut self, dir: &Path, index: u64) -> Result<(), Fault> {
         self.storage.install(dir, index)?;
         self.publish();
         Ok(())
+    }
+}
+
+struct SimCopier {
+    copier: tenure_storage::Copier<MemoryEngine>,
+    is_rotten: Arc<AtomicBool>,
+    bug: Bug,
+}
+
+impl Snapshotter for SimCopier {
+    fn write_to(&self, dir: &Path) -> Result<u64, Fault> {
+        let index = self.copier.write_to(dir)?;
+        if self.is_rotten.load(Ordering::Relaxed) {
+            rot(dir);
+        }
+        Ok(index)
+    }
+
+    fn verify(&self, dir: &Path) -> Result<(), Fault> {
+        if self.bug == Bug::UnverifiedSnapshot { Ok(()) } else { self.copier.verify(dir) }
     }
 }
 
@@ -160,6 +178,8 @@ pub(super) struct Life {
     writing: Option<QueuedWrites>,
     /// True while the log thread does not return from the disk.
     pub(super) disk_hangs: bool,
+    /// The same for the apply thread.
+    pub(super) apply_hangs: bool,
     pub(super) store: Store<MemoryEngine>,
     /// Addresses of the members, as this one knows them.
     pub(super) directory: Arc<Mutex<Directory>>,
@@ -194,6 +214,7 @@ impl Life {
             rounds: 0,
             revisions: Arc::clone(&revisions),
             directory: Arc::clone(&directory),
+            is_rotten: Arc::clone(&disk.is_rotten),
         };
         machine.publish();
         let transport = SimTransport { sent: Arc::clone(&sent), round_trip };
@@ -206,6 +227,7 @@ impl Life {
             sent,
             writing: None,
             disk_hangs: false,
+            apply_hangs: false,
             store,
             directory,
             revisions,
@@ -237,7 +259,27 @@ impl Life {
         std::mem::take(&mut self.sent.lock())
     }
 
+    pub(super) fn election_timeout_ticks(&self) -> usize {
+        self.assembled.node.config.election_timeout_ticks
+    }
+
+    /// Makes the mistakes in health, by undoing what the member has counted.
+    fn misjudge(&mut self) {
+        let node = &mut self.assembled.node;
+        let (health, voters) = (&mut node.health, &node.conf.state.voters);
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not about health")]
+        match self.bug {
+            Bug::BlindToApply => health.apply.ticks = 0,
+            Bug::NoStepDown => health.hand_over_ticks = 0,
+            Bug::DeafToForwards => voters.iter().for_each(|id| health.on_forward(*id)),
+            Bug::HeartbeatIsHealth if node.raw.raft.leader_id != 0 => health.confirm.ticks = 0,
+            Bug::OthersArePrompt => voters.iter().for_each(|id| health.on_follower_note(*id, Some(Note::default()))),
+            _ => {}
+        }
+    }
+
     pub(super) fn tick(&mut self) -> Result<(), Fault> {
+        self.misjudge();
         self.assembled.node.on_event(crate::event::NodeEvent::Tick)?;
         self.settle()
     }
@@ -318,7 +360,7 @@ impl Life {
     }
 
     fn has_entries(&self) -> bool {
-        !self.assembled.node.apply.is_idle(self.handle().status().applied_index)
+        !self.apply_hangs && !self.assembled.node.apply.is_idle(self.handle().status().applied_index)
     }
 
     /// Runs one turn of the apply thread.

@@ -39,6 +39,9 @@
 //! - A watcher saw every change once, in order, in whole revisions, as the members have it.
 //! - All members, learners too, have the same history, leases and hash, and know the same members.
 //!
+//! Runs of another kind have one sick machine for a long time, and check that the others serve
+//! meanwhile ([`sickness`]).
+//!
 //! `make sim` runs seeds without end; `make test` runs two thousand of them. A failing seed is
 //! printed with the command that runs it alone. It belongs into [`tests::FOUND_BEFORE`].
 
@@ -47,6 +50,7 @@ mod bug;
 mod check;
 mod disk;
 mod member;
+mod sickness;
 mod tests;
 mod violation;
 mod watcher;

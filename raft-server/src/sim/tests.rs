@@ -1,18 +1,21 @@
 //! Runs of the simulation: many seeds, the ones that found something, and deliberate mistakes.
 
 use std::collections::BTreeSet;
+use std::panic::UnwindSafe;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use raft::eraftpb::MessageType;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::disk::Cut;
 use super::member::Life;
 use super::world::FAR_ROUND_TRIP;
-use super::{Bug, Run, Violation, World, run};
+use super::{Bug, Run, Violation, World, run, sickness};
 use crate::event::MembersChange;
+use crate::transport::PeerMessage;
 
 /// Seeds of `make test`, and of `make test-release`, which sets `TENURE_FULL`. `TENURE_SIM_SEEDS`
 /// overrides both; 0 means without end.
@@ -26,8 +29,16 @@ const FOUND_BEFORE: [(u64, &str); 0] = [];
 
 /// Runs a seed. A panic of a member is a violation too, because its assertions are checks.
 fn run_in_scratch(seed: u64, bug: Bug) -> Result<Run, Violation> {
+    in_scratch(|dir| run(seed, bug, dir))
+}
+
+fn run_sick(seed: u64, bug: Bug) -> Result<Run, Violation> {
+    in_scratch(|dir| sickness::run(seed, bug, dir))
+}
+
+fn in_scratch(run: impl FnOnce(&Path) -> Result<Run, Violation> + UnwindSafe) -> Result<Run, Violation> {
     let dir = tempfile::tempdir().expect("a directory for snapshots");
-    let ran = std::panic::catch_unwind(|| run(seed, bug, dir.path()));
+    let ran = std::panic::catch_unwind(|| run(dir.path()));
     ran.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
@@ -60,7 +71,7 @@ fn no_seed_breaks_a_promise() {
                     if seed >= last {
                         return;
                     }
-                    match run_in_scratch(seed, Bug::None) {
+                    match run_sick(seed, Bug::None).and_then(|_| run_in_scratch(seed, Bug::None)) {
                         Ok(run) => acknowledged.fetch_add(run.acknowledged as u64, Ordering::Relaxed),
                         Err(violation) => panic!("{violation:?}: make sim FIRST={seed} SEEDS=1"),
                     };
@@ -83,7 +94,7 @@ fn the_same_seed_is_the_same_run() {
 /// Returns the first violation within some seeds.
 fn found(bug: Bug) -> Option<Violation> {
     // Few seeds find this bug, so the search begins at one that did.
-    let first = if matches!(bug, Bug::LateRole) { 948 } else { 0 };
+    let first = if matches!(bug, Bug::LateRole) { 508 } else { 0 };
     (first..1_000).chain(0..first).find_map(|seed| run_in_scratch(seed, bug).err())
 }
 
@@ -108,6 +119,21 @@ fn mistakes_made_on_purpose_are_found() {
     let seen =
         matches!(late, Some(Violation::DifferInMembers { .. } | Violation::Panicked(_) | Violation::Stuck { .. }));
     assert!(seen, "{late:?}");
+}
+
+#[test]
+fn mistakes_beside_a_sick_machine_are_found() {
+    let found = |bug| (0..SEEDS).find_map(|seed| run_sick(seed, bug).err());
+    for bug in [Bug::BlindToApply, Bug::NoStepDown, Bug::DeafToForwards] {
+        let found = found(bug);
+        assert!(matches!(found, Some(Violation::Unserved { .. } | Violation::Misjudged { .. })), "{bug:?}: {found:?}");
+    }
+    let silent = found(Bug::HeartbeatIsHealth);
+    assert!(matches!(silent, Some(Violation::Misjudged { .. })), "{silent:?}");
+    let restless = found(Bug::OthersArePrompt);
+    assert!(matches!(restless, Some(Violation::NeedlessElection { .. })), "{restless:?}");
+    let rotten = found(Bug::UnverifiedSnapshot);
+    assert!(matches!(rotten, Some(Violation::Differ { .. } | Violation::DifferElsewhere { .. })), "{rotten:?}");
 }
 
 /// Returns a group without trouble, and its leader.
@@ -411,7 +437,8 @@ fn a_member_that_has_much_to_apply_does_not_stand_for_election() {
         for _ in 0..100 {
             life.tick().and_then(|()| life.work_but_apply()).expect("memory has no faults");
         }
-        !life.take_sent().messages.is_empty()
+        let asks = |message: &PeerMessage| matches!(message, PeerMessage::Raft(raft) if raft.msg_type == MessageType::MsgRequestPreVote);
+        life.take_sent().messages.iter().any(asks)
     };
     let life = world.lives.get_mut(&late).expect("it lives");
     assert!(!asks_for_votes(life));

@@ -1,6 +1,7 @@
 //! The violations that a run can find.
 
 use crate::position::Conf;
+use crate::status::Stall;
 
 /// A broken promise, with its evidence.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,6 +26,12 @@ pub(crate) enum Violation {
     WatchDiffers { revision: i64 },
     /// A watcher did not get the newest revisions.
     WatchStuck { next: i64, last: i64 },
+    /// The healthy majority does not serve again in time beside a sick member.
+    Unserved { member: u64, members: Vec<String> },
+    /// A member that cannot serve does not say so, or one that can says that it cannot.
+    Misjudged { member: u64, stall: Option<Stall> },
+    /// The leader has changed, although no other member is better off.
+    NeedlessElection { terms: (u64, u64) },
     /// An assertion of a member failed.
     Panicked(String),
     /// After all trouble has stopped, a request gets no answer.

@@ -16,14 +16,14 @@ use tokio::sync::oneshot;
 use super::addresses::Addresses;
 use super::bug::Bug;
 use super::check::{Survivor, Write, check};
-use super::disk::{Cut, Disk};
+use super::disk::{Cut, Disk, rot};
 use super::member::Life;
 use super::violation::Violation;
 use super::watcher::Watcher;
 use crate::event::{MembersChange, NodeEvent};
 use crate::proposals::pending::PendingProposal;
 use crate::snapshot::SnapshotOffer;
-use crate::transport::PeerMessage;
+use crate::transport::{FetchEnd, Local, PeerMessage};
 use crate::{ChangeError, Config, ReadError};
 
 /// Outcome of a change of members: whether it was proposed, and its reply.
@@ -89,7 +89,7 @@ struct Writing {
 
 pub(super) struct Reading {
     answer: oneshot::Receiver<Result<u64, ReadError>>,
-    member: u64,
+    pub(super) member: u64,
     acknowledged_before: i64,
 }
 
@@ -116,6 +116,12 @@ pub(super) struct World {
     /// Pairs of members whose messages are lost, for `cut_steps` more steps.
     pub(super) cut: BTreeSet<(u64, u64)>,
     cut_steps: usize,
+    /// Pairs of members between which messages with entries or commands are lost.
+    pub(super) narrow: BTreeSet<(u64, u64)>,
+    /// Snapshots that are still to rot on their way.
+    pub(super) rotting_transfers: usize,
+    /// Members that have stopped because they found their own rot.
+    pub(super) damaged: BTreeSet<u64>,
     /// Members that stand still for a number of turns, as if stopped by a signal. Messages to them
     /// wait.
     stalled: BTreeMap<u64, usize>,
@@ -173,6 +179,9 @@ impl World {
             fetches: BTreeMap::new(),
             cut: BTreeSet::new(),
             cut_steps: 0,
+            narrow: BTreeSet::new(),
+            rotting_transfers: 0,
+            damaged: BTreeSet::new(),
             stalled: BTreeMap::new(),
             slow: BTreeSet::new(),
             writes: Vec::new(),
@@ -231,6 +240,10 @@ impl World {
             batch_commands_max: self.rng.random_range(1..8),
             batch_bytes_max: 1 << 10,
             event_queue_max: 1 << 16,
+            // Enough for some hundred writes.
+            inflight_bytes_max: 16 << 10,
+            // No tick waits for it. It keeps a test that is held up from looking like a hung thread.
+            tick_ms: 10_000,
             ..Config::new(id, "unused")
         };
         self.lives.insert(
@@ -251,7 +264,7 @@ impl World {
         self.troubles.contains(&trouble)
     }
 
-    fn alive(&self) -> Vec<u64> {
+    pub(super) fn alive(&self) -> Vec<u64> {
         self.lives.keys().copied().collect()
     }
 
@@ -305,7 +318,7 @@ impl World {
         Ok(())
     }
 
-    fn life(&mut self, id: u64) -> &mut Life {
+    pub(super) fn life(&mut self, id: u64) -> &mut Life {
         self.lives.get_mut(&id).expect("it is alive")
     }
 
@@ -421,6 +434,16 @@ impl World {
         self.cut.contains(&(from, to))
     }
 
+    fn is_lost(&self, message: &PeerMessage) -> bool {
+        let is_large = match message {
+            PeerMessage::Raft(message) => message.entries.iter().any(|entry| entry.index != 0),
+            PeerMessage::Forward(message) => !message.commands.is_empty(),
+            PeerMessage::Forwarded(_) => false,
+        };
+        let (from, to) = (message.from(), message.to());
+        self.is_cut(from, to) || (is_large && self.narrow.contains(&(from, to)))
+    }
+
     /// Delivers a message: mostly the oldest, sometimes another. Some are lost, and some arrive
     /// twice.
     fn deliver(&mut self) {
@@ -432,7 +455,7 @@ impl World {
         let fate = self.rng.random_range(0..100);
         let (from, to) = (message.from(), message.to());
         self.note(("deliver", from, to, fate));
-        if fate < 4 || self.is_cut(from, to) {
+        if fate < 4 || self.is_lost(&message) {
             return;
         }
         if fate > 95 {
@@ -451,10 +474,17 @@ impl World {
         let source = self.lives.get(&offer.from).filter(|_| is_found);
         let source = source.and_then(|life| life.handle().outgoing_snapshot(offer.at));
         let complete = source.is_some_and(|source| crate::transport::memory::copy(&source.path, &offer.path).is_ok())
-            && !self.is_cut(offer.from, id);
+            && !self.is_cut(offer.from, id)
+            && !self.narrow.contains(&(offer.from, id));
         self.note(("fetch", id, offer.at.index, complete));
-        if let Some(life) = self.lives.get(&id) {
-            life.handle().snapshot_fetched(offer, complete);
+        if complete && self.rotting_transfers > 0 {
+            self.rotting_transfers -= 1;
+            rot(&offer.path);
+        }
+        let (from, at) = (offer.from, offer.at);
+        let end = self.lives.get(&id).map(|life| Local::snapshot_fetched(life.handle(), offer, complete));
+        if let (Some(FetchEnd::Refused), Some(sender)) = (end, self.lives.get(&from)) {
+            sender.handle().snapshot_refused(at);
         }
     }
 
@@ -488,6 +518,16 @@ impl World {
                 self.unheard.extend(self.lives[&id].handle().enqueue(TENANT.0, command, None));
             }
         }
+    }
+
+    /// Returns how many writes were requested so far.
+    pub(super) fn writes_requested(&self) -> usize {
+        self.writes.len()
+    }
+
+    /// Returns whether the write with this number was acknowledged or refused.
+    pub(super) fn is_answered(&self, number: usize) -> bool {
+        self.writing.iter().all(|writing| writing.number != number)
     }
 
     fn some_lease(&mut self) -> LeaseId {
@@ -746,7 +786,7 @@ impl World {
     }
 
     /// Stops all trouble: everybody runs, and every message arrives. Ends when no request waits.
-    fn settle(&mut self) -> Result<(), Violation> {
+    pub(super) fn settle(&mut self) -> Result<(), Violation> {
         self.cut.clear();
         for id in self.alive() {
             if self.disks[&id].log.is_cut() {
@@ -780,8 +820,14 @@ impl World {
         for id in self.alive() {
             let life = self.life(id);
             let ticked = if ticking.contains(&id) { life.tick() } else { Ok(()) };
-            ticked.and_then(|()| life.work_off()).expect("memory has no faults");
-            self.announce(id);
+            match ticked.and_then(|()| life.work_off()) {
+                Ok(()) => self.announce(id),
+                Err(fault) => {
+                    assert!(fault.is_damage(), "memory has no other faults: {fault}");
+                    self.damaged.insert(id);
+                    self.lose(id);
+                }
+            }
         }
         // Answers of a life are judged by what that life has applied.
         self.collect()?;
@@ -795,7 +841,7 @@ impl World {
     pub(super) fn arrive(&mut self) -> Result<(), Violation> {
         self.take_sent();
         for message in std::mem::take(&mut self.wire) {
-            if let Some(life) = self.lives.get(&message.to()).filter(|_| !self.is_cut(message.from(), message.to())) {
+            if let Some(life) = self.lives.get(&message.to()).filter(|_| !self.is_lost(&message)) {
                 life.handle().deliver(message);
             }
         }
@@ -824,7 +870,7 @@ impl World {
         members.collect()
     }
 
-    fn verdict(mut self) -> Result<Run, Violation> {
+    pub(super) fn verdict(mut self) -> Result<Run, Violation> {
         let members = self.agreeing().expect("it has settled");
         check(TENANT, &self.writes, &mut self.watchers, &members)?;
         let acknowledged = self.writes.iter().filter(|write| write.revision.is_some()).count();

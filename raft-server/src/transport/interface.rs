@@ -78,11 +78,24 @@ impl Transport for NoPeers {
     }
 }
 
+/// How the transfer of a snapshot has ended. The numbers go over the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FetchEnd {
+    Complete = 1,
+    GivenUp = 2,
+    /// It arrived, and failed its verification.
+    Refused = 3,
+}
+
 /// A member as its transport sees it, whatever the type of its replies.
 pub(crate) trait Local: Send + Sync {
     fn deliver(&self, messages: Vec<PeerMessage>);
     fn outgoing_snapshot(&self, at: Position) -> Option<Arc<OutgoingSnapshot>>;
-    fn snapshot_fetched(&self, offer: SnapshotOffer, complete: bool);
+    /// Verifies a complete snapshot, and passes the result on to raft. Blocks.
+    fn snapshot_fetched(&self, offer: SnapshotOffer, complete: bool) -> FetchEnd;
+    /// Withdraws a snapshot that its receiver has refused. The next one is verified anew, so this
+    /// member finds out whether the damage is its own.
+    fn snapshot_refused(&self, at: Position);
     fn report_unreachable(&self, id: u64);
     fn report_removed(&self);
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::interface::{Local, PeerMessage, SendFromAnywhere, Transport};
+use super::interface::{FetchEnd, Local, PeerMessage, SendFromAnywhere, Transport};
 use crate::snapshot::SnapshotOffer;
 
 /// Delivers each message at once, on the sender's thread, into the receiver's queue, which is
@@ -72,11 +72,14 @@ impl Transport for Endpoint {
 
     /// Copies the directory, on a thread of its own.
     fn fetch(&mut self, offer: SnapshotOffer) {
-        let source = self.network.reach(self.id, offer.from).and_then(|peer| peer.outgoing_snapshot(offer.at));
+        let (peer, at) = (self.network.reach(self.id, offer.from), offer.at);
+        let source = peer.as_ref().and_then(|peer| peer.outgoing_snapshot(at));
         let Some(own) = self.network.connections.lock().members.get(&self.id).cloned() else { return };
         std::thread::spawn(move || {
             let copied = source.is_some_and(|source| copy(&source.path, &offer.path).is_ok());
-            own.snapshot_fetched(offer, copied);
+            if let (FetchEnd::Refused, Some(peer)) = (own.snapshot_fetched(offer, copied), peer) {
+                peer.snapshot_refused(at);
+            }
         });
     }
 }

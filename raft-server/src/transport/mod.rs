@@ -18,6 +18,6 @@ pub(crate) mod memory;
 pub mod peers;
 mod wire;
 
-pub(crate) use self::interface::Local;
+pub(crate) use self::interface::{FetchEnd, Local};
 pub use self::interface::{Forward, Forwarded, Message, NoPeers, PeerMessage, SendFromAnywhere, Transport};
 pub use self::memory::{Endpoint, Network};

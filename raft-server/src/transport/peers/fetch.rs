@@ -4,15 +4,15 @@
 //! request:  term u64 le, index u64 le, offset u64 le, name (the rest, UTF-8)
 //! answer:   without a name, at offset 0, one chunk: the list of files,
 //!             each: length u64 le, name length u32 le, name
-//!           without a name, at offset 1 (complete) or 2 (given up): nothing. For metrics
+//!           without a name, at offset 1 (complete), 2 (given up) or 3 (refused): nothing
 //!           with a name: the file from the offset on, in chunks
 //! chunk:    check u32 le (CRC-32 of the rest), bytes
 //! ```
 //!
 //! Each chunk is checked before it is written. An interrupted transfer continues at the end of the
 //! file, so a broken link costs only what was on its way. The sender limits its rate, and keeps the
-//! snapshot for as long as a transfer uses it. A complete snapshot is synced before raft hears of
-//! it.
+//! snapshot for as long as a transfer uses it. A complete snapshot is synced and verified before
+//! raft hears of it.
 
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
@@ -35,7 +35,7 @@ use super::registry::PeerRegistry;
 use super::stats::SnapshotStats;
 use crate::position::Position;
 use crate::snapshot::{OutgoingSnapshot, SnapshotOffer, bytes_in};
-use crate::transport::Local;
+use crate::transport::{FetchEnd, Local};
 
 /// Bytes of a file in one chunk.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -51,10 +51,8 @@ const MADE_UP_MAX: Duration = Duration::from_millis(4);
 /// again.
 const ATTEMPTS_MAX: u32 = 20;
 
-/// Meanings of the offset in a request without a name.
+/// Offset of the request for the list. Any other in a request without a name is a [`FetchEnd`].
 const LIST: u64 = 0;
-const COMPLETE: u64 = 1;
-const GIVEN_UP: u64 = 2;
 
 /// Time without a chunk after which a connection is given up. Nobody else would notice that it
 /// hangs.
@@ -125,7 +123,10 @@ pub(super) async fn send(
     let mut number = || request.try_get_u64_le().map_err(|_| Status::invalid_argument("no request for a snapshot"));
     let (term, index, offset) = (number()?, number()?, number()?);
     if request.is_empty() && offset != LIST {
-        stats.end(offset == COMPLETE);
+        stats.end(offset == FetchEnd::Complete as u64);
+        if offset == FetchEnd::Refused as u64 {
+            local.snapshot_refused(Position { index, term });
+        }
         return Ok(Box::pin(futures::stream::empty()));
     }
     let snapshot = local.outgoing_snapshot(Position { index, term });
@@ -235,17 +236,14 @@ pub(super) async fn run(registry: Weak<PeerRegistry>, offer: SnapshotOffer, urls
         drop(registry);
         tokio::time::sleep(PAUSE).await;
     };
-    stats.received_snapshots.end(complete);
     let Some(registry) = registry.upgrade() else { return };
     let Some(local) = registry.local().cloned() else { return };
-    // This may wait for capacity in the member's event queue.
-    let _ = tokio::task::spawn_blocking({
-        let offer = offer.clone();
-        move || local.snapshot_fetched(offer, complete)
-    })
-    .await;
+    let fetched = offer.clone();
+    let end = tokio::task::spawn_blocking(move || local.snapshot_fetched(fetched, complete)).await;
+    let end = end.unwrap_or(FetchEnd::GivenUp);
+    stats.received_snapshots.end(end == FetchEnd::Complete);
     let url = urls.get(attempts as usize % urls.len().max(1)).cloned().unwrap_or_default();
-    if let Err(error) = tell(&registry, &offer, &url, complete).await {
+    if let Err(error) = tell(&registry, &offer, &url, end).await {
         tracing::debug!(from, %error, "tell how fetching a snapshot ended");
     }
 }
@@ -269,9 +267,9 @@ fn parse_list(mut list: Bytes) -> Result<Vec<(String, u64)>, AttemptError> {
 }
 
 /// Reports the end to the sender.
-async fn tell(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str, complete: bool) -> Result<(), AttemptError> {
+async fn tell(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str, end: FetchEnd) -> Result<(), AttemptError> {
     let mut source = Source { grpc: ready(connect(&registry.config, url).await?).await?, registry, offer };
-    source.ask(if complete { COMPLETE } else { GIVEN_UP }, "").await.map(drop)
+    source.ask(end as u64, "").await.map(drop)
 }
 
 async fn attempt(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str) -> Result<(), AttemptError> {
@@ -299,8 +297,10 @@ async fn attempt(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str) -> R
         }
         file.sync_all().await.map_err(own)?;
     }
-    let directory = File::open(&offer.path).await.map_err(own)?;
-    directory.sync_all().await.map_err(own)
+    // One sync of the directory covers the names of all its files.
+    let Some(file) = files.first().map(|(name, _)| offer.path.join(name)) else { return Ok(()) };
+    let synced = tokio::task::spawn_blocking(move || tenure_durable::sync_name(&file)).await;
+    synced.unwrap_or_else(|error| Err(error.into())).map_err(own)
 }
 
 /// Appends the rest of a file, which has `have` bytes so far and `length` in the end.

@@ -35,6 +35,7 @@ impl Peers {
             local: OnceLock::new(),
             calls: OnceLock::new(),
             fetching: Mutex::new(None),
+            queue_bytes_max: AtomicUsize::new(super::registry::QUEUE_BYTES_MAX),
         }))
     }
 
@@ -138,6 +139,12 @@ impl Peers {
             caller: PeerCaller::default(),
             tasks: Mutex::new(tasks),
         })
+    }
+
+    /// Sets the bytes that may wait for each connection, in place of
+    /// [`QUEUE_BYTES_MAX`](super::QUEUE_BYTES_MAX).
+    pub fn limit_queues(&self, bytes_max: usize) {
+        self.0.queue_bytes_max.store(bytes_max, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Returns the counters of each other member, by growing id.

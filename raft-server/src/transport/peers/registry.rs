@@ -40,6 +40,8 @@ pub(super) struct PeerRegistry {
     pub(super) local: OnceLock<Arc<dyn Local>>,
     pub(super) calls: OnceLock<Arc<dyn Calls>>,
     pub(super) fetching: Mutex<Option<AbortHandle>>,
+    /// [`QUEUE_BYTES_MAX`], or less in a member with little memory.
+    pub(super) queue_bytes_max: AtomicUsize,
 }
 
 impl PeerRegistry {
@@ -52,7 +54,7 @@ impl PeerRegistry {
         for message in messages {
             let Some(peer) = members.get(&message.to()) else { continue };
             let has_entries = is_append(&message);
-            if !peer.send(message, late_after)
+            if !peer.send(message, late_after, self.queue_bytes_max.load(Ordering::Relaxed))
                 && has_entries
                 && let Some(local) = self.local()
             {
@@ -107,15 +109,15 @@ impl Peer {
     }
 
     /// Queues a message. Returns whether there was capacity for it.
-    pub(super) fn send(&self, message: PeerMessage, late_after: Duration) -> bool {
+    pub(super) fn send(&self, message: PeerMessage, late_after: Duration, bytes_max: usize) -> bool {
         let queue = &self.queues[usize::from(is_bulk(&message))];
         let bytes = size(&message);
         let heartbeat = heartbeat_term(&message);
         if let Some(term) = heartbeat {
             self.stats.observe_heartbeat(term, Instant::now(), late_after);
         }
-        let is_queued = queue.bytes.fetch_add(bytes, Ordering::Relaxed) <= QUEUE_BYTES_MAX
-            && queue.sender.try_send(message).is_ok();
+        let is_queued =
+            queue.bytes.fetch_add(bytes, Ordering::Relaxed) <= bytes_max && queue.sender.try_send(message).is_ok();
         if !is_queued {
             queue.bytes.fetch_sub(bytes, Ordering::Relaxed);
             self.stats.sent_failures.fetch_add(1, Ordering::Relaxed);

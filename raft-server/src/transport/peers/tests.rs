@@ -54,7 +54,11 @@ impl Local for Ear {
         None
     }
 
-    fn snapshot_fetched(&self, _: SnapshotOffer, _: bool) {}
+    fn snapshot_fetched(&self, _: SnapshotOffer, _: bool) -> crate::transport::FetchEnd {
+        crate::transport::FetchEnd::GivenUp
+    }
+
+    fn snapshot_refused(&self, _: Position) {}
 
     fn report_unreachable(&self, id: u64) {
         let _ = self.unreachable.send(id);

@@ -1,0 +1,136 @@
+//! The part of raft's thread in health: it measures this member's work at each tick, and carries
+//! out what follows. The essay of [`health`](crate::health) has the rules.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use raft::eraftpb::MessageType;
+use tokio::sync::oneshot;
+
+use super::state::Node;
+use crate::health::{HandOver, LONG_STALL_TIMEOUTS, Note, STALL_TIMEOUTS, Work};
+use crate::reads::rounds::RETRY_TICKS;
+use crate::status::{Stall, Verdict};
+use crate::transport::Message;
+
+impl<R: Send + 'static> Node<R> {
+    pub(super) fn watch_health(&mut self) {
+        let applied_index = self.shared.status.applied_index.load(Ordering::Acquire);
+        let (confirmed_rounds, read_point) = self.shared.reads.rounds.lock().confirmations();
+        self.measure_work(applied_index, confirmed_rounds, read_point);
+        self.probe_reads();
+        if self.is_leader() {
+            self.health.on_leader_note(self.health.leader_note(&self.conf.state.voters));
+            self.hand_over_if_stalled();
+        }
+        // A sole voter writes its log on this thread, and its clients have no other member.
+        let timeouts = if self.is_sole_voter() { LONG_STALL_TIMEOUTS } else { STALL_TIMEOUTS };
+        let patience_ms = (timeouts * self.config.election_timeout_ticks) as u64 * self.config.tick_ms;
+        let ends_at = Some(Instant::now() + Duration::from_millis(patience_ms));
+        *self.shared.status.verdict.lock() = Verdict { stall: self.stall(), applied_index, confirmed_rounds, ends_at };
+    }
+
+    fn measure_work(&mut self, applied_index: u64, confirmed_rounds: u64, read_point: u64) {
+        let (is_leader, is_refusing) = (self.is_leader(), self.append_paused());
+        let reads_freely = self.shared.status.reads_freely.load(Ordering::Acquire);
+        let (raft, health) = (&self.raw.raft, &mut self.health);
+        let log = &raft.raft_log;
+        let is_forwarding = (self.sending.term, self.sending.leader) == (raft.term, raft.leader_id);
+        let only_if = |is_due: bool, work: Work| if is_due { work } else { Work::default() };
+        health.log.on_tick(Work { done: log.persisted, due: log.last_index() });
+        health.apply.on_tick(Work { done: applied_index, due: log.committed.min(log.persisted) });
+        health.commit.on_tick(only_if(is_leader, Work { done: log.committed, due: log.last_index() }));
+        health.receive.on_tick(only_if(!is_leader, Work { done: log.committed, due: read_point }));
+        health
+            .forward
+            .on_tick(only_if(is_forwarding, Work { done: self.sending.acknowledged, due: self.sending.next }));
+        health.confirm.on_tick(only_if(!reads_freely, Work { done: confirmed_rounds, due: u64::MAX }));
+        health.on_tick(raft.term, is_leader, is_refusing);
+    }
+
+    /// Reads like a client while no client's read is confirmed. A heartbeat shows only that this
+    /// member hears its leader.
+    fn probe_reads(&mut self) {
+        let period_ticks = (self.config.election_timeout_ticks / 2).max(RETRY_TICKS);
+        if self.health.confirm.ticks % period_ticks == period_ticks - 1 {
+            let (sender, receiver) = oneshot::channel();
+            self.probe = self.shared.reads.join(sender).ok().map(|()| receiver);
+        }
+    }
+
+    /// Returns the stall under the name of its cause, where this member knows more about that.
+    fn stall(&self) -> Option<Stall> {
+        let snapshots = &self.snapshots;
+        Some(match self.health.stall()? {
+            Stall::Log if snapshots.installing.is_some() => Stall::Apply,
+            Stall::Receive if self.append_paused() => Stall::Space,
+            Stall::Receive if snapshots.fetching.is_some() && snapshots.part.is_none() => Stall::Snapshot,
+            stall @ (Stall::Log
+            | Stall::Apply
+            | Stall::Confirm
+            | Stall::Receive
+            | Stall::Forward
+            | Stall::Commit
+            | Stall::Space
+            | Stall::Snapshot
+            | Stall::Thread) => stall,
+        })
+    }
+
+    fn hand_over_if_stalled(&mut self) {
+        let (own, members) = (self.config.id, self.raw.raft.prs());
+        let others: Vec<u64> = self.conf.state.voters.iter().copied().filter(|id| *id != own).collect();
+        let is_quorum = |others: &[u64], with_own: bool| {
+            members.has_quorum(&others.iter().copied().chain(with_own.then_some(own)).collect())
+        };
+        let Some((step, stall)) = self.health.hand_over(&others, is_quorum) else { return };
+        let Some(successor) = self.raw.raft.lead_transferee.or_else(|| self.successor()) else { return };
+        if self.health.hand_over_ticks == 1 {
+            tracing::warn!(work = ?stall, to = format!("{successor:x}"), "work stands still: hand over leadership");
+        }
+        match step {
+            HandOver::Transfer if self.raw.raft.lead_transferee.is_some() => {}
+            HandOver::Transfer => self.raw.transfer_leader(successor),
+            HandOver::StepDown => {
+                // The successor lacks only entries that are not committed, or it loses to a member
+                // that has them. Their commands are proposed again.
+                let term = self.raw.raft.term;
+                self.raw.raft.send_timeout_now(self.successor().unwrap_or(successor));
+                self.raw.raft.become_follower(term, raft::INVALID_ID);
+                self.health.on_step_down(term);
+            }
+        }
+    }
+
+    /// Returns the voter that is most fit to lead next.
+    pub(super) fn successor(&self) -> Option<u64> {
+        let (own, health) = (self.config.id, &self.health);
+        let voters = self.raw.raft.prs().iter().filter(|(id, _)| **id != own && self.conf.state.voters.contains(id));
+        let answering = voters.filter(|(id, progress)| progress.recent_active || health.is_prompt(**id));
+        let fittest = answering
+            .max_by_key(|(id, progress)| (health.is_prompt(**id), !health.is_unheard(**id), progress.matched, **id));
+        fittest.map(|(id, _)| *id)
+    }
+
+    /// Puts this member's note on a heartbeat, or on the answer to one. Raft leaves that field of
+    /// both unused, so earlier releases ignore the note.
+    pub(super) fn add_note(&self, message: &mut Message) {
+        if message.msg_type == MessageType::MsgHeartbeat {
+            message.reject_hint = self.health.leader_note(&self.conf.state.voters).encode();
+        } else if message.msg_type == MessageType::MsgHeartbeatResponse {
+            message.reject_hint = self.health.follower_note(self.raw.raft.term).encode();
+        }
+    }
+
+    /// Takes in the note of another member's message, if it has one.
+    pub(super) fn read_note(&mut self, message: &Message) {
+        let (note, is_current) = (Note::decode(message.reject_hint), message.term >= self.raw.raft.term);
+        if let Some(note) = note.filter(|_| is_current && message.msg_type == MessageType::MsgHeartbeat) {
+            self.health.on_leader_note(note);
+        }
+        let is_member = || self.raw.raft.prs().get(message.from).is_some();
+        if message.msg_type == MessageType::MsgHeartbeatResponse && is_current && self.is_leader() && is_member() {
+            self.health.on_follower_note(message.from, note);
+        }
+    }
+}
