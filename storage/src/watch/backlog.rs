@@ -102,7 +102,7 @@ impl Delivery {
         let matches = &self.matches[self.done..self.done + matches];
         let make = || {
             let chosen = matches.iter().map(|(_, position)| key.view_of(&self.changes.events[*position]));
-            Arc::new(EventBatch::new(chosen.collect()))
+            Arc::new(EventBatch::live(chosen.collect()))
         };
         Some(Arc::clone(self.batch.get_or_insert_with(make)))
     }

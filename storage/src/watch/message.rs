@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use super::room::ReplayRoom;
+use super::room::{LIVE_EVENTS, LiveBytes, ReplayRoom};
 use crate::error::AuthRefusal;
 use crate::limits::WATCH_EVENT_OVERHEAD_BYTES;
 use crate::types::{Event, KeyRange};
@@ -116,13 +116,22 @@ pub struct EventBatch {
     pub events: Vec<Event>,
     pub(super) size_bytes: usize,
     encoded: OnceLock<Bytes>,
+    /// `None`: the events are replayed, and their message has memory for them.
+    _live: Option<LiveBytes>,
 }
 
 impl EventBatch {
     pub(super) fn new(events: Vec<Event>) -> Self {
         assert!(!events.is_empty(), "a batch tells of something");
         let size_bytes = events.iter().map(Event::size_bytes).sum();
-        EventBatch { events, size_bytes, encoded: OnceLock::new() }
+        EventBatch { events, size_bytes, encoded: OnceLock::new(), _live: None }
+    }
+
+    /// Returns a batch of events that were just applied. They count until the last watcher has
+    /// sent them, twice because they are kept encoded too.
+    pub(super) fn live(events: Vec<Event>) -> Self {
+        let batch = EventBatch::new(events);
+        EventBatch { _live: Some(LIVE_EVENTS.count(2 * batch.size_bytes)), ..batch }
     }
 
     /// Returns the events as encoded by `encode`. It runs once, for the first watcher that asks.

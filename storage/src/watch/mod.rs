@@ -17,6 +17,9 @@
 //! ([`WatchStream::replay`]) until the watcher has caught up. So a slow client costs the memory of
 //! its queue, whatever its lag, and delays nobody. The unsynced watchers of a stream take turns.
 //!
+//! Memory of live events: the queues of all streams share one limit ([`limit_queued_events`]). Near
+//! it a queue counts as full sooner.
+//!
 //! Memory of replay: history is not shared between watchers as live events are, and there may be
 //! thousands of streams. So the events of a replay step need memory that is counted
 //! ([`ReplayRoom`]), and their message holds it until it is sent. A step ends with the last whole
@@ -54,6 +57,6 @@ pub(crate) use self::hub::Hub;
 pub use self::hub::{ReplayPlan, ReplayPosition};
 pub(crate) use self::index::RangeIndex;
 pub use self::message::{CreateRefusal, EventBatch, WatchMessage, WatchSpec};
-pub use self::room::{NoRoom, Reached, ReplayRoom};
+pub use self::room::{NoRoom, Reached, ReplayRoom, limit_queued_events};
 pub use self::stream::{Closing, WatchStream};
 pub use crate::types::{Event, EventKind};

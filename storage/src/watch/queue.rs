@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use parking_lot::Mutex;
 
 use super::message::WatchMessage;
+use super::room::LIVE_EVENTS;
 use crate::limits::{WATCH_QUEUE_BYTES_MAX, WATCH_QUEUE_RESPONSES_MAX};
 
 /// Called when a stream has something to do. The thread that applies calls it too, so it must do no
@@ -70,6 +71,12 @@ impl Queue {
     /// requests.
     pub(super) fn is_full(&self) -> bool {
         self.waiting.lock().is_full()
+    }
+
+    /// Returns true if this queue has capacity for further events, and all queues together have.
+    pub(super) fn takes_live_events(&self) -> bool {
+        let waiting = self.waiting.lock();
+        !waiting.is_full() && LIVE_EVENTS.has_room(waiting.bytes)
     }
 
     /// Returns the number of messages taken out so far, or `None` if no replayed message can be

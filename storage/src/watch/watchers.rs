@@ -130,7 +130,7 @@ impl HubStream {
         if watcher.phase != Phase::Synced || revision < watcher.next {
             return;
         }
-        let Some(batch) = batch.filter(|_| !self.queue.is_full()) else {
+        let Some(batch) = batch.filter(|_| self.queue.takes_live_events()) else {
             watcher.phase = Phase::Unsynced;
             watcher.next = revision;
             self.leave_synced();
