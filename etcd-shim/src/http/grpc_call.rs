@@ -151,7 +151,8 @@ fn finish(path: &str, mut response: Response<Body>, deadline: Option<Instant>, m
         response = status.into_http();
     }
     let context = response.extensions_mut().remove().unwrap_or_default();
-    response.map(|body| Body::new(PiecewiseBody::new(body, context, running, deadline)))
+    let large = response.extensions_mut().remove();
+    response.map(|body| Body::new(PiecewiseBody::new(body, context, large, running, deadline)))
 }
 
 fn unknown_method(path: &str) -> Status {

@@ -19,6 +19,7 @@ use tonic::{Code, Status};
 use crate::http::request_body::{Framing, PREFIX_BYTES};
 use crate::http::running::Running;
 use crate::service::call::ResponseContext;
+use crate::service::watch::LargeEvents;
 use crate::wire::headers::find_header;
 
 pub(crate) fn deadline_exceeded() -> Status {
@@ -40,8 +41,10 @@ const LAST_PIECE_BYTES: usize = 1 << 10;
 /// previous one is gone.
 pub(crate) struct PiecewiseBody {
     body: Body,
-    /// Parts that continue the message of the first frame; see `ResponseContext::rest`.
+    /// Parts that continue the last message of a frame; see `ResponseContext::rest`.
     behind: VecDeque<Bytes>,
+    /// Where a watch stream leaves such parts.
+    large: Option<LargeEvents>,
     /// The unsent rest of the current frame, or of the current part of a message.
     rest: Bytes,
     framing: Framing,
@@ -54,11 +57,18 @@ pub(crate) struct PiecewiseBody {
 
 impl PiecewiseBody {
     /// `deadline`: the end of the time for which the client waits.
-    pub(crate) fn new(body: Body, context: ResponseContext, running: Running, deadline: Option<Instant>) -> Self {
+    pub(crate) fn new(
+        body: Body,
+        context: ResponseContext,
+        large: Option<LargeEvents>,
+        running: Running,
+        deadline: Option<Instant>,
+    ) -> Self {
         let ResponseContext { permit, rest } = context;
         PiecewiseBody {
             body,
             behind: rest.map(|rest| rest.0.into()).unwrap_or_default(),
+            large,
             rest: Bytes::new(),
             framing: Framing::default(),
             running,
@@ -78,11 +88,14 @@ impl PiecewiseBody {
         }
     }
 
-    /// Begins to send a frame of the body. If parts continue the message, the first frame has all
-    /// of the encoded beginning, and its length is corrected.
+    /// Begins to send a frame of the body. If parts continue its last message, the frame has all
+    /// of that message's beginning, and the message's length is corrected.
     fn take_frame(&mut self, mut data: Bytes) {
         if self.framing.is_new() && !self.behind.is_empty() {
-            data = longer(&data, self.behind.iter().map(Bytes::len).sum());
+            data = longer(&data, 0, self.behind.iter().map(Bytes::len).sum());
+        } else if let Some((beginning_bytes, events)) = self.large.as_ref().and_then(LargeEvents::take) {
+            data = longer(&data, data.len() - beginning_bytes, events.len());
+            self.behind.push_back(events);
         }
         self.take_part(data);
     }
@@ -154,14 +167,14 @@ impl http_body::Body for PiecewiseBody {
     }
 }
 
-/// Returns the frame with the length of a message that continues for `behind_bytes` bytes after it.
-fn longer(frame: &[u8], behind_bytes: usize) -> Bytes {
-    assert_eq!(frame.first(), Some(&0), "only what is not compressed goes on behind its frame");
+/// Returns the frame with a corrected length of its last message, which begins `at` and continues
+/// for `behind_bytes` bytes after the frame.
+fn longer(frame: &[u8], at: usize, behind_bytes: usize) -> Bytes {
+    assert_eq!(frame.get(at), Some(&0), "only what is not compressed goes on behind its frame");
     let mut frame = BytesMut::from(frame);
-    let message_bytes = frame.len() - PREFIX_BYTES + behind_bytes;
-    let message_bytes =
-        u32::try_from(message_bytes).expect("what `take_large` takes is at most half of what a frame can say");
-    frame[1..PREFIX_BYTES].copy_from_slice(&message_bytes.to_be_bytes());
+    let message_bytes = frame.len() - at - PREFIX_BYTES + behind_bytes;
+    let message_bytes = u32::try_from(message_bytes).expect("a response has at most half of what a frame can say");
+    frame[at + 1..at + PREFIX_BYTES].copy_from_slice(&message_bytes.to_be_bytes());
     frame.freeze()
 }
 
@@ -173,11 +186,11 @@ mod tests {
     fn a_frame_says_how_long_its_message_is_with_what_is_behind_it() {
         let mut framing = Framing::default();
         assert!(framing.is_new());
-        framing.advance(&longer(&[0, 0, 0, 0, 2, 7, 7], 300));
+        framing.advance(&longer(&[0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 2, 7, 7], 6, 300));
         assert!(!framing.is_new());
         framing.advance(&[7; 299]);
-        assert_eq!(framing.complete, 0);
-        framing.advance(&[7]);
         assert_eq!(framing.complete, 1);
+        framing.advance(&[7]);
+        assert_eq!(framing.complete, 2);
     }
 }

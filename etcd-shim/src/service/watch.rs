@@ -17,6 +17,8 @@
 //! Each response is counted until it has left. The encoder collects small responses, so that is the
 //! case when it asks for more and has nothing collected.
 //!
+//! Large events bypass the encoder ([`LargeEvents`]), because its buffer never shrinks.
+//!
 //! What must hold:
 //!
 //! - Messages keep their order, because all of them go through the one queue. The pieces of a
@@ -35,6 +37,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::task::AtomicWaker;
+use parking_lot::Mutex;
 use prost::Message;
 use rand::Rng;
 use tenure_storage::watch::{NoRoom, ReplayPlan, ReplayPosition, ReplayRoom};
@@ -110,7 +113,34 @@ impl WatchService {
             wants_leader: wants_leader(call.metadata()),
             in_flight: self.context.in_flight.clone(),
         };
-        Ok(Response::new(WatchResponses::new(tenant, request, options)))
+        let mut response = Response::new(WatchResponses::new(tenant, request, options));
+        if call.takes_rest() {
+            let large = LargeEvents::default();
+            response.get_mut().large = Some(large.clone());
+            response.extensions_mut().insert(large);
+        }
+        Ok(response)
+    }
+}
+
+/// The events of the last response that the encoder got, if they were taken out of it. The body of
+/// the call sends them uncopied behind that response (`http/response_body.rs`).
+#[derive(Clone, Default)]
+pub(crate) struct LargeEvents(Arc<Mutex<Option<(usize, Bytes)>>>);
+
+impl LargeEvents {
+    /// Returns the length of the response that the events continue, with its prefix, and the events.
+    pub(crate) fn take(&self) -> Option<(usize, Bytes)> {
+        self.0.lock().take()
+    }
+
+    fn take_out_of(&self, response: &mut WatchResponse) {
+        let events = std::mem::take(&mut response.events);
+        *self.0.lock() = Some((FRAME_HEADER_BYTES + response.encoded_len(), events));
+    }
+
+    fn are_waiting(&self) -> bool {
+        self.0.lock().is_some()
     }
 }
 
@@ -148,6 +178,8 @@ pub(crate) struct WatchResponses<R> {
     on_its_way: Vec<Arc<dyn ReplayRoom>>,
     /// Bytes of these responses that the encoder has collected.
     collected_bytes: usize,
+    /// `None`: all events pass the encoder, which compresses them.
+    large: Option<LargeEvents>,
     /// Set while the next response does not fit the budget: the budget that is short, and the wait
     /// for free bytes.
     room: Option<(Option<Short>, Waiting<()>)>,
@@ -187,6 +219,7 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> WatchResponses<R> {
             in_flight: options.in_flight,
             on_its_way: Vec::new(),
             collected_bytes: 0,
+            large: None,
             room: None,
         }
     }
@@ -326,6 +359,10 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Stream for WatchRes
 
     fn poll_next(self: Pin<&mut Self>, task: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
+        if this.large.as_ref().is_some_and(LargeEvents::are_waiting) {
+            // The encoder now passes on what it has collected, and asks again afterwards.
+            return Poll::Pending;
+        }
         if this.collected_bytes == 0 && this.pieces.is_empty() {
             this.on_its_way.clear();
         }
@@ -335,10 +372,13 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Stream for WatchRes
                 Ok(advance) => advance,
                 Err(status) => return Poll::Ready(Some(Err(status))),
             };
-            if let Some(response) = this.next_response(task) {
+            if let Some(mut response) = this.next_response(task) {
                 this.collected_bytes += FRAME_HEADER_BYTES + response.encoded_len();
                 if this.collected_bytes >= ENCODER_BYTES {
                     this.collected_bytes = 0;
+                }
+                if let Some(large) = this.large.as_ref().filter(|_| response.events.len() >= ENCODER_BYTES) {
+                    large.take_out_of(&mut response);
                 }
                 return Poll::Ready(Some(Ok(response)));
             }
