@@ -11,21 +11,18 @@ use tenure_storage::RocksOptions;
 
 use crate::background::auto_compaction::AutoCompaction;
 use crate::background::compare_data::DataChecks;
-use crate::fairness::memory::usable_memory_bytes;
+use crate::fairness::memory::{ENGINE_BYTES_MIN, MemoryBudget, engine_within, usable_memory_bytes};
 use crate::ids;
 use crate::member::logins::Users;
 use crate::settings;
 use crate::settings::{
-    FlagKind, Form, Invalid, duration, milliseconds, number, one_of, parse_duration, parse_number, quoted, switch, text,
+    FlagKind, Form, Invalid, bytes, duration, milliseconds, number, one_of, parse_bytes, parse_duration, parse_number, quoted, switch, text,
 };
 use crate::urls::check_member_url;
 
 /// With this interval and the store's own time an acknowledged write is in the backup within ten
 /// seconds.
 const BACKUP_INTERVAL_MAX: Duration = Duration::from_secs(5);
-
-/// With less the engine would write files of a few KiB, or could not cache their indexes.
-const ENGINE_BYTES_MIN: usize = 16 << 20;
 
 /// State of the cell at the first start of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -132,7 +129,7 @@ settings! {
         /// Bytes that each tenant may hold. 0 means 2 GiB, a negative number means no limit.
         ///
         /// 0 is [`QUOTA_BYTES_DEFAULT`](tenure_storage::apply::QUOTA_BYTES_DEFAULT).
-        #[flag(Limits, "quota-backend-bytes", number())]
+        #[flag(Limits, "quota-backend-bytes", bytes())]
         pub quota_backend_bytes: i64 = 0,
         /// Free bytes on the disk below which writes are refused. Default: 256 MiB or a tenth of
         /// the disk, whichever is less.
@@ -146,7 +143,7 @@ settings! {
         pub backup_interval: Duration = BACKUP_INTERVAL_MAX,
         /// Highest rate at which this member writes the histories of restores, clones, imports and
         /// moves, all together. 0 sets no limit.
-        #[flag(Administration, "restore-bytes-per-second", number())]
+        #[flag(Administration, "restore-bytes-per-second", bytes())]
         pub restore_bytes_per_second: u64 = 0,
         /// Time that applying a batch of log entries may take. A longer one is counted and logged.
         #[flag(Logs, "warning-apply-duration", duration())]
@@ -171,6 +168,11 @@ impl CellConfig {
     /// Returns etcd's defaults for this directory.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         CellConfig { data_dir: data_dir.into(), ..CellConfig::default() }
+    }
+
+    /// Returns how a member with these settings divides its memory. Reads some files of the system.
+    pub fn memory(&self) -> MemoryBudget {
+        MemoryBudget::beside(&self.engine)
     }
 }
 
@@ -245,14 +247,12 @@ impl EngineFlags {
         self.options_within(usable_memory_bytes().unwrap_or(usize::MAX), processors)
     }
 
-    /// More processors serve more tenants, so they get more of the memory.
     fn options_within(&self, memory_bytes: usize, processors: usize) -> Result<RocksOptions, String> {
-        let share = |wanted: usize, part: usize| wanted.min(memory_bytes / part).max(ENGINE_BYTES_MIN);
-        let threads = u8::try_from(processors / 2).unwrap_or(u8::MAX).clamp(2, 16);
+        let default = engine_within(memory_bytes, processors);
         let options = RocksOptions {
-            block_cache_bytes: self.cache_bytes.unwrap_or(share(processors.max(2) * (64 << 20), 16)),
-            write_buffer_bytes: self.write_buffer_bytes.unwrap_or(share(processors.clamp(2, 8) * (32 << 20), 32)),
-            background_threads: self.threads.unwrap_or(threads).into(),
+            block_cache_bytes: self.cache_bytes.unwrap_or(default.block_cache_bytes),
+            write_buffer_bytes: self.write_buffer_bytes.unwrap_or(default.write_buffer_bytes),
+            background_threads: self.threads.map_or(default.background_threads, i32::from),
         };
         let bytes = options.block_cache_bytes.saturating_add(options.write_buffer_bytes);
         if bytes >= memory_bytes {
@@ -269,12 +269,8 @@ impl EngineFlags {
 
 fn engine_bytes() -> Form<Option<usize>> {
     let read = |text: &str| {
-        let units = [("Gi", 1 << 30), ("Mi", 1 << 20), ("", 1)].into_iter();
-        let mut amounts = units.filter_map(|(unit, factor)| {
-            parse_number::<usize>(text.trim_end_matches('B').strip_suffix(unit)?).ok()?.checked_mul(factor)
-        });
-        let bytes = amounts.find(|bytes| *bytes >= ENGINE_BYTES_MIN);
-        bytes.map(Some).ok_or_else(|| Invalid::new(text, "want a whole number of bytes, MiB or GiB, from 16MiB on"))
+        let bytes = parse_bytes(text).ok().filter(|bytes| *bytes >= ENGINE_BYTES_MIN);
+        bytes.map(Some).ok_or_else(|| Invalid::new(text, "want a size such as 256MiB, from 16MiB on"))
     };
     Form { kind: FlagKind::Number, read, show: |_| String::new() }
 }
@@ -292,7 +288,7 @@ fn directory() -> Form<PathBuf> {
 }
 
 fn disk_reserve() -> Form<Option<u64>> {
-    Form { kind: FlagKind::Number, read: |text| parse_number(text).map(Some), show: |_| String::new() }
+    Form { kind: FlagKind::Number, read: |text| parse_bytes(text).map(Some), show: |_| String::new() }
 }
 
 fn backup_interval() -> Form<Duration> {
@@ -346,7 +342,7 @@ mod tests {
     #[test]
     fn the_engine_takes_sizes_with_units() {
         let sizes = ["16777216", "256MiB", "2Gi", "15MiB", "2G"].map(|text| (engine_bytes().read)(text).ok().flatten());
-        assert_eq!(sizes, [Some(16 << 20), Some(256 << 20), Some(2 << 30), None, None]);
+        assert_eq!(sizes, [Some(16 << 20), Some(256 << 20), Some(2 << 30), None, Some(2_000_000_000)]);
     }
 
     #[test]

@@ -34,12 +34,15 @@ use crate::background::disk_watch::watch_disk;
 use crate::background::expired_leases::revoke_expired;
 use crate::background::labelled_compaction::compact_labelled;
 use crate::background::leadership::follow_leadership;
+use crate::background::stalls::announce_stalls;
+use crate::background::verify_data::verify_regularly;
 use crate::background::{deleted_tenants, raise_rules, reclaim};
 use crate::cell::Cell;
 use crate::config::{CellConfig, ClusterState, MemberNames};
 use crate::data_dir::{DataDir, DataDirError, First, Identity};
 use crate::error::CellError;
-use crate::fairness::answer_bytes::{Budget, InFlight, OpenRequests};
+use crate::fairness::answer_bytes::{InFlight, OpenRequests};
+use crate::fairness::memory::MemoryBudget;
 use crate::fairness::read_pool::ReadPool;
 use crate::fairness::task_turns::Turns;
 use crate::member::comparisons::Comparisons;
@@ -67,10 +70,6 @@ const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 
 /// Highest rate at which a snapshot is sent to a member. A slow disk or busy processors lower it.
 const SNAPSHOT_BYTES_PER_SECOND: u64 = 512 << 20;
-
-/// Backups made at the same time; others wait. Each has up to a megabyte in memory, and the engine
-/// keeps the data that a backup shows until it has been sent.
-const BACKUPS_MAX: usize = 64;
 
 /// How often a starting member checks what its peers have said about its cluster.
 const LOOK_AT_PEERS_PERIOD: Duration = Duration::from_millis(100);
@@ -114,6 +113,20 @@ pub enum OpenError {
     NoLeader,
 }
 
+impl OpenError {
+    /// Returns whether the data directory has lost data, so that another start is of no use.
+    pub fn is_damage(&self) -> bool {
+        if let OpenError::DataDir(error) | OpenError::Bootstrap(BootstrapError::DataDir(error)) = self {
+            return error.is_damage();
+        }
+        let is_behind = matches!(
+            self,
+            OpenError::Raft(raft::StartError::StateBehindLog { .. } | raft::StartError::LogBehindState { .. })
+        );
+        is_behind || Fault::tells_of_damage(&self.to_string())
+    }
+}
+
 impl Cell {
     /// Opens the cell in its data directory, or creates it. Returns when the cell has a leader and
     /// this member has applied every write acknowledged before. With several members that may take
@@ -146,6 +159,9 @@ impl Cell {
         let (cell, background, bootstrap) = opened.map_err(|error| OpenError::Panicked(error.to_string()))??;
         cell.start_tasks(&background);
         cell.0.tasks.lock().spawn(compare(Arc::downgrade(&cell.0), to_hash, config.data_checks.clone()));
+        if !config.data_checks.period.is_zero() {
+            cell.0.tasks.lock().spawn(verify_regularly(Arc::downgrade(&cell.0), config.data_checks.period));
+        }
         if let Some(kept) = config.auto_compaction {
             cell.0.tasks.lock().spawn(compact_old(Arc::downgrade(&cell.0), kept));
         }
@@ -157,6 +173,7 @@ impl Cell {
         tasks.spawn(follow_leadership(Arc::downgrade(&self.0), self.0.leadership.clone()));
         tasks.spawn(revoke_expired(Arc::downgrade(&self.0)));
         tasks.spawn(raise_rules::raise(Arc::downgrade(&self.0)));
+        tasks.spawn(announce_stalls(Arc::downgrade(&self.0), self.0.election_timeout));
         tasks.spawn(watch_disk(Arc::downgrade(&self.0)));
         tasks.spawn(compact_labelled(Arc::downgrade(&self.0)));
         tasks.spawn(resume_stuck(Arc::downgrade(&self.0)));
@@ -352,7 +369,7 @@ impl Opening {
             }
             Err(error) => {
                 // After a fault, all later errors follow from it.
-                let cause = cell.0.failure.0.borrow().clone();
+                let cause = cell.0.failure.cause.borrow().clone();
                 cell.stop().await;
                 Err(cause.map_or(error, OpenError::Failed))
             }
@@ -391,15 +408,23 @@ fn open_member(
     let RocksOptions { block_cache_bytes: cache_bytes, write_buffer_bytes, background_threads: threads } =
         config.engine;
     tracing::info!(cache_bytes, write_buffer_bytes, threads, "sizes of the engine");
+    let memory = config.memory();
+    log_memory(&memory);
+    tenure_storage::watch::limit_queued_events(memory.events);
+    // The data may be a copy, and is about to become the only one.
+    if config.force_new_cluster && data_dir.has_state() && !config.data_checks.period.is_zero() {
+        RocksEngine::verify_closed(&data_dir.state())?;
+    }
     let engine = Arc::new(RocksEngine::open(&data_dir.state(), &config.engine)?);
     engine.keep_free(disk.room_bytes());
     let Identity { member_id, cluster_id } = identity;
     let peers = Peers::new(config.peers(PeerIdentity { member_id, cluster_id }), runtime.clone());
+    peers.limit_queues(memory.log_buffer_bytes());
     peers.set_members(&members);
     peers.set_names(bootstrap::names(config, &members));
     let lessor = Arc::new(Lessor::new(config.election_timeout));
     let background = Arc::new(Background::default());
-    let failure = Failure(Arc::new(watch::Sender::new(None)));
+    let failure = Failure::new(data_dir.path());
     let changes = Arc::new(TenantChanges::default());
     let logins = Arc::new(Logins::new(config.users.token_ttl));
     let comparisons = Arc::new(comparisons);
@@ -425,10 +450,10 @@ fn open_member(
         ..raft_config(config, identity, voters, &data_dir, failure.clone(), runtime)?
     };
     let open_requests = OpenRequests::default();
-    let undelivered = InFlight::new(Budget::of_this_process(), open_requests.clone());
+    let undelivered = InFlight::within(memory.results, open_requests.clone());
     let applier = CellStateMachine { state_machine: state, undelivered };
     data_dir.adopt_layout()?;
-    let (raft, server) = raft::start(raft_config, applier, peers.transport())?;
+    let (raft, server) = raft::start(memory.size_raft(raft_config), applier, peers.transport())?;
     peers.attach(&raft);
     let turns = Arc::<Turns>::default();
     let inner = Inner {
@@ -446,13 +471,14 @@ fn open_member(
         promotions: Promotions::default(),
         comparisons,
         health: LastHealth::default(),
+        stall: watch::Sender::new(None),
         is_set_up: AtomicBool::new(false),
         was_forced: config.force_new_cluster,
         leadership: raft.leadership(),
         open_requests,
         raft,
         read_pool: ReadPool::for_this_machine(Arc::clone(&turns)).map_err(OpenError::Threads)?,
-        backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
+        backups: Arc::new(Semaphore::new(memory.backups_max())),
         turns,
         tasks: Mutex::new(JoinSet::new()),
         store,
@@ -473,6 +499,18 @@ fn open_member(
     let inner = Arc::new(inner);
     peers.answer_calls(Arc::new(Answers(Arc::downgrade(&inner))));
     Ok((Cell(inner), background, members))
+}
+
+fn log_memory(memory: &MemoryBudget) {
+    tracing::info!(bytes = ?memory, connections = memory.connections_max(), "division of the memory");
+    if memory.total() > memory.memory {
+        tracing::warn!(
+            "memory-mib" = memory.memory >> 20,
+            "needed-mib" = memory.total().div_ceil(1 << 20),
+            "this member has too little memory and may be killed under load: \
+             give it more, or lower --engine-cache-bytes and --engine-write-buffer-bytes if they are set"
+        );
+    }
 }
 
 /// Returns raft-server's configuration. A read may wait as long as a request may take.

@@ -1,7 +1,7 @@
 //! The program `tenured`: reads its command line and runs a member until a signal stops it. The
 //! library does the work.
 
-use std::ffi::{OsString, c_uint};
+use std::ffi::{CStr, OsString, c_uint};
 use std::process::ExitCode;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_cell::fairness::allocator::on_large_response;
+use tenure_cell::fairness::memory::may_keep_freed_pages;
 use tenure_etcd_shim::builder::StartError;
 use tenure_etcd_shim::cell::OpenError;
 use tenure_etcd_shim::command_line::{CommandLine, Invocation, parse};
@@ -49,11 +50,20 @@ const EVENT_INTERVAL: u32 = 16;
 /// runs exits with 0.
 const REMOVED: u8 = 3;
 
+/// Exit code of a member whose data is damaged: it must be replaced. The unit of systemd and the
+/// operator know it too.
+const DAMAGED: u8 = 4;
+
 fn main() -> ExitCode {
     let arguments = match std::env::args_os().skip(1).map(OsString::into_string).collect::<Result<Vec<_>, _>>() {
         Ok(arguments) => arguments,
         Err(other) => return fail(&format!("{other:?} is not UTF-8")),
     };
+    match arguments.as_slice() {
+        [command, directory] if command == "verify" && !directory.starts_with('-') => return verify_copy(directory),
+        [command, ..] if command == "verify" => return fail("want: tenured verify DIRECTORY"),
+        _ => {}
+    }
     // Variables of other programs may have any encoding.
     let text = |text: OsString| text.to_string_lossy().into_owned();
     match parse(arguments, std::env::vars_os().map(|(name, value)| (text(name), text(value)))) {
@@ -71,7 +81,7 @@ fn print(text: &str) -> ExitCode {
 }
 
 fn fail(line: &str) -> ExitCode {
-    eprintln!("tenured: {line}");
+    eprintln!("tenured: {}", tenure_units::without_passwords(line));
     ExitCode::FAILURE
 }
 
@@ -96,31 +106,63 @@ fn start(command_line: CommandLine) -> ExitCode {
     }
     raise_files_limit();
     on_large_response(use_first_arena);
+    if !may_keep_freed_pages() {
+        return_freed_pages_at_once();
+    }
     let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&format!("start threads: {error}")),
     };
     match runtime.block_on(run(command_line)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // Some errors have the text of their cause in their own.
-            let join =
-                |line: String, cause: String| if line.contains(&cause) { line } else { format!("{line}: {cause}") };
-            let failed = fail(&error.chain().map(ToString::to_string).reduce(join).unwrap_or_default());
-            let is_removed = matches!(error.downcast_ref(), Some(StartError::Open(OpenError::Removed)));
-            if is_removed { ExitCode::from(REMOVED) } else { failed }
-        }
+        Err(error) => explain(&error),
+    }
+}
+
+/// Prints in one line why the member has ended, and returns the exit code.
+fn explain(error: &anyhow::Error) -> ExitCode {
+    // Some errors have the text of their cause in their own.
+    let join = |line: String, cause: String| if line.contains(&cause) { line } else { format!("{line}: {cause}") };
+    let line = error.chain().map(ToString::to_string).reduce(join).unwrap_or_default();
+    let open = if let Some(StartError::Open(open)) = error.downcast_ref() { Some(open) } else { None };
+    if open.is_some_and(OpenError::is_damage) || tenure_storage::Fault::tells_of_damage(&line) {
+        fail(&format!(
+            "this member's data is damaged: keep its data directory, and replace the member as \
+             docs/operations/damaged-data.md says. The cause: {line}"
+        ));
+        return ExitCode::from(DAMAGED);
+    }
+    let failed = fail(&line);
+    if matches!(open, Some(OpenError::Removed)) { ExitCode::from(REMOVED) } else { failed }
+}
+
+/// Verifies a copy of a data directory.
+fn verify_copy(directory: &str) -> ExitCode {
+    match tenure_cell::data_dir::verify::verify(directory.as_ref()) {
+        Ok(()) => print(&format!("{directory}: every block of the state and every entry of the log is sound\n")),
+        Err(error) => fail(&format!("do not rely on {directory}: {error}")),
     }
 }
 
 /// Moves the calling thread to the allocator's first arena, for good. If that fails, the thread
 /// keeps its own.
 fn use_first_arena() {
-    let mut arena: c_uint = 0;
-    let (name, new) = (c"thread.arena", (&raw mut arena).cast());
-    // SAFETY: this control reads one `unsigned` through `new`, during the call. The null pointers
-    // say that the old value is not wanted.
-    unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), null_mut(), null_mut(), new, size_of_val(&arena)) };
+    set_in_allocator::<c_uint>(c"thread.arena", 0);
+}
+
+/// Has the allocator keep no freed pages: in the first arena, and in those of later threads.
+fn return_freed_pages_at_once() {
+    set_in_allocator::<isize>(c"arena.0.dirty_decay_ms", 0);
+    set_in_allocator::<isize>(c"arenas.dirty_decay_ms", 0);
+}
+
+/// Sets a control of the allocator whose value is a number of the type `T`.
+fn set_in_allocator<T: Copy>(name: &CStr, mut value: T) {
+    // SAFETY: the control reads one `T` through the pointer, during the call, and refuses another
+    // size. The null pointers say that the old value is not wanted.
+    unsafe {
+        tikv_jemalloc_sys::mallctl(name.as_ptr(), null_mut(), null_mut(), (&raw mut value).cast(), size_of::<T>())
+    };
 }
 
 /// Runtime whose worker threads step back behind the threads that all writes pass. The first

@@ -1,8 +1,9 @@
 //! Budgets for the bytes of responses in memory.
 //!
 //! A member has three budgets of this kind, which do not count together: for responses on their way
-//! to clients, for requests that have arrived in part (`etcd-shim/src/http/request_body.rs`), and
-//! for the results of applied commands that have not been fetched (`member/state_machine.rs`).
+//! to clients, for requests that are not answered yet (`etcd-shim/src/http/request_body.rs`), and
+//! for the results of applied commands that have not been fetched (`member/state_machine.rs`). Each
+//! has its share of the member's memory ([`MemoryBudget`]).
 //!
 //! A range has no limit on the size of its response. So a few clients that ask for everything, or
 //! that ask and do not read, could fill the memory of all. Therefore every response of some size
@@ -26,9 +27,10 @@
 //! those of all tenants at most [`PROCESS_BYTES_MAX`], or less in a member with little memory.
 //! There are four exceptions:
 //!
-//! - An operator may raise a tenant's limit. That tenant may then use up to [`PROCESS_BYTES_MAX`].
-//! - A response that is alone may have any size. A range ends at [`range_bytes_max`].
-//! - Every tenant may hold [`TENANT_FLOOR_BYTES`], whatever the others hold.
+//! - An operator may raise a tenant's limit. That tenant may then use the budget of all tenants.
+//! - A response that is alone may have any size. A range ends at [`Reservation::range_bytes_max`].
+//! - Every tenant may hold up to [`TENANT_FLOOR_BYTES`] beyond the budget of all. A fifth of the
+//!   share is kept for that.
 //! - [`Reservation::charge`] adds bytes without a check.
 
 use std::collections::HashMap;
@@ -45,26 +47,19 @@ use tokio::time::Instant;
 use crate::error::CellError;
 use crate::fairness::allocator::response_grew;
 use crate::fairness::limits::TENANT_BYTES_MAX;
-use crate::fairness::memory::usable_memory_bytes;
+use crate::fairness::memory::MemoryBudget;
 
 /// Bytes of responses that all tenants together may have in flight.
 pub const PROCESS_BYTES_MAX: usize = 1 << 30;
 
-/// One budget may take one part in so many of the member's memory. The three budgets leave one part
-/// to the engine and to connections. Below 1 GiB they take more: each keeps one tenant's default.
-const BUDGET_SHARE: usize = 4;
-
-/// A range that is alone may take one part in so many of the member's memory.
-const RANGE_SHARE: usize = 3;
-
 /// A range of this size is allowed with any memory.
-pub const RANGE_BYTES_CERTAIN: usize = 64 << 20;
+pub const RANGE_BYTES_CERTAIN: usize = 16 << 20;
 
 /// Largest message that etcd sends.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Bytes that a tenant may have in flight even if the others have used up the process's budget. So
-/// reads of one tenant cannot stop those of another.
+/// reads of one tenant cannot stop those of another. A small budget has a lower floor.
 pub const TENANT_FLOOR_BYTES: usize = 8 << 20;
 
 /// Smaller responses are not counted while their tenant has few requests open. Counting them would
@@ -72,7 +67,8 @@ pub const TENANT_FLOOR_BYTES: usize = 8 << 20;
 pub const SMALL_BYTES: usize = 64 << 10;
 
 /// Number of open requests of a tenant that counts as few. It includes the watch streams of a
-/// kube-apiserver. With small responses, so many requests hold 32 MiB.
+/// kube-apiserver. With small responses, so many requests hold 32 MiB. A member with little memory
+/// counts a lower number as few.
 pub const FEW_REQUESTS: usize = 512;
 
 /// Slots for the counts of tenants and for their waits. A tenant's slot is its id modulo this.
@@ -117,21 +113,32 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Returns the default, with fewer bytes for all tenants if the process has little memory.
+    /// Returns the budget for responses, with the default engine. Reads some files of the system.
     pub fn of_this_process() -> Self {
-        usable_memory_bytes().map_or_else(Budget::default, Budget::within)
+        Budget::within(MemoryBudget::of_this_process().responses)
     }
 
-    fn within(memory_bytes: usize) -> Self {
-        let process_bytes = (memory_bytes / BUDGET_SHARE).clamp(TENANT_BYTES_MAX, PROCESS_BYTES_MAX);
-        Budget { process_bytes, ..Budget::default() }
+    /// Returns the limits for a share of the memory. It has room for the floors of four tenants.
+    fn within(share_bytes: usize) -> Self {
+        let process_bytes = without_floors(share_bytes).min(PROCESS_BYTES_MAX);
+        Budget {
+            tenant_bytes: TENANT_BYTES_MAX.min(process_bytes),
+            process_bytes,
+            tenant_floor_bytes: TENANT_FLOOR_BYTES.min(process_bytes / 16),
+            wait_max: WAIT_MAX,
+        }
     }
 }
 
-/// Returns the size of the largest response to one range. Reads some files of the system.
+/// Returns the part of a share that is not kept for the tenants' floors, in whole steps.
+fn without_floors(share_bytes: usize) -> usize {
+    share_bytes / 5 * 4 / STEP_BYTES * STEP_BYTES
+}
+
+/// Returns the size of the largest response to one range, with the default engine. Reads some files
+/// of the system.
 pub fn range_bytes_max() -> usize {
-    usable_memory_bytes()
-        .map_or(MESSAGE_BYTES_MAX, |bytes| (bytes / RANGE_SHARE).clamp(RANGE_BYTES_CERTAIN, MESSAGE_BYTES_MAX))
+    without_floors(MemoryBudget::of_this_process().responses).min(MESSAGE_BYTES_MAX)
 }
 
 /// The bytes in flight now. Cheap to clone; all clones count together.
@@ -141,6 +148,8 @@ pub struct InFlight(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     budget: Budget,
+    /// Limit on the bytes of all tenants that holds for their floors too.
+    share_bytes: usize,
     open: OpenRequests,
     /// A lock and not atomics, because the decision needs both sums. It is held for a few
     /// instructions.
@@ -239,8 +248,8 @@ impl OpenRequests {
         OpenOne { of: self.clone(), slot }
     }
 
-    fn are_few(&self, tenant: TenantId) -> bool {
-        self.0[slot_of(tenant)].load(Ordering::Relaxed) <= FEW_REQUESTS
+    fn of(&self, tenant: TenantId) -> usize {
+        self.0[slot_of(tenant)].load(Ordering::Relaxed)
     }
 }
 
@@ -251,11 +260,26 @@ impl Drop for OpenOne {
 }
 
 impl InFlight {
+    /// Returns the most bytes that a tenant may hold, however high its limit is.
+    pub fn bytes_max(&self) -> usize {
+        self.0.budget.process_bytes
+    }
+
     /// Returns a budget with nothing in flight. `open` has the open requests of network clients,
     /// which the code that admits them counts.
     pub fn new(budget: Budget, open: OpenRequests) -> Self {
+        InFlight::with_share(budget, usize::MAX, open)
+    }
+
+    /// Does the same for one share of a [`MemoryBudget`].
+    pub fn within(share_bytes: usize, open: OpenRequests) -> Self {
+        InFlight::with_share(Budget::within(share_bytes), share_bytes, open)
+    }
+
+    fn with_share(budget: Budget, share_bytes: usize, open: OpenRequests) -> Self {
         InFlight(Arc::new(Shared {
             budget,
+            share_bytes,
             open,
             held: Mutex::default(),
             room_of_tenants: (0..SLOTS).map(|_| Room::default()).collect(),
@@ -281,15 +305,17 @@ impl InFlight {
     /// Returns an empty reservation, for a response that is about to be made.
     pub fn reservation(&self, tenant: TenantId) -> Reservation {
         let tenant_bytes = self.0.budget.tenant_bytes;
-        let counted_from_bytes = if self.0.open.are_few(tenant) { SMALL_BYTES } else { TINY_BYTES };
+        // What one tenant holds uncounted is an eighth of the share at most.
+        let few = FEW_REQUESTS.min(self.0.share_bytes / 8 / SMALL_BYTES);
+        let counted_from_bytes = if self.0.open.of(tenant) <= few { SMALL_BYTES } else { TINY_BYTES };
         let shared = Arc::clone(&self.0);
         Reservation { shared, tenant, tenant_bytes, counted_from_bytes, bytes: 0, short: None, deadline: None }
     }
 
     /// Returns an empty reservation for a tenant that may hold `tenant_bytes`.
-    pub(crate) fn reservation_within(&self, tenant: TenantId, tenant_bytes: usize) -> Reservation {
+    pub fn reservation_within(&self, tenant: TenantId, tenant_bytes: usize) -> Reservation {
         let mut reservation = self.reservation(tenant);
-        reservation.tenant_bytes = tenant_bytes;
+        reservation.tenant_bytes = tenant_bytes.min(self.0.budget.process_bytes);
         reservation
     }
 
@@ -334,12 +360,16 @@ impl Reservation {
         self.short.is_none()
     }
 
-    /// Returns the limit on the bytes of all tenants that holds for this reservation. What an
-    /// operator has granted the tenant wins over what the member derives from its memory.
-    fn process_bytes(&self) -> usize {
-        let budget = &self.shared.budget;
-        let granted_bytes = if self.tenant_bytes > TENANT_BYTES_MAX { self.tenant_bytes } else { 0 };
-        budget.process_bytes.max(granted_bytes.min(PROCESS_BYTES_MAX))
+    /// Returns the size of the largest response to one range. Reads some files of the system,
+    /// because the member's memory may have been lowered since its start.
+    pub fn range_bytes_max(&self) -> usize {
+        without_floors(self.shared.share_bytes).min(range_bytes_max())
+    }
+
+    /// Returns the most that a response of unknown size should reserve ahead. With more it would
+    /// have to wait until nothing else is in flight.
+    pub fn ahead_bytes_max(&self) -> usize {
+        self.shared.budget.process_bytes / 4
     }
 
     fn try_hold(&mut self, wanted: usize) -> Result<(), Short> {
@@ -349,9 +379,9 @@ impl Reservation {
         let mut held = self.shared.held.lock();
         let tenant = held.tenants.get(&self.tenant).copied().unwrap_or(0);
         let tenant_fits = tenant.saturating_add(more) <= self.tenant_bytes || tenant == self.bytes;
-        let process_fits = held.process + more <= self.process_bytes()
+        let process_fits = held.process + more <= budget.process_bytes
             || held.process == self.bytes
-            || tenant + more <= budget.tenant_floor_bytes;
+            || (tenant + more <= budget.tenant_floor_bytes && held.process + more <= self.shared.share_bytes);
         match (tenant_fits, process_fits) {
             (false, _) => return Err(Short::OfTenant),
             (true, false) => return Err(Short::OfAll),
@@ -463,7 +493,7 @@ impl Reservation {
 /// compacted.
 impl ReplayRoom for Reservation {
     fn try_reach(&mut self, bytes: usize) -> Reached {
-        if bytes > self.tenant_bytes.max(self.shared.budget.tenant_bytes).min(self.process_bytes()) {
+        if bytes > self.tenant_bytes.max(self.shared.budget.tenant_bytes) {
             return Reached::Never;
         }
         response_grew(bytes);
@@ -511,20 +541,38 @@ mod tests {
     const B: TenantId = TenantId(2);
 
     #[test]
-    fn a_budget_follows_the_memory_between_its_bounds() {
-        let of_mib = |mib: usize| Budget::within(mib * MIB).process_bytes / MIB;
-        assert_eq!([512, 2_048, 65_536].map(of_mib), [256, 512, 1_024]);
+    fn a_budget_follows_its_share_up_to_the_full_size() {
+        let of_mib = |mib: usize| {
+            let budget = Budget::within(mib * MIB);
+            [budget.tenant_floor_bytes, budget.tenant_bytes, budget.process_bytes].map(|bytes| bytes / MIB)
+        };
+        assert_eq!([20, 640, 2_560].map(of_mib), [[1, 16, 16], [8, 256, 512], [8, 256, 1_024]]);
     }
 
     #[test]
-    fn a_raised_limit_wins_over_the_budget_of_little_memory() {
-        let in_flight = InFlight::new(Budget::within(1_024 * MIB), OpenRequests::default());
+    fn a_raised_limit_ends_at_the_budget_of_all() {
+        let in_flight = InFlight::within(640 * MIB, OpenRequests::default());
         let _other = in_flight.hold(B, 200 * MIB).unwrap();
-        assert!(in_flight.hold(A, 100 * MIB).is_none());
         let replay = |limit, bytes| ReplayRoom::try_reach(&mut in_flight.reservation_within(A, limit), bytes);
-        assert_eq!(replay(800 * MIB, 500 * MIB), Reached::Yes);
-        assert_eq!(replay(800 * MIB, 700 * MIB), Reached::NotNow);
-        assert_eq!(replay(usize::MAX, 1_025 * MIB), Reached::Never);
+        assert_eq!(replay(800 * MIB, 300 * MIB), Reached::Yes);
+        assert_eq!(replay(800 * MIB, 400 * MIB), Reached::NotNow);
+        assert_eq!(replay(usize::MAX, 513 * MIB), Reached::Never);
+    }
+
+    #[test]
+    fn the_floors_of_many_tenants_stay_within_the_share() {
+        let in_flight = InFlight::within(20 * MIB, OpenRequests::default());
+        let _all = in_flight.hold(A, 16 * MIB).unwrap();
+        let floors: Vec<_> = (2..100).filter_map(|tenant| in_flight.hold(TenantId(tenant), MIB)).collect();
+        assert_eq!((floors.len(), in_flight.bytes()), (4, 20 * MIB));
+    }
+
+    #[test]
+    fn a_small_share_counts_small_responses_sooner() {
+        let in_flight = InFlight::within(20 * MIB, OpenRequests::default());
+        let held = |_| (in_flight.open_requests().open(A), in_flight.hold(A, SMALL_BYTES - 1).unwrap());
+        let held: Vec<_> = (0..100).map(held).collect();
+        assert_eq!(held.iter().filter(|(_, held)| held.is_empty()).count(), 40);
     }
 
     fn small_budget() -> InFlight {

@@ -6,7 +6,8 @@
 //! | threads for reading | the tenant that had the least time reads next | `read_pool.rs` |
 //! | processors | threads that writes need run before those that read | [`thread_priority`] |
 //! | idle processors | a loud tenant rests while quiet ones are active | `pace.rs` |
-//! | memory for responses | a budget for each tenant, and for all | [`answer_bytes`], [`memory`] |
+//! | memory | one division among all buffers, lanes and caches | [`memory`] |
+//! | memory for requests and responses | a budget for each tenant, and for all | [`answer_bytes`] |
 //! | freed memory of large responses | one arena for all reading threads | [`allocator`] |
 //! | requests, bytes, connections | the tenant's own limits | [`usage`], [`limits`] |
 //! | tasks in the background | one step for each tenant in turn | `round_robin.rs` |

@@ -144,8 +144,8 @@ impl raft::StateMachine for CellStateMachine {
     /// Applies the entries, and returns the outcome of each command that a request waits for here.
     ///
     /// A few bytes of a txn can have an outcome of megabytes. So outcomes that are made faster than
-    /// they are fetched are kept only while they fit a budget as large as that of responses. An
-    /// outcome that does not fit is dropped.
+    /// they are fetched are kept only while they fit their share of the memory. An outcome
+    /// that does not fit is dropped.
     fn apply(&mut self, entries: Vec<raft::CommittedEntry>) -> Result<Vec<Vec<Option<Answer>>>, Fault> {
         let mut answers: Vec<Vec<Option<Answer>>> =
             entries.iter().map(|entry| Vec::with_capacity(entry.commands.len())).collect();
@@ -186,6 +186,10 @@ struct StateCopier(Copier<RocksEngine>);
 impl raft::Snapshotter for StateCopier {
     fn write_to(&self, dir: &Path) -> Result<u64, Fault> {
         self.0.write_to(dir)
+    }
+
+    fn verify(&self, dir: &Path) -> Result<(), Fault> {
+        self.0.verify(dir)
     }
 }
 

@@ -19,9 +19,9 @@ use crate::http::endpoints::{Endpoints, too_many_requests, with_headers_before};
 use crate::http::grpc_call;
 use crate::http::json_gateway;
 use crate::http::json_gateway::websocket::{self, WebSocket};
-use crate::http::open_requests::OpenRequest;
+use crate::http::open_requests::{OpenRequest, tenant_bytes_max};
 use crate::http::redirect::to_clean_path;
-use crate::http::request_body::{Arriving, CountedBody};
+use crate::http::request_body::{Arriving, CountedBody, RequestRoom};
 use crate::http::running::Running;
 use crate::http::services::{Serves, Services};
 use tenure_cell::Tenant;
@@ -90,14 +90,15 @@ impl Dispatch {
         call.iter().for_each(|call| call.count_client(request.headers()));
         let traffic = call.as_ref().map(|call| call.traffic().clone());
         let in_flight = arriving.open_requests().open(id);
-        let mut running = Running { open, call, counted: None, in_flight };
+        let room = RequestRoom::new(arriving.reservation_within(id, tenant_bytes_max(&profile)));
+        let mut running = Running { open, call, counted: None, in_flight, room: room.clone() };
         let let_in = match &self.used {
             Some(used) => running.let_in(used, &profile).await,
             None => running.let_in(&rpc_metrics.used(id), &profile).await,
         };
         match let_in {
-            Ok(()) => {
-                let counted = |body| CountedBody::new(body, arriving.reservation(id), traffic, tenant);
+            Ok(reserved_bytes) => {
+                let counted = |body| CountedBody::new(body, room, reserved_bytes, traffic, tenant);
                 grpc_call::call(router, request.map(counted), running).await
             }
             Err(error) => running.refuse(error.into()),

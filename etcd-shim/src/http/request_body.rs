@@ -1,29 +1,31 @@
-//! Request bodies, counted while they arrive.
+//! Request bodies, counted from their first byte until their call ends.
 //!
-//! A message is kept in memory until its last byte has arrived. So clients that begin many messages
-//! and finish none would fill the memory. Therefore the bytes of unfinished messages are reserved
-//! for their tenant, in a budget of their own (see
+//! A message is kept in memory while it arrives, and then while it waits for the log or for a read.
+//! So clients that begin many messages would fill the memory. Therefore the bytes of messages are
+//! reserved for their tenant, in a budget of their own (see
 //! [`answer_bytes`](tenure_cell::fairness::answer_bytes)). If there is no space the request is
 //! refused at once: half requests that wait would hold their space for ever.
 //!
 //! The bytes also count for the tenant's limits on what it sends. A tenant that sends faster is not
 //! read for a while.
 //!
-//! What must hold: a complete message is not counted any more. From there on the limit on its size
-//! bounds it.
+//! What must hold: a stream counts for its largest message, because its buffer never shrinks.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::Status;
 
 use crate::metrics::rpc::Traffic;
 use tenure_cell::Tenant;
+use tenure_cell::error::CellError;
 use tenure_cell::fairness::answer_bytes::Reservation;
 use tenure_cell::fairness::usage::WAIT_MAX;
 
@@ -43,11 +45,36 @@ pub(crate) trait Arriving {
 
 impl Arriving for Incoming {}
 
-/// A request's body with a reservation for its unfinished message.
+/// The memory that one call holds. Its body makes it grow, and the last clone releases it.
+#[derive(Clone)]
+pub(crate) struct RequestRoom(Arc<Mutex<Reservation>>);
+
+impl RequestRoom {
+    pub(crate) fn new(reservation: Reservation) -> Self {
+        RequestRoom(Arc::new(Mutex::new(reservation)))
+    }
+
+    /// Grows to hold this many bytes.
+    ///
+    /// # Errors
+    /// [`CellError::TooManyRequests`].
+    pub(crate) fn reach(&self, bytes: usize) -> Result<(), CellError> {
+        let mut reservation = self.0.lock();
+        if !reservation.try_reach(bytes) {
+            return Err(CellError::TooManyRequests);
+        }
+        reservation.settle(bytes);
+        Ok(())
+    }
+}
+
+/// A request's body with the memory for its messages.
 pub(crate) struct CountedBody<B> {
     body: B,
     framing: Framing,
-    reservation: Reservation,
+    room: RequestRoom,
+    /// The most bytes that one message has needed.
+    reached_bytes: usize,
     /// Traffic counters of the method. `None` for a method that does not exist.
     traffic: Option<Traffic>,
     /// Tenant whose limits hold. `None`: it is gone.
@@ -71,9 +98,15 @@ impl Pause {
 }
 
 impl<B> CountedBody<B> {
-    /// Wraps a body. `reservation` must be empty.
-    pub(crate) fn new(body: B, reservation: Reservation, traffic: Option<Traffic>, tenant: Option<Tenant>) -> Self {
-        CountedBody { body, framing: Framing::default(), reservation, traffic, tenant, pause: None }
+    /// Wraps a body. `room` holds `reached_bytes` already.
+    pub(crate) fn new(
+        body: B,
+        room: RequestRoom,
+        reached_bytes: usize,
+        traffic: Option<Traffic>,
+        tenant: Option<Tenant>,
+    ) -> Self {
+        CountedBody { body, framing: Framing::default(), room, reached_bytes, traffic, tenant, pause: None }
     }
 
     /// Counts bytes and messages that have arrived. A tenant over its limit is not read for a
@@ -128,14 +161,14 @@ where
         };
         if let Some(data) = frame.data_ref() {
             let complete_before = self.framing.complete;
-            let unfinished_bytes = self.framing.advance(data);
+            let buffered_bytes = self.framing.unfinished_bytes() + data.len();
+            self.framing.advance(data);
             let (bytes, messages) = (self.body.sent_bytes(data), self.framing.complete - complete_before);
             self.count(bytes, messages);
-            if !self.reservation.try_reach(unfinished_bytes) {
-                let refusal = Status::resource_exhausted("etcdserver: too many requests");
-                return Poll::Ready(Some(Err(refusal.into())));
+            if buffered_bytes > self.reached_bytes {
+                self.reached_bytes = buffered_bytes;
+                self.room.reach(buffered_bytes).map_err(Status::from)?;
             }
-            self.reservation.settle(unfinished_bytes);
         }
         Poll::Ready(Some(Ok(frame)))
     }
@@ -167,8 +200,13 @@ impl Framing {
         self.complete == 0 && self.prefix_len == 0
     }
 
-    /// Advances over more bytes. Returns how many belong to a message that is not complete yet.
-    pub(crate) fn advance(&mut self, mut data: &[u8]) -> usize {
+    /// Returns how many bytes have come of a message that is not complete yet.
+    fn unfinished_bytes(&self) -> usize {
+        self.prefix_len + self.message_got
+    }
+
+    /// Advances over more bytes.
+    pub(crate) fn advance(&mut self, mut data: &[u8]) {
         while let Some((first, rest)) = data.split_first() {
             if self.prefix_len < PREFIX_BYTES {
                 self.prefix[self.prefix_len] = *first;
@@ -186,7 +224,6 @@ impl Framing {
                 *self = Framing { complete: self.complete + 1, ..Framing::default() };
             }
         }
-        self.prefix_len + self.message_got
     }
 }
 
@@ -218,10 +255,10 @@ mod tests {
             let (mut framing, mut at) = (Framing::default(), 0);
             for cut in cuts {
                 let end = (at + cut).min(stream.len());
-                let unfinished = framing.advance(&stream[at..end]);
+                framing.advance(&stream[at..end]);
                 at = end;
                 let complete = ends.iter().filter(|end| **end <= at).max().unwrap();
-                prop_assert_eq!(unfinished, at - complete);
+                prop_assert_eq!(framing.unfinished_bytes(), at - complete);
                 prop_assert_eq!(framing.complete + 1, ends.iter().filter(|end| **end <= at).count() as u64);
             }
         }

@@ -27,7 +27,7 @@ pub(crate) enum Serves {
 pub(crate) struct Services {
     pub(crate) cell: Cell,
     pub(crate) router: Router,
-    /// Budget for the bytes of requests that have arrived in part.
+    /// Budget for the bytes of requests that are not answered yet.
     pub(crate) arriving: InFlight,
     pub(crate) metrics: Sources,
     pub(crate) access: Arc<HttpAccess>,

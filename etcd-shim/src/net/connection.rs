@@ -93,10 +93,6 @@ const STREAM_ERRORS_MAX: usize = 1_000_000;
 /// small, so that a flood of tiny requests on a watch stream waits at the client.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 
-/// The same limit for one connection. The HTTP/2 library ends a connection whose unread frames take
-/// more than half of it.
-const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
-
 /// Largest header list of a request.
 const HEADERS_BYTES_MAX: u32 = 16 << 10;
 
@@ -409,7 +405,10 @@ where
 {
     let Some(to) = &guest.served_by else { return };
     let Some(_slot) = services.slots.take_common() else {
-        return services.refuse_connection(shown, "too few open files are allowed to pass it on (ulimit -Hn)");
+        return services.refuse_connection(
+            shown,
+            "too few open files are allowed to pass it on (ulimit -Hn), or the memory allows no further connection",
+        );
     };
     let (client, leaving) = ((shown.certificate.as_ref(), &shown.chain), asked_to_drain(draining).shared());
     tokio::select! {
@@ -518,7 +517,8 @@ async fn served<S>(
             () = leaving.as_mut() => return Ok(()),
         };
         if is_http2 {
-            let connection = pin!(http2(executor, limits).serve_connection(TokioIo::new(io), service));
+            let window_bytes = services.slots.window_bytes;
+            let connection = pin!(http2(executor, limits, window_bytes).serve_connection(TokioIo::new(io), service));
             return Ok(until_left(connection, leaving, driver).await?);
         }
         let mut connection =
@@ -546,7 +546,7 @@ fn http1(executor: Alive) -> auto::Builder<Alive> {
     builder
 }
 
-fn http2(executor: Alive, limits: &ConnectionLimits) -> http2::Builder<Alive> {
+fn http2(executor: Alive, limits: &ConnectionLimits, window_bytes: u32) -> http2::Builder<Alive> {
     let mut builder = http2::Builder::new(executor);
     builder
         .timer(TokioTimer::new())
@@ -554,7 +554,7 @@ fn http2(executor: Alive, limits: &ConnectionLimits) -> http2::Builder<Alive> {
         .keep_alive_interval(limits.keepalive_interval)
         .keep_alive_timeout(limits.keepalive_timeout)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_connection_window_size(window_bytes)
         .header_table_size(HEADER_TABLE_BYTES)
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_concurrent_streams(limits.streams_max)

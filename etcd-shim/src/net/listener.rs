@@ -332,7 +332,8 @@ mod tests {
         let socket = bind_tcp(&"http://127.0.0.1:0".parse().unwrap()).await.unwrap();
         let Socket::Tcp(listener, _) = &socket else { unreachable!() };
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut slots = crate::net::slots::ConnectionSlots::new(1, 0).of_listener(Serves::Everything);
+        let memory = tenure_cell::CellConfig::default().memory();
+        let mut slots = crate::net::slots::ConnectionSlots::of(&memory, 1, 0).of_listener(Serves::Everything);
         let (stream, _slot) = accept(&socket, &mut slots, &Handshakes::new()).await.unwrap();
         let ClientStream::Tcp(stream) = stream else { unreachable!() };
         assert!(sockopt::socket_keepalive(&stream).unwrap());

@@ -1,9 +1,10 @@
 //! How many connections the listeners of a member may have open.
 //!
-//! Each connection is an open file. The store and the other members get their files first. Of the
-//! rest each listener has some slots of its own, and all share what is left. So one listener may
-//! use nearly all files, as that of an etcd may, and its clients cannot shut out those of another.
-//! Without a free slot, clients wait in the system's queue.
+//! Each connection takes memory and is an open file. The store and the other members get their
+//! files first. The slots are as many as the rest of the files and the memory allow. Each listener
+//! has some slots of its own, and all share what is left. So one listener may use nearly all slots,
+//! as that of an etcd may, and its clients cannot shut out those of another. Without a free slot,
+//! clients wait in the system's queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,14 +16,16 @@ use tenure_storage::RocksEngine;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use crate::http::services::Serves;
-use tenure_cell::fairness::memory::usable_memory_bytes;
+use tenure_cell::fairness::memory::MemoryBudget;
 
-/// A listener may have one connection for this much of the member's memory, however many files
-/// there are. A kube-apiserver opens about 70 to each member.
-const MEMORY_BYTES_PER_CONNECTION: usize = 128 << 10;
+/// Most own slots of a listener for clients. They are lost to the other listeners.
+const OWN_SLOTS_MAX: usize = 4_096;
 
-/// Connections that a listener may have with any memory.
-const CONNECTIONS_MAX_LEAST: usize = 20_000;
+/// Bytes that a client may send on one connection before the server has read any of them: the
+/// memory for requests, within these bounds. The HTTP/2 library ends a connection whose unread
+/// frames take more than half of it, and one stream may have 3 MiB of tiny frames.
+const WINDOW_BYTES_MIN: u32 = 8 << 20;
+const WINDOW_BYTES_MAX: u32 = 64 << 20;
 
 /// Own slots of a listener for administrators or metrics.
 const OPERATOR_SLOTS: usize = 16;
@@ -38,33 +41,43 @@ pub(crate) struct ConnectionSlots {
     own: usize,
     /// Most connections of such a listener.
     pub(crate) listener_max: usize,
+    /// The HTTP/2 window of each connection.
+    pub(crate) window_bytes: u32,
     files_max: usize,
-    /// Most connections of any listener, by the memory.
-    connections_max: usize,
+    /// Why there are no more slots, with the next step.
+    bound: &'static str,
 }
 
 impl ConnectionSlots {
-    /// Divides the files of this process among these listeners.
-    pub(crate) fn new(for_clients: usize, for_operators: usize) -> Self {
+    /// Divides the files of this process and its memory for connections among these listeners.
+    pub(crate) fn of(memory: &MemoryBudget, for_clients: usize, for_operators: usize) -> Self {
         let files_max = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
         let files_max = files_max.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
-        ConnectionSlots::within(files_max, usable_memory_bytes().unwrap_or(0), for_clients, for_operators)
+        ConnectionSlots {
+            window_bytes: u32::try_from(memory.requests).unwrap_or(u32::MAX).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX),
+            ..ConnectionSlots::within(files_max, memory.connections_max(), for_clients, for_operators)
+        }
     }
 
-    fn within(files_max: usize, memory_bytes: usize, for_clients: usize, for_operators: usize) -> Self {
-        let connections_max = (memory_bytes / MEMORY_BYTES_PER_CONNECTION).max(CONNECTIONS_MAX_LEAST);
+    fn within(files_max: usize, connections_max: usize, for_clients: usize, for_operators: usize) -> Self {
         // The engine's files, and twice as many for the log, copies of the state, peers and
         // backups.
         let kept = 3 * usize::from(RocksEngine::open_files_max()) + for_clients + for_operators * OPERATOR_SLOTS;
-        let all = files_max.saturating_sub(kept).max(files_max / 4);
-        let own = (all / 2 / for_clients.max(1)).clamp(1, connections_max);
+        let (all, bound) = match files_max.saturating_sub(kept).max(files_max / 4) {
+            files if files < connections_max => {
+                (files, "too few open files are allowed: raise the hard limit (ulimit -Hn, LimitNOFILE=)")
+            }
+            _ => (connections_max, "the member has as many connections as its memory allows: give it more memory"),
+        };
+        let own = (all / 2 / for_clients.max(1)).clamp(1, OWN_SLOTS_MAX);
         let common = all.saturating_sub(own * for_clients);
         ConnectionSlots {
             common: Arc::new(Semaphore::new(common)),
             own,
-            listener_max: connections_max.min(own + common),
-            connections_max,
+            listener_max: own + common,
+            window_bytes: WINDOW_BYTES_MAX,
             files_max,
+            bound,
         }
     }
 
@@ -75,8 +88,7 @@ impl ConnectionSlots {
 
     pub(crate) fn of_listener(&self, serves: Serves) -> ListenerSlots {
         let own = if serves.is_for_operators() { OPERATOR_SLOTS } else { self.own };
-        let [own, places] = [own, self.connections_max].map(|slots| Arc::new(Semaphore::new(slots)));
-        ListenerSlots { of_all: self.clone(), own, places, said: None }
+        ListenerSlots { of_all: self.clone(), own: Arc::new(Semaphore::new(own)), open: Arc::default(), said: None }
     }
 }
 
@@ -84,12 +96,13 @@ impl ConnectionSlots {
 pub(crate) struct ListenerSlots {
     of_all: ConnectionSlots,
     own: Arc<Semaphore>,
-    places: Arc<Semaphore>,
+    /// Each slot holds a clone, so the clones count the connections.
+    open: Arc<()>,
     said: Option<Instant>,
 }
 
 /// Held for as long as a connection is open.
-pub(crate) type ConnectionSlot = [OwnedSemaphorePermit; 2];
+pub(crate) type ConnectionSlot = (OwnedSemaphorePermit, Arc<()>);
 
 impl ListenerSlots {
     /// Waits for a slot. The log says so if none is free, and so does `is_crowded` until two are.
@@ -102,24 +115,19 @@ impl ListenerSlots {
         is_crowded.store(true, Ordering::Relaxed);
         if self.said.is_none_or(|said| said.elapsed() >= SAY_PERIOD) {
             self.said = Some(Instant::now());
-            let connections = self.of_all.connections_max - self.places.available_permits();
-            let cause = match self.places.available_permits() {
-                0 => "a listener has as many connections as it may",
-                _ => "too few open files are allowed: raise the hard limit (ulimit -Hn, LimitNOFILE=)",
-            };
+            let (connections, cause) = (Arc::strong_count(&self.open) - 1, self.of_all.bound);
             tracing::warn!(connections, "open-files-limit" = self.of_all.files_max, cause, "new clients wait");
         }
         self.wait().await
     }
 
     async fn wait(&self) -> Result<ConnectionSlot, AcquireError> {
-        let place = Arc::clone(&self.places).acquire_owned().await?;
-        let file = tokio::select! {
+        let permit = tokio::select! {
             biased;
             own = Arc::clone(&self.own).acquire_owned() => own,
             common = Arc::clone(&self.of_all.common).acquire_owned() => common,
         };
-        Ok([place, file?])
+        Ok((permit?, Arc::clone(&self.open)))
     }
 }
 
@@ -138,14 +146,20 @@ mod tests {
         assert!(!is_crowded.load(Ordering::Relaxed));
     }
 
-    #[test]
-    fn a_listener_takes_the_connections_of_a_thousand_control_planes_if_the_memory_does() {
-        let most = |files, memory_bytes| {
-            let slots = ConnectionSlots::within(files, memory_bytes, 1, 1);
-            slots.listener_max.min(slots.of_listener(Serves::Everything).places.available_permits())
+    #[tokio::test]
+    async fn all_listeners_together_stay_within_the_memory_and_each_keeps_some_slots() {
+        let (slots, is_crowded) = (ConnectionSlots::within(1 << 20, 800, 4, 1), AtomicBool::new(false));
+        let take_all = |_| {
+            let mut slots = slots.of_listener(Serves::Everything);
+            std::iter::from_fn(|| slots.take(&is_crowded).now_or_never()).collect::<Vec<_>>()
         };
-        assert!(most(1 << 20, 10 << 30) >= 70_000);
-        assert_eq!(most(1 << 20, 1 << 30), 20_000);
-        assert!(most(10_000, 8 << 30) < 10_000);
+        assert_eq!([0, 1, 2, 3].map(take_all).map(|taken| taken.len()), [500, 100, 100, 100]);
+    }
+
+    #[test]
+    fn a_listener_takes_nearly_all_that_the_files_and_the_memory_allow() {
+        let most = |files, connections_max| ConnectionSlots::within(files, connections_max, 2, 1).listener_max;
+        assert!(most(1 << 20, 75_000) >= 70_000);
+        assert!(most(10_000, 75_000) < 10_000);
     }
 }

@@ -49,17 +49,20 @@ impl KvService {
     async fn txn_read_only(&self, tenant: &Tenant, request: TxnRequest) -> Result<Response<TxnResponse>, Status> {
         let request = from_proto::txn(request)?;
         let permit = tenant.permit_by(|auth, caller| auth.rights(caller).check_txn(&request)).await?;
-        let reservation = self.reserve_for_txn(tenant, &request).await?;
+        let reservation = self.reserve_ahead(tenant, may_answer_much(&request)).await?;
         let (revision, reply) = tenant.answered(tenant.read(move |reader| reader.txn_read_only(&request)).await?)?;
         tenant.confirm(permit).await?;
         Ok(respond(to_proto::txn(Some(header(tenant, revision)), reply), reservation)?)
     }
 
-    /// Reserves bytes for the response of a txn. Such a response is made in one piece, so one that
-    /// may be large waits for its bytes before the txn runs.
-    async fn reserve_for_txn(&self, tenant: &Tenant, txn: &tenure_storage::TxnRequest) -> Result<Reservation, Status> {
-        let bytes = if may_answer_much(txn) { TXN_REPLY_BYTES_MAX } else { 0 };
-        Ok(self.context.reserve(tenant, bytes).await?)
+    /// Reserves bytes for a response that is made in one piece. One that may be large waits for its
+    /// bytes before its request runs.
+    async fn reserve_ahead(&self, tenant: &Tenant, may_be_large: bool) -> Result<Reservation, Status> {
+        let reservation = tenant.reservation(&self.context.in_flight);
+        if !may_be_large {
+            return Ok(reservation);
+        }
+        Ok(self.context.reserve(tenant, TXN_REPLY_BYTES_MAX.min(reservation.ahead_bytes_max())).await?)
     }
 }
 
@@ -160,7 +163,7 @@ impl KvService {
         check::size(&request, self.context.request_bytes_max(&tenant))?;
         // As for a txn, the deleted values are returned in one piece.
         let tells_much = request.prev_kv && !request.range_end.is_empty();
-        let reservation = self.context.reserve(&tenant, if tells_much { TXN_REPLY_BYTES_MAX } else { 0 }).await?;
+        let reservation = self.reserve_ahead(&tenant, tells_much).await?;
         let (header, reply) = write(&tenant, Command::DeleteRange(from_proto::delete_range(request))).await?;
         let Reply::DeleteRange { deleted, prev_kvs } = reply else { return Err(mismatched_reply("DeleteRange")) };
         Ok(respond(to_proto::delete_range(Some(header), deleted, prev_kvs), reservation)?)
@@ -183,7 +186,7 @@ impl KvService {
         if answers_little(&request) {
             call.expect_short_response(bytes);
         }
-        let reservation = self.reserve_for_txn(&tenant, &request).await?;
+        let reservation = self.reserve_ahead(&tenant, may_answer_much(&request)).await?;
         let (header, reply) = write(&tenant, Command::Txn(request)).await?;
         let Reply::Txn(reply) = reply else { return Err(mismatched_reply("Txn")) };
         Ok(respond(to_proto::txn(Some(header), reply), reservation)?)

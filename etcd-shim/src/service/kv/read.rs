@@ -15,7 +15,7 @@ use crate::wire::stored::KvRope;
 use tenure_cell::Tenant;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::allocator::response_grew;
-use tenure_cell::fairness::answer_bytes::{InFlight, RANGE_BYTES_CERTAIN, Reservation, range_bytes_max};
+use tenure_cell::fairness::answer_bytes::{InFlight, RANGE_BYTES_CERTAIN, Reservation};
 use tenure_cell::fairness::thread_priority::GaveWay;
 
 /// Whether the read must also count the keys in the range.
@@ -145,7 +145,8 @@ impl Reserving {
             self.look_at_bytes = bytes + LOOK_BYTES;
         }
         response_grew(bytes);
-        let is_allowed = bytes <= RANGE_BYTES_CERTAIN || bytes <= *self.bytes_max.get_or_insert_with(range_bytes_max);
+        let is_allowed = bytes <= RANGE_BYTES_CERTAIN
+            || bytes <= *self.bytes_max.get_or_insert_with(|| self.reservation.range_bytes_max());
         self.fits = is_allowed && self.reservation.try_reach(bytes);
         if self.fits { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }

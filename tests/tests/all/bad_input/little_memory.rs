@@ -21,27 +21,27 @@ async fn open() -> Scene {
 async fn a_range_too_large_is_refused_again_and_again_and_its_pages_are_served() {
     let scene = open().await;
     let acme = Connection::open(scene.acme()).await;
-    fill(&acme, 820).await;
+    fill(&acme, 400).await;
     let sorted = pb::RangeRequest { sort_target: pb::range_request::SortTarget::Value.into(), ..everything() };
     // The reading threads take turns, and each has an arena of its own at first.
     for all in [everything(), sorted].iter().cycle().take(8) {
         let refusal = acme.unary::<_, RangeResponse>(RANGE, all).await.map(drop).unwrap_err();
         assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
-        assert!(refusal.message().ends_with("vs. 419430400): read the range in pages, with a limit"), "{refusal}");
+        assert!(refusal.message().ends_with("vs. 157286400): read the range in pages, with a limit"), "{refusal}");
     }
     let page: RangeResponse = acme.unary(RANGE, &pb::RangeRequest { limit: 10, ..everything() }).await.unwrap();
-    assert_eq!((page.kvs.iter().count(), page.count), (10, 820));
+    assert_eq!((page.kvs.iter().count(), page.count), (10, 400));
     scene.close(MEMORY_BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_responses_of_all_tenants_take_a_quarter_of_the_memory() {
+async fn the_responses_of_all_tenants_stay_within_their_share_of_the_memory() {
     let scene = open().await;
     let acme = Connection::open_with_window(scene.acme(), DEFAULT_WINDOW_BYTES).await;
     let initech = Connection::open(scene.server.address(2)).await;
-    // Each tenant has 160 MiB.
-    fill(&acme, 320).await;
-    fill(&initech, 320).await;
+    // Each tenant has 100 MiB.
+    fill(&acme, 200).await;
+    fill(&initech, 200).await;
     let mut unread = acme.call(RANGE).await.unwrap();
     unread.requests.send_bytes(framed(&everything().encode_to_vec()), true).await.unwrap();
     assert!(soon("the response begins", unread.answers.started()).await.is_none());
@@ -50,6 +50,6 @@ async fn the_responses_of_all_tenants_take_a_quarter_of_the_memory() {
     assert_eq!(refusal.code(), Code::Unavailable, "{refusal}");
     unread.requests.reset();
     let all: RangeResponse = initech.unary(RANGE, &everything()).await.unwrap();
-    assert_eq!(all.kvs.iter().count(), 320);
+    assert_eq!(all.kvs.iter().count(), 200);
     scene.close(MEMORY_BYTES).await;
 }

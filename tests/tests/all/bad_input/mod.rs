@@ -7,6 +7,7 @@
 
 mod connections;
 mod little_memory;
+mod memory_budget;
 mod requests;
 mod scene;
 mod unread;
