@@ -1,8 +1,7 @@
-//! Files that are written whole or not at all. Only the owner can read private keys.
+//! Files that are written whole or not at all, and survive a power failure once they are written.
+//! Only the owner can read private keys.
 
-use std::fs::{self, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::io;
 use std::path::Path;
 
 /// The users that can read a file.
@@ -27,27 +26,24 @@ impl Mode {
 /// # Errors
 /// Errors of the operating system.
 pub fn make_dir(dir: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
+    // The parent of a bare file name is empty, and stands for the working directory.
+    tenure_durable::create_directories(&Path::new(".").join(dir), tenure_durable::PRIVATE_DIRECTORY)
 }
 
 /// Writes a file and replaces an existing one. A reader sees the whole old file or the whole new
 /// one, after a crash too.
 ///
 /// # Errors
-/// Errors of the operating system. The old file is unchanged then.
+/// Errors of the operating system. The old file is unchanged then, unless the last sync failed.
 pub fn write(path: &Path, content: &[u8], mode: Mode) -> io::Result<()> {
-    let dir = path.file_name().and(path.parent()).ok_or_else(|| io::Error::other("the path names no file"))?;
-    // The name is random, because a user's file or another command's may have any fixed one.
-    let permissions = Permissions::from_mode(mode.bits());
-    let mut beside = tempfile::Builder::new().prefix(".tenurectl-").permissions(permissions).tempfile_in(dir)?;
-    beside.write_all(content)?;
-    beside.as_file().sync_all()?;
-    beside.persist(path)?;
-    Ok(())
+    tenure_durable::write_whole(path, content, mode.bits())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     #[test]
@@ -56,6 +52,7 @@ mod tests {
         let inner = dir.path().join("a/b");
         make_dir(&inner).unwrap();
         make_dir(&inner).unwrap();
+        make_dir(Path::new("cells.json").parent().unwrap()).unwrap();
         let path = inner.join("key");
         write(&path, b"one", Mode::Public).unwrap();
         write(&path, b"two", Mode::Private).unwrap();
