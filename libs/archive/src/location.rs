@@ -2,13 +2,19 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
+use object_store::{
+    BackoffConfig, Certificate, ClientConfigKey, ClientOptions, CopyOptions, GetOptions, GetResult, ListResult,
+    MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, RetryConfig,
+};
 use url::Url;
 
 use crate::error::ArchiveError;
@@ -52,6 +58,81 @@ impl AsRef<BackupPlace> for BackupPlace {
     }
 }
 
+/// A store in a directory, whose writes and deletions survive a power failure. `LocalFileSystem`
+/// syncs a written file, and the directories that the same write has made. It syncs no deletion,
+/// and no directory that another write is making or was killed in.
+#[derive(Clone, Debug)]
+struct DirectoryStore {
+    files: LocalFileSystem,
+    root: Path,
+}
+
+impl DirectoryStore {
+    /// Syncs the name of an object, and those of its directories up to that of the backups.
+    async fn sync(&self, object: &Path) -> object_store::Result<()> {
+        let (file, root) = (self.files.path_to_filesystem(object)?, std::path::Path::new("/").join(self.root.as_ref()));
+        let sync = move || {
+            // A deletion removes the directories that it leaves empty.
+            let mut names = file.ancestors().take_while(|name| name.starts_with(&root) || !name.exists());
+            names.try_for_each(|name| match tenure_durable::sync_name(name) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                synced => synced.map_err(|error| format!("sync the name of {}: {error}", name.display())),
+            })
+        };
+        let synced = tokio::task::spawn_blocking(sync).await?;
+        synced.map_err(|why| object_store::Error::Generic { store: "LocalFileSystem", source: why.into() })
+    }
+}
+
+impl fmt::Display for DirectoryStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.files.fmt(f)
+    }
+}
+
+type Streamed<T> = BoxStream<'static, object_store::Result<T>>;
+
+#[async_trait::async_trait]
+impl ObjectStore for DirectoryStore {
+    async fn put_opts(&self, at: &Path, content: PutPayload, options: PutOptions) -> object_store::Result<PutResult> {
+        let put = self.files.put_opts(at, content, options).await?;
+        self.sync(at).await.map(|()| put)
+    }
+
+    fn delete_stream(&self, objects: Streamed<Path>) -> Streamed<Path> {
+        let store = self.clone();
+        let sync = move |object: Path| {
+            let store = store.clone();
+            async move { store.sync(&object).await.map(|()| object) }
+        };
+        self.files.delete_stream(objects).and_then(sync).boxed()
+    }
+
+    async fn get_opts(&self, at: &Path, options: GetOptions) -> object_store::Result<GetResult> {
+        self.files.get_opts(at, options).await
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> Streamed<ObjectMeta> {
+        self.files.list(prefix)
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> object_store::Result<ListResult> {
+        self.files.list_with_delimiter(prefix).await
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        _: &Path,
+        _: PutMultipartOptions,
+    ) -> object_store::Result<Box<dyn MultipartUpload>> {
+        unreachable!("the backup writes each object at once")
+    }
+
+    async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> object_store::Result<()> {
+        unreachable!("the backup copies no object")
+    }
+}
+
 /// Returns the settings of S3 in the environment, with those that `object_store` does not read.
 fn s3() -> Result<AmazonS3Builder, object_store::Error> {
     let mut builder = AmazonS3Builder::from_env();
@@ -88,6 +169,9 @@ pub(crate) fn open(text: &str) -> Result<(Arc<dyn ObjectStore>, Path), ArchiveEr
     let _ = rustls::crypto::ring::default_provider().install_default();
     let wrong = || ArchiveError::Url(text.to_string());
     let url = Url::parse(text.trim()).map_err(|_| wrong())?;
+    // People end a path with a slash, or double one.
+    let parts = url.path_segments().into_iter().flatten().filter(|part| !part.is_empty());
+    let path = Path::from_url_path(parts.collect::<Vec<_>>().join("/")).map_err(|_| wrong())?;
     let has_bucket = url.host_str().is_some_and(|host| !host.is_empty());
     let backoff = BackoffConfig { max_backoff: PAUSE_MAX, ..BackoffConfig::default() };
     let retry = RetryConfig { backoff, max_retries: 1_000, retry_timeout: RETRY_TIMEOUT };
@@ -99,15 +183,12 @@ pub(crate) fn open(text: &str) -> Result<(Arc<dyn ObjectStore>, Path), ArchiveEr
         "az" if has_bucket => {
             Arc::new(MicrosoftAzureBuilder::from_env().with_url(url.as_str()).with_retry(retry).build()?)
         }
-        // A written object survives a crash of the machine.
         "file" if !has_bucket && url.path() != "/" => {
-            Arc::new(LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true))
+            let files = LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true);
+            Arc::new(DirectoryStore { files, root: path.clone() })
         }
         _ => return Err(wrong()),
     };
-    // People end a path with a slash, or double one.
-    let parts = url.path_segments().into_iter().flatten().filter(|part| !part.is_empty());
-    let path = Path::from_url_path(parts.collect::<Vec<_>>().join("/")).map_err(|_| wrong())?;
     Ok((store, path))
 }
 
