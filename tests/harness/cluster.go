@@ -235,7 +235,12 @@ func (m *Member) addressOf(url string) string { return strings.TrimPrefix(url, m
 // member goes on.
 func (m *Member) MoveData() {
 	m.t.Helper()
-	dir := m.DataDir + "-copy"
+	m.MoveDataTo(m.DataDir + "-copy")
+}
+
+// MoveDataTo is MoveData to a path that does not exist yet.
+func (m *Member) MoveDataTo(dir string) {
+	m.t.Helper()
 	Output(m.t, exec.Command("cp", "-a", m.DataDir, dir))
 	Must(m.t, os.RemoveAll(m.DataDir))
 	m.DataDir = dir

@@ -1,6 +1,6 @@
 // Faults of the system that a member runs on, brought in with LD_PRELOAD: a disk that takes long to
-// sync, a wall clock that jumps, a full disk. The member is the program that is shipped. The
-// monotonic clock stays as it is, because no operator can set it.
+// sync, a wall clock that jumps, a full disk, a stop at one sync. The member is the program that is
+// shipped. The monotonic clock stays as it is, because no operator can set it.
 //
 // The file that TENURE_FAULTS names holds the faults, in the order of struct faults. The test
 // writes it at any time. It is mapped, so that reading it costs nothing.
@@ -9,16 +9,26 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdatomic.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <sys/time.h>
 #include <time.h>
 #include <unistd.h>
+
+#define TEXT_BYTES 512
+
+// The stages of a stop, in their order. The test sets one of those that wait.
+enum { STOP_NONE, STOP_AWAITS_WRITE, STOP_AWAITS_PATH, STOP_COUNTS, STOP_REACHED };
 
 struct faults {
     // Microseconds that each sync of a file takes longer.
@@ -31,6 +41,20 @@ struct faults {
     volatile int64_t no_room;
     // Limit of the disk's operations in a second; 0 for none.
     volatile int64_t operations_per_second;
+    // The process stops at a sync: see SyncStop in faults.go.
+    _Atomic int64_t stop_stage;
+    _Atomic int64_t stop_later;
+    volatile int64_t stop_is_after;
+    // Number of syncs that were held.
+    _Atomic int64_t held;
+    char stop_written[TEXT_BYTES];
+    char stop_pattern[TEXT_BYTES];
+    // The path at whose sync the process has stopped.
+    char stopped_at[TEXT_BYTES];
+    // Name of the thread whose syncs wait.
+    char held_thread[TEXT_BYTES];
+    // Pattern of the paths whose syncs do nothing.
+    char skipped_pattern[TEXT_BYTES];
 };
 
 static struct faults none;
@@ -38,10 +62,10 @@ static struct faults *faults = &none;
 
 __attribute__((constructor)) static void map_faults(void) {
     const char *path = getenv("TENURE_FAULTS");
-    int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    int file = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
     if (file < 0)
         return;
-    void *mapped = mmap(NULL, sizeof none, PROT_READ, MAP_SHARED, file, 0);
+    void *mapped = mmap(NULL, sizeof none, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     if (mapped != MAP_FAILED)
         faults = mapped;
     close(file);
@@ -84,14 +108,70 @@ static void delay_sync(void) {
     }
 }
 
-int fdatasync(int file) {
-    delay_sync();
-    NEXT(fdatasync, file);
+static void hold_sync(void) {
+    char thread[16];
+    if (!faults->held_thread[0] || prctl(PR_GET_NAME, thread) || strcmp(thread, faults->held_thread))
+        return;
+    faults->held++;
+    while (!strcmp(thread, faults->held_thread))
+        nanosleep(&(struct timespec){0, 1000000}, NULL);
 }
 
-int fsync(int file) {
+// Tells whether the path of an open file fits a pattern, and puts it into path.
+static int fits(int file, const char *pattern, char *path) {
+    char link[32];
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    ssize_t length = readlink(link, path, TEXT_BYTES - 1);
+    path[length < 0 ? 0 : length] = 0;
+    return !fnmatch(pattern, path, 0);
+}
+
+static void advance_stop(int64_t from) { atomic_compare_exchange_strong(&faults->stop_stage, &from, from + 1); }
+
+// Counts a sync, and tells whether it is the one to stop at.
+static int is_stop(int file, char *path) {
+    if (faults->stop_stage < STOP_AWAITS_PATH)
+        return 0;
+    if (fits(file, faults->stop_pattern, path))
+        advance_stop(STOP_AWAITS_PATH);
+    return faults->stop_stage == STOP_COUNTS && faults->stop_later-- == 0;
+}
+
+static void stop(const char *path) {
+    strcpy(faults->stopped_at, path);
+    advance_stop(STOP_COUNTS);
+    raise(SIGSTOP);
+}
+
+static int sync_with(int (*true_sync)(int), int file) {
+    char path[TEXT_BYTES];
+    hold_sync();
     delay_sync();
-    NEXT(fsync, file);
+    if (faults->skipped_pattern[0] && fits(file, faults->skipped_pattern, path))
+        return 0;
+    int stops = is_stop(file, path);
+    if (stops && !faults->stop_is_after)
+        stop(path);
+    int failed = true_sync(file);
+    if (stops && faults->stop_is_after)
+        stop(path);
+    return failed;
+}
+
+static int true_fdatasync(int file) { NEXT(fdatasync, file); }
+
+static int true_fsync(int file) { NEXT(fsync, file); }
+
+int fdatasync(int file) { return sync_with(true_fdatasync, file); }
+
+int fsync(int file) { return sync_with(true_fsync, file); }
+
+// Notes the write that a stop waits for.
+static void note_write(int file, const void *bytes, size_t count) {
+    char path[TEXT_BYTES];
+    if (faults->stop_stage == STOP_AWAITS_WRITE && memmem(bytes, count, faults->stop_written, strlen(faults->stop_written))
+        && fits(file, faults->stop_pattern, path))
+        advance_stop(STOP_AWAITS_WRITE);
 }
 
 static void shift(struct timespec *time, int64_t ms) {
@@ -166,18 +246,21 @@ static int is_full(int file, size_t count) {
 ssize_t write(int file, const void *bytes, size_t count) {
     if (is_full(file, count))
         return -1;
+    note_write(file, bytes, count);
     NEXT(write, file, bytes, count);
 }
 
 ssize_t pwrite(int file, const void *bytes, size_t count, off_t at) {
     if (is_full(file, count))
         return -1;
+    note_write(file, bytes, count);
     NEXT(pwrite, file, bytes, count, at);
 }
 
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t at) {
     if (is_full(file, count))
         return -1;
+    note_write(file, bytes, count);
     NEXT(pwrite64, file, bytes, count, at);
 }
 
