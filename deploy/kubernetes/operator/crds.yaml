@@ -56,6 +56,7 @@ spec:
                   tenants:
                     description: Number of tenants.
                     format: int32
+                    maximum: 2147483647.0
                     minimum: 1.0
                     nullable: true
                     type: integer
@@ -247,6 +248,7 @@ spec:
                       How long all members must be ready before one is stopped. Clients find a new
                       pod meanwhile.
                     format: int32
+                    maximum: 2147483647.0
                     minimum: 0.0
                     type: integer
                   nodeSelector:
@@ -921,6 +923,7 @@ spec:
                   expirationSeconds:
                     description: "Life of a certificate. It is renewed after two thirds of that. Default: 90 days."
                     format: int32
+                    maximum: 2147483647.0
                     minimum: 15.0
                     nullable: true
                     type: integer
@@ -963,6 +966,7 @@ spec:
                     default: 300
                     description: "The cell compacts older history, because Kamaji's kube-apiservers do not. 0: never."
                     format: int32
+                    maximum: 2147483647.0
                     minimum: 0.0
                     type: integer
                 type: object
@@ -1091,6 +1095,7 @@ spec:
                     description: Restores the source from the cell's backup, as it was at this second.
                     format: date-time
                     nullable: true
+                    pattern: "[Tt][0-9:]{8}([.,][0-9]{1,9})?[-+Zz]"
                     type: string
                 type: object
                 x-kubernetes-validations:

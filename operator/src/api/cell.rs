@@ -62,7 +62,7 @@ pub(crate) struct CellSpec {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct WantedCapacity {
     /// Number of tenants.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = i32::MAX))]
     pub(crate) tenants: Option<i32>,
     /// Data of all tenants, such as 200Gi.
     #[schemars(regex(pattern = "^[1-9][0-9]{0,5}([.][0-9]{1,3})?[kMGT]i?$"))]

@@ -67,7 +67,7 @@ pub(crate) struct ManagedCell {
     pub(crate) extra_args: Vec<String>,
     /// How long all members must be ready before one is stopped. Clients find a new pod meanwhile.
     #[serde(default = "number::<30>")]
-    #[schemars(range(min = 0))]
+    #[schemars(range(min = 0, max = i32::MAX))]
     pub(crate) min_ready_seconds: i32,
     /// The operator only reports, so that a person can repair the cell.
     #[serde(default)]

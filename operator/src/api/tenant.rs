@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, T
 use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tenure_provisioner::fleet::HISTORY_LABEL;
+use tenure_provisioner::fleet::{HISTORY_LABEL, plain_label};
 
 use super::amount::{Amount, limits_schema};
 use super::schema::{immutable, number, short_hash};
@@ -30,6 +30,9 @@ pub(crate) const NAME_ANNOTATION: &str = "tenure.dev/name-in-cell";
 const LABELS_MAX: usize = 63;
 
 const OBJECT_NAME: &str = "^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$";
+
+/// The format date-time of Kubernetes takes any character before the fraction of a second.
+const TIME_OF_DAY: &str = "[Tt][0-9:]{8}([.,][0-9]{1,9})?[-+Zz]";
 
 /// What the tenant is to be.
 #[derive(Clone, Debug, CustomResource, Deserialize, KubeSchema, Serialize)]
@@ -111,6 +114,7 @@ pub(crate) struct TenantSource {
     #[schemars(range(min = 1))]
     pub(crate) revision: Option<i64>,
     /// Restores the source from the cell's backup, as it was at this second.
+    #[schemars(extend("pattern" = TIME_OF_DAY))]
     pub(crate) time: Option<Time>,
 }
 
@@ -130,7 +134,7 @@ pub(crate) struct WantedCredentials {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
     /// Life of a certificate. It is renewed after two thirds of that. Default: 90 days.
-    #[schemars(range(min = 15))]
+    #[schemars(range(min = 15, max = i32::MAX))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expiration_seconds: Option<i32>,
 }
@@ -144,7 +148,7 @@ pub(crate) struct KamajiOffer {
     pub(crate) data_store_name: Option<String>,
     /// The cell compacts older history, because Kamaji's kube-apiservers do not. 0: never.
     #[serde(default = "number::<300>")]
-    #[schemars(range(min = 0))]
+    #[schemars(range(min = 0, max = i32::MAX))]
     pub(crate) history_seconds: i32,
 }
 
@@ -279,8 +283,10 @@ impl TenantObject {
 
     /// Returns the tenant's labels in its cell.
     pub(crate) fn labels_in_cell(&self) -> HashMap<String, String> {
+        let plain =
+            |(name, value): (&String, &String)| (name.clone(), plain_label(name, value).unwrap_or(value.clone()));
         // Ours come last, so that they replace others of their names.
-        let mut labels: HashMap<_, _> = self.spec.labels.clone().into_iter().chain(self.owner_labels()).collect();
+        let mut labels: HashMap<_, _> = self.spec.labels.iter().map(plain).chain(self.owner_labels()).collect();
         labels.remove(STAND_IN_LABEL);
         let history = self.spec.kamaji.as_ref().map(|offer| offer.history_seconds.to_string());
         for (name, value) in [(HISTORY_LABEL, history), (SOURCE_LABEL, self.source_hash())] {

@@ -29,15 +29,19 @@ mod upkeep;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kube::ResourceExt as _;
+use kube::api::{ApiResource, Object, Patch, PatchParams};
 use kube::core::PartialObjectMeta;
+use kube::{Api, ResourceExt as _};
+use serde_json::{Value, json};
 
 use self::plan::{LOST, TenantStep, next_step};
+use self::settings::INVALID_SPEC;
 use self::steps::TenantScope;
 use self::survey::TenantSurvey;
-use crate::api::tenant::{DeletionPolicy, TenantObject};
+use crate::api::tenant::{DeletionPolicy, TenantObject, TenantObjectStatus};
 use crate::context::{Operator, has_finalizer, now_seconds, set_finalizer};
 use crate::jobs::{FAILED, QUEUED};
+use crate::objects::{MANAGER, remove_nulls};
 use crate::problem::{OUTDATED, Problem, UNREACHABLE};
 
 /// Time between two reports of a job that runs.
@@ -54,6 +58,28 @@ enum Reconciled {
     Released,
 }
 
+/// Sets the conditions of an object that Kubernetes has admitted, and that cannot be decoded.
+async fn report_unreadable(
+    operator: &Operator,
+    seen: &PartialObjectMeta<TenantObject>,
+    error: &serde_json::Error,
+) -> Result<Duration, Problem> {
+    let problem = Problem::new(INVALID_SPEC, format!("the spec cannot be read: {error}: correct that value"));
+    let (kind, name) = (ApiResource::erase::<TenantObject>(&()), seen.name_any());
+    let namespace = seen.namespace().unwrap_or_default();
+    let objects = Api::<Object<Value, TenantObjectStatus>>::namespaced_with(operator.client.clone(), &namespace, &kind);
+    let Object { metadata, status, .. } = objects.get(&name).await?;
+    let mut status = status.unwrap_or_default();
+    operator.conclude(seen, (&mut status.conditions, &mut status.observed_generation), Err(&problem), None).await;
+    // The status is applied whole and by its usual manager, so that the next one can end Stalled.
+    let metadata = json!({ "resourceVersion": metadata.resource_version });
+    let mut patch =
+        json!({ "apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata, "status": status });
+    remove_nulls(&mut patch);
+    objects.patch_status(&name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await?;
+    Err(problem)
+}
+
 /// Looks at one object. Returns the longest time until the next look.
 pub(crate) async fn reconcile(
     operator: Arc<Operator>,
@@ -61,7 +87,12 @@ pub(crate) async fn reconcile(
 ) -> Result<Duration, Problem> {
     operator.reservations.load(&operator.client).await?;
     let objects = operator.api_beside::<TenantObject>(&*seen);
-    let Some(mut object) = objects.get_opt(&seen.name_any()).await? else { return Ok(Duration::MAX) };
+    let mut object = match objects.get_opt(&seen.name_any()).await {
+        Err(kube::Error::SerdeError(error)) => return report_unreadable(&operator, &seen, &error).await,
+        Ok(None) => return Ok(Duration::MAX),
+        Ok(Some(object)) => object,
+        Err(error) => return Err(error.into()),
+    };
     let is_deleted = object.metadata.deletion_timestamp.is_some();
     if is_deleted && !has_finalizer(&object) {
         return Ok(Duration::MAX);

@@ -4,7 +4,7 @@
 use kube::runtime::events::EventType;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::PROTECTED_LABEL;
+use tenure_provisioner::fleet::{PROTECTED_LABEL, plain_label};
 
 use super::steps::TenantScope;
 use crate::api::amount::{check_within, limits_of};
@@ -12,6 +12,8 @@ use crate::api::tenant::{TenantObject, WantedState};
 use crate::context::{Operator, READY, is_false};
 use crate::link::CellLink;
 use crate::problem::Problem;
+
+pub(super) const INVALID_SPEC: &str = "InvalidSpec";
 
 /// With `is_fenced` the tenant admits nobody but Kamaji, and that stands for its suspension.
 pub(super) async fn settle(
@@ -45,7 +47,8 @@ pub(super) async fn settle(
         link.client.update_tenant(update).await?;
         report(operator, object, "limits and labels").await;
     }
-    allowed
+    let understood = object.labels_in_cell().iter().try_for_each(|(name, value)| plain_label(name, value).map(drop));
+    allowed.and(understood.map_err(|message| Problem::new(INVALID_SPEC, message)))
 }
 
 /// Writes the event of a change. If the same spec was met before, somebody had changed the tenant.

@@ -52,8 +52,7 @@ pub(super) async fn find(
             let owner = from.labels.get(NAMESPACE_LABEL).cloned();
             (owner, FirstData::Clone { from: Box::new(from), at_revision: source.revision.unwrap_or(0) })
         }),
-        // 0 would mean the newest moment.
-        Some(time) => match in_backup(link, &from, time.0.as_second().max(1)).await {
+        Some(time) => match in_backup(link, &from, time.0.as_second()).await {
             Ok(found) => Some(found),
             Err(error) => match error.status() {
                 Some(status) if status.code() == Code::NotFound => None,
