@@ -20,7 +20,7 @@ fuzz_target!(|text: &str| {
         assert!(!moment.is_exact || moment_at(text, 0, Some("UTC")) == Ok(moment));
     }
     without_passwords(text);
-    if !text.contains(char::is_whitespace) && !text.contains("://") {
+    if !text.contains(char::is_whitespace) && !format!(":{text}").contains("://") {
         assert_eq!(without_passwords(&format!("https://user:{text}@host")), "https://user:xxxxx@host");
     }
 });
