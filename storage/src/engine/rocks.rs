@@ -32,7 +32,7 @@ pub use self::options::RocksOptions;
 use self::options::{database_options, families};
 use self::pacing::Pacer;
 use self::throttle::Throttle;
-use self::verify::{Reading, open_copy, verify};
+use self::verify::{QUICKLY, SLOWLY, open_copy, verify};
 use super::batch::{Batch, Family};
 use super::interface::{Cursor, Engine, IsRight, Pacing, Reader, Writers};
 use super::removal::{self, REMOVED};
@@ -161,16 +161,15 @@ impl RocksEngine {
     /// # Errors
     /// A [`Fault`]: [damage](Fault::is_damage), or files that cannot be read.
     pub fn verify_closed(dir: &Path) -> Result<(), Fault> {
-        verify(&dir.join(active_name(dir)?), Reading::Quick)
+        verify(&dir.join(active_name(dir)?), QUICKLY)
     }
 
-    /// Checks every block of a copy that [`Engine::checkpoint`] wrote. It reads from the disk and
-    /// not from a cache, at 16 MiB a second.
+    /// Checks every block of a copy that [`Engine::checkpoint`] wrote, at 16 MiB a second.
     ///
     /// # Errors
     /// Same as [`RocksEngine::verify_closed`].
     pub fn verify_in_background(dir: &Path) -> Result<(), Fault> {
-        verify(dir, Reading::Background)
+        verify(dir, SLOWLY)
     }
 
     /// Sets how much of the disk must stay free. The space of removed files is released slowly only
@@ -483,7 +482,7 @@ impl Engine for RocksEngine {
     }
 
     fn verify_copy(&self, dir: &Path) -> Result<(), Fault> {
-        verify(dir, Reading::Quick)
+        verify(dir, QUICKLY)
     }
 
     fn replace(&self, dir: &Path, is_right: &IsRight<'_>) -> Result<(), Fault> {

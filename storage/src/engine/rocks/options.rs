@@ -1,6 +1,9 @@
 //! The settings of RocksDB: those that a caller chooses, and those that follow from them.
 
-use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Options};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, ColumnFamilyDescriptor,
+    DBCompressionType, Options,
+};
 
 use super::throttle::{FILES_DELAYED, FILES_STOPPED};
 use crate::engine::batch::Family;
@@ -49,14 +52,27 @@ pub(super) fn database_options(options: &RocksOptions) -> Options {
     db
 }
 
-pub(super) fn families(cache: &Cache, options: &RocksOptions) -> [ColumnFamilyDescriptor; Family::ALL.len()] {
+type Families = [ColumnFamilyDescriptor; Family::ALL.len()];
+
+pub(super) fn families(cache: &Cache, options: &RocksOptions) -> Families {
     Family::ALL.map(|family| {
-        ColumnFamilyDescriptor::new(family.name(), family_options(family, cache, options.write_buffer_bytes))
+        let options = family_options(family, BlockBasedOptions::default(), cache, options.write_buffer_bytes);
+        ColumnFamilyDescriptor::new(family.name(), options)
     })
 }
 
-fn family_options(family: Family, cache: &Cache, write_buffer_bytes: usize) -> Options {
-    let mut table = BlockBasedOptions::default();
+/// Returns families whose files read all parts of their index and filter when they are opened.
+/// RocksDB's verification does not read the parts of a filter.
+pub(super) fn families_of_copy(cache: &Cache) -> Families {
+    Family::ALL.map(|family| {
+        let mut table = BlockBasedOptions::default();
+        table.set_partition_pinning_tier(BlockBasedTablePinningTier::All);
+        let options = family_options(family, table, cache, RocksOptions::default().write_buffer_bytes);
+        ColumnFamilyDescriptor::new(family.name(), options)
+    })
+}
+
+fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, write_buffer_bytes: usize) -> Options {
     table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);

@@ -420,3 +420,30 @@ fn gets_of_consecutive_keys_are_read_ahead() {
     let ahead = |bytes: usize| bytes.saturating_sub(READ.len() * VALUE_BYTES);
     assert!(ahead(engine_bytes) >= ahead(plain_bytes) / 4, "{engine_bytes} bytes, and {plain_bytes} of plain reads");
 }
+
+// A file below level 0 has data, and an index and a filter in parts. RocksDB's own verification
+// skips the parts of the filter.
+#[test]
+fn a_flipped_bit_is_found_in_any_block_of_a_copy() {
+    use std::os::unix::fs::FileExt as _;
+    let dir = tempfile::tempdir().unwrap();
+    let (engine, mut batch) =
+        (RocksEngine::open(&dir.path().join("state"), &RocksOptions::default()).unwrap(), Batch::default());
+    for number in 0..2_000u32 {
+        batch.put(Family::Meta, number.to_be_bytes().to_vec(), Bytes::from_static(b"v"));
+    }
+    engine.write(&batch).unwrap();
+    engine.compact().unwrap();
+    let copy = dir.path().join("copy");
+    engine.checkpoint(&copy, Family::Meta, b"k").unwrap();
+    engine.verify_copy(&copy).unwrap();
+    let files = std::fs::read_dir(&copy).unwrap().map(|entry| entry.unwrap().path());
+    let table = files.into_iter().find(|path| path.extension().is_some_and(|kind| kind == "sst")).unwrap();
+    let (bytes, file) = (std::fs::read(&table).unwrap(), std::fs::OpenOptions::new().write(true).open(&table).unwrap());
+    for at in (0..bytes.len()).step_by(bytes.len() / 60) {
+        file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
+        let found = engine.verify_copy(&copy);
+        assert!(found.as_ref().is_err_and(Fault::is_damage), "byte {at} of {}: {found:?}", bytes.len());
+        file.write_all_at(&bytes[at..=at], at as u64).unwrap();
+    }
+}

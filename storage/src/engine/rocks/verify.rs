@@ -11,7 +11,7 @@ use std::ptr::null_mut;
 use librocksdb_sys as ffi;
 use rocksdb::{AsRawPtr as _, Cache, DB, Options};
 
-use super::options::{RocksOptions, database_options, families};
+use super::options::{RocksOptions, database_options, families_of_copy};
 use crate::error::Fault;
 
 /// Cache of a copy, of which few blocks are read twice.
@@ -23,46 +23,41 @@ const LOW_PRIORITY: i32 = 0;
 const REFILL_MICROSECONDS: i64 = 100_000;
 const FAIRNESS: i32 = 10;
 
-/// How a verification reads the files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reading {
-    /// For a copy that somebody waits for, and whose files are read again soon.
-    Quick,
-    /// Slowly, and past the system's cache, which would hide what the disk has lost.
-    Background,
-}
+/// Bytes a second for a copy that somebody waits for, and for a check in the background.
+pub(super) const QUICKLY: i64 = 512 << 20;
+pub(super) const SLOWLY: i64 = 16 << 20;
 
-impl Reading {
-    fn bytes_per_second(self) -> i64 {
-        match self {
-            Reading::Quick => 512 << 20,
-            Reading::Background => 16 << 20,
-        }
-    }
-}
+/// The system's text for a bad sector, and for a block that fails the file system's own checksum.
+const UNREADABLE: &str = "Input/output error";
 
 /// Opens a database for reading only, which changes none of its files.
 pub(super) fn open_copy(dir: &Path, database: &Options) -> Result<DB, Fault> {
-    let families = families(&Cache::new_lru_cache(CACHE_BYTES), &RocksOptions::default());
+    let families = families_of_copy(&Cache::new_lru_cache(CACHE_BYTES));
     let copy = DB::open_cf_descriptors_read_only(database, dir, families, false);
     copy.map_err(|error| Fault::Engine(error.into_string()))
 }
 
-/// Checks all blocks of the database in `dir`.
-pub(super) fn verify(dir: &Path, reading: Reading) -> Result<(), Fault> {
+/// Checks all blocks of the database in `dir`. A block that cannot be read twice in a row is as
+/// lost as one with a wrong checksum.
+pub(super) fn verify(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
+    let is_unreadable = |fault: &Fault| matches!(fault, Fault::Engine(text) if text.contains(UNREADABLE));
+    match verify_once(dir, bytes_per_second) {
+        Err(fault) if is_unreadable(&fault) => verify_once(dir, bytes_per_second)
+            .map_err(|again| if is_unreadable(&again) { Fault::Engine(format!("Corruption: {again}")) } else { again }),
+        verified => verified,
+    }
+}
+
+fn verify_once(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
     // The rocksdb crate would create a missing directory.
     std::fs::metadata(dir)?;
     let mut options = database_options(&RocksOptions::default());
-    limit_reads(&mut options, reading.bytes_per_second());
-    if reading == Reading::Background {
-        let mut direct = options.clone();
-        direct.set_use_direct_reads(true);
-        // Some file systems have no direct reads. Any other error comes again below.
-        if let Ok(copy) = open_copy(dir, &direct) {
-            return verify_blocks(&copy);
-        }
-    }
-    verify_blocks(&open_copy(dir, &options)?)
+    limit_reads(&mut options, bytes_per_second);
+    // The system's cache would hide what the disk has lost.
+    let mut direct = options.clone();
+    direct.set_use_direct_reads(true);
+    // Some file systems have no direct reads. Any other error comes again.
+    verify_blocks(&open_copy(dir, &direct).or_else(|_| open_copy(dir, &options))?)
 }
 
 fn limit_reads(options: &mut Options, bytes_per_second: i64) {
