@@ -36,8 +36,9 @@ pub(crate) const LONG_STALL_TIMEOUTS: usize = 30;
 const SLOW_FACTOR: usize = 3;
 const SLOW_TIMEOUTS_MAX: usize = 10;
 
-/// Election timeouts in which a member blames one leader only for commands that do not arrive. If
-/// they do not reach the next leader either, the fault is the member's own.
+/// A member blames one leader only for commands that do not arrive. If they do not reach the next
+/// leader either, the fault is the member's own. It may blame another after this many election
+/// timeouts without that fault.
 const BLAME_TIMEOUTS: usize = 600;
 
 /// How far one kind of work has come, and how far it should.
@@ -68,21 +69,31 @@ pub(crate) struct Note {
     pub(crate) is_slow: bool,
     /// From a follower: it keeps sending commands that the leader has not answered.
     pub(crate) is_forwarding: bool,
+    /// From the leader: it writes or verifies the snapshot that this follower needs.
+    pub(crate) is_making_snapshot: bool,
 }
 
 impl Note {
     const PRESENT: u64 = 1;
     const SLOW: u64 = 2;
     const FORWARDING: u64 = 4;
+    const MAKING_SNAPSHOT: u64 = 8;
 
     pub(crate) fn encode(self) -> u64 {
         let bit = |is_set: bool, bit: u64| if is_set { bit } else { 0 };
-        Note::PRESENT | bit(self.is_slow, Note::SLOW) | bit(self.is_forwarding, Note::FORWARDING)
+        Note::PRESENT
+            | bit(self.is_slow, Note::SLOW)
+            | bit(self.is_forwarding, Note::FORWARDING)
+            | bit(self.is_making_snapshot, Note::MAKING_SNAPSHOT)
     }
 
     /// `None`: the message has no note, as those of read rounds and of version 0.2.0.
     pub(crate) fn decode(bits: u64) -> Option<Note> {
-        let note = Note { is_slow: bits & Note::SLOW != 0, is_forwarding: bits & Note::FORWARDING != 0 };
+        let note = Note {
+            is_slow: bits & Note::SLOW != 0,
+            is_forwarding: bits & Note::FORWARDING != 0,
+            is_making_snapshot: bits & Note::MAKING_SNAPSHOT != 0,
+        };
         (bits & Note::PRESENT != 0).then_some(note)
     }
 }
@@ -123,8 +134,8 @@ pub(crate) struct Health {
     pub(crate) confirm: Standstill,
     /// Ticks until this member is prompt again.
     slow_ticks: usize,
-    /// The leader's last word: no voter is prompt.
-    is_cell_slow: bool,
+    /// The last note of the leader, which may be this member.
+    of_leader: Note,
     /// The term whose leader this member may blame, and for how many more ticks no other.
     blamed: Option<(u64, usize)>,
     /// Empty unless this member leads.
@@ -140,10 +151,11 @@ impl Health {
         Health { timeout_ticks: election_timeout_ticks, ..Health::default() }
     }
 
-    /// Counts a tick, after each [`Standstill`] has. `is_refusing`: the log takes no entries.
-    pub(crate) fn on_tick(&mut self, term: u64, is_leader: bool, is_refusing: bool) {
+    /// Counts a tick, after each [`Standstill`] has. `is_unfit`: this member would not stand
+    /// for election now, or its log takes no entries.
+    pub(crate) fn on_tick(&mut self, term: u64, is_leader: bool, is_unfit: bool) {
         self.abstain_ticks = self.abstain_ticks.saturating_sub(1);
-        self.slow_ticks = self.slow_ticks.saturating_sub(1).max(usize::from(is_refusing));
+        self.slow_ticks = self.slow_ticks.saturating_sub(1).max(usize::from(is_unfit));
         let own_ticks = self.log.ticks.max(self.apply.ticks);
         if self.is_slow(own_ticks) {
             let slow_ticks = (SLOW_FACTOR * own_ticks).min(SLOW_TIMEOUTS_MAX * self.timeout_ticks);
@@ -151,7 +163,8 @@ impl Health {
         }
         self.blamed = self.blamed.and_then(|(term, ticks)| Some((term, ticks.checked_sub(1)?)));
         if self.forward.ticks >= self.timeout_ticks {
-            self.blamed.get_or_insert((term, BLAME_TIMEOUTS * self.timeout_ticks));
+            let first = self.blamed.map_or(term, |(first, _)| first);
+            self.blamed = Some((first, BLAME_TIMEOUTS * self.timeout_ticks));
         }
         if !is_leader {
             self.followers.clear();
@@ -170,7 +183,11 @@ impl Health {
     }
 
     pub(crate) fn on_leader_note(&mut self, note: Note) {
-        self.is_cell_slow = note.is_slow;
+        self.of_leader = note;
+    }
+
+    pub(crate) fn leader_note_heard(&self) -> Note {
+        self.of_leader
     }
 
     /// Takes in a follower's answer to a heartbeat.
@@ -188,12 +205,12 @@ impl Health {
     /// Returns the note for this member's answers to heartbeats.
     pub(crate) fn follower_note(&self, term: u64) -> Note {
         let may_blame = self.blamed.is_none_or(|(blamed, _)| blamed == term);
-        Note { is_slow: self.slow_ticks > 0, is_forwarding: self.forward.ticks > 0 && may_blame }
+        Note { is_slow: self.slow_ticks > 0, is_forwarding: self.forward.ticks > 0 && may_blame, ..Note::default() }
     }
 
     /// Returns the note for this leader's heartbeats.
     pub(crate) fn leader_note(&self, voters: &[u64]) -> Note {
-        Note { is_slow: self.slow_ticks > 0 && !voters.iter().any(|id| self.is_prompt(*id)), is_forwarding: false }
+        Note { is_slow: self.slow_ticks > 0 && !voters.iter().any(|id| self.is_prompt(*id)), ..Note::default() }
     }
 
     /// Returns whether another member answers this leader, and keeps up with its own work.
@@ -247,7 +264,7 @@ impl Health {
 
     /// Returns the work that this member fails at. A cause comes before its effects.
     pub(crate) fn stall(&self) -> Option<Stall> {
-        let of_disks = if self.is_cell_slow { LONG_STALL_TIMEOUTS } else { STALL_TIMEOUTS };
+        let of_disks = if self.of_leader.is_slow { LONG_STALL_TIMEOUTS } else { STALL_TIMEOUTS };
         let standstills = [
             (Stall::Log, self.log, of_disks),
             (Stall::Apply, self.apply, of_disks),
@@ -259,5 +276,41 @@ impl Health {
         ];
         let mut stalled = standstills.into_iter();
         stalled.find(|(_, work, timeouts)| work.ticks >= timeouts * self.timeout_ticks).map(|(stall, ..)| stall)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: usize = 10;
+    const STUCK: Work = Work { done: 1, due: 2 };
+
+    #[test]
+    fn a_member_whose_commands_never_arrive_blames_one_leader_only() {
+        let mut health = Health::new(TIMEOUT);
+        for tick in 0..3 * BLAME_TIMEOUTS * TIMEOUT {
+            let term = if tick < 3 * TIMEOUT { 1 } else { 2 };
+            health.forward.on_tick(STUCK);
+            health.on_tick(term, false, false);
+            assert_eq!(health.follower_note(term).is_forwarding, term == 1 && tick > 0, "tick {tick}");
+        }
+    }
+
+    // The others would ignore the call to an election, and the cell would have no leader.
+    #[test]
+    fn a_leader_stays_while_the_others_would_not_stand() {
+        for is_unfit in [true, false] {
+            let (mut leader, mut follower) = (Health::new(TIMEOUT), Health::new(TIMEOUT));
+            let mut steps = Vec::new();
+            for _ in 0..STALL_TIMEOUTS * TIMEOUT {
+                follower.on_tick(1, false, is_unfit);
+                [2, 3].into_iter().for_each(|id| leader.on_follower_note(id, Some(follower.follower_note(1))));
+                leader.apply.on_tick(STUCK);
+                leader.on_tick(1, true, false);
+                steps.extend(leader.hand_over(&[2, 3], |others, with_own| others.len() + usize::from(with_own) >= 2));
+            }
+            assert_eq!(steps.last(), (!is_unfit).then_some(&(HandOver::StepDown, Stall::Apply)));
+        }
     }
 }

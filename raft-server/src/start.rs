@@ -212,6 +212,7 @@ pub(crate) fn assemble<S: StateMachine>(
         snapshots: Snapshots {
             snapshotter,
             making: false,
+            has_failed: false,
             made: 0,
             idle_ticks: 0,
             offer_ticks: 0,

@@ -37,7 +37,7 @@ pub enum Stall {
     Apply,
     #[error("cannot confirm reads: check its connections to the other members, in both directions")]
     Confirm,
-    #[error("cannot receive entries: check that large packets reach it from the leader")]
+    #[error("cannot receive entries: check that large packets reach it, and what it and the leader log")]
     Receive,
     #[error("cannot send writes to the leader: check that large packets reach the leader from it")]
     Forward,

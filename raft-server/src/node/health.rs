@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use raft::Progress;
 use raft::eraftpb::MessageType;
 use tokio::sync::oneshot;
 
@@ -31,7 +32,8 @@ impl<R: Send + 'static> Node<R> {
     }
 
     fn measure_work(&mut self, applied_index: u64, confirmed_rounds: u64, read_point: u64) {
-        let (is_leader, is_refusing) = (self.is_leader(), self.append_paused());
+        let is_leader = self.is_leader();
+        let is_unfit = self.append_paused() || self.lacks_entries() || self.lags_in_applying();
         let reads_freely = self.shared.status.reads_freely.load(Ordering::Acquire);
         let (raft, health) = (&self.raw.raft, &mut self.health);
         let log = &raft.raft_log;
@@ -45,7 +47,7 @@ impl<R: Send + 'static> Node<R> {
             .forward
             .on_tick(only_if(is_forwarding, Work { done: self.sending.acknowledged, due: self.sending.next }));
         health.confirm.on_tick(only_if(!reads_freely, Work { done: confirmed_rounds, due: u64::MAX }));
-        health.on_tick(raft.term, is_leader, is_refusing);
+        health.on_tick(raft.term, is_leader, is_unfit);
     }
 
     /// Reads like a client while no client's read is confirmed. A heartbeat shows only that this
@@ -61,10 +63,11 @@ impl<R: Send + 'static> Node<R> {
     /// Returns the stall under the name of its cause, where this member knows more about that.
     fn stall(&self) -> Option<Stall> {
         let snapshots = &self.snapshots;
+        let awaits_snapshot = snapshots.fetching.is_some() || self.health.leader_note_heard().is_making_snapshot;
         Some(match self.health.stall()? {
             Stall::Log if snapshots.installing.is_some() => Stall::Apply,
             Stall::Receive if self.append_paused() => Stall::Space,
-            Stall::Receive if snapshots.fetching.is_some() && snapshots.part.is_none() => Stall::Snapshot,
+            Stall::Receive if awaits_snapshot && snapshots.part.is_none() => Stall::Snapshot,
             stall @ (Stall::Log
             | Stall::Apply
             | Stall::Confirm
@@ -116,7 +119,12 @@ impl<R: Send + 'static> Node<R> {
     /// both unused, so earlier releases ignore the note.
     pub(super) fn add_note(&self, message: &mut Message) {
         if message.msg_type == MessageType::MsgHeartbeat {
-            message.reject_hint = self.health.leader_note(&self.conf.state.voters).encode();
+            let is_late = |progress: &Progress| progress.matched < self.log.truncated().index;
+            let is_making_snapshot = self.snapshots.making
+                && !self.snapshots.has_failed
+                && self.raw.raft.prs().get(message.to).is_some_and(is_late);
+            message.reject_hint =
+                Note { is_making_snapshot, ..self.health.leader_note(&self.conf.state.voters) }.encode();
         } else if message.msg_type == MessageType::MsgHeartbeatResponse {
             message.reject_hint = self.health.follower_note(self.raw.raft.term).encode();
         }

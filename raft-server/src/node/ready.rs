@@ -32,9 +32,13 @@ const APPLY_HERE_BYTES_MAX: usize = 1_500;
 
 /// Returns whether a message that raft holds back until the disk is written promises nothing about
 /// the disk. An answer to a heartbeat and a request for a read only say that this member has not
-/// voted in a later term yet, and votes do wait for the disk.
+/// voted in a later term yet, and votes do wait for the disk. A leader that steps down may call its
+/// successor to an election just because its disk hangs.
 fn is_no_promise(message: &Message) -> bool {
-    matches!(message.get_msg_type(), MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex)
+    matches!(
+        message.get_msg_type(),
+        MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex | MessageType::MsgTimeoutNow
+    )
 }
 
 impl<R: Send + 'static> Node<R> {

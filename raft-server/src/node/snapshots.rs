@@ -127,6 +127,7 @@ impl<R: Send + 'static> Node<R> {
 
     pub(super) fn on_snapshot_made(&mut self, made: Result<(u64, PathBuf, u64), Fault>) -> Result<(), Fault> {
         self.snapshots.making = false;
+        self.snapshots.has_failed = made.is_err();
         let (index, path, bytes) = match made {
             Ok(made) => made,
             Err(fault) if fault.is_damage() => return Err(fault),

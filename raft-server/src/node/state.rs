@@ -103,6 +103,8 @@ pub(crate) struct Snapshots {
     pub(crate) snapshotter: Arc<dyn Snapshotter>,
     /// True while a thread writes a snapshot.
     pub(crate) making: bool,
+    /// True if the last one could not be written.
+    pub(crate) has_failed: bool,
     pub(crate) made: u64,
     /// Ticks since a member last needed the outgoing snapshot.
     pub(crate) idle_ticks: usize,
