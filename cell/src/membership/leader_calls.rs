@@ -16,12 +16,17 @@ pub(crate) const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 impl Inner {
     /// Asks the leader, if that is another member. Returns `None` after a moment if no member
-    /// answered, or if the one asked does not lead. The caller may then ask again.
+    /// answered, if the one asked does not lead, or if another leads meanwhile. The caller may then
+    /// ask again.
     pub(crate) async fn ask_leader(&self, call: Call) -> Option<PeerAnswer> {
         let leader = self.leader_id();
         if leader != 0 && leader != self.identity().member_id {
             let request = PeerCall { call: Some(call) }.encode_to_vec().into();
-            let answer = self.peers.call(leader, request, self.request_timeout).await.ok();
+            let mut leadership = self.leadership.clone();
+            let answer = tokio::select! {
+                answer = self.peers.call(leader, request, self.request_timeout) => answer.ok(),
+                Ok(_) = leadership.wait_for(|now| ![0, leader].contains(&now.leader_id)) => None,
+            };
             let answer = answer.and_then(|answer| PeerAnswer::decode(answer).ok()).filter(|answer| !answer.not_leader);
             if answer.is_some() {
                 return answer;

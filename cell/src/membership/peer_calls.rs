@@ -14,7 +14,7 @@ use tonic::Status;
 
 use crate::background::{compare_data, raise_rules};
 use crate::member::inner::Inner;
-use crate::member::lessor::Remaining;
+use crate::member::lessor::{Remaining, Renewed};
 use crate::proto::peer_call::Call;
 use crate::proto::{CellMember, CellMembers, Lease, MemberChange, PeerAnswer, PeerCall};
 
@@ -45,6 +45,7 @@ impl Calls for Answers {
             let call = PeerCall::decode(request).map_err(|error| Status::invalid_argument(error.to_string()))?.call;
             let answer = match call {
                 Some(Call::LeaseRenew(lease)) => renew(&cell, lease).await,
+                Some(Call::LeaseExtend(lease)) => extend(&cell, lease).await,
                 Some(Call::LeaseRemaining(lease)) => remaining(&cell, lease).await,
                 Some(Call::MemberChange(change)) => change_for(&cell, change).await,
                 Some(Call::Rules(_)) => raise_rules::answer(),
@@ -101,6 +102,17 @@ async fn renew(cell: &Inner, Lease { tenant, id }: Lease) -> PeerAnswer {
         Ok(Ok(Some(0))) => missing,
         Ok(Ok(Some(ttl_seconds))) => PeerAnswer { ttl_seconds, ..PeerAnswer::default() },
         Ok(Ok(None)) | Ok(Err(_)) | Err(_) => PeerAnswer { not_leader: true, ..PeerAnswer::default() },
+    }
+}
+
+/// Renews a lease that this leader knows, without waiting for its own log or state.
+async fn extend(cell: &Inner, Lease { tenant, id }: Lease) -> PeerAnswer {
+    let term = cell.lessor.led_term();
+    match (term, timeout(cell.request_timeout, cell.lessor.renew(TenantId(tenant), LeaseId(id))).await) {
+        (Some(term), Ok(Renewed::For { ttl_seconds })) if cell.lessor.led_term() == Some(term) => {
+            PeerAnswer { ttl_seconds, term, ..PeerAnswer::default() }
+        }
+        (_, Ok(_) | Err(_)) => PeerAnswer { not_leader: true, ..PeerAnswer::default() },
     }
 }
 

@@ -5,7 +5,9 @@
 //!
 //! What must hold: a renewal counts only if this member led the whole time. A leader that was
 //! replaced without noticing must not promise time on a lease that the new leader ends. So the
-//! leader confirms its term with the other members before it answers.
+//! leader confirms its term with the other members before it answers. That waits until the leader
+//! has applied its log. If the leader is slow at that, the member that asks confirms the term in
+//! its place.
 
 use rand::Rng;
 use tenure_storage::{Command, LeaseId, Outcome, Refusal, TenantId};
@@ -92,6 +94,12 @@ impl Tenant {
                 }
             }
         };
+        let decided = async {
+            tokio::select! {
+                decided = decided => decided,
+                ttl_seconds = self.renew_beside_slow_leader(id) => Ok(ttl_seconds),
+            }
+        };
         let decided = tokio::time::timeout(self.0.cell.request_timeout, decided).await;
         let ttl_seconds = decided.unwrap_or(Err(CellError::NoLeader))?;
         if ttl_seconds == 0 {
@@ -102,6 +110,29 @@ impl Tenant {
             }
         }
         Ok(ttl_seconds)
+    }
+
+    /// Renews a lease when the leader has not answered for a while, and returns its TTL in seconds.
+    /// It does here what [`Inner::renew_lease_as_leader`] does there, so it needs only the leader's
+    /// clock. It never returns for a lease that the leader or this member lacks.
+    async fn renew_beside_slow_leader(&self, id: LeaseId) -> i64 {
+        let cell = &self.0.cell;
+        let extend = || cell.ask_leader(Call::LeaseExtend(self.lease_of(id)));
+        let renew = async || {
+            let first = extend().await?;
+            cell.read_barrier().await.ok()?;
+            // The leader may not have applied a revoke that was acknowledged.
+            let granted_seconds = cell.lessor.remaining(self.id(), id)?.granted_seconds;
+            let is_confirmed = cell.raft.status().term == first.term;
+            (is_confirmed && extend().await?.term == first.term).then_some(granted_seconds)
+        };
+        loop {
+            tokio::time::sleep(cell.election_timeout / 4).await;
+            // Boxed, because every keep-alive stream has this future, and few get this far.
+            if let Some(ttl_seconds) = Box::pin(renew()).await {
+                return ttl_seconds;
+            }
+        }
     }
 
     /// Returns the time that a lease has left, as the leader knows it; `None` if there is no such
