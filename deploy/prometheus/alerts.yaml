@@ -10,6 +10,13 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} is not scraped.
           description: Read its log. The cell works with two of three members, and stops if it loses another. Operations, "Replace a member".
+      - alert: TenureMemberStalled
+        expr: tenure_member_stalled{job=~".*tenure.*"} == 1 and etcd_server_has_leader{job=~".*tenure.*"} == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: Member {{ $labels.instance }} runs, but makes no progress.
+          description: tenurectl cell status says what it fails at. The cell stops if it loses another member. Operations, "When a machine is sick".
       - alert: TenureNoLeader
         expr: etcd_server_has_leader{job=~".*tenure.*"} == 0
         for: 1m
@@ -52,6 +59,13 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} lags; it has not applied what is committed.
           description: Its linearizable reads are late. Check its disk and CPU.
+      - alert: TenureDataNotVerified
+        expr: time() - tenure_data_verified_timestamp_seconds{job=~".*tenure.*"} > 2 * 86400
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: Member {{ $labels.instance }} has not checked its data for rot in two days.
+          description: Its log has the reason, unless --corrupt-check-time has turned the check off. Operations, "When a member's data is damaged".
       - alert: TenureMembersDiffer
         expr: max without (instance, pod) (tenure_data_differences{job=~".*tenure.*"}) > 0
         labels: {severity: critical}

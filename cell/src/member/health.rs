@@ -25,7 +25,21 @@ pub enum MemberState {
     },
 }
 
+/// Beginning of the reason of a member that runs and can be reached, but makes no progress.
+const STALLED: &str = "answers, but ";
+
+impl MemberState {
+    pub(crate) fn stalled(stall: &str) -> Self {
+        MemberState::Down { reason: format!("{STALLED}{stall}") }
+    }
+}
+
 impl MemberHealth {
+    /// A member that has stalled still has its data and its vote, so it is not lost.
+    fn answers(&self) -> bool {
+        self.is_up() || matches!(&self.state, MemberState::Down { reason } if reason.starts_with(STALLED))
+    }
+
     fn is_up(&self) -> bool {
         matches!(self.state, MemberState::Up { .. })
     }
@@ -51,10 +65,10 @@ pub fn problems(health: &[MemberHealth]) -> Vec<String> {
     majority_lost(health).into_iter().chain(down).collect()
 }
 
-/// Returns a text if too few voters are up for any write.
+/// Returns a text if too few voters answer for any write.
 pub fn majority_lost(health: &[MemberHealth]) -> Option<String> {
     let voters = || health.iter().filter(|of| !of.member.is_learner);
-    let (all, up) = (voters().count(), voters().filter(|of| of.is_up()).count());
+    let (all, up) = (voters().count(), voters().filter(|of| of.answers()).count());
     match all {
         // The list of members is empty until the first leader of a new cell has recorded it.
         0 => Some("the cell has not begun: a majority of --initial-cluster has yet to start".to_string()),
@@ -88,6 +102,14 @@ mod tests {
         assert_eq!(majority_lost(&[m1.clone(), m1.clone(), m2.clone()]), None);
         assert_eq!(majority_lost(&[m1, m2, learner(true)]).as_deref(), Some("majority lost: 1 of 2 answer"));
         assert!(majority_lost(&[]).is_some_and(|lost| lost.contains("has not begun")));
+    }
+
+    // The advice for a lost majority is to force a new cell, which loses writes.
+    #[test]
+    fn members_that_have_stalled_are_down_but_not_lost() {
+        let stalled =
+            |name| MemberHealth { state: MemberState::stalled("cannot apply its log"), ..of(name, false, true) };
+        assert_eq!(problems(&[of("m1", false, true), stalled("m2"), stalled("m3")]), ["m2 is down", "m3 is down"]);
     }
 
     #[test]

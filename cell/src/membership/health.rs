@@ -2,7 +2,8 @@
 //!
 //! When a client or an operator asks, this member asks every other one. An open connection proves
 //! nothing, because a process that is stopped keeps its connections. A member that does not answer
-//! within `ANSWER_WITHIN` counts as down.
+//! within `ANSWER_WITHIN` counts as down. So does one that answers that it has stalled, because an
+//! answer is less than a client needs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use prost::Message as _;
+use tenure_raft_server::Stall;
 use tenure_raft_server::transport::peers::{CallError, PeerStats};
 use tokio::time::{Instant, timeout};
 use tonic::Code;
@@ -28,16 +30,9 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(700);
 /// clients ask.
 const ANSWER_AGE_MAX: Duration = Duration::from_millis(50);
 
-/// The position of a member in the log.
-#[derive(Clone, Copy, Debug)]
-struct Indexes {
-    applied: u64,
-    committed: u64,
-}
-
 #[derive(Debug)]
 enum Answer {
-    Indexes(Indexes),
+    State(PeerAnswer),
     /// The member runs an earlier release, which does not know the question.
     Nothing,
     /// The member did not answer, or refused the question for another reason.
@@ -65,14 +60,23 @@ impl Inner {
         let membership = self.store.membership();
         let answers = join_all(membership.members.iter().map(|member| self.ask_state(member.id))).await;
         let committed = answers.iter().filter_map(|answer| match answer {
-            Answer::Indexes(of) => Some(of.committed),
+            Answer::State(state) => Some(state.commit_index),
             Answer::Nothing | Answer::Missing => None,
         });
         let committed = committed.max().unwrap_or(0);
+        let voters = || membership.members.iter().zip(&answers).filter(|(member, _)| !member.is_learner);
+        let has_majority =
+            voters().filter(|(_, answer)| !matches!(answer, Answer::Missing)).count() > voters().count() / 2;
         let stats = self.peers.stats();
         let health = membership.members.iter().zip(answers).map(|(member, answer)| {
             let state = match answer {
-                Answer::Indexes(of) => MemberState::Up { entries_behind: Some(committed.saturating_sub(of.applied)) },
+                // Without a majority nobody confirms reads, and the missing members are the cause.
+                Answer::State(state) if !state.stall.is_empty() && (has_majority || !state.is_unconfirmed) => {
+                    MemberState::stalled(&state.stall)
+                }
+                Answer::State(state) => {
+                    MemberState::Up { entries_behind: Some(committed.saturating_sub(state.applied_index)) }
+                }
                 Answer::Nothing => MemberState::Up { entries_behind: None },
                 Answer::Missing => {
                     let of_member = stats.iter().find(|(id, _)| *id == member.id);
@@ -86,7 +90,7 @@ impl Inner {
 
     async fn ask_state(&self, id: u64) -> Answer {
         if id == self.identity().member_id {
-            return Answer::Indexes(self.indexes());
+            return Answer::State(self.state_answer());
         }
         let question = PeerCall { call: Some(Call::State(StateAsked {})) }.encode_to_vec().into();
         // The timeout of the call also covers the wait for a connection that another call is
@@ -94,24 +98,25 @@ impl Inner {
         timeout(ANSWER_WITHIN, self.peers.call(id, question, self.request_timeout)).await.map_or(Answer::Missing, read)
     }
 
-    fn indexes(&self) -> Indexes {
-        let status = self.raft.status();
-        Indexes { applied: status.applied_index, committed: status.commit_index }
-    }
-
     /// Returns this member's answer to [`StateAsked`].
     pub(crate) fn state_answer(&self) -> PeerAnswer {
-        let Indexes { applied, committed } = self.indexes();
-        PeerAnswer { applied_index: applied, commit_index: committed, ..PeerAnswer::default() }
+        let status = self.raft.status();
+        // A member that fetches a snapshot is catching up, which its indexes show.
+        let stall = self.raft.stall().filter(|stall| *stall != Stall::Snapshot);
+        PeerAnswer {
+            applied_index: status.applied_index,
+            commit_index: status.commit_index,
+            stall: stall.map(|stall| stall.to_string()).unwrap_or_default(),
+            is_unconfirmed: stall == Some(Stall::Confirm),
+            ..PeerAnswer::default()
+        }
     }
 }
 
 /// Reads the answer of another member.
 fn read(answer: Result<Bytes, CallError>) -> Answer {
     match answer {
-        Ok(answer) => PeerAnswer::decode(answer).map_or(Answer::Nothing, |answer| {
-            Answer::Indexes(Indexes { applied: answer.applied_index, committed: answer.commit_index })
-        }),
+        Ok(answer) => PeerAnswer::decode(answer).map_or(Answer::Nothing, Answer::State),
         Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => Answer::Nothing,
         Err(CallError::Refused(_) | CallError::Unreachable(_)) => Answer::Missing,
     }

@@ -145,20 +145,19 @@ impl Tenant {
         self.0.cell.disk.is_full()
     }
 
-    /// Returns when no leader has been known for three election timeouts. etcd waits for as long
-    /// before it ends the streams of clients that require a leader.
+    /// Returns whether this member knows a leader, and keeps up with it. Clients that require a
+    /// leader are better off at another member otherwise.
+    pub fn is_led(&self) -> bool {
+        self.leader_id() != 0 && self.0.cell.raft.stall().is_none()
+    }
+
+    /// Returns when this member has [stalled](tenure_raft_server::Stall). Without a leader that
+    /// takes five election timeouts, about as long as etcd takes to end the streams of clients that
+    /// require one.
     pub async fn leader_lost(&self) {
-        let mut leadership = self.0.cell.leadership.clone();
-        loop {
-            if leadership.wait_for(|now| now.leader_id == 0).await.is_err() {
-                // The cell has stopped, and the connection ends with it.
-                std::future::pending::<()>().await;
-            }
-            let back = leadership.wait_for(|now| now.leader_id != 0);
-            if tokio::time::timeout(3 * self.0.cell.election_timeout, back).await.is_err() {
-                return;
-            }
-        }
+        let mut stall = self.0.cell.stall.subscribe();
+        // The announcement of a recovery comes a moment late. The sender lives in the cell.
+        let _ = stall.wait_for(|stall| stall.is_some() && self.0.cell.raft.stall().is_some()).await;
     }
 
     /// Returns how many bytes this tenant may store; negative if there is no limit.

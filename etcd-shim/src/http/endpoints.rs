@@ -18,7 +18,8 @@ use crate::metrics;
 use crate::metrics::Sources;
 use crate::metrics::rpc::RpcMetrics;
 use crate::service::{ETCD_VERSION, STORAGE_VERSION};
-use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
+use tenure_cell::error::CellError;
+use tenure_cell::{Cell, DEFAULT_TENANT, Stall, Tenant};
 
 /// One check of `/livez` or `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,8 +54,15 @@ impl Check {
             Check::DataCorruption | Check::NonLearner => Ok(()),
             Check::SerializableRead => local_read(tenant),
             Check::LinearizableRead => {
+                // A member that cannot write may still confirm a read, and one that has long failed
+                // to confirm any need not keep the probe waiting.
+                let read = match cell.stall() {
+                    None => cell.read_barrier().await,
+                    Some(Stall::Confirm) => Err(CellError::TimeoutRead),
+                    Some(stall) => return Err(format!("the member {stall}")),
+                };
                 // The text is the one that a gRPC client gets.
-                cell.read_barrier().await.map_err(|error| Status::from(error).message().to_string())?;
+                read.map_err(|error| Status::from(error).message().to_string())?;
                 if cell.is_set_up() { local_read(tenant) } else { Err("the member does not serve yet".to_string()) }
             }
         }

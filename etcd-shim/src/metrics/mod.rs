@@ -61,6 +61,7 @@ pub(crate) fn render(cell: &Cell, tenant: Option<&Tenant>, sources: &Sources) ->
         rpc_metrics.render_durations(&mut out);
         of_peers(&mut out, cell);
         of_comparisons(&mut out, cell);
+        of_soundness(&mut out, cell);
         tenants::render(&mut out, cell, rpc_metrics, &sources.others, tenants::TENANTS_SHOWN_MAX);
         backup::render(&mut out, cell, sources.archiving.get());
         of_certificates(&mut out, &sources.certificate_files);
@@ -77,6 +78,17 @@ fn of_comparisons(out: &mut String, cell: &Cell) {
             "Comparisons of one tenant's data in which this member and all others took part";
         gauge "tenure_data_differences" = agreement.differing.len(),
             "Pairs of a member and a tenant for which that member has other data than this one";
+    }
+}
+
+fn of_soundness(out: &mut String, cell: &Cell) {
+    let verified = cell.verified_at().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    metric_table! {
+        out,
+        gauge "tenure_member_stalled" = u8::from(cell.stall().is_some()),
+            "1 if this member makes no progress and sends its clients to others, else 0";
+        gauge "tenure_data_verified_timestamp_seconds" = verified.as_secs(),
+            "When the last whole check of this member's data for rot began, or else when its data directory was made";
     }
 }
 

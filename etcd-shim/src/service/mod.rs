@@ -63,7 +63,7 @@ use crate::wire::headers::find_header;
 use tenure_cell::error::{CellError, MembershipError};
 use tenure_cell::fairness::answer_bytes::{InFlight, Reservation};
 use tenure_cell::fairness::limits::in_force;
-use tenure_cell::settings::{Form, Invalid, number, parse_number};
+use tenure_cell::settings::{Form, Invalid, number, parse_bytes};
 use tenure_cell::{Cell, Claim, DEFAULT_TENANT, Tenant, settings};
 
 /// The etcd release whose behaviour this server follows. `Status` and `/version` return it.
@@ -96,7 +96,7 @@ settings! {
 }
 
 fn request_bytes() -> Form<usize> {
-    let read = |text: &str| match parse_number(text)? {
+    let read = |text: &str| match parse_bytes(text)? {
         bytes if bytes > REQUEST_BYTES_BOUND => Err(Invalid::new(text, format!("want at most {REQUEST_BYTES_BOUND}"))),
         bytes => Ok(bytes),
     };
@@ -123,7 +123,7 @@ impl Context {
             .and_then(|identity| identity.tenant_in(&self.cell))
             .ok_or_else(|| Status::permission_denied("etcdserver: permission denied"))?;
         let tenant = tenant.for_client(claim(call));
-        if wants_leader(call.metadata()) && tenant.leader_id() == 0 {
+        if wants_leader(call.metadata()) && !tenant.is_led() {
             return Err(CellError::NoLeader.into());
         }
         Ok(tenant)
@@ -255,7 +255,7 @@ fn claim(call: &Call) -> Claim {
 /// The responses of a streaming call.
 pub(crate) type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Returns the responses of a stream, and ends it with an error when there has been no leader for a
+/// Returns the responses of a stream, and ends it with an error when this member has made no progress for a
 /// while (docs/etcd-behaviour.md, "Request metadata").
 fn while_led<T: 'static>(
     tenant: Tenant,
@@ -299,15 +299,14 @@ pub async fn write(tenant: &Tenant, command: Command) -> Result<(ResponseHeader,
 /// its size.
 ///
 /// # Errors
-/// [`CellError::TimeoutApply`], if nothing was reserved, the response is larger than most of its
-/// kind, and the tenant's other unread responses leave no space for it.
+/// [`CellError::TimeoutApply`], if the response is larger than what was reserved, and other
+/// unread responses leave no space for it.
 fn respond<T: prost::Message>(message: T, mut reservation: Reservation) -> Result<Response<T>, CellError> {
     let bytes = message.encoded_len();
-    if reservation.is_empty() && !reservation.try_reach(bytes) {
+    if !reservation.try_reach(bytes) {
         return Err(CellError::TimeoutApply);
     }
     reservation.settle(bytes);
-    reservation.charge(bytes);
     Ok(with_permit(message, reservation))
 }
 

@@ -65,10 +65,10 @@ backed_up() {
 
 page_operations() { members; next; }
 page_audit-log() { cell; next; }
+page_sick-machines() { cell; next; }
 page_disk-full() { cell; acme; next; }
 page_limits() { cell; acme; next 3; acme_is_whole; }
 page_tenants() { cell; next 4; as_acme put k kept; }
-page_damaged-log() { init; another_cell; acme; halt; next 2; acme_is_whole; }
 page_upgrade() { cell; acme; ln -s "$(command -v tenured)" "$(command -v tenurectl)" .; next 3; acme_is_whole; }
 
 page_status() {
@@ -93,6 +93,14 @@ page_members() {
   MEMBER=m3; next; voters_are 2
   MEMBER=m1; next 2
   installed m1 "$NET.0.9"; systemctl restart tenured; await etcdctl put k v
+}
+
+page_damaged-data() {
+  cell; acme
+  on m3; halt; MEMBER=m3; next 2; voters_are 2
+  # The mark of a damaged member. Nobody reads the block that it stands for.
+  on m2; halt; echo 'Corruption: block checksum mismatch' > "$MACHINE/var/lib/tenure/data/DAMAGED"
+  next; await acme_is_whole
 }
 
 page_lost-majority() {
