@@ -23,7 +23,7 @@ use sha2::{Digest as _, Sha256};
 use tenure_storage::TenantId;
 
 use crate::settings;
-use crate::settings::{FlagKind, Form, number, parse_number};
+use crate::settings::{FlagKind, Form, number, parse_whole};
 
 /// Longest such time. Hardly any member runs for so long, and a longer one could overflow the
 /// clock.
@@ -50,7 +50,7 @@ settings! {
 
 /// A number of seconds. As in etcd, 0 is the default.
 fn token_ttl() -> Form<Duration> {
-    let read = |text: &str| match parse_number(text)? {
+    let read = |text: &str| match parse_whole(text, Duration::from_secs(1))? {
         0 => Ok(Users::default().token_ttl),
         seconds => Ok(Duration::from_secs(seconds)),
     };

@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 use tenure_admin::AUDIT;
 use tenure_cell::settings;
 use tenure_cell::settings::{FlagKind, Form, Invalid, one_of, quoted, text};
+use tenure_units::without_passwords;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
@@ -111,7 +112,14 @@ impl LogOutput {
         Ok(match self {
             LogOutput::Stderr => Box::new(io::stderr()),
             LogOutput::Stdout => Box::new(io::stdout()),
-            LogOutput::File(path) => Box::new(OpenOptions::new().create(true).append(true).open(path)?),
+            LogOutput::File(path) => {
+                let file = OpenOptions::new().create(true).append(true).open(path)?;
+                // The path may be a link, or name a pipe or a device.
+                if file.metadata()?.is_file() {
+                    tenure_durable::sync_name(&path.canonicalize().unwrap_or_else(|_| path.clone()))?;
+                }
+                Box::new(file)
+            }
         })
     }
 }
@@ -170,11 +178,11 @@ struct Fields(Map<String, Value>);
 
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.0.insert(field.name().to_string(), Value::String(format!("{value:?}")));
+        self.record_str(field, &format!("{value:?}"));
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.0.insert(field.name().to_string(), value.into());
+        self.0.insert(field.name().to_string(), without_passwords(value).into());
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {

@@ -15,6 +15,7 @@ mod procedures;
 mod reference;
 mod released;
 mod rot;
+mod settings;
 mod snapshots;
 mod tenants;
 mod tenurectl;
