@@ -141,6 +141,17 @@ impl Cell {
         self.0.raft.status()
     }
 
+    /// Returns the work that this member fails at. `None`: it makes progress, or has nothing to do.
+    pub fn stall(&self) -> Option<raft::Stall> {
+        self.0.raft.stall()
+    }
+
+    /// Returns when the last whole check of this member's data for rot began. Before the first one,
+    /// that is when the data directory was made.
+    pub fn verified_at(&self) -> std::time::SystemTime {
+        self.0.data_dir.verified_at()
+    }
+
     /// Returns raft-server's counters, for metrics.
     pub fn raft_metrics(&self) -> &raft::Metrics {
         self.0.raft.metrics()
@@ -154,7 +165,7 @@ impl Cell {
     /// Waits until this member cannot go on, and returns the cause. The program should report it
     /// and end, because nothing is applied after a fault.
     pub async fn failed(&self) -> Arc<str> {
-        let mut failure = self.0.failure.0.subscribe();
+        let mut failure = self.0.failure.cause.subscribe();
         loop {
             if let Some(cause) = failure.borrow_and_update().clone() {
                 return cause;

@@ -6,6 +6,8 @@
 //! | `MEMBERS` | the cell's members when this one began, and how it began; written first, once |
 //! | `IDENTITY` | the ids of this member and cell, which never change; written after `MEMBERS` |
 //! | `DIFFERS` | why the data must not be served: it differs from that of the other members |
+//! | `DAMAGED` | the same for data that has failed a checksum while the member ran |
+//! | `VERIFIED` | when the last whole check of the data began, in seconds since 1970 |
 //! | `log/` | the raft log, in raft-server's format; with `--wal-dir` a link to it |
 //! | `state/` | the replicated state of all tenants, in storage's format |
 //! | `snapshot/` | snapshots on their way to or from other members; emptied at start |
@@ -50,27 +52,37 @@
 //! check 5f3a9c01
 //! ```
 //!
-//! A directory without `IDENTITY` must be empty, except for `LOCK`, `MEMBERS`, hidden files and an
-//! empty log. So a mistyped `--data-dir` is not filled with files, and a directory of etcd's is not
+//! A directory without `IDENTITY` must be empty, except for `LOCK`, `MEMBERS`, hidden files, an
+//! empty log, sockets, and files that this process has open.
+//! So a mistyped `--data-dir` is not filled with files, and a directory of etcd's is not
 //! taken for one of Tenure's.
+
+pub mod verify;
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::io;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
+use tenure_durable::{PRIVATE_DIRECTORY, USUAL_DIRECTORY, create_directories, sync_name};
 
 use crate::ids::CLUSTER_TOKEN_DEFAULT;
 
 const LOCK: &str = "LOCK";
 const DIFFERS: &str = "DIFFERS";
+const DAMAGED: &str = "DAMAGED";
+const VERIFIED: &str = "VERIFIED";
 const LOG: &str = "log";
+const STATE: &str = "state";
 const IDENTITY: &str = "IDENTITY";
-const IDENTITY_NEW: &str = "IDENTITY.new";
 const MEMBERS: &str = "MEMBERS";
-const MEMBERS_NEW: &str = "MEMBERS.new";
+
+/// Half-written files that a crash of version 0.2.0 may have left.
+const DRAFTS: [&str; 2] = ["IDENTITY.new", "MEMBERS.new"];
 
 /// Version of the layout that this program writes. It also reads all earlier versions.
 const LAYOUT_VERSION: u32 = 3;
@@ -92,6 +104,14 @@ pub enum DataDirError {
     Damaged(PathBuf),
     #[error("{} is of a cluster with --initial-cluster-token {found:?}, not {given:?}", path.display())]
     OtherToken { path: PathBuf, found: String, given: String },
+}
+
+impl DataDirError {
+    /// Returns whether the directory has lost data, so that another start is of no use.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, DataDirError::Damaged(_))
+            || matches!(self, DataDirError::Io { path, .. } if path.ends_with(DAMAGED))
+    }
 }
 
 /// The identity of a member. It never changes.
@@ -116,6 +136,7 @@ pub struct DataDir {
     identity: Identity,
     /// The content of `IDENTITY`, if it has an earlier layout.
     earlier: Option<Written>,
+    verified_at: Mutex<SystemTime>,
     /// Closing it releases the lock.
     _lock: File,
 }
@@ -129,27 +150,26 @@ impl DataDir {
     /// now.
     pub fn open(path: &Path, identity: Identity, token: &str, first: &First) -> Result<Self, DataDirError> {
         // Only its user may read it, as with etcd's.
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io("create", path))?;
+        create_directories(path, PRIVATE_DIRECTORY).map_err(io("create", path))?;
         if !path.join(IDENTITY).exists() {
             check_unused(path)?;
         }
         let lock = take_lock(path)?;
-        if let Ok(cause) = fs::read_to_string(path.join(DIFFERS)) {
-            return Err(io("refuse to start because of", &path.join(DIFFERS))(io::Error::other(cause.trim())));
-        }
+        refuse_marked(path)?;
         let (identity, earlier) = match read_identity(path)? {
             Some(found) => (found.identity, Some(found).filter(|found| found.version < LAYOUT_VERSION)),
             None => {
                 check_unused(path)?;
-                write_whole(path, MEMBERS, MEMBERS_NEW, &first.encode())?;
+                write_whole(path, MEMBERS, &first.encode())?;
                 let token = Some(written(token));
                 write_identity(path, &Written { version: LAYOUT_VERSION, identity, token })?;
                 (identity, None)
             }
         };
-        let this = DataDir { path: path.to_path_buf(), identity, earlier, _lock: lock };
+        let verified_at = Mutex::new(read_verified_at(path));
+        let this = DataDir { path: path.to_path_buf(), identity, earlier, verified_at, _lock: lock };
         for part in [this.log(), this.state()] {
-            fs::create_dir_all(&part).map_err(io("create", &part))?;
+            create_directories(&part, USUAL_DIRECTORY).map_err(io("create", &part))?;
         }
         Ok(this)
     }
@@ -166,7 +186,7 @@ impl DataDir {
             (_, _, true) if link.canonicalize().ok() != target.canonicalize().ok() => {
                 return refuse(&format!("it is in {}: move it there, or leave --wal-dir out", link.display()));
             }
-            (true, true, _) if !is_empty(&path.join("state")) => {
+            (true, true, _) if !is_empty(&path.join(STATE)) => {
                 return refuse("this member's log is not there: is the disk of --wal-dir mounted?");
             }
             (false, false, _) => {
@@ -177,12 +197,10 @@ impl DataDir {
             (_, _, false) => {}
         }
         for directory in [path, &target] {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(io("create", directory))?;
+            create_directories(directory, PRIVATE_DIRECTORY).map_err(io("create", directory))?;
         }
         std::os::unix::fs::symlink(&target, &link).map_err(io("create", &link))?;
-        [wal_dir, path]
-            .into_iter()
-            .try_for_each(|of| File::open(of).and_then(|opened| opened.sync_all()).map_err(io("sync", of)))
+        sync_name(&link).map_err(io("sync", &link))
     }
 
     /// Gives the directory this release's layout, which earlier releases then refuse. Call it when
@@ -233,7 +251,28 @@ impl DataDir {
 
     /// Keeps the directory from being opened again, because a supervisor restarts the member.
     pub(crate) fn mark_differing(&self, cause: &str) -> Result<(), DataDirError> {
-        write_whole(&self.path, DIFFERS, "DIFFERS.new", &format!("{cause}\n"))
+        write_whole(&self.path, DIFFERS, &format!("{cause}\n"))
+    }
+
+    /// Does the same for the directory at `path`, whose data is damaged.
+    pub(crate) fn mark_damaged(path: &Path, cause: &str) -> Result<(), DataDirError> {
+        write_whole(path, DAMAGED, &format!("{cause}\n"))
+    }
+
+    /// Returns when the last whole check of the data began, or else when the directory was made.
+    pub(crate) fn verified_at(&self) -> SystemTime {
+        *self.verified_at.lock()
+    }
+
+    pub(crate) fn mark_verified(&self, began: SystemTime) -> Result<(), DataDirError> {
+        *self.verified_at.lock() = began;
+        let seconds = began.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        write_whole(&self.path, VERIFIED, &format!("{seconds}\n"))
+    }
+
+    /// Returns whether an engine has ever been opened in the directory.
+    pub(crate) fn has_state(&self) -> bool {
+        !is_empty(&self.state())
     }
 
     pub fn path(&self) -> &Path {
@@ -256,13 +295,37 @@ impl DataDir {
 
     /// Returns the path of the replicated state.
     pub fn state(&self) -> PathBuf {
-        self.path.join("state")
+        self.path.join(STATE)
     }
 }
 
 fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
     let path = path.to_path_buf();
     move |error| DataDirError::Io { what, path, error }
+}
+
+/// Refuses a directory whose member has found that its data must not be served.
+fn refuse_marked(directory: &Path) -> Result<(), DataDirError> {
+    for mark in [DAMAGED, DIFFERS].map(|name| directory.join(name)) {
+        match fs::read(&mark) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            read => {
+                let cause =
+                    read.map_or_else(|error| error, |cause| io::Error::other(String::from_utf8_lossy(&cause).trim()));
+                return Err(io("refuse to start because of", &mark)(cause));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A time that cannot be read counts as long ago, so that the data is checked soon.
+fn read_verified_at(directory: &Path) -> SystemTime {
+    let recorded = match fs::read_to_string(directory.join(VERIFIED)) {
+        Ok(text) => text.trim().parse().ok().and_then(|seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds))),
+        Err(_) => fs::metadata(directory.join(IDENTITY)).and_then(|made| made.modified()).ok(),
+    };
+    recorded.unwrap_or(UNIX_EPOCH)
 }
 
 fn take_lock(directory: &Path) -> Result<File, DataDirError> {
@@ -299,15 +362,30 @@ fn stray_in(directory: &Path, log: &Path) -> io::Result<Option<OsString>> {
     for entry in fs::read_dir(std::path::absolute(directory)?)? {
         let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
         // A crash may have left a new file half written. An empty volume has `lost+found`.
-        let belongs = [LOCK, IDENTITY_NEW, MEMBERS, MEMBERS_NEW, "lost+found"].iter().any(|known| name == *known)
+        let belongs = [LOCK, MEMBERS, "lost+found"].iter().chain(&DRAFTS).any(|known| name == *known)
             || name.as_encoded_bytes().starts_with(b".")
             || (name == LOG && path.is_dir() && is_empty(&path))
-            || log.starts_with(&path);
+            || log.starts_with(&path)
+            || is_of_this_start(&path);
         if !belongs {
             return Ok(Some(name));
         }
     }
     Ok(None)
+}
+
+/// Returns whether this process may have made a file before it opens its data directory: a socket,
+/// the file of its log lines, or a directory with nothing else.
+fn is_of_this_start(path: &Path) -> bool {
+    let Ok(kind) = path.symlink_metadata().map(|found| found.file_type()) else { return false };
+    if kind.is_dir() {
+        let mut entries = fs::read_dir(path).into_iter().flatten().peekable();
+        return entries.peek().is_some()
+            && entries.all(|entry| entry.is_ok_and(|entry| is_of_this_start(&entry.path())));
+    }
+    let mut open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    kind.is_socket()
+        || path.canonicalize().is_ok_and(|path| open.any(|fd| fd.path().read_link().is_ok_and(|to| to == path)))
 }
 
 /// Returns whether a directory is missing, or as empty as a new volume.
@@ -391,23 +469,19 @@ fn read_identity(directory: &Path) -> Result<Option<Written>, DataDirError> {
 }
 
 fn write_identity(directory: &Path, identity: &Written) -> Result<(), DataDirError> {
-    write_whole(directory, IDENTITY, IDENTITY_NEW, &identity.encode())
+    write_whole(directory, IDENTITY, &identity.encode())
 }
 
 /// Writes a file that is durable on return, and whole at every moment.
-fn write_whole(directory: &Path, name: &str, new_name: &str, text: &str) -> Result<(), DataDirError> {
-    let new = directory.join(new_name);
-    let mut file = File::create(&new).map_err(io("create", &new))?;
-    file.write_all(text.as_bytes()).map_err(io("write", &new))?;
-    file.sync_all().map_err(io("sync", &new))?;
-    fs::rename(&new, directory.join(name)).map_err(io("rename", &new))?;
-    let opened = File::open(directory).map_err(io("open", directory))?;
-    opened.sync_all().map_err(io("sync", directory))
+fn write_whole(directory: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
+    let path = directory.join(name);
+    tenure_durable::write_whole(&path, text.as_bytes(), 0o666).map_err(io("write", &path))
 }
 
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
+    use std::os::unix::net::UnixListener;
 
     use super::*;
 
@@ -469,6 +543,31 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         fs::write(scratch.path().join("thesis.txt"), "").unwrap();
         assert!(matches!(DataDir::open(scratch.path(), FIRST, TOKEN, &first()), Err(DataDirError::NotOurs(_))));
+    }
+
+    // Listeners and the log are opened before the data directory.
+    #[test]
+    fn own_sockets_and_log_files_are_no_strays() {
+        let scratch = tempfile::tempdir().unwrap();
+        fs::create_dir(scratch.path().join("run")).unwrap();
+        let _sockets =
+            ["etcd.sock", "run/peer.sock"].map(|name| UnixListener::bind(scratch.path().join(name)).unwrap());
+        drop(File::create(scratch.path().join("tenured.log")).unwrap());
+        assert!(matches!(DataDir::open(scratch.path(), FIRST, TOKEN, &first()), Err(DataDirError::NotOurs(_))));
+        let _log = File::create(scratch.path().join("tenured.log")).unwrap();
+        DataDir::open(scratch.path(), FIRST, TOKEN, &first()).unwrap();
+    }
+
+    #[test]
+    fn a_restart_remembers_checks_and_damage() {
+        let scratch = tempfile::tempdir().unwrap();
+        let open = || DataDir::open(scratch.path(), FIRST, TOKEN, &first());
+        let checked = UNIX_EPOCH + Duration::from_secs(1_000);
+        open().unwrap().mark_verified(checked).unwrap();
+        assert_eq!(open().unwrap().verified_at(), checked);
+        DataDir::mark_damaged(scratch.path(), "a bad block").unwrap();
+        let refusal = open().unwrap_err();
+        assert!(refusal.is_damage() && refusal.to_string().ends_with("DAMAGED: a bad block"), "{refusal}");
     }
 
     #[test]

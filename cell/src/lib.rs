@@ -89,6 +89,7 @@ mod testing;
 mod tests;
 pub mod transfer;
 
+pub use tenure_raft_server::Stall;
 pub use tenure_storage::apply::QUOTA_BYTES_DEFAULT;
 
 pub use crate::administration::{TenantUpdate, now_ms};

@@ -47,7 +47,8 @@ settings! {
     /// When the members of a cell compare their data.
     #[derive(Clone, Debug)]
     pub struct DataChecks {
-        /// Time in which the members compare each tenant's data once. 0 turns that off.
+        /// Time in which the members compare each tenant's data once, and in which each member
+        /// finds rot in its own files. 0 turns both off.
         #[flag(Cluster, "corrupt-check-time", duration())]
         pub period: Duration = Duration::from_secs(24 * 3_600),
         /// Time within which they also compare a tenant that was compacted. 0 turns that off.

@@ -8,8 +8,12 @@
 //! - `raise_rules.rs` proposes newer rules once all members know them;
 //! - `compare_data.rs` proposes that members compare a tenant, and does this member's part.
 //!
-//! The others look after this member's own disk: `disk_watch.rs` moves leadership away while the
-//! disk is full, and `deleted_tenants.rs` releases the space of deleted tenants.
+//! The others look after this member itself:
+//!
+//! - `disk_watch.rs` moves leadership away while the disk is full;
+//! - `deleted_tenants.rs` releases the space of deleted tenants;
+//! - `stalls.rs` announces that the member makes no progress;
+//! - `verify_data.rs` looks for rot.
 //!
 //! What must hold: a task does one bounded step at a time, so that no tenant waits long for
 //! another. A task holds the cell only while it acts (`Weak`), so it does not keep a dropped cell
@@ -29,3 +33,5 @@ pub(crate) mod labelled_compaction;
 pub(crate) mod leadership;
 pub(crate) mod raise_rules;
 pub(crate) mod reclaim;
+pub(crate) mod stalls;
+pub(crate) mod verify_data;

@@ -2,19 +2,40 @@
 //!
 //! A member that went on after a fault would differ from the others. So nothing is applied after
 //! it, and [`Cell::failed`](crate::Cell::failed) passes the cause on to the program, which stops.
+//! Damage is also recorded in the data directory, because the next start would not read the damaged
+//! block, and would serve until a client does.
 
+use std::path::Path;
 use std::sync::Arc;
 
+use tenure_storage::Fault;
 use tokio::sync::watch;
 
-/// Why this member cannot go on; `None` while it can.
+use crate::data_dir::DataDir;
+
+/// Why this member cannot go on.
 #[derive(Clone)]
-pub(crate) struct Failure(pub(crate) Arc<watch::Sender<Option<Arc<str>>>>);
+pub(crate) struct Failure {
+    /// `None` while the member can go on.
+    pub(crate) cause: Arc<watch::Sender<Option<Arc<str>>>>,
+    data_dir: Arc<Path>,
+}
 
 impl Failure {
+    pub(crate) fn new(data_dir: &Path) -> Self {
+        Failure { cause: Arc::new(watch::Sender::new(None)), data_dir: data_dir.into() }
+    }
+
     /// Records a cause. Only the first one is kept: later failures follow from it.
     pub(crate) fn report(&self, cause: &str) {
-        self.0.send_if_modified(|first| {
+        // Before the program hears of the cause and ends.
+        if Fault::tells_of_damage(cause)
+            && self.cause.borrow().is_none()
+            && let Err(error) = DataDir::mark_damaged(&self.data_dir, cause)
+        {
+            tracing::warn!(%error, "cannot record the damage, so the next start does not refuse the data");
+        }
+        self.cause.send_if_modified(|first| {
             let is_first = first.is_none();
             first.get_or_insert_with(|| Arc::from(cause));
             is_first

@@ -76,6 +76,8 @@ pub(crate) struct Inner {
     pub(crate) promotions: Promotions,
     pub(crate) comparisons: Arc<Comparisons>,
     pub(crate) health: LastHealth,
+    /// The work that this member fails at, as of the last look.
+    pub(crate) stall: watch::Sender<Option<raft::Stall>>,
     pub(crate) is_set_up: AtomicBool,
     /// This member was started with `--force-new-cluster`.
     pub(crate) was_forced: bool,
@@ -297,6 +299,10 @@ impl Inner {
     /// Records a fault, after which this member stops, and returns it as an error.
     pub(crate) fn report(&self, fault: Fault) -> CellError {
         self.failure.report(&fault.to_string());
+        if fault.is_damage() {
+            // A program that embeds the member may go on, and the member must not lead then.
+            self.raft.request_stop();
+        }
         fault.into()
     }
 

@@ -6,11 +6,12 @@ use crate::config::command_line::AllFlags;
 
 const INTRODUCTION: &str = "\
 Usage: tenured [flags]
-       tenured verify DIRECTORY   checks a copy of a data directory for damage
 
 Each flag can also be set by a variable: --data-dir by ETCD_DATA_DIR. The server
 accepts other flags of etcd with a warning if nothing depends on them, and
 refuses the rest by name.
+
+`tenured verify DIRECTORY` checks a copy of a data directory for damage.
 ";
 
 const COLUMNS: usize = 80;

@@ -258,7 +258,8 @@ async fn a_removed_member_is_not_started_again() {
     assert!(String::from_utf8_lossy(&ended.stderr).contains("permanently removed"), "{ended:?}");
     let code = ended.status.code().unwrap().to_string();
     let unit = deploy("systemd/tenured.service");
-    assert!(unit.lines().any(|line| line == format!("RestartPreventExitStatus={code}")), "{code}");
+    let prevented = unit.lines().find_map(|line| line.strip_prefix("RestartPreventExitStatus=")).unwrap();
+    assert!(prevented.split(' ').any(|prevented| prevented == code), "{code}");
     assert_ne!(code, "1", "which is every other failure's");
 }
 

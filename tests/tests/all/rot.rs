@@ -61,6 +61,8 @@ async fn a_member_whose_log_has_rotted_does_not_start() {
         let said: Vec<&str> = said.lines().filter(|line| !line.starts_with('{')).collect();
         assert_eq!(said.len(), 1, "one line says why: {said:?}");
         assert!(said[0].contains("corrupt raft log") || said[0].contains("raft log: Corruption"), "{said:?}");
+        // Damage that is found while the log is replayed leaves a mark.
+        let _ = std::fs::remove_file(data.join("DAMAGED"));
     }
 
     // With its log repaired from a copy, the member has everything.
@@ -98,7 +100,7 @@ async fn a_leader_whose_log_rots_while_it_runs_ends_before_it_spreads() {
 
     cluster.members[away].start();
     let failure = cluster.members[leader].failure();
-    assert!(failure.starts_with("tenured: this member cannot go on: raft: "), "{failure}");
+    assert!(failure.starts_with("tenured: this member's data is damaged"), "{failure}");
     assert!(failure.contains("raft log: Corruption"), "{failure}");
 
     cluster.members.remove(leader);

@@ -4,6 +4,7 @@
 //! Why: a member decides whether it may take part before it serves any client. It decides by its
 //! data, its flags and what its peers say. A wrong decision joins two histories.
 
+mod damaged;
 mod differing;
 mod flags;
 mod peer_tls;
