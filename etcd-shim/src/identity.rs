@@ -125,7 +125,9 @@ pub(crate) enum NoTenant {
     OtherAuthority,
     #[error("the tenant has a CA of its own, and the client shows no certificate: see --trusted-ca-file")]
     NoCertificate,
-    #[error("the tenant has as many connections as it may, by its own limit or by that of open files (ulimit -Hn)")]
+    #[error(
+        "the tenant has as many connections as it may, by its own limit, by the member's memory or by that of open files (ulimit -Hn)"
+    )]
     TooManyConnections,
     #[error("the client certificate is no administrator's (URI SAN {ADMIN_URI})")]
     NotAdmin,
