@@ -15,8 +15,8 @@ func TestFirstWrite(t *testing.T) {
 	})
 }
 
-// TestFirstWriteWithAPlantedBug shows that TestFirstWrite finds a log file whose name is not synced,
-// which was the fault of 0.2.0. xfs hides that fault, because it syncs a file's name with the file.
+// TestFirstWriteWithAPlantedBug shows that TestFirstWrite finds the fault of 0.2.0, a log file
+// whose name is not synced. xfs hides that fault, because it syncs a file's name with the file.
 func TestFirstWriteWithAPlantedBug(t *testing.T) {
 	onFilesystems(t, func(t *testing.T, fs filesystem) {
 		harness.Equal(t, "lost writes", loseFirstWrite(t, fs, "*/log"), 1)
