@@ -14,9 +14,12 @@ pub(crate) const OUTDATED: &str = "Outdated";
 /// A cell cannot take a tenant that is to move there.
 pub(crate) const UNFIT: &str = "CellUnfit";
 
+/// A member's data is damaged, and the operator does not replace the member by itself.
+pub(crate) const DAMAGED: &str = "MemberDamaged";
+
 const STALLED: &str = "Alarm Ambiguous CellNotShared CellRefused CellUnfit DataStoreOverridden DataStoreShared \
-    EarlierBackup ForeignCa ForeignMember InvalidLimits InvalidSecret InvalidSurvivor KubernetesRefused Lost \
-    MajorityLost Moved NameTaken Namesake NotAllowed NotMoved RestoreFailed VolumesLost \
+    EarlierBackup ForeignCa ForeignMember InvalidLimits InvalidSecret InvalidSpec InvalidSurvivor KubernetesRefused \
+    Lost MajorityLost MemberDamaged Moved NameTaken Namesake NotAllowed NotMoved RestoreFailed VolumesLost \
     VolumesRestored VolumeUnfit";
 
 /// A reason in one word, and a message with the cause and the next step.

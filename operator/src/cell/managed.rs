@@ -27,7 +27,8 @@ pub(super) async fn advance(
     status: &mut CellObjectStatus,
 ) -> Result<(CellLink, Option<Problem>), Problem> {
     // Volumes are read before members. So a volume's member that the cell lacks has been removed.
-    let survey = &Survey::read(cell.operator, cell.names).await?;
+    let survey = &Survey::read(cell).await?;
+    report::report_damage(cell, survey, status).await;
     let is_founded = !survey.used().is_empty() && !survey.are_copies();
     if !is_founded {
         set_condition(cell.object, &mut status.conditions, (FOUNDED, false), "NoData", "no Tenant uses the cell yet");
@@ -110,7 +111,7 @@ async fn advance_surveyed(
     Ok((link, step.or((!is_published).then_some(unpublished))))
 }
 
-/// Returns a problem if half of the last known voters have no volume any more.
+/// Returns a problem if half of the last known voters have no volume any more, or a damaged one.
 fn lost_majority(survey: &Survey, status: &CellObjectStatus) -> Option<Problem> {
     let founded = status.conditions.iter().find(|of| of.type_ == FOUNDED && of.status == "True")?;
     // The claims of the first members are marked one after another.
@@ -121,8 +122,17 @@ fn lost_majority(survey: &Survey, status: &CellObjectStatus) -> Option<Problem> 
         })
     };
     let voters = status.members.iter().filter(|member| !member.learner);
-    let lost = Vec::from_iter(voters.clone().filter(|member| !has_volume(member)).map(|member| &*member.name));
-    let message = format!("the volumes of {} are gone: set the annotation {SURVIVOR_ANNOTATION}", lost.join(", "));
+    let damages = survey.damages();
+    let is_lost = |member: &&ListedMember| !has_volume(member) || damages.contains_key(&member.name);
+    let lost = Vec::from_iter(voters.clone().filter(is_lost).map(|member| &*member.name));
+    let state = if damages.is_empty() { "gone" } else { "damaged or gone" };
+    let advice = if lost.len() < voters.clone().count() {
+        format!("set the annotation {SURVIVOR_ANNOTATION}")
+    } else {
+        "no member has sound data, so found the cell again from its backup (docs/operations/operator-recovery.md)"
+            .into()
+    };
+    let message = format!("the volumes of {} are {state}: {advice}", lost.join(", "));
     (!lost.is_empty() && 2 * lost.len() >= voters.count()).then(|| Problem::new("MajorityLost", message))
 }
 
@@ -162,9 +172,8 @@ async fn step(
         unfit.clear();
     }
     let seats = &survey.seats(members, &revision, cell.spec.min_ready_seconds, &unfit);
-    let now_seconds = health.map_or(0, |health| health.now_ms / 1_000);
     match next_step(seats, cell.spec.voters()) {
-        Some((step, at)) => Some(SurveyedCell { cell, ca, set, survey, seats, now_seconds }.take(step, at).await),
+        Some((step, at)) => Some(SurveyedCell { cell, ca, set, survey, seats, health }.take(step, at).await),
         None => refusal,
     }
 }

@@ -11,6 +11,7 @@
 //!    it.
 //!
 //! The volumes and the CA outlive the object. A new object of its name serves their data again.
+//! The volume of a damaged member outlives its claim too, until a person deletes it.
 
 mod authority;
 mod certificates;

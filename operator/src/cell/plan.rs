@@ -6,7 +6,10 @@
 //! - A new member is a learner until it has caught up. There is one at a time.
 //! - A volume is deleted only after the cell has removed the member whose data it has.
 //! - A voter's volume is given up for another size or class only while all voters are sound.
-//! - Being down is no reason to replace a member. Its data must be gone, or given up by a person.
+//! - Being down is no reason to replace a member. Its data must be gone or damaged, or given up by
+//!   a person.
+//! - A damaged member is removed only while all others are sound, and none is being replaced.
+//! - A damaged volume is kept before anything else is done, so that it outlives its claim.
 
 /// One ordinal of the StatefulSet.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,6 +37,8 @@ pub(super) struct SeatPod {
     pub(super) is_ending: bool,
     /// The member refused to start, because its volume is empty.
     pub(super) has_no_data: bool,
+    /// The member has stopped, because its data is damaged.
+    pub(super) is_damaged: bool,
     /// Each start of it removes all other members.
     pub(super) is_forced: bool,
 }
@@ -48,6 +53,8 @@ pub(super) struct SeatVolume {
     pub(super) is_own_mark: bool,
     /// It has another class than the spec, or is too small and cannot be expanded.
     pub(super) is_unfit: bool,
+    /// The volume outlives its claim.
+    pub(super) is_kept: bool,
 }
 
 /// What is done at one seat.
@@ -55,11 +62,17 @@ pub(super) struct SeatVolume {
 pub(super) enum SeatStep {
     /// Notes on the volume whose it is.
     MarkVolume,
-    /// Deletes volume and pod of a removed member.
+    /// Makes a damaged volume outlive its claim.
+    KeepVolume,
+    /// Deletes claim and pod of a removed member.
     Clear,
     /// Deletes a claim. Its volume lasts for as long as its pod does.
     GiveUpVolume,
     Remove,
+    /// Removes a damaged member, unless the data of the others differ.
+    RemoveDamaged,
+    /// Leaves a damaged member to a person, because it is not the only one to be replaced.
+    LeaveDamaged,
     AddLearner,
     Promote,
     /// Deletes an outdated pod that does not serve.
@@ -94,6 +107,16 @@ impl Seat {
             || self.is_down() && self.pod.is_some_and(|pod| pod.has_no_data)
     }
 
+    pub(super) fn is_damaged(&self) -> bool {
+        self.is_down() && self.pod.is_some_and(|pod| pod.is_damaged)
+    }
+
+    /// Returns whether a damaged volume would go with its claim, and nobody has given it up.
+    fn needs_keeping(&self) -> bool {
+        self.pod.is_some_and(|pod| pod.is_damaged)
+            && self.volume.is_some_and(|of| of.member.is_some() && !(of.is_kept || of.is_ending || of.is_lost))
+    }
+
     fn is_unmarked(&self) -> bool {
         self.member
             .zip(self.volume)
@@ -123,22 +146,39 @@ pub(super) fn next_step(seats: &[Seat], wanted: usize) -> Option<(SeatStep, usiz
     if let Some(at) = seats.iter().position(|seat| seat.pod.is_some_and(|pod| pod.is_forced)) {
         return Some((SeatStep::Recreate, at));
     }
+    if let Some(step) = first(SeatStep::KeepVolume, &|_, seat| seat.needs_keeping()) {
+        return Some(step);
+    }
     if members == 0 {
         // A wrong image or flag must be possible to take back.
         let is_stopped = |seat: &Seat| seat.pod.is_some_and(|pod| !pod.is_running) && !seat.loses_data();
         return first(SeatStep::Recreate, &|_, seat| seat.is_outdated() && is_stopped(seat));
     }
 
+    // A member that cannot do its work counts as down, but the cell may live on its vote.
+    let voters = || seats.iter().filter(|seat| seat.member.is_some() && !seat.is_learner());
+    let has_majority = 2 * voters().filter(|seat| !seat.is_down()).count() > voters().count();
+    let is_spare = |seat: &Seat| seat.is_down() && (has_majority || seat.pod.is_none_or(|pod| !pod.is_running));
+    // The seat of a removed member keeps a pod or a claim until its successor is added.
+    let is_vacated = |at: usize| {
+        at < wanted && seats[at].member.is_none() && (seats[at].pod.is_some() || seats[at].volume.is_some())
+    };
+    let to_replace = (0..seats.len()).filter(|at| seats[*at].is_damaged() || is_vacated(*at)).count();
+    let are_others_sound = seats.iter().all(|seat| seat.member.is_none() || seat.is_damaged() || seat.is_sound());
+
     // These take no vote away that the cell has.
     let harmless = first(SeatStep::MarkVolume, &|_, seat| seat.is_unmarked())
         .or(first(SeatStep::Clear, &|_, seat| seat.has_remains() && !seat.is_ending()))
         .or(first(SeatStep::GiveUpVolume, &|_, seat| seat.is_unfit() && seat.is_learner()))
         .or(first(SeatStep::Remove, &|at, seat| {
-            (seat.is_down() || seat.is_learner()) && (seat.loses_data() || at >= wanted)
+            (is_spare(seat) || seat.is_learner()) && (seat.loses_data() || at >= wanted)
         }))
-        .or(first(SeatStep::Recreate, &|_, seat| seat.is_outdated() && seat.is_down()))
+        .or(first(SeatStep::Recreate, &|_, seat| seat.is_outdated() && is_spare(seat)))
         .or(first(SeatStep::Promote, &|_, seat| seat.member.is_some_and(|of| of.is_learner && of.is_caught_up)))
-        .or(first(SeatStep::Wait, &|_, seat| seat.is_down() || seat.is_learner()))
+        .or(first(SeatStep::LeaveDamaged, &|_, seat| seat.is_damaged() && to_replace > 1))
+        .or(first(SeatStep::RemoveDamaged, &|_, seat| seat.is_damaged() && are_others_sound && has_majority))
+        .or(first(SeatStep::Wait, &|_, seat| (seat.is_down() || seat.is_learner()) && !seat.is_damaged()))
+        .or(first(SeatStep::Wait, &|_, seat| seat.is_damaged()))
         .or(first(SeatStep::AddLearner, &|at, seat| at < wanted && seat.member.is_none() && !seat.has_remains()))
         .or(first(SeatStep::Wait, &|at, seat| (at < wanted || seat.member.is_some()) && !seat.is_sound()));
 
@@ -169,6 +209,10 @@ mod tests {
         seats: [Seat; 5],
         wanted: usize,
         last_id: u64,
+        /// The volumes that are damaged, of which only a start of their member tells.
+        rotten: [bool; 5],
+        /// Damaged members that the plan has removed.
+        replaced: usize,
     }
 
     impl ModelCell {
@@ -188,12 +232,14 @@ mod tests {
                     seat.pod = None;
                 }
                 (None, member) if seat.volume.is_some_and(|volume| volume.is_ending) => {
+                    self.rotten[at] = false;
                     seat.volume = member.map(|_| SeatVolume::default());
                     seat.pod = member.map(|_| SeatPod { has_no_data: true, ..SeatPod::default() });
                 }
                 (None, Some(_)) => {
                     (seat.pod, seat.volume) = (Some(SeatPod::default()), Some(seat.volume.unwrap_or_default()))
                 }
+                (Some(pod), _) if self.rotten[at] => pod.is_damaged = true,
                 (Some(pod), Some(member)) if !pod.has_no_data => {
                     pod.is_steady = member.is_caught_up && !member.is_learner;
                     (member.is_caught_up, member.is_up, pod.is_running) = (member.is_up, true, true);
@@ -205,7 +251,7 @@ mod tests {
         /// Changes the spec, or breaks something that the cell can survive.
         fn disturb(&mut self, random: &mut StdRng) {
             let ((up, voters), at) = (self.votes(), random.random_range(0..5));
-            match (random.random_range(0..5), &mut self.seats[at]) {
+            match (random.random_range(0..6), &mut self.seats[at]) {
                 (0, _) => self.wanted = [1, 3, 5][at % 3],
                 (1, _) => self.seats.iter_mut().flat_map(|seat| &mut seat.pod).for_each(|pod| pod.is_outdated = true),
                 (2, Seat { volume: Some(volume), .. }) if voters >= 3 => volume.is_ending = true,
@@ -214,6 +260,12 @@ mod tests {
                     pod.has_no_data |= random.random::<bool>();
                 }
                 (4, _) => self.seats.iter_mut().flat_map(|seat| &mut seat.volume).for_each(|of| of.is_unfit = true),
+                (5, Seat { member: Some(member), pod: Some(pod), volume: Some(volume) })
+                    if member.is_up && volume.member.is_some() && (2 * up > voters + 2 || member.is_learner) =>
+                {
+                    (member.is_up, member.is_caught_up, pod.is_running, pod.is_steady) = (false, false, false, false);
+                    (self.rotten[at], pod.is_damaged) = (true, true);
+                }
                 _ => {}
             }
         }
@@ -221,8 +273,22 @@ mod tests {
         fn take_step(&mut self) {
             let (up, voters) = self.votes();
             let Some((step, at)) = next_step(&self.seats, self.wanted).filter(|_| 2 * up > voters) else { return };
+            let others = || self.seats.iter().enumerate().filter(|(of, _)| *of != at).map(|(_, seat)| seat);
+            let are_others_sound = others().all(|seat| seat.member.is_none() || seat.is_sound() && !seat.is_learner());
+            let are_others_cleared = !others().take(self.wanted - 1).any(|seat| seat.has_remains() && at < self.wanted);
             let seat = &mut self.seats[at];
             match step {
+                SeatStep::KeepVolume => {
+                    assert!(self.rotten[at]);
+                    seat.volume.as_mut().unwrap().is_kept = true;
+                }
+                SeatStep::RemoveDamaged => {
+                    assert!(self.rotten[at] && seat.volume.unwrap().is_kept);
+                    assert!(are_others_sound && are_others_cleared && (voters >= 3 || seat.is_learner()));
+                    (seat.member, self.replaced) = (None, self.replaced + 1);
+                }
+                // A person does what the condition says.
+                SeatStep::LeaveDamaged => seat.volume.as_mut().unwrap().is_ending = true,
                 SeatStep::MarkVolume => {
                     let volume = seat.volume.as_mut().unwrap();
                     (volume.member, volume.is_own_mark) = (Some(seat.member.unwrap().id), seat.member.unwrap().is_up);
@@ -233,6 +299,9 @@ mod tests {
                 }
                 SeatStep::Clear => {
                     assert!(seat.member.is_none());
+                    let volume = seat.volume.unwrap();
+                    let is_damaged = seat.pod.is_some_and(|pod| pod.is_damaged);
+                    assert!(!is_damaged || volume.is_kept || volume.is_ending, "a damaged volume is deleted");
                     seat.volume.as_mut().unwrap().is_ending = true;
                     seat.pod.iter_mut().for_each(|pod| pod.is_ending = true);
                 }
@@ -265,9 +334,11 @@ mod tests {
 
     #[test]
     fn no_step_costs_the_majority_and_every_cell_settles() {
+        let mut replaced = 0;
         for seed in 0..1_000 {
             let mut random = StdRng::seed_from_u64(seed);
-            let mut cell = ModelCell { seats: [Seat::default(); 5], wanted: 3, last_id: 0 };
+            let mut cell =
+                ModelCell { seats: [Seat::default(); 5], wanted: 3, last_id: 0, rotten: [false; 5], replaced: 0 };
             cell.seats[0].member = Some(SeatMember::default());
             for round in 0..1_500 {
                 if round < 400 && random.random_ratio(1, 10) {
@@ -284,7 +355,51 @@ mod tests {
             assert_eq!(cell.votes(), (cell.wanted, cell.wanted), "seed {seed}");
             assert!(!cell.seats.iter().any(|seat| seat.is_outdated() || seat.has_remains()), "seed {seed}");
             assert!(cell.wanted < 3 || !cell.seats.iter().any(Seat::is_unfit), "seed {seed}");
+            replaced += cell.replaced;
         }
+        assert!(replaced > 100, "only {replaced} damaged members were replaced");
+    }
+
+    fn sound() -> Seat {
+        Seat {
+            member: Some(SeatMember { is_up: true, is_caught_up: true, ..SeatMember::default() }),
+            pod: Some(SeatPod { is_running: true, is_steady: true, ..SeatPod::default() }),
+            volume: Some(SeatVolume { member: Some(0), is_own_mark: true, ..SeatVolume::default() }),
+        }
+    }
+
+    fn down(pod: SeatPod) -> Seat {
+        Seat { member: Some(SeatMember::default()), pod: Some(pod), ..sound() }
+    }
+
+    #[test]
+    fn a_damaged_member_is_replaced_only_beside_sound_ones() {
+        let found = down(SeatPod { is_damaged: true, ..SeatPod::default() });
+        let kept = Seat { volume: found.volume.map(|volume| SeatVolume { is_kept: true, ..volume }), ..found };
+        let (ok, unasked) = (sound(), |seat| Seat { member: None, ..seat });
+        let restarted = Seat { pod: Some(SeatPod { is_running: true, ..SeatPod::default() }), ..ok };
+        let vacated = Seat { pod: Some(SeatPod::default()), ..Seat::default() };
+        for (seats, step) in [
+            (&[ok, found, ok][..], Some((SeatStep::KeepVolume, 1))),
+            (&[ok, kept, ok], Some((SeatStep::RemoveDamaged, 1))),
+            (&[ok, kept, ok, ok, Seat::default()], Some((SeatStep::RemoveDamaged, 1))),
+            (&[ok, kept, restarted], Some((SeatStep::Wait, 1))),
+            (&[ok, kept, ok, down(SeatPod::default()), ok], Some((SeatStep::Wait, 3))),
+            (&[ok, kept, ok, kept, ok], Some((SeatStep::LeaveDamaged, 1))),
+            (&[ok, kept, ok, vacated, ok], Some((SeatStep::LeaveDamaged, 1))),
+            (&[ok, kept], Some((SeatStep::Wait, 1))),
+            (&[unasked(found)], Some((SeatStep::KeepVolume, 0))),
+            (&[unasked(kept)], None),
+        ] {
+            assert_eq!(next_step(seats, seats.len()), step, "{seats:#?}");
+        }
+    }
+
+    #[test]
+    fn a_member_that_does_not_work_keeps_a_vote_that_the_cell_needs() {
+        let stuck = down(SeatPod { is_running: true, is_outdated: true, ..SeatPod::default() });
+        assert_eq!(next_step(&[stuck, sound(), sound()], 3), Some((SeatStep::Recreate, 0)));
+        assert_eq!(next_step(&[stuck, down(SeatPod::default()), sound()], 3), Some((SeatStep::Wait, 0)));
     }
 
     #[test]

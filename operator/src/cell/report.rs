@@ -3,17 +3,22 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kube::runtime::events::EventType;
 use tenure_admin_api::v1 as api;
+use tenure_admin_api::v1::admin_client::AdminClient;
+use tenure_provisioner::connect::tls_channel;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::fleet::placement::{PlacementChange, change, has_left};
 use tokio::time::timeout;
 
-use crate::api::cell::{CellCapacity, CellObject, CellObjectStatus, ListedMember};
+use super::scope::ManagedScope;
+use super::survey::Survey;
+use crate::api::cell::{ADMIN_PORT, CellCapacity, CellObject, CellObjectStatus, ListedMember};
 use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL};
 use crate::context::{Operator, set_condition};
-use crate::link::CellLink;
+use crate::link::{CellLink, ONCE, address_of, admin_config};
 use crate::listings::is_hosted;
-use crate::problem::Problem;
+use crate::problem::{DAMAGED, Problem};
 
 const BACKUP_CURRENT: &str = "BackupCurrent";
 const MEMBERS_AGREE: &str = "MembersAgree";
@@ -59,6 +64,30 @@ pub(super) async fn ask(
     let disk_free_bytes = known.filter(|known| known.abs_diff(free) < cell.disk_free_bytes / 20).unwrap_or(free);
     status.capacity = Some(CellCapacity { tenants, tenants_max, stored_bytes, disk_free_bytes });
     Ok((link, cell))
+}
+
+/// Returns the status that the member at an ordinal reports, with or without a majority.
+pub(super) async fn status_at(cell: ManagedScope<'_>, at: usize) -> Option<api::GetCellResponse> {
+    let config = admin_config(&address_of(&cell.operator.own_api(), cell.object).await.ok()?.1).ok()?;
+    let mut client = AdminClient::new(tls_channel(&cell.names.url(at, ADMIN_PORT), || Ok(config)).await.ok()?);
+    let answer = timeout(ONCE.answer_timeout, client.get_cell_status(api::GetCellStatusRequest {})).await;
+    Some(answer.ok()?.ok()?.into_inner())
+}
+
+/// Sets the conditions for damaged members and for their volumes. Each is absent without those.
+pub(super) async fn report_damage(cell: ManagedScope<'_>, survey: &Survey, status: &mut CellObjectStatus) {
+    let members = Vec::from_iter(survey.damages().iter().map(|(pod, cause)| format!("{pod}: {cause}")));
+    let volumes = Vec::from_iter(survey.kept.iter().map(|name| format!("PersistentVolume {name} is kept")));
+    for (type_, reason, said) in [("Damaged", DAMAGED, members), ("VolumesKept", "VolumeKept", volumes)] {
+        if said.is_empty() {
+            status.conditions.retain(|condition| condition.type_ != type_);
+            continue;
+        }
+        if !status.conditions.iter().any(|condition| condition.type_ == type_) {
+            cell.operator.event(cell.object, EventType::Warning, reason, &said.join("; ")).await;
+        }
+        set_condition(cell.object, &mut status.conditions, (type_, true), reason, &said.join("; "));
+    }
 }
 
 /// Reports what only all members together can tell, and sets what the spec says of placement.

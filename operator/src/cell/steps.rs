@@ -1,25 +1,34 @@
 //! Carries out a step of the plan.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::EvictParams;
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use kube::ResourceExt as _;
+use kube::api::{EvictParams, Patch, PatchParams};
 use kube::runtime::events::EventType;
 use serde_json::json;
-use tenure_admin_api::TENANT_URI_PREFIX;
+use tenure_admin_api::{TENANT_URI_PREFIX, v1 as api};
 use tenure_etcd_client::EtcdMemberChange;
 use tenure_provisioner::connect::tls_channel;
 use tenure_x509::sign::{Bearer, Certified};
 
 use super::plan::{Seat, SeatStep};
+use super::report::status_at;
 use super::scope::ManagedScope;
-use super::survey::{CLAIM_ANNOTATION, MEMBER_ANNOTATION, Survey, UNUSED, own_mark};
+use super::survey::{CLAIM_ANNOTATION, DAMAGED_LABEL, MEMBER_ANNOTATION, Survey, UNUSED, own_mark};
 use crate::api::cell::{CLIENT_PORT, PEER_PORT};
-use crate::objects::{delete, merge, only};
+use crate::objects::{MANAGER, delete, merge, only};
 use crate::pki::client_config;
-use crate::problem::{Problem, UNREACHABLE};
+use crate::problem::{DAMAGED, Problem, UNREACHABLE};
 
 /// Life of the certificate for one change of members.
 const CHANGE_SECONDS: i64 = 300;
+
+/// Annotation of a kept volume: its member's pod, and what the member has said.
+const CAUSE_ANNOTATION: &str = "tenure.dev/damage";
+
+/// With more kept volumes no damaged member is replaced, because a bad node would damage one new
+/// volume after another.
+const KEPT_MAX: usize = 3;
 
 /// A managed cell as one look has found it.
 pub(super) struct SurveyedCell<'a> {
@@ -28,8 +37,8 @@ pub(super) struct SurveyedCell<'a> {
     pub(super) set: &'a StatefulSet,
     pub(super) survey: &'a Survey,
     pub(super) seats: &'a [Seat],
-    /// By the cell's clock.
-    pub(super) now_seconds: i64,
+    /// The cell's status, if a majority has answered.
+    pub(super) health: Option<&'a api::GetCellResponse>,
 }
 
 impl SurveyedCell<'_> {
@@ -39,16 +48,26 @@ impl SurveyedCell<'_> {
         let pod = self.cell.names.of(at);
         let (reason, message) = match step {
             SeatStep::MarkVolume => ("MarkingVolume", format!("note the member on the volume of {pod}")),
+            SeatStep::KeepVolume => ("KeepingVolume", format!("keep the damaged volume of {pod}")),
+            SeatStep::Clear if self.seats[at].volume.is_some_and(|volume| volume.is_kept) => {
+                ("DeletingClaim", format!("delete claim and pod of the removed member {pod}; its volume is kept"))
+            }
             SeatStep::Clear => ("DeletingVolume", format!("delete volume and pod of the removed member {pod}")),
             SeatStep::GiveUpVolume => ("ReplacingVolume", format!("replace {pod}, for a volume as the spec says")),
             SeatStep::Remove => ("RemovingMember", format!("remove {pod}")),
+            SeatStep::RemoveDamaged => ("RemovingMember", format!("remove the damaged member {pod}")),
+            SeatStep::LeaveDamaged => {
+                let advice = "run tenurectl check, and delete the claims of the damaged ones; their volumes are kept";
+                return Problem::new(DAMAGED, format!("{pod} is one of several members to replace: {advice}"));
+            }
             SeatStep::AddLearner => ("AddingMember", format!("add {pod} as a learner")),
             SeatStep::Promote => ("PromotingMember", format!("give {pod} its vote")),
             SeatStep::Recreate | SeatStep::Restart => ("RestartingMember", format!("restart {pod}")),
             SeatStep::Stop => ("StoppingMember", format!("stop {pod}")),
-            SeatStep::Wait => ("WaitingForMember", format!("{pod} {}", awaited(&self.seats[at]))),
+            SeatStep::Wait => ("WaitingForMember", format!("{pod} {}", self.awaited(&self.seats[at]))),
         };
         if let Err(refusal) = self.carry_out(step, at).await {
+            let reason = if refusal.reason == DAMAGED { DAMAGED } else { reason };
             return Problem::new(reason, format!("{message}: {}", refusal.message));
         }
         if !matches!(step, SeatStep::MarkVolume | SeatStep::Wait) {
@@ -59,7 +78,7 @@ impl SurveyedCell<'_> {
 
     /// The plan names only pods, volumes and members that the survey has.
     async fn carry_out(&self, step: SeatStep, at: usize) -> Result<(), Problem> {
-        let (Survey { pods, claims }, operator) = (self.survey, self.cell.operator);
+        let (Survey { pods, claims, .. }, operator) = (self.survey, self.cell.operator);
         let id = self.seats[at].member.map_or(0, |member| member.id);
         match step {
             SeatStep::MarkVolume => {
@@ -70,6 +89,7 @@ impl SurveyedCell<'_> {
                 patch["metadata"]["annotations"][MEMBER_ANNOTATION] = json!(format!("{id:x}"));
                 merge(&operator.own_api(), &claims[&at], patch).await?;
             }
+            SeatStep::KeepVolume => self.keep(at).await?,
             SeatStep::Clear => {
                 delete(&operator.own_api(), &claims[&at]).await?;
                 if let Some(pod) = pods.get(&at) {
@@ -78,6 +98,10 @@ impl SurveyedCell<'_> {
             }
             SeatStep::GiveUpVolume => delete(&operator.own_api(), &claims[&at]).await?,
             SeatStep::Remove => self.change(at, EtcdMemberChange::Remove { id }).await?,
+            SeatStep::RemoveDamaged => {
+                self.check_others(at, id).await?;
+                self.change(at, EtcdMemberChange::Remove { id }).await?;
+            }
             SeatStep::AddLearner => {
                 self.change(at, EtcdMemberChange::AddLearner { peer_url: self.cell.names.url(at, PEER_PORT) }).await?
             }
@@ -89,7 +113,41 @@ impl SurveyedCell<'_> {
                 operator.own_api::<Pod>().evict(&self.cell.names.of(at), &params).await?;
             }
             SeatStep::Stop => drop(merge(&operator.own_api(), self.set, json!({ "spec": { "replicas": at } })).await?),
-            SeatStep::Wait => {}
+            SeatStep::LeaveDamaged | SeatStep::Wait => {}
+        }
+        Ok(())
+    }
+
+    /// Has a volume retained. Kubernetes gives it to no other claim, because it goes on naming the
+    /// UID of this one.
+    async fn keep(&self, at: usize) -> Result<(), Problem> {
+        let (cell, pod) = (self.cell, self.cell.names.of(at));
+        let name = self.survey.volume_name(at).ok_or(Problem::new(DAMAGED, "its claim names no volume"))?;
+        let patch = Patch::Merge(json!({
+            "metadata": {
+                "labels": { DAMAGED_LABEL: cell.object.name_any() },
+                "annotations": { CAUSE_ANNOTATION: format!("{pod}: {}", self.survey.damages()[&pod]) },
+            },
+            "spec": { "persistentVolumeReclaimPolicy": "Retain" },
+        }));
+        match cell.operator.cluster_api::<PersistentVolume>().patch(name, &PatchParams::apply(MANAGER), &patch).await {
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                Err(Problem::new(DAMAGED, format!("{}: apply the roles of this version's chart", status.message)))
+            }
+            patched => Ok(patched.map(drop)?),
+        }
+    }
+
+    /// Returns why the other members must not take the place of a damaged one. Each is asked,
+    /// because each knows only the comparisons since its own start.
+    async fn check_others(&self, damaged: usize, id: u64) -> Result<(), Problem> {
+        if self.survey.kept.len() > KEPT_MAX {
+            let message = "too many volumes are kept: find what damages them, and delete the earlier ones";
+            return Err(Problem::new(DAMAGED, message));
+        }
+        for at in (0..self.seats.len()).filter(|at| *at != damaged && self.seats[*at].member.is_some()) {
+            let silent = Problem::new(UNREACHABLE, format!("{} does not answer", self.cell.names.of(at)));
+            check_agreement(&status_at(self.cell, at).await.ok_or(silent)?, id)?;
         }
         Ok(())
     }
@@ -100,20 +158,55 @@ impl SurveyedCell<'_> {
         let asked = (0..self.seats.len()).find(is_fit).ok_or(Problem::new(UNREACHABLE, "no other voter is up"))?;
         let bearer = Bearer::Client { uri: &format!("{TENANT_URI_PREFIX}default"), user: "root" };
         // The clock of the member that is asked may be a little behind.
-        let config = client_config(&self.ca.sign(bearer, self.now_seconds - 5, CHANGE_SECONDS)?, &self.ca.pem)?;
+        let from_seconds = self.health.map_or(0, |health| health.now_ms / 1_000) - 5;
+        let config = client_config(&self.ca.sign(bearer, from_seconds, CHANGE_SECONDS)?, &self.ca.pem)?;
         let channel = tls_channel(&self.cell.names.url(asked, CLIENT_PORT), || Ok(config)).await;
         Ok(change.send(channel.map_err(|error| Problem::new(UNREACHABLE, error.to_string()))?).await?)
     }
+
+    fn awaited(&self, seat: &Seat) -> String {
+        let what = match seat.member {
+            None => "is being deleted with its volume; if its node is gone, delete the pod with --force",
+            Some(_) if seat.is_damaged() => "is damaged, and is replaced once all other members are ready",
+            Some(member) if !member.is_up => "is down: look at the pod; if its data is lost, delete its volume claim",
+            Some(member) if !member.is_caught_up => "is catching up",
+            Some(_) if seat.volume.is_some_and(|volume| volume.is_ending || volume.is_lost) => {
+                "is losing its volume, and is replaced once three members are ready"
+            }
+            Some(_) => "has not been ready for minReadySeconds",
+        };
+        let listed =
+            self.health.iter().flat_map(|cell| &cell.members).find(|of| seat.member.is_some_and(|own| own.id == of.id));
+        match listed.and_then(|member| member.health.as_ref()).filter(|health| !health.reason.is_empty()) {
+            Some(health) => format!("{what} (the cell says: {})", health.reason),
+            None => what.to_string(),
+        }
+    }
 }
 
-fn awaited(seat: &Seat) -> &'static str {
-    match seat.member {
-        None => "is being deleted with its volume; if its node is gone, delete the pod with --force",
-        Some(member) if !member.is_up => "is down: look at the pod; if its data is lost, delete its volume claim",
-        Some(member) if !member.is_caught_up => "is catching up",
-        Some(_) if seat.volume.is_some_and(|volume| volume.is_ending || volume.is_lost) => {
-            "is losing its volume, and is replaced once three members are ready"
+/// Refuses a status in which a member other than the damaged one differs.
+fn check_agreement(status: &api::GetCellResponse, damaged: u64) -> Result<(), Problem> {
+    match status.members.iter().find(|of| of.id != damaged && !of.differing_tenants.is_empty()) {
+        Some(other) => {
+            Err(Problem::new(DAMAGED, format!("the data of {} differs too: run tenurectl check", other.name)))
         }
-        Some(_) => "has not been ready for minReadySeconds",
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_damaged_member_may_differ() {
+        let member = |id| api::get_cell_response::Member {
+            id,
+            differing_tenants: if id == 2 { vec!["acme".to_string()] } else { Vec::new() },
+            ..Default::default()
+        };
+        let status = api::GetCellResponse { members: (1..=3).map(member).collect(), ..Default::default() };
+        assert_eq!(check_agreement(&status, 2), Ok(()));
+        assert!(check_agreement(&status, 3).unwrap_err().is_stalled());
     }
 }

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec};
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt as _};
 use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 
 use super::plan::{Seat, SeatMember, SeatPod, SeatVolume};
+use super::scope::ManagedScope;
 use crate::api::cell::{CellNames, PEER_PORT, SEATS};
-use crate::context::{Operator, now_seconds};
+use crate::context::now_seconds;
 use crate::problem::Problem;
 
 /// Annotation of a volume claim: the id of the member whose data it has, in hexadecimal.
@@ -24,6 +25,9 @@ pub(super) const CLAIM_ANNOTATION: &str = "tenure.dev/claim";
 /// Its value until the member has run on the volume.
 pub(super) const UNUSED: &str = "unused";
 
+/// Label of a volume that is kept because its data is damaged: the name of its `Cell`.
+pub(super) const DAMAGED_LABEL: &str = "tenure.dev/damaged";
+
 /// Variable of a pod whose member goes on alone.
 pub(super) const FORCE_VARIABLE: &str = "ETCD_FORCE_NEW_CLUSTER";
 
@@ -33,20 +37,45 @@ const ENTRIES_BEHIND_MAX: u64 = 1_000;
 /// etcd's words for a member that has run before, and starts without data.
 const NO_DATA: &str = "has already been bootstrapped";
 
+/// How a member ends whose data is damaged: its exit code, and the beginning of its line.
+const DAMAGED_CODE: i32 = 4;
+const DAMAGED_LINE: &str = "tenured: this member's data is damaged";
+
 /// Pods and volume claims, by ordinal.
 pub(super) struct Survey {
     pub(super) pods: BTreeMap<usize, Pod>,
     pub(super) claims: BTreeMap<usize, PersistentVolumeClaim>,
+    /// Names of the cell's damaged volumes that outlive their claims.
+    pub(super) kept: Vec<String>,
 }
 
 impl Survey {
-    pub(super) async fn read(operator: &Operator, names: &CellNames) -> Result<Self, Problem> {
+    pub(super) async fn read(ManagedScope { operator, object, names, .. }: ManagedScope<'_>) -> Result<Self, Problem> {
         let labelled = ListParams::default().labels(&format!("app.kubernetes.io/name={}", names.set));
         let pods = by_ordinal(operator.own_api().list(&labelled).await?.items, &names.of(""));
         // A claim that a person has made need not have the label.
         let claims = operator.own_api().list(&ListParams::default()).await?.items;
         let claims = by_ordinal(claims, &format!("data-{}", names.of("")));
-        Ok(Survey { pods, claims })
+        let damaged = ListParams::default().labels(&format!("{DAMAGED_LABEL}={}", object.name_any()));
+        let volumes = match operator.cluster_api::<PersistentVolume>().list(&damaged).await {
+            // With the role of an earlier chart only the step that keeps a volume fails.
+            Err(kube::Error::Api(status)) if status.code == 403 => Vec::new(),
+            listed => listed?.items,
+        };
+        let is_retained = |volume: &&PersistentVolume| {
+            volume.spec.as_ref().is_some_and(|of| of.persistent_volume_reclaim_policy.as_deref() == Some("Retain"))
+        };
+        Ok(Survey { pods, claims, kept: volumes.iter().filter(is_retained).map(|of| of.name_any()).collect() })
+    }
+
+    /// Returns the name of the volume that a claim is bound to.
+    pub(super) fn volume_name(&self, at: usize) -> Option<&String> {
+        self.claims.get(&at)?.spec.as_ref()?.volume_name.as_ref()
+    }
+
+    /// Returns each pod whose member has stopped for damage, by its name and with its cause.
+    pub(super) fn damages(&self) -> BTreeMap<String, String> {
+        self.pods.values().filter_map(|pod| Some((pod.name_any(), damage_of(pod)?))).collect()
     }
 
     /// Returns the ordinals whose volumes have a member's data.
@@ -80,7 +109,11 @@ impl Survey {
         let seat = |at| Seat {
             member: members.get(&at).copied(),
             pod: self.pods.get(&at).map(|pod| pod_of(pod, revision, min_ready_seconds)),
-            volume: self.claims.get(&at).map(|claim| SeatVolume { is_unfit: unfit.contains(&at), ..volume_of(claim) }),
+            volume: self.claims.get(&at).map(|claim| SeatVolume {
+                is_unfit: unfit.contains(&at),
+                is_kept: self.volume_name(at).is_some_and(|name| self.kept.contains(name)),
+                ..volume_of(claim)
+            }),
         };
         (0..SEATS).map(seat).collect()
     }
@@ -102,12 +135,25 @@ pub(super) fn own_mark(claim: &PersistentVolumeClaim) -> Value {
 
 /// Returns the end of the log of a pod's own container, if that has failed and does not run again.
 pub(super) fn last_words(pod: &Pod) -> Option<String> {
+    last_end(pod)?.message
+}
+
+/// Returns what a member has said of its damage. A pod that is being deleted tells nothing, because
+/// its claim may be a new one.
+fn damage_of(pod: &Pod) -> Option<String> {
+    let end = last_end(pod).filter(|end| end.exit_code == DAMAGED_CODE && pod.metadata.deletion_timestamp.is_none())?;
+    let line = end.message.as_ref()?.lines().rfind(|line| line.starts_with(DAMAGED_LINE))?;
+    // The advice before the cause is for a cell without an operator.
+    Some(line.split_once("The cause: ").map_or(line, |(_, cause)| cause).to_string())
+}
+
+fn last_end(pod: &Pod) -> Option<ContainerStateTerminated> {
     let name = &pod.spec.as_ref()?.containers.first()?.name;
     let container = pod.status.as_ref()?.container_statuses.iter().flatten().find(|of| of.name == *name)?;
     if container.state.as_ref().is_some_and(|state| state.running.is_some()) {
         return None;
     }
-    [&container.state, &container.last_state].into_iter().flatten().find_map(|of| of.terminated.clone())?.message
+    [&container.state, &container.last_state].into_iter().flatten().find_map(|of| of.terminated.clone())
 }
 
 fn by_ordinal<K: Resource>(objects: Vec<K>, prefix: &str) -> BTreeMap<usize, K> {
@@ -150,6 +196,7 @@ fn pod_of(pod: &Pod, revision: &str, min_ready_seconds: i32) -> SeatPod {
         is_outdated: pod.labels().get("controller-revision-hash").is_some_and(|own| own != revision),
         is_ending: pod.metadata.deletion_timestamp.is_some(),
         has_no_data: last_words(pod).as_deref().is_some_and(is_start_without_data),
+        is_damaged: damage_of(pod).is_some(),
         is_forced: pod.spec.as_ref().is_some_and(is_forced),
     }
 }
@@ -166,6 +213,31 @@ fn volume_of(claim: &PersistentVolumeClaim) -> SeatVolume {
         is_ending: claim.metadata.deletion_timestamp.is_some(),
         is_lost: claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost")),
         is_own_mark: claim.annotations().get(CLAIM_ANNOTATION) == claim.metadata.uid.as_ref(),
-        is_unfit: false,
+        ..SeatVolume::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_takes_the_exit_code_and_the_line_of_a_member_that_does_not_run() {
+        let said = |state: &str, code: i32, message: &str| {
+            let container = json!({
+                "name": "tenured",
+                "state": { state: {} },
+                "lastState": { "terminated": { "exitCode": code, "message": message } },
+            });
+            let pod = json!({
+                "spec": { "containers": [{ "name": "tenured" }] },
+                "status": { "containerStatuses": [container] },
+            });
+            damage_of(&serde_json::from_value(pod).unwrap())
+        };
+        let words = "{}\ntenured: this member's data is damaged: replace it. The cause: 7.sst\n{}\n";
+        assert_eq!(said("waiting", 4, words).unwrap(), "7.sst");
+        assert_eq!([said("running", 4, words), said("waiting", 1, words)], [None, None]);
+        assert_eq!(said("waiting", 4, r#"{"key":"tenured: this member's data is damaged"}"#), None);
     }
 }

@@ -14,15 +14,11 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use serde_json::json;
-use tenure_admin_api::v1 as api;
-use tenure_admin_api::v1::admin_client::AdminClient;
-use tenure_provisioner::connect::tls_channel;
-use tokio::time::timeout;
 
+use super::report::status_at;
 use super::scope::ManagedScope;
 use super::survey::{Survey, own_mark, revision_of};
-use crate::api::cell::{ADMIN_PORT, CellObject};
-use crate::link::{ONCE, address_of, admin_config};
+use crate::api::cell::CellObject;
 use crate::objects::{delete, merge};
 use crate::problem::Problem;
 
@@ -82,19 +78,12 @@ async fn choose(
             cell.operator.event(cell.object, EventType::Warning, "InvalidSurvivor", &message).await;
             remove_annotation(cell).await.map(|()| None)
         }
-        (None, Some(at)) => match problem_at(cell, at.clone()?).await {
-            Some(problem) if problem.starts_with("majority lost") => at.map(Some),
+        (None, Some(at)) => match status_at(cell, at.clone()?).await {
+            Some(status) if status.problem.starts_with("majority lost") => at.map(Some),
             Some(_) => Err(invalid("that member does not say that the majority is lost: check the network")),
             None => Err(invalid("that member does not answer: start it, or name another")),
         },
     }
-}
-
-async fn problem_at(cell: ManagedScope<'_>, at: usize) -> Option<String> {
-    let config = admin_config(&address_of(&cell.operator.own_api(), cell.object).await.ok()?.1).ok()?;
-    let mut client = AdminClient::new(tls_channel(&cell.names.url(at, ADMIN_PORT), || Ok(config)).await.ok()?);
-    let answer = timeout(ONCE.answer_timeout, client.get_cell_status(api::GetCellStatusRequest {})).await;
-    Some(answer.ok()?.ok()?.into_inner().problem)
 }
 
 async fn remove_annotation(cell: ManagedScope<'_>) -> Result<(), Problem> {

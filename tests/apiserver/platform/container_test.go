@@ -1,6 +1,7 @@
 package platform
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -53,7 +54,7 @@ func (c *cluster) startContainer(pod *corev1.Pod) (*container, error) {
 			if err != nil {
 				return nil, err
 			}
-			made.volume = filepath.Join(c.dir, string(claim.UID))
+			made.volume = filepath.Join(c.dir, cmp.Or(claim.Spec.VolumeName, string(claim.UID)))
 			script += fmt.Sprintf("mkdir -p %q\nbind %[1]q %q\n", made.volume, mount.MountPath)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -36,6 +37,9 @@ type kubelet struct {
 	containers sync.Map
 	// services has the host names that are proxied.
 	services sync.Map
+	// hasVolumes tells that Kubernetes binds the claims: see provideVolumes. Otherwise they count
+	// as bound without a volume.
+	hasVolumes atomic.Bool
 }
 
 func (c *cluster) startKubelet() *kubelet {
@@ -66,9 +70,12 @@ func (k *kubelet) bindClaims(pod *corev1.Pod) bool {
 	claims := k.core.CoreV1().PersistentVolumeClaims(pod.Namespace)
 	for _, volume := range pod.Spec.Volumes {
 		if source := volume.PersistentVolumeClaim; source != nil {
-			claim, err := claims.Patch(k.t.Context(), source.ClaimName, types.MergePatchType,
-				[]byte(`{"status":{"phase":"Bound"}}`), metav1.PatchOptions{}, "status")
-			if err != nil || claim.DeletionTimestamp != nil {
+			patch := `{"status":{"phase":"Bound"}}`
+			if k.hasVolumes.Load() {
+				patch = "{}"
+			}
+			claim, err := claims.Patch(k.t.Context(), source.ClaimName, types.MergePatchType, []byte(patch), metav1.PatchOptions{}, "status")
+			if err != nil || claim.DeletionTimestamp != nil || claim.Status.Phase != corev1.ClaimBound {
 				return false
 			}
 		}
@@ -110,7 +117,7 @@ func (k *kubelet) run(ctx context.Context, first *corev1.Pod) {
 			}
 			continue
 		case running != nil && running.hasEnded():
-			end := &corev1.ContainerStateTerminated{ExitCode: 1, FinishedAt: metav1.Now()}
+			end := &corev1.ContainerStateTerminated{ExitCode: int32(running.cmd.ProcessState.ExitCode()), FinishedAt: metav1.Now()}
 			if spec.TerminationMessagePolicy == corev1.TerminationMessageFallbackToLogsOnError {
 				end.Message = lastWords(running.log)
 			}

@@ -19,6 +19,8 @@ rules:
   - {apiGroups: [""], resources: [namespaces], verbs: [get]}
   # No volume is given up for one of a class that does not exist.
   - {apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [get]}
+  # The volume of a damaged member is labelled and retained before its claim is deleted.
+  - {apiGroups: [""], resources: [persistentvolumes], verbs: [list, patch]}
   # A new CA signs only once the pods of all clients have restarted.
   - {apiGroups: [""], resources: [pods], verbs: [list]}
 ---
