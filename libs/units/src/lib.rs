@@ -17,5 +17,5 @@ mod passwords;
 mod zones;
 
 pub use amounts::{count_of, duration, duration_in, size};
-pub use moments::{Moment, MomentError, moment, moment_at};
+pub use moments::{MomentError, TypedMoment, moment, moment_at};
 pub use passwords::without_passwords;

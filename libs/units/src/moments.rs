@@ -33,7 +33,7 @@ const DAYS: [&str; 14] = [
 
 /// A moment that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub struct TypedMoment {
     /// Since 1970. At least 1,000, because the admin API takes second 0 for "not given".
     pub milliseconds: i64,
     /// The text has its year and its offset. Otherwise the user should see which moment was taken.
@@ -64,7 +64,7 @@ pub enum MomentError {
 ///
 /// # Errors
 /// [`MomentError`].
-pub fn moment(text: &str) -> Result<Moment, MomentError> {
+pub fn moment(text: &str) -> Result<TypedMoment, MomentError> {
     let zone = std::env::var_os("TZ").map(|zone| zone.to_string_lossy().into_owned());
     moment_at(text, Timestamp::now().as_millisecond(), zone.as_deref())
 }
@@ -73,7 +73,7 @@ pub fn moment(text: &str) -> Result<Moment, MomentError> {
 ///
 /// # Errors
 /// [`MomentError`].
-pub fn moment_at(text: &str, now_ms: i64, local_zone: Option<&str>) -> Result<Moment, MomentError> {
+pub fn moment_at(text: &str, now_ms: i64, local_zone: Option<&str>) -> Result<TypedMoment, MomentError> {
     let now = Timestamp::from_millisecond(now_ms).map_err(|_| MomentError::Unknown)?;
     // `systemctl status` adds "; 2h ago", and Go its monotonic clock.
     let text = [";", " m=+"].iter().fold(text, |text, end| text.split_once(end).map_or(text, |(text, _)| text));
@@ -85,7 +85,7 @@ pub fn moment_at(text: &str, now_ms: i64, local_zone: Option<&str>) -> Result<Mo
     if then.as_second() < 1 {
         return Err(MomentError::TooEarly);
     }
-    Ok(Moment { milliseconds: then.as_millisecond(), is_exact })
+    Ok(TypedMoment { milliseconds: then.as_millisecond(), is_exact })
 }
 
 /// Reads a time before now, or one since 1970.

@@ -24,7 +24,7 @@ pub const PROTECTED_LABEL: &str = tenure_storage::profile::PROTECTED_LABEL;
 /// The label of a tenant that its cell compacts, with the seconds of history that stay.
 pub const HISTORY_LABEL: &str = tenure_storage::profile::HISTORY_LABEL;
 
-/// Returns the value of a label as members and `tenurectl` of every release read it: `300` for `5m`.
+/// Returns the value of a label as the programs of every release read it: `300` for `5m`.
 ///
 /// # Errors
 /// One line, if Tenure reads this label and would not understand the value.
