@@ -255,8 +255,8 @@ fn claim(call: &Call) -> Claim {
 /// The responses of a streaming call.
 pub(crate) type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Returns the responses of a stream, and ends it with an error when this member has made no progress for a
-/// while (docs/etcd-behaviour.md, "Request metadata").
+/// Returns the responses of a stream, and ends it with an error when this member has
+/// stalled (docs/etcd-behaviour.md, "Request metadata").
 fn while_led<T: 'static>(
     tenant: Tenant,
     answers: impl Stream<Item = Result<T, Status>> + Send + 'static,

@@ -176,7 +176,7 @@ impl SickDay {
         healthy.iter().for_each(|id| self.world.write(*id));
         self.pass(2)?;
         self.must_serve(&healthy)?;
-        // Commands that do not arrive do not show which end is sick, so one leader may pay for that.
+        // Commands that do not arrive do not show which end is sick, so one leader may change.
         if !leads && !self.world.narrow.contains(&(sick, healthy[0])) {
             self.must_keep_term(term)?;
         }

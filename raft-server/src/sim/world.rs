@@ -242,7 +242,7 @@ impl World {
             event_queue_max: 1 << 16,
             // Enough for some hundred writes.
             inflight_bytes_max: 16 << 10,
-            // No tick waits for it. It keeps a test that is held up from looking like a hung thread.
+            // No tick waits for it. A test that is held up must not look like a hung thread.
             tick_ms: 10_000,
             ..Config::new(id, "unused")
         };

@@ -16,8 +16,13 @@
 //! What must hold: safety never depends on this module. A wrong verdict costs one election, or
 //! streams that their clients open again.
 
+mod note;
+mod standstill;
+
 use std::collections::BTreeMap;
 
+pub(crate) use self::note::Note;
+pub(crate) use self::standstill::{Standstill, Work};
 use crate::status::Stall;
 
 /// Election timeouts after which a leader whose work stands still hands over. Even if that needs an
@@ -40,63 +45,6 @@ const SLOW_TIMEOUTS_MAX: usize = 10;
 /// leader either, the fault is the member's own. It may blame another after this many election
 /// timeouts without that fault.
 const BLAME_TIMEOUTS: usize = 600;
-
-/// How far one kind of work has come, and how far it should.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Work {
-    pub(crate) done: u64,
-    pub(crate) due: u64,
-}
-
-/// Ticks for which one kind of work has stood still.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Standstill {
-    done: u64,
-    pub(crate) ticks: usize,
-}
-
-impl Standstill {
-    pub(crate) fn on_tick(&mut self, Work { done, due }: Work) {
-        self.ticks = if done < due && done == self.done { self.ticks + 1 } else { 0 };
-        self.done = done;
-    }
-}
-
-/// What a heartbeat, or the answer to one, says about health.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Note {
-    /// From a follower: it is not prompt. From the leader: no voter is.
-    pub(crate) is_slow: bool,
-    /// From a follower: it keeps sending commands that the leader has not answered.
-    pub(crate) is_forwarding: bool,
-    /// From the leader: it writes or verifies the snapshot that this follower needs.
-    pub(crate) is_making_snapshot: bool,
-}
-
-impl Note {
-    const PRESENT: u64 = 1;
-    const SLOW: u64 = 2;
-    const FORWARDING: u64 = 4;
-    const MAKING_SNAPSHOT: u64 = 8;
-
-    pub(crate) fn encode(self) -> u64 {
-        let bit = |is_set: bool, bit: u64| if is_set { bit } else { 0 };
-        Note::PRESENT
-            | bit(self.is_slow, Note::SLOW)
-            | bit(self.is_forwarding, Note::FORWARDING)
-            | bit(self.is_making_snapshot, Note::MAKING_SNAPSHOT)
-    }
-
-    /// `None`: the message has no note, as those of read rounds and of version 0.2.0.
-    pub(crate) fn decode(bits: u64) -> Option<Note> {
-        let note = Note {
-            is_slow: bits & Note::SLOW != 0,
-            is_forwarding: bits & Note::FORWARDING != 0,
-            is_making_snapshot: bits & Note::MAKING_SNAPSHOT != 0,
-        };
-        (bits & Note::PRESENT != 0).then_some(note)
-    }
-}
 
 /// A follower, as its leader knows it.
 #[derive(Debug, Default)]
