@@ -25,6 +25,7 @@ func TestTenants(t *testing.T) {
 	t.Run("Renewal", func(t *testing.T) { renewal(c.on(t)) })
 	t.Run("Sources", func(t *testing.T) { sources(c.on(t)) })
 	t.Run("BadObjects", func(t *testing.T) { badObjects(c.on(t)) })
+	t.Run("UnreadableValues", func(t *testing.T) { unreadableValues(c.on(t)) })
 	t.Run("Kamaji", func(t *testing.T) { kamaji(c.on(t)) })
 	t.Run("ChangesByHand", func(t *testing.T) { changesByHand(c.on(t)) })
 	t.Run("Adoption", func(t *testing.T) { adoption(c.on(t)) })
