@@ -16,7 +16,8 @@ use crate::ids;
 use crate::member::logins::Users;
 use crate::settings;
 use crate::settings::{
-    FlagKind, Form, Invalid, bytes, duration, milliseconds, number, one_of, parse_bytes, parse_duration, parse_number, quoted, switch, text,
+    FlagKind, Form, Invalid, bytes, duration, milliseconds, number, one_of, parse_bytes, parse_duration, parse_number,
+    quoted, switch, text,
 };
 use crate::urls::check_member_url;
 

@@ -27,7 +27,7 @@
 //! those of all tenants at most [`PROCESS_BYTES_MAX`], or less in a member with little memory.
 //! There are four exceptions:
 //!
-//! - An operator may raise a tenant's limit. That tenant may then use the budget of all tenants.
+//! - An operator may raise a tenant's limit. That tenant may then use [`InFlight::bytes_max`].
 //! - A response that is alone may have any size. A range ends at [`Reservation::range_bytes_max`].
 //! - Every tenant may hold up to [`TENANT_FLOOR_BYTES`] beyond the budget of all. A fifth of the
 //!   share is kept for that.
@@ -262,7 +262,8 @@ impl Drop for OpenOne {
 impl InFlight {
     /// Returns the most bytes that a tenant may hold, however high its limit is.
     pub fn bytes_max(&self) -> usize {
-        self.0.budget.process_bytes
+        // In a small member one tenant could fill the budget of all, so a quarter is for others.
+        self.0.budget.process_bytes.min(without_floors(self.0.share_bytes) / 4 * 3)
     }
 
     /// Returns a budget with nothing in flight. `open` has the open requests of network clients,
@@ -304,7 +305,7 @@ impl InFlight {
 
     /// Returns an empty reservation, for a response that is about to be made.
     pub fn reservation(&self, tenant: TenantId) -> Reservation {
-        let tenant_bytes = self.0.budget.tenant_bytes;
+        let tenant_bytes = self.0.budget.tenant_bytes.min(self.bytes_max());
         // What one tenant holds uncounted is an eighth of the share at most.
         let few = FEW_REQUESTS.min(self.0.share_bytes / 8 / SMALL_BYTES);
         let counted_from_bytes = if self.0.open.of(tenant) <= few { SMALL_BYTES } else { TINY_BYTES };
@@ -315,7 +316,7 @@ impl InFlight {
     /// Returns an empty reservation for a tenant that may hold `tenant_bytes`.
     pub fn reservation_within(&self, tenant: TenantId, tenant_bytes: usize) -> Reservation {
         let mut reservation = self.reservation(tenant);
-        reservation.tenant_bytes = tenant_bytes.min(self.0.budget.process_bytes);
+        reservation.tenant_bytes = tenant_bytes.min(self.bytes_max());
         reservation
     }
 
@@ -356,7 +357,7 @@ impl Reservation {
             return true;
         }
         let wanted = bytes.next_multiple_of(if bytes < SMALL_BYTES { SMALL_STEP_BYTES } else { STEP_BYTES });
-        self.short = self.try_hold(wanted).err();
+        self.short = self.try_hold(wanted).or_else(|_| self.try_hold(bytes)).err();
         self.short.is_none()
     }
 
@@ -366,10 +367,10 @@ impl Reservation {
         without_floors(self.shared.share_bytes).min(range_bytes_max())
     }
 
-    /// Returns the most that a response of unknown size should reserve ahead. With more it would
-    /// have to wait until nothing else is in flight.
+    /// Returns the most that a response of unknown size should reserve ahead. That much fits
+    /// beside a tenant that holds all that it may.
     pub fn ahead_bytes_max(&self) -> usize {
-        self.shared.budget.process_bytes / 4
+        self.shared.budget.process_bytes / 8
     }
 
     fn try_hold(&mut self, wanted: usize) -> Result<(), Short> {
@@ -550,13 +551,27 @@ mod tests {
     }
 
     #[test]
-    fn a_raised_limit_ends_at_the_budget_of_all() {
+    fn a_raised_limit_ends_below_the_budget_of_all() {
         let in_flight = InFlight::within(640 * MIB, OpenRequests::default());
         let _other = in_flight.hold(B, 200 * MIB).unwrap();
         let replay = |limit, bytes| ReplayRoom::try_reach(&mut in_flight.reservation_within(A, limit), bytes);
         assert_eq!(replay(800 * MIB, 300 * MIB), Reached::Yes);
-        assert_eq!(replay(800 * MIB, 400 * MIB), Reached::NotNow);
-        assert_eq!(replay(usize::MAX, 513 * MIB), Reached::Never);
+        assert_eq!(replay(800 * MIB, 380 * MIB), Reached::NotNow);
+        assert_eq!(replay(usize::MAX, 385 * MIB), Reached::Never);
+    }
+
+    // These are the shares for requests and responses of the smallest member.
+    #[test]
+    fn a_tenant_that_holds_all_that_it_may_leaves_room_for_the_largest_request() {
+        for share_mib in [10, 27] {
+            let in_flight = InFlight::within(share_mib * MIB, OpenRequests::default());
+            let reach = |tenant, bytes| {
+                let mut reservation = in_flight.reservation_within(tenant, usize::MAX);
+                reservation.try_reach(bytes).then_some(reservation)
+            };
+            let _greedy: Vec<_> = std::iter::from_fn(|| reach(A, SMALL_BYTES)).collect();
+            assert!(reach(B, 3 * MIB / 2).is_some() && reach(B, in_flight.reservation(B).ahead_bytes_max()).is_some());
+        }
     }
 
     #[test]

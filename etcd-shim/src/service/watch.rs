@@ -129,7 +129,7 @@ impl WatchService {
 pub(crate) struct LargeEvents(Arc<Mutex<Option<(usize, Bytes)>>>);
 
 impl LargeEvents {
-    /// Returns the length of the response that the events continue, with its prefix, and the events.
+    /// Returns the length of the response that the events continue, prefix and all, and the events.
     pub(crate) fn take(&self) -> Option<(usize, Bytes)> {
         self.0.lock().take()
     }
