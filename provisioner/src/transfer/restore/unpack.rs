@@ -163,12 +163,19 @@ impl<R: Read> Read for Entry<R> {
     }
 }
 
+fn is_named_as_database(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
+    name.split(|c: char| !c.is_ascii_alphabetic()).any(|word| ["db", "snap", "snapshot", "backup"].contains(&word))
+}
+
 impl Search<'_> {
     /// Looks into one file of an archive. A cut log beside the database must not spoil the archive.
-    fn read_entry(&mut self, entry: impl Read, depth: usize) -> Result<(), UnpackError> {
+    /// A file that may be another database does, because the sound one may be the older one.
+    fn read_entry(&mut self, entry: impl Read, name: &str, depth: usize) -> Result<(), UnpackError> {
         let (mut entry, databases) = (Entry(entry, false), self.databases);
         match self.read(&mut entry, depth, true) {
-            Err(error) if !entry.1 && self.databases == databases => {
+            Err(UnpackError::Io(error)) if error.kind() == io::ErrorKind::StorageFull => Err(error.into()),
+            Err(error) if !entry.1 && self.databases == databases && !is_named_as_database(name) => {
                 self.passed_over.get_or_insert(error);
                 Ok(())
             }
@@ -205,7 +212,8 @@ impl Search<'_> {
                 for entry in archive.entries()? {
                     let mut entry = entry?;
                     allowed.set(u64::MAX);
-                    self.read_entry(&mut entry, depth + 1)?;
+                    let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+                    self.read_entry(&mut entry, &name, depth + 1)?;
                     io::copy(&mut Counted(entry, self.allowed, None), &mut io::sink())?;
                     allowed.set(HEADER_BYTES_MAX);
                 }
@@ -218,7 +226,8 @@ impl Search<'_> {
                 let mut archive = zip::ZipArchive::new(io::BufReader::new(copy)).map_err(io::Error::from)?;
                 for at in 0..archive.len() {
                     let entry = archive.by_index(at).map_err(io::Error::from)?;
-                    self.read_entry(Counted(entry, self.allowed, Some(self.tell)), depth + 1)?;
+                    let name = String::from_utf8_lossy(entry.name_raw()).into_owned();
+                    self.read_entry(Counted(entry, self.allowed, Some(self.tell)), &name, depth + 1)?;
                 }
                 Ok(())
             }
@@ -244,5 +253,21 @@ impl Search<'_> {
         let copied = io::copy(&mut input.take(bytes_max + 1), &mut file)?;
         file.rewind()?;
         Ok((copied <= bytes_max).then_some(file))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_file_is_passed_over_unless_it_may_be_a_database() {
+        let (tell, _) = watch::channel(0);
+        let allowed = &OTHER_BYTES_MAX.into();
+        let spool = std::env::temp_dir();
+        let mut search = Search { spool, found: None, databases: 0, passed_over: None, allowed, tell: &tell };
+        let cut_gzip: &[u8] = &[0x1f, 0x8b, 8, 0];
+        let names = ["backup/etcd.log.gz", "new.db.gz", "etcd-Snapshot_2.gz"];
+        assert_eq!(names.map(|name| search.read_entry(cut_gzip, name, 1).is_ok()), [true, false, false]);
     }
 }
