@@ -137,7 +137,9 @@ fn of_calendar(text: &str, now: Timestamp, local_zone: Option<&str>) -> Result<(
     if then.is_ambiguous() {
         return Err(MomentError::ClocksChanged);
     }
-    Ok((then.compatible().map_err(|_| MomentError::Unknown)?, fixed.is_some() && written.fields.year().is_some()))
+    // People also write CET in summer, and mean CEST.
+    let has_offset = fixed == Some(Offset::UTC) || written.zone.and_then(zones::offset).is_some();
+    Ok((then.compatible().map_err(|_| MomentError::Unknown)?, has_offset && written.fields.year().is_some()))
 }
 
 /// Returns the offset for which a zone has this abbreviation at that time.

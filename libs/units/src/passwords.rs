@@ -11,7 +11,8 @@ const SECRET_PARAMETERS: [&str; 4] = ["password", "secret", "sig", "signature"];
 /// at the next URL, and its password at the last `@`.
 pub fn without_passwords(text: &str) -> String {
     let mut parts = text.split("://");
-    let mut hidden = parts.next().unwrap_or_default().to_string();
+    let before = parts.next().unwrap_or_default();
+    let mut hidden: String = before.split_inclusive(char::is_whitespace).map(without_bare_login).collect();
     for part in parts {
         let (url, behind) = part.split_at(part.find(char::is_whitespace).unwrap_or(part.len()));
         let url = match url.rsplit_once('@').and_then(|(login, host)| Some((login.split_once(':')?.0, host))) {
@@ -20,9 +21,19 @@ pub fn without_passwords(text: &str) -> String {
         };
         hidden.push_str("://");
         hidden.extend(url.split_inclusive(['?', '&']).map(without_secret));
-        hidden.push_str(behind);
+        hidden.extend(behind.split_inclusive(char::is_whitespace).map(without_bare_login));
     }
     hidden
+}
+
+/// Hides the password of `user:password@host:port`, an address without a scheme.
+fn without_bare_login(word: &str) -> String {
+    match word.rsplit_once('@').and_then(|(login, host)| Some((login.split_once(':')?, host))) {
+        Some(((user, password), host)) if host.contains(':') && !user.contains('/') && !password.starts_with('/') => {
+            format!("{user}:{HIDDEN}@{host}")
+        }
+        Some(_) | None => word.to_string(),
+    }
 }
 
 fn without_secret(parameter: &str) -> String {

@@ -212,6 +212,14 @@ fn a_text_that_names_no_single_moment_is_refused() {
     assert_eq!(at("14:00", "Europe/Berln"), Err(MomentError::LocalZone));
 }
 
+// The command prints the moment that it took, unless the text is exact.
+#[test]
+fn an_abbreviation_of_a_zone_is_not_exact() {
+    let is_exact =
+        |zone| moment_at(&format!("2025-07-01 14:00 {zone}"), 1_767_344_400_000, Some(BERLIN)).map(|it| it.is_exact);
+    assert_eq!(["CET", "EST", "UTC", "+0200"].map(is_exact), [false, false, true, true].map(Ok));
+}
+
 #[test]
 fn passwords_are_hidden() {
     for (text, hidden) in [
@@ -219,6 +227,7 @@ fn passwords_are_hidden() {
         ("\"s3://KEY:a/b@c#d:e@bucket/path\"", "\"s3://KEY:xxxxx@bucket/path\""),
         ("a=http://h:1,b=http://:p@h:2", "a=http://h:1,b=http://:xxxxx@h:2"),
         ("\"az://c/p?sv=1&sig=abc\": no", "\"az://c/p?sv=1&sig=xxxxx\": no"),
+        ("no URL: \"admin:s3cr3t@host:2381\"", "no URL: \"admin:xxxxx@host:2381\""),
         ("postgres://db?PASSWORD=a&user=b", "postgres://db?PASSWORD=xxxxx&user=b"),
     ] {
         assert_eq!(without_passwords(text), hidden);
