@@ -705,7 +705,8 @@ spec:
                 default: []
                 description: |-
                   Ready: the cell serves. Progressing: a managed cell differs from its spec. Others are
-                  Founded, BackupCurrent, MembersAgree, Drained, ReplacingCa, Reconciling and Stalled.
+                  Founded, BackupCurrent, MembersAgree, Damaged, VolumesKept, Drained, ReplacingCa,
+                  Reconciling and Stalled.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API

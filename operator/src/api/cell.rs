@@ -90,7 +90,8 @@ pub(crate) struct CellObjectStatus {
     /// The generation of the spec that the conditions tell of.
     pub(crate) observed_generation: Option<i64>,
     /// Ready: the cell serves. Progressing: a managed cell differs from its spec. Others are
-    /// Founded, BackupCurrent, MembersAgree, Drained, ReplacingCa, Reconciling and Stalled.
+    /// Founded, BackupCurrent, MembersAgree, Damaged, VolumesKept, Drained, ReplacingCa,
+    /// Reconciling and Stalled.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub(crate) conditions: Vec<Condition>,
     /// Name of the leading member.

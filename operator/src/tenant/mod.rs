@@ -64,7 +64,12 @@ async fn report_unreadable(
     seen: &PartialObjectMeta<TenantObject>,
     error: &serde_json::Error,
 ) -> Result<Duration, Problem> {
-    let problem = Problem::new(INVALID_SPEC, format!("the spec cannot be read: {error}: correct that value"));
+    let problem = Problem::new(
+        INVALID_SPEC,
+        format!(
+            "the spec cannot be read: {error}: correct that value; a source cannot change, so create the Tenant again for that"
+        ),
+    );
     let (kind, name) = (ApiResource::erase::<TenantObject>(&()), seen.name_any());
     let namespace = seen.namespace().unwrap_or_default();
     let objects = Api::<Object<Value, TenantObjectStatus>>::namespaced_with(operator.client.clone(), &namespace, &kind);
