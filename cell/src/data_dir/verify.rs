@@ -6,8 +6,7 @@ use std::path::Path;
 use rustix::fs::{FlockOperation, flock};
 use tenure_storage::{Fault, RocksEngine};
 
-use super::{DataDir, DataDirError, LOCK, LOG, STATE, refuse_marked};
-use crate::ids::CLUSTER_TOKEN_DEFAULT;
+use super::{DataDir, DataDirError, LOCK, LOG, STATE, read_identity, refuse_marked};
 
 /// Why a data directory is of no use as a copy. Later releases add reasons.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +29,7 @@ pub enum VerifyError {
 /// # Errors
 /// [`VerifyError`].
 pub fn verify(path: &Path) -> Result<(), VerifyError> {
-    DataDir::identity_in(path, CLUSTER_TOKEN_DEFAULT)?.ok_or(VerifyError::NoIdentity)?;
+    read_identity(path)?.ok_or(VerifyError::NoIdentity)?;
     let lock = File::open(path.join(LOCK)).ok();
     if lock.as_ref().is_some_and(|lock| flock(lock, FlockOperation::NonBlockingLockShared).is_err()) {
         return Err(DataDirError::InUse(path.to_path_buf()).into());

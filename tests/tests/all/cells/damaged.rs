@@ -108,6 +108,8 @@ async fn a_copy_counts_only_once_it_is_verified() {
     assert_eq!(tenured(&["verify"], &copy).0, Some(0));
     assert!(files() == before, "the copy is unchanged");
     assert_eq!(tenured(&["verify"], &copy.join("missing")).0, Some(1));
+    let (code, said) = tenured(&["verify"], copy.parent().unwrap());
+    assert!(code == Some(1) && said.contains("name the directory that has") && !said.contains("remove"), "{said}");
 
     rot_log(&copy);
     refused("its log");
