@@ -70,8 +70,12 @@ pub fn majority_lost(health: &[MemberHealth]) -> Option<String> {
     let voters = || health.iter().filter(|of| !of.member.is_learner);
     let (all, up) = (voters().count(), voters().filter(|of| of.answers()).count());
     match all {
-        // The list of members is empty until the first leader of a new cell has recorded it.
-        0 => Some("the cell has not begun: a majority of --initial-cluster has yet to start".to_string()),
+        // The list of members is empty until a leader has recorded it, or has sent it to a new member.
+        0 => Some(
+            "the cell has not begun: a majority of --initial-cluster has yet to start. If this member was added \
+             to a cell, it has no data yet: ask another member"
+                .to_string(),
+        ),
         _ => (up <= all / 2).then(|| format!("majority lost: {up} of {all} answer")),
     }
 }

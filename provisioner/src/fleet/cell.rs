@@ -101,6 +101,7 @@ impl Cell {
     /// Returns the state of the cell and its members, from the first member that answers. All
     /// endpoints are asked at the same time, so that a member that hangs does not delay the result.
     /// The response of a member that has lost the majority counts only if no other member has it.
+    /// That of a new member which knows no members yet comes last.
     ///
     /// # Errors
     /// See [`Cell::reach`].
@@ -113,7 +114,8 @@ impl Cell {
             };
             let status = answer?.into_inner();
             if !status.problem.is_empty() && self.endpoints.len() > 1 {
-                sleep_until(others_until).await;
+                sleep_until(others_until + if status.members.is_empty() { STATUS_WITHIN } else { Duration::ZERO })
+                    .await;
             }
             Ok(status)
         };
