@@ -123,8 +123,10 @@ pub(super) async fn inspect(
             "one without a Tenant stays, as does one whose spec.cell names this cell; others tell in their status";
         Problem::new("Draining", format!("{} tenants are left, such as {}; {why}", staying.len(), title(first)))
     });
-    let silent =
-        members.unanswered.first().map(|why| Problem::new("ClientsRemain", format!("a member may proxy: {why}")));
+    let silent = members
+        .unanswered
+        .first()
+        .map(|why| Problem::new("ClientsRemain", format!("a member may proxy: {}", why.of_one_member())));
     match draining.clone().or_else(|| proxied(&tenants)).or(silent) {
         Some(left) => set_condition(object, &mut status.conditions, (DRAINED, false), left.reason, &left.message),
         None => {

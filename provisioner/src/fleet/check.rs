@@ -180,13 +180,22 @@ impl CellReport {
         (not_after_ms < self.status.now_ms + ENDS_SOON_MS).then(|| format!("{verb} {}", moment(not_after_ms)))
     }
 
-    async fn ask(&mut self, cell: &Cell) -> Result<(), CellsError> {
-        self.status = cell.status().await?;
+    fn look_at_members(&mut self) {
+        let voters = self.status.members.iter().filter(|of| !of.is_learner).count();
         for member in self.status.members.clone() {
             if let Some(health) = member.health.filter(|health| !health.is_up) {
                 self.add("member", format!("member {:?} is down: {}", member.name, health.reason), "cell status");
+            } else if member.is_learner && voters % 2 == 0 {
+                // A replacement that was left half done: with this vote one more member could fail.
+                let what = format!("member {:?} has no vote yet, so the cell has only {voters} voters", member.name);
+                self.problem("learner", what, format!("etcdctl member promote {:x}", member.id));
             }
         }
+    }
+
+    async fn ask(&mut self, cell: &Cell) -> Result<(), CellsError> {
+        self.status = cell.status().await?;
+        self.look_at_members();
         if !self.status.problem.is_empty() {
             self.add("majority", self.status.problem.clone(), "cell status");
             return Ok(());
@@ -201,7 +210,7 @@ impl CellReport {
         }
         let mut members = Members::of(cell).await?;
         for error in &members.unanswered {
-            self.add("unreachable", error.to_string(), "cell status");
+            self.add("unreachable", error.of_one_member(), "cell status");
         }
         let mut accused = Vec::new();
         for member in &mut members.reached {
@@ -352,4 +361,20 @@ fn has_data(tenant: &api::Tenant) -> bool {
 
 fn end_ms(der: &[u8]) -> Option<i64> {
     i64::try_from(Certificate::read(der).ok()?.not_after().as_secs()).ok()?.checked_mul(1_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_learner_is_a_problem_only_where_its_vote_is_missed() {
+        for (voters, remedies) in [(2, &["etcdctl member promote a"][..]), (3, &[])] {
+            let mut report = CellReport::default();
+            report.status.members = vec![Member::default(); voters];
+            report.status.members.push(Member { id: 10, is_learner: true, ..Member::default() });
+            report.look_at_members();
+            assert_eq!(report.findings.iter().map(|of| of.remedy.as_str()).collect::<Vec<_>>(), remedies);
+        }
+    }
 }

@@ -38,6 +38,14 @@ pub enum CellsError {
 }
 
 impl CellsError {
+    /// Returns the text for an error of one member, while others of its cell answer.
+    pub fn of_one_member(&self) -> String {
+        if let CellsError::Unreachable { cell, error } = self {
+            return format!("a member of cell {cell:?} is not reached: {error}");
+        }
+        self.to_string()
+    }
+
     /// Returns what a cell has answered to the call that failed.
     pub fn status(&self) -> Option<&Status> {
         if let CellsError::Call { status, .. } = self { Some(status) } else { None }

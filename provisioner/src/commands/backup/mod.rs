@@ -180,7 +180,7 @@ pub(super) async fn status(target: &Target, format: Format) -> anyhow::Result<()
 async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
     let cell = target.only_chosen()?;
     let mut members = Members::of(&cell).await?;
-    members.unanswered.iter().for_each(|error| eprintln!("tenurectl: warning: {error}"));
+    members.unanswered.iter().for_each(|error| eprintln!("tenurectl: warning: {}", error.of_one_member()));
     let (cell, state) = (cell.name, members.backup().await?);
     // A member of version 0.1.0 does not tell its retention.
     if let Some(warning) = short_retention(state.retention_seconds).filter(|_| state.retention_seconds > 0) {
