@@ -69,7 +69,8 @@ pub(super) async fn read_range(
             Attempt::Done(read) => return Ok(read),
             Attempt::TooLarge { bytes, bytes_max } => {
                 return Err(Status::resource_exhausted(format!(
-                    "grpc: trying to send message larger than max ({bytes} vs. {bytes_max}): read the range in pages, with a limit"
+                    "grpc: trying to send message larger than max ({bytes} vs. {bytes_max}): read the range in pages, \
+                     with a limit, or give the members more memory"
                 )));
             }
             Attempt::NoRoom(mut reservation, bytes) => {

@@ -27,7 +27,7 @@ async fn a_range_too_large_is_refused_again_and_again_and_its_pages_are_served()
     for all in [everything(), sorted].iter().cycle().take(8) {
         let refusal = acme.unary::<_, RangeResponse>(RANGE, all).await.map(drop).unwrap_err();
         assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
-        assert!(refusal.message().ends_with("vs. 157286400): read the range in pages, with a limit"), "{refusal}");
+        assert!(refusal.message().contains("vs. 157286400): read the range in pages, with a limit"), "{refusal}");
     }
     let page: RangeResponse = acme.unary(RANGE, &pb::RangeRequest { limit: 10, ..everything() }).await.unwrap();
     assert_eq!((page.kvs.iter().count(), page.count), (10, 400));
