@@ -135,7 +135,7 @@ fn each(value: &Value) -> &[Value] {
 }
 
 /// Enough turns to bring each alternative of every oneof, and each value of every enum.
-const FILLED: usize = 16;
+const FILLED: usize = 32;
 
 /// Messages that set every field between them. They are for methods that refuse any message. Where
 /// the content matters, there is an attempt by hand.
