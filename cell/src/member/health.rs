@@ -70,7 +70,7 @@ pub fn majority_lost(health: &[MemberHealth]) -> Option<String> {
     let voters = || health.iter().filter(|of| !of.member.is_learner);
     let (all, up) = (voters().count(), voters().filter(|of| of.answers()).count());
     match all {
-        // The list of members is empty until a leader has recorded it, or has sent it to a new member.
+        // The list of members is empty until a leader has recorded it, or has sent it here.
         0 => Some(
             "the cell has not begun: a majority of --initial-cluster has yet to start. If this member was added \
              to a cell, it has no data yet: ask another member"

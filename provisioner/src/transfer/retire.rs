@@ -47,7 +47,7 @@ pub enum CellNeed {
     Moments { folder: String, tenants: usize, until_seconds: i64 },
     #[error("cell {0:?} may proxy clients to it, and cannot be asked: {1}")]
     Unknown(String, CellsError),
-    #[error("a member may have clients, and cannot be asked: {0}")]
+    #[error("a member may have clients, and cannot be asked: {}", .0.of_one_member())]
     Unanswered(CellsError),
 }
 
