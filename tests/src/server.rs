@@ -11,7 +11,7 @@ use crate::child::{self, Lines};
 /// A server gives up a request after two election timeouts and five seconds, seven seconds by
 /// default. The disk of a busy machine may need that for one write. A member alone elects itself at
 /// once, whatever the timeout.
-const PATIENT: &str = "--election-timeout=50000";
+pub const PATIENT: &str = "--election-timeout=50000";
 
 /// A running server. It is killed with SIGKILL when dropped.
 pub struct Server {

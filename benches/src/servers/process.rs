@@ -157,13 +157,12 @@ mod tests {
     #[test]
     fn sees_its_own_process() {
         let started = usage(std::process::id()).unwrap().cpu;
-        let mut spun = 0u64;
-        while usage(std::process::id()).unwrap().cpu == started {
-            spun += 1;
+        let mut readings = std::iter::repeat_with(|| usage(std::process::id()).unwrap().cpu);
+        assert!(readings.find(|cpu| *cpu != started).unwrap() > started);
+        // The kernel's counts of memory are approximate, and other tests allocate meanwhile.
+        let held = std::hint::black_box(vec![1_u8; 32 << 20]);
+        for bytes in [rss_bytes(std::process::id()), peak_rss_bytes(std::process::id())] {
+            assert!(bytes > held.len() as u64 / 2, "{bytes}");
         }
-        assert!(spun > 0);
-        // In this order, because other tests allocate memory meanwhile.
-        let rss_bytes = rss_bytes(std::process::id());
-        assert!(rss_bytes > 0 && peak_rss_bytes(std::process::id()) >= rss_bytes);
     }
 }

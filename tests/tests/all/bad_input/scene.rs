@@ -3,16 +3,17 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::wire::RangeResponse;
-use tenure_tests::child::raise_files_limit;
+use tenure_tests::child::{program, raise_files_limit};
 use tenure_tests::client::Connection;
 pub(crate) use tenure_tests::requests::{create, everything, put, range};
-use tenure_tests::server::Server;
+use tenure_tests::server::{PATIENT, Server};
 use tenure_tests::small_or_full;
 use tokio::task::JoinHandle;
 
@@ -115,7 +116,11 @@ pub(crate) struct Scene {
 
 impl Scene {
     pub(crate) async fn open() -> Scene {
-        Self::open_on(|data_dir| Server::start(data_dir, &["acme", "globex"])).await
+        let mut command = Command::new(program("tenured"));
+        // Otherwise the peak includes what was freed in the last ten seconds, which depends on the
+        // machine's speed.
+        command.arg(PATIENT).env("MALLOC_CONF", "dirty_decay_ms:0");
+        Self::open_on(|data_dir| Server::spawn(command, data_dir, &["acme", "globex"])).await
     }
 
     pub(crate) async fn open_on(start: impl FnOnce(&Path) -> Server) -> Scene {
