@@ -73,12 +73,7 @@ impl Registry {
         profile: Profile,
         replaces: Option<TenantId>,
     ) -> Result<Reply, Refusal> {
-        if self.names.get(&name).copied() != replaces {
-            return Err(match replaces {
-                Some(_) => Refusal::TenantNotFound,
-                None => ArrivalRefusal::TenantExists.into(),
-            });
-        }
+        self.check_replaces(&name, replaces)?;
         if let Some((id, arrival)) = self.arrivals.iter().find(|(_, arrival)| arrival.tenant.name == name) {
             if arrival.source != source || arrival.replaces != replaces {
                 return Err(ArrivalRefusal::OtherSource.into());
@@ -123,6 +118,7 @@ impl Registry {
         Ok(Ok(Reply::Arrival { id, after: arrival.after, began: false }))
     }
 
+    /// Makes a tenant of an arrival. If that is refused, nothing has changed.
     pub(super) fn open_arrival<R: Reader>(
         &mut self,
         pending: &mut Pending<R>,
@@ -131,146 +127,186 @@ impl Registry {
         opening: ArrivalOpening,
     ) -> Step<Reply> {
         let Some(arrival) = self.arrivals.get(&id) else { return Ok(Err(ArrivalRefusal::NotFound.into())) };
-        let after = arrival.after;
-        let mut row = arrival.tenant.clone();
-        let revisions = row.revision..=ARRIVING_REVISION_MAX;
-        if !revisions.contains(&end.revision) || !(-1..=end.revision).contains(&end.compact_revision) {
-            return Ok(Err(ArrivalRefusal::WrongEnd.into()));
-        }
-        (row.revision, row.compact_revision) = (end.revision, end.compact_revision.max(row.compact_revision));
-        let row_of = |auth: &Auth| auth.encode().filter(|_| !auth.has_too_many_permissions());
-        let auth_row = end.auth.as_ref().map(|auth| row_of(auth).ok_or(AuthRefusal::TooMany)).transpose();
-        let auth_row = match auth_row {
-            Ok(auth_row) => auth_row,
-            Err(refusal) => return Ok(Err(refusal.into())),
+        let (mut row, auth_row) = match self.check_end(arrival, &end) {
+            Ok(rows) => rows,
+            Err(refusal) => return Ok(Err(refusal)),
         };
-        if self.names.get(&row.name).copied() != arrival.replaces {
-            return Ok(Err(match arrival.replaces {
-                Some(_) => Refusal::TenantNotFound,
-                None => ArrivalRefusal::TenantExists.into(),
-            }));
-        }
-        let replaces = arrival.replaces;
+        let ArrivalRow { after, replaces, .. } = *arrival;
         let replaced = replaces.map(|replaced| &self.tenants[&replaced]);
-        let is_used = replaced.is_some_and(|replaced| !replaced.is_empty());
-        let relist = |row: &mut TenantRow, replaced: &Registered| {
+        if let Some(used) = replaced.filter(|replaced| opening.relists() && !replaced.is_empty()) {
             // Those that have read everything watch from the next revision on.
-            row.revision = row.revision.max(replaced.row.revision + 1) + 1;
+            row.revision = row.revision.max(used.row.revision + 1) + 1;
             row.compact_revision = row.revision;
-        };
-        let profile = match (opening, replaced) {
-            (ArrivalOpening::Restored { .. }, None) => {
-                let mut profile = new_profile(pending, id, &row.name)?;
-                self.identify(id, &mut profile);
-                profile
-            }
-            (ArrivalOpening::Restored { .. } | ArrivalOpening::Whole { .. }, Some(replaced))
-                if replaced.profile.transit.is_some() =>
-            {
-                return Ok(Err(Refusal::Moved));
-            }
-            (ArrivalOpening::Whole { replaces_data: false, .. }, _) if is_used => {
-                return Ok(Err(ArrivalRefusal::TenantExists.into()));
-            }
-            (ArrivalOpening::Whole { mut profile, undeletes, .. }, replaced) => {
-                let had = profile.lineage(&row.name);
-                let lineage = had.forked(self.seed(id), had.fork_revision);
-                profile.lineage = Some(Lineage { restored_seconds: had.restored_seconds, ..lineage });
-                let former = pending.overlay.get(Family::Meta, &meta::former_key(&row.name))?;
-                let was_deleted_here = former.as_ref().is_some_and(|mark| mark != meta::ADOPTED);
-                let was_last = former.is_some_and(|mark| mark[..] == had.uid.to_be_bytes());
-                match replaced {
-                    Some(replaced) if replaced.profile.lineage(&row.name).uid == had.uid => {
-                        profile.take_guards(&replaced.profile);
-                    }
-                    Some(replaced) => {
-                        let mut guards = Profile::clone(&replaced.profile);
-                        // It was created in this tenant's place, and refuses its certificates only
-                        // because of that.
-                        if !was_deleted_here && guards.credentials_valid_from_ms == next_second_ms(guards.created_at_ms)
-                        {
-                            guards.credentials_valid_from_ms = 0;
-                        }
-                        profile.add_revocations(&guards);
-                    }
-                    // A tenant of this name was deleted here, and its certificates stay refused.
-                    None if was_deleted_here && !(undeletes && was_last) => {
-                        profile.revoke_before(new_profile(pending, id, &row.name)?.credentials_valid_from_ms);
-                    }
-                    None => {}
-                }
-                if let Some(replaced) = replaced.filter(|_| is_used) {
-                    relist(&mut row, replaced);
-                }
-                *profile
-            }
-            (ArrivalOpening::Restored { relist: relists }, Some(replaced)) => {
-                if relists && is_used {
-                    relist(&mut row, replaced);
-                }
-                let mut profile = Profile::clone(&replaced.profile);
-                if self.timeline.id != 0 {
-                    profile.lineage = Some(profile.lineage(&row.name).forked(self.seed(id), end.revision));
-                }
-                profile
-            }
-            (ArrivalOpening::Moved { mut profile }, replaced) => {
-                let transit = replaced.and_then(|replaced| replaced.profile.transit.as_ref());
-                if is_used && !transit.is_some_and(Transit::is_elsewhere) {
-                    return Ok(Err(ArrivalRefusal::TenantExists.into()));
-                }
-                let asked = new_profile(pending, id, &row.name)?;
-                let mut signed_from_ms = signed_from_ms(&profile, replaced.map(|of| &*of.profile), &asked);
-                // Its own record was deleted here, and no other tenant has had the name since.
-                let former = pending.overlay.get(Family::Meta, &meta::former_key(&row.name))?;
-                let uid = profile.lineage(&row.name).uid.to_be_bytes();
-                if let Some(own) = former.and_then(|mark| mark.strip_prefix(&uid)?.try_into().ok())
-                    && replaced.is_none()
-                {
-                    signed_from_ms = i64::from_be_bytes(own);
-                }
-                // Version 0.1.0 took revocations for a tenant that had left, and kept them here.
-                if let Some(left) = replaced.map(|of| &of.profile).filter(|of| of.transit.is_some())
-                    && left.created_at_ms == profile.created_at_ms
-                    && self.cell.rules.have_timelines()
-                {
-                    profile.revoked.extend(left.revoked.clone());
-                    if left.credentials_valid_from_ms > profile.credentials_valid_from_ms {
-                        signed_from_ms = signed_from_ms.max(left.credentials_valid_from_ms);
-                    }
-                }
-                if self.cell.rules.have_timelines() && signed_from_ms != profile.signed_from_ms() {
-                    profile.lineage = Some(Lineage { signed_from_ms, ..profile.lineage(&row.name) });
-                }
-                let until_then = transit.and_then(Transit::served_by).cloned();
-                Profile { transit: Some(Transit::Awaited { until_then }), ..*profile }
-            }
-        };
+        }
+        let place = OpeningPlace { id, name: &row.name, replaced };
+        let profile = accept!(match opening {
+            ArrivalOpening::Restored { .. } => self.open_restored(pending, place, end.revision),
+            ArrivalOpening::Whole { profile, way } => self.open_whole(pending, place, *profile, way),
+            ArrivalOpening::Moved { profile } => self.open_moved(pending, place, *profile),
+        });
         if let Some(replaced) = replaces
             && let Err(refusal) = self.check_unprotected(replaced).and_then(|()| self.delete_tenant(pending, replaced))
         {
             return Ok(Err(refusal));
         }
+        let tenant = Registered { row, profile: Arc::new(profile), auth: end.auth.map(Arc::new) };
+        self.publish_arrival(pending, id, tenant, auth_row);
+        Ok(Ok(Reply::Arrival { id, after, began: false }))
+    }
+
+    /// Checks what every way of opening needs. Returns the rows of the tenant and of its users.
+    fn check_end(&self, arrival: &ArrivalRow, end: &HistoryEnd) -> Result<(TenantRow, Option<Bytes>), Refusal> {
+        let mut row = arrival.tenant.clone();
+        let revisions = row.revision..=ARRIVING_REVISION_MAX;
+        if !revisions.contains(&end.revision) || !(-1..=end.revision).contains(&end.compact_revision) {
+            return Err(ArrivalRefusal::WrongEnd.into());
+        }
+        row.revision = end.revision;
+        row.compact_revision = end.compact_revision.max(row.compact_revision);
+        let row_of = |auth: &Auth| auth.encode().filter(|_| !auth.has_too_many_permissions());
+        let auth_row = end.auth.as_ref().map(|auth| row_of(auth).ok_or(AuthRefusal::TooMany)).transpose()?;
+        self.check_replaces(&row.name, arrival.replaces)?;
+        Ok((row, auth_row))
+    }
+
+    /// Checks that the name belongs to the tenant that an arrival replaces, or else to none.
+    fn check_replaces(&self, name: &str, replaces: Option<TenantId>) -> Result<(), Refusal> {
+        if self.names.get(name).copied() == replaces {
+            return Ok(());
+        }
+        Err(match replaces {
+            Some(_) => Refusal::TenantNotFound,
+            None => ArrivalRefusal::TenantExists.into(),
+        })
+    }
+
+    /// Returns the profile of restored data: that of the replaced tenant, or else a new one.
+    fn open_restored<R: Reader>(&self, pending: &Pending<R>, place: OpeningPlace<'_>, revision: i64) -> Step<Profile> {
+        let OpeningPlace { id, name, replaced } = place;
+        let Some(replaced) = replaced else {
+            let mut profile = new_profile(pending, id, name)?;
+            self.identify(id, &mut profile);
+            return Ok(Ok(profile));
+        };
+        if replaced.profile.transit.is_some() {
+            return Ok(Err(Refusal::Moved));
+        }
+        let mut profile = Profile::clone(&replaced.profile);
+        if self.timeline.id != 0 {
+            profile.lineage = Some(profile.lineage(name).forked(self.seed(id), revision));
+        }
+        Ok(Ok(profile))
+    }
+
+    /// Returns the profile of a tenant that comes back with its own, plus the revocations that this
+    /// cell knows for its name.
+    fn open_whole<R: Reader>(
+        &self,
+        pending: &Pending<R>,
+        place: OpeningPlace<'_>,
+        mut profile: Profile,
+        way: WholeWay,
+    ) -> Step<Profile> {
+        let OpeningPlace { id, name, replaced } = place;
+        if replaced.is_some_and(|replaced| replaced.profile.transit.is_some()) {
+            return Ok(Err(Refusal::Moved));
+        }
+        if way != WholeWay::ReplacesData && replaced.is_some_and(|replaced| !replaced.is_empty()) {
+            return Ok(Err(ArrivalRefusal::TenantExists.into()));
+        }
+        let had = profile.lineage(name);
+        let lineage = had.forked(self.seed(id), had.fork_revision);
+        profile.lineage = Some(Lineage { restored_seconds: had.restored_seconds, ..lineage });
+        let former = pending.overlay.get(Family::Meta, &meta::former_key(name))?;
+        let was_deleted_here = former.as_ref().is_some_and(|mark| mark != meta::ADOPTED);
+        let was_last = former.is_some_and(|mark| mark[..] == had.uid.to_be_bytes());
+        match replaced {
+            Some(replaced) if replaced.profile.lineage(name).uid == had.uid => profile.take_guards(&replaced.profile),
+            Some(replaced) => {
+                let mut guards = Profile::clone(&replaced.profile);
+                // It was created in this tenant's place, and refuses its certificates only because
+                // of that.
+                if !was_deleted_here && guards.credentials_valid_from_ms == next_second_ms(guards.created_at_ms) {
+                    guards.credentials_valid_from_ms = 0;
+                }
+                profile.add_revocations(&guards);
+            }
+            // A tenant of this name was deleted here, and its certificates stay refused.
+            None if was_deleted_here && !(way == WholeWay::Undeletes && was_last) => {
+                profile.revoke_before(new_profile(pending, id, name)?.credentials_valid_from_ms);
+            }
+            None => {}
+        }
+        Ok(Ok(profile))
+    }
+
+    /// Returns the profile of a tenant that moves in, and waits until its old cell lets it go.
+    fn open_moved<R: Reader>(
+        &self,
+        pending: &Pending<R>,
+        place: OpeningPlace<'_>,
+        mut profile: Profile,
+    ) -> Step<Profile> {
+        let OpeningPlace { id, name, replaced } = place;
+        let is_used = replaced.is_some_and(|replaced| !replaced.is_empty());
+        let replaced = replaced.map(|replaced| &*replaced.profile);
+        let transit = replaced.and_then(|replaced| replaced.transit.as_ref());
+        if is_used && !transit.is_some_and(Transit::is_elsewhere) {
+            return Ok(Err(ArrivalRefusal::TenantExists.into()));
+        }
+        let asked = new_profile(pending, id, name)?;
+        let mut signed_from_ms = signed_from_ms(&profile, replaced, &asked);
+        // Its own record was deleted here, and no other tenant has had the name since.
+        let former = pending.overlay.get(Family::Meta, &meta::former_key(name))?;
+        let uid = profile.lineage(name).uid.to_be_bytes();
+        if let Some(own) = former.and_then(|mark| mark.strip_prefix(&uid)?.try_into().ok())
+            && replaced.is_none()
+        {
+            signed_from_ms = i64::from_be_bytes(own);
+        }
+        // Version 0.1.0 took revocations for a tenant that had left, and kept them here.
+        if let Some(left) = replaced.filter(|replaced| replaced.transit.is_some())
+            && left.created_at_ms == profile.created_at_ms
+            && self.cell.rules.have_timelines()
+        {
+            profile.revoked.extend(left.revoked.clone());
+            if left.credentials_valid_from_ms > profile.credentials_valid_from_ms {
+                signed_from_ms = signed_from_ms.max(left.credentials_valid_from_ms);
+            }
+        }
+        if self.cell.rules.have_timelines() && signed_from_ms != profile.signed_from_ms() {
+            profile.lineage = Some(Lineage { signed_from_ms, ..profile.lineage(name) });
+        }
+        let until_then = transit.and_then(Transit::served_by).cloned();
+        Ok(Ok(Profile { transit: Some(Transit::Awaited { until_then }), ..profile }))
+    }
+
+    /// Replaces an arrival by its tenant, whose name is free.
+    fn publish_arrival<R: Reader>(
+        &mut self,
+        pending: &mut Pending<R>,
+        id: TenantId,
+        tenant: Registered,
+        auth_row: Option<Bytes>,
+    ) {
         self.arrivals.remove(&id);
         pending.overlay.delete(Family::Meta, meta::arrival_key(id));
         pending.overlay.delete(Family::Meta, meta::arriving_profile_key(id));
-        if profile != Profile::default() {
-            pending.overlay.put(Family::Meta, meta::profile_key(id), profile.encode());
+        if *tenant.profile != Profile::default() {
+            pending.overlay.put(Family::Meta, meta::profile_key(id), tenant.profile.encode());
         }
         if let Some(auth_row) = auth_row {
             pending.overlay.put(Family::Meta, meta::auth_key(id), auth_row);
         }
-        self.names.insert(row.name.clone(), id);
-        if row.compact_revision > row.reclaimed_revision {
+        self.names.insert(tenant.row.name.clone(), id);
+        if tenant.row.compact_revision > tenant.row.reclaimed_revision {
             pending.notices.push(Notice::ReclaimPending(id));
         }
-        let revision = row.revision;
-        let registered = Registered { row, profile: Arc::new(profile), auth: end.auth.map(Arc::new) };
-        assert!(self.tenants.insert(id, registered).is_none(), "tenant ids are never reused");
+        let revision = tenant.row.revision;
+        assert!(self.tenants.insert(id, tenant).is_none(), "tenant ids are never reused");
         pending.dirty.insert(id);
         pending.notices.push(Notice::Arrivals);
         pending.notices.push(Notice::Created { tenant: id, revision });
-        Ok(Ok(Reply::Arrival { id, after, began: false }))
     }
 
     fn cancel_arrival<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId) -> Result<Reply, Refusal> {
@@ -288,9 +324,38 @@ pub(super) enum ArrivalOpening {
     /// At once. See [`ArrivalCommand::Open`].
     Restored { relist: bool },
     /// At once, with the settings that it had. See [`LifeCommand::Open`](crate::LifeCommand::Open).
-    Whole { profile: Box<Profile>, replaces_data: bool, undeletes: bool },
+    Whole { profile: Box<Profile>, way: WholeWay },
     /// When another cell lets it go.
     Moved { profile: Box<Profile> },
+}
+
+impl ArrivalOpening {
+    /// Returns true if the clients of a replaced tenant with data have to read everything again.
+    fn relists(&self) -> bool {
+        match self {
+            Self::Restored { relist } => *relist,
+            Self::Whole { .. } => true,
+            Self::Moved { .. } => false,
+        }
+    }
+}
+
+/// What a tenant may do that comes back with the settings that it had.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WholeWay {
+    /// It replaces only an empty tenant.
+    SparesData,
+    ReplacesData,
+    /// As `SparesData`. Its certificates count again if it was the last one deleted of its name.
+    Undeletes,
+}
+
+/// The id and the name that an arrival opens under, and the tenant that has the name until then.
+#[derive(Clone, Copy)]
+struct OpeningPlace<'a> {
+    id: TenantId,
+    name: &'a str,
+    replaced: Option<&'a Registered>,
 }
 
 /// Returns the profile that an operator asked for when the arrival began.

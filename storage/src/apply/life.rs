@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::arrivals::ArrivalOpening;
+use super::arrivals::{ArrivalOpening, WholeWay};
 use super::observer::TenantChange;
 use super::pending::{Notice, Pending};
 use super::registry::Registry;
@@ -79,11 +79,11 @@ impl Registry {
                 return Ok(Ok(Reply::Reclaim { more }));
             }
             LifeCommand::Open { end, profile, replaces_data } => {
-                let opening = ArrivalOpening::Whole { profile, replaces_data, undeletes: false };
-                return self.open_arrival(pending, id, end, opening);
+                let way = if replaces_data { WholeWay::ReplacesData } else { WholeWay::SparesData };
+                return self.open_arrival(pending, id, end, ArrivalOpening::Whole { profile, way });
             }
             LifeCommand::Undelete { end, profile } => {
-                let opening = ArrivalOpening::Whole { profile, replaces_data: false, undeletes: true };
+                let opening = ArrivalOpening::Whole { profile, way: WholeWay::Undeletes };
                 return self.open_arrival(pending, id, end, opening);
             }
             LifeCommand::Raise { by } => {
