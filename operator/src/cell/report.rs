@@ -7,6 +7,7 @@ use kube::runtime::events::EventType;
 use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_provisioner::connect::tls_channel;
+use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::fleet::placement::{PlacementChange, change, has_left};
 use tokio::time::timeout;
@@ -143,8 +144,8 @@ fn title(tenant: &api::Tenant) -> String {
 
 /// Returns a problem if clients of a tenant that has left still come through the cell.
 pub(super) fn proxied(tenants: &[api::Tenant]) -> Option<Problem> {
-    let tenant =
-        tenants.iter().find(|of| of.is_elsewhere && of.usage.as_ref().is_some_and(|usage| usage.connections > 0))?;
+    let has_clients = |tenant: &&api::Tenant| tenant.usage.as_ref().is_some_and(|usage| usage.connections > 0);
+    let tenant = tenants.iter().filter(|tenant| !Residence::of(tenant).is_served()).find(has_clients)?;
     let message = format!("clients of {} still come through the cell: restart them with their Secret", title(tenant));
     Some(Problem::new("ClientsRemain", message))
 }

@@ -5,13 +5,16 @@
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use tenure_provisioner::fleet::Residence;
 
-use super::plan::{CellFacts, HeldRole, HeldTenant, LOST, TenantFacts, TenantStep, next_step};
+use super::plan::{CellFacts, HeldTenant, LOST, TenantFacts, TenantStep, next_step};
 use crate::api::tenant::DeletionPolicy;
 use crate::jobs::TenantWork;
 use crate::problem::{Problem, UNREACHABLE};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
+const ARRIVING: Residence = Residence::Arriving { proxied_to: Vec::new() };
+const LEFT: Residence = Residence::Left { to: Vec::new() };
 
 #[derive(Debug, Default)]
 struct ModelHost {
@@ -21,7 +24,7 @@ struct ModelHost {
     is_full: bool,
     is_listed: bool,
     /// What it has with the object's labels.
-    held: Option<(String, HeldRole)>,
+    held: Option<(String, Residence)>,
 }
 
 #[derive(Debug, Default)]
@@ -42,8 +45,8 @@ fn at(name: &str) -> usize {
 }
 
 impl ModelFleet {
-    fn with(&self, role: HeldRole) -> Option<usize> {
-        self.cells.iter().position(|cell| cell.held.as_ref().is_some_and(|(_, of)| *of == role))
+    fn with(&self, is_wanted: fn(&Residence) -> bool) -> Option<usize> {
+        self.cells.iter().position(|cell| cell.held.as_ref().is_some_and(|(_, residence)| is_wanted(residence)))
     }
 
     fn is_selected(&self, at: usize) -> bool {
@@ -54,9 +57,9 @@ impl ModelFleet {
         let describe = |(at, cell): (usize, &ModelHost)| CellFacts {
             name: NAMES[at].to_string(),
             failure: cell.is_down.then(|| Problem::new(UNREACHABLE, "")),
-            held: Vec::from_iter(cell.held.clone().filter(|_| !cell.is_down).map(|(name, role)| HeldTenant {
+            held: Vec::from_iter(cell.held.clone().filter(|_| !cell.is_down).map(|(name, residence)| HeldTenant {
                 name,
-                role,
+                residence,
                 source_hash: None,
             })),
             had_namesake: cell.is_listed.then_some(cell.held.is_some()),
@@ -87,23 +90,25 @@ impl ModelFleet {
     /// Takes a move one step further.
     fn advance_move(&mut self, from: usize, to: usize) {
         let (name, _) = self.cells[from].held.clone().unwrap();
-        if self.cells[to].held.as_ref().is_some_and(|(_, role)| *role == HeldRole::Awaited) {
-            self.cells[from].held = Some((name, HeldRole::Left));
+        if self.cells[to].held.as_ref().is_some_and(|(_, residence)| residence.is_arriving()) {
+            self.cells[from].held = Some((name, LEFT));
             self.moves += 1;
         } else {
-            self.cells[to].held = Some((name, HeldRole::Awaited));
+            self.cells[to].held = Some((name, ARRIVING));
         }
     }
 
     /// Serves the copy of a move that is decided.
     fn complete(&mut self) {
-        let Some(to) = self.with(HeldRole::Awaited).filter(|_| self.with(HeldRole::Served).is_none()) else { return };
-        self.cells[to].held.as_mut().unwrap().1 = HeldRole::Served;
+        let Some(to) = self.with(Residence::is_arriving).filter(|_| self.with(Residence::is_served).is_none()) else {
+            return;
+        };
+        self.cells[to].held.as_mut().unwrap().1 = Residence::Served;
     }
 
     fn disturb(&mut self, random: &mut StdRng) {
         let (one, yes) = (random.random_range(0..3), random.random::<bool>());
-        let (served, is_moving) = (self.with(HeldRole::Served), self.with(HeldRole::Awaited).is_some());
+        let (served, is_moving) = (self.with(Residence::is_served), self.with(Residence::is_arriving).is_some());
         match random.random_range(0..12) {
             0 => self.cells[one].is_down ^= true,
             1 => self.cells[one].drains = yes,
@@ -131,7 +136,7 @@ impl ModelFleet {
 
     fn undelete(&mut self) {
         if let Some((at, name)) = self.deleted.take() {
-            self.cells[at].held = Some((name, HeldRole::Served));
+            self.cells[at].held = Some((name, Residence::Served));
         }
     }
 
@@ -152,7 +157,7 @@ impl ModelFleet {
             }
             TenantStep::Create => {
                 assert!(self.cells.iter().all(|cell| cell.held.is_none()) && self.deleted.is_none(), "made twice");
-                self.cells[home.unwrap()].held = Some((format!("t-{}", self.uid), HeldRole::Served));
+                self.cells[home.unwrap()].held = Some((format!("t-{}", self.uid), Residence::Served));
             }
             TenantStep::Bind { cell, name, moving_to } => {
                 assert_eq!(self.cells[at(&cell)].held.as_ref().unwrap().0, name);
@@ -170,7 +175,7 @@ impl ModelFleet {
             }
             TenantStep::Complete => self.complete(),
             TenantStep::Serve(work) => {
-                assert_eq!(self.with(HeldRole::Served), home);
+                assert_eq!(self.with(Residence::is_served), home);
                 self.object.claim.clone_from(&self.object.name);
                 let to = self.object.moving_to.as_deref().map(at).filter(|to| !self.cells[*to].is_down);
                 match (work, to) {
@@ -179,7 +184,7 @@ impl ModelFleet {
                         self.advance_move(home.unwrap(), to);
                     }
                     (Ok(Some(TenantWork::Cancel)), Some(to)) => {
-                        self.cells[to].held.take_if(|(_, role)| *role == HeldRole::Awaited);
+                        self.cells[to].held.take_if(|(_, residence)| residence.is_arriving());
                         self.object.moving_to = None;
                     }
                     _ => {}
@@ -188,7 +193,7 @@ impl ModelFleet {
             TenantStep::Delete => {
                 assert_eq!(self.object.deletion, Some(DeletionPolicy::Delete));
                 self.cells.iter_mut().filter(|cell| !cell.is_down).for_each(|cell| cell.held = None);
-                assert_eq!(self.with(HeldRole::Served), None, "the object goes, and its data stays");
+                assert_eq!(self.with(Residence::is_served), None, "the object goes, and its data stays");
                 // The records that are left are for `tenurectl check`.
                 self.cells.iter_mut().for_each(|cell| cell.held = None);
                 self.recreate(false);
@@ -226,7 +231,7 @@ fn no_fault_gives_an_empty_store_and_every_tenant_settles() {
         fleet.cells[open].drains = false;
         (0..20).for_each(|_| assert!(fleet.take_step()));
         assert_eq!(fleet.decide(), TenantStep::Serve(Ok(None)), "{fleet:#?}");
-        let home = fleet.with(HeldRole::Served).unwrap();
+        let home = fleet.with(Residence::is_served).unwrap();
         assert!(fleet.is_selected(home) && !fleet.cells[home].drains, "{fleet:#?}");
         (moves, adoptions) = (moves + fleet.moves, adoptions + fleet.adoptions);
     }
@@ -235,8 +240,11 @@ fn no_fault_gives_an_empty_store_and_every_tenant_settles() {
 
 /// Returns facts with cells that serve these tenants. The hash of each one's source is "same".
 fn serving(tenants: [&[&str]; 2], object: TenantFacts) -> TenantFacts {
-    let held =
-        |name: &&str| HeldTenant { name: name.to_string(), role: HeldRole::Served, source_hash: Some("same".into()) };
+    let held = |name: &&str| HeldTenant {
+        name: name.to_string(),
+        residence: Residence::Served,
+        source_hash: Some("same".into()),
+    };
     let cell = |(names, name): (&[&str], &str)| CellFacts {
         name: name.to_string(),
         held: names.iter().map(held).collect(),
@@ -289,7 +297,7 @@ fn clients_follow_a_twin_or_a_move_of_the_first_release_only_if_the_spec_says_so
     let object = TenantFacts { name: Some("t".into()), cell: Some("a".into()), ..TenantFacts::default() };
     let (mut down, mut old) = (serving([&[], &["t"]], object.clone()), serving([&["t"], &["t"]], object));
     down.cells[0].failure = Some(Problem::new(UNREACHABLE, ""));
-    (old.cells[0].held[0].role, old.cells[0].is_old) = (HeldRole::Left, true);
+    (old.cells[0].held[0].residence, old.cells[0].is_old) = (LEFT, true);
     for (facts, refusal) in [(down, UNREACHABLE), (old, "Moved")] {
         assert_eq!(outcome(&facts), refusal);
         assert_eq!(outcome(&TenantFacts { wanted: Some("b".into()), ..facts }), "t in b");

@@ -11,6 +11,8 @@
 
 use std::collections::BTreeSet;
 
+use tenure_provisioner::fleet::Residence;
+
 use crate::api::cell::INCOMPLETE_ANNOTATION;
 use crate::api::tenant::{DeletionPolicy, NAME_ANNOTATION};
 use crate::jobs::TenantWork;
@@ -78,17 +80,8 @@ pub(super) struct CellFacts {
 #[derive(Clone, Debug)]
 pub(super) struct HeldTenant {
     pub(super) name: String,
-    pub(super) role: HeldRole,
+    pub(super) residence: Residence,
     pub(super) source_hash: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HeldRole {
-    Served,
-    /// The whole copy of a move, which serves nobody yet.
-    Awaited,
-    /// A forwarding record.
-    Left,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -118,8 +111,8 @@ pub(super) enum TenantStep {
 }
 
 impl CellFacts {
-    fn has(&self, role: HeldRole) -> bool {
-        self.held.iter().any(|held| held.role == role)
+    fn has(&self, is_wanted: fn(&Residence) -> bool) -> bool {
+        self.held.iter().any(|held| is_wanted(&held.residence))
     }
 }
 
@@ -146,9 +139,9 @@ pub(super) fn next_step(facts: &TenantFacts) -> TenantStep {
             }
             (None, None) => TenantStep::Create,
         }),
-        (Some(home), ..) if home.has(HeldRole::Served) && facts.deletion.is_none() => Ok(serve(facts, home)),
+        (Some(home), ..) if home.has(Residence::is_served) && facts.deletion.is_none() => Ok(serve(facts, home)),
         (Some(_), ..) if !facts.has_all_cells => Ok(TenantStep::AskAllCells),
-        (Some(home), ..) if home.has(HeldRole::Served) => delete(facts),
+        (Some(home), ..) if home.has(Residence::is_served) => delete(facts),
         (Some(home), ..) => follow(facts, home),
     };
     step.unwrap_or_else(TenantStep::Refuse)
@@ -162,8 +155,9 @@ fn adopt_or_place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     };
     let found = facts.cells.iter().flat_map(|cell| cell.held.iter().map(move |held| (cell, held)));
     let found: Vec<_> = found.filter(|(_, held)| is_meant(held)).collect();
-    let with = |role| found.iter().copied().filter(move |(_, held)| held.role == role);
-    let is_certain = facts.claim.is_some() && with(HeldRole::Served).next().is_some();
+    let with =
+        |is_wanted: fn(&Residence) -> bool| found.iter().copied().filter(move |(_, held)| is_wanted(&held.residence));
+    let is_certain = facts.claim.is_some() && with(Residence::is_served).next().is_some();
     let is_restored = facts.claim.is_some() || facts.earlier_secret.is_some();
     // Beside the tenant that the annotation names there can only be a twin.
     let is_likely = |cell: &CellFacts| match is_certain {
@@ -202,9 +196,9 @@ fn adopt_or_place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
         );
         return Err(Problem::new("Ambiguous", message));
     }
-    let awaited = with(HeldRole::Awaited).next().map(|(cell, _)| cell.name.clone());
-    let served = one_of(facts, with(HeldRole::Served).map(|(cell, _)| cell).collect())?;
-    let left = with(HeldRole::Left).next().filter(|_| awaited.is_some()).map(|(cell, _)| cell);
+    let awaited = with(Residence::is_arriving).next().map(|(cell, _)| cell.name.clone());
+    let served = one_of(facts, with(Residence::is_served).map(|(cell, _)| cell).collect())?;
+    let left = with(Residence::has_left).next().filter(|_| awaited.is_some()).map(|(cell, _)| cell);
     let cell = served.or(left).ok_or_else(|| unknown_home(&first.name))?;
     Ok(TenantStep::Bind { cell: cell.name.clone(), name: first.name.clone(), moving_to: awaited })
 }
@@ -260,7 +254,7 @@ fn serve(facts: &TenantFacts, home: &CellFacts) -> TenantStep {
     {
         return TenantStep::AskAllCells;
     }
-    if let Some(twin) = facts.cells.iter().find(|cell| cell.name != home.name && cell.has(HeldRole::Served)) {
+    if let Some(twin) = facts.cells.iter().find(|cell| cell.name != home.name && cell.has(Residence::is_served)) {
         // A move that has ended since the first cell answered looks the same.
         if facts.wanted.as_ref().or(facts.moving_to.as_ref()) != Some(&twin.name) {
             return TenantStep::Serve(Err(twins(home, twin)));
@@ -294,7 +288,7 @@ fn serve(facts: &TenantFacts, home: &CellFacts) -> TenantStep {
 }
 
 fn delete(facts: &TenantFacts) -> Result<TenantStep, Problem> {
-    if let [one, other, ..] = Vec::from_iter(facts.cells.iter().filter(|cell| cell.has(HeldRole::Served)))[..] {
+    if let [one, other, ..] = Vec::from_iter(facts.cells.iter().filter(|cell| cell.has(Residence::is_served)))[..] {
         return Err(twins(one, other));
     }
     // Such a cell may have a copy of the data.
@@ -312,10 +306,10 @@ fn follow(facts: &TenantFacts, home: &CellFacts) -> Result<TenantStep, Problem> 
         |cell: &CellFacts| [&facts.wanted, &facts.moving_to].into_iter().flatten().any(|of| *of == cell.name);
     // A cell that is down may still have the tenant, and another one an older copy.
     let served =
-        facts.cells.iter().filter(|cell| cell.has(HeldRole::Served) && (home.failure.is_none() || is_named(cell)));
+        facts.cells.iter().filter(|cell| cell.has(Residence::is_served) && (home.failure.is_none() || is_named(cell)));
     if let Some(cell) = one_of(facts, served.collect())? {
         // A running kube-apiserver would show the new cell's certificate to the old cell.
-        if home.has(HeldRole::Left) && (home.is_old || cell.is_old) && !is_named(cell) {
+        if home.has(Residence::has_left) && (home.is_old || cell.is_old) && !is_named(cell) {
             let message =
                 format!("Cell {} serves the tenant: set spec.cell, then restart its kube-apiservers", cell.name);
             return Err(Problem::new("Moved", message));
@@ -325,7 +319,7 @@ fn follow(facts: &TenantFacts, home: &CellFacts) -> Result<TenantStep, Problem> 
         return Ok(TenantStep::Bind { cell: cell.name.clone(), name, moving_to });
     }
     if home.failure.is_some() || !home.held.is_empty() {
-        let is_awaited = facts.cells.iter().any(|cell| cell.has(HeldRole::Awaited));
+        let is_awaited = facts.cells.iter().any(|cell| cell.has(Residence::is_arriving));
         let step = is_awaited.then_some(TenantStep::Complete).ok_or_else(|| unknown_home(&name));
         return home.failure.clone().or(facts.failure(|_| true)).map_or(step, Err);
     }

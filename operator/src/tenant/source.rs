@@ -5,7 +5,7 @@
 
 use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::CellClient;
+use tenure_provisioner::fleet::{CellClient, Residence};
 use tenure_provisioner::transfer::backup::{BackupReader, PastHistory, Until};
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::restore::{Comeback, from_backup};
@@ -48,7 +48,7 @@ pub(super) async fn find(
     let of_object = source_object(operator, object).await?.map(|source| source.name_in_cell());
     let from = of_object.or(source.name_in_cell.clone()).unwrap_or_default();
     let found = match &source.time {
-        None => link.tenant(&from).await?.filter(|from| !from.is_elsewhere).map(|from| {
+        None => link.tenant(&from).await?.filter(|from| Residence::of(from).is_served()).map(|from| {
             let owner = from.labels.get(NAMESPACE_LABEL).cloned();
             (owner, FirstData::Clone { from: Box::new(from), at_revision: source.revision.unwrap_or(0) })
         }),

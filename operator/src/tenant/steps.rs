@@ -5,7 +5,7 @@ use kube::runtime::events::EventType;
 use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::placement::has_left;
-use tenure_provisioner::fleet::{CellClient, PROTECTED_LABEL};
+use tenure_provisioner::fleet::{CellClient, PROTECTED_LABEL, Residence};
 use tenure_provisioner::transfer::Silent;
 use tenure_provisioner::transfer::moves::forwarding::{delete_everywhere, settle};
 use tenure_provisioner::transfer::moves::{cancel, complete, move_tenant};
@@ -161,7 +161,7 @@ impl TenantScope<'_> {
         let is_served = complete(&mut fleet, &name, &Silent).await?.is_some();
         // The move itself or a client may have been first.
         for cell in fleet.iter_mut().filter(|_| !is_served) {
-            if cell.tenant(&name).await?.is_some_and(|tenant| !tenant.is_elsewhere) {
+            if cell.tenant(&name).await?.is_some_and(|tenant| Residence::of(&tenant).is_served()) {
                 return Ok(());
             }
         }
@@ -251,7 +251,7 @@ impl TenantScope<'_> {
             (Ok((mut home, None)), _) if self.status.name_in_cell.is_none() => {
                 home.client.cancel_restore(api::CancelRestoreRequest { name: name.clone() }).await?;
             }
-            (Ok((home, Some(tenant))), Some(to)) if !tenant.is_elsewhere => {
+            (Ok((home, Some(tenant))), Some(to)) if Residence::of(&tenant).is_served() => {
                 if let Ok(to) = self.operator.link(to).await {
                     cancel(&mut home.patient(), &[(**to).clone()], &tenant).await?;
                 }
@@ -265,7 +265,7 @@ impl TenantScope<'_> {
 
 /// Moves a tenant as it is now, because the job may have been queued for long.
 async fn leave(mut from: CellClient, mut to: CellClient, name: String, progress: JobProgress) -> Result<(), Problem> {
-    if let Some(tenant) = from.tenant(&name).await?.filter(|tenant| !tenant.is_elsewhere) {
+    if let Some(tenant) = from.tenant(&name).await?.filter(|tenant| Residence::of(tenant).is_served()) {
         move_tenant(&mut from, &mut to, &tenant, MoveOptions::default(), &progress).await?;
     }
     Ok(())

@@ -9,10 +9,10 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use kube::core::{Selector, SelectorExt as _};
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::CellClient;
-use tenure_provisioner::fleet::placement::{PlacementChange, change, has_left, hosted};
+use tenure_provisioner::fleet::placement::{PlacementChange, change, hosted};
+use tenure_provisioner::fleet::{CellClient, Residence};
 
-use super::plan::{CellFacts, HeldRole, HeldTenant, TenantFacts};
+use super::plan::{CellFacts, HeldTenant, TenantFacts};
 use super::source::source_object;
 use crate::api::amount::{check_within, limits_of};
 use crate::api::cell::{CellObject, FOUNDED, INCOMPLETE_ANNOTATION};
@@ -133,12 +133,14 @@ impl TenantSurvey {
     /// its tenant had when it left.
     async fn drop_disowned(&mut self, object: &TenantObject) -> Result<(), Problem> {
         let held = self.facts.cells.iter().flat_map(|cell| &cell.held);
-        let records: Vec<_> = held.filter(|held| held.role == HeldRole::Left).map(|held| held.name.clone()).collect();
+        let records: Vec<_> = held.filter(|held| held.residence.has_left()).map(|held| held.name.clone()).collect();
+        let is_disowned =
+            |tenant: api::Tenant| Residence::of(&tenant).is_served() && !object.is_named_in(&tenant.labels);
         for name in records {
             for (link, _) in self.answers.values_mut() {
-                if link.tenant(&name).await?.is_some_and(|of| !of.is_elsewhere && !object.is_named_in(&of.labels)) {
+                if link.tenant(&name).await?.is_some_and(is_disowned) {
                     for cell in &mut self.facts.cells {
-                        cell.held.retain(|held| held.name != name || held.role != HeldRole::Left);
+                        cell.held.retain(|held| held.name != name || !held.residence.has_left());
                     }
                 }
             }
@@ -162,7 +164,7 @@ impl TenantSurvey {
     /// it had the tenant before.
     pub(super) fn former_cells(&self, status: &TenantObjectStatus, home: &str) -> Option<Vec<String>> {
         let proxies = |cell: &&CellFacts| match self.answers.get(&cell.name) {
-            Some((_, tenants)) => tenants.iter().any(|tenant| !tenant.served_by.is_empty()),
+            Some((_, tenants)) => tenants.iter().any(|tenant| Residence::of(tenant).is_proxied()),
             None => status.former_cells.iter().flatten().chain(&status.cell).any(|name| *name == cell.name),
         };
         let all = self.facts.cells.iter().filter(|cell| cell.name != home).filter(proxies);
@@ -195,9 +197,8 @@ async fn ask_member(object: &TenantObject, mut link: CellLink) -> Result<(CellLi
 }
 
 fn held(tenant: &api::Tenant) -> HeldTenant {
-    let away = if has_left(tenant) { HeldRole::Left } else { HeldRole::Awaited };
-    let role = if tenant.is_elsewhere { away } else { HeldRole::Served };
-    HeldTenant { name: tenant.name.clone(), role, source_hash: tenant.labels.get(SOURCE_LABEL).cloned() }
+    let source_hash = tenant.labels.get(SOURCE_LABEL).cloned();
+    HeldTenant { name: tenant.name.clone(), residence: Residence::of(tenant), source_hash }
 }
 
 /// Returns the name of the object's Secret, if the operator wrote that for no other `Tenant`.

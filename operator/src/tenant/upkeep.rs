@@ -1,6 +1,7 @@
 //! What every reconcile does for a tenant that is served, wherever that is.
 
 use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::Residence;
 
 use super::credentials::{self, CellReach};
 use super::steps::TenantScope;
@@ -62,7 +63,7 @@ async fn check_namesakes(scope: &TenantScope<'_>) -> Result<(), Problem> {
             if link
                 .tenant(&name)
                 .await?
-                .is_some_and(|tenant| !tenant.is_elsewhere && object.is_named_in(&tenant.labels))
+                .is_some_and(|tenant| Residence::of(&tenant).is_served() && object.is_named_in(&tenant.labels))
             {
                 let message = format!(
                     "Cell {cell} has the data of an earlier Tenant of this name: to use that, delete this Tenant with \

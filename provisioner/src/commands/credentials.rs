@@ -8,6 +8,7 @@ use tenure_admin_api::v1 as api;
 use tenure_provisioner::advice;
 use tenure_provisioner::cells::{Reached, find};
 use tenure_provisioner::credentials::{self, CA_CERT, Credentials, FLAGS};
+use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::placement::{has_left, is_remnant_of};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::moves::forwarding::remnants;
@@ -117,7 +118,7 @@ async fn signed(target: &Target, name: &str, to: &CredentialsArgs) -> anyhow::Re
     let earlier = remnants(target.beside(&cell).await, &tenant).await?;
     let mut issued = credentials::issue(&mut cell, name, &to.user, to.days.saturating_mul(DAY_SECONDS)).await?;
     // A client that still has the addresses of an earlier cell has to trust that cell's servers.
-    for (Reached { status, .. }, _) in earlier.iter().filter(|(_, record)| !record.served_by.is_empty()) {
+    for (Reached { status, .. }, _) in earlier.iter().filter(|(_, record)| Residence::of(record).is_proxied()) {
         issued.ca_pem.extend(only_certificates(&status.ca_pem).ok().filter(|pem| !issued.ca_pem.contains(pem)));
     }
     if let Some(url) = issued.endpoints.iter().find(|url| url.contains("//0.0.0.0:") || url.contains("//[::]:")) {

@@ -6,8 +6,8 @@ use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{CellsError, Reached};
-use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::placement::{has_left, how_to_open};
+use tenure_provisioner::fleet::{CellClient, Residence};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::drain::{self, Drained, Left};
@@ -34,7 +34,7 @@ pub(super) async fn run(
     let mut to = CellClient::from(target.known_cells()?.named(to_cell)?.reach().await?);
     let mut found = target.tenant(name).await;
     // No cell serves a tenant whose move ended before its last step.
-    if !how.dry_run && found.as_ref().map_or_else(is_in_several, |(_, tenant)| tenant.is_elsewhere) {
+    if !how.dry_run && found.as_ref().map_or_else(is_in_several, |(_, tenant)| !Residence::of(tenant).is_served()) {
         let mut fleet = whole_fleet(target).await?;
         if let Some((at, tenant)) = complete(&mut fleet, name, &Terminal::default()).await? {
             found = Ok(((*fleet[at]).clone(), tenant));
@@ -43,7 +43,7 @@ pub(super) async fn run(
     let (from, tenant) = found?;
     if has_left(&tenant) {
         return Err(only_a_record(&from.cell, &tenant).into());
-    } else if tenant.is_elsewhere {
+    } else if Residence::of(&tenant).is_arriving() {
         return Err(TransferError::Awaited)
             .with_context(|| format!("cell {:?} does not serve {name:?}", from.cell.name));
     }
@@ -108,7 +108,7 @@ pub(super) async fn settle_records(target: &Target, home: &Reached, name: &str) 
 pub(super) async fn cancel(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {
     let (home, tenant) = match target.tenant(name).await {
         Err(error) if !is_in_several(&error) => return Err(error),
-        Ok((home, tenant)) if !tenant.is_elsewhere => (home, tenant),
+        Ok((home, tenant)) if Residence::of(&tenant).is_served() => (home, tenant),
         Ok(_) | Err(_) => bail!(
             "none of these cells serves {name:?}, so its move is decided, or its cell is not among them: repeat the \
              move, and then move it back"
@@ -161,8 +161,9 @@ pub(super) async fn drain(
     }
     let Drained { left, staying } = drain::drain(&mut from, &others, to, options, &Terminal::default()).await?;
     eprintln!("tenurectl: no new tenant is placed in cell {name:?}, until {}", how_to_open(name));
-    let row = |of: &Left| vec![name.to_string(), of.name.clone(), of.served_by.join(","), of.connections.to_string()];
-    let data = |of: &Left| json!({ "name": of.name, "served_by": of.served_by, "connections": of.connections });
+    let row =
+        |left: &Left| vec![name.to_string(), left.name.clone(), left.served_by.join(","), left.connections.to_string()];
+    let data = |left: &Left| json!({ "name": left.name, "served_by": left.served_by, "connections": left.connections });
     print_as(
         format,
         || {

@@ -9,8 +9,8 @@ use tenure_admin_api::v1 as api;
 use tenure_archive::Until;
 use tenure_etcd_client::{EtcdAddress, EtcdTls};
 use tenure_provisioner::cells::{CellsError, Reached};
-use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::placement::has_left;
+use tenure_provisioner::fleet::{CellClient, Residence};
 use tenure_provisioner::output::{Format, moment, table};
 use tenure_provisioner::restore::FileHistory;
 use tenure_provisioner::transfer::backup::{BackupReader, PastHistory};
@@ -267,7 +267,7 @@ pub(super) fn new_tenant(
 async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<Home> {
     match target.tenant_if_any(name).await? {
         // The cell would refuse it too, but only after the whole history is written.
-        Some((Reached { cell, .. }, tenant)) if tenant.is_elsewhere && !tenant.served_by.is_empty() => {
+        Some((Reached { cell, .. }, tenant)) if Residence::of(&tenant).is_proxied() => {
             return Err(only_a_record(&cell, &tenant).into());
         }
         Some((cell, tenant)) if replace || is_empty(&tenant) => {

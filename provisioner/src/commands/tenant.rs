@@ -9,7 +9,7 @@ use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
 use tenure_provisioner::fleet::placement::{Order, choose, has_left};
-use tenure_provisioner::fleet::{PROTECTED_LABEL, plain_label};
+use tenure_provisioner::fleet::{PROTECTED_LABEL, Residence, plain_label};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
 use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::moves::forwarding::delete_everywhere;
@@ -44,10 +44,12 @@ pub(crate) async fn create(
 
 /// Refuses a command that needs a tenant or its name, if only its forwarding record was found.
 pub(super) fn only_a_record(cell: &Cell, record: &api::Tenant) -> CellsError {
-    let (name, urls, of) = (&record.name, record.served_by.join(","), output::shell_word(&cell.name));
+    let name = &record.name;
+    let urls = Residence::of(record).proxied_to().join(",");
+    let cell_name = output::shell_word(&cell.name);
     cell.call_error(tonic::Status::failed_precondition(format!(
         "the tenant is served by another cell, at {urls}: give the command there, or restore that cell if it is lost. \
-         If the tenant is gone for good there, tenurectl tenant delete {name} --cell {of} frees the name"
+         If the tenant is gone for good there, tenurectl tenant delete {name} --cell {cell_name} frees the name"
     )))
 }
 
@@ -166,7 +168,7 @@ pub(crate) async fn protect(target: &Target, format: Format, name: String) -> an
 
 /// Refuses a protected tenant as its cell would, before anything is asked or planned.
 pub(super) fn check_unprotected(cell: &Cell, tenant: &api::Tenant) -> Result<(), CellsError> {
-    match tenant.labels.contains_key(PROTECTED_LABEL) && !tenant.is_elsewhere {
+    match tenant.labels.contains_key(PROTECTED_LABEL) && Residence::of(tenant).is_served() {
         true => Err(cell.call_error(tonic::Status::failed_precondition(tenure_admin_api::protected(&tenant.name)))),
         false => Ok(()),
     }
@@ -200,7 +202,7 @@ pub(crate) async fn compact(
         match cell.client.compact_tenant(api::CompactTenantRequest { name: name.clone(), revision }).await {
             // A long history outlasts one call. A cell that hangs fails the next line.
             Err(status) if status.message() == tonic::TimeoutExpired(()).to_string() => {
-                let present = cell.tenant(&name).await?.filter(|present| !present.is_elsewhere);
+                let present = cell.tenant(&name).await?.filter(|present| Residence::of(present).is_served());
                 anyhow::ensure!(
                     present.is_some_and(|it| (it.id, it.created_at_ms) == (tenant.id, tenant.created_at_ms)),
                     "tenant {name:?} was replaced or moved meanwhile: repeat the command if you mean the present one"
@@ -226,16 +228,18 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
         return print_as(format, String::new, || json!({ "name": name, "state": "gone" }));
     };
     check_unprotected(&cell.cell, &tenant)?;
-    if has_left(&tenant) && target.cell.is_none() && target.endpoint.is_empty() {
+    let residence = Residence::of(&tenant);
+    if residence.has_left() && target.cell.is_none() && target.endpoint.is_empty() {
         return Err(only_a_record(&cell.cell, &tenant).into());
     }
     // The copy of a move that is decided is the tenant itself, although no cell serves it yet.
-    if tenant.is_elsewhere && !has_left(&tenant) {
+    if residence.is_arriving() {
         let mut all = Vec::new();
         for mut other in target.beside(&cell).await {
             all.extend(other.tenant(&name).await?.filter(|of| of.created_at_ms == tenant.created_at_ms));
         }
-        if all.iter().all(|of| of.is_elsewhere) && (!all.is_empty() || tenant.labels.contains_key(PROTECTED_LABEL)) {
+        let is_served = all.iter().any(|copy| Residence::of(copy).is_served());
+        if !is_served && (!all.is_empty() || tenant.labels.contains_key(PROTECTED_LABEL)) {
             return Err(TransferError::Awaited)
                 .with_context(|| format!("{name:?} is not deleted in {:?}", cell.cell.name));
         }
@@ -244,12 +248,9 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
         bail!(Mistake(format!("tenant {name:?} would be deleted with all its data: say --yes")));
     }
     let mut others = Vec::new();
-    if has_left(&tenant) {
-        eprintln!(
-            "tenurectl: this only ends the proxying of {name:?}, and deletes nothing at {}",
-            tenant.served_by.join(",")
-        );
-    } else if !tenant.is_elsewhere && name != "default" {
+    if let Residence::Left { to } = &residence {
+        eprintln!("tenurectl: this only ends the proxying of {name:?}, and deletes nothing at {}", to.join(","));
+    } else if residence.is_served() && name != "default" {
         eprintln!("tenurectl: {}", undo::of_deletion(&cell, &name).await);
         others = target.beside(&cell).await;
     }

@@ -17,6 +17,7 @@ use super::cell::{Cell, Reached};
 use super::error::CellsError;
 use super::members::{Members, connections, is_without_backup};
 use super::placement::{CellPlacement, has_left, is_remnant_of};
+use super::residence::Residence;
 use super::retry::call;
 use crate::output::{bytes, moment, shell_word};
 
@@ -56,7 +57,7 @@ pub struct CellReport {
 impl CellReport {
     /// Returns the tenants that the cell serves, as far as they are known.
     pub fn served(&self) -> impl Iterator<Item = &api::Tenant> {
-        self.tenants.iter().flatten().filter(|tenant| !tenant.is_elsewhere)
+        self.tenants.iter().flatten().filter(|tenant| Residence::of(tenant).is_served())
     }
 }
 
@@ -87,21 +88,22 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     // A tenant's former cells still list what they have signed for it.
     let mut of_former = BTreeMap::<(String, i64), Vec<Signed>>::new();
     for report in &mut reports {
-        for tenant in report.tenants.iter().flatten().filter(|of| of.is_elsewhere) {
+        for tenant in report.tenants.iter().flatten().filter(|tenant| !Residence::of(tenant).is_served()) {
             let signed = report.signed.remove(&tenant.name).unwrap_or_default();
             of_former.entry((tenant.name.clone(), tenant.created_at_ms)).or_default().extend(signed);
         }
     }
     for report in &mut reports {
         let tenants = report.tenants.clone().unwrap_or_default();
-        for tenant in tenants.iter().filter(|of| !of.is_elsewhere) {
+        for tenant in tenants.iter().filter(|tenant| Residence::of(tenant).is_served()) {
             let former = of_former.remove(&(tenant.name.clone(), tenant.created_at_ms));
             report.look_at_certificates(tenant, former.unwrap_or_default());
         }
         for tenant in tenants.iter().filter(|of| of.name != "default") {
             let (name, homes) = (&tenant.name, homes.get(&tenant.name).map_or(&[][..], Vec::as_slice));
-            let other = homes.iter().find(|(cell, of)| *cell != report.name && !of.is_elsewhere);
-            if let Some((cell, other)) = other.filter(|_| !tenant.is_elsewhere) {
+            let residence = Residence::of(tenant);
+            let other = homes.iter().find(|(cell, other)| *cell != report.name && Residence::of(other).is_served());
+            if let Some((cell, other)) = other.filter(|_| residence.is_served()) {
                 // A restored tenant keeps that time, also where it has no UID.
                 let is_one = other.created_at_ms == tenant.created_at_ms;
                 let is_suspended = |of: &api::Tenant| of.state() == api::State::Suspended;
@@ -134,13 +136,13 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
                 report.problem("leftover", format!("{name:?} has left, and its old data is still here"), remedy);
             }
             if let Some((cell, _)) = other.filter(|(_, of)| has_left(tenant) && is_remnant_of(tenant, of))
-                && !tenant.served_by.iter().any(|url| urls[cell].contains(url))
+                && !residence.leads_to(&urls[cell])
             {
                 let what = format!(
                     "{name:?} is proxied to {}, and not to the members of its cell",
-                    tenant.served_by.join(",")
+                    residence.proxied_to().join(",")
                 );
-                let next = urls.iter().find(|(_, urls)| tenant.served_by.iter().any(|url| urls.contains(url)));
+                let next = urls.iter().find(|(_, urls)| residence.leads_to(urls));
                 let is_dead = next.and_then(|(next, _)| names[next].as_ref()).is_some_and(|all| !all.contains(name));
                 let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(cell));
                 report.findings.push(Finding { kind: "forwarding", is_problem: is_dead, what, remedy });
@@ -291,7 +293,7 @@ impl CellReport {
 
     fn look_at(&mut self, tenant: &api::Tenant) {
         let (name, usage) = (&tenant.name, tenant.usage.clone().unwrap_or_default());
-        if tenant.is_elsewhere {
+        if !Residence::of(tenant).is_served() {
             let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(&self.name));
             self.problem("transfer", format!("the move of {name:?} into this cell is unfinished"), remedy);
         }

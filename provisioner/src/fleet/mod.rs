@@ -8,6 +8,7 @@ mod client;
 pub(crate) mod error;
 pub mod members;
 pub mod placement;
+mod residence;
 mod retry;
 
 use std::time::Duration;
@@ -15,6 +16,7 @@ use std::time::Duration;
 pub use self::cell::Unanswered;
 pub use self::client::CellClient;
 use self::placement::{STORED_BYTES_LABEL, TENANTS_LABEL};
+pub use self::residence::Residence;
 pub use self::retry::{RetryPolicy, is_retryable, is_unanswered};
 pub(crate) use self::retry::{call, retry};
 

@@ -5,6 +5,7 @@ use tenure_admin_api::v1 as api;
 use super::cell::Reached;
 use super::client::CellClient;
 use super::error::CellsError;
+use super::residence::Residence;
 use super::retry::retry;
 use crate::output::shell_word;
 
@@ -150,13 +151,14 @@ fn least_loaded(cells: Vec<Reached>, order: Order) -> Option<Reached> {
 
 /// Returns whether a cell has a tenant only to proxy its clients.
 pub fn has_left(tenant: &api::Tenant) -> bool {
-    tenant.is_elsewhere && !tenant.served_by.is_empty() && !tenant.is_awaited
+    Residence::of(tenant).has_left()
 }
 
 /// Returns whether one cell's tenant is the forwarding record or an unfinished copy of another's.
 /// The time of the creation tells, because version 0.1.0 drops a UID on the way.
 pub fn is_remnant_of(remnant: &api::Tenant, tenant: &api::Tenant) -> bool {
-    remnant.is_elsewhere && (&remnant.name, remnant.created_at_ms) == (&tenant.name, tenant.created_at_ms)
+    !Residence::of(remnant).is_served()
+        && (&remnant.name, remnant.created_at_ms) == (&tenant.name, tenant.created_at_ms)
 }
 
 /// Returns the tenant of that name and its cell, which must be one of `reached`.
@@ -170,8 +172,8 @@ pub async fn find(reached: Vec<Reached>, tenant: &str) -> Result<(Reached, api::
         found.extend(cell.tenant(tenant).await?.map(|tenant| (cell, tenant)));
     }
     // A tenant that has moved is also known where it was.
-    if found.iter().any(|(_, tenant)| !tenant.is_elsewhere) {
-        found.retain(|(_, tenant)| !tenant.is_elsewhere);
+    if found.iter().any(|(_, tenant)| Residence::of(tenant).is_served()) {
+        found.retain(|(_, tenant)| Residence::of(tenant).is_served());
     }
     if found.len() > 1 {
         let cells = found.iter().map(|(cell, _)| cell.cell.name.as_str()).collect::<Vec<_>>().join(", ");

@@ -18,7 +18,7 @@ use super::history::{HistorySource, relay, wire_position};
 use super::progress::{Step, TransferNotice};
 use super::writer::HistoryWriter;
 use crate::cells::CellsError;
-use crate::fleet::{CellClient, call, is_retryable};
+use crate::fleet::{CellClient, Residence, call, is_retryable};
 
 const OTHER_STATE: &str = "its store has another state of this backup";
 
@@ -68,7 +68,8 @@ impl BackupReader {
         Ok(match self.via.clone() {
             Via::Cell(mut cell) => {
                 let all = cell.tenants(api::ListTenantsRequest::default()).await?.into_iter();
-                all.filter(|of| !of.is_elsewhere && of.created_at_ms / 1_000 < seconds).map(|of| of.name).collect()
+                let served = all.filter(|tenant| Residence::of(tenant).is_served());
+                served.filter(|tenant| tenant.created_at_ms / 1_000 < seconds).map(|tenant| tenant.name).collect()
             }
             Via::Store(backup) => backup.tenants(Some(seconds)).await?.into_iter().collect(),
         })

@@ -18,7 +18,7 @@ use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use super::restore::{Comeback, ended_after, from_backup, is_same};
 use super::writer::{NewTenant, is_empty};
 use crate::cells::Reached;
-use crate::fleet::{CellClient, retry};
+use crate::fleet::{CellClient, Residence, retry};
 
 /// Tenants that are restored at the same time.
 const TENANTS_TOGETHER: usize = 16;
@@ -86,7 +86,7 @@ pub async fn whole_cell(
     Reporter(progress, "cell").event(ProgressEvent::Ended);
     for name in &moved {
         match admin.tenant(name).await? {
-            Some(tenant) if tenant.is_elsewhere => {
+            Some(tenant) if !Residence::of(&tenant).is_served() => {
                 Reporter(progress, name).notice(TransferNotice::Forwarded(name.clone()))
             }
             Some(_) | None => rebuilt.left_out.push(TransferError::NotForwarded(name.clone())),
@@ -98,9 +98,8 @@ pub async fn whole_cell(
     let mut served = BTreeMap::new();
     for mut other in others.iter().cloned() {
         let all = other.tenants(api::ListTenantsRequest::default()).await?.into_iter();
-        served.extend(
-            all.filter(|of| !of.is_elsewhere && of.name != "default").map(|of| (of.name, other.cell.name.clone())),
-        );
+        let there = all.filter(|tenant| Residence::of(tenant).is_served() && tenant.name != "default");
+        served.extend(there.map(|tenant| (tenant.name, other.cell.name.clone())));
     }
     let mut names: Vec<String> = names.into_iter().filter(|name| !moved.contains(name)).collect();
     for name in names.extract_if(.., |name| served.contains_key(name)) {
@@ -155,7 +154,7 @@ async fn one_tenant(
     };
     let tenant = match retry!(cell, cell.tenant(name).await)? {
         // Version 0.1.0 opens a tenant in two steps, and has done the first.
-        Some(tenant) if is_back(&tenant) && tenant.lineage.is_none() && tenant.is_elsewhere => {
+        Some(tenant) if is_back(&tenant) && tenant.lineage.is_none() && !Residence::of(&tenant).is_served() => {
             retry!(cell.serve_tenant(api::ServeTenantRequest { name: name.to_string() }))?.tenant.unwrap_or_default()
         }
         Some(tenant) if is_back(&tenant) => {

@@ -12,9 +12,9 @@ use super::moves::{Moved, complete, move_tenant};
 use super::preflight::{MoveOptions, check};
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use crate::cells::{Cell, CellsError, Reached, place};
-use crate::fleet::CellClient;
 use crate::fleet::members::Members;
 use crate::fleet::placement::{Order, PlaceError, PlacementChange, change, choose, has_left};
+use crate::fleet::{CellClient, Residence};
 
 /// The steps for the tenant `default`. The steps of all moves lie between them.
 pub const STEPS: [Step; 2] = [Step::Mark, Step::Count];
@@ -64,7 +64,7 @@ pub async fn drain(
     let restores = from.restores().await?.into_iter();
     staying.extend(restores.map(|restore| (restore.name.clone(), TransferError::Receiving(restore.name))));
     let mut tenants = from.tenants(api::ListTenantsRequest::default()).await?;
-    tenants.retain(|of| !of.is_elsewhere && of.name != "default" && staying.iter().all(|(name, _)| *name != of.name));
+    tenants.retain(|tenant| can_leave(tenant) && staying.iter().all(|(name, _)| *name != tenant.name));
     let from = &*from;
     let leave = |tenant: api::Tenant| async move {
         let left = leave(from.clone(), others, to, &tenant, options, progress).await;
@@ -98,7 +98,7 @@ async fn complete_moves(
     progress: &dyn Progress,
 ) -> Result<Vec<(String, TransferError)>, TransferError> {
     let mut away = from.tenants(api::ListTenantsRequest::default()).await?;
-    away.retain(|tenant| tenant.is_elsewhere);
+    away.retain(|tenant| !Residence::of(tenant).is_served());
     if away.is_empty() {
         return Ok(Vec::new());
     }
@@ -106,7 +106,7 @@ async fn complete_moves(
     let (mut served, mut unfinished) = (BTreeSet::new(), Vec::new());
     for cell in &mut fleet {
         let all = cell.tenants(api::ListTenantsRequest::default()).await?;
-        served.extend(all.into_iter().filter(|tenant| !tenant.is_elsewhere).map(|tenant| tenant.name));
+        served.extend(all.into_iter().filter(|tenant| Residence::of(tenant).is_served()).map(|tenant| tenant.name));
     }
     for tenant in away.into_iter().filter(|tenant| !served.contains(&tenant.name)) {
         let is_served = fleet.len() > others.len() && complete(&mut fleet, &tenant.name, progress).await?.is_some();
@@ -145,7 +145,7 @@ pub async fn plan(
 ) -> Result<Vec<(api::Tenant, Result<String, TransferError>)>, TransferError> {
     let (mut cells, mut plan) = (reach(to.map_or(others, std::slice::from_ref)).await?, Vec::new());
     let tenants = from.tenants(api::ListTenantsRequest::default()).await?;
-    for tenant in tenants.into_iter().filter(|of| !of.is_elsewhere && of.name != "default") {
+    for tenant in tenants.into_iter().filter(can_leave) {
         let chosen = destination(from, cells.clone(), to.is_some(), &tenant, options).await;
         let (chosen, bytes) =
             (chosen.map(|to| to.cell.name.clone()), tenant.usage.as_ref().map_or(0, |of| of.stored_bytes));
@@ -181,7 +181,9 @@ async fn destination(
         match check(from, &mut client(cell.clone()), tenant, options).await {
             Ok(()) if is_named => return Ok(client(cell)),
             Ok(()) if cell.restores().await?.iter().any(|restore| restore.name == tenant.name) => begun.push(cell),
-            Ok(()) if cell.tenant(&tenant.name).await?.is_some_and(|copy| copy.is_awaited) => begun.push(cell),
+            Ok(()) if cell.tenant(&tenant.name).await?.is_some_and(|copy| Residence::of(&copy).is_arriving()) => {
+                begun.push(cell)
+            }
             Ok(()) => fit.push(cell),
             Err(error) if is_named || error.status().is_some() => return Err(error),
             Err(error) => unfit.push(error.to_string()),
@@ -198,10 +200,17 @@ async fn destination(
     Err(PlaceError::Closed(unfit).into())
 }
 
+fn can_leave(tenant: &api::Tenant) -> bool {
+    Residence::of(tenant).is_served() && tenant.name != "default"
+}
+
 /// Adds the tenants that have left, with their connections at all members, and those that are new.
 async fn count(cell: &Cell, Drained { left, staying }: &mut Drained) -> Result<(), CellsError> {
-    for api::Tenant { name, is_elsewhere, served_by, usage, .. } in Members::of(cell).await?.tenants().await? {
-        if is_elsewhere {
+    for tenant in Members::of(cell).await?.tenants().await? {
+        let residence = Residence::of(&tenant);
+        let api::Tenant { name, usage, .. } = tenant;
+        if !residence.is_served() {
+            let served_by = residence.proxied_to().to_vec();
             left.push(Left { connections: usage.unwrap_or_default().connections, name, served_by });
         } else if name != "default" && staying.iter().all(|(of, _)| *of != name) {
             staying.push((name, TransferError::Newcomer));

@@ -30,7 +30,7 @@ use super::progress::{Progress, Reporter, Step, TransferNotice, warn_of_sharing}
 use super::writer::{HistoryWriter, NewTenant};
 use crate::cells::CellsError;
 use crate::fleet::placement::is_remnant_of;
-use crate::fleet::{CellClient, call, retry};
+use crate::fleet::{CellClient, Residence, call, retry};
 
 pub const STEPS: [Step; 9] = [
     Step::Check,
@@ -201,7 +201,9 @@ pub async fn take_over(
 ) -> Result<api::Tenant, TransferError> {
     if let Some(copy) = to.tenant(name).await? {
         for cell in fleet {
-            let serves = |of: api::Tenant| !of.is_elsewhere && is_remnant_of(&copy, &of) && !has_forked(&copy, &of);
+            let serves = |tenant: api::Tenant| {
+                Residence::of(&tenant).is_served() && is_remnant_of(&copy, &tenant) && !has_forked(&copy, &tenant)
+            };
             if cell.tenant(name).await?.is_some_and(serves) {
                 return Err(TransferError::StillServed(cell.cell.name.clone()));
             }
@@ -224,25 +226,25 @@ pub async fn complete(
     for (at, cell) in fleet.iter_mut().enumerate() {
         found.extend(cell.tenant(name).await?.map(|tenant| (at, tenant)));
     }
-    if found.iter().any(|(_, tenant)| !tenant.is_elsewhere) {
+    if found.iter().any(|(_, tenant)| Residence::of(tenant).is_served()) {
         return Ok(None);
     }
     let revision = |of: &api::Tenant| of.usage.as_ref().map(|usage| usage.revision);
     for (from, left) in &found {
         for (to, there) in found.iter().filter(|(to, there)| to != from && revision(there) == revision(left)) {
             let members = &fleet[*from].status.members;
-            let is_of_from = |url: &String| members.iter().any(|member| member.client_urls.contains(url));
+            let residence = Residence::of(there);
             // Otherwise the tenant has moved on from there.
-            if !there.served_by.is_empty() && !there.served_by.iter().any(is_of_from) {
+            if residence.is_proxied() && !members.iter().any(|member| residence.leads_to(&member.client_urls)) {
                 continue;
             }
-            if prepare(&mut fleet[*to], name).await?.endpoints.iter().any(|url| left.served_by.contains(url)) {
+            if Residence::of(left).leads_to(&prepare(&mut fleet[*to], name).await?.endpoints) {
                 let serve = api::ServeTenantRequest { name: name.to_string() };
                 let cell = &mut fleet[*to];
                 progress.step(name, Step::Serve).await;
                 match call!(cell.serve_tenant(serve)) {
                     // After a move back, the two cells name each other, and this is the old one.
-                    Err(_) if !there.served_by.is_empty() => {}
+                    Err(_) if residence.is_proxied() => {}
                     served => return Ok(served?.tenant.map(|tenant| (*to, tenant))),
                 }
             }

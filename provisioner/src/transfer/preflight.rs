@@ -11,7 +11,7 @@ use crate::cells::CellsError;
 use crate::credentials::{certificates_from, new_request};
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::is_remnant_of;
-use crate::fleet::{CellClient, PROTECTED_LABEL, retry};
+use crate::fleet::{CellClient, PROTECTED_LABEL, Residence, retry};
 use crate::output;
 
 /// What an administrator accepts of a move.
@@ -87,11 +87,11 @@ async fn unreached(from: &mut CellClient, to: &mut CellClient, name: &str) -> Re
 /// and so does the tenant's own record or copy. Another tenant's record may still have clients.
 pub(super) async fn gives_way(to: &mut CellClient, tenant: &api::Tenant) -> Result<bool, TransferError> {
     match retry!(to, to.tenant(&tenant.name).await)? {
-        Some(found) if !is_remnant_of(&found, tenant) && (found.is_elsewhere || !is_empty(&found)) => {
+        Some(found) if !is_remnant_of(&found, tenant) && (!Residence::of(&found).is_served() || !is_empty(&found)) => {
             Err(TransferError::OtherTenant { cell: to.cell.name.clone(), tenant: found.name })
         }
         // The move may have been decided, and the old cell has lost that decision.
-        Some(copy) if copy.is_awaited && has_forked(&copy, tenant) => {
+        Some(copy) if Residence::of(&copy).is_arriving() && has_forked(&copy, tenant) => {
             Err(TransferError::LaterCopy(to.cell.name.clone()))
         }
         found => Ok(found.is_some()),

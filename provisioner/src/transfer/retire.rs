@@ -10,7 +10,7 @@ use tonic::Code;
 use crate::cells::{Cell, CellsError, Reached};
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::UNSCHEDULABLE_LABEL;
-use crate::fleet::{CellClient, call, retry};
+use crate::fleet::{CellClient, Residence, call, retry};
 use crate::output::{moment, shell_word};
 
 /// Something that would break or be lost without a cell. Its text has the command that mends it.
@@ -61,12 +61,14 @@ pub async fn needs(cell: &mut CellClient, others: &[Cell], keeps_backup: bool) -
     let names: Vec<String> = tenants.iter().map(|tenant| tenant.name.clone()).collect();
     let received = retry!(cell, cell.restores().await)?;
     needs.extend(received.into_iter().map(|of| CellNeed::Receiving(of.name)));
-    for api::Tenant { name: tenant, labels, usage, served_by, is_awaited, .. } in tenants {
+    for tenant in tenants {
+        let residence = Residence::of(&tenant);
+        let api::Tenant { name: tenant, labels, usage, .. } = tenant;
         let api::Usage { keys, connections, .. } = usage.unwrap_or_default();
         if tenant == "default" {
             needs.extend((!labels.contains_key(UNSCHEDULABLE_LABEL)).then(|| CellNeed::Open(name.clone())));
             needs.extend((keys + connections > 0).then_some(CellNeed::Default { keys, connections }));
-        } else if served_by.is_empty() || is_awaited {
+        } else if !residence.has_left() {
             needs.push(CellNeed::Tenant { cell: name.clone(), tenant });
         } else if connections > 0 {
             needs.push(CellNeed::Clients { tenant, connections });
@@ -89,17 +91,18 @@ async fn proxies(cell: &mut CellClient, names: &[String], others: &[Cell]) -> Re
             if !other.is_same_cell(cell).await {
                 of_others.extend(urls(&mut other).await?);
                 let tenants = other.tenants(api::ListTenantsRequest::default()).await?.into_iter();
-                left.extend(tenants.filter(|of| !of.served_by.is_empty()).map(|of| (other.cell.name.clone(), of)));
+                let proxied = tenants.filter(|tenant| Residence::of(tenant).is_proxied());
+                left.extend(proxied.map(|tenant| (other.cell.name.clone(), tenant)));
             }
             Ok(())
         };
         needs.extend(asked.await.err().map(|error| CellNeed::Unknown(other.name.clone(), error)));
     }
-    for (other, api::Tenant { name, served_by, .. }) in left {
-        let leads_to = |urls: &[String]| served_by.iter().any(|url| urls.contains(url));
+    for (other, tenant) in left {
+        let residence = Residence::of(&tenant);
         // An address that no cell names may be a tenant's own listener, or a former one.
-        if leads_to(&own) || (names.contains(&name) && !leads_to(&of_others)) {
-            needs.push(CellNeed::Proxied { cell: other, tenant: name });
+        if residence.leads_to(&own) || (names.contains(&tenant.name) && !residence.leads_to(&of_others)) {
+            needs.push(CellNeed::Proxied { cell: other, tenant: tenant.name });
         }
     }
     Ok(needs)

@@ -13,7 +13,7 @@ use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use super::restore::is_same;
 use super::writer::{HistoryWriter, NewTenant, cancel, is_other_source};
 use crate::cells::{CellsError, Reached};
-use crate::fleet::{CellClient, call};
+use crate::fleet::{CellClient, Residence, call};
 
 /// The steps for each tenant.
 pub const STEPS: [Step; 5] = [Step::Begin, Step::Write, Step::Open, Step::Compare, Step::DeleteCopy];
@@ -131,7 +131,7 @@ async fn delete_copy(cell: &mut Reached, copy: &str, id: u32) -> Result<(), Cell
 }
 
 async fn compare(cell: &mut Reached, name: &str, copy: &str, facts: &PastFacts) -> Result<Verified, CellsError> {
-    let is_here = cell.tenant(name).await?.is_some_and(|now| !now.is_elsewhere && is_same(&now, facts));
+    let is_here = cell.tenant(name).await?.is_some_and(|now| Residence::of(&now).is_served() && is_same(&now, facts));
     let of_copy = call!(cell.hash_tenant(api::HashTenantRequest { name: copy.to_string(), revision: 0 }))?;
     let now = api::HashTenantRequest { name: name.to_string(), revision: of_copy.revision };
     let comparison = match cell.client.hash_tenant(now).await {

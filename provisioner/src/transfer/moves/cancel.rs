@@ -10,7 +10,7 @@ use super::forwarding::forward;
 use super::source::cancel_arrival;
 use crate::cells::{CellsError, Reached};
 use crate::fleet::placement::{has_left, is_remnant_of};
-use crate::fleet::{CellClient, call, retry};
+use crate::fleet::{CellClient, Residence, call, retry};
 use crate::transfer::error::TransferError;
 
 /// Deletes what moves of a tenant have written into the `others`. `home` serves it. Returns the
@@ -27,7 +27,7 @@ pub async fn cancel(
         if let Some(copy) = copy.filter(|of| is_remnant_of(of, tenant) && !has_left(of)) {
             outlast_pause(home, name).await?;
             let (name, id) = (name.clone(), copy.id);
-            if copy.served_by.is_empty() {
+            if !Residence::of(&copy).is_proxied() {
                 retry!(cell.delete_tenant(api::DeleteTenantRequest { name: name.clone(), id: Some(id) }))?;
             } else {
                 // The cell had a forwarding record before, and its clients still need that.

@@ -14,7 +14,7 @@ use super::source::cancel_arrival;
 use crate::cells::{CellsError, Reached};
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::{has_left, is_remnant_of};
-use crate::fleet::{CellClient, call, retry};
+use crate::fleet::{CellClient, Residence, call, retry};
 use crate::transfer::error::TransferError;
 use crate::transfer::preflight::prepare;
 use crate::transfer::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
@@ -36,8 +36,9 @@ pub async fn settle(fleet: &[CellClient], names: &[String], progress: &dyn Progr
                 Err(error) => report.notice(TransferNotice::NotSettled(name.clone(), Box::new(error.into()))),
             }
         }
-        let (served, left): (Vec<_>, Vec<_>) = found.into_iter().partition(|(_, tenant)| !tenant.is_elsewhere);
-        for (mut old, record) in left.into_iter().filter(|(_, tenant)| !tenant.served_by.is_empty()) {
+        let (served, left): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|(_, tenant)| Residence::of(tenant).is_served());
+        for (mut old, record) in left.into_iter().filter(|(_, tenant)| Residence::of(tenant).is_proxied()) {
             // With two such cells it is not known which one the clients belong to.
             let homes: Vec<_> = served.iter().filter(|(_, tenant)| is_remnant_of(&record, tenant)).collect();
             let [(home, tenant)] = homes[..] else { continue };
@@ -68,7 +69,8 @@ async fn point(
 
 /// Returns whether the cell serves the tenant no more. Whoever has moved it updates the records.
 async fn has_moved_on(home: &mut CellClient, tenant: &api::Tenant) -> Result<bool, CellsError> {
-    Ok(retry!(home, home.tenant(&tenant.name).await)?.is_none_or(|now| now.id != tenant.id || now.is_elsewhere))
+    let now = retry!(home, home.tenant(&tenant.name).await)?;
+    Ok(now.is_none_or(|now| now.id != tenant.id || !Residence::of(&now).is_served()))
 }
 
 async fn drop_data(
@@ -152,7 +154,8 @@ pub async fn delete_everywhere(
             format!("tenant {name:?} has moved or was replaced meanwhile, and is not deleted: look, and try again");
         cell.cell.call_error(tonic::Status::aborted(text))
     };
-    let is_other = |now: api::Tenant| (now.id, now.is_elsewhere) != (tenant.id, tenant.is_elsewhere);
+    let is_served = |tenant: &api::Tenant| Residence::of(tenant).is_served();
+    let is_other = |now: api::Tenant| now.id != tenant.id || is_served(&now) != is_served(tenant);
     if home.tenant(name).await?.is_some_and(is_other) {
         return Err(moved(&home));
     }
@@ -161,7 +164,7 @@ pub async fn delete_everywhere(
     let (mut twins, mut lives_on) = (Vec::new(), false);
     for mut cell in others.iter().cloned() {
         lives_on |=
-            cell.tenant(name).await?.is_some_and(|of| !of.is_elsewhere && of.created_at_ms == tenant.created_at_ms);
+            cell.tenant(name).await?.is_some_and(|twin| is_served(&twin) && twin.created_at_ms == tenant.created_at_ms);
     }
     for mut cell in others.iter().cloned() {
         if !lives_on {
@@ -172,7 +175,7 @@ pub async fn delete_everywhere(
                 call!(cell.delete_tenant(delete(remnant.id)))?;
                 Reporter(progress, name).notice(TransferNotice::RemnantDeleted(name.clone(), cell.cell.name));
             }
-            Some(_) if home.tenant(name).await?.is_some_and(|now| !now.is_elsewhere) => twins.push(cell.cell.name),
+            Some(_) if home.tenant(name).await?.is_some_and(|now| is_served(&now)) => twins.push(cell.cell.name),
             Some(_) | None => {}
         }
     }
