@@ -104,7 +104,7 @@ impl CellLink {
 
     /// Returns whether a member runs version 0.1.0.
     pub(crate) fn is_old(&self) -> bool {
-        self.status.timeline.is_empty()
+        !self.features().is_current
     }
 
     /// Describes the cell as it is now.

@@ -43,6 +43,11 @@ impl EtcdError {
         }
     }
 
+    /// Returns true if the etcd has compacted the revision that was asked for.
+    pub fn is_compacted(&self) -> bool {
+        self.to_string().contains("has been compacted")
+    }
+
     /// Returns true if the same call may succeed later, on a new connection.
     pub fn may_pass(&self) -> bool {
         match self {

@@ -11,8 +11,8 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::{Map, Value, json};
 use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::AdminRefusal;
 use tenure_provisioner::fleet::placement::hosted;
-use tonic::Code;
 
 use super::manifests::{self, CELLS_PATH};
 use super::scope::ManagedScope;
@@ -71,7 +71,7 @@ pub(super) async fn complete(
 async fn other_folders(cell: ManagedScope<'_>, link: &mut CellLink) -> Result<(Vec<String>, bool), Problem> {
     let request = api::GetBackupRequest { tenant: String::new(), without_tenants: true };
     let mut folders = match link.client.list_backup(request).await {
-        Err(refusal) if refusal.code() == Code::Unimplemented => Vec::new(),
+        Err(refusal) if AdminRefusal::of(&refusal) == AdminRefusal::UnknownCall => Vec::new(),
         Err(refusal) => {
             return Err(Problem::new("Founding", format!("look for an earlier backup: {}", refusal.message())));
         }

@@ -207,7 +207,7 @@ pub(super) async fn compact(
     let api::Usage { revision, mut compact_revision, .. } = tenant.usage.clone().unwrap_or_default();
     let (seconds, status) =
         (scope.object.spec.kamaji.as_ref().map_or(0, |offer| offer.history_seconds), &mut scope.status);
-    let is_wanted = seconds > 0 && (link.is_old() || !tenant.labels.contains_key(HISTORY_LABEL));
+    let is_wanted = seconds > 0 && (!link.features().compacts_by_label || !tenant.labels.contains_key(HISTORY_LABEL));
     // A restore may have taken the tenant back.
     if let Some(next) = status.next_compaction.as_ref().filter(|next| is_wanted && next.revision <= revision) {
         if now_seconds() < next.seen_time.0.as_second() + i64::from(seconds) {

@@ -127,8 +127,9 @@ async fn signed(target: &Target, name: &str, to: &CredentialsArgs) -> anyhow::Re
              tenurectl cell access --address HOST"
         );
     }
-    let works_there =
-        earlier.iter().all(|(old, _)| !old.status.timeline.is_empty() && !cell.status.timeline.is_empty());
+    let works_there = earlier
+        .iter()
+        .all(|(old, _)| old.features().verifies_proxied_clients && cell.features().verifies_proxied_clients);
     Ok((cell, issued, works_there))
 }
 

@@ -7,6 +7,7 @@ use tenure_provisioner::cell_init::InitError;
 use tenure_provisioner::cells::CellsError;
 use tenure_provisioner::connect::ConnectError;
 use tenure_provisioner::credentials::CredentialsError;
+use tenure_provisioner::fleet::AdminRefusal;
 use tenure_provisioner::fleet::placement::PlaceError;
 use tenure_provisioner::past::PastError;
 use tenure_provisioner::transfer::TransferError;
@@ -82,7 +83,7 @@ fn of_call(status: &Status) -> u8 {
     match status.code() {
         Code::InvalidArgument | Code::OutOfRange => USAGE,
         Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted | Code::Unknown => UNAVAILABLE,
-        Code::ResourceExhausted if status.message().contains("too many requests") => UNAVAILABLE,
+        Code::ResourceExhausted if AdminRefusal::of(status) == AdminRefusal::Busy => UNAVAILABLE,
         Code::NotFound => NOT_FOUND,
         Code::PermissionDenied | Code::Unauthenticated => DENIED,
         Code::AlreadyExists | Code::FailedPrecondition | Code::ResourceExhausted => CONFLICT,

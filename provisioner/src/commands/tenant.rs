@@ -9,7 +9,7 @@ use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
 use tenure_provisioner::fleet::placement::{Order, choose, has_left};
-use tenure_provisioner::fleet::{PROTECTED_LABEL, Residence, plain_label};
+use tenure_provisioner::fleet::{AdminRefusal, PROTECTED_LABEL, Residence, plain_label};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
 use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::moves::forwarding::delete_everywhere;
@@ -157,11 +157,10 @@ pub(crate) async fn labels(target: &Target, format: Format, name: String, labels
 }
 
 pub(crate) async fn protect(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
+    let (home, _) = target.tenant(&name).await?;
     // Version 0.1.0 would take the label and ignore it.
-    if let (Reached { cell, status, .. }, _) = target.tenant(&name).await?
-        && status.timeline.is_empty()
-    {
-        bail!("not all members of cell {:?} can protect a tenant: upgrade them first", cell.name);
+    if !home.features().protects_tenants {
+        bail!("not all members of cell {:?} can protect a tenant: upgrade them first", home.cell.name);
     }
     labels(target, format, name, vec![format!("{PROTECTED_LABEL}=true")]).await
 }
@@ -201,7 +200,7 @@ pub(crate) async fn compact(
     let compacted = loop {
         match cell.client.compact_tenant(api::CompactTenantRequest { name: name.clone(), revision }).await {
             // A long history outlasts one call. A cell that hangs fails the next line.
-            Err(status) if status.message() == tonic::TimeoutExpired(()).to_string() => {
+            Err(status) if AdminRefusal::of(&status) == AdminRefusal::TimedOut => {
                 let present = cell.tenant(&name).await?.filter(|present| Residence::of(present).is_served());
                 anyhow::ensure!(
                     present.is_some_and(|it| (it.id, it.created_at_ms) == (tenant.id, tenant.created_at_ms)),

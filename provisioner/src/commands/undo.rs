@@ -46,7 +46,7 @@ pub(super) async fn of_deletion(cell: &Reached, name: &str) -> String {
         Ok(Err(error)) if is_without_backup(&error) => {
             return "this cannot be undone, because the cell keeps no backup".to_string();
         }
-        Ok(Ok(_)) if cell.status.timeline.is_empty() => {
+        Ok(Ok(_)) if !cell.features().undeletes => {
             return format!("only tenurectl tenant restore {name} --at undoes this, until the cell is upgraded");
         }
         Ok(Ok(state)) if state.problem.is_empty() => {

@@ -15,6 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::error::CellsError;
+use super::features::{cell_status, empty_if_unknown};
 use super::retry::{RetryPolicy, call};
 use crate::connect::{ConnectError, TlsFiles, client_config, connect_with};
 
@@ -108,11 +109,7 @@ impl Cell {
     pub async fn status(&self) -> Result<api::GetCellResponse, CellsError> {
         let others_until = Instant::now() + STATUS_WITHIN;
         let ask = |mut client: AdminClient<Channel>| async move {
-            let answer = match client.get_cell_status(api::GetCellStatusRequest {}).await {
-                Err(status) if status.code() == Code::Unimplemented => client.get_cell(api::GetCellRequest {}).await,
-                answer => answer,
-            };
-            let status = answer?.into_inner();
+            let status = cell_status(&mut client).await?;
             if !status.problem.is_empty() && self.endpoints.len() > 1 {
                 sleep_until(others_until + if status.members.is_empty() { STATUS_WITHIN } else { Duration::ZERO })
                     .await;
@@ -194,11 +191,7 @@ impl Reached {
     /// # Errors
     /// [`CellsError::Call`].
     pub async fn restores(&mut self) -> Result<Vec<api::list_restores_response::Restore>, CellsError> {
-        match call!(self.list_restores(api::ListRestoresRequest {})) {
-            // A cell that does not know the call has none.
-            Err(CellsError::Call { status, .. }) if status.code() == Code::Unimplemented => Ok(Vec::new()),
-            answer => Ok(answer?.restores),
-        }
+        Ok(empty_if_unknown(call!(self.list_restores(api::ListRestoresRequest {})))?.restores)
     }
 
     /// Returns whether two connections lead to one cell. Cells that were made with the same flags

@@ -15,6 +15,7 @@ use tonic::Code;
 
 use super::cell::{Cell, Reached};
 use super::error::CellsError;
+use super::features::{CellFeatures, empty_if_unknown};
 use super::members::{Members, connections, is_without_backup};
 use super::placement::{CellPlacement, has_left, is_remnant_of};
 use super::residence::Residence;
@@ -74,7 +75,8 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     };
     let mut reports = join_all(cells.iter().map(report)).await;
     // Version 0.1.0 does not tell a tenant that has left from one that is coming back.
-    let is_whole = is_whole && reports.iter().all(|of| of.tenants.is_some() && !of.status.timeline.is_empty());
+    let is_whole =
+        is_whole && reports.iter().all(|cell| cell.tenants.is_some() && CellFeatures::of(&cell.status).is_current);
     let mut homes = BTreeMap::<String, Vec<(String, api::Tenant)>>::new();
     for report in &reports {
         for tenant in report.tenants.iter().flatten().filter(|of| !has_left(of)) {
@@ -202,7 +204,7 @@ impl CellReport {
             self.add("majority", self.status.problem.clone(), "cell status");
             return Ok(());
         }
-        if self.status.timeline.is_empty() {
+        if !CellFeatures::of(&self.status).is_current {
             let what = "it has only just started, or a member runs version 0.1.0, which does not report everything";
             self.problem("version", what.to_string(), "tenured --version on each member, and upgrade.md".to_string());
         }
@@ -349,11 +351,9 @@ pub fn is_revoked(listed: &Signed, tenant: &api::Tenant) -> bool {
 
 async fn signed(member: &mut Reached, tenant: &str) -> Result<Vec<Signed>, CellsError> {
     match call!(member.list_credentials(api::ListCredentialsRequest { tenant: tenant.to_string() })) {
-        // It was deleted meanwhile, or the cell keeps no list.
-        Err(error) if error.status().is_some_and(|of| matches!(of.code(), Code::NotFound | Code::Unimplemented)) => {
-            Ok(Vec::new())
-        }
-        listed => Ok(listed?.certificates),
+        // The tenant was deleted meanwhile.
+        Err(error) if error.status().is_some_and(|status| status.code() == Code::NotFound) => Ok(Vec::new()),
+        listed => Ok(empty_if_unknown(listed)?.certificates),
     }
 }
 

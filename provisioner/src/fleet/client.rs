@@ -39,9 +39,9 @@ impl CellClient {
         }
     }
 
-    /// Asks again if the cell had no timeline, because a new or upgraded one soon gets it.
-    pub(crate) async fn refresh_timeline(&mut self) {
-        if self.status.timeline.is_empty() {
+    /// Asks again if the cell lacked features, because a new or upgraded cell soon has them.
+    pub(crate) async fn refresh_features(&mut self) {
+        if !self.features().is_current {
             self.reconnect().await;
         }
     }

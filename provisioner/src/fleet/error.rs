@@ -2,6 +2,7 @@
 
 use tonic::Status;
 
+use super::refusal::AdminRefusal;
 use super::retry::is_retryable;
 use crate::advice;
 use crate::connect::ConnectError;
@@ -49,6 +50,11 @@ impl CellsError {
     /// Returns what a cell has answered to the call that failed.
     pub fn status(&self) -> Option<&Status> {
         if let CellsError::Call { status, .. } = self { Some(status) } else { None }
+    }
+
+    /// Returns why a cell has refused the call that failed.
+    pub(crate) fn refusal(&self) -> Option<AdminRefusal> {
+        self.status().map(AdminRefusal::of)
     }
 
     /// Returns whether the same call may succeed later, or at another member.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use rustls::ClientConfig;
 use tenure_admin_api::v1 as api;
-use tonic::Code;
 
 use super::cell::{Cell, Reached};
 use super::client::CellClient;
 use super::error::CellsError;
+use super::refusal::AdminRefusal;
 use super::retry::{RetryPolicy, call};
 
 /// Age in seconds at which the oldest write that is not in the backup is a problem.
@@ -109,5 +109,5 @@ pub(crate) fn connections(tenant: &api::Tenant) -> u64 {
 
 /// Returns whether a call about a cell's backup has failed because there is none.
 pub fn is_without_backup(error: &CellsError) -> bool {
-    error.status().is_some_and(|of| of.code() == Code::Unimplemented || of.message().contains("keeps no backup"))
+    matches!(error.refusal(), Some(AdminRefusal::NoBackup | AdminRefusal::UnknownCall))
 }

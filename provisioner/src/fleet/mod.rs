@@ -6,8 +6,10 @@ pub(crate) mod cell;
 pub mod check;
 mod client;
 pub(crate) mod error;
+pub(crate) mod features;
 pub mod members;
 pub mod placement;
+mod refusal;
 mod residence;
 mod retry;
 
@@ -15,7 +17,9 @@ use std::time::Duration;
 
 pub use self::cell::Unanswered;
 pub use self::client::CellClient;
+pub use self::features::CellFeatures;
 use self::placement::{STORED_BYTES_LABEL, TENANTS_LABEL};
+pub use self::refusal::AdminRefusal;
 pub use self::residence::Residence;
 pub use self::retry::{RetryPolicy, is_retryable, is_unanswered};
 pub(crate) use self::retry::{call, retry};

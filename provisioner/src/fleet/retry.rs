@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
+use super::refusal::AdminRefusal;
+
 /// Returns whether a call failed because its member or the connection to it was lost.
 pub fn is_unanswered(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
@@ -12,7 +14,7 @@ pub fn is_unanswered(status: &Status) -> bool {
 /// Returns whether the same call of the admin API may succeed later, or at another member. A stream
 /// that breaks may end with `Internal`.
 pub fn is_retryable(status: &Status) -> bool {
-    let is_busy = status.code() == Code::ResourceExhausted && status.message().contains("too many requests");
+    let is_busy = AdminRefusal::of(status) == AdminRefusal::Busy;
     is_unanswered(status) || is_busy || matches!(status.code(), Code::Aborted | Code::Internal)
 }
 

@@ -18,7 +18,7 @@ use super::history::{HistorySource, relay, wire_position};
 use super::progress::{Step, TransferNotice};
 use super::writer::HistoryWriter;
 use crate::cells::CellsError;
-use crate::fleet::{CellClient, Residence, call, is_retryable};
+use crate::fleet::{AdminRefusal, CellClient, Residence, call, is_retryable};
 
 const OTHER_STATE: &str = "its store has another state of this backup";
 
@@ -170,7 +170,7 @@ impl PastHistory {
         };
         match until_done(cell, &request).await {
             Ok(found) => (self.facts, self.reading) = (facts_of(found)?, Reading::ByCell),
-            Err(status) if status.code() == Code::Unimplemented => {
+            Err(status) if AdminRefusal::of(&status) == AdminRefusal::UnknownCall => {
                 let all = call!(
                     cell.get_backup(api::GetBackupRequest { tenant: self.tenant.clone(), without_tenants: false })
                 )?
@@ -241,7 +241,9 @@ impl PastHistory {
         let why = match found {
             Ok(found) if self.is_same(&found) => return true,
             Ok(_) => OTHER_STATE.to_string(),
-            Err(status) if status.code() == Code::Unimplemented => "it runs version 0.1.0".to_string(),
+            Err(status) if AdminRefusal::of(&status) == AdminRefusal::UnknownCall => {
+                "it runs version 0.1.0".to_string()
+            }
             Err(status) if status.code() == Code::NotFound => "its store lacks this backup".to_string(),
             Err(status) => status.message().to_string(),
         };

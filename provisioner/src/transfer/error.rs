@@ -5,8 +5,8 @@ use tenure_etcd_client::EtcdError;
 use tonic::Status;
 
 use crate::cells::CellsError;
-use crate::fleet::is_retryable;
 use crate::fleet::placement::PlaceError;
+use crate::fleet::{AdminRefusal, is_retryable};
 use crate::import::{FollowError, SpoolError};
 use crate::output::moment;
 use crate::restore::RestoreError;
@@ -173,6 +173,11 @@ impl TransferError {
             Self::Backup(status) => Some(status),
             _ => None,
         }
+    }
+
+    /// Returns why a cell has refused the call that failed.
+    pub(crate) fn refusal(&self) -> Option<AdminRefusal> {
+        self.status().map(AdminRefusal::of)
     }
 
     /// Returns whether the same procedure may succeed later.

@@ -11,7 +11,7 @@ use tokio::sync::mpsc::Sender;
 use tonic::Status;
 
 use super::error::TransferError;
-use crate::fleet::CellClient;
+use crate::fleet::{AdminRefusal, CellClient};
 use crate::import::pieces_of;
 use crate::restore::FileHistory;
 
@@ -116,7 +116,7 @@ impl HistorySource for LiveHistory {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
         match self.read(after, &pieces).await {
             // Its code tells a client to try again.
-            Err(status) if status.message().contains("has moved to another cell") => Err(TransferError::MovedMeanwhile),
+            Err(status) if AdminRefusal::of(&status) == AdminRefusal::TenantMoved => Err(TransferError::MovedMeanwhile),
             read => Ok(read.map_err(|status| self.cell.cell.call_error(status))?),
         }
     }

@@ -30,7 +30,7 @@ use super::progress::{Progress, Reporter, Step, TransferNotice, warn_of_sharing}
 use super::writer::{HistoryWriter, NewTenant};
 use crate::cells::CellsError;
 use crate::fleet::placement::is_remnant_of;
-use crate::fleet::{CellClient, Residence, call, retry};
+use crate::fleet::{AdminRefusal, CellClient, Residence, call, retry};
 
 pub const STEPS: [Step; 9] = [
     Step::Check,
@@ -76,17 +76,12 @@ pub async fn move_tenant(
     warn_of_sharing(to, &tenant.name, progress).await;
     for _ in 1..ATTEMPTS_MAX {
         match attempt(from, to, tenant, report).await {
-            Err(error) if matches!(error, TransferError::GivenUp(_)) || is_compacted(&error) => {}
+            Err(error)
+                if matches!(error, TransferError::GivenUp(_)) || error.refusal() == Some(AdminRefusal::Compacted) => {}
             moved => return moved,
         }
     }
     attempt(from, to, tenant, report).await
-}
-
-/// Returns whether the old cell has compacted what comes next. A message that is too large has the
-/// same code.
-fn is_compacted(error: &TransferError) -> bool {
-    error.status().is_some_and(|status| status.code() == Code::OutOfRange && status.message().contains("compacted"))
 }
 
 async fn attempt(
@@ -118,8 +113,8 @@ async fn attempt(
 
     report.step(Step::Prepare).await;
     let mut go = prepare(writer.cell, name).await?;
-    writer.cell.refresh_timeline().await;
-    if writer.cell.status.timeline.is_empty() && !from.status.timeline.is_empty() {
+    writer.cell.refresh_features().await;
+    if from.features().keeps_lineage && !writer.cell.features().keeps_lineage {
         report.notice(TransferNotice::LosesUid(name.clone(), writer.cell.cell.name.clone()));
     }
 
@@ -178,7 +173,7 @@ async fn write_rest(
     // The first certificate of an issuer's file signs. Version 0.1.0 may have handed out its key.
     let own = own.into_iter().next().filter(|_| !ca_pem.contains("PRIVATE KEY"));
     let profile = profile.moved_on(&tenant.name, (own, now_ms), &next);
-    let profile = if writer.cell.status.timeline.is_empty() { profile.without_lineage() } else { profile };
+    let profile = if writer.cell.features().keeps_lineage { profile } else { profile.without_lineage() };
     let (end, profile) = (end.encode().into(), profile.encode().into());
     let (request, to) =
         (api::AwaitTenantRequest { name: writer.name(), id: writer.id, end, profile }, &mut *writer.cell);

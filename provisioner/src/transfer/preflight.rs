@@ -11,7 +11,7 @@ use crate::cells::CellsError;
 use crate::credentials::{certificates_from, new_request};
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::is_remnant_of;
-use crate::fleet::{CellClient, PROTECTED_LABEL, Residence, retry};
+use crate::fleet::{CellClient, CellFeatures, PROTECTED_LABEL, Residence, retry};
 use crate::output;
 
 /// What an administrator accepts of a move.
@@ -37,7 +37,7 @@ pub async fn check(
         return Err(from.cell.call_error(refusal).into());
     }
     gives_way(to, tenant).await?;
-    to.refresh_timeline().await;
+    to.refresh_features().await;
     let why = match unfit(&to.status, tenant) {
         Some(why) => why,
         None if !options.without_backup && !keeps_backup(to).await? && keeps_backup(from).await? => {
@@ -108,7 +108,7 @@ fn unfit(cell: &api::GetCellResponse, tenant: &api::Tenant) -> Option<String> {
     if !cell.issues_credentials {
         return Some("it signs no certificates: start its members with --issuer-cert-file and its key".to_string());
     }
-    if cell.timeline.is_empty() && tenant.labels.contains_key(PROTECTED_LABEL) {
+    if !CellFeatures::of(cell).protects_tenants && tenant.labels.contains_key(PROTECTED_LABEL) {
         return Some("a member runs version 0.1.0, which cannot protect the tenant: upgrade it first".to_string());
     }
     if cell.disk_free_bytes < usage.stored_bytes {

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use tenure_admin_api::v1 as api;
-use tonic::Code;
 
 use crate::cells::{Cell, CellsError, Reached};
+use crate::fleet::features::empty_if_unknown;
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::UNSCHEDULABLE_LABEL;
 use crate::fleet::{CellClient, Residence, call, retry};
@@ -110,24 +110,14 @@ async fn proxies(cell: &mut CellClient, names: &[String], others: &[Cell]) -> Re
 
 /// Returns the URLs at which a cell serves all its tenants.
 async fn urls(cell: &mut Reached) -> Result<Vec<String>, CellsError> {
-    let mut urls = match call!(cell.get_access(api::GetAccessRequest {})) {
-        Err(error) if error.status().is_some_and(|of| of.code() == Code::Unimplemented) => Vec::new(),
-        access => access?.client_urls,
-    };
+    let mut urls = empty_if_unknown(call!(cell.get_access(api::GetAccessRequest {})))?.client_urls;
     urls.extend(cell.status.members.iter().flat_map(|member| member.client_urls.clone()));
     Ok(urls)
 }
 
 /// Returns what the cell's backup has of its former tenants.
 async fn moments(cell: &mut CellClient) -> Result<Option<CellNeed>, CellsError> {
-    let request = api::GetBackupRequest::default();
-    let listed = match retry!(cell.list_backup(request.clone())) {
-        Err(error) if error.status().is_some_and(|of| of.code() == Code::Unimplemented) => {
-            call!(cell.get_backup(request))
-        }
-        listed => listed,
-    };
-    let backup = match listed {
+    let backup = match retry!(cell, cell.list_backup(api::GetBackupRequest::default()).await) {
         Err(error) if is_without_backup(&error) => return Ok(None),
         backup => backup?,
     };

@@ -13,7 +13,7 @@ use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use super::restore::is_same;
 use super::writer::{HistoryWriter, NewTenant, cancel, is_other_source};
 use crate::cells::{CellsError, Reached};
-use crate::fleet::{CellClient, Residence, call};
+use crate::fleet::{AdminRefusal, CellClient, Residence, call};
 
 /// The steps for each tenant.
 pub const STEPS: [Step; 5] = [Step::Begin, Step::Write, Step::Open, Step::Compare, Step::DeleteCopy];
@@ -139,9 +139,7 @@ async fn compare(cell: &mut Reached, name: &str, copy: &str, facts: &PastFacts) 
         Ok(answer) if answer.get_ref().sha256 == of_copy.sha256 => Comparison::Equal,
         Ok(_) => Comparison::Different,
         Err(status) if status.code() == Code::NotFound => Comparison::TenantGone,
-        Err(status) if status.code() == Code::OutOfRange && status.message().contains("compacted") => {
-            Comparison::Compacted
-        }
+        Err(status) if AdminRefusal::of(&status) == AdminRefusal::Compacted => Comparison::Compacted,
         // The backup has a revision that the tenant has not reached.
         Err(status) if status.code() == Code::OutOfRange => Comparison::Different,
         Err(status) => return Err(cell.cell.call_error(status)),

@@ -15,7 +15,7 @@ use super::error::TransferError;
 use super::history::HistorySource;
 use super::progress::{ProgressEvent, Reporter, Step, TransferNotice};
 use crate::cells::{CellsError, Reached};
-use crate::fleet::{CellClient, call, retry};
+use crate::fleet::{AdminRefusal, CellClient, call, retry};
 
 /// Bytes of pieces in one call, which has to end within the connection's timeout.
 pub(super) const CALL_BYTES: u64 = 8 << 20;
@@ -40,7 +40,7 @@ pub fn is_empty(tenant: &api::Tenant) -> bool {
 
 /// Returns whether a cell has refused to begin a history because another one has its name.
 pub(super) fn is_other_source(error: &CellsError) -> bool {
-    error.status().is_some_and(|status| status.message().starts_with("another history is arriving"))
+    error.refusal() == Some(AdminRefusal::OtherHistory)
 }
 
 /// A history that a cell is receiving.
@@ -194,12 +194,9 @@ impl<'a> HistoryWriter<'a> {
             replace_data,
             undelete,
         };
-        let is_too_old = |status: &tonic::Status| {
-            status.code() == tonic::Code::Unimplemented || status.message().starts_with("some members run a release")
-        };
         let opened = match retry!(cell.finish_whole_restore(request.clone())) {
             // Version 0.1.0 opens a tenant with its settings only as the end of a move.
-            Err(error) if error.status().is_some_and(is_too_old) => {
+            Err(error) if matches!(error.refusal(), Some(AdminRefusal::UnknownCall | AdminRefusal::OldMembers)) => {
                 let request = api::AwaitTenantRequest {
                     name: name.clone(),
                     id,

@@ -17,7 +17,6 @@ use tenure_provisioner::transfer::backup::BackupReader;
 use tenure_provisioner::transfer::cell::{Rebuild, Rebuilt, whole_cell};
 use tenure_provisioner::transfer::restore::past_in_fleet;
 use tenure_provisioner::transfer::verify::{self, Comparison, Verified};
-use tonic::Code;
 
 use self::store::{LastFor, in_store};
 use crate::args::{BackupArgs, CellRestoreArgs};
@@ -123,13 +122,9 @@ async fn list_cell(target: &Target, name: &str, args: &BackupArgs) -> anyhow::Re
             (cell.clone(), api::GetBackupResponse { cell, until_seconds, tenants, ..Default::default() })
         }
         None => {
-            let (mut cell, request) =
-                (target.only_cell().await?, api::GetBackupRequest { tenant: name.to_string(), without_tenants: false });
-            let answer = match cell.client.list_backup(request.clone()).await {
-                Err(status) if status.code() == Code::Unimplemented => cell.client.get_backup(request).await,
-                answer => answer,
-            };
-            (cell.cell.name.clone(), answer.map_err(|status| cell.cell.call_error(status))?.into_inner())
+            let mut cell = target.only_cell().await?;
+            let request = api::GetBackupRequest { tenant: name.to_string(), without_tenants: false };
+            (cell.cell.name.clone(), cell.list_backup(request).await?)
         }
     };
     let row = |tenant: &get_backup_response::Tenant| {

@@ -7,10 +7,9 @@ use tenure_admin_api::v1 as api;
 use tenure_etcd_client::UsersState;
 use tenure_storage::{Auth, HistoryEnd, LeaseId, Piece};
 use tokio::time::Instant;
-use tonic::Code;
 
 use super::follow::Following;
-use crate::fleet::retry;
+use crate::fleet::{AdminRefusal, retry};
 use crate::transfer::error::TransferError;
 use crate::transfer::progress::{Step, TransferNotice};
 
@@ -42,7 +41,7 @@ impl Following<'_, '_> {
         }
         match self.compare(end.revision).await {
             // The etcd compacts on, and the next attempt takes its revision of then.
-            Err(TransferError::Etcd(error)) if error.may_pass() || error.to_string().contains("has been compacted") => {
+            Err(TransferError::Etcd(error)) if error.may_pass() || error.is_compacted() => {
                 self.report.notice(TransferNotice::Retrying(error.to_string()));
                 return Ok(None);
             }
@@ -77,7 +76,7 @@ impl Following<'_, '_> {
             self.source.hash(revision)
         );
         match copy {
-            Err(error) if error.status().is_some_and(|status| status.code() == Code::Unimplemented) => {
+            Err(error) if error.refusal() == Some(AdminRefusal::UnknownCall) => {
                 self.report.notice(TransferNotice::NotCompared)
             }
             copy if copy.as_ref().is_ok_and(|copy| etcd.as_ref().is_ok_and(|etcd| *etcd != copy.sha256)) => {

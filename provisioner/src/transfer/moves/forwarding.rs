@@ -30,7 +30,7 @@ pub async fn settle(fleet: &[CellClient], names: &[String], progress: &dyn Progr
         report.step(Step::Forward).await;
         let mut found = Vec::new();
         for mut cell in fleet.iter().cloned() {
-            cell.refresh_timeline().await;
+            cell.refresh_features().await;
             match retry!(cell, cell.tenant(name).await) {
                 Ok(tenant) => found.extend(tenant.map(|tenant| (cell, tenant))),
                 Err(error) => report.notice(TransferNotice::NotSettled(name.clone(), Box::new(error.into()))),
@@ -84,7 +84,7 @@ async fn drop_data(
     if !has_left(record) {
         return Ok(());
     }
-    let is_needed = !is_empty(record) && !old.status.timeline.is_empty();
+    let is_needed = !is_empty(record) && old.features().updates_forwarding;
     while is_needed && !is_safe(&home, tenant).await {
         if !home.retry.allows(waits).await {
             return Err(TransferError::NotBackedUp(home.cell.name.clone()));
@@ -115,7 +115,7 @@ async fn is_safe(home: &CellClient, tenant: &api::Tenant) -> bool {
 }
 
 pub(super) async fn forward(old: &mut CellClient, request: api::ForwardTenantRequest) -> Result<(), TransferError> {
-    if old.status.timeline.is_empty() {
+    if !old.features().updates_forwarding {
         return Err(TransferError::OldRelease(old.cell.name.clone()));
     }
     match retry!(old.forward_tenant(request.clone())) {

@@ -57,13 +57,13 @@ pub async fn undelete(
     });
     let (mut cell, mut past, has_moved) = last.ok_or(TransferError::InNoBackup(reasons))?;
     unknown.into_iter().for_each(|cell| Reporter(progress, name).notice(TransferNotice::MayHaveHadName(cell)));
-    cell.refresh_timeline().await;
+    cell.refresh_features().await;
     let unknown = |what: &str| TransferError::LastWriteUnknown(format!("cell {:?} {what}", cell.cell.name));
     if has_moved {
         return Err(unknown("has moved it to a cell that is not known, or whose backup lacks it"));
     } else if past.facts.is_older {
         return Err(unknown("lacks its last changes in the backup"));
-    } else if cell.status.timeline.is_empty() {
+    } else if !cell.features().undeletes {
         return Err(unknown("has a member of version 0.1.0, which cannot undelete"));
     }
     let new = NewTenant { name: name.to_string(), ..NewTenant::default() };
