@@ -1,7 +1,7 @@
 //! Why an object is not as its spec says, in the form of a condition.
 
 use tenure_provisioner::cells::CellsError;
-use tenure_provisioner::fleet::is_unanswered;
+use tenure_provisioner::fleet::{FailureKind, is_unanswered};
 use tenure_provisioner::transfer::TransferError;
 use tenure_x509::sign::SignError;
 
@@ -64,9 +64,8 @@ impl From<tonic::Status> for Problem {
 
 impl From<TransferError> for Problem {
     fn from(error: TransferError) -> Self {
-        if matches!(error, TransferError::Unfit { .. } | TransferError::OtherTenant { .. }) {
-            // The operator has no such option.
-            return Problem::new(UNFIT, error.to_string().replace(", or say --without-backup", ""));
+        if error.kind() == FailureKind::Unfit {
+            return Problem::new(UNFIT, error.cause().to_string());
         }
         error.status().cloned().map_or_else(|| Problem::new("CellRefused", error.to_string()), Problem::from)
     }

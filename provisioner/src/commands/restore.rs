@@ -18,7 +18,7 @@ use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::Comeback;
 use tenure_provisioner::transfer::restore::unpack::unpack;
-use tenure_provisioner::transfer::{NewTenant, TransferNotice, is_empty, restore};
+use tenure_provisioner::transfer::{NewTenant, TransferError, TransferNotice, is_empty, restore};
 use tenure_storage::HistoryEnd;
 
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
@@ -200,7 +200,7 @@ pub(super) async fn clone(
     new: NewTenant,
 ) -> anyhow::Result<()> {
     if let Some((cell, _)) = target.tenant_if_any(&new.name).await? {
-        bail!("cell {:?} has a tenant {:?}: take another name for the copy", cell.cell.name, new.name);
+        bail!(TransferError::NameInUse { cell: cell.cell.name, tenant: new.name });
     }
     let (cell, from) = target.tenant(from).await?;
     let tenant = clone_tenant(&mut cell.clone().into(), &from, at_revision, new, &Terminal::default()).await?;
@@ -275,7 +275,8 @@ async fn home(target: &Target, name: &str, replace: bool) -> anyhow::Result<Home
             return Ok(Home { cell: cell.into(), replaced: Some(tenant) });
         }
         Some((Reached { cell, .. }, _)) => {
-            bail!("cell {:?} has a tenant {name:?}: take another name, or replace it with --replace", cell.name)
+            let in_use = TransferError::NameInUse { cell: cell.name, tenant: name.to_string() };
+            bail!(in_use.or_flag("replace it with --replace"))
         }
         None if replace => {
             bail!("there is no tenant {name:?} to replace: give the command without --replace")

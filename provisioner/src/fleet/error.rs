@@ -1,11 +1,48 @@
 //! The errors of cells, and of the file that lists them.
 
-use tonic::Status;
+use std::io::ErrorKind;
+
+use tonic::{Code, Status};
 
 use super::refusal::AdminRefusal;
 use super::retry::is_retryable;
 use crate::advice;
 use crate::connect::ConnectError;
+
+/// What a program needs to know of an error. Exit codes and the operator's reasons follow from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailureKind {
+    /// The request itself is wrong.
+    Invalid,
+    /// A cell or an etcd is not reached, or is busy.
+    Unavailable,
+    /// There is no such tenant or cell.
+    NotFound,
+    /// A certificate is refused, or may not do this.
+    Denied,
+    /// Something exists already, or has to be done first.
+    Conflict,
+    /// A cell cannot take the tenant that is to move there.
+    Unfit,
+    Other,
+}
+
+impl FailureKind {
+    fn of_call(status: &Status) -> Self {
+        match status.code() {
+            Code::InvalidArgument | Code::OutOfRange => Self::Invalid,
+            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted | Code::Unknown => {
+                Self::Unavailable
+            }
+            Code::ResourceExhausted if AdminRefusal::of(status) == AdminRefusal::Busy => Self::Unavailable,
+            Code::NotFound => Self::NotFound,
+            Code::PermissionDenied | Code::Unauthenticated => Self::Denied,
+            Code::AlreadyExists | Code::FailedPrecondition | Code::ResourceExhausted => Self::Conflict,
+            Code::Ok | Code::Unimplemented | Code::Internal | Code::DataLoss => Self::Other,
+        }
+    }
+}
 
 /// What went wrong, and what to do next.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +76,22 @@ pub enum CellsError {
 }
 
 impl CellsError {
+    pub fn kind(&self) -> FailureKind {
+        match self {
+            Self::Read { .. } | Self::Write { .. } | Self::Format { .. } => FailureKind::Other,
+            Self::NoCell(_) | Self::NoTenant(_) => FailureKind::NotFound,
+            Self::Exists(_) | Self::TenantElsewhere { .. } | Self::NoRoom => FailureKind::Conflict,
+            Self::TenantInSeveral { .. } => FailureKind::Invalid,
+            Self::NotAsked { error, .. } => error.kind(),
+            Self::Call { status, .. } => FailureKind::of_call(status),
+            Self::Unreachable { error: ConnectError::Transport { kind, .. }, .. } => match kind {
+                Some(ErrorKind::PermissionDenied | ErrorKind::InvalidData) => FailureKind::Denied,
+                _ => FailureKind::Unavailable,
+            },
+            Self::Unreachable { .. } => FailureKind::Invalid,
+        }
+    }
+
     /// Returns the text for an error of one member, while others of its cell answer.
     pub fn of_one_member(&self) -> String {
         if let CellsError::Unreachable { cell, error } = self {

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 pub use self::cell::Unanswered;
 pub use self::client::CellClient;
+pub use self::error::FailureKind;
 pub use self::features::CellFeatures;
 use self::placement::{STORED_BYTES_LABEL, TENANTS_LABEL};
 pub use self::refusal::AdminRefusal;

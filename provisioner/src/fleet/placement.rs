@@ -4,7 +4,7 @@ use tenure_admin_api::v1 as api;
 
 use super::cell::Reached;
 use super::client::CellClient;
-use super::error::CellsError;
+use super::error::{CellsError, FailureKind};
 use super::residence::Residence;
 use super::retry::retry;
 use crate::output::shell_word;
@@ -107,6 +107,15 @@ pub enum PlaceError {
     /// One reason for each cell.
     #[error("{}", .0.join("; "))]
     Closed(Vec<String>),
+}
+
+impl PlaceError {
+    pub fn kind(&self) -> FailureKind {
+        match self {
+            PlaceError::Cell(error) => error.kind(),
+            PlaceError::Closed(_) => FailureKind::Conflict,
+        }
+    }
 }
 
 /// Returns the least loaded cell that is neither full nor cordoned.

@@ -6,7 +6,7 @@ use tonic::Status;
 
 use crate::cells::CellsError;
 use crate::fleet::placement::PlaceError;
-use crate::fleet::{AdminRefusal, is_retryable};
+use crate::fleet::{AdminRefusal, FailureKind, is_retryable};
 use crate::import::{FollowError, SpoolError};
 use crate::output::moment;
 use crate::restore::RestoreError;
@@ -47,6 +47,11 @@ pub enum TransferError {
     /// The history could not be written, and the cell keeps what it has.
     #[error("{1}; tenurectl tenant restore {0} --cancel deletes what was written")]
     Unfinished(String, #[source] Box<TransferError>),
+    /// A flag of `tenurectl` overcomes the cause. The operator has no flags, and shows the cause.
+    #[error("{cause}, or {advice}")]
+    OrFlag { cause: Box<TransferError>, advice: &'static str },
+    #[error("cell {cell:?} has a tenant {tenant:?}: take another name")]
+    NameInUse { cell: String, tenant: String },
     #[error("somebody has cancelled it meanwhile: give the command again to begin anew")]
     Cancelled,
     #[error("{0:?} and {1:?} are one cell: tenurectl cell remove takes a name away")]
@@ -154,12 +159,29 @@ pub enum TransferError {
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no cause of that kind")]
 impl TransferError {
+    /// Adds advice that names a flag of `tenurectl`.
+    pub fn or_flag(self, advice: &'static str) -> Self {
+        Self::OrFlag { cause: Box::new(self), advice }
+    }
+
+    pub fn kind(&self) -> FailureKind {
+        match self.cause() {
+            Self::Cell(error) | Self::GivenUp(error) => error.kind(),
+            Self::Place(error) => error.kind(),
+            Self::Etcd(error) if error.may_pass() => FailureKind::Unavailable,
+            Self::Unfit { .. } | Self::OtherTenant { .. } => FailureKind::Unfit,
+            Self::NameInUse { .. } | Self::NameTaken { .. } | Self::HasData => FailureKind::Conflict,
+            _ => FailureKind::Other,
+        }
+    }
+
     /// Returns the error without those that only add to its text.
     pub fn cause(&self) -> &TransferError {
         match self {
             Self::Snapshot(cause)
             | Self::Interrupted(cause)
             | Self::Unfinished(_, cause)
+            | Self::OrFlag { cause, .. }
             | Self::Verify(_, cause)
             | Self::Restore(_, cause) => cause.cause(),
             cause => cause,

@@ -38,18 +38,18 @@ pub async fn check(
     }
     gives_way(to, tenant).await?;
     to.refresh_features().await;
-    let why = match unfit(&to.status, tenant) {
-        Some(why) => why,
-        None if !options.without_backup && !keeps_backup(to).await? && keeps_backup(from).await? => {
-            "it keeps no backup, and the tenant has one: start its members with --backup, or say --without-backup"
-                .to_string()
-        }
-        None => match unreached(from, to, &tenant.name).await? {
-            Some(why) => why,
-            None => return Ok(()),
-        },
-    };
-    Err(TransferError::Unfit { cell: to.cell.name.clone(), why })
+    let cell = to.cell.name.clone();
+    if let Some(why) = unfit(&to.status, tenant) {
+        return Err(TransferError::Unfit { cell, why });
+    }
+    if !options.without_backup && !keeps_backup(to).await? && keeps_backup(from).await? {
+        let why = "it keeps no backup, and the tenant has one: start its members with --backup".to_string();
+        return Err(TransferError::Unfit { cell, why }.or_flag("say --without-backup"));
+    }
+    match unreached(from, to, &tenant.name).await? {
+        Some(why) => Err(TransferError::Unfit { cell, why }),
+        None => Ok(()),
+    }
 }
 
 /// Returns the request that lets a tenant go to this cell, without the number of its pause.
