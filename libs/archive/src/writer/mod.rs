@@ -3,8 +3,9 @@
 //! Every member has a [`Keeper`], which captures all tenants once a second (`samples.rs`). The
 //! leader also has a [`BackupWriter`]. Every few seconds it writes what the captures show as one
 //! object (`round.rs`), and now and then it copies a tenant as a whole (`copies.rs`). Beside it,
-//! [`Upkeep`] compares the store with what was written (`check.rs`), and packs, reads and expires
-//! objects (`upkeep.rs`). The cell supplies the log and the threads, as a [`Leader`].
+//! [`Upkeep`] compares the store with what was written (`check.rs`), reads and packs objects
+//! (`upkeep.rs`), and deletes what has expired (`expiry.rs`). The cell supplies the log and the
+//! threads, as a [`Leader`].
 //!
 //! What must hold:
 //!
@@ -19,6 +20,7 @@
 mod begin;
 mod check;
 mod copies;
+mod expiry;
 mod keeper;
 mod round;
 mod samples;

@@ -1,0 +1,208 @@
+//! Decides which objects nobody needs any more, and deletes them.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use futures::TryStreamExt as _;
+
+use super::keeper::Tracked;
+use super::session::{Leader, Upkeep};
+use super::upkeep::hash_of;
+use crate::bug::PlantedBug;
+use crate::error::ArchiveError;
+use crate::keys::OperatorKeys;
+use crate::v2::chain::{Chain, parts_of, whole_copies};
+use crate::v2::folder::Inventory;
+use crate::v2::names::{ChainLink, CopyName, damage_place, folder_name, parse_folder, salt_place};
+use crate::wanted::{Keep, short_retention};
+
+impl<L: Leader> Upkeep<L> {
+    /// Returns what may be deleted now.
+    pub(super) fn expired(&self, inventory: &Inventory, chain: &Chain) -> Expired {
+        let tenants = self.0.known.lock().tenants.clone();
+        let expiry = Expiry {
+            inventory,
+            chain,
+            keys: &self.0.folder.keys,
+            tenants: &tenants,
+            sound: &self.0.sound.lock().0,
+            keep: self.0.keeper.keep,
+            packed_seconds: self.0.keeper.sizes.packed_seconds,
+        };
+        expiry.expired()
+    }
+
+    pub(super) async fn delete(&self, expired: Expired) -> Result<(), ArchiveError> {
+        let Expired { objects, tenants, first_format_before } = expired;
+        let folder = &self.0.folder;
+        let has_any = !objects.is_empty() || !tenants.is_empty();
+        if let Some(warning) = short_retention(self.0.keeper.keep.seconds).filter(|_| has_any) {
+            tracing::warn!(objects = objects.len(), deleted_tenants = tenants.len(), "{warning}");
+        }
+        // A store may lock some objects, which must not keep the others.
+        let delete = |places: Vec<String>| folder.delete(places.iter().map(|place| folder.at(place)).collect());
+        let mut result = delete(objects).await;
+        for (id, places) in tenants {
+            match delete(places).await {
+                Ok(()) => self.forget(id),
+                locked => result = locked,
+            }
+        }
+        if let Some(seconds) = first_format_before.filter(|_| self.0.leader.timeline().is_backed_up()) {
+            self.expire_first_format(seconds).await?;
+        }
+        result
+    }
+
+    /// Takes a tenant out of the catalog.
+    fn forget(&self, tenant: u32) {
+        let mut known = self.0.known.lock();
+        known.salts.remove(&tenant);
+        if known.tenants.remove(&tenant).is_some() {
+            known.wants_catalog = true;
+            known.has_forgotten = true;
+        }
+    }
+
+    /// Removes what this cell wrote before its upgrade, if all of it is older than this.
+    async fn expire_first_format(&self, before_seconds: i64) -> Result<(), ArchiveError> {
+        let Some((cluster_id, seconds, _)) = parse_folder(&self.0.folder.name) else { return Ok(()) };
+        let first = self.0.keeper.place.folder(&folder_name(cluster_id, seconds, None));
+        let (mut objects, mut doomed) = (first.store.list(Some(&first.path)), Vec::new());
+        while let Some(object) = objects.try_next().await? {
+            if object.last_modified.timestamp() >= before_seconds {
+                return Ok(());
+            }
+            doomed.push(object.location);
+        }
+        first.delete(doomed).await
+    }
+}
+
+/// The facts that decide what may be deleted.
+struct Expiry<'a> {
+    inventory: &'a Inventory,
+    chain: &'a Chain,
+    keys: &'a OperatorKeys,
+    tenants: &'a BTreeMap<u32, Tracked>,
+    /// The objects that were read, by the hashes of their places.
+    sound: &'a HashSet<u64>,
+    keep: Keep,
+    packed_seconds: i64,
+}
+
+/// What may be deleted.
+#[derive(Default)]
+pub(super) struct Expired {
+    objects: Vec<String>,
+    /// The tenants that ended before the retention, each with its last objects.
+    tenants: Vec<(u32, Vec<String>)>,
+    /// The folder of format 1 may go if all of it is older than this second.
+    first_format_before: Option<i64>,
+}
+
+impl Expiry<'_> {
+    fn expired(&self) -> Expired {
+        let mut expired = Expired::default();
+        let Some(now_seconds) = self.chain.0.last().map(|newest| newest.written_seconds) else { return expired };
+        let mut needed_after = 0;
+        if let Some(horizon) = self.horizon() {
+            needed_after = self.add_copies(horizon, &mut expired);
+            expired.first_format_before = self.has_all_copies().then_some(now_seconds - self.keep.seconds);
+        }
+        let kept_from = self.second_newest_catalog();
+        for link in self.inventory.links.iter().map(|link| link.name).filter(|link| link.last < kept_from) {
+            if link.last <= needed_after || self.is_replaced(link, now_seconds) {
+                expired.objects.push(link.place());
+            }
+        }
+        expired.objects.extend(self.damage_records(&expired));
+        expired
+    }
+
+    /// Returns the newest object that is older than the retention, both by the seconds that leaders
+    /// have recorded since and by the store's dates. A jump of a clock adds nothing to the first.
+    fn horizon(&self) -> Option<ChainLink> {
+        let newest = self.chain.0.last()?;
+        let retention = self.keep.seconds;
+        if PlantedBug::TrustClock.is_planted() {
+            return self.chain.links().rfind(|link| link.until <= newest.name.until - retention);
+        }
+        let mut recorded = 0;
+        self.chain.0.windows(2).rev().find_map(|pair| {
+            let (link, next) = (pair[0].name, pair[1].name);
+            recorded += next.until - if link.era == next.era { link.until } else { next.era - 1 };
+            (recorded >= retention && newest.written_seconds - pair[0].written_seconds >= retention && !link.is_partial)
+                .then_some(link)
+        })
+    }
+
+    /// Adds the copies and the tenants that no moment since the horizon needs. Returns the number
+    /// after which the other copies need the objects of changes.
+    fn add_copies(&self, horizon: ChainLink, expired: &mut Expired) -> u64 {
+        let oldest = horizon.last;
+        let mut needed_after = horizon.previous;
+        let copied = self.inventory.parts.iter().map(|part| part.name.copy.tenant);
+        for id in self.tenants.keys().copied().chain(copied).collect::<BTreeSet<u32>>() {
+            let parts = parts_of(self.inventory, id).iter().map(|part| part.name);
+            let is_over = |tracked: &Tracked| {
+                tracked.listed.is_gone() && tracked.listed.gone_number < oldest && tracked.copy.is_ok()
+            };
+            let Some(tracked) = self.tenants.get(&id).filter(|tracked| !is_over(tracked)) else {
+                if parts.clone().all(|part| part.copy.number <= oldest) {
+                    expired.tenants.push((id, parts.map(|part| part.place()).chain([salt_place(id)]).collect()));
+                }
+                continue;
+            };
+            let copies = self.chain.copies(self.inventory, self.keys, &tracked.listed);
+            let Some(base) = copies.iter().map(|copy| copy.name).rfind(|copy| copy.number <= oldest) else { continue };
+            if tracked.listed.last > base.number {
+                needed_after = needed_after.min(base.number);
+            }
+            let whole: Vec<CopyName> = whole_copies(self.inventory, id).map(|copy| copy.name).collect();
+            let kept = &whole[whole.len().saturating_sub(self.keep.copies)..];
+            let is_abandoned = |copy: CopyName| copy.number < oldest && !whole.contains(&copy);
+            let is_expired = |copy: CopyName| (copy < base || is_abandoned(copy)) && !kept.contains(&copy);
+            expired.objects.extend(parts.filter(|part| is_expired(part.copy)).map(|part| part.place()));
+        }
+        needed_after
+    }
+
+    fn has_all_copies(&self) -> bool {
+        let has_copies = |id: u32| whole_copies(self.inventory, id).count() >= self.keep.copies;
+        self.tenants.iter().all(|(id, tracked)| tracked.listed.is_gone() || has_copies(*id))
+    }
+
+    /// The last two catalogs stay, so that one may be lost.
+    fn second_newest_catalog(&self) -> u64 {
+        let whole = self.inventory.links.iter().filter(|link| link.is_whole).map(|link| link.name);
+        let catalogs = whole.filter(|link| link.has_catalog && !self.chain.is_void(link.last));
+        catalogs.rev().nth(1).map_or(0, |link| link.last)
+    }
+
+    /// Returns whether a sound pack has had this object for long enough.
+    fn is_replaced(&self, link: ChainLink, now_seconds: i64) -> bool {
+        let Some(pack) = self.chain.after(link.last - 1).first() else { return false };
+        let is_sound = || {
+            let name = format!("packs_{:016x}", pack.name.last);
+            self.sound.contains(&hash_of(&pack.name.place()))
+                && !self.inventory.damages.iter().any(|place| place.contains(&name))
+        };
+        pack.name.is_pack
+            && !link.is_pack
+            && now_seconds - pack.written_seconds >= self.packed_seconds
+            && pack.name.previous < link.last
+            && !self.chain.is_void(link.last)
+            && is_sound()
+    }
+
+    /// Returns the places that record damages of these objects.
+    fn damage_records(&self, expired: &Expired) -> Vec<String> {
+        if self.inventory.damages.is_empty() {
+            return Vec::new();
+        }
+        let places = expired.objects.iter().chain(expired.tenants.iter().flat_map(|(_, places)| places));
+        let stems: HashSet<String> = places.map(|place| damage_place(place, 0).replace(".00000000", "")).collect();
+        let is_expired = |record: &&String| record.rsplit_once('.').is_some_and(|(stem, _)| stems.contains(stem));
+        self.inventory.damages.iter().filter(is_expired).cloned().collect()
+    }
+}
