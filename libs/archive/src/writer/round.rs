@@ -66,6 +66,18 @@ struct Round<V> {
     leases: HashMap<TenantId, Vec<LeaseChange>>,
 }
 
+/// What a tenant's first section of a round says about its seconds.
+struct RecordedSeconds {
+    marks: Vec<SecondMark>,
+    unknown: Vec<Seconds>,
+}
+
+impl RecordedSeconds {
+    fn new(marks: Vec<SecondMark>, steps: &[Step]) -> Self {
+        RecordedSeconds { marks, unknown: steps.iter().filter_map(|step| step.unknown).collect() }
+    }
+}
+
 /// What a round has made and not written yet.
 #[derive(Default)]
 struct Draft {
@@ -162,6 +174,21 @@ impl<V> Round<V> {
             sample: Arc::clone(sample),
             later_leases: later.copied().collect(),
         }
+    }
+
+    /// Returns the first and the last step of a tenant that has changed.
+    fn ends(&self, id: TenantId) -> (&Step, &Step) {
+        let steps = &self.steps[&id];
+        (&steps[0], &steps[steps.len() - 1])
+    }
+
+    /// Returns a tenant's first state that can still be copied, and the seconds after it.
+    fn begin_anew(&self, id: TenantId, reclaimed_revision: i64) -> (PastState<V>, RecordedSeconds) {
+        let steps = &self.steps[&id];
+        let base = steps.iter().position(|step| step.sample.revision >= reclaimed_revision).unwrap_or(steps.len() - 1);
+        let Step { seconds, index, sample, .. } = &steps[base];
+        let later = &steps[base + 1..];
+        (self.state(id, *seconds, *index, sample), RecordedSeconds::new(self.marks(id, later, *index), later))
     }
 
     /// Returns the marks of these steps, the first of which follows this index.
@@ -358,60 +385,96 @@ impl<L: Leader> BackupWriter<L> {
         (id, salt): (TenantId, Salt),
         draft: &mut Draft,
     ) -> Result<Option<(PastState<L::View>, u64)>, WriteError> {
-        let (session, steps) = (Arc::clone(&self.session), &round.steps[&id]);
-        let (first, last) = (&steps[0], &steps[steps.len() - 1]);
-        let known = session.known.lock().tenants.get(&id.0).map(|of| of.listed.clone());
-        let is_same = |known: &Listed| (known.revision, known.digest) == (last.sample.revision, last.sample.digest());
-        let rests = !round.is_continuous
-            && self.is_proven
-            && steps.len() == 1
-            && last.sample.leases == 0
-            && known.as_ref().is_some_and(is_same);
-        let stands = PlantedBug::SettingsNeedRevision.is_planted()
-            && known.as_ref().is_some_and(|known| known.revision == last.sample.revision);
-        if (rests || stands) && !last.sample.has_ended() {
+        let (first, last) = round.ends(id);
+        let known = self.session.known.lock().tenants.get(&id.0).map(|tracked| tracked.listed.clone());
+        if known.as_ref().is_some_and(|known| self.is_unchanged(round, known)) {
             return Ok(None);
         }
         let capture = round.capture.clone();
-        let Some(now) = session.leader.read(id, move || capture.tenant(id)).await.map_err(WriteError::Cell)? else {
-            return Ok(None);
-        };
+        let now = self.session.leader.read(id, move || capture.tenant(id)).await.map_err(WriteError::Cell)?;
+        let Some(now) = now else { return Ok(None) };
         let profile = last.sample.profile.encode();
         draft.wants_catalog |= known.as_ref().is_none_or(|known| known.profile != profile) || last.sample.has_ended();
-        let continues = self.is_proven
-            && known
-                .as_ref()
-                .is_some_and(|known| (now.reclaimed_revision..=first.sample.revision).contains(&known.revision));
+        let has_all_changes =
+            |known: &Listed| (now.reclaimed_revision..=first.sample.revision).contains(&known.revision);
+        let continues = self.is_proven && known.as_ref().is_some_and(has_all_changes);
         let mut listed = known.unwrap_or(Listed { id: id.0, since_seconds: first.seconds, ..Listed::default() });
         if !listed.name.is_empty() && *listed.name != *first.sample.name {
             // A cell that could not prove its past has given the id to another tenant.
-            (listed.salted_since, listed.since_seconds) = (self.number - 1, first.seconds);
+            listed.salted_since = self.number - 1;
+            listed.since_seconds = first.seconds;
         }
-        (listed.name, listed.profile) = (first.sample.name.to_string(), profile);
+        listed.name = first.sample.name.to_string();
+        listed.profile = profile;
 
-        let (mut begun, mut steps) = (None, &steps[..]);
-        let marks = if !continues {
-            let base =
-                steps.iter().position(|step| step.sample.revision >= now.reclaimed_revision).unwrap_or(steps.len() - 1);
-            let Step { seconds, index, sample, .. } = &steps[base];
-            (listed.last, listed.revision, steps) = (self.number - 1, sample.revision, &steps[base + 1..]);
-            begun = Some((round.state(id, *seconds, *index, sample), listed.last));
-            round.marks(id, steps, *index)
-        } else if round.is_continuous {
-            round.marks(id, steps, 0)
+        let (recorded, begun) = if continues {
+            (self.continue_tenant(round, id).await?, None)
         } else {
-            let state = round.state(id, first.seconds, first.index, &first.sample);
-            let whole = session.leader.read(id, move || state.whole_mark()).await.map_err(WriteError::Cell)?;
-            [whole].into_iter().chain(round.marks(id, &steps[1..], first.index)).collect()
+            let (copy, recorded) = round.begin_anew(id, now.reclaimed_revision);
+            listed.last = self.number - 1;
+            listed.revision = copy.sample.revision;
+            (recorded, Some((copy, listed.last)))
         };
-        let (capture, range) =
-            (round.capture.clone(), (Revision { main: listed.revision, sub: u32::MAX }, last.sample.revision));
-        let (key, bytes_max) =
-            (Arc::new(session.folder.key(session.folder.keys.first(), &salt)?), session.keeper.sizes.section_bytes);
-        let (mut segment, mut pieces) = (Segment { marks, pieces: Vec::new() }, None);
-        let mut unknown: Vec<Seconds> = steps.iter().filter_map(|step| step.unknown).collect();
+        self.add_sections(round, &salt, recorded, &mut listed, draft).await?;
+        if last.sample.has_ended() {
+            listed.gone_seconds = last.seconds;
+            listed.gone_era = round.era;
+            listed.gone_number = listed.last;
+        }
+        draft.changed.insert(id.0, listed);
+        Ok(begun)
+    }
+
+    /// Returns whether the backup has a tenant as it is at the end of the round.
+    fn is_unchanged(&self, round: &Round<L::View>, known: &Listed) -> bool {
+        let steps = &round.steps[&TenantId(known.id)];
+        let sample = &steps[steps.len() - 1].sample;
+        let rests = !round.is_continuous
+            && self.is_proven
+            && steps.len() == 1
+            && sample.leases == 0
+            && known.digest == sample.digest();
+        known.revision == sample.revision
+            && (rests || PlantedBug::SettingsNeedRevision.is_planted())
+            && !sample.has_ended()
+    }
+
+    /// Returns the seconds with which a tenant continues its last section.
+    async fn continue_tenant(&self, round: &Round<L::View>, id: TenantId) -> Result<RecordedSeconds, WriteError> {
+        let steps = &round.steps[&id];
+        if round.is_continuous {
+            return Ok(RecordedSeconds::new(round.marks(id, steps, 0), steps));
+        }
+        // The samples lack what led to the first step, so its mark needs no earlier one.
+        let first = &steps[0];
+        let state = round.state(id, first.seconds, first.index, &first.sample);
+        let whole = self.session.leader.read(id, move || state.whole_mark()).await.map_err(WriteError::Cell)?;
+        let marks = [whole].into_iter().chain(round.marks(id, &steps[1..], first.index));
+        Ok(RecordedSeconds::new(marks.collect(), steps))
+    }
+
+    /// Adds these seconds, and the tenant's changes after the revision of `listed`. Writes partial
+    /// objects while they are many.
+    async fn add_sections(
+        &mut self,
+        round: &Round<L::View>,
+        salt: &Salt,
+        RecordedSeconds { marks, mut unknown }: RecordedSeconds,
+        listed: &mut Listed,
+        draft: &mut Draft,
+    ) -> Result<(), WriteError> {
+        let session = Arc::clone(&self.session);
+        let id = TenantId(listed.id);
+        let (first, last) = round.ends(id);
+        let range = (Revision { main: listed.revision, sub: u32::MAX }, last.sample.revision);
+        let key = Arc::new(session.folder.key(session.folder.keys.first(), salt)?);
+        let bytes_max = session.keeper.sizes.section_bytes;
+        let mut segment = Segment { marks, pieces: Vec::new() };
+        let mut pieces = None;
         loop {
-            let (capture, key, number) = (capture.clone(), Arc::clone(&key), self.number);
+            let capture = round.capture.clone();
+            let key = Arc::clone(&key);
+            let number = self.number;
             let read = session.leader.read(id, move || {
                 let mut pieces = if pieces.is_some() { pieces } else { capture.changes(id, range, -1)? };
                 let changed_bytes = next_segment(&mut pieces, &mut segment, bytes_max)?;
@@ -438,16 +501,12 @@ impl<L: Leader> BackupWriter<L> {
             if rest.is_some() || draft.rows.iter().map(|row| row.changed_bytes).sum::<u64>() >= 2 * bytes_max as u64 {
                 self.put(round, draft, true, None).await?;
             }
-            (segment, pieces) = (Segment::default(), rest);
+            segment = Segment::default();
+            pieces = rest;
             if pieces.is_none() {
-                break;
+                return Ok(());
             }
         }
-        if last.sample.has_ended() {
-            (listed.gone_seconds, listed.gone_era, listed.gone_number) = (last.seconds, round.era, listed.last);
-        }
-        draft.changed.insert(id.0, listed);
-        Ok(begun)
     }
 
     /// Ends the tenants that have vanished. Returns the catalog if the object needs one.
