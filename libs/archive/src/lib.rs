@@ -7,7 +7,7 @@
 //! | part | what it does |
 //! |---|---|
 //! | [`StoredBackup`] | finds a tenant at a moment in either format, lists moments, shreds |
-//! | [`writer`] | writes format 2, checks it, and lets it expire |
+//! | `writer/` | writes format 2, checks it, and lets it expire |
 //! | `v2/` | the objects of format 2, and how they are read |
 //! | `v1/` | [`CellArchive`] and format 1, which version 0.1.0 writes |
 //! | `sim/` | the simulation of a tenant's life, with a model and planted bugs |
@@ -35,6 +35,7 @@ mod survey;
 mod v1;
 mod v2;
 mod wanted;
+#[doc(hidden)]
 pub mod writer;
 
 pub use crate::backup::{FoundTenant, PastFacts, StoredBackup};
@@ -47,6 +48,7 @@ pub use crate::v1::cell_archive::{Archive, CellArchive};
 pub use crate::v1::format::{About, Copy, Entry, Index, Lease, Sample, Section};
 pub use crate::v1::ledger::Ledger;
 pub use crate::v1::past::PastTenant;
+#[expect(deprecated, reason = "the path is released")]
 pub use crate::v1::section::next_section;
 pub use crate::v2::names::folder_name;
 pub use crate::wanted::{

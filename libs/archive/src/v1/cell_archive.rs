@@ -146,6 +146,7 @@ impl CellArchive {
     ///
     /// # Errors
     /// [`ArchiveError::OtherKey`], [`ArchiveError::Store`].
+    #[deprecated(note = "format 1 is only read now: a member with --backup writes format 2")]
     pub async fn begin(&self, about: &About) -> Result<(), ArchiveError> {
         let place = "about";
         let found = match self.get(place).await? {
@@ -209,6 +210,7 @@ impl CellArchive {
     ///
     /// # Errors
     /// [`ArchiveError::Store`].
+    #[deprecated(note = "format 1 is only read now: a member with --backup writes format 2")]
     pub async fn lost_keys(&self) -> Result<Vec<u32>, ArchiveError> {
         let listed = self.store.list(Some(&self.at("keys")));
         let there = listed.map_ok(|object| u32::from_str_radix(file_name(&object.location), 16).ok());
@@ -231,6 +233,7 @@ impl CellArchive {
     ///
     /// # Errors
     /// [`ArchiveError::Store`]. The part can be written again.
+    #[deprecated(note = "format 1 is only read now: a member with --backup writes format 2")]
     pub async fn write_copy(
         &self,
         tenant: u32,
@@ -251,6 +254,7 @@ impl CellArchive {
     ///
     /// # Errors
     /// [`ArchiveError::Store`]. The same changes can be written again, at another moment.
+    #[deprecated(note = "format 1 is only read now: a member with --backup writes format 2")]
     pub async fn write_changes(
         &self,
         moment: ObjectMoment,

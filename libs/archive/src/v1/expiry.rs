@@ -18,6 +18,7 @@ impl CellArchive {
     ///
     /// # Errors
     /// [`ArchiveError::Store`]. Some of it may be removed.
+    #[deprecated(note = "format 1 is only read now: a member with --backup writes format 2")]
     pub async fn expire(&self, ledger: &Ledger, now_seconds: i64, keep: Keep) -> Result<Vec<u32>, ArchiveError> {
         let kept_since = now_seconds - keep.seconds;
         let (mut forgotten, mut changes_since) = (Vec::new(), kept_since);

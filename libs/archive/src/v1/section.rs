@@ -14,6 +14,7 @@ const SECTION_BYTES: usize = 4 << 20;
 ///
 /// # Errors
 /// Any [`Fault`] stops this member.
+#[deprecated(note = "format 1 is only read now: a member with --backup writes format 2")]
 pub fn next_section<V: Reader>(
     pieces: &mut Pieces<V>,
     at: &mut Revision,
