@@ -12,6 +12,7 @@
 use std::collections::BTreeSet;
 
 use tenure_provisioner::fleet::Residence;
+use tenure_provisioner::fleet::placement::{CellLoad, Order, least_loaded};
 
 use crate::api::cell::INCOMPLETE_ANNOTATION;
 use crate::api::tenant::{DeletionPolicy, NAME_ANNOTATION};
@@ -74,7 +75,7 @@ pub(super) struct CellFacts {
     pub(super) fullness: Option<Problem>,
     pub(super) has_capacity: bool,
     /// Tenants and bytes, with those on their way.
-    pub(super) load: (u64, u64),
+    pub(super) load: CellLoad,
 }
 
 #[derive(Clone, Debug)]
@@ -224,7 +225,8 @@ fn unknown_home(name: &str) -> Problem {
 /// Returns the selected cell with the fewest tenants that takes this one.
 fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Problem> {
     let is_other = |cell: &&CellFacts| cell.is_selected && leaving.is_none_or(|home| home.name != cell.name);
-    let (mut open, mut closed) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut closed = Vec::new();
     for cell in facts.cells.iter().filter(is_other) {
         let is_begun = Some(&cell.name) == facts.moving_to.as_ref();
         let old = leaving.filter(|home| home.is_old || cell.is_old).map(|home| {
@@ -234,15 +236,18 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
         let passing = [&cell.failure, &cell.fullness].into_iter().flatten().find(|_| !is_begun);
         match passing.or(cell.refusal.as_ref()).cloned().or(old) {
             Some(problem) => closed.push(problem),
-            None => open.push((!is_begun, cell.load, &cell.name)),
+            None if is_begun => return Ok(cell.name.clone()),
+            None => open.push(cell),
         }
     }
-    match (open.into_iter().min(), &facts.wanted, &closed[..]) {
-        (Some((.., name)), ..) => Ok(name.clone()),
+    match (least_loaded(open, Order::FewestTenants, |cell| cell.load), &facts.wanted, &closed[..]) {
+        (Some(cell), ..) => Ok(cell.name.clone()),
         (None, Some(_), [only]) => Err(only.clone()),
         (None, Some(name), _) => Err(Problem::new("CellNotFound", format!("there is no Cell {name}: create it"))),
         (None, None, []) => Err(Problem::new("NoCell", "no Cell matches: create one, or change cellSelector")),
-        (None, None, all) => Err(Problem::new("NoCell", Vec::from_iter(all.iter().map(|of| &*of.message)).join("; "))),
+        (None, None, all) => {
+            Err(Problem::new("NoCell", Vec::from_iter(all.iter().map(|why| &*why.message)).join("; ")))
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use kube::core::{Selector, SelectorExt as _};
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::placement::{PlacementChange, change, hosted};
+use tenure_provisioner::fleet::placement::{CellLoad, PlacementChange, change};
 use tenure_provisioner::fleet::{CellClient, Residence};
 
 use super::plan::{CellFacts, HeldTenant, TenantFacts};
@@ -244,7 +244,7 @@ async fn weigh(
     link.refresh().await?;
     link.status.tenants += tenants;
     link.status.stored_bytes += bytes;
-    facts.load = (hosted(&link.status), link.status.stored_bytes);
+    facts.load = CellLoad::of(&link.status);
     // The cell learns of a changed spec only after this may have run.
     let (of_spec, of_cell) = (cell.spec.placement(), change(link, PlacementChange::default()).await?);
     facts.has_capacity = [of_spec, of_cell].iter().any(|of| of.tenants.or(of.stored_bytes).is_some());

@@ -92,6 +92,19 @@ pub async fn change(cell: &mut CellClient, wanted: PlacementChange) -> Result<Ce
     Ok(CellPlacement::of(retry!(cell.update_tenant(request.clone()))?.tenant))
 }
 
+/// How full a cell is.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CellLoad {
+    tenants: u64,
+    stored_bytes: u64,
+}
+
+impl CellLoad {
+    pub fn of(cell: &api::GetCellResponse) -> Self {
+        CellLoad { tenants: hosted(cell), stored_bytes: cell.stored_bytes }
+    }
+}
+
 /// What makes one cell less loaded than another. The other figure decides between equals.
 #[derive(Clone, Copy, Debug)]
 pub enum Order {
@@ -123,14 +136,27 @@ impl PlaceError {
 /// # Errors
 /// [`PlaceError`].
 pub async fn choose(cells: Vec<Reached>, order: Order) -> Result<Reached, PlaceError> {
-    let (mut open, mut closed) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut closed = Vec::new();
     for mut cell in cells {
         match CellPlacement::of(cell.tenant("default").await?).why_closed(&cell) {
             Some(why) => closed.push(why),
             None => open.push(cell),
         }
     }
-    least_loaded(open, order).ok_or(PlaceError::Closed(closed))
+    least_loaded(open, order, |cell| CellLoad::of(&cell.status)).ok_or(PlaceError::Closed(closed))
+}
+
+/// Returns the cell that gets a tenant, of those that would take it. Among equals that is the
+/// first. `tenurectl` and the operator both decide by this function.
+pub fn least_loaded<T>(cells: Vec<T>, order: Order, load_of: impl Fn(&T) -> CellLoad) -> Option<T> {
+    cells.into_iter().min_by_key(|cell| {
+        let CellLoad { tenants, stored_bytes } = load_of(cell);
+        match order {
+            Order::FewestBytes => (stored_bytes, tenants),
+            Order::FewestTenants => (tenants, stored_bytes),
+        }
+    })
 }
 
 /// Returns the command after which a cordoned cell takes new tenants again.
@@ -143,19 +169,13 @@ pub fn how_to_open(cell: &str) -> String {
 ///
 /// # Errors
 /// [`CellsError::NoRoom`].
-pub fn place(reached: Vec<Reached>) -> Result<Reached, CellsError> {
-    least_loaded(reached, Order::FewestBytes).ok_or(CellsError::NoRoom)
+pub fn place(mut reached: Vec<Reached>) -> Result<Reached, CellsError> {
+    reached.retain(has_room);
+    least_loaded(reached, Order::FewestBytes, |cell| CellLoad::of(&cell.status)).ok_or(CellsError::NoRoom)
 }
 
 fn has_room(cell: &Reached) -> bool {
     cell.status.tenants < cell.status.tenants_max
-}
-
-fn least_loaded(cells: Vec<Reached>, order: Order) -> Option<Reached> {
-    cells.into_iter().filter(has_room).min_by_key(|Reached { status, .. }| match order {
-        Order::FewestBytes => (status.stored_bytes, hosted(status)),
-        Order::FewestTenants => (hosted(status), status.stored_bytes),
-    })
 }
 
 /// Returns whether a cell has a tenant only to proxy its clients.
