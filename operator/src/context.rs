@@ -17,14 +17,14 @@ use crate::jobs::TenantJobs;
 use crate::link::{CellLink, SharedLinks};
 use crate::listings::Listings;
 use crate::objects::{ApiObject, MANAGER, merge, remove_nulls};
-use crate::problem::{OUTDATED, Problem};
+use crate::problem::{Problem};
+use crate::reason::Reason;
 use crate::reservations::Reservations;
 
 const FINALIZER: &str = "tenure.dev/cleanup";
 
 pub(crate) const READY: &str = "Ready";
 
-pub(crate) const CELL_NOT_FOUND: &str = "CellNotFound";
 
 /// Kubernetes refuses an event with a longer message.
 const MESSAGE_BYTES_MAX: usize = 1_024;
@@ -89,13 +89,13 @@ impl Operator {
     /// Returns a connection that the tenants of a cell share.
     pub(crate) async fn link(&self, cell: &str) -> Result<CellLink, Problem> {
         let open = async {
-            let missing = Problem::new(CELL_NOT_FOUND, format!("there is no Cell {cell}: create it"));
+            let missing = Problem::new(Reason::CellNotFound, format!("there is no Cell {cell}: create it"));
             let object = self.cluster_api::<CellObject>().get_opt(cell).await?.ok_or(missing)?;
             if object.spec.managed.is_some()
                 && object.status.as_ref().is_none_or(|of| of.members.is_empty() || is_false(&of.conditions, FOUNDED))
             {
                 let message = format!("Cell {cell} may not have its data yet: see its condition Ready");
-                return Err(Problem::new("CellNotFounded", message));
+                return Err(Problem::new(Reason::CellNotFounded, message));
             }
             CellLink::open(&self.own_api(), &object).await
         };
@@ -136,7 +136,7 @@ impl Operator {
     ) {
         let (severity, (reason, message)) = match outcome {
             Ok(said) => (EventType::Normal, said),
-            Err(problem) => (EventType::Warning, (problem.reason, problem.message.as_str())),
+            Err(problem) => (EventType::Warning, (problem.reason.as_str(), problem.message.as_str())),
         };
         if !conditions.iter().any(|condition| condition.type_ == type_ && condition.reason == reason) {
             self.event(object, severity, reason, message).await;
@@ -154,13 +154,13 @@ impl Operator {
         pending: Option<&Problem>,
     ) {
         let open = ready.err().or(pending);
-        if open.is_some_and(|problem| problem.reason == OUTDATED) {
+        if open.is_some_and(|problem| problem.reason == Reason::Outdated) {
             return;
         }
         self.announce(object, conditions, READY, ready.map(|reason| (reason, "ready"))).await;
         for (type_, is_stalled) in [("Reconciling", false), ("Stalled", true)] {
-            match open.filter(|problem| problem.is_stalled() == is_stalled) {
-                Some(open) => set_condition(object, conditions, (type_, true), open.reason, &open.message),
+            match open.filter(|problem| problem.reason.is_stalled() == is_stalled) {
+                Some(open) => set_condition(object, conditions, (type_, true), open.reason.as_str(), &open.message),
                 None => conditions.retain(|condition| condition.type_ != type_),
             }
         }

@@ -17,6 +17,7 @@ use tokio::task::AbortHandle;
 
 use crate::api::tenant::{TenantObject, TenantOperation};
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// Moves that run together, as in `tenurectl cell drain`. Further ones are queued.
 const MOVES_TOGETHER: usize = 2;
@@ -137,7 +138,7 @@ impl TenantJobs {
             let _ = changed.try_send(own_key.clone());
             let result = run.await;
             let mut state = own.0.lock();
-            let warning = state.warning.take().map(|text| Problem::new("Forwarding", text));
+            let warning = state.warning.take().map(|text| Problem::new(Reason::Forwarding, text));
             state.failure = result.err().or(warning);
             (state.is_done, state.ended) = (state.failure.is_none(), Some(Instant::now()));
             (state.failures, state.operation.phase) = (state.failures + 1, FAILED.to_string());

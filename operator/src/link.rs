@@ -17,7 +17,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::api::cell::{ADMIN_PORT, CellNames, CellObject};
 use crate::pki::{certified_in, client_config, pem_in};
-use crate::problem::{Problem, UNREACHABLE};
+use crate::problem::{Problem, };
+use crate::reason::Reason;
 
 /// A reconcile makes one attempt, because the controller repeats it with a backoff.
 pub(crate) const ONCE: RetryPolicy =
@@ -67,7 +68,7 @@ pub(crate) async fn address_of(secrets: &Api<Secret>, object: &CellObject) -> Re
         }
     };
     let missing = format!("Cell {name} needs the Secret {namespace}/{secret}, with ca.crt, tls.crt and tls.key");
-    Ok((endpoints, secrets.get_opt(&secret).await?.ok_or(Problem::new("SecretNotFound", missing))?))
+    Ok((endpoints, secrets.get_opt(&secret).await?.ok_or(Problem::new(Reason::SecretNotFound, missing))?))
 }
 
 pub(crate) fn admin_config(secret: &Secret) -> Result<ClientConfig, Problem> {
@@ -79,7 +80,7 @@ impl CellLink {
     pub(crate) async fn open(secrets: &Api<Secret>, object: &CellObject) -> Result<Self, Problem> {
         let (name, (endpoints, secret)) = (object.name_any(), address_of(secrets, object).await?);
         let config = admin_config(&secret)?;
-        let unreachable = |why: String| Problem::new(UNREACHABLE, format!("Cell {name}: {why}"));
+        let unreachable = |why: String| Problem::new(Reason::CellUnreachable, format!("Cell {name}: {why}"));
         let cell = Cell { name: name.clone(), endpoints, ..Cell::default() };
         let mut cell =
             CellClient::connect(&cell, Some(config), ONCE).await.map_err(|why| unreachable(why.to_string()))?;

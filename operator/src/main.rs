@@ -27,6 +27,7 @@ mod pki;
 mod planes;
 mod problem;
 mod process;
+mod reason;
 mod reservations;
 mod tenant;
 

@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use crate::api::cell::CellObject;
 use crate::api::tenant::{TenantObject, uid_in};
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// The operator's name as a field manager, and in events.
 pub(crate) const MANAGER: &str = "tenure-operator";
@@ -67,7 +68,7 @@ pub(crate) async fn get_own<K: ApiObject>(api: &Api<K>, name: &str, owner: &impl
         Some(found) if !is_owned(&found, owner) => {
             let kind = json!(found)["kind"].as_str().unwrap_or_default().to_string();
             let message = format!("{kind} {name} belongs to somebody else: delete it, or choose another name");
-            Err(Problem::new("NameTaken", message))
+            Err(Problem::new(Reason::NameTaken, message))
         }
         found => Ok(found),
     }

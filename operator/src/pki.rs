@@ -9,6 +9,7 @@ use tenure_x509::files::{certificates_of, plain_pem};
 use tenure_x509::sign::{Certified, PrivateKey, SignError};
 
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// Returns an entry of a Secret as plain PEM.
 pub(crate) fn pem_in(secret: &Secret, entry: &str) -> Result<String, Problem> {
@@ -17,7 +18,7 @@ pub(crate) fn pem_in(secret: &Secret, entry: &str) -> Result<String, Problem> {
 }
 
 fn unusable(secret: &Secret, why: &str) -> Problem {
-    Problem::new("InvalidSecret", format!("Secret {}: {why}", secret.name_any()))
+    Problem::new(Reason::InvalidSecret, format!("Secret {}: {why}", secret.name_any()))
 }
 
 /// Reads `tls.crt` and `tls.key`.
@@ -33,8 +34,8 @@ pub(crate) fn certified_in(secret: &Secret) -> Result<Certified, Problem> {
 /// Returns the TLS settings of a gRPC client that shows `own` and trusts `ca_pem`.
 pub(crate) fn client_config(own: &Certified, ca_pem: &str) -> Result<ClientConfig, Problem> {
     let roots = certificates_of(ca_pem).ok().and_then(|all| Roots::new(all).ok()).filter(|roots| !roots.is_empty());
-    let roots = roots.ok_or_else(|| Problem::new("InvalidSecret", "want the cell's CA in PEM in ca.crt"))?;
-    let (_, own) = own.for_tls().map_err(|error| Problem::new("InvalidSecret", format!("use tls.key: {error}")))?;
+    let roots = roots.ok_or_else(|| Problem::new(Reason::InvalidSecret, "want the cell's CA in PEM in ca.crt"))?;
+    let (_, own) = own.for_tls().map_err(|error| Problem::new(Reason::InvalidSecret, format!("use tls.key: {error}")))?;
     Ok(grpc_config(roots, Some(own)))
 }
 

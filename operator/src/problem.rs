@@ -5,69 +5,52 @@ use tenure_provisioner::fleet::{FailureKind, is_unanswered};
 use tenure_provisioner::transfer::TransferError;
 use tenure_x509::sign::SignError;
 
-/// The cell did not answer.
-pub(crate) const UNREACHABLE: &str = "CellUnreachable";
+use crate::reason::Reason;
 
 /// An object changed after it was read. The next attempt reads it again, so it is not reported.
-pub(crate) const OUTDATED: &str = "Outdated";
-
-/// A cell cannot take a tenant that is to move there.
-pub(crate) const UNFIT: &str = "CellUnfit";
-
-/// A member's data is damaged, and the operator does not replace the member by itself.
-pub(crate) const DAMAGED: &str = "MemberDamaged";
-
-const STALLED: &str = "Alarm Ambiguous CellNotShared CellRefused CellUnfit DataStoreOverridden DataStoreShared \
-    EarlierBackup ForeignCa ForeignMember InvalidLimits InvalidSecret InvalidSpec InvalidSurvivor KubernetesRefused \
-    Lost MajorityLost MemberDamaged Moved NameTaken Namesake NotAllowed NotMoved RestoreFailed VolumesLost \
-    VolumesRestored VolumeUnfit";
+pub(crate) const OUTDATED: Reason = Reason::Outdated;
 
 /// A reason in one word, and a message with the cause and the next step.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Problem {
-    pub(crate) reason: &'static str,
+    pub(crate) reason: Reason,
     pub(crate) message: String,
 }
 
 impl Problem {
-    pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
-        Problem { reason, message: message.into() }
-    }
-
-    /// Returns whether it lasts until a person acts.
-    pub(crate) fn is_stalled(&self) -> bool {
-        STALLED.split_whitespace().any(|reason| reason == self.reason)
+    pub(crate) fn new(reason: impl Into<Reason>, message: impl Into<String>) -> Self {
+        Problem { reason: reason.into(), message: message.into() }
     }
 }
 
 impl From<kube::Error> for Problem {
     fn from(error: kube::Error) -> Self {
         let kube::Error::Api(status) = error else {
-            return Problem::new("KubernetesFailed", error.to_string());
+            return Problem::new(Reason::KubernetesFailed, error.to_string());
         };
         match status.code {
-            409 => Problem::new(OUTDATED, status.message),
+            409 => Problem::new(Reason::Outdated, status.message),
             _ if status.message.contains(".status.") && status.message.contains("not declared in schema") => {
-                Problem::new("KubernetesRefused", status.message + ": apply the CRDs of this version")
+                Problem::new(Reason::KubernetesRefused, status.message + ": apply the CRDs of this version")
             }
-            429 | 500.. => Problem::new("KubernetesFailed", status.message),
-            _ => Problem::new("KubernetesRefused", status.message),
+            429 | 500.. => Problem::new(Reason::KubernetesFailed, status.message),
+            _ => Problem::new(Reason::KubernetesRefused, status.message),
         }
     }
 }
 
 impl From<tonic::Status> for Problem {
     fn from(status: tonic::Status) -> Self {
-        Problem::new(if is_unanswered(&status) { UNREACHABLE } else { "CellRefused" }, status.message())
+        Problem::new(if is_unanswered(&status) { Reason::CellUnreachable } else { Reason::CellRefused }, status.message())
     }
 }
 
 impl From<TransferError> for Problem {
     fn from(error: TransferError) -> Self {
         if error.kind() == FailureKind::Unfit {
-            return Problem::new(UNFIT, error.cause().to_string());
+            return Problem::new(Reason::CellUnfit, error.cause().to_string());
         }
-        error.status().cloned().map_or_else(|| Problem::new("CellRefused", error.to_string()), Problem::from)
+        error.status().cloned().map_or_else(|| Problem::new(Reason::CellRefused, error.to_string()), Problem::from)
     }
 }
 
@@ -79,6 +62,6 @@ impl From<CellsError> for Problem {
 
 impl From<SignError> for Problem {
     fn from(error: SignError) -> Self {
-        Problem::new("SigningFailed", format!("make a certificate: {error}"))
+        Problem::new(Reason::SigningFailed, format!("make a certificate: {error}"))
     }
 }

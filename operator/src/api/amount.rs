@@ -10,6 +10,7 @@ use tenure_admin_api::v1::Limits;
 use tenure_provisioner::limits;
 
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// A limit as it is written. `IntOrString` has only 32 bits.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -60,7 +61,7 @@ pub(super) fn limits_schema(_: &mut SchemaGenerator) -> Schema {
 
 /// Returns the limits as the admin API has them.
 pub(crate) fn limits_of(fields: &BTreeMap<String, Amount>) -> Result<Limits, Problem> {
-    let invalid = |message| Problem::new("InvalidLimits", message);
+    let invalid = |message| Problem::new(Reason::InvalidLimits, message);
     let mut limits = Limits::default();
     for limit in TENANT_LIMITS {
         let field = field_of(limit);
@@ -85,7 +86,7 @@ pub(crate) fn check_within(limits: &Limits, highest: &BTreeMap<String, Amount>, 
             && (own == 0 || own > most)
         {
             return Err(Problem::new(
-                "NotAllowed",
+                Reason::NotAllowed,
                 format!("Cell {cell} allows limits.{field} up to {text}: lower it"),
             ));
         }

@@ -18,6 +18,7 @@ use crate::context::{now_seconds, set_condition};
 use crate::objects::{MANAGER, apply, delete_own, get_own, merge, tls_secret};
 use crate::pki::certified_in;
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// Suffixes of the Secrets that the CA signs for.
 const SECRETS: [&str; 3] = ["server", "peer", "admin"];
@@ -71,7 +72,7 @@ async fn wanted(cell: ManagedScope<'_>, present: Option<&Certified>, is_founded:
         let ca = certified_in(found)?;
         let is_present = present.is_some_and(|present| present.pem == ca.pem);
         if present.is_some_and(|present| !present.pem.contains(&ca.pem)) {
-            check_signs(&ca).map_err(|why| Problem::new("InvalidSecret", format!("Secret {name}: {why}")))?;
+            check_signs(&ca).map_err(|why| Problem::new(Reason::InvalidSecret, format!("Secret {name}: {why}")))?;
         }
         if !is_present || !ca.is_like_new_ca(&cell.names.set) || now_seconds() < ca.renewal_seconds(i64::MAX) {
             return Ok(ca);
@@ -79,7 +80,7 @@ async fn wanted(cell: ManagedScope<'_>, present: Option<&Certified>, is_founded:
     } else if is_founded {
         let message =
             format!("the cell's CA is gone, and a new one would shut all clients out: restore the Secret {name}");
-        return Err(Problem::new("SecretNotFound", message));
+        return Err(Problem::new(Reason::SecretNotFound, message));
     }
     let ca = Certified::new_ca(&[("CN", &cell.names.set)], PrivateKey::generate()?, now_seconds())?;
     let secret = tls_secret(&name, &[("tls.crt", &ca.pem), ("tls.key", &ca.key.pem()?)]);

@@ -19,7 +19,8 @@ use crate::api::cell::{CLIENT_PORT, CellObjectStatus, ClientSettings, FOUNDED, L
 use crate::context::{is_false, set_condition};
 use crate::link::CellLink;
 use crate::objects::delete;
-use crate::problem::{OUTDATED, Problem};
+use crate::problem::{Problem};
+use crate::reason::Reason;
 
 /// Takes one step. Returns the cell if it serves, and what is under way in it.
 pub(super) async fn advance(
@@ -34,7 +35,7 @@ pub(super) async fn advance(
         set_condition(cell.object, &mut status.conditions, (FOUNDED, false), "NoData", "no Tenant uses the cell yet");
     }
     let outcome = advance_surveyed(cell, survey, status).await;
-    if is_founded && outcome.as_ref().err().is_none_or(|problem| problem.reason != OUTDATED) {
+    if is_founded && outcome.as_ref().err().is_none_or(|problem| problem.reason != Reason::Outdated) {
         if is_false(&status.conditions, FOUNDED) {
             founding::clean_up(cell).await?;
         }
@@ -69,7 +70,7 @@ async fn advance_surveyed(
              {SURVIVOR_ANNOTATION}, or delete them and set spec.managed.bootstrap; if they have the newest data, \
              remove their annotation {CLAIM_ANNOTATION}"
         );
-        return Err(Problem::new("VolumesRestored", message));
+        return Err(Problem::new(Reason::VolumesRestored, message));
     }
     let may_found = workload::apply_members(cell, survey, ordinals).await?;
     let set = workload::apply_set(cell, survey, ordinals, survivor).await?;
@@ -86,7 +87,7 @@ async fn advance_surveyed(
             Err(unreachable) if may_found || cell.spec.bootstrap.is_some() => Err(unreachable),
             Err(_) => {
                 let message = "no volume has the cell's data: set spec.managed.bootstrap.source to Backup or Empty";
-                Err(Problem::new("VolumesLost", message))
+                Err(Problem::new(Reason::VolumesLost, message))
             }
         };
         if let Err(problem) = completed {
@@ -105,9 +106,9 @@ async fn advance_surveyed(
     let is_published =
         address == status.address && clients::publish(&link, status, settings(cell, ca, address), Some(&server)).await;
     if !is_marked {
-        return Err(step.unwrap_or(Problem::new("Founding", "the members' volume claims are missing")));
+        return Err(step.unwrap_or(Problem::new(Reason::Founding, "the members' volume claims are missing")));
     }
-    let unpublished = Problem::new("UpdatingCertificates", "the members are getting their certificates");
+    let unpublished = Problem::new(Reason::UpdatingCertificates, "the members are getting their certificates");
     Ok((link, step.or((!is_published).then_some(unpublished))))
 }
 
@@ -133,7 +134,7 @@ fn lost_majority(survey: &Survey, status: &CellObjectStatus) -> Option<Problem> 
             .into()
     };
     let message = format!("the volumes of {} are {state}: {advice}", lost.join(", "));
-    (!lost.is_empty() && 2 * lost.len() >= voters.count()).then(|| Problem::new("MajorityLost", message))
+    (!lost.is_empty() && 2 * lost.len() >= voters.count()).then(|| Problem::new(Reason::MajorityLost, message))
 }
 
 /// Returns what clients get. It follows the spec, because members come and go.
@@ -154,13 +155,13 @@ async fn step(
 ) -> Option<Problem> {
     let (mut unfit, mut refusal) = workload::fit_volumes(cell, survey).await;
     let Some((set, revision)) = set.zip(set.and_then(revision_of)) else {
-        return Some(Problem::new("WaitingForStatefulSet", "Kubernetes has not seen the StatefulSet's change yet"));
+        return Some(Problem::new(Reason::WaitingForStatefulSet, "Kubernetes has not seen the StatefulSet's change yet"));
     };
     // A new member receives a whole copy, and rewrites it.
     let is_small = amount::parse(&cell.spec.storage.size) < health.map(|of| of.stored_bytes.saturating_mul(2));
     if !unfit.is_empty() && (is_small || cell.spec.voters() < 3) {
         let message = "to get other volumes the cell needs three members, and a size of twice its data";
-        refusal = Some(Problem::new("VolumeUnfit", message));
+        refusal = Some(Problem::new(Reason::VolumeUnfit, message));
         unfit.clear();
     }
     // A claim of such a class would never get a volume.
@@ -168,7 +169,7 @@ async fn step(
         && let Err(error) = cell.operator.cluster_api::<StorageClass>().get_metadata(class).await
     {
         let Problem { message, .. } = error.into();
-        refusal = Some(Problem::new("VolumeUnfit", format!("no volume is replaced: {message}")));
+        refusal = Some(Problem::new(Reason::VolumeUnfit, format!("no volume is replaced: {message}")));
         unfit.clear();
     }
     let seats = &survey.seats(members, &revision, cell.spec.min_ready_seconds, &unfit);

@@ -45,7 +45,8 @@ use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL, TenantObject};
 use crate::context::{Operator, is_false, set_condition, set_finalizer, write_status};
 use crate::kept;
 use crate::link::CellLink;
-use crate::problem::{OUTDATED, Problem};
+use crate::problem::{Problem};
+use crate::reason::Reason;
 
 const PROGRESSING: &str = "Progressing";
 
@@ -64,7 +65,7 @@ pub(crate) async fn reconcile(
     if object.metadata.deletion_timestamp.is_none() {
         set_finalizer(&objects, &mut object, true).await?;
     } else if let Some(message) = in_use(&operator, &object).await? {
-        deleted = Err(Problem::new("CellInUse", message));
+        deleted = Err(Problem::new(Reason::CellInUse, message));
     } else {
         kept::note(&operator, &name).await?;
         if let Some(spec) = &object.spec.managed {
@@ -83,9 +84,9 @@ pub(crate) async fn reconcile(
                 managed::advance(ManagedScope { operator: &operator, object: &object, spec, names }, &mut status).await;
             let (is_progressing, reason, message) = match &advanced {
                 Ok((_, None)) => (false, "Settled", "the cell is as its spec says"),
-                Ok((_, Some(step))) | Err(step) => (true, step.reason, step.message.as_str()),
+                Ok((_, Some(step))) | Err(step) => (true, step.reason.as_str(), step.message.as_str()),
             };
-            if reason != OUTDATED {
+            if reason != Reason::Outdated.as_str() {
                 set_condition(&object, &mut status.conditions, (PROGRESSING, is_progressing), reason, message);
             }
             advanced
@@ -109,7 +110,7 @@ pub(crate) async fn reconcile(
             (deleted, step.or(inspected.unwrap_or_else(Some)))
         }
         Err(mut problem) => {
-            if problem.reason != OUTDATED {
+            if problem.reason != Reason::Outdated {
                 report::doubt(&object, &mut status);
             }
             if let Err(in_use) = deleted {
@@ -132,12 +133,12 @@ pub(crate) async fn reconcile(
     let replacing = status.conditions.iter().find(|condition| condition.type_ == REPLACING_CA);
     match (outcome, pending, replacing) {
         // These are steps, although the cell does not serve.
-        (Err(step), ..) if ["MarkingVolume", "Recovering", "Restoring"].contains(&step.reason) => Ok(STEP_PERIOD),
+        (Err(step), ..) if matches!(step.reason, Reason::MarkingVolume | Reason::Recovering | Reason::Restoring) => Ok(STEP_PERIOD),
         (Err(problem), ..) => Err(problem),
         // These may wait for a person. So they get a backoff, and count for the alert.
-        (_, Some(wait), _) if wait.is_stalled() || ["Draining", "ExpandingVolume"].contains(&wait.reason) => Err(wait),
+        (_, Some(wait), _) if wait.reason.is_stalled() || matches!(wait.reason, Reason::Draining | Reason::ExpandingVolume) => Err(wait),
         (_, Some(_), _) => Ok(STEP_PERIOD),
-        (_, None, Some(stage)) => Err(Problem::new(REPLACING_CA, &stage.message)),
+        (_, None, Some(stage)) => Err(Problem::new(Reason::ReplacingCa, &stage.message)),
         (Ok(()), None, None) => Ok(Duration::MAX),
     }
 }

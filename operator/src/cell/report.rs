@@ -19,7 +19,8 @@ use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL};
 use crate::context::{Operator, set_condition};
 use crate::link::{CellLink, ONCE, address_of, admin_config};
 use crate::listings::is_hosted;
-use crate::problem::{DAMAGED, Problem};
+use crate::problem::{Problem};
+use crate::reason::Reason;
 
 const BACKUP_CURRENT: &str = "BackupCurrent";
 const MEMBERS_AGREE: &str = "MembersAgree";
@@ -79,7 +80,7 @@ pub(super) async fn status_at(cell: ManagedScope<'_>, at: usize) -> Option<api::
 pub(super) async fn report_damage(cell: ManagedScope<'_>, survey: &Survey, status: &mut CellObjectStatus) {
     let members = Vec::from_iter(survey.damages().iter().map(|(pod, cause)| format!("{pod}: {cause}")));
     let volumes = Vec::from_iter(survey.kept.iter().map(|name| format!("PersistentVolume {name} is kept")));
-    for (type_, reason, said) in [("Damaged", DAMAGED, members), ("VolumesKept", "VolumeKept", volumes)] {
+    for (type_, reason, said) in [("Damaged", Reason::MemberDamaged.as_str(), members), ("VolumesKept", "VolumeKept", volumes)] {
         if said.is_empty() {
             status.conditions.retain(|condition| condition.type_ != type_);
             continue;
@@ -122,14 +123,14 @@ pub(super) async fn inspect(
     let draining = staying.first().map(|first| {
         let why =
             "one without a Tenant stays, as does one whose spec.cell names this cell; others tell in their status";
-        Problem::new("Draining", format!("{} tenants are left, such as {}; {why}", staying.len(), title(first)))
+        Problem::new(Reason::Draining, format!("{} tenants are left, such as {}; {why}", staying.len(), title(first)))
     });
     let silent = members
         .unanswered
         .first()
-        .map(|why| Problem::new("ClientsRemain", format!("a member may proxy: {}", why.of_one_member())));
+        .map(|why| Problem::new(Reason::ClientsRemain, format!("a member may proxy: {}", why.of_one_member())));
     match draining.clone().or_else(|| proxied(&tenants)).or(silent) {
-        Some(left) => set_condition(object, &mut status.conditions, (DRAINED, false), left.reason, &left.message),
+        Some(left) => set_condition(object, &mut status.conditions, (DRAINED, false), left.reason.as_str(), &left.message),
         None => {
             operator.announce(object, &mut status.conditions, DRAINED, Ok((DRAINED, "no tenant needs the cell"))).await
         }
@@ -147,7 +148,7 @@ pub(super) fn proxied(tenants: &[api::Tenant]) -> Option<Problem> {
     let has_clients = |tenant: &&api::Tenant| tenant.usage.as_ref().is_some_and(|usage| usage.connections > 0);
     let tenant = tenants.iter().filter(|tenant| !Residence::of(tenant).is_served()).find(has_clients)?;
     let message = format!("clients of {} still come through the cell: restart them with their Secret", title(tenant));
-    Some(Problem::new("ClientsRemain", message))
+    Some(Problem::new(Reason::ClientsRemain, message))
 }
 
 /// Sets cordon and capacity in the cell, so that `tenurectl` heeds them too. What the spec never
@@ -171,7 +172,7 @@ async fn set_placement(object: &CellObject, status: &mut CellObjectStatus, link:
 }
 
 async fn report_backup(operator: &Operator, object: &CellObject, status: &mut CellObjectStatus, members: &mut Members) {
-    let failing = |why: String| Problem::new("BackupFailing", format!("the backup is not up to date: {why}"));
+    let failing = |why: String| Problem::new(Reason::BackupFailing, format!("the backup is not up to date: {why}"));
     let problem = match timeout(BACKUP_TIMEOUT, members.backup()).await {
         Err(_) => Some(failing("its store does not answer".to_string())),
         Ok(Err(error)) if is_without_backup(&error) => {
@@ -208,7 +209,7 @@ async fn report_agreement(operator: &Operator, object: &CellObject, status: &mut
     if !differing.is_empty() {
         let message =
             format!("others report different data of {}: run tenurectl check", Vec::from_iter(differing).join(", "));
-        operator.announce(object, conditions, MEMBERS_AGREE, Err(&Problem::new("MembersDiffer", message))).await;
+        operator.announce(object, conditions, MEMBERS_AGREE, Err(&Problem::new(Reason::MembersDiffer, message))).await;
     } else if is_compared {
         set_condition(object, conditions, (MEMBERS_AGREE, true), "Compared", "no comparison has found a difference");
     } else {

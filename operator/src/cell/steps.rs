@@ -18,7 +18,8 @@ use super::survey::{CLAIM_ANNOTATION, DAMAGED_LABEL, MEMBER_ANNOTATION, Survey, 
 use crate::api::cell::{CLIENT_PORT, PEER_PORT};
 use crate::objects::{MANAGER, delete, merge, only};
 use crate::pki::client_config;
-use crate::problem::{DAMAGED, Problem, UNREACHABLE};
+use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// Life of the certificate for one change of members.
 const CHANGE_SECONDS: i64 = 300;
@@ -47,31 +48,36 @@ impl SurveyedCell<'_> {
     pub(super) async fn take(&self, step: SeatStep, at: usize) -> Problem {
         let pod = self.cell.names.of(at);
         let (reason, message) = match step {
-            SeatStep::MarkVolume => ("MarkingVolume", format!("note the member on the volume of {pod}")),
-            SeatStep::KeepVolume => ("KeepingVolume", format!("keep the damaged volume of {pod}")),
+            SeatStep::MarkVolume => (Reason::MarkingVolume, format!("note the member on the volume of {pod}")),
+            SeatStep::KeepVolume => (Reason::KeepingVolume, format!("keep the damaged volume of {pod}")),
             SeatStep::Clear if self.seats[at].volume.is_some_and(|volume| volume.is_kept) => {
-                ("DeletingClaim", format!("delete claim and pod of the removed member {pod}; its volume is kept"))
+                (Reason::DeletingClaim, format!("delete claim and pod of the removed member {pod}; its volume is kept"))
             }
-            SeatStep::Clear => ("DeletingVolume", format!("delete volume and pod of the removed member {pod}")),
-            SeatStep::GiveUpVolume => ("ReplacingVolume", format!("replace {pod}, for a volume as the spec says")),
-            SeatStep::Remove => ("RemovingMember", format!("remove {pod}")),
-            SeatStep::RemoveDamaged => ("RemovingMember", format!("remove the damaged member {pod}")),
+            SeatStep::Clear => (Reason::DeletingVolume, format!("delete volume and pod of the removed member {pod}")),
+            SeatStep::GiveUpVolume => {
+                (Reason::ReplacingVolume, format!("replace {pod}, for a volume as the spec says"))
+            }
+            SeatStep::Remove => (Reason::RemovingMember, format!("remove {pod}")),
+            SeatStep::RemoveDamaged => (Reason::RemovingMember, format!("remove the damaged member {pod}")),
             SeatStep::LeaveDamaged => {
                 let advice = "run tenurectl check, and delete the claims of the damaged ones; their volumes are kept";
-                return Problem::new(DAMAGED, format!("{pod} is one of several members to replace: {advice}"));
+                return Problem::new(
+                    Reason::MemberDamaged,
+                    format!("{pod} is one of several members to replace: {advice}"),
+                );
             }
-            SeatStep::AddLearner => ("AddingMember", format!("add {pod} as a learner")),
-            SeatStep::Promote => ("PromotingMember", format!("give {pod} its vote")),
-            SeatStep::Recreate | SeatStep::Restart => ("RestartingMember", format!("restart {pod}")),
-            SeatStep::Stop => ("StoppingMember", format!("stop {pod}")),
-            SeatStep::Wait => ("WaitingForMember", format!("{pod} {}", self.awaited(&self.seats[at]))),
+            SeatStep::AddLearner => (Reason::AddingMember, format!("add {pod} as a learner")),
+            SeatStep::Promote => (Reason::PromotingMember, format!("give {pod} its vote")),
+            SeatStep::Recreate | SeatStep::Restart => (Reason::RestartingMember, format!("restart {pod}")),
+            SeatStep::Stop => (Reason::StoppingMember, format!("stop {pod}")),
+            SeatStep::Wait => (Reason::WaitingForMember, format!("{pod} {}", self.awaited(&self.seats[at]))),
         };
         if let Err(refusal) = self.carry_out(step, at).await {
-            let reason = if refusal.reason == DAMAGED { DAMAGED } else { reason };
+            let reason = if refusal.reason == Reason::MemberDamaged { Reason::MemberDamaged } else { reason };
             return Problem::new(reason, format!("{message}: {}", refusal.message));
         }
         if !matches!(step, SeatStep::MarkVolume | SeatStep::Wait) {
-            self.cell.operator.event(self.cell.object, EventType::Normal, reason, &message).await;
+            self.cell.operator.event(self.cell.object, EventType::Normal, reason.as_str(), &message).await;
         }
         Problem::new(reason, message)
     }
@@ -122,7 +128,8 @@ impl SurveyedCell<'_> {
     /// UID of this one.
     async fn keep(&self, at: usize) -> Result<(), Problem> {
         let (cell, pod) = (self.cell, self.cell.names.of(at));
-        let name = self.survey.volume_name(at).ok_or(Problem::new(DAMAGED, "its claim names no volume"))?;
+        let name =
+            self.survey.volume_name(at).ok_or(Problem::new(Reason::MemberDamaged, "its claim names no volume"))?;
         let patch = Patch::Merge(json!({
             "metadata": {
                 "labels": { DAMAGED_LABEL: cell.object.name_any() },
@@ -131,9 +138,10 @@ impl SurveyedCell<'_> {
             "spec": { "persistentVolumeReclaimPolicy": "Retain" },
         }));
         match cell.operator.cluster_api::<PersistentVolume>().patch(name, &PatchParams::apply(MANAGER), &patch).await {
-            Err(kube::Error::Api(status)) if status.code == 403 => {
-                Err(Problem::new(DAMAGED, format!("{}: apply the roles of this version's chart", status.message)))
-            }
+            Err(kube::Error::Api(status)) if status.code == 403 => Err(Problem::new(
+                Reason::MemberDamaged,
+                format!("{}: apply the roles of this version's chart", status.message),
+            )),
             patched => Ok(patched.map(drop)?),
         }
     }
@@ -143,10 +151,10 @@ impl SurveyedCell<'_> {
     async fn check_others(&self, damaged: usize, id: u64) -> Result<(), Problem> {
         if self.survey.kept.len() > KEPT_MAX {
             let message = "too many volumes are kept: find what damages them, and delete the earlier ones";
-            return Err(Problem::new(DAMAGED, message));
+            return Err(Problem::new(Reason::MemberDamaged, message));
         }
         for at in (0..self.seats.len()).filter(|at| *at != damaged && self.seats[*at].member.is_some()) {
-            let silent = Problem::new(UNREACHABLE, format!("{} does not answer", self.cell.names.of(at)));
+            let silent = Problem::new(Reason::CellUnreachable, format!("{} does not answer", self.cell.names.of(at)));
             check_agreement(&status_at(self.cell, at).await.ok_or(silent)?, id)?;
         }
         Ok(())
@@ -155,13 +163,14 @@ impl SurveyedCell<'_> {
     /// Asks a voter other than the member at `changed`, as a client of the tenant `default`.
     async fn change(&self, changed: usize, change: EtcdMemberChange) -> Result<(), Problem> {
         let is_fit = |at: &usize| *at != changed && self.seats[*at].member.is_some_and(|of| of.is_up && !of.is_learner);
-        let asked = (0..self.seats.len()).find(is_fit).ok_or(Problem::new(UNREACHABLE, "no other voter is up"))?;
+        let asked =
+            (0..self.seats.len()).find(is_fit).ok_or(Problem::new(Reason::CellUnreachable, "no other voter is up"))?;
         let bearer = Bearer::Client { uri: &format!("{TENANT_URI_PREFIX}default"), user: "root" };
         // The clock of the member that is asked may be a little behind.
         let from_seconds = self.health.map_or(0, |health| health.now_ms / 1_000) - 5;
         let config = client_config(&self.ca.sign(bearer, from_seconds, CHANGE_SECONDS)?, &self.ca.pem)?;
         let channel = tls_channel(&self.cell.names.url(asked, CLIENT_PORT), || Ok(config)).await;
-        Ok(change.send(channel.map_err(|error| Problem::new(UNREACHABLE, error.to_string()))?).await?)
+        Ok(change.send(channel.map_err(|error| Problem::new(Reason::CellUnreachable, error.to_string()))?).await?)
     }
 
     fn awaited(&self, seat: &Seat) -> String {
@@ -187,9 +196,10 @@ impl SurveyedCell<'_> {
 /// Refuses a status in which a member other than the damaged one differs.
 fn check_agreement(status: &api::GetCellResponse, damaged: u64) -> Result<(), Problem> {
     match status.members.iter().find(|of| of.id != damaged && !of.differing_tenants.is_empty()) {
-        Some(other) => {
-            Err(Problem::new(DAMAGED, format!("the data of {} differs too: run tenurectl check", other.name)))
-        }
+        Some(other) => Err(Problem::new(
+            Reason::MemberDamaged,
+            format!("the data of {} differs too: run tenurectl check", other.name),
+        )),
         None => Ok(()),
     }
 }
@@ -207,6 +217,6 @@ mod tests {
         };
         let status = api::GetCellResponse { members: (1..=3).map(member).collect(), ..Default::default() };
         assert_eq!(check_agreement(&status, 2), Ok(()));
-        assert!(check_agreement(&status, 3).unwrap_err().is_stalled());
+        assert!(check_agreement(&status, 3).unwrap_err().reason.is_stalled());
     }
 }

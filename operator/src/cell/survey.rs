@@ -14,6 +14,7 @@ use super::scope::ManagedScope;
 use crate::api::cell::{CellNames, PEER_PORT, SEATS};
 use crate::context::now_seconds;
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// Annotation of a volume claim: the id of the member whose data it has, in hexadecimal.
 pub(super) const MEMBER_ANNOTATION: &str = "tenure.dev/member";
@@ -173,7 +174,7 @@ pub(super) fn members_of(
         let Some(at) = (0..SEATS).find(|at| member.peer_urls == [names.url(*at, PEER_PORT)]) else {
             let message =
                 format!("{} is no pod of the cell: run etcdctl member remove {id:x}", member.peer_urls.join(","));
-            return Err(Problem::new("ForeignMember", message));
+            return Err(Problem::new(Reason::ForeignMember, message));
         };
         let health = member.health.clone().unwrap_or_default();
         let is_near = health.entries_behind.is_none_or(|behind| behind <= ENTRIES_BEHIND_MAX);

@@ -21,12 +21,12 @@ use super::survey::{Survey, own_mark, revision_of};
 use crate::api::cell::CellObject;
 use crate::objects::{delete, merge};
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// Annotation of a `Cell`: the pod of the member with which it goes on. That member's claim
 /// has it too while the recovery lasts, because its data may be forced already.
 pub(super) const SURVIVOR_ANNOTATION: &str = "tenure.dev/survivor";
 
-const RECOVERING: &str = "Recovering";
 
 /// Returns the ordinal of the member that is to be alone now. `members` are those of a majority
 /// that answers.
@@ -58,7 +58,7 @@ async fn choose(
     members: &[usize],
 ) -> Result<Option<usize>, Problem> {
     let named = cell.object.annotations().get(SURVIVOR_ANNOTATION);
-    let invalid = |why: &str| Problem::new("InvalidSurvivor", format!("annotation {SURVIVOR_ANNOTATION}: {why}"));
+    let invalid = |why: &str| Problem::new(Reason::InvalidSurvivor, format!("annotation {SURVIVOR_ANNOTATION}: {why}"));
     let named_at = named.map(|pod| {
         let at = cell.names.ordinal(pod.trim()).filter(|at| survey.used().contains(at));
         at.ok_or_else(|| invalid("want the name of a member's pod whose volume has data"))
@@ -75,7 +75,7 @@ async fn choose(
         (None, Some(at)) if survey.are_copies() => at.map(Some),
         (None, Some(_)) if !members.is_empty() => {
             let message = format!("removed the annotation {SURVIVOR_ANNOTATION}, because the cell has a majority");
-            cell.operator.event(cell.object, EventType::Warning, "InvalidSurvivor", &message).await;
+            cell.operator.event(cell.object, EventType::Warning, Reason::InvalidSurvivor.as_str(), &message).await;
             remove_annotation(cell).await.map(|()| None)
         }
         (None, Some(at)) => match status_at(cell, at.clone()?).await {
@@ -101,7 +101,7 @@ pub(super) async fn advance(
     let (operator, name) = (cell.operator, cell.names.of(at));
     let are_stopped = survey.pods.iter().all(|(of, pod)| *of == at || pod.metadata.deletion_timestamp.is_some());
     let (Some(revision), Some(pod), true) = (set.and_then(revision_of), survey.pods.get(&at), are_stopped) else {
-        return Ok(Problem::new(RECOVERING, format!("stop all members but {name}")));
+        return Ok(Problem::new(Reason::Recovering, format!("stop all members but {name}")));
     };
     if pod.labels().get("controller-revision-hash") != Some(&revision) {
         delete(&operator.own_api(), pod).await?;
@@ -115,5 +115,5 @@ pub(super) async fn advance(
         operator.event(cell.object, EventType::Warning, "Recovered", &format!("the cell goes on from {name}")).await;
         remove_annotation(cell).await?;
     }
-    Ok(Problem::new(RECOVERING, format!("start {name} alone; with a backup it serves once it has read the store")))
+    Ok(Problem::new(Reason::Recovering, format!("start {name} alone; with a backup it serves once it has read the store")))
 }

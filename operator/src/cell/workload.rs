@@ -19,8 +19,8 @@ use crate::api::schema::short_hash;
 use crate::context::is_false;
 use crate::objects::{apply, delete, delete_own, get_own, merge, only};
 use crate::problem::Problem;
+use crate::reason::Reason;
 
-const EXPANDING: &str = "ExpandingVolume";
 
 /// Returns the objects of a manifest's kind, and its name.
 fn locate(cell: ManagedScope<'_>, manifest: &Value) -> (Api<DynamicObject>, String) {
@@ -142,7 +142,7 @@ async fn backup_hash(cell: ManagedScope<'_>) -> Result<Option<String>, Problem> 
     for name in [&backup.key_secret_name].into_iter().chain(&backup.credentials_secret_name) {
         let missing = format!("the backup needs the Secret {}/{name}", cell.operator.namespace);
         all.push(
-            cell.operator.own_api::<Secret>().get_opt(name).await?.ok_or(Problem::new("SecretNotFound", missing))?.data,
+            cell.operator.own_api::<Secret>().get_opt(name).await?.ok_or(Problem::new(Reason::SecretNotFound, missing))?.data,
         );
     }
     Ok(Some(short_hash(json!(all).to_string())))
@@ -199,7 +199,7 @@ pub(super) async fn fit_volumes(cell: ManagedScope<'_>, survey: &Survey) -> (BTr
             unfit.insert(*at);
         } else if is_small(size_of(claim)) {
             let patch = json!({ "spec": { "resources": { "requests": { "storage": storage.size } } } });
-            let asked = Problem::new(EXPANDING, format!("expand {}", claim.name_any()));
+            let asked = Problem::new(Reason::ExpandingVolume, format!("expand {}", claim.name_any()));
             match merge(&cell.operator.own_api(), claim, patch).await {
                 // The admission plugin PersistentVolumeClaimResize says so, unlike a quota.
                 Err(problem) if problem.message.contains("must support resize") => _ = unfit.insert(*at),
@@ -208,7 +208,7 @@ pub(super) async fn fit_volumes(cell: ManagedScope<'_>, survey: &Survey) -> (BTr
         } else if is_short {
             let message =
                 format!("{} is not expanded yet: its conditions say if its pod needs a restart", claim.name_any());
-            refusal = refusal.or(Some(Problem::new(EXPANDING, message)));
+            refusal = refusal.or(Some(Problem::new(Reason::ExpandingVolume, message)));
         }
     }
     (unfit, refusal)

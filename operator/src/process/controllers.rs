@@ -25,7 +25,8 @@ use crate::api::tenant::TenantObject;
 use crate::cell::{self, CELL_LABEL};
 use crate::context::Operator;
 use crate::objects::{ApiObject, OWNER_LABEL};
-use crate::problem::{OUTDATED, Problem};
+use crate::problem::{Problem};
+use crate::reason::Reason;
 use crate::tenant;
 
 /// Objects of one kind that are looked at together. The others wait, each at most once.
@@ -86,10 +87,10 @@ async fn drive<K, F>(
         async move {
             let began = Instant::now();
             let outcome = tokio::time::timeout(LOOK_TIMEOUT, Box::pin(reconcile(operator, Arc::clone(&object)))).await;
-            let outcome = outcome.unwrap_or_else(|_| Err(Problem::new("TimedOut", "the next attempt goes on")));
+            let outcome = outcome.unwrap_or_else(|_| Err(Problem::new(Reason::TimedOut, "the next attempt goes on")));
             let (kind, name) = (K::kind(&()).to_string(), object.name_any());
-            let reason = outcome.as_ref().map_or_else(|problem| problem.reason, |_| "OK");
-            if let Some(Problem { message, .. }) = outcome.as_ref().err().filter(|_| reason != OUTDATED) {
+            let reason = outcome.as_ref().map_or_else(|problem| problem.reason.as_str(), |_| "OK");
+            if let Some(Problem { message, .. }) = outcome.as_ref().err().filter(|problem| problem.reason != Reason::Outdated) {
                 tracing::warn!(kind, namespace = object.namespace(), name, reason, message);
             }
             metrics.count(kind, reason, began.elapsed());

@@ -17,6 +17,7 @@ use crate::link::CellLink;
 use crate::objects::{apply, get_own, tls_secret};
 use crate::pki::{certified_in, pem_in};
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// How a tenant's clients reach its cell.
 pub(super) struct CellReach {
@@ -35,7 +36,7 @@ impl CellReach {
         if link.status.ca_pem.is_empty() || endpoints.is_empty() {
             let message =
                 "the cell gives no credentials: its members need --issuer-cert-file and client URLs with https";
-            return Err(Problem::new("CellRefused", message));
+            return Err(Problem::new(Reason::CellRefused, message));
         }
         let mut bundles = vec![(link.name.clone(), link.ca_bundle().to_string())];
         for name in scope.status.former_cells.iter().flatten() {
@@ -96,7 +97,7 @@ impl Destination<'_> {
         if self.own_ca.is_none() && !tenant.trusted_ca_pem.is_empty() {
             let message =
                 format!("the tenant trusts a CA of its own: run tenurectl tenant trusted-ca {name} --of-cell");
-            return Err(Problem::new("ForeignCa", message));
+            return Err(Problem::new(Reason::ForeignCa, message));
         }
         let mut ca_pem = trusted_pem(self.own_ca, &reach.bundles.iter().map(|(_, pem)| &**pem).collect::<String>())?;
         let (uri, signer) = (format!("{TENANT_URI_PREFIX}{name}"), self.of_kamaji.or(self.own_ca));
@@ -130,7 +131,7 @@ impl Destination<'_> {
         if is_new && renewal_seconds <= now_seconds() {
             // Each written Secret causes another look, which would renew it again.
             return Err(Problem::new(
-                "SigningFailed",
+                Reason::SigningFailed,
                 "a new certificate is old already: check the clocks and the CA's end",
             ));
         }
@@ -172,7 +173,7 @@ impl Destination<'_> {
 fn trusted_pem(own_ca: Option<&Certified>, of_cell: &str) -> Result<String, Problem> {
     let of_cell = only_certificates(of_cell).map_err(|error| {
         let why = explain(&error);
-        Problem::new("CellRefused", format!("the cell's CA is unusable: {why}: correct its --issuer-cert-file"))
+        Problem::new(Reason::CellRefused, format!("the cell's CA is unusable: {why}: correct its --issuer-cert-file"))
     })?;
     // Kamaji signs with the first CA, and verifies the members with any of them.
     Ok(format!("{}{of_cell}", own_ca.map_or("", |ca| &ca.pem)))
@@ -195,7 +196,7 @@ async fn first_valid_second(link: &mut CellLink, tenant: &api::Tenant) -> Result
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    Err(Problem::new("SigningFailed", "a new certificate would count as revoked: check the members' clocks"))
+    Err(Problem::new(Reason::SigningFailed, "a new certificate would count as revoked: check the members' clocks"))
 }
 
 #[cfg(test)]
@@ -208,6 +209,6 @@ mod tests {
             .map(|name| Certified::new_ca(&[("CN", name)], PrivateKey::generate().unwrap(), 0).unwrap());
         let key = cell.key.pem().unwrap();
         assert_eq!(trusted_pem(Some(&own), &format!("{}{key}", cell.pem)).unwrap(), own.pem + &cell.pem);
-        assert_eq!(trusted_pem(None, &key).unwrap_err().reason, "CellRefused");
+        assert_eq!(trusted_pem(None, &key).unwrap_err().reason, Reason::CellRefused);
     }
 }

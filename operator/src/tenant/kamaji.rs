@@ -26,8 +26,8 @@ use crate::objects::{apply, delete, delete_own, get_own, is_owned, tls_secret};
 use crate::pki::certified_in;
 use crate::planes::{API_VERSION, data_stores, overriding, users_of};
 use crate::problem::Problem;
+use crate::reason::Reason;
 
-pub(super) const IN_USE: &str = "DataStoreInUse";
 
 fn data_store_name(object: &TenantObject) -> String {
     let given = object.spec.kamaji.as_ref().and_then(|offer| offer.data_store_name.clone());
@@ -72,7 +72,7 @@ pub(super) async fn offer(
     }
     credentials::write(scope, link, reach, tenant, Some(&ca)).await?;
 
-    let missing = Problem::new("KamajiNotFound", "the cluster has no kind DataStore: install Kamaji");
+    let missing = Problem::new(Reason::KamajiNotFound, "the cluster has no kind DataStore: install Kamaji");
     let (stores, name) = (data_stores(operator).await?.ok_or(missing)?, data_store_name(&scope.object));
     let entry = |secret: &str, key: &str| json!({ "secretReference": { "namespace": operator.namespace, "name": secret, "keyPath": key } });
     let urls = &reach.stable_endpoints;
@@ -100,11 +100,11 @@ pub(super) async fn offer(
     scope.status.data_store_name = Some(name.clone());
     if let users @ [_, _, ..] = users_of(&store).as_slice() {
         let message = format!("{} can read each other's data: give each a Tenant", users.join(" and "));
-        return Ok(Some(Problem::new("DataStoreShared", message)));
+        return Ok(Some(Problem::new(Reason::DataStoreShared, message)));
     }
     Ok(overriding(operator, &name).await?.map(|plane| {
         let why = "Kamaji has one certificate for all stores of a plane, and that opens one tenant";
-        Problem::new("DataStoreOverridden", format!("{why}: remove dataStoreOverrides from {plane}"))
+        Problem::new(Reason::DataStoreOverridden, format!("{why}: remove dataStoreOverrides from {plane}"))
     }))
 }
 
@@ -149,7 +149,7 @@ async fn own_ca(scope: &TenantScope<'_>, trusted_pem: &str) -> Result<Certified,
                 "the tenant's CA is gone: restore the Secret {secret}, or shut its clients out with tenurectl tenant \
                  trusted-ca {name} --of-cell"
             );
-            return Err(Problem::new("SecretNotFound", message));
+            return Err(Problem::new(Reason::SecretNotFound, message));
         }
     };
     let ca = Certified::new_ca(&[("OU", TENANT_CA_UNIT), ("CN", &name)], key, now_seconds())?;
@@ -235,13 +235,13 @@ pub(super) async fn withdraw(scope: &TenantScope<'_>) -> Result<(), Problem> {
     {
         if let Some(user) = users_of(&store).first().map(ToString::to_string).or(overriding(operator, &name).await?) {
             return Err(Problem::new(
-                IN_USE,
+                Reason::DataStoreInUse,
                 format!("the TenantControlPlane {user} uses the tenant: delete it first"),
             ));
         }
         delete(&stores, &store).await?;
         if stores.get_opt(&name).await?.is_some() {
-            return Err(Problem::new("Deleting", format!("the DataStore {name} waits for its finalizers")));
+            return Err(Problem::new(Reason::Deleting, format!("the DataStore {name} waits for its finalizers")));
         }
     }
     if let Ok(mut link) = operator.link(&scope.home()).await {

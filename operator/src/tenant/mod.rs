@@ -34,15 +34,15 @@ use kube::core::PartialObjectMeta;
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
-use self::plan::{LOST, TenantStep, next_step};
-use self::settings::INVALID_SPEC;
+use self::plan::{TenantStep, next_step};
 use self::steps::TenantScope;
 use self::survey::TenantSurvey;
 use crate::api::tenant::{DeletionPolicy, TenantObject, TenantObjectStatus};
 use crate::context::{Operator, has_finalizer, now_seconds, set_finalizer};
 use crate::jobs::{FAILED, QUEUED};
 use crate::objects::{MANAGER, remove_nulls};
-use crate::problem::{OUTDATED, Problem, UNREACHABLE};
+use crate::problem::{Problem, };
+use crate::reason::Reason;
 
 /// Time between two reports of a job that runs.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
@@ -65,7 +65,7 @@ async fn report_unreadable(
     error: &serde_json::Error,
 ) -> Result<Duration, Problem> {
     let problem = Problem::new(
-        INVALID_SPEC,
+        Reason::InvalidSpec,
         format!(
             "the spec cannot be read: {error}: correct that value; a source cannot change, so create the Tenant again for that"
         ),
@@ -110,7 +110,7 @@ pub(crate) async fn reconcile(
         false => advance(scope, None).await,
         true => match kamaji::withdraw(scope).await {
             Ok(()) => advance(scope, Some(scope.object.spec.deletion_policy)).await,
-            Err(problem) if problem.reason == kamaji::IN_USE => {
+            Err(problem) if problem.reason == Reason::DataStoreInUse => {
                 // Kamaji has to get in. The condition tells of the deletion.
                 let _ = advance(scope, None).await;
                 Err(problem)
@@ -191,7 +191,7 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
                 // A drain without a place is no fault of the tenant, nor is a target that is down.
                 let is_named = scope.object.spec.cell.is_some();
                 let is_blocked =
-                    work.as_ref().is_err_and(|why| why.is_stalled() || is_named && why.reason != UNREACHABLE);
+                    work.as_ref().is_err_and(|why| why.reason.is_stalled() || is_named && why.reason != Reason::CellUnreachable);
                 let pending = match work {
                     Ok(Some(work)) => scope.work(&survey, work).await.err(),
                     Ok(None) | Err(_) => {
@@ -199,7 +199,7 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
                         work.err()
                     }
                 };
-                if pending.as_ref().is_none_or(|problem| problem.reason != OUTDATED) {
+                if pending.as_ref().is_none_or(|problem| problem.reason != Reason::Outdated) {
                     drop(turn);
                     let annotated = scope.annotate().await;
                     upkeep::keep_up(scope, &survey).await.and(annotated)?;
@@ -216,7 +216,7 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
             }
             TenantStep::Refuse(problem) if deletion.is_some() => return Err(or_keep(problem)),
             TenantStep::Refuse(problem) => {
-                if problem.reason == LOST && scope.status.data_store_name.is_some() {
+                if problem.reason == Reason::Lost && scope.status.data_store_name.is_some() {
                     // The condition tells of the loss, which matters more.
                     if let Err(Problem { message, .. }) = kamaji::stand_in(scope, &survey).await {
                         tracing::warn!(name = scope.object.name_any(), message, "give Kamaji a stand-in");
@@ -227,7 +227,7 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
         }
         survey = TenantSurvey::of_home(operator, &scope.object).await;
     }
-    Err(Problem::new(OUTDATED, "the tenant keeps changing"))
+    Err(Problem::new(Reason::Outdated, "the tenant keeps changing"))
 }
 
 fn or_keep(problem: Problem) -> Problem {

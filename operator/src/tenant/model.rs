@@ -7,10 +7,11 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tenure_provisioner::fleet::Residence;
 
-use super::plan::{CellFacts, HeldTenant, LOST, TenantFacts, TenantStep, next_step};
+use super::plan::{CellFacts, HeldTenant, TenantFacts, TenantStep, next_step};
 use crate::api::tenant::DeletionPolicy;
 use crate::jobs::TenantWork;
-use crate::problem::{Problem, UNREACHABLE};
+use crate::problem::{Problem, };
+use crate::reason::Reason;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const ARRIVING: Residence = Residence::Arriving { proxied_to: Vec::new() };
@@ -56,7 +57,7 @@ impl ModelFleet {
     fn facts(&self, has_all_cells: bool) -> TenantFacts {
         let describe = |(at, cell): (usize, &ModelHost)| CellFacts {
             name: NAMES[at].to_string(),
-            failure: cell.is_down.then(|| Problem::new(UNREACHABLE, "")),
+            failure: cell.is_down.then(|| Problem::new(Reason::CellUnreachable, "")),
             held: Vec::from_iter(cell.held.clone().filter(|_| !cell.is_down).map(|(name, residence)| HeldTenant {
                 name,
                 residence,
@@ -66,8 +67,8 @@ impl ModelFleet {
             is_selected: self.is_selected(at),
             drains: cell.drains,
             allows_moves: cell.allows_moves,
-            refusal: cell.drains.then(|| Problem::new("NoCell", "")),
-            fullness: cell.is_full.then(|| Problem::new("NoCell", "")),
+            refusal: cell.drains.then(|| Problem::new(Reason::NoCell, "")),
+            fullness: cell.is_full.then(|| Problem::new(Reason::NoCell, "")),
             ..CellFacts::default()
         };
         let cells = self.cells.iter().enumerate().map(describe);
@@ -202,7 +203,7 @@ impl ModelFleet {
                 assert!(self.object.deletion == Some(DeletionPolicy::Keep) || home.is_none());
                 self.recreate(false);
             }
-            TenantStep::Refuse(problem) => assert!(problem.reason != LOST || self.deleted.is_some(), "it is not lost"),
+            TenantStep::Refuse(problem) => assert!(problem.reason != Reason::Lost || self.deleted.is_some(), "it is not lost"),
         }
         true
     }
@@ -257,7 +258,7 @@ fn serving(tenants: [&[&str]; 2], object: TenantFacts) -> TenantFacts {
 fn outcome(facts: &TenantFacts) -> String {
     match next_step(facts) {
         TenantStep::Bind { cell, name, .. } => format!("{name} in {cell}"),
-        TenantStep::Refuse(problem) => problem.reason.to_string(),
+        TenantStep::Refuse(problem) => problem.reason.as_str().to_string(),
         other @ (TenantStep::AskAllCells
         | TenantStep::Place(_)
         | TenantStep::Create
@@ -296,9 +297,9 @@ fn an_object_adopts_only_what_is_surely_its_own() {
 fn clients_follow_a_twin_or_a_move_of_the_first_release_only_if_the_spec_says_so() {
     let object = TenantFacts { name: Some("t".into()), cell: Some("a".into()), ..TenantFacts::default() };
     let (mut down, mut old) = (serving([&[], &["t"]], object.clone()), serving([&["t"], &["t"]], object));
-    down.cells[0].failure = Some(Problem::new(UNREACHABLE, ""));
+    down.cells[0].failure = Some(Problem::new(Reason::CellUnreachable, ""));
     (old.cells[0].held[0].residence, old.cells[0].is_old) = (LEFT, true);
-    for (facts, refusal) in [(down, UNREACHABLE), (old, "Moved")] {
+    for (facts, refusal) in [(down, "CellUnreachable"), (old, "Moved")] {
         assert_eq!(outcome(&facts), refusal);
         assert_eq!(outcome(&TenantFacts { wanted: Some("b".into()), ..facts }), "t in b");
     }
@@ -307,19 +308,19 @@ fn clients_follow_a_twin_or_a_move_of_the_first_release_only_if_the_spec_says_so
 #[test]
 fn no_empty_store_is_made_beside_a_cell_that_is_being_restored() {
     let mut facts = serving([&[], &[]], TenantFacts::default());
-    (facts.cells[1].is_selected, facts.cells[1].failure) = (false, Some(Problem::new(UNREACHABLE, "")));
+    (facts.cells[1].is_selected, facts.cells[1].failure) = (false, Some(Problem::new(Reason::CellUnreachable, "")));
     assert_eq!(outcome(&facts), "Place(\"a\")");
     facts.cells[1].is_new = true;
-    assert_eq!(outcome(&facts), UNREACHABLE);
+    assert_eq!(outcome(&facts), "CellUnreachable");
     (facts.cells[1].failure, facts.cells[1].is_incomplete) = (None, true);
-    assert_eq!(outcome(&facts), LOST);
+    assert_eq!(outcome(&facts), "Lost");
 }
 
 #[test]
 fn a_twin_is_reported_until_the_spec_chooses_and_stops_a_deletion() {
     let object = TenantFacts { name: Some("t".into()), cell: Some("a".into()), ..TenantFacts::default() };
     let facts = serving([&["t"], &["t"]], object);
-    assert!(matches!(next_step(&facts), TenantStep::Serve(Err(problem)) if problem.reason == "Ambiguous"));
+    assert!(matches!(next_step(&facts), TenantStep::Serve(Err(problem)) if problem.reason == Reason::Ambiguous));
     assert_eq!(outcome(&TenantFacts { wanted: Some("b".into()), ..facts.clone() }), "t in b");
     assert_eq!(outcome(&TenantFacts { deletion: Some(DeletionPolicy::Delete), ..facts }), "Ambiguous");
 }

@@ -19,8 +19,8 @@ use crate::api::tenant::{DeletionPolicy, NAME_ANNOTATION};
 use crate::jobs::TenantWork;
 use crate::kept::KEPT_MAP;
 use crate::problem::Problem;
+use crate::reason::Reason;
 
-pub(super) const LOST: &str = "Lost";
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct TenantFacts {
@@ -171,7 +171,7 @@ fn adopt_or_place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
 
     let names = Vec::from_iter(found.iter().map(|(_, held)| held.name.as_str()).collect::<BTreeSet<_>>());
     let Some((_, first)) = found.first() else {
-        let lost = |what: String| Err(Problem::new(LOST, format!("no Cell has the data of {what} to begin anew")));
+        let lost = |what: String| Err(Problem::new(Reason::Lost, format!("no Cell has the data of {what} to begin anew")));
         return match (&facts.claim, &facts.earlier_secret, &facts.deleted_cell) {
             (Some(claim), ..) => lost(format!("{claim} for this Tenant: add its Cell, or remove {NAME_ANNOTATION}")),
             (None, Some(secret), _) => lost(format!("the Secret {secret}: add its Cell, or delete the Secret")),
@@ -195,7 +195,7 @@ fn adopt_or_place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
              annotation {NAME_ANNOTATION} to one of: {}",
             names.join(", ")
         );
-        return Err(Problem::new("Ambiguous", message));
+        return Err(Problem::new(Reason::Ambiguous, message));
     }
     let awaited = with(Residence::is_arriving).next().map(|(cell, _)| cell.name.clone());
     let served = one_of(facts, with(Residence::is_served).map(|(cell, _)| cell).collect())?;
@@ -214,12 +214,12 @@ fn one_of<'a>(facts: &TenantFacts, served: Vec<&'a CellFacts>) -> Result<Option<
 
 fn twins(one: &CellFacts, other: &CellFacts) -> Problem {
     let remedy = "name the right one in spec.cell, and delete the other with tenurectl tenant delete --cell";
-    Problem::new("Ambiguous", format!("Cells {} and {} both serve the tenant: {remedy}", one.name, other.name))
+    Problem::new(Reason::Ambiguous, format!("Cells {} and {} both serve the tenant: {remedy}", one.name, other.name))
 }
 
 fn unknown_home(name: &str) -> Problem {
     let remedy = "add its Cell, or if it was deleted, delete its record as tenurectl check says";
-    Problem::new("Moved", format!("{name} has moved, and no Cell serves it: {remedy}"))
+    Problem::new(Reason::Moved, format!("{name} has moved, and no Cell serves it: {remedy}"))
 }
 
 /// Returns the selected cell with the fewest tenants that takes this one.
@@ -230,7 +230,7 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
     for cell in facts.cells.iter().filter(is_other) {
         let is_begun = Some(&cell.name) == facts.moving_to.as_ref();
         let old = leaving.filter(|home| home.is_old || cell.is_old).map(|home| {
-            Problem::new("NotMoved", format!("Cell {} or {} has a member of 0.1.0: upgrade it", home.name, cell.name))
+            Problem::new(Reason::NotMoved, format!("Cell {} or {} has a member of 0.1.0: upgrade it", home.name, cell.name))
         });
         // A move that has begun is counted in the load, and waits for a cell that is down.
         let passing = [&cell.failure, &cell.fullness].into_iter().flatten().find(|_| !is_begun);
@@ -243,10 +243,10 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
     match (least_loaded(open, Order::FewestTenants, |cell| cell.load), &facts.wanted, &closed[..]) {
         (Some(cell), ..) => Ok(cell.name.clone()),
         (None, Some(_), [only]) => Err(only.clone()),
-        (None, Some(name), _) => Err(Problem::new("CellNotFound", format!("there is no Cell {name}: create it"))),
-        (None, None, []) => Err(Problem::new("NoCell", "no Cell matches: create one, or change cellSelector")),
+        (None, Some(name), _) => Err(Problem::new(Reason::CellNotFound, format!("there is no Cell {name}: create it"))),
+        (None, None, []) => Err(Problem::new(Reason::NoCell, "no Cell matches: create one, or change cellSelector")),
         (None, None, all) => {
-            Err(Problem::new("NoCell", Vec::from_iter(all.iter().map(|why| &*why.message)).join("; ")))
+            Err(Problem::new(Reason::NoCell, Vec::from_iter(all.iter().map(|why| &*why.message)).join("; ")))
         }
     }
 }
@@ -279,7 +279,7 @@ fn serve(facts: &TenantFacts, home: &CellFacts) -> TenantStep {
                 "Cell {} has the tenant: set allowMoves in Cell {}, or run tenurectl tenant move {name} --to-cell {to}",
                 home.name, cell.name
             );
-            Err(Problem::new("NotMoved", message))
+            Err(Problem::new(Reason::NotMoved, message))
         }
     });
     match (&facts.moving_to, goal) {
@@ -317,7 +317,7 @@ fn follow(facts: &TenantFacts, home: &CellFacts) -> Result<TenantStep, Problem> 
         if home.has(Residence::has_left) && (home.is_old || cell.is_old) && !is_named(cell) {
             let message =
                 format!("Cell {} serves the tenant: set spec.cell, then restart its kube-apiservers", cell.name);
-            return Err(Problem::new("Moved", message));
+            return Err(Problem::new(Reason::Moved, message));
         }
         let moving_to = facts.moving_to.clone().filter(|to| *to != cell.name);
         let name = cell.held.first().map_or(name, |held| held.name.clone());
@@ -334,5 +334,5 @@ fn follow(facts: &TenantFacts, home: &CellFacts) -> Result<TenantStep, Problem> 
     }
     let message =
         format!("Cell {} has no tenant {name} any more: undelete, restore or create it with tenurectl", home.name);
-    facts.deletion.map_or(Err(Problem::new(LOST, message)), |_| delete(facts))
+    facts.deletion.map_or(Err(Problem::new(Reason::Lost, message)), |_| delete(facts))
 }

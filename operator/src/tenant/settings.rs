@@ -12,8 +12,8 @@ use crate::api::tenant::{TenantObject, WantedState};
 use crate::context::{Operator, READY, is_false};
 use crate::link::CellLink;
 use crate::problem::Problem;
+use crate::reason::Reason;
 
-pub(super) const INVALID_SPEC: &str = "InvalidSpec";
 
 /// With `is_fenced` the tenant admits nobody but Kamaji, and that stands for its suspension.
 pub(super) async fn settle(
@@ -48,7 +48,7 @@ pub(super) async fn settle(
         report(operator, object, "limits and labels").await;
     }
     let understood = object.labels_in_cell().iter().try_for_each(|(name, value)| plain_label(name, value).map(drop));
-    allowed.and(understood.map_err(|message| Problem::new(INVALID_SPEC, message)))
+    allowed.and(understood.map_err(|message| Problem::new(Reason::InvalidSpec, message)))
 }
 
 /// Writes the event of a change. If the same spec was met before, somebody had changed the tenant.

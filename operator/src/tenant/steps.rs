@@ -19,7 +19,8 @@ use crate::context::{Operator, READY, set_condition, write_status};
 use crate::jobs::{JobProgress, JobState, TenantWork};
 use crate::kept;
 use crate::objects::merge;
-use crate::problem::{OUTDATED, Problem};
+use crate::problem::{Problem};
+use crate::reason::Reason;
 
 /// One reconcile of a `Tenant`.
 pub(super) struct TenantScope<'a> {
@@ -93,7 +94,7 @@ impl TenantScope<'_> {
                 operator.jobs.ensure(&self.object, work, |progress| source::copy(cell, new, data, progress))
             }
         };
-        self.report(job, Problem::new("Creating", "the source is being copied"))
+        self.report(job, Problem::new(Reason::Creating, "the source is being copied"))
     }
 
     /// Puts a job into the status. Returns `running` or its failure, unless it is done.
@@ -157,7 +158,7 @@ impl TenantScope<'_> {
         let (mut fleet, name): (Vec<CellClient>, _) =
             (survey.answers.values().map(|(link, _)| (**link).clone()).collect(), self.object.name_in_cell());
         let undecided =
-            || Problem::new("Moved", format!("no Cell serves {name}, and a move is unfinished: run tenurectl check"));
+            || Problem::new(Reason::Moved, format!("no Cell serves {name}, and a move is unfinished: run tenurectl check"));
         let is_served = complete(&mut fleet, &name, &Silent).await?.is_some();
         // The move itself or a client may have been first.
         for cell in fleet.iter_mut().filter(|_| !is_served) {
@@ -184,8 +185,8 @@ impl TenantScope<'_> {
             TenantWork::Move(to) => {
                 let link = target(&to)?.patient();
                 let job = jobs.ensure(&self.object, work, |progress| leave(home, link, tenant.name, progress));
-                self.report(job, Problem::new("Moving", format!("the tenant moves to Cell {to}")))?;
-                Err(Problem::new(OUTDATED, "the tenant has moved"))
+                self.report(job, Problem::new(Reason::Moving, format!("the tenant moves to Cell {to}")))?;
+                Err(Problem::new(Reason::Outdated, "the tenant has moved"))
             }
             TenantWork::Cancel => {
                 // The `Cell` may have been deleted.
@@ -194,10 +195,10 @@ impl TenantScope<'_> {
                 let job = jobs.ensure(&self.object, work, |_| async move {
                     Ok(cancel(&mut home, &others, &tenant).await.map(drop)?)
                 });
-                self.report(job, Problem::new("Cancelling", "the copy of a move is being deleted"))?;
+                self.report(job, Problem::new(Reason::Cancelling, "the copy of a move is being deleted"))?;
                 self.status.moving_to = None;
                 self.save().await?;
-                Err(Problem::new(OUTDATED, "the move is cancelled"))
+                Err(Problem::new(Reason::Outdated, "the move is cancelled"))
             }
             TenantWork::Forward | TenantWork::Copy(_) => {
                 let (fleet, mut formers) = (survey.fleet(), self.status.former_cells.iter().flatten());
@@ -206,7 +207,7 @@ impl TenantScope<'_> {
                     settle(&fleet, &[tenant.name], &progress).await;
                     are_up
                 });
-                self.report(job, Problem::new("Forwarding", "former cells are being pointed at this one"))?;
+                self.report(job, Problem::new(Reason::Forwarding, "former cells are being pointed at this one"))?;
                 self.status.forwarding_hash = self.status.wanted_forwarding(survey.answer(&self.home())?.0.ca_bundle());
                 Ok(())
             }
@@ -219,7 +220,7 @@ impl TenantScope<'_> {
         // The cell would refuse only after the records are gone.
         if tenant.as_ref().is_some_and(|tenant| tenant.labels.contains_key(PROTECTED_LABEL)) {
             return Err(Problem::new(
-                "CellRefused",
+                Reason::CellRefused,
                 format!("the tenant is protected: run tenurectl tenant unprotect {name}"),
             ));
         }

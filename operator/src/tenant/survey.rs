@@ -23,7 +23,8 @@ use crate::kept;
 use crate::link::CellLink;
 use crate::listings::is_hosted;
 use crate::objects::OWNER_LABEL;
-use crate::problem::{Problem, UNFIT, UNREACHABLE};
+use crate::problem::{Problem, };
+use crate::reason::Reason;
 
 /// What the cells have answered.
 #[derive(Default)]
@@ -117,7 +118,7 @@ impl TenantSurvey {
                 None => matches && of_source.as_ref().is_none_or(|of| *of == name),
             };
             let unfit =
-                failure.clone().filter(|(work, why)| *work == TenantWork::Move(name.clone()) && why.reason == UNFIT);
+                failure.clone().filter(|(work, why)| *work == TenantWork::Move(name.clone()) && why.reason == Reason::CellUnfit);
             facts.refusal =
                 selector.clone().and(check_admits(cell, object, &namespace)).err().or(unfit.map(|(_, why)| why));
             if let Some((link, _)) =
@@ -151,7 +152,7 @@ impl TenantSurvey {
     /// Returns a cell that has answered, and the tenant in it.
     pub(super) fn answer(&self, cell: &str) -> Result<(CellLink, Option<api::Tenant>), Problem> {
         let found = self.answers.get(cell).map(|(link, tenants)| (link.clone(), tenants.first().cloned()));
-        let missing = || Problem::new("CellNotFound", format!("there is no Cell {cell}: create it"));
+        let missing = || Problem::new(Reason::CellNotFound, format!("there is no Cell {cell}: create it"));
         found.ok_or_else(|| self.facts.cell(cell).and_then(|facts| facts.failure.clone()).unwrap_or_else(missing))
     }
 
@@ -177,7 +178,7 @@ impl TenantSurvey {
 async fn ask(operator: &Operator, object: &TenantObject, cell: &str) -> Result<(CellLink, Vec<api::Tenant>), Problem> {
     match ask_member(object, operator.link(cell).await?).await {
         // The loss of one member is no news for a tenant.
-        Err(problem) if problem.reason == UNREACHABLE => {
+        Err(problem) if problem.reason == Reason::CellUnreachable => {
             operator.links.forget(cell);
             ask_member(object, operator.link(cell).await?).await
         }
@@ -213,7 +214,7 @@ async fn earlier_secret(operator: &Operator, object: &TenantObject) -> Result<Op
 
 fn selector_of(selector: Option<&LabelSelector>, field: &str) -> Result<Selector, Problem> {
     Selector::try_from(selector.cloned().unwrap_or_default())
-        .map_err(|error| Problem::new("NoCell", format!("{field}: {error}")))
+        .map_err(|error| Problem::new(Reason::NoCell, format!("{field}: {error}")))
 }
 
 /// Refuses a tenant that a `Cell` does not want. `namespace` has the labels of the object's.
@@ -222,9 +223,9 @@ fn check_admits(cell: &CellObject, object: &TenantObject, namespace: &BTreeMap<S
     if !selector_of(cell.spec.namespace_selector.as_ref(), &format!("namespaceSelector of Cell {name}"))?
         .matches(namespace)
     {
-        return Err(Problem::new("NotAllowed", format!("Cell {name} is not for this namespace: choose another")));
+        return Err(Problem::new(Reason::NotAllowed, format!("Cell {name} is not for this namespace: choose another")));
     } else if cell.spec.placement().is_cordoned || cell.metadata.deletion_timestamp.is_some() {
-        return Err(Problem::new("NoCell", format!("Cell {name} is cordoned by its spec, or is being deleted")));
+        return Err(Problem::new(Reason::NoCell, format!("Cell {name} is cordoned by its spec, or is being deleted")));
     }
     limits_of(&object.spec.limits).map_or(Ok(()), |limits| check_within(&limits, &cell.spec.max_limits, &name))
 }
@@ -238,7 +239,7 @@ async fn weigh(
 ) -> Result<(), Problem> {
     if !link.access.is_shared {
         let message = "would shut out certificates that name none: run tenurectl cell access --shared";
-        return Err(Problem::new("CellNotShared", format!("a tenant in Cell {} {message}", link.name)));
+        return Err(Problem::new(Reason::CellNotShared, format!("a tenant in Cell {} {message}", link.name)));
     }
     let (tenants, bytes) = operator.reservations.arriving(&link.name);
     link.refresh().await?;
@@ -248,5 +249,5 @@ async fn weigh(
     // The cell learns of a changed spec only after this may have run.
     let (of_spec, of_cell) = (cell.spec.placement(), change(link, PlacementChange::default()).await?);
     facts.has_capacity = [of_spec, of_cell].iter().any(|of| of.tenants.or(of.stored_bytes).is_some());
-    of_spec.why_closed(link).or(of_cell.why_closed(link)).map_or(Ok(()), |why| Err(Problem::new("NoCell", why)))
+    of_spec.why_closed(link).or(of_cell.why_closed(link)).map_or(Ok(()), |why| Err(Problem::new(Reason::NoCell, why)))
 }

@@ -11,6 +11,7 @@ use crate::api::schema::short_hash;
 use crate::api::tenant::TrustedCell;
 use crate::context::{now_seconds, time_of};
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// Sets the tenant, its Secret and its DataStore right.
 pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) -> Result<(), Problem> {
@@ -43,7 +44,7 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     check_namesakes(scope).await?;
     match alarms.first() {
         Some(alarm) => Err(Problem::new(
-            "Alarm",
+            Reason::Alarm,
             format!("{alarm}: end its cause, then run tenurectl tenant disarm {}", tenant.name),
         )),
         None => Ok(()),
@@ -69,7 +70,7 @@ async fn check_namesakes(scope: &TenantScope<'_>) -> Result<(), Problem> {
                     "Cell {cell} has the data of an earlier Tenant of this name: to use that, delete this Tenant with \
                      deletionPolicy Delete and create it again; or else run tenurectl tenant labels {name} tenure.dev/name-"
                 );
-                return Err(Problem::new("Namesake", message));
+                return Err(Problem::new(Reason::Namesake, message));
             }
         }
     }

@@ -1,0 +1,124 @@
+//! Why an object is not as its spec says, in the one word that conditions, events and a metric
+//! show. Scripts and alerts match these words, so none is renamed.
+
+/// Defines [`Reason`] from rows of `REASONS: IS_STALLED => REMEDY;`. A test writes the rows into
+/// the manual.
+macro_rules! reasons {
+    ($($($reason:ident),+: $is_stalled:ident => $remedy:literal;)+) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Reason {
+            $($($reason,)+)+
+            /// A reason that is given as a text, and has no row.
+            Unlisted(&'static str),
+        }
+
+        impl Reason {
+            pub(crate) fn as_str(self) -> &'static str {
+                match self {
+                    $($(Reason::$reason => stringify!($reason),)+)+
+                    Reason::Unlisted(word) => word,
+                }
+            }
+
+            /// Returns whether the reason lasts until a person acts.
+            pub(crate) fn is_stalled(self) -> bool {
+                match self {
+                    $($(Reason::$reason)|+ => $is_stalled,)+
+                    Reason::Unlisted(_) => false,
+                }
+            }
+        }
+
+        /// For `cell/founding.rs` and `tenant/source.rs`, which still give their reasons as texts.
+        impl From<&'static str> for Reason {
+            fn from(word: &'static str) -> Self {
+                match word {
+                    $($(stringify!($reason) => Reason::$reason,)+)+
+                    _ => Reason::Unlisted(word),
+                }
+            }
+        }
+
+        impl PartialEq<&str> for Reason {
+            fn eq(&self, word: &&str) -> bool {
+                self.as_str() == *word
+            }
+        }
+
+        #[cfg(test)]
+        const REMEDIES: &[(&[Reason], &str)] = &[$((&[$(Reason::$reason),+], $remedy)),+];
+    };
+}
+
+const STALLED: bool = true;
+const PASSING: bool = false;
+
+reasons! {
+    Creating, Deleting, Moving, Cancelling, Restoring, Recovering, TimedOut, KubernetesFailed: PASSING => "Wait.";
+    AddingMember, PromotingMember, RestartingMember, StoppingMember, RemovingMember, WaitingForMember, MarkingVolume,
+    KeepingVolume, ExpandingVolume, ReplacingVolume, DeletingVolume, DeletingClaim, UpdatingCertificates,
+    WaitingForStatefulSet: PASSING =>
+        "Wait for this [step](#what-the-operator-does). If the step lasts, the message says what holds it up.";
+    ReplacingCa: PASSING => "See [the CA](../operations/operator-certificates.md#replace-the-ca).";
+    Draining, ClientsRemain, Forwarding: PASSING => "Wait, or move or restart what the message names. See [Moves](#moves).";
+    CellNotFound, NoCell: PASSING => "Create or open the Cell, or choose another.";
+    CellUnreachable: PASSING =>
+        "[Look at the cell](../operations/status.md). A new cell has this reason until two members run.";
+    CellNotFounded, Founding: PASSING =>
+        "Look at the Cell. A new Cell with a backup waits until it has listed the store.";
+    CellInUse, DataStoreInUse: PASSING => "The deletion waits. Delete, move or restart what the message names.";
+    SourceNotFound: PASSING =>
+        "Wait if the backup has not reached the time. Otherwise create the Tenant again with another source.";
+    SecretNotFound, SigningFailed: PASSING => "Certificates are not renewed meanwhile. Follow the message.";
+    KamajiNotFound: PASSING => "Install Kamaji.";
+    BackupFailing: PASSING => "Run `tenurectl backup status`. Only the condition `BackupCurrent` has this reason.";
+    MembersDiffer: PASSING =>
+        "See [members that differ](../operations/members-differ.md). Only the condition `MembersAgree` has this reason.";
+    Outdated: PASSING => "Nothing. The object changed while the operator worked on it. Only the metric has this reason.";
+
+    CellNotShared, NotAllowed: STALLED => "Share the Cell or let the Tenant in, or choose another Cell.";
+    InvalidLimits, InvalidSpec, CellRefused, KubernetesRefused, CellUnfit, VolumeUnfit: STALLED =>
+        "Correct what the message names.";
+    NameTaken: STALLED => "A Secret or another object of that name is somebody else's. Choose another name.";
+    InvalidSecret, ForeignCa: STALLED => "Certificates are not renewed meanwhile. Follow the message.";
+    DataStoreShared, DataStoreOverridden: STALLED => "Give each control plane one Tenant.";
+    ForeignMember: STALLED =>
+        "The cell has a member that is none of its pods. Remove that member with the command in the message.";
+    Alarm: STALLED => "See [out of space](../operations/limits.md#a-tenant-is-out-of-space).";
+    Lost: STALLED =>
+        "No Cell has the tenant. The operator puts no empty tenant in its place. \
+         [Undelete or restore the tenant](../operations/continuous-backup.md) under its name.";
+    NotMoved: STALLED => "Allow the move, or set `spec.cell` to where the tenant is.";
+    Moved: STALLED =>
+        "Add the Cell that serves the tenant. If the tenant was deleted, `tenurectl check` says how to delete its \
+         forwarding record. If one of the two cells runs 0.1.0, set `spec.cell` and restart the kube-apiservers at \
+         once, because the old cell refuses the new certificate.";
+    Ambiguous, Namesake, MemberDamaged, MajorityLost, VolumesLost, VolumesRestored, EarlierBackup, RestoreFailed,
+    InvalidSurvivor: STALLED => "See [recovery](../operations/operator-recovery.md).";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAGE: &str = "../docs/reference/operator.md";
+    const BEGIN: &str = "<!-- Generated: UPDATE_GOLDENFILES=1 make t P=operator F=reason -->\n";
+    const END: &str = "<!-- end -->";
+
+    #[test]
+    fn the_manual_has_every_reason() {
+        let mut table = "| reason | `Stalled` | what to do |\n|---|---|---|\n".to_string();
+        for (reasons, remedy) in REMEDIES {
+            let words: Vec<_> = reasons.iter().map(|reason| format!("`{}`", reason.as_str())).collect();
+            let stalled = if reasons[0].is_stalled() { "yes" } else { "no" };
+            table += &format!("| {} | {stalled} | {remedy} |\n", words.join(", "));
+        }
+        let page = std::fs::read_to_string(PAGE).unwrap();
+        let (before, rest) = page.split_once(BEGIN).unwrap();
+        let (written, after) = rest.split_once(END).unwrap();
+        if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+            return std::fs::write(PAGE, [before, BEGIN, &table, END, after].concat()).unwrap();
+        }
+        assert_eq!(written, table, "the table is stale: {BEGIN}");
+    }
+}
