@@ -17,14 +17,13 @@ use crate::jobs::TenantJobs;
 use crate::link::{CellLink, SharedLinks};
 use crate::listings::Listings;
 use crate::objects::{ApiObject, MANAGER, merge, remove_nulls};
-use crate::problem::{Problem};
+use crate::problem::Problem;
 use crate::reason::Reason;
 use crate::reservations::Reservations;
 
 const FINALIZER: &str = "tenure.dev/cleanup";
 
 pub(crate) const READY: &str = "Ready";
-
 
 /// Kubernetes refuses an event with a longer message.
 const MESSAGE_BYTES_MAX: usize = 1_024;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::api::cell::{ADMIN_PORT, CellNames, CellObject};
 use crate::pki::{certified_in, client_config, pem_in};
-use crate::problem::{Problem, };
+use crate::problem::Problem;
 use crate::reason::Reason;
 
 /// A reconcile makes one attempt, because the controller repeats it with a backoff.

@@ -35,7 +35,8 @@ pub(crate) fn certified_in(secret: &Secret) -> Result<Certified, Problem> {
 pub(crate) fn client_config(own: &Certified, ca_pem: &str) -> Result<ClientConfig, Problem> {
     let roots = certificates_of(ca_pem).ok().and_then(|all| Roots::new(all).ok()).filter(|roots| !roots.is_empty());
     let roots = roots.ok_or_else(|| Problem::new(Reason::InvalidSecret, "want the cell's CA in PEM in ca.crt"))?;
-    let (_, own) = own.for_tls().map_err(|error| Problem::new(Reason::InvalidSecret, format!("use tls.key: {error}")))?;
+    let (_, own) =
+        own.for_tls().map_err(|error| Problem::new(Reason::InvalidSecret, format!("use tls.key: {error}")))?;
     Ok(grpc_config(roots, Some(own)))
 }
 

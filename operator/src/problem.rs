@@ -41,7 +41,10 @@ impl From<kube::Error> for Problem {
 
 impl From<tonic::Status> for Problem {
     fn from(status: tonic::Status) -> Self {
-        Problem::new(if is_unanswered(&status) { Reason::CellUnreachable } else { Reason::CellRefused }, status.message())
+        Problem::new(
+            if is_unanswered(&status) { Reason::CellUnreachable } else { Reason::CellRefused },
+            status.message(),
+        )
     }
 }
 
@@ -63,5 +66,17 @@ impl From<CellsError> for Problem {
 impl From<SignError> for Problem {
     fn from(error: SignError) -> Self {
         Problem::new(Reason::SigningFailed, format!("make a certificate: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_about_a_flag_of_tenurectl_is_left_out() {
+        let unfit = TransferError::Unfit { cell: "east".to_string(), why: "it keeps no backup".to_string() };
+        let wanted = Problem::new(Reason::CellUnfit, unfit.to_string());
+        assert_eq!(Problem::from(unfit.or_flag("say --any-flag")), wanted);
     }
 }

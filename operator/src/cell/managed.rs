@@ -19,7 +19,7 @@ use crate::api::cell::{CLIENT_PORT, CellObjectStatus, ClientSettings, FOUNDED, L
 use crate::context::{is_false, set_condition};
 use crate::link::CellLink;
 use crate::objects::delete;
-use crate::problem::{Problem};
+use crate::problem::Problem;
 use crate::reason::Reason;
 
 /// Takes one step. Returns the cell if it serves, and what is under way in it.
@@ -155,7 +155,10 @@ async fn step(
 ) -> Option<Problem> {
     let (mut unfit, mut refusal) = workload::fit_volumes(cell, survey).await;
     let Some((set, revision)) = set.zip(set.and_then(revision_of)) else {
-        return Some(Problem::new(Reason::WaitingForStatefulSet, "Kubernetes has not seen the StatefulSet's change yet"));
+        return Some(Problem::new(
+            Reason::WaitingForStatefulSet,
+            "Kubernetes has not seen the StatefulSet's change yet",
+        ));
     };
     // A new member receives a whole copy, and rewrites it.
     let is_small = amount::parse(&cell.spec.storage.size) < health.map(|of| of.stored_bytes.saturating_mul(2));

@@ -45,7 +45,7 @@ use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL, TenantObject};
 use crate::context::{Operator, is_false, set_condition, set_finalizer, write_status};
 use crate::kept;
 use crate::link::CellLink;
-use crate::problem::{Problem};
+use crate::problem::Problem;
 use crate::reason::Reason;
 
 const PROGRESSING: &str = "Progressing";
@@ -133,10 +133,16 @@ pub(crate) async fn reconcile(
     let replacing = status.conditions.iter().find(|condition| condition.type_ == REPLACING_CA);
     match (outcome, pending, replacing) {
         // These are steps, although the cell does not serve.
-        (Err(step), ..) if matches!(step.reason, Reason::MarkingVolume | Reason::Recovering | Reason::Restoring) => Ok(STEP_PERIOD),
+        (Err(step), ..) if matches!(step.reason, Reason::MarkingVolume | Reason::Recovering | Reason::Restoring) => {
+            Ok(STEP_PERIOD)
+        }
         (Err(problem), ..) => Err(problem),
         // These may wait for a person. So they get a backoff, and count for the alert.
-        (_, Some(wait), _) if wait.reason.is_stalled() || matches!(wait.reason, Reason::Draining | Reason::ExpandingVolume) => Err(wait),
+        (_, Some(wait), _)
+            if wait.reason.is_stalled() || matches!(wait.reason, Reason::Draining | Reason::ExpandingVolume) =>
+        {
+            Err(wait)
+        }
         (_, Some(_), _) => Ok(STEP_PERIOD),
         (_, None, Some(stage)) => Err(Problem::new(Reason::ReplacingCa, &stage.message)),
         (Ok(()), None, None) => Ok(Duration::MAX),

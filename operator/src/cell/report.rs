@@ -19,7 +19,7 @@ use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL};
 use crate::context::{Operator, set_condition};
 use crate::link::{CellLink, ONCE, address_of, admin_config};
 use crate::listings::is_hosted;
-use crate::problem::{Problem};
+use crate::problem::Problem;
 use crate::reason::Reason;
 
 const BACKUP_CURRENT: &str = "BackupCurrent";
@@ -80,7 +80,9 @@ pub(super) async fn status_at(cell: ManagedScope<'_>, at: usize) -> Option<api::
 pub(super) async fn report_damage(cell: ManagedScope<'_>, survey: &Survey, status: &mut CellObjectStatus) {
     let members = Vec::from_iter(survey.damages().iter().map(|(pod, cause)| format!("{pod}: {cause}")));
     let volumes = Vec::from_iter(survey.kept.iter().map(|name| format!("PersistentVolume {name} is kept")));
-    for (type_, reason, said) in [("Damaged", Reason::MemberDamaged.as_str(), members), ("VolumesKept", "VolumeKept", volumes)] {
+    for (type_, reason, said) in
+        [("Damaged", Reason::MemberDamaged.as_str(), members), ("VolumesKept", "VolumeKept", volumes)]
+    {
         if said.is_empty() {
             status.conditions.retain(|condition| condition.type_ != type_);
             continue;
@@ -130,7 +132,9 @@ pub(super) async fn inspect(
         .first()
         .map(|why| Problem::new(Reason::ClientsRemain, format!("a member may proxy: {}", why.of_one_member())));
     match draining.clone().or_else(|| proxied(&tenants)).or(silent) {
-        Some(left) => set_condition(object, &mut status.conditions, (DRAINED, false), left.reason.as_str(), &left.message),
+        Some(left) => {
+            set_condition(object, &mut status.conditions, (DRAINED, false), left.reason.as_str(), &left.message)
+        }
         None => {
             operator.announce(object, &mut status.conditions, DRAINED, Ok((DRAINED, "no tenant needs the cell"))).await
         }

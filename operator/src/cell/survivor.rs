@@ -27,7 +27,6 @@ use crate::reason::Reason;
 /// has it too while the recovery lasts, because its data may be forced already.
 pub(super) const SURVIVOR_ANNOTATION: &str = "tenure.dev/survivor";
 
-
 /// Returns the ordinal of the member that is to be alone now. `members` are those of a majority
 /// that answers.
 pub(super) async fn wanted(
@@ -115,5 +114,8 @@ pub(super) async fn advance(
         operator.event(cell.object, EventType::Warning, "Recovered", &format!("the cell goes on from {name}")).await;
         remove_annotation(cell).await?;
     }
-    Ok(Problem::new(Reason::Recovering, format!("start {name} alone; with a backup it serves once it has read the store")))
+    Ok(Problem::new(
+        Reason::Recovering,
+        format!("start {name} alone; with a backup it serves once it has read the store"),
+    ))
 }

@@ -21,7 +21,6 @@ use crate::objects::{apply, delete, delete_own, get_own, merge, only};
 use crate::problem::Problem;
 use crate::reason::Reason;
 
-
 /// Returns the objects of a manifest's kind, and its name.
 fn locate(cell: ManagedScope<'_>, manifest: &Value) -> (Api<DynamicObject>, String) {
     let types: TypeMeta = serde_json::from_value(manifest.clone()).expect("a manifest has a kind");
@@ -142,7 +141,12 @@ async fn backup_hash(cell: ManagedScope<'_>) -> Result<Option<String>, Problem> 
     for name in [&backup.key_secret_name].into_iter().chain(&backup.credentials_secret_name) {
         let missing = format!("the backup needs the Secret {}/{name}", cell.operator.namespace);
         all.push(
-            cell.operator.own_api::<Secret>().get_opt(name).await?.ok_or(Problem::new(Reason::SecretNotFound, missing))?.data,
+            cell.operator
+                .own_api::<Secret>()
+                .get_opt(name)
+                .await?
+                .ok_or(Problem::new(Reason::SecretNotFound, missing))?
+                .data,
         );
     }
     Ok(Some(short_hash(json!(all).to_string())))

@@ -25,7 +25,7 @@ use crate::api::tenant::TenantObject;
 use crate::cell::{self, CELL_LABEL};
 use crate::context::Operator;
 use crate::objects::{ApiObject, OWNER_LABEL};
-use crate::problem::{Problem};
+use crate::problem::Problem;
 use crate::reason::Reason;
 use crate::tenant;
 
@@ -90,7 +90,9 @@ async fn drive<K, F>(
             let outcome = outcome.unwrap_or_else(|_| Err(Problem::new(Reason::TimedOut, "the next attempt goes on")));
             let (kind, name) = (K::kind(&()).to_string(), object.name_any());
             let reason = outcome.as_ref().map_or_else(|problem| problem.reason.as_str(), |_| "OK");
-            if let Some(Problem { message, .. }) = outcome.as_ref().err().filter(|problem| problem.reason != Reason::Outdated) {
+            if let Some(Problem { message, .. }) =
+                outcome.as_ref().err().filter(|problem| problem.reason != Reason::Outdated)
+            {
                 tracing::warn!(kind, namespace = object.namespace(), name, reason, message);
             }
             metrics.count(kind, reason, began.elapsed());

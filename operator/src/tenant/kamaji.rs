@@ -28,7 +28,6 @@ use crate::planes::{API_VERSION, data_stores, overriding, users_of};
 use crate::problem::Problem;
 use crate::reason::Reason;
 
-
 fn data_store_name(object: &TenantObject) -> String {
     let given = object.spec.kamaji.as_ref().and_then(|offer| offer.data_store_name.clone());
     given.unwrap_or_else(|| format!("{}-{}", object.namespace().unwrap_or_default(), object.name_any()))

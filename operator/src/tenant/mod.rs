@@ -41,7 +41,7 @@ use crate::api::tenant::{DeletionPolicy, TenantObject, TenantObjectStatus};
 use crate::context::{Operator, has_finalizer, now_seconds, set_finalizer};
 use crate::jobs::{FAILED, QUEUED};
 use crate::objects::{MANAGER, remove_nulls};
-use crate::problem::{Problem, };
+use crate::problem::Problem;
 use crate::reason::Reason;
 
 /// Time between two reports of a job that runs.
@@ -190,8 +190,9 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
                 }
                 // A drain without a place is no fault of the tenant, nor is a target that is down.
                 let is_named = scope.object.spec.cell.is_some();
-                let is_blocked =
-                    work.as_ref().is_err_and(|why| why.reason.is_stalled() || is_named && why.reason != Reason::CellUnreachable);
+                let is_blocked = work
+                    .as_ref()
+                    .is_err_and(|why| why.reason.is_stalled() || is_named && why.reason != Reason::CellUnreachable);
                 let pending = match work {
                     Ok(Some(work)) => scope.work(&survey, work).await.err(),
                     Ok(None) | Err(_) => {

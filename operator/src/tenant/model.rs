@@ -10,7 +10,7 @@ use tenure_provisioner::fleet::Residence;
 use super::plan::{CellFacts, HeldTenant, TenantFacts, TenantStep, next_step};
 use crate::api::tenant::DeletionPolicy;
 use crate::jobs::TenantWork;
-use crate::problem::{Problem, };
+use crate::problem::Problem;
 use crate::reason::Reason;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -203,7 +203,9 @@ impl ModelFleet {
                 assert!(self.object.deletion == Some(DeletionPolicy::Keep) || home.is_none());
                 self.recreate(false);
             }
-            TenantStep::Refuse(problem) => assert!(problem.reason != Reason::Lost || self.deleted.is_some(), "it is not lost"),
+            TenantStep::Refuse(problem) => {
+                assert!(problem.reason != Reason::Lost || self.deleted.is_some(), "it is not lost")
+            }
         }
         true
     }

@@ -21,7 +21,6 @@ use crate::kept::KEPT_MAP;
 use crate::problem::Problem;
 use crate::reason::Reason;
 
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct TenantFacts {
     /// Of the status: `nameInCell`, `cell` and `movingTo`.
@@ -171,7 +170,8 @@ fn adopt_or_place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
 
     let names = Vec::from_iter(found.iter().map(|(_, held)| held.name.as_str()).collect::<BTreeSet<_>>());
     let Some((_, first)) = found.first() else {
-        let lost = |what: String| Err(Problem::new(Reason::Lost, format!("no Cell has the data of {what} to begin anew")));
+        let lost =
+            |what: String| Err(Problem::new(Reason::Lost, format!("no Cell has the data of {what} to begin anew")));
         return match (&facts.claim, &facts.earlier_secret, &facts.deleted_cell) {
             (Some(claim), ..) => lost(format!("{claim} for this Tenant: add its Cell, or remove {NAME_ANNOTATION}")),
             (None, Some(secret), _) => lost(format!("the Secret {secret}: add its Cell, or delete the Secret")),
@@ -230,7 +230,10 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
     for cell in facts.cells.iter().filter(is_other) {
         let is_begun = Some(&cell.name) == facts.moving_to.as_ref();
         let old = leaving.filter(|home| home.is_old || cell.is_old).map(|home| {
-            Problem::new(Reason::NotMoved, format!("Cell {} or {} has a member of 0.1.0: upgrade it", home.name, cell.name))
+            Problem::new(
+                Reason::NotMoved,
+                format!("Cell {} or {} has a member of 0.1.0: upgrade it", home.name, cell.name),
+            )
         });
         // A move that has begun is counted in the load, and waits for a cell that is down.
         let passing = [&cell.failure, &cell.fullness].into_iter().flatten().find(|_| !is_begun);
@@ -324,8 +327,8 @@ fn follow(facts: &TenantFacts, home: &CellFacts) -> Result<TenantStep, Problem> 
         return Ok(TenantStep::Bind { cell: cell.name.clone(), name, moving_to });
     }
     if home.failure.is_some() || !home.held.is_empty() {
-        let is_awaited = facts.cells.iter().any(|cell| cell.has(Residence::is_arriving));
-        let step = is_awaited.then_some(TenantStep::Complete).ok_or_else(|| unknown_home(&name));
+        let is_arriving = facts.cells.iter().any(|cell| cell.has(Residence::is_arriving));
+        let step = is_arriving.then_some(TenantStep::Complete).ok_or_else(|| unknown_home(&name));
         return home.failure.clone().or(facts.failure(|_| true)).map_or(step, Err);
     }
     // It may have been restored there.

@@ -14,7 +14,6 @@ use crate::link::CellLink;
 use crate::problem::Problem;
 use crate::reason::Reason;
 
-
 /// With `is_fenced` the tenant admits nobody but Kamaji, and that stands for its suspension.
 pub(super) async fn settle(
     scope: &TenantScope<'_>,

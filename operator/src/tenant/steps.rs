@@ -19,7 +19,7 @@ use crate::context::{Operator, READY, set_condition, write_status};
 use crate::jobs::{JobProgress, JobState, TenantWork};
 use crate::kept;
 use crate::objects::merge;
-use crate::problem::{Problem};
+use crate::problem::Problem;
 use crate::reason::Reason;
 
 /// One reconcile of a `Tenant`.
@@ -157,8 +157,9 @@ impl TenantScope<'_> {
     pub(super) async fn complete(&self, survey: &TenantSurvey) -> Result<(), Problem> {
         let (mut fleet, name): (Vec<CellClient>, _) =
             (survey.answers.values().map(|(link, _)| (**link).clone()).collect(), self.object.name_in_cell());
-        let undecided =
-            || Problem::new(Reason::Moved, format!("no Cell serves {name}, and a move is unfinished: run tenurectl check"));
+        let undecided = || {
+            Problem::new(Reason::Moved, format!("no Cell serves {name}, and a move is unfinished: run tenurectl check"))
+        };
         let is_served = complete(&mut fleet, &name, &Silent).await?.is_some();
         // The move itself or a client may have been first.
         for cell in fleet.iter_mut().filter(|_| !is_served) {

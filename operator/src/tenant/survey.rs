@@ -23,7 +23,7 @@ use crate::kept;
 use crate::link::CellLink;
 use crate::listings::is_hosted;
 use crate::objects::OWNER_LABEL;
-use crate::problem::{Problem, };
+use crate::problem::Problem;
 use crate::reason::Reason;
 
 /// What the cells have answered.
@@ -117,8 +117,9 @@ impl TenantSurvey {
                 Some(wanted) => *wanted == name,
                 None => matches && of_source.as_ref().is_none_or(|of| *of == name),
             };
-            let unfit =
-                failure.clone().filter(|(work, why)| *work == TenantWork::Move(name.clone()) && why.reason == Reason::CellUnfit);
+            let unfit = failure
+                .clone()
+                .filter(|(work, why)| *work == TenantWork::Move(name.clone()) && why.reason == Reason::CellUnfit);
             facts.refusal =
                 selector.clone().and(check_admits(cell, object, &namespace)).err().or(unfit.map(|(_, why)| why));
             if let Some((link, _)) =

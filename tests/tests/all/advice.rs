@@ -1,11 +1,22 @@
 //! Errors that a member returns to an administrator, and the advice that `tenurectl` gives for
 //! them. The two crates share nothing but the texts.
 
+use std::time::Duration;
+
+use tenure_admin_api::v1 as api;
+use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_etcd_shim::cell_error::CellError;
 use tenure_etcd_shim::issuer::IssueError;
-use tenure_etcd_shim::storage::Refusal;
+use tenure_etcd_shim::storage::{ArrivalRefusal, MoveRefusal, Refusal};
 use tenure_provisioner::advice;
-use tonic::Status;
+use tenure_provisioner::fleet::AdminRefusal;
+use tenure_provisioner::transfer::Silent;
+use tenure_provisioner::transfer::moves::move_tenant;
+use tenure_provisioner::transfer::preflight::MoveOptions;
+use tonic::transport::Endpoint;
+use tonic::{Request, Status};
+
+use crate::procedures::fleet::TestCell;
 
 #[test]
 fn tenurectl_knows_a_members_words() {
@@ -35,5 +46,67 @@ fn tenurectl_knows_a_members_words() {
     for (status, wanted) in cases {
         let next = advice::next(&status).unwrap_or_else(|| panic!("{status}: what next?"));
         assert!(next.contains(wanted), "{status}: {next}");
+    }
+}
+
+#[track_caller]
+fn assert_refused<T>(answer: Result<T, Status>, wanted: AdminRefusal) {
+    let status = answer.err().unwrap_or_else(|| panic!("no refusal, but wanted {wanted:?}"));
+    assert_eq!(AdminRefusal::of(&status), wanted, "{status}");
+}
+
+#[tokio::test]
+async fn procedures_know_the_refusals_of_a_real_member() {
+    let (west, east) = tokio::join!(TestCell::start(""), TestCell::start(""));
+    let mut admin = west.admin("west").await;
+    let name = || "acme".to_string();
+    west.filled("acme").await;
+
+    assert_refused(admin.client.get_backup(api::GetBackupRequest::default()).await, AdminRefusal::NoBackup);
+
+    admin.client.compact_tenant(api::CompactTenantRequest { name: name(), revision: 3 }).await.unwrap();
+    let hash = |revision| api::HashTenantRequest { name: name(), revision };
+    assert_refused(admin.client.hash_tenant(hash(2)).await, AdminRefusal::Compacted);
+    // A revision that the tenant has not reached has the same code.
+    assert_refused(admin.client.hash_tenant(hash(1_000)).await, AdminRefusal::Other);
+
+    let begin =
+        |source: &str| api::BeginRestoreRequest { name: "new".into(), source: source.into(), ..Default::default() };
+    admin.client.begin_restore(begin("one file")).await.unwrap();
+    assert_refused(admin.client.begin_restore(begin("another file")).await, AdminRefusal::OtherHistory);
+
+    // With a prefix before its path, a call is unknown to the member.
+    let socket = Endpoint::from_shared(west.named("west").endpoints.remove(0)).unwrap().connect().await.unwrap();
+    let mut newer = AdminClient::with_origin(socket, "http://member/newer".parse().unwrap());
+    assert_refused(newer.get_cell(api::GetCellRequest {}).await, AdminRefusal::UnknownCall);
+
+    // A paused tenant lets the compaction wait.
+    west.filled("paused").await;
+    admin
+        .client
+        .pause_tenant(api::PauseTenantRequest { name: "paused".into(), number: 1, resume: false })
+        .await
+        .unwrap();
+    let mut hasty = Request::new(api::CompactTenantRequest { name: "paused".into(), revision: 3 });
+    hasty.set_timeout(Duration::from_millis(1));
+    assert_refused(admin.client.compact_tenant(hasty).await, AdminRefusal::TimedOut);
+
+    let tenant = west.tenant("acme").await.unwrap();
+    move_tenant(&mut admin, &mut east.admin("east").await, &tenant, MoveOptions::default(), &Silent).await.unwrap();
+    let history = api::ReadHistoryRequest { name: name(), after: None };
+    assert_refused(admin.client.read_history(history).await, AdminRefusal::TenantMoved);
+}
+
+/// These need an overloaded member or an older release, so the member's own errors stand in.
+#[test]
+fn procedures_know_the_refusals_of_a_busy_or_mixed_cell() {
+    for (error, wanted) in [
+        (CellError::TooManyRequests, AdminRefusal::Busy),
+        (Refusal::Arrival(ArrivalRefusal::NotCapable).into(), AdminRefusal::OldMembers),
+        (Refusal::Move(MoveRefusal::NotCapable).into(), AdminRefusal::OldMembers),
+        // It has the code of a busy member, and does not pass.
+        (Refusal::TooManyTenants.into(), AdminRefusal::Other),
+    ] {
+        assert_refused::<()>(Err(error.into()), wanted);
     }
 }

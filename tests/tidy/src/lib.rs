@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test ends where something is not as it should be")]
 
 mod code;
+mod facts;
 mod imports;
 mod modules;
 mod references;
@@ -249,6 +250,12 @@ fn apply_sees_no_clock_and_no_randomness() {
         }
     }
     none("storage names no clock and no randomness outside its engine", &violations);
+}
+
+/// Where each command combines raw fields for itself, each fix adds a branch to one of them only.
+#[test]
+fn facts_have_one_home() {
+    none("only their homes read raw fields and the texts of errors", &facts::repeated(&tree::read(&root())));
 }
 
 /// A dependency with other features is compiled again, and so is everything above it.

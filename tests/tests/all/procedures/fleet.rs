@@ -21,7 +21,7 @@ use tenure_tests::cluster::{Claim, free_address};
 use tokio::sync::Notify;
 
 /// A cell of one member, with TLS and a CA of its own.
-pub(super) struct TestCell {
+pub(crate) struct TestCell {
     pub(super) member: Tenure,
     pub(super) dir: TempDir,
     _port: Claim,
@@ -29,24 +29,24 @@ pub(super) struct TestCell {
 
 impl TestCell {
     /// `{}` in a flag stands for the cell's directory.
-    pub(super) async fn start(flags: &str) -> TestCell {
+    pub(crate) async fn start(flags: &str) -> TestCell {
         // Other cells proxy to the address that this one advertises.
         let (dir, (address, _port)) = (cell_dir(), free_address());
         TestCell { member: start_member(dir.path(), address, flags).await, dir, _port }
     }
 
     /// Returns the cell as an administrator lists it who calls it `name`.
-    pub(super) fn named(&self, name: &str) -> Cell {
+    pub(crate) fn named(&self, name: &str) -> Cell {
         listed(self.dir.path(), name)
     }
 
-    pub(super) async fn admin(&self, name: &str) -> CellClient {
+    pub(crate) async fn admin(&self, name: &str) -> CellClient {
         let retry = RetryPolicy { attempts: 600, pause: Duration::from_millis(100), ..RetryPolicy::default() };
         CellClient::connect(&self.named(name), None, retry).await.unwrap()
     }
 
     /// Returns a client of a tenant, which is created with a few changes unless it exists.
-    pub(super) async fn filled(&self, tenant: &str) -> Client {
+    pub(crate) async fn filled(&self, tenant: &str) -> Client {
         let client = Client::new(self.member.cell().create_tenant(tenant).await.unwrap());
         for key in ["a", "b", "a"] {
             client.put(key, tenant.to_string()).await.unwrap();
@@ -54,7 +54,7 @@ impl TestCell {
         client
     }
 
-    pub(super) async fn tenant(&self, name: &str) -> Option<api::Tenant> {
+    pub(crate) async fn tenant(&self, name: &str) -> Option<api::Tenant> {
         self.admin("any").await.tenant(name).await.unwrap()
     }
 

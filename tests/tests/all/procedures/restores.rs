@@ -18,6 +18,7 @@ use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step};
 use tenure_storage::CellRecord;
 
 use super::fleet::{Steps, TestCell, new_tenant, stop_before};
+use crate::tenurectl::tenurectl;
 
 /// Returns a cell whose tenant `etcd` stands in for an etcd, and its address.
 async fn with_etcd() -> (TestCell, EtcdAddress) {
@@ -191,5 +192,24 @@ async fn a_clone_goes_on_after_any_step() {
         stop_before(step, run).await;
         run(&Silent).await.unwrap();
         assert_eq!(cell.content(name).await, cell.content("acme").await);
+    }
+}
+
+#[tokio::test]
+async fn a_name_that_is_taken_exits_with_6() {
+    let (cell, address) = with_etcd().await;
+    let file = fetch_snapshot(&Etcd::connect(&address).await.unwrap(), cell.dir.path(), &mut |_, _| {}).await.unwrap();
+    std::fs::copy(path_of(&file), cell.dir.path().join("snapshot.db")).unwrap();
+    cell.filled("acme").await;
+    for (line, advice) in [
+        ("tenant restore acme --from snapshot.db", "take another name, or replace it with --replace"),
+        ("tenant clone etcd acme", "take another name"),
+        ("tenant undelete acme", "has a tenant of this name"),
+    ] {
+        let line = format!("{line} --detailed-exit-codes --endpoint unix:data/admin.sock");
+        let dir = cell.dir.path().to_path_buf();
+        let output = tokio::task::spawn_blocking(move || tenurectl(&dir, &line)).await.unwrap();
+        assert_eq!(output.status.code(), Some(6), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(advice), "{output:?}");
     }
 }
