@@ -37,10 +37,10 @@ FUZZ_SECONDS ?= 600
 KUBERNETES = $(shell sed -n 's|.*k8s.io/kubernetes \(v[0-9.]*\).*|\1|p' tests/apiserver/go.mod)
 KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
-.PHONY: run next build env dist manifests programs t test test-release test-rust test-go test-etcd test-apiserver \
+.PHONY: run next build env dist manifests programs t test test-release test-semver test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
   tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-controls bench-fleet bench-crowd bench-instructions soak fuzz sim sim-backup sim-life lint \
-  prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny
+  prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny needs-semver-checks
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
 # ./default.tenure. ARGS has flags: make run ARGS="--name m1". These are the unoptimized programs of
@@ -88,12 +88,23 @@ test: programs tools
 	$(MAKE) -o programs -o tools test-rust test-go
 
 # Every suite at full counts, beside a real etcd and with the faults, on the shipped programs.
+# RELEASED is 0.1.0, the oldest version that the tests of upgrades and mixed cells begin with.
 RELEASED = 99702b7
 test-release: dist programs $(CACHE)/released/$(RELEASED)/tenured
 	rm -rf $(CACHE)/shipped && mkdir $(CACHE)/shipped
 	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(CACHE)/shipped --strip-components 1
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
 	  $(MAKE) -o programs TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
+	$(MAKE) test-semver
+
+# Checks that the libraries break no Rust caller of the last release, whatever their version number
+# would allow. The tool skips unpublished crates unless they are named.
+LAST_RELEASE = 40c782e
+RELEASED_LIBRARIES = tenure $(addprefix tenure-,admin admin-api archive cell etcd-client etcd-file etcd-shim kube-data \
+  provisioner raft-server storage x509)
+test-semver: rocksdb needs-semver-checks
+	$(CARGO) semver-checks --baseline-rev $(LAST_RELEASE) --release-type minor --default-features \
+	  $(addprefix -p ,$(RELEASED_LIBRARIES))
 
 # The programs of a released commit, as its own `make dist` compiles them.
 $(CACHE)/released/%/tenured:
@@ -307,7 +318,7 @@ needs-linters:
 	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq shellcheck mypy; \
 	fi
 
-needs-nextest needs-deny: needs-%: prebuilt
+needs-nextest needs-deny needs-semver-checks: needs-%: prebuilt
 	@command -v cargo-$* >/dev/null || CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --root $(CACHE)/cargo-tools cargo-$*
 
 needs-container:

@@ -4,7 +4,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`transfer`] | restore, import, clone, move, drain and verify, as named steps |
-//! | [`past`], [`report`] | look into a tenant, list its changes, undo some; a page of HTML |
+//! | `past`, `report` | for `tenurectl` alone: look into a tenant, undo changes, a page of HTML |
 //! | [`fleet`] | reaches a cell, repeats calls, places tenants |
 //! | [`restore`], [`import`], [`selection`] | read the history of an etcd |
 //! | [`cells`], [`connect`] | the address book; connections to one member |
@@ -29,7 +29,9 @@ pub mod fleet;
 pub mod import;
 pub mod limits;
 pub mod output;
+#[doc(hidden)]
 pub mod past;
+#[doc(hidden)]
 pub mod report;
 pub mod restore;
 pub mod selection;
