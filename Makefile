@@ -39,7 +39,7 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 .PHONY: run next build env dist manifests programs t test test-release test-semver test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
-  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-controls bench-fleet bench-crowd bench-instructions soak fuzz sim sim-backup sim-life lint \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-fleet bench-crowd bench-instructions soak fuzz sim sim-backup sim-life lint \
   prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny needs-semver-checks
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
@@ -247,11 +247,6 @@ bench-restores: build etcd-tools
 bench-inside: build etcd-tools
 	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/inside.sh $(KEYS)
 
-# Measures what other processes do to the p99 of quiet clients on this machine.
-bench-controls: build
-	mkdir -p target/bench
-	PATH=$(RELEASE):$$PATH python3 benches/controls.py target/bench
-
 # Runs each fuzz target for FUZZ_SECONDS, on nightly Rust, in a target directory of its own.
 fuzz: $(ROCKSDB) needs-fuzz
 	@for target in authority certificate etcd_file key_decoding kube_data requests units; do \
@@ -283,7 +278,7 @@ lint: rocksdb needs-go needs-linters needs-deny
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
 	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
-	mypy --strict --cache-dir=/dev/null deploy/packaging benches/controls.py
+	mypy --strict --cache-dir=/dev/null deploy/packaging
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
 	cargo deny --locked check licenses bans sources
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings

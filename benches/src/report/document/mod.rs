@@ -55,6 +55,9 @@ const TABLES: [(&str, Render); 20] = [
     ("tenfold", capacity::tenfold),
 ];
 
+/// The section whose tables a run prints, and the pages need not have.
+const PRINTED_ONLY: &str = "fleet";
+
 const BEGIN: &str = "<!-- bench: ";
 const BEGIN_END: &str = " -->\n";
 const END: &str = "<!-- end -->";
@@ -108,7 +111,8 @@ fn filled(first: &Path, report: &Value, only: Option<&str>) -> anyhow::Result<Ve
         pages.push((page, text));
     }
     let has_place = |name: &&str| pages.iter().any(|(_, text)| text.contains(&format!("{BEGIN}{name}{BEGIN_END}")));
-    let missing: Vec<&str> = TABLES.iter().map(|(name, _)| *name).filter(|name| !has_place(name)).collect();
+    let wanted = TABLES.iter().map(|(name, _)| *name).filter(|name| !is_in(name, PRINTED_ONLY));
+    let missing: Vec<&str> = wanted.filter(|name| !has_place(name)).collect();
     ensure!(missing.is_empty(), "{} has no place for the tables {}", first.display(), missing.join(", "));
     Ok(pages)
 }
