@@ -2,7 +2,6 @@
 //!
 //! JSON and YAML have the same data, with the field names of the API. The table has a part of it.
 
-use crate::fleet::Residence;
 use serde_json::{Map, Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::get_cell_response::{Health, Member};
@@ -183,7 +182,7 @@ pub fn bytes(bytes: u64) -> String {
 
 /// Returns the state of a tenant as people read it.
 fn state_of(tenant: &api::Tenant) -> &'static str {
-    if Residence::of(tenant).is_served() { state(tenant.state()) } else { "moved" }
+    if tenant.is_elsewhere { "moved" } else { state(tenant.state()) }
 }
 
 pub fn state(state: State) -> &'static str {
@@ -243,7 +242,7 @@ pub fn tenant(cell: &str, tenant: &api::Tenant) -> Value {
         "credentials_valid_from": moment(tenant.credentials_valid_from_ms),
         "revoked_serials": tenant.revoked_serials,
         "trusted_ca_pem": tenant.trusted_ca_pem,
-        "served_by": Residence::of(tenant).proxied_to(),
+        "served_by": tenant.served_by,
         "uid": tenant.lineage.as_ref().map(|lineage| &lineage.uid),
         "timeline": tenant.lineage.as_ref().map(timeline),
     })

@@ -4,8 +4,11 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use rustls::ClientConfig;
+use tenure_admin_api::v1 as api;
 
 use super::cell::{Cell, Reached, Unanswered};
+use super::error::CellsError;
+use super::features::{CellFeatures, list_backup};
 use super::retry::RetryPolicy;
 
 /// A [`Reached`] cell that can change to another member. Clones share the connection.
@@ -64,5 +67,20 @@ impl Deref for CellClient {
 impl DerefMut for CellClient {
     fn deref_mut(&mut self) -> &mut Reached {
         &mut self.reached
+    }
+}
+
+impl Reached {
+    /// Returns what the cell could do when it was reached.
+    pub fn features(&self) -> CellFeatures {
+        CellFeatures::of(&self.status)
+    }
+
+    /// Lists the cell's backup, as far as its version can.
+    ///
+    /// # Errors
+    /// [`CellsError::Call`].
+    pub async fn list_backup(&mut self, request: api::GetBackupRequest) -> Result<api::GetBackupResponse, CellsError> {
+        list_backup(&mut self.client, request).await.map_err(|status| self.cell.call_error(status))
     }
 }

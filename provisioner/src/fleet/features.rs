@@ -5,7 +5,6 @@ use tenure_admin_api::v1::admin_client::AdminClient;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::cell::Reached;
 use super::error::CellsError;
 use super::refusal::AdminRefusal;
 
@@ -47,23 +46,16 @@ impl CellFeatures {
     }
 }
 
-impl Reached {
-    /// Returns what the cell could do when it was reached.
-    pub fn features(&self) -> CellFeatures {
-        CellFeatures::of(&self.status)
-    }
-
-    /// Lists the cell's backup. Version 0.1.0 leaves out which moments can be restored.
-    ///
-    /// # Errors
-    /// [`CellsError::Call`].
-    pub async fn list_backup(&mut self, request: api::GetBackupRequest) -> Result<api::GetBackupResponse, CellsError> {
-        let answer = match self.client.list_backup(request.clone()).await {
-            Err(status) if is_unknown(&status) => self.client.get_backup(request).await,
-            answer => answer,
-        };
-        answer.map(Response::into_inner).map_err(|status| self.cell.call_error(status))
-    }
+/// Lists a cell's backup. Version 0.1.0 leaves out which moments can be restored.
+pub(super) async fn list_backup(
+    client: &mut AdminClient<Channel>,
+    request: api::GetBackupRequest,
+) -> Result<api::GetBackupResponse, Status> {
+    let answer = match client.list_backup(request.clone()).await {
+        Err(status) if is_unknown(&status) => client.get_backup(request).await,
+        answer => answer,
+    };
+    answer.map(Response::into_inner)
 }
 
 /// Asks a member for the state of its cell. Version 0.1.0 answers only with a majority.

@@ -1,4 +1,4 @@
-//! Whether a cell serves a tenant that it lists. No other module reads the fields that tell.
+//! Whether a cell serves a tenant that it lists. No other module decides by the fields that tell.
 
 use tenure_admin_api::v1 as api;
 

@@ -16,14 +16,19 @@ struct Fact {
 }
 
 const FACTS: [Fact; 5] = [
-    // A row of `top` is another message, with a field of the same name.
-    Fact { readings: &["is_elsewhere"], ask: "Residence", homes: &["fleet/residence.rs", "commands/top.rs"] },
+    // `output.rs` only prints these fields, and lies below `fleet`. A row of `top` is another
+    // message, with a field of the same name.
+    Fact {
+        readings: &["is_elsewhere"],
+        ask: "Residence",
+        homes: &["fleet/residence.rs", "output.rs", "commands/top.rs"],
+    },
     Fact { readings: &["is_awaited"], ask: "Residence", homes: &["fleet/residence.rs"] },
     // The released `drain::Left` has a field of the same name.
     Fact {
         readings: &["served_by"],
         ask: "Residence",
-        homes: &["fleet/residence.rs", "transfer/drain.rs", "commands/moves.rs"],
+        homes: &["fleet/residence.rs", "output.rs", "transfer/drain.rs", "commands/moves.rs"],
     },
     Fact { readings: &["timeline.is_empty"], ask: "CellFeatures", homes: &["fleet/features.rs"] },
     Fact {
