@@ -28,6 +28,7 @@ pub enum AdminRefusal {
 }
 
 impl AdminRefusal {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most codes need no kind of their own")]
     pub fn of(status: &Status) -> Self {
         let text = status.message();
         match status.code() {
