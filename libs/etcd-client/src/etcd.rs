@@ -10,6 +10,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::connect::{EtcdAddress, connect};
 use crate::error::EtcdError;
+use crate::kine::kine_ttl_seconds;
 use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::kv_client::KvClient;
 use crate::proto::etcdserverpb::lease_client::LeaseClient;
@@ -113,7 +114,7 @@ impl Etcd {
     }
 
     /// Returns true for a kine, which keeps the keys in a database of SQL. It has no snapshots, no
-    /// users and no versions of keys, and the id of a lease is its TTL.
+    /// users and no versions of keys, and its leases are made up by this client.
     pub fn is_kine(&self) -> bool {
         self.is_kine
     }
@@ -162,8 +163,12 @@ impl Etcd {
             (if end.is_empty() { Bytes::from_static(b"\0") } else { end }, limit.try_into().unwrap_or(i64::MAX));
         let request = RangeRequest { key: from, range_end, revision, limit, ..RangeRequest::default() };
         let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
-        let put = |stored| EtcdChange::of(false, stored);
-        Ok(self.within(client.range(self.request(request))).await?.kvs.into_iter().map(put).collect())
+        let page = self.within(client.range(self.request(request))).await?;
+        let mut keys: Vec<_> = page.kvs.into_iter().map(|stored| EtcdChange::of(false, stored)).collect();
+        if self.is_kine {
+            keys.iter_mut().for_each(EtcdChange::assign_kine_lease);
+        }
+        Ok(keys)
     }
 
     /// Returns the ids of all leases.
@@ -182,7 +187,7 @@ impl Etcd {
     /// [`EtcdError`].
     pub async fn granted_ttls(&self, leases: Vec<i64>) -> Result<Vec<(i64, i64)>, EtcdError> {
         if self.is_kine {
-            return Ok(leases.into_iter().filter(|id| *id > 0).map(|id| (id, id)).collect());
+            return Ok(leases.into_iter().filter_map(|id| Some((id, kine_ttl_seconds(id)?))).collect());
         }
         let asked = futures::stream::iter(leases).map(|id| async move {
             let mut client = LeaseClient::new(self.channel.clone());
@@ -248,7 +253,7 @@ impl Etcd {
         let (requests, messages) = EtcdWatch::messages(create);
         let mut client = WatchClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         let responses = self.within(client.watch(self.request(messages))).await?;
-        Ok(EtcdWatch { responses, _requests: requests, endpoint: self.endpoint.clone() })
+        Ok(EtcdWatch { responses, _requests: requests, endpoint: self.endpoint.clone(), is_kine: self.is_kine })
     }
 
     /// Returns the compact revision, or `None` if there is all of the history.

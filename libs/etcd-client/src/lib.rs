@@ -16,6 +16,7 @@
 mod connect;
 mod error;
 mod etcd;
+mod kine;
 mod members;
 mod proto;
 mod watch;
@@ -23,5 +24,6 @@ mod watch;
 pub use connect::{EtcdAddress, EtcdTls};
 pub use error::EtcdError;
 pub use etcd::{Etcd, KINE_KEYS, SnapshotParts, UsersState};
+pub use kine::kine_ttl_seconds;
 pub use members::EtcdMemberChange;
 pub use watch::{EtcdChange, EtcdEvents, EtcdWatch};

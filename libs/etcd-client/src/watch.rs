@@ -6,6 +6,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use crate::error::EtcdError;
+use crate::kine::kine_lease;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::proto::mvccpb::event::EventType;
@@ -38,6 +39,7 @@ pub struct EtcdWatch {
     /// The etcd ends the watch when this closes.
     pub(crate) _requests: mpsc::Sender<WatchRequest>,
     pub(crate) endpoint: String,
+    pub(crate) is_kine: bool,
 }
 
 impl EtcdWatch {
@@ -66,7 +68,11 @@ impl EtcdWatch {
                 return Err(ended(response.cancel_reason));
             }
             if !response.events.is_empty() {
-                return Ok(EtcdEvents::Changes(response.events.into_iter().map(change).collect()));
+                let mut changes: Vec<_> = response.events.into_iter().map(change).collect();
+                if self.is_kine {
+                    changes.iter_mut().for_each(EtcdChange::assign_kine_lease);
+                }
+                return Ok(EtcdEvents::Changes(changes));
             }
         }
     }
@@ -77,6 +83,13 @@ fn change(event: Event) -> EtcdChange {
 }
 
 impl EtcdChange {
+    /// Replaces the TTL that a kine gives as a lease by the id of a lease.
+    pub(crate) fn assign_kine_lease(&mut self) {
+        if self.lease > 0 {
+            self.lease = kine_lease(self.lease, self.mod_revision);
+        }
+    }
+
     /// A kine counts no versions, so its keys get 1 as they are created and 2 afterwards.
     pub(crate) fn of(is_deletion: bool, stored: KeyValue) -> Self {
         let KeyValue { key, mut create_revision, mod_revision, mut version, value, lease } = stored;

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use tenure_etcd_client::kine_ttl_seconds;
 use tenure_storage::{PastChange, Piece, Revision};
 use tokio::sync::mpsc::Sender;
 
@@ -49,10 +50,8 @@ impl HistorySource for KeyListing {
             let mut stored = vec![0; length];
             self.file.read_exact_at(&mut stored, place).map_err(failed(&self.dir))?;
             let change = PastChange { at: Revision { main, sub: 0 }, is_tombstone: false, stored: stored.into() };
-            // The id of a kine's lease is its TTL.
-            let lease =
-                lease_of(&change).map(|id| (id, id.0)).filter(|lease| lease.1 > 0 && !piece.leases.contains(lease));
-            piece.leases.extend(lease);
+            let lease = lease_of(&change).and_then(|id| Some((id, kine_ttl_seconds(id.0)?)));
+            piece.leases.extend(lease.filter(|lease| !piece.leases.contains(lease)));
             piece.changes.push(change);
             if piece.is_full() || rest.len() == 0 {
                 let next = Piece { after: piece.last(), ..Piece::default() };
