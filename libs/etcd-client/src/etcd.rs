@@ -26,6 +26,10 @@ use crate::watch::{EtcdChange, EtcdEvents, EtcdWatch};
 /// Longest time for a call that returns one message. etcd gives up after 7 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Longest time for a page of keys, and for the start of a watch. A kine reads much of its database
+/// for either. A lost connection is noticed sooner, by its pings.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// Calls under way at the same time, where many are needed.
 const CALLS_AHEAD: usize = 32;
 
@@ -129,7 +133,8 @@ impl Etcd {
         Ok(read.header.unwrap_or_default().revision)
     }
 
-    /// Returns the revision up to which [`Etcd::watch`] will come, unless more is written.
+    /// Returns the revision up to which [`Etcd::watch`] will come, unless more is written. The
+    /// watch of a kine may stay below, because not every revision there is a change.
     ///
     /// # Errors
     /// [`EtcdError`].
@@ -163,7 +168,7 @@ impl Etcd {
             (if end.is_empty() { Bytes::from_static(b"\0") } else { end }, limit.try_into().unwrap_or(i64::MAX));
         let request = RangeRequest { key: from, range_end, revision, limit, ..RangeRequest::default() };
         let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
-        let page = self.within(client.range(self.request(request))).await?;
+        let page = self.within_time(SCAN_TIMEOUT, client.range(self.request(request))).await?;
         let mut keys: Vec<_> = page.kvs.into_iter().map(|stored| EtcdChange::of(false, stored)).collect();
         if self.is_kine {
             keys.iter_mut().for_each(EtcdChange::assign_kine_lease);
@@ -252,7 +257,7 @@ impl Etcd {
         };
         let (requests, messages) = EtcdWatch::messages(create);
         let mut client = WatchClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
-        let responses = self.within(client.watch(self.request(messages))).await?;
+        let responses = self.within_time(SCAN_TIMEOUT, client.watch(self.request(messages))).await?;
         Ok(EtcdWatch { responses, _requests: requests, endpoint: self.endpoint.clone(), is_kine: self.is_kine })
     }
 
@@ -284,7 +289,15 @@ impl Etcd {
     }
 
     async fn within<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, EtcdError> {
-        match tokio::time::timeout(CALL_TIMEOUT, call).await {
+        self.within_time(CALL_TIMEOUT, call).await
+    }
+
+    async fn within_time<T>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, EtcdError> {
+        match tokio::time::timeout(timeout, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(EtcdError::of_call(&self.endpoint, status)),
             Err(_) => Err(EtcdError::Timeout { endpoint: self.endpoint.clone() }),
