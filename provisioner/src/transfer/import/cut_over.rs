@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use tenure_admin_api::v1 as api;
 use tenure_etcd_client::UsersState;
-use tenure_storage::{Auth, HistoryEnd, LeaseId, Piece};
+use tenure_storage::{Auth, HistoryEnd, LeaseId, PastChange, Piece};
 use tokio::time::Instant;
 
 use super::follow::Following;
+use super::listing::KeyListing;
 use crate::fleet::{AdminRefusal, retry};
+use crate::import::FollowError;
 use crate::transfer::error::TransferError;
 use crate::transfer::progress::{Step, TransferNotice};
+use crate::transfer::writer::{CALL_BYTES, HistoryWriter};
 
 /// Longest time for the watch to receive what the etcd had written before.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,97 +22,118 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two looks at the watch.
 const LOOK_PERIOD: Duration = Duration::from_millis(10);
 
+/// A copy that has the keys which the source has at the end of its history.
+pub(super) struct ProvenCopy {
+    pub(super) end: HistoryEnd,
+    /// Those keys, if the source is a kine.
+    pub(super) listing: Option<KeyListing>,
+}
+
+/// Returns the hash of the keys that have arrived, or `None` if the cell is too old to tell.
+pub(super) async fn hash_of_copy(writer: &mut HistoryWriter<'_>) -> Result<Option<Vec<u8>>, TransferError> {
+    let cell = &mut *writer.cell;
+    match retry!(cell.hash_restore(api::HashRestoreRequest { id: writer.id })) {
+        Err(error) if error.refusal() == Some(AdminRefusal::UnknownCall) => {
+            writer.report.notice(TransferNotice::NotCompared);
+            Ok(None)
+        }
+        hashed => Ok(Some(hashed?.sha256)),
+    }
+}
+
 impl Following<'_, '_> {
     /// Opens the tenant. Returns `None` if that has to be tried again, because the etcd was written
     /// to or did not answer.
     pub(super) async fn cut_over(&mut self, keep_revisions: bool) -> Result<Option<api::Tenant>, TransferError> {
         self.report.step(Step::CutOver).await;
         let changed = self.follower.followed().changed;
-        let read = async { Ok((self.end().await?, self.source.etcd.watched_revision().await?)) };
-        let (end, watched) = match read.await {
-            Ok(read) => read,
-            Err(TransferError::Etcd(error)) if error.may_pass() => {
-                self.report.notice(TransferNotice::Retrying(error.to_string()));
-                self.source.reconnect().await;
-                return Ok(None);
-            }
-            Err(error) => return Err(error),
-        };
-        if !self.has_all_until(watched.min(end.revision)).await {
-            self.report.notice(TransferNotice::WatchLags);
-            return Ok(None);
-        }
-        match self.compare(end.revision).await {
-            // The etcd compacts on, and the next attempt takes its revision of then.
-            Err(TransferError::Etcd(error)) if error.may_pass() || error.is_compacted() => {
-                self.report.notice(TransferNotice::Retrying(error.to_string()));
-                return Ok(None);
-            }
-            // Later changes explain a difference.
-            Err(TransferError::Differs(_)) if self.follower.followed().changed != changed || self.queue.bytes() > 0 => {
-                return Ok(None);
-            }
-            compared => compared?,
-        }
+        let Some(proven) = self.prove().await? else { return Ok(None) };
         if self.follower.followed().changed != changed {
             self.report.notice(TransferNotice::WrittenAgain);
             return Ok(None);
         }
-        let opened = self.writer.open(&end, keep_revisions).await?;
-        // The tenant is open. An etcd that is gone by now cannot have been written to.
-        if let Ok(revision) = self.source.etcd.watched_revision().await
-            && self.has_all_until(revision).await
-            && let missing = self.follower.followed().changed
-            && missing != changed
-        {
-            return Err(TransferError::WrittenAfterCutOver(missing));
+        let opened = self.writer.open(&proven.end, keep_revisions).await?;
+        match self.last_write_after(&proven).await? {
+            Some(missing) => Err(TransferError::WrittenAfterCutOver(missing)),
+            None => Ok(Some(opened)),
         }
-        Ok(Some(opened))
     }
 
-    /// Checks that the cell has the keys which the etcd has at this revision. Two etcds can have
-    /// one cluster id, and an etcd can be restored from a snapshot, so only their content tells.
-    async fn compare(&mut self, revision: i64) -> Result<(), TransferError> {
-        let (id, cell) = (self.writer.id, &mut *self.writer.cell);
-        let (copy, etcd) = tokio::join!(
-            async { retry!(cell.hash_restore(api::HashRestoreRequest { id })) },
-            self.source.hash(revision)
-        );
-        match copy {
-            Err(error) if error.refusal() == Some(AdminRefusal::UnknownCall) => {
-                self.report.notice(TransferNotice::NotCompared)
-            }
-            copy if copy.as_ref().is_ok_and(|copy| etcd.as_ref().is_ok_and(|etcd| *etcd != copy.sha256)) => {
-                return Err(TransferError::Differs(format!(
-                    "what has arrived is not what the etcd has at revision {revision}, so that is another etcd or was restored"
-                )));
-            }
-            copy => _ = (copy?, etcd?),
+    /// Returns the revision of the last write that the open tenant lacks. A key that has expired
+    /// in a kine is no such write, because it expires in the tenant too.
+    async fn last_write_after(&mut self, proven: &ProvenCopy) -> Result<Option<i64>, FollowError> {
+        // An etcd that is gone by now cannot have been written to.
+        if let Ok(revision) = self.source.etcd.watched_revision().await {
+            self.await_watch(revision).await;
         }
-        Ok(())
+        let is_write = |change: &&PastChange| proven.listing.as_ref().is_none_or(|listing| !listing.is_expiry(change));
+        let mut last = None;
+        while let Some(piece) = self.queue.take(CALL_BYTES)? {
+            last = piece.changes.iter().rfind(is_write).map(|change| change.at.main).or(last);
+        }
+        Ok(last)
+    }
+
+    /// Checks that the cell has the keys of the source. Two etcds can have one cluster id, and an
+    /// etcd can be restored from a snapshot, so only their content tells. Returns `None` if that
+    /// has to be tried again.
+    pub(super) async fn prove(&mut self) -> Result<Option<ProvenCopy>, TransferError> {
+        let proven = if self.source.etcd.is_kine() { self.prove_kine().await } else { self.prove_etcd().await };
+        match proven {
+            // The etcd compacts on, and the next attempt takes its revision of then.
+            Err(TransferError::Etcd(error)) if error.may_pass() || error.is_compacted() => {
+                self.report.notice(TransferNotice::Retrying(error.to_string()));
+                self.source.reconnect().await;
+                Ok(None)
+            }
+            proven => proven,
+        }
+    }
+
+    async fn prove_etcd(&mut self) -> Result<Option<ProvenCopy>, TransferError> {
+        let end = self.end().await?;
+        if !self.await_watch(end.revision).await {
+            self.report.notice(TransferNotice::WatchLags);
+            return Ok(None);
+        }
+        let (copy, etcd) = tokio::join!(hash_of_copy(self.writer), self.source.hash(end.revision));
+        if let Some(copy) = copy?
+            && copy != etcd?
+        {
+            // Later changes explain a difference.
+            if self.queue.bytes() > 0 {
+                return Ok(None);
+            }
+            return Err(TransferError::Differs(format!(
+                "what has arrived is not what the etcd has at revision {}, so that is another etcd or was restored",
+                end.revision
+            )));
+        }
+        Ok(Some(ProvenCopy { end, listing: None }))
     }
 
     /// Waits until the watch has received everything up to this revision. Returns false if it does
     /// not.
-    async fn has_all_until(&self, revision: i64) -> bool {
+    ///
+    /// Some revisions of a kine reach no watch: rows that fill a gap in SQL, and the second one of
+    /// each deletion on NATS. So a kine that stays at this revision is not waited for any longer,
+    /// and the hash decides.
+    pub(super) async fn await_watch(&mut self, revision: i64) -> bool {
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-        while self.follower.followed().revision < revision {
-            if Instant::now() >= deadline {
-                return false;
-            }
+        while self.reached() < revision && Instant::now() < deadline {
             tokio::time::sleep(LOOK_PERIOD).await;
         }
-        true
+        if self.reached() < revision
+            && self.source.etcd.is_kine()
+            && self.source.etcd.watched_revision().await.is_ok_and(|present| present == revision)
+        {
+            self.unseen_until = revision;
+        }
+        self.reached() >= revision
     }
 
     /// Makes the leases those of the etcd, and returns the end of its history.
     async fn end(&mut self) -> Result<HistoryEnd, TransferError> {
-        if self.source.etcd.is_kine() {
-            // It is not known from which revision on an earlier command has left no change out.
-            let revision = self.source.etcd.revision().await?;
-            let compact_revision = self.base.as_ref().map_or(revision, |base| base.end.revision);
-            return Ok(HistoryEnd { revision, compact_revision, auth: None });
-        }
         self.send_leases().await?;
         let auth = self.auth().await?;
         let compacted = self.source.etcd.compact_revision().await?.unwrap_or(-1);

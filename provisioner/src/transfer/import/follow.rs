@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_admin_api::v1 as api;
-use tenure_storage::HistoryEnd;
+use tenure_storage::{HistoryEnd, Piece};
 
 use super::report::Distance;
 use super::source::EtcdSource;
@@ -33,6 +33,8 @@ pub(super) struct Following<'a, 'b> {
     pub(super) queue: ChangeQueue,
     /// `None` if an earlier import has made the base copy.
     pub(super) base: Option<Base>,
+    /// The revision of a kine up to which its watch is not waited for.
+    pub(super) unseen_until: i64,
 }
 
 /// What a snapshot says besides its history.
@@ -59,7 +61,7 @@ impl Following<'_, '_> {
                 self.write_some(&mut distance).await?;
                 written_at = Some(Instant::now());
             }
-            if !has_caught_up && distance.is_none() {
+            if !has_caught_up && distance.is_none() && self.rehearse(silence).await? {
                 has_caught_up = true;
                 self.report.notice(silence.map_or(TransferNotice::CaughtUp, |_| TransferNotice::AwaitsSilence));
             }
@@ -81,15 +83,27 @@ impl Following<'_, '_> {
         }
     }
 
-    /// Writes some changes of the queue.
+    /// Returns the revision up to which no further change is expected from the watch.
+    pub(super) fn reached(&self) -> i64 {
+        self.follower.followed().revision.max(self.unseen_until)
+    }
+
+    /// Writes some changes of the queue, and notes how far the copy is then.
     async fn write_some(&mut self, distance: &mut Distance) -> Result<(), TransferError> {
         // Read before the queue, which has all changes up to there.
-        let followed = self.follower.followed();
+        let reached = self.reached();
         let Some(mut changes) = self.queue.take(CALL_BYTES).map_err(FollowError::from)? else {
-            distance.copied(followed.revision, 0);
+            distance.copied(reached, 0);
             return Ok(());
         };
         let are_all = self.queue.bytes() == 0;
+        self.write(&mut changes).await?;
+        distance.copied(if are_all { reached } else { changes.last().main }, changes.changes.len());
+        Ok(())
+    }
+
+    /// Writes changes that were taken from the queue.
+    pub(super) async fn write(&mut self, changes: &mut Piece) -> Result<(), TransferError> {
         // The snapshot may lack changes that a compaction had removed. They are not added later.
         let base = self.base.as_ref().map_or(0, |base| base.end.revision);
         changes.changes.retain(|change| change.at.main > base);
@@ -99,9 +113,7 @@ impl Following<'_, '_> {
             // What has arrived stays, so that the command can go on with the flag.
             return Err(TransferError::Unfinished(self.writer.name(), Box::new(error.into())));
         }
-        self.writer.write(&mut changes).await?;
-        distance.copied(if are_all { followed.revision } else { changes.last().main }, changes.changes.len());
-        Ok(())
+        self.writer.write(changes).await
     }
 
     /// Shows how far the copy is behind.
@@ -117,6 +129,9 @@ impl Following<'_, '_> {
             Ok(revision) => {
                 distance.source_is_at(revision);
                 self.report.event(ProgressEvent::State(distance.text()));
+                if self.source.etcd.is_kine() && self.queue.bytes() == 0 {
+                    self.await_watch(revision).await;
+                }
             }
             Err(error) if error.may_pass() => {
                 let trouble = self.follower.trouble().unwrap_or(error.to_string());

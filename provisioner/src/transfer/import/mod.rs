@@ -4,7 +4,8 @@
 //! if it is still there, and no new snapshot is needed. If the etcd has compacted it, what the cell
 //! has is deleted and the import begins again.
 //!
-//! A kine has no snapshots, so its keys are listed at one revision instead (`listing.rs`).
+//! A kine has no snapshots, so its keys are listed instead (`listing.rs`). Its watch is not
+//! trusted to bring every revision, so only a second listing proves the copy (`kine.rs`).
 //!
 //! The cut-over has these parts. Each begins when the one before is done, and a write to the etcd
 //! in between leads back to the first (`cut_over.rs`):
@@ -17,6 +18,7 @@
 
 mod cut_over;
 mod follow;
+mod kine;
 mod listing;
 mod report;
 mod source;
@@ -80,7 +82,8 @@ pub async fn import(
             }
         };
         report.step(Step::Follow).await;
-        let following = Following { source: &mut source, writer: &mut writer, report, follower, queue, base };
+        let following =
+            Following { source: &mut source, writer: &mut writer, report, follower, queue, base, unseen_until: 0 };
         match following.follow(silence, keep_revisions).await {
             Err(TransferError::Follow(error @ FollowError::Compacted(_))) => {
                 report.notice(TransferNotice::BeginsAgain(error))
@@ -88,6 +91,10 @@ pub async fn import(
             // A second difference has a cause that another copy would not remove.
             Err(TransferError::Differs(how)) if !std::mem::replace(&mut has_differed, true) => {
                 report.notice(TransferNotice::OtherHistory(how))
+            }
+            Err(TransferError::Differs(how)) => {
+                let next = "check that --from names one etcd, or kines of one database, and give the command again";
+                return Err(TransferError::Differs(format!("{how}; a second copy has differed too: {next}")));
             }
             ended => return ended,
         }
@@ -98,7 +105,7 @@ pub async fn import(
 /// What an import begins with.
 enum BaseCopy {
     Snapshot(Arc<FileHistory>),
-    /// The keys of a kine at a revision.
+    /// The keys of a kine that have not changed since a revision.
     Listing(KeyListing, i64),
 }
 
@@ -115,11 +122,11 @@ async fn read(
     let revision = source.etcd.watched_revision().await?;
     let follower = source.follow(WatchStart::after_revision(revision), queue.clone());
     if source.etcd.is_kine() {
-        return Ok((
-            queue,
-            follower,
-            Some(BaseCopy::Listing(source.listing(revision, writer.report).await?, revision)),
-        ));
+        writer.report.step(Step::FetchSnapshot).await;
+        let mut listing = source.listing(writer.cell.retry, writer.report).await?;
+        // The watch brings what was written later.
+        listing.keep_until(revision);
+        return Ok((queue, follower, Some(BaseCopy::Listing(listing, revision))));
     }
     let snapshot = source.snapshot(writer.cell.retry, writer.report).await?;
     if source.selection.is_all() {

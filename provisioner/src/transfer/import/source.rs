@@ -8,9 +8,10 @@ use sha2::{Digest as _, Sha256};
 use tenure_etcd_client::{Etcd, EtcdAddress, EtcdError, KINE_KEYS};
 use tenure_storage::{PastChange, Revision};
 
-use super::listing::KeyListing;
+use super::listing::{KeyListing, hash_key};
 use crate::fleet::RetryPolicy;
 use crate::import::{ChangeQueue, FollowError, Follower, SpoolError, WatchStart, fetch_snapshot, past_change, path_of};
+use crate::output::bytes;
 use crate::restore::FileHistory;
 use crate::selection::KeySelection;
 use crate::transfer::error::TransferError;
@@ -22,6 +23,13 @@ use crate::transfer::restore::check_file;
 const PAGE_BYTES: usize = 16 << 20;
 const PAGE_KEYS_MIN: usize = 16;
 const PAGE_KEYS_MAX: usize = 20_000;
+
+/// The rest of a range of keys that is read in pages.
+struct KeyPages {
+    from: Bytes,
+    end: Bytes,
+    limit: usize,
+}
 
 /// The etcd, and what is wanted of it.
 pub struct EtcdSource {
@@ -69,59 +77,73 @@ impl EtcdSource {
         Ok(history)
     }
 
-    /// Passes the selected keys of a revision to `take`, in their order.
-    async fn list(
-        &self,
-        revision: i64,
-        take: &mut (dyn FnMut(PastChange) -> Result<(), TransferError> + Send),
-    ) -> Result<(), TransferError> {
+    /// Returns the selected keys of the next page, or `None` after the last one. After an error the
+    /// same page can be asked for again.
+    async fn next_page(&self, pages: &mut KeyPages, revision: i64) -> Result<Option<Vec<PastChange>>, TransferError> {
+        let page = self.etcd.keys((pages.from.clone(), pages.end.clone()), revision, pages.limit).await?;
+        // A short page is not the last one, because a kine on NATS leaves out keys that change
+        // meanwhile. A kine whose database ignores the zero byte begins with the last key again.
+        let after_last = page.last().map(|last| Bytes::from([&last.key[..], &[0]].concat()));
+        let Some(from) = after_last.filter(|from| *from != pages.from) else { return Ok(None) };
+        let bytes = 1 + page.iter().map(|key| key.key.len() + key.value.len()).sum::<usize>();
+        let fitting = PAGE_BYTES / bytes.div_ceil(page.len());
+        pages.from = from;
+        pages.limit = fitting.clamp(PAGE_KEYS_MIN, (4 * pages.limit).min(PAGE_KEYS_MAX));
+        let mut selected = Vec::new();
+        for key in page {
+            let change = past_change(Revision { main: key.mod_revision, sub: 0 }, &key);
+            selected.extend(self.selection.select(change).map_err(|_| FollowError::Selection(key.mod_revision))?);
+        }
+        Ok(Some(selected))
+    }
+
+    /// Returns the hash that `HashRestore` gives for the selected keys of an etcd at a revision.
+    pub(super) async fn hash(&self, revision: i64) -> Result<Vec<u8>, TransferError> {
         let prefix = &self.selection.prefix;
         let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
         end.last_mut().into_iter().for_each(|last| *last += 1);
-        let (mut from, end): (Bytes, Bytes) = match self.etcd.is_kine() {
-            true => (KINE_KEYS.0.into(), KINE_KEYS.1.into()),
-            false => (if prefix.is_empty() { vec![0].into() } else { prefix.clone() }, end.into()),
-        };
-        let (mut limit, mut before) = (PAGE_KEYS_MIN, Bytes::new());
-        loop {
-            let page = self.etcd.keys((from, end.clone()), revision, limit).await?;
-            // A kine whose database ignores the zero byte begins with the last key again.
-            for key in page.iter().filter(|of| of.key != before) {
-                let selected = self.selection.select(past_change(Revision { main: key.mod_revision, sub: 0 }, key));
-                selected.map_err(|_| FollowError::Selection(key.mod_revision))?.map_or(Ok(()), &mut *take)?;
-            }
-            let Some(last) = page.last().filter(|_| page.len() == limit) else { return Ok(()) };
-            let bytes = 1 + page.iter().map(|of| of.key.len() + of.value.len()).sum::<usize>();
-            (from, before) = ([&last.key[..], &[0]].concat().into(), last.key.clone());
-            limit = (PAGE_BYTES / bytes.div_ceil(limit)).clamp(PAGE_KEYS_MIN, (4 * limit).min(PAGE_KEYS_MAX));
-        }
-    }
-
-    /// Returns the hash that `HashRestore` gives for the selected keys at a revision.
-    pub(super) async fn hash(&self, revision: i64) -> Result<Vec<u8>, TransferError> {
+        let from = if prefix.is_empty() { vec![0].into() } else { prefix.clone() };
+        let mut pages = KeyPages { from, end: end.into(), limit: PAGE_KEYS_MIN };
         let mut hash = Sha256::new();
-        let mut add = |PastChange { stored, .. }| {
-            hash.update((stored.len() as u64).to_le_bytes());
-            hash.update(&stored);
-            Ok(())
-        };
-        self.list(revision, &mut add).await?;
+        while let Some(page) = self.next_page(&mut pages, revision).await? {
+            page.iter().for_each(|key| hash_key(&mut hash, key));
+        }
         Ok(hash.finalize().to_vec())
     }
 
-    /// Reads the keys of a kine, in place of a snapshot.
-    pub(super) async fn listing(&self, revision: i64, report: Reporter<'_>) -> Result<KeyListing, TransferError> {
-        report.step(Step::FetchSnapshot).await;
+    /// Reads the keys of a kine. Each page has them as they are at its own time, because a kine may
+    /// not keep a revision until the last page. So the listing is exact only together with the
+    /// changes of a watch that began before.
+    pub(super) async fn listing(
+        &mut self,
+        retry: RetryPolicy,
+        report: Reporter<'_>,
+    ) -> Result<KeyListing, TransferError> {
         let mut listing = KeyListing::create(&self.spool)?;
-        let mut add = |change: PastChange| {
-            if !self.allow_unreadable_values {
-                self.selection.check_values(std::slice::from_ref(&change))?;
+        let mut pages = KeyPages { from: KINE_KEYS.0.into(), end: KINE_KEYS.1.into(), limit: PAGE_KEYS_MIN };
+        let mut failures = 0;
+        loop {
+            // An old kine ignores the first key of a page unless a revision is named.
+            let read = async { self.next_page(&mut pages, self.etcd.revision().await?).await };
+            match read.await {
+                Ok(None) => return Ok(listing),
+                Ok(Some(page)) => {
+                    failures = 0;
+                    if !self.allow_unreadable_values {
+                        self.selection.check_values(&page)?;
+                    }
+                    page.iter().try_for_each(|key| listing.apply(key))?;
+                    report.event(ProgressEvent::State(format!("list: {} of the kine's keys", bytes(listing.bytes))));
+                }
+                Err(TransferError::Etcd(error))
+                    if (error.may_pass() || error.is_compacted()) && retry.allows(&mut failures).await =>
+                {
+                    report.notice(TransferNotice::Retrying(error.to_string()));
+                    self.reconnect().await;
+                }
+                Err(error) => return Err(error),
             }
-            report.event(ProgressEvent::Written(change.stored.len() as u64));
-            Ok(listing.add(&change)?)
-        };
-        self.list(revision, &mut add).await?;
-        Ok(listing)
+        }
     }
 
     /// Connects to a member that answers. Without one the old connection stays.
