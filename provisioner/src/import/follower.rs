@@ -63,6 +63,7 @@ pub struct Followed {
     /// All changes up to this revision are in the queue, or were taken from it.
     pub revision: i64,
     /// The last revision that changed one of the tenant's keys, and when it arrived. 0: none has.
+    /// Deletions in a kine do not count, because a kine deletes expired keys one by one.
     pub changed: i64,
     pub changed_at: Instant,
 }
@@ -193,7 +194,7 @@ impl Watcher {
         self.after = WatchStart::after_revision(last.main.max(self.after.0.main));
         let mut followed = self.state.followed.lock();
         followed.revision = self.after.0.main;
-        if let Some(change) = piece.changes.last() {
+        if let Some(change) = piece.changes.iter().rfind(|change| !(change.is_tombstone && etcd.is_kine())) {
             (followed.changed, followed.changed_at) = (change.at.main, Instant::now());
         }
         Ok(())
