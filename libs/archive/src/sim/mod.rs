@@ -7,13 +7,15 @@
 //! prints its seed and its steps.
 //!
 //! Periods are scaled down, so that 200 seconds have what weeks have: copies, packs and expiry.
-//! `TENURE_SIM_FIRST` and `TENURE_SIM_SEEDS` choose the seeds.
+//! `TENURE_SIM_FIRST` and `TENURE_SIM_SEEDS` choose the seeds. `quirks.rs` has scripted cases of
+//! stores that refuse something.
 //!
 //! Left out: raft, whose log is a list here, and gRPC. `tests/tests` stops the procedures of
 //! `tenurectl` at each step, on real members.
 
 mod cell;
 mod model;
+mod quirks;
 mod store;
 mod world;
 

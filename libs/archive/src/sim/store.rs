@@ -1,6 +1,8 @@
 //! An object store in memory that is slow, goes away, and applies writes that it has failed.
+//!
+//! It fails a range that covers a whole object, as `object_store` does when a store answers 200.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -34,6 +36,9 @@ pub(super) struct Bucket {
     pub(super) mood: Mood,
     /// How far the store's own clock is ahead, as that of a directory on the leader's disk may be.
     pub(super) ahead_seconds: u64,
+    /// A read of more bytes fails.
+    pub(super) read_bytes_max: u64,
+    pub(super) serves_ranges: bool,
     began: Instant,
 }
 
@@ -42,13 +47,27 @@ pub(super) struct SimStore(pub(super) Arc<Mutex<Bucket>>);
 
 impl SimStore {
     pub(super) fn with(objects: Objects) -> Self {
-        SimStore(Arc::new(Mutex::new(Bucket { objects, mood: Mood::Well, ahead_seconds: 0, began: Instant::now() })))
+        SimStore(Arc::new(Mutex::new(Bucket {
+            objects,
+            mood: Mood::Well,
+            ahead_seconds: 0,
+            read_bytes_max: u64::MAX,
+            serves_ranges: true,
+            began: Instant::now(),
+        })))
     }
 
     fn insert(&self, path: Path, content: Bytes) {
         let mut bucket = self.0.lock();
         let seconds = bucket.began.elapsed().as_secs() + bucket.ahead_seconds;
         bucket.objects.insert(path, (content, seconds));
+    }
+
+    fn below(&self, folder: &Path) -> Vec<ObjectMeta> {
+        let prefix = format!("{folder}/");
+        let bucket = self.0.lock();
+        let below = bucket.objects.iter().filter(|(path, _)| path.as_ref().starts_with(&prefix));
+        below.map(|(path, object)| meta(path, object)).collect()
     }
 
     async fn answer(&self) -> Result<()> {
@@ -101,7 +120,12 @@ impl ObjectStore for SimStore {
         let missing = || Error::NotFound { path: path.to_string(), source: "missing".into() };
         let object = self.0.lock().objects.get(path).cloned().ok_or_else(missing)?;
         let all = object.0.len() as u64;
-        let range = options.range.map_or(Ok(0..all), |range| range.as_range(all)).map_err(|_| away())?;
+        let range = options.range.as_ref().map_or(Ok(0..all), |range| range.as_range(all)).map_err(|_| away())?;
+        let bucket = self.0.lock();
+        let is_partial = bucket.serves_ranges && range != (0..all);
+        if (options.range.is_some() && !is_partial) || range.end - range.start > bucket.read_bytes_max {
+            return Err(Error::Generic { store: "sim", source: "not served".into() });
+        }
         let content = object.0.slice(usize::try_from(range.start).unwrap()..usize::try_from(range.end).unwrap());
         let payload = GetResultPayload::Stream(stream::iter([Ok(content)]).boxed());
         Ok(GetResult {
@@ -124,19 +148,24 @@ impl ObjectStore for SimStore {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (store, prefix) = (self.clone(), format!("{}/", prefix.unwrap()));
+        let (store, prefix) = (self.clone(), prefix.unwrap().clone());
         let listed = async move {
             store.answer().await?;
-            let bucket = store.0.lock();
-            let below = bucket.objects.iter().filter(|(path, _)| path.as_ref().starts_with(&prefix));
-            Ok::<_, Error>(stream::iter(below.map(|(path, object)| Ok(meta(path, object))).collect::<Vec<_>>()))
+            Ok::<_, Error>(stream::iter(store.below(&prefix)).map(Ok))
         };
         stream::once(listed).try_flatten().boxed()
     }
 
-    /// Only format 1 lists in this way, and the simulation has none of it.
-    async fn list_with_delimiter(&self, _: Option<&Path>) -> Result<ListResult> {
-        Ok(ListResult { common_prefixes: Vec::new(), objects: Vec::new(), extensions: Default::default() })
+    /// Returns the folders alone.
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        let prefix = prefix.unwrap();
+        let folder = |object: &ObjectMeta| {
+            let (name, _) = object.location.as_ref()[prefix.as_ref().len() + 1..].split_once('/')?;
+            Some(prefix.clone().join(name))
+        };
+        self.answer().await?;
+        let folders: BTreeSet<Path> = self.below(prefix).iter().filter_map(folder).collect();
+        Ok(ListResult { common_prefixes: Vec::from_iter(folders), objects: Vec::new(), extensions: Default::default() })
     }
 
     async fn put_multipart_opts(&self, _: &Path, _: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {

@@ -78,7 +78,7 @@ pub(super) struct World {
     seen: BTreeMap<u128, i64>,
 }
 
-fn place(store: &SimStore, keys: &[u8]) -> BackupPlace {
+pub(super) fn place(store: &SimStore, keys: &[u8]) -> BackupPlace {
     let file: String = keys.iter().map(|key| format!("{}\n", format!("{key:02x}").repeat(32))).collect();
     let keys = Arc::new(OperatorKeys::parse(file.as_bytes()).unwrap());
     BackupPlace { store: Arc::new(store.clone()), path: "backups".into(), keys, damages: Arc::default() }

@@ -304,7 +304,11 @@ impl CellArchive {
         let place = place_of(name);
         let path = self.at(&place);
         let damaged = || ArchiveError::Damaged(place.clone());
-        let head = self.store.get_range(&path, 0..INDEX_READ_BYTES).await?;
+        let head = match self.store.get_range(&path, 0..INDEX_READ_BYTES).await {
+            // The range may cover the object, and a store may answer that with 200.
+            Err(object_store::Error::Generic { .. }) => self.store.get(&path).await?.bytes().await?,
+            head => head?,
+        };
         let content = content_of(&place, &head)?;
         let (length, sealed) = content.split_first_chunk::<4>().ok_or_else(damaged)?;
         let length = u32::from_le_bytes(*length) as usize;

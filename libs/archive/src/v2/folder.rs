@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{BufMut as _, Bytes};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt as _};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt as _};
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -161,12 +161,13 @@ impl Folder {
         ArchiveError::Damaged(place)
     }
 
-    /// Reads some bytes of an object that was listed.
-    pub(crate) async fn read(&self, place: String, range: Range<u64>) -> Result<Bytes, ArchiveError> {
-        match self.store.get_range(&self.at(&place), range).await {
+    /// Reads an object that was listed, or a range of it. No range may be the whole object, because
+    /// a store may answer that with 200, which `object_store` refuses.
+    pub(crate) async fn read(&self, place: String, range: Option<Range<u64>>) -> Result<Bytes, ArchiveError> {
+        match self.store.get_opts(&self.at(&place), GetOptions::new().with_range(range)).await {
             // It has expired, or a pack has taken its place.
             Err(object_store::Error::NotFound { .. }) => Err(ArchiveError::Damaged(place)),
-            read => Ok(read?),
+            found => Ok(found?.bytes().await?),
         }
     }
 
@@ -210,13 +211,13 @@ impl Folder {
     /// Reads an index. An object of up to `whole_bytes` is read as a whole.
     pub(crate) async fn open(&self, link: ChainLink, whole_bytes: u64) -> Result<Opened, ArchiveError> {
         let (place, is_whole) = (link.place(), link.bytes <= whole_bytes.max(INDEX_READ_BYTES));
-        let head = self.read(place.clone(), 0..if is_whole { link.bytes } else { INDEX_READ_BYTES }).await?;
+        let head = self.read(place.clone(), (!is_whole).then_some(0..INDEX_READ_BYTES)).await?;
         let length = head.get(1..HEAD_BYTES).and_then(|length| length.try_into().ok()).map(u32::from_le_bytes);
         let end = length.map(|length| HEAD_BYTES + length as usize).filter(|end| *end as u64 <= link.bytes);
         let Some(end) = end else { return Err(self.damaged(place, 0)) };
         let sealed = match head.get(HEAD_BYTES..end) {
             Some(sealed) => head.slice_ref(sealed),
-            None => self.read(place.clone(), HEAD_BYTES as u64..end as u64).await?,
+            None => self.read(place.clone(), Some(HEAD_BYTES as u64..end as u64)).await?,
         };
         let Some(contents) = open::<Contents>(&self.key(link.key, &[])?, &link.label(), &sealed) else {
             return Err(self.damaged(place, 0));
@@ -231,7 +232,7 @@ impl Folder {
         let range = opened.offsets.last().copied().unwrap_or(0)..link.bytes;
         let sealed = match opened.slice(&range) {
             Some(sealed) => sealed,
-            None => self.read(link.place(), range).await?,
+            None => self.read(link.place(), Some(range)).await?,
         };
         open(&self.key(link.key, &[])?, &catalog_label(link.last), &sealed).ok_or_else(|| self.damaged(link.place(), 0))
     }
@@ -262,7 +263,7 @@ impl Folder {
 
     /// Reads a part of a copy, and returns what is sealed in it.
     pub(crate) async fn part(&self, part: CopyPart) -> Result<Bytes, ArchiveError> {
-        let content = self.read(part.place(), 0..part.bytes).await?;
+        let content = self.read(part.place(), None).await?;
         match content.first() == Some(&VERSION) && crc32fast::hash(&content) == part.checksum {
             true => Ok(content.slice(1..)),
             false => Err(self.damaged(part.place(), 0)),

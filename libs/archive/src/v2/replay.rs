@@ -69,7 +69,7 @@ pub(crate) fn segments(
             let (place, key) = (row.link.place(), Arc::new(folder.key(row.link.key, &salt)?));
             let content = match row.read {
                 Some(read) => read,
-                None => folder.read(place.clone(), row.range).await?,
+                None => folder.read(place.clone(), Some(row.range)).await?,
             };
             if crc32fast::hash(&content) != row.checksum {
                 return Err(folder.damaged(place, tenant));

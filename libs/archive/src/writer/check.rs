@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::keeper::{Known, Uncopied};
+use super::keeper::{Known, Needed, Uncopied};
 use super::session::{Leader, Upkeep};
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
@@ -33,17 +33,17 @@ impl<L: Leader> Upkeep<L> {
         checked.ok()
     }
 
-    /// Reads a byte of the newest object, and of the last one that could not be read. A store may
-    /// list what it does not return, because of a policy, a key of its own or an archive tier.
+    /// Reads the objects that could not be read, and the newest one. A store may list what it does
+    /// not return, because of a policy, a key of its own, an archive tier or a limit of size.
     async fn probe(&self, chain: &Chain) -> Result<(), ArchiveError> {
         let unreadable = self.0.known.lock().unreadable.clone();
-        for place in [chain.last().map(|link| link.place()), unreadable].into_iter().flatten() {
-            if let Err(error @ ArchiveError::Store(_)) = self.0.folder.read(place, 0..1).await {
+        for (object, _) in unreadable {
+            if let Err(error @ ArchiveError::Store(_)) = self.prove(object).await {
                 return Err(error);
             }
         }
-        self.0.known.lock().unreadable = None;
-        Ok(())
+        let Some(newest) = chain.last() else { return Ok(()) };
+        self.prove(Needed::Link(newest)).await
     }
 
     async fn compare(&self) -> Result<(Inventory, Chain), ArchiveError> {

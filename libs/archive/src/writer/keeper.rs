@@ -14,7 +14,7 @@ use crate::bug::PlantedBug;
 use crate::location::BackupPlace;
 use crate::v2::folder::Salt;
 use crate::v2::messages::Listed;
-use crate::v2::names::{ChainLink, CopyName};
+use crate::v2::names::{ChainLink, CopyName, CopyPart, salt_place};
 use crate::wanted::Keep;
 
 /// Time since the last write after which a store that fails counts as away. A single failure must
@@ -93,8 +93,27 @@ pub(super) struct Known {
     /// The last object that the chain lacks; 0 = none.
     pub(super) last_missing: u64,
     pub(super) check_error: Option<String>,
-    /// An object that the store has refused to return.
-    pub(super) unreadable: Option<String>,
+    /// The objects that the store has failed to return, each with the error. One leaves this list
+    /// only when it is read as a whole, or is gone.
+    pub(super) unreadable: Vec<(Needed, String)>,
+}
+
+/// An object that a restore may need.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Needed {
+    Link(ChainLink),
+    Part(CopyPart),
+    Salt(u32),
+}
+
+impl Needed {
+    pub(super) fn place(&self) -> String {
+        match self {
+            Needed::Link(link) => link.place(),
+            Needed::Part(part) => part.place(),
+            Needed::Salt(tenant) => salt_place(*tenant),
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -233,7 +252,8 @@ impl<V: Reader> Keeper<V> {
                     (0, known.tenants.values().filter(|of| !of.listed.is_gone()).count() as u64);
             }
             let lost = (lost > 0).then(|| format!("the store has lost or damaged objects, so {lost} tenants cannot be restored until those are written again"));
-            status.problem = status.problem.or(known.check_error.clone()).or(lost);
+            let unreadable = known.unreadable.first().map(|(_, error)| format!("read the backup: {error}"));
+            status.problem = status.problem.or(known.check_error.clone()).or(unreadable).or(lost);
         }
         let samples = self.samples.lock();
         let unwritten = samples.seconds.iter().find(|second| !second.is_before(end) && second.has_changes());

@@ -13,6 +13,7 @@
 //! - The log records each object's number before the object is written. So a writer knows whether
 //!   the backup is its own past, and forks if not.
 //! - A tenant counts as backed up only while a listing shows everything that it needs.
+//! - An object that could not be read fails the status until a restore could read it.
 //! - Clients do not wait for the store. While it is away, only the samples pile up, to a bound.
 //!
 //! Left out: timers. The caller decides when to sample, to write and to check.

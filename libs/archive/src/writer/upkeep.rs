@@ -5,16 +5,16 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::keeper::Known;
+use super::keeper::{Known, Needed};
 use super::session::{Leader, Upkeep};
 use crate::error::ArchiveError;
 use crate::v2::chain::Chain;
-use crate::v2::folder::{Inventory, Opened};
+use crate::v2::folder::{INDEX_READ_BYTES, Inventory, Opened};
 use crate::v2::messages::{Contents, SectionRow};
-use crate::v2::names::{ChainLink, CopyPart, STEP, damage_place, salt_place};
+use crate::v2::names::{ChainLink, STEP, damage_place};
 
 /// Objects and bytes that one pass reads to find damage. The newest come first. A larger backup
 /// has fewer passes, so each reads a fiftieth of its objects more.
@@ -27,12 +27,8 @@ const READ_AGAIN: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// Objects that are read at the same time for a pack.
 const PACK_READS: usize = 8;
 
-/// An object that was not found sound yet.
-enum Unread {
-    Link(ChainLink),
-    Part(CopyPart),
-    Salt(u32),
-}
+/// Objects that are remembered as unreadable. A later pass meets further ones again.
+const UNREADABLE_MAX: usize = 16;
 
 pub(super) fn hash_of(place: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(place)
@@ -43,7 +39,7 @@ impl<L: Leader> Upkeep<L> {
     pub async fn run(&self) -> usize {
         let Some((inventory, chain)) = self.check_at(&mut *self.0.checked_at.lock().await).await else { return 0 };
         let passes = [
-            ("read", self.read_some(&inventory).await),
+            ("read", self.read_some(&inventory, &chain).await),
             ("pack", self.pack(&inventory, &chain).await),
             ("expire", self.delete(self.expired(&inventory, &chain)).await),
         ];
@@ -52,65 +48,88 @@ impl<L: Leader> Upkeep<L> {
         }
         // What was found damaged counts at once.
         let is_new = |(of, place): &(String, String)| *of == self.0.folder.name && !inventory.damages.contains(place);
-        if self.0.folder.damages.lock().iter().any(is_new) || self.0.known.lock().unreadable.is_some() {
+        if self.0.folder.damages.lock().iter().any(is_new) {
             self.check(Duration::ZERO).await;
         }
         inventory.objects
     }
 
-    async fn read_some(&self, inventory: &Inventory) -> Result<(), ArchiveError> {
+    async fn read_some(&self, inventory: &Inventory, chain: &Chain) -> Result<(), ArchiveError> {
         let folder = &self.0.folder;
         for place in &inventory.unrecorded {
             tracing::warn!(place, "an object of the backup is damaged");
             folder.put(place, Bytes::new()).await?;
             folder.damages.lock().remove(&(folder.name.clone(), place.clone()));
         }
-        let links = inventory.links.iter().filter(|link| link.is_whole && folder.keys.has(link.name.key));
-        let links = links.map(|link| (link.name.last, link.name.place(), link.name.bytes, Unread::Link(link.name)));
+        let links = chain.links().map(|link| (link.last, link.bytes, Needed::Link(link)));
         let parts = inventory.parts.iter().filter(|part| part.is_whole).map(|part| part.name);
         let mut unread: Vec<_> =
-            links.chain(parts.map(|part| (part.copy.number, part.place(), part.bytes, Unread::Part(part)))).collect();
+            links.chain(parts.map(|part| (part.copy.number, part.bytes, Needed::Part(part)))).collect();
         for (id, _) in self.0.known.lock().tenants.iter().filter(|(_, tracked)| !tracked.listed.is_gone()) {
-            unread.push((self.0.first, salt_place(*id), 0, Unread::Salt(*id)));
+            unread.push((self.0.first, 0, Needed::Salt(*id)));
         }
         {
             let (sound, since) = &mut *self.0.sound.lock();
-            let listed: HashSet<u64> = unread.iter().map(|(_, place, ..)| hash_of(place)).collect();
+            let listed: HashSet<u64> = unread.iter().map(|(.., object)| hash_of(&object.place())).collect();
             sound.retain(|place| listed.contains(place) && since.elapsed() < READ_AGAIN);
             if sound.is_empty() {
                 *since = Instant::now();
             }
-            unread.retain(|(_, place, ..)| !sound.contains(&hash_of(place)));
+            unread.retain(|(.., object)| !sound.contains(&hash_of(&object.place())));
         }
         unread.sort_unstable_by_key(|(number, ..)| std::cmp::Reverse(*number));
         let mut read_bytes = 0;
-        for (_, place, bytes, object) in unread.into_iter().take(READ_OBJECTS + inventory.objects / 50) {
+        for (_, bytes, object) in unread.into_iter().take(READ_OBJECTS + inventory.objects / 50) {
             if read_bytes >= READ_BYTES {
                 break;
             }
             read_bytes += bytes;
-            let read = match object {
-                Unread::Link(link) => self.read_whole(link).await.map(drop),
-                Unread::Part(part) => folder.part(part).await.map(drop),
-                Unread::Salt(id) => {
-                    // The salt of a tenant that has gone meanwhile may have been shredded.
-                    let salt = |known: &Known| {
-                        known.tenants.get(&id).filter(|of| !of.listed.is_gone()).map(|_| known.salts.get(&id).copied())
-                    };
-                    let Some(used) = salt(&self.0.known.lock()) else { continue };
-                    self.0.confirm_salt(id, used).await.map(drop)
-                }
-            };
-            match read {
-                // A damaged one is not read again either.
-                Ok(()) | Err(ArchiveError::Damaged(_)) => self.0.sound.lock().0.insert(hash_of(&place)),
-                Err(error) => {
-                    self.0.known.lock().unreadable = Some(place);
-                    return Err(error);
-                }
-            };
+            if let Err(error @ ArchiveError::Store(_)) = self.prove(object).await {
+                return Err(error);
+            }
         }
         Ok(())
+    }
+
+    /// Reads an object, and remembers whether the store has returned it.
+    pub(super) async fn prove(&self, object: Needed) -> Result<(), ArchiveError> {
+        let read = self.read_as_a_restore(object).await.inspect_err(|error| self.note_failure(object, error));
+        // A damaged one is not read again either.
+        if matches!(read, Ok(()) | Err(ArchiveError::Damaged(_))) {
+            self.0.sound.lock().0.insert(hash_of(&object.place()));
+            self.0.known.lock().unreadable.retain(|(unreadable, _)| *unreadable != object);
+        }
+        read
+    }
+
+    fn note_failure(&self, object: Needed, error: &ArchiveError) {
+        let unreadable = &mut self.0.known.lock().unreadable;
+        let is_new = unreadable.iter().all(|(known, _)| *known != object);
+        if matches!(error, ArchiveError::Store(_)) && is_new && unreadable.len() < UNREADABLE_MAX {
+            unreadable.push((object, error.to_string()));
+        }
+    }
+
+    async fn read_as_a_restore(&self, object: Needed) -> Result<(), ArchiveError> {
+        match object {
+            Needed::Link(link) => {
+                // A restore reads a large object in ranges, which a store may serve differently.
+                if link.bytes > INDEX_READ_BYTES {
+                    self.0.folder.open(link, 0).await?;
+                }
+                self.read_whole(link).await.map(drop)
+            }
+            Needed::Part(part) => self.0.folder.part(part).await.map(drop),
+            Needed::Salt(id) => {
+                // The salt of a tenant that has gone meanwhile may have been shredded.
+                let salt = |known: &Known| {
+                    let tracked = known.tenants.get(&id).filter(|tracked| !tracked.listed.is_gone());
+                    tracked.map(|_| known.salts.get(&id).copied())
+                };
+                let Some(used) = salt(&self.0.known.lock()) else { return Ok(()) };
+                self.0.confirm_salt(id, used).await.map(drop)
+            }
+        }
     }
 
     /// Reads an object of changes or a pack, and checks all of it.
@@ -156,7 +175,8 @@ impl<L: Leader> Upkeep<L> {
         let (mut tenants, mut contents) = (BTreeMap::<u32, Vec<(SectionRow, Vec<Bytes>)>>::new(), Contents::default());
         // It hides the loss of any of its objects, so it needs their last catalog.
         let (with_catalog, mut catalog) = (group.iter().rfind(|link| link.has_catalog).copied(), None);
-        let mut all = stream::iter(group).map(|link| self.read_whole(link)).buffered(PACK_READS).boxed();
+        let read = |link| self.read_whole(link).inspect_err(move |error| self.note_failure(Needed::Link(link), error));
+        let mut all = stream::iter(group).map(read).buffered(PACK_READS).boxed();
         while let Some(opened) = all.try_next().await? {
             if with_catalog == Some(opened.link) {
                 catalog = Some(self.0.folder.catalog(&opened).await?);
