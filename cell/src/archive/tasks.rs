@@ -23,8 +23,7 @@ const TRUSTED: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
-/// Pause of the upkeep for each thousand objects that it lists, and at least. So it makes at most
-/// 5,760 requests a day for listings.
+/// Pause of the upkeep for each thousand objects that it lists, and at least.
 const UPKEEP_PAUSE: Duration = Duration::from_secs(15);
 const UPKEEP_PAUSE_MIN: Duration = Duration::from_secs(30);
 

@@ -1,7 +1,7 @@
 //! Mistakes that the simulation plants, to show that it finds them. Outside of tests there are
 //! none.
 
-/// Each brings back one fault of format 1.
+/// Most bring back a fault of format 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PlantedBug {
     /// A writer takes any backup in its folder for its own past.
@@ -18,6 +18,8 @@ pub(crate) enum PlantedBug {
     GuardsOfThen,
     /// A reader overlooks that a section is missing.
     OverlookHoles,
+    /// A writer whose clock has gone back writes into hours that listings leave out.
+    IgnoreEarlierHours,
 }
 
 #[cfg(test)]

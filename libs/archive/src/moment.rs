@@ -10,6 +10,12 @@ const TIME: &[BorrowedFormatItem<'_>] = format_description!("[year][month][day]T
 /// Length of a time in a name up to the hour.
 const HOUR_BYTES: usize = 11;
 
+#[cfg(test)]
+thread_local! {
+    /// The simulation has hours of ten seconds.
+    pub(crate) static HAS_SHORT_HOURS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 /// When an object was written, and by which leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectMoment {
@@ -50,6 +56,10 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
 
 /// Returns the folder of the changes of that hour.
 pub(crate) fn hour_name(seconds: i64) -> String {
+    #[cfg(test)]
+    if HAS_SHORT_HOURS.get() {
+        return time_name(seconds)[..HOUR_BYTES + 3].to_string();
+    }
     time_name(seconds)[..HOUR_BYTES].to_string()
 }
 

@@ -23,9 +23,11 @@ use std::ops::Range;
 
 use self::world::World;
 use crate::bug::{PLANTED, PlantedBug};
+use crate::moment::HAS_SHORT_HOURS;
 
 /// Returns the broken promise with the steps that led there.
 fn run(seed: u64) -> Result<(), String> {
+    HAS_SHORT_HOURS.set(true);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let mut world = World::new(seed);

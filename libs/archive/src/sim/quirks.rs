@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tenure_storage::{Command, PutRequest, TenantCommand, TenantId};
@@ -12,6 +13,12 @@ use super::cell::{Disk, SimCell};
 use super::model::{self, Manner};
 use super::store::SimStore;
 use super::world::place;
+use crate::bug::{PLANTED, PlantedBug};
+use crate::moment::HAS_SHORT_HOURS;
+use crate::v2::chain::Chain;
+use crate::v2::folder::Folder;
+use crate::v2::messages::{Catalog, Contents};
+use crate::v2::names::{ChainLink, STEP};
 use crate::{ArchiveError, CellArchive, Index, ObjectMoment, Until};
 
 const START_SECONDS: i64 = 1_800_000_000;
@@ -56,6 +63,34 @@ impl Rig {
             self.cell.tick(self.seconds);
             sleep(Duration::from_secs(1)).await;
         }
+    }
+
+    /// Starts on a store that deletes nothing, with hours of ten seconds.
+    fn locked() -> Self {
+        HAS_SHORT_HOURS.set(true);
+        let rig = Rig::new();
+        rig.store.0.lock().locked_seconds = u64::MAX;
+        rig
+    }
+
+    fn folder(&self) -> Folder {
+        place(&self.store, &[1]).folder(&self.cell.state.lock().store().timeline().folder)
+    }
+
+    /// Returns the requests of a status, of a restore, and of a new leader before it writes.
+    async fn requests(&mut self) -> [usize; 3] {
+        let store = self.store.clone();
+        let taken = || std::mem::take(&mut store.0.lock().requests);
+        taken();
+        assert_eq!(self.problem().await, None);
+        let status = taken();
+        self.restore().await.unwrap();
+        let restore = taken();
+        self.cell.elect(0);
+        while self.cell.upkeep.lock().is_none() {
+            tokio::task::yield_now().await;
+        }
+        [status, restore, taken()]
     }
 
     /// Returns the problem that `backup status` shows.
@@ -108,4 +143,74 @@ async fn format_1_is_read_from_a_store_that_fails_whole_ranges() {
     let moment = ObjectMoment { seconds: START_SECONDS, term: 1, number: 0 };
     archive.write_changes(moment, &mut Index::default(), BTreeMap::new()).await.unwrap();
     assert_eq!(archive.ledger().await.unwrap().newest, Some(moment));
+}
+
+/// Writes the names that version 0.2.0 leaves in twelve days without a deletion. It packs no single
+/// object. Only the last object has content.
+async fn write_old_history(store: &SimStore, folder: &Folder) {
+    const OBJECTS: i64 = 200_000;
+    let era = START_SECONDS - 5 * OBJECTS;
+    let mut link = ChainLink { era, until: era, key: folder.keys.first(), ..ChainLink::default() };
+    let add = |link: ChainLink| store.0.lock().objects.insert(folder.at(&link.place()), (Bytes::new(), 0));
+    let mut packed = 0;
+    for count in 1..=OBJECTS {
+        link = ChainLink { last: link.last + STEP, previous: link.last, until: link.until + 5, ..link };
+        add(link);
+        if count % (600 * 128) == 1 && count > 1 {
+            packed = link.last;
+        } else if count % 128 == 0 || count == OBJECTS {
+            add(ChainLink { previous: packed, is_pack: true, ..link });
+            packed = link.last;
+        }
+    }
+    let last = ChainLink { last: link.last + STEP, previous: link.last, has_catalog: true, ..link };
+    folder.put_link(last, &Contents::default(), Vec::new(), Some(Catalog::default())).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_folder_of_200_000_objects_takes_at_most_twice_the_requests() {
+    let mut fresh = Rig::new();
+    fresh.live(5).await;
+    let of_fresh = fresh.requests().await;
+
+    let store = SimStore::with(BTreeMap::new());
+    let folder = place(&store, &[1]).folder(&fresh.folder().name);
+    write_old_history(&store, &folder).await;
+    let mut old = Rig::on(store);
+    old.live(5).await;
+    let of_old = old.requests().await;
+    eprintln!("requests of a status, a restore and a new leader: {of_fresh:?} and {of_old:?}");
+    assert!(of_old.iter().zip(of_fresh).all(|(old, fresh)| *old <= 2 * fresh));
+
+    // Version 0.2.0 lists everything, and must find the same.
+    let chain =
+        async |place| Vec::from_iter(Chain::of(&folder.list(&[place]).await.unwrap(), &folder.keys, u64::MAX).links());
+    assert_eq!(chain("changes").await, chain("").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_newest_state_is_found_after_the_clock_has_gone_back_into_packed_hours() {
+    for bug in [None, Some(PlantedBug::IgnoreEarlierHours)] {
+        PLANTED.set(bug);
+        let mut rig = Rig::locked();
+        rig.live(100).await;
+        rig.seconds -= 70;
+        rig.live(5).await;
+        let is_newest = (rig.seconds - 4..=rig.seconds).contains(&rig.restore().await.unwrap());
+        assert_eq!(is_newest, bug.is_none());
+        // The leader lists as a restore does, so it sees what is hidden from one.
+        assert_eq!(rig.problem().await.is_none(), is_newest);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn packed_hours_are_deleted_once_the_store_allows_it() {
+    let mut rig = Rig::locked();
+    rig.live(150).await;
+    rig.store.0.lock().locked_seconds = 0;
+    rig.live(60).await;
+    let listed = rig.folder().list(&[""]).await.unwrap();
+    let oldest = listed.links.iter().find(|link| !link.name.is_pack).unwrap();
+    assert!(oldest.name.until > rig.seconds - 50, "{oldest:?}");
+    rig.restore().await.unwrap();
 }

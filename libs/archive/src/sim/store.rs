@@ -17,6 +17,8 @@ use object_store::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+const PAGE_NAMES: usize = 1_000;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Mood {
     #[default]
@@ -39,6 +41,10 @@ pub(super) struct Bucket {
     /// A read of more bytes fails.
     pub(super) read_bytes_max: u64,
     pub(super) serves_ranges: bool,
+    /// A younger object cannot be deleted.
+    pub(super) locked_seconds: u64,
+    /// All but deletions. A listing takes one for each thousand names.
+    pub(super) requests: usize,
     began: Instant,
 }
 
@@ -53,6 +59,8 @@ impl SimStore {
             ahead_seconds: 0,
             read_bytes_max: u64::MAX,
             serves_ranges: true,
+            locked_seconds: 0,
+            requests: 0,
             began: Instant::now(),
         })))
     }
@@ -71,6 +79,7 @@ impl SimStore {
     }
 
     async fn answer(&self) -> Result<()> {
+        self.0.lock().requests += 1;
         let mood = self.0.lock().mood;
         match mood {
             Mood::Well | Mood::Late => {}
@@ -141,6 +150,14 @@ impl ObjectStore for SimStore {
         let store = self.clone();
         let delete = move |path: Path| {
             let mut bucket = store.0.lock();
+            let now = bucket.began.elapsed().as_secs() + bucket.ahead_seconds;
+            if bucket
+                .objects
+                .get(&path)
+                .is_some_and(|(_, written)| now.saturating_sub(*written) < bucket.locked_seconds)
+            {
+                return std::future::ready(Err(Error::Generic { store: "sim", source: "locked".into() }));
+            }
             let deleted = (bucket.mood != Mood::Away).then(|| bucket.objects.remove(&path));
             std::future::ready(deleted.map(|_| path).ok_or_else(away))
         };
@@ -151,7 +168,9 @@ impl ObjectStore for SimStore {
         let (store, prefix) = (self.clone(), prefix.unwrap().clone());
         let listed = async move {
             store.answer().await?;
-            Ok::<_, Error>(stream::iter(store.below(&prefix)).map(Ok))
+            let objects = store.below(&prefix);
+            store.0.lock().requests += objects.len() / PAGE_NAMES;
+            Ok::<_, Error>(stream::iter(objects).map(Ok))
         };
         stream::once(listed).try_flatten().boxed()
     }
@@ -165,6 +184,7 @@ impl ObjectStore for SimStore {
         };
         self.answer().await?;
         let folders: BTreeSet<Path> = self.below(prefix).iter().filter_map(folder).collect();
+        self.0.lock().requests += folders.len() / PAGE_NAMES;
         Ok(ListResult { common_prefixes: Vec::from_iter(folders), objects: Vec::new(), extensions: Default::default() })
     }
 

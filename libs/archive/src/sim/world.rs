@@ -87,6 +87,8 @@ pub(super) fn place(store: &SimStore, keys: &[u8]) -> BackupPlace {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let store = SimStore::with(BTreeMap::new());
+        // Half of the stores have a retention policy, or give no right to delete.
+        store.0.lock().locked_seconds = [0, 70, 0, u64::MAX][usize::try_from(seed % 4).unwrap()];
         World {
             random: StdRng::seed_from_u64(seed),
             steps: Vec::new(),

@@ -17,7 +17,7 @@ use crate::location::{self, BackupPlace};
 use crate::moment::{ObjectMoment, file_name, hour_name, time_name};
 use crate::v1::format::{About, CHANGES_HEAD_BYTES, Copy, Entry, Index, Section, VERSION, changes_object, object};
 use crate::v1::ledger::Ledger;
-use crate::v2::folder::Folder;
+use crate::v2::folder::{ALL_PLACES, Folder};
 use crate::v2::head::FolderHead;
 use crate::v2::messages::Listed;
 use crate::v2::names::{SHREDDED, parse_folder};
@@ -331,7 +331,7 @@ impl CellArchive {
     /// [`ArchiveError`].
     pub async fn ledger(&self) -> Result<Ledger, ArchiveError> {
         if let Some(folder) = &self.second {
-            return match self.head(folder, &[""]).await {
+            return match self.head(folder, ALL_PLACES).await {
                 Err(ArchiveError::NoCell(_)) => Ok(Ledger::default()),
                 head => Ok(ledger_of(&head?)),
             };

@@ -18,6 +18,7 @@ use crate::error::ArchiveError;
 use crate::v1::cell_archive::CellArchive;
 use crate::v1::format::{Entry, Section};
 use crate::v1::ledger::Ledger;
+use crate::v2::folder::ALL_PLACES;
 use crate::v2::replay::replay;
 use crate::wanted::{PastEnd, PastPart, PastParts, Until};
 
@@ -104,7 +105,8 @@ impl CellArchive {
     pub async fn past(&self, entry: &Entry, until: Until, after: Revision) -> Result<PastTenant, ArchiveError> {
         let shredded = || ArchiveError::Shredded(entry.name.clone());
         if let Some(folder) = &self.second {
-            let (head, salt) = (self.head(folder, &[""]).await?, folder.salt(entry.id).await?.ok_or_else(shredded)?);
+            let (head, salt) =
+                (self.head(folder, ALL_PLACES).await?, folder.salt(entry.id).await?.ok_or_else(shredded)?);
             let tenant = head.tenants.get(&entry.id).ok_or_else(|| ArchiveError::NoTenant(entry.name.clone()))?;
             let parts = replay(folder, salt, head.plan(tenant, &head.inventory, until, &salt).await?, after, true);
             return Ok(PastTenant { entry: entry.clone(), parts, end: None });

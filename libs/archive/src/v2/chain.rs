@@ -42,15 +42,7 @@ impl WholeCopy {
 impl Chain {
     /// Follows the objects back from the newest one that is not later than `last`.
     pub(crate) fn of(inventory: &Inventory, keys: &OperatorKeys, last: u64) -> Self {
-        let (mut links, mut wanted) = (Vec::new(), last);
-        for link in inventory.links.iter().rev().filter(|link| link.is_whole && keys.has(link.name.key)) {
-            if link.name.last <= wanted && !(links.is_empty() && link.name.is_partial) {
-                wanted = link.name.previous;
-                links.push(*link);
-            }
-        }
-        links.reverse();
-        Chain(links)
+        Chain(inventory.leading_to(last, keys))
     }
 
     pub(crate) fn links(&self) -> impl DoubleEndedIterator<Item = ChainLink> {

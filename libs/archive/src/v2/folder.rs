@@ -7,14 +7,19 @@ use std::sync::Arc;
 use bytes::{BufMut as _, Bytes};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStore, ObjectStoreExt as _};
+use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt as _};
 use parking_lot::Mutex;
 use prost::Message;
 
+use super::hours::packed_hours;
 use super::messages::{Catalog, Contents, SectionRow, Segment, VERSION};
 use super::names::{ChainLink, CopyPart, DAMAGED, damage_place, parse_salt, salt_place};
 use crate::error::ArchiveError;
 use crate::keys::{KEY_BYTES, Key, OperatorKeys, pack, unpack};
+use crate::moment::file_name;
+
+/// The places that have all objects but `about`.
+pub(crate) const ALL_PLACES: &[&str] = &["changes", "copies", "keys"];
 
 /// Requests of one task that run at the same time.
 pub(crate) const TOGETHER: usize = 32;
@@ -67,7 +72,8 @@ pub(crate) struct Inventory {
     /// By tenant, copy and number.
     pub(crate) parts: Vec<Stored<CopyPart>>,
     pub(crate) salts: HashSet<u32>,
-    pub(crate) has_about: bool,
+    /// The hours that were left out, in their order.
+    pub(crate) packed_hours: Vec<String>,
     /// The places that record damages, and those that only this process knows.
     pub(crate) damages: HashSet<String>,
     pub(crate) unrecorded: Vec<String>,
@@ -77,6 +83,34 @@ pub(crate) struct Inventory {
 impl Inventory {
     pub(crate) fn is_damaged(&self, place: impl FnOnce() -> String, tenant: u32) -> bool {
         !self.damages.is_empty() && self.damages.contains(&damage_place(&place(), tenant))
+    }
+
+    /// Returns the whole objects that lead to the newest one that is not later than `last`.
+    pub(crate) fn leading_to(&self, last: u64, keys: &OperatorKeys) -> Vec<Stored<ChainLink>> {
+        let mut links = Vec::new();
+        let mut wanted = last;
+        for link in self.links.iter().rev().filter(|link| link.is_whole && keys.has(link.name.key)) {
+            if link.name.last <= wanted && !(links.is_empty() && link.name.is_partial) {
+                wanted = link.name.previous;
+                links.push(*link);
+            }
+        }
+        links.reverse();
+        links
+    }
+
+    fn add(&mut self, place: &str, object: &ObjectMeta) {
+        let written_seconds = object.last_modified.timestamp();
+        self.objects += 1;
+        if let Some(name) = ChainLink::parse(place) {
+            self.links.push(Stored { name, written_seconds, is_whole: name.bytes == object.size });
+        } else if let Some(name) = CopyPart::parse(place) {
+            self.parts.push(Stored { name, written_seconds, is_whole: name.bytes == object.size });
+        } else if place.starts_with(DAMAGED) {
+            self.damages.insert(place.to_string());
+        } else if object.size == SALT_OBJECT_BYTES as u64 {
+            self.salts.extend(parse_salt(place));
+        }
     }
 }
 
@@ -114,41 +148,62 @@ impl Folder {
         place.split('/').filter(|part| !part.is_empty()).fold(self.path.clone(), |path, part| path.join(part))
     }
 
-    /// Lists the objects below these places.
+    /// Lists the objects below these places. Of `changes` it leaves out the hours that packs have
+    /// replaced.
     pub(crate) async fn list(&self, places: &[&str]) -> Result<Inventory, ArchiveError> {
-        let (mut found, root) = (Inventory::default(), format!("{}/", self.path));
+        let mut found = Inventory::default();
         for place in places {
-            let mut objects = self.store.list(Some(&self.at(place)));
-            while let Some(object) = objects.try_next().await? {
-                let place = object.location.as_ref().strip_prefix(&root).unwrap_or_default();
-                let written_seconds = object.last_modified.timestamp();
-                found.objects += 1;
-                found.has_about |= place == "about";
-                if let Some(name) = ChainLink::parse(place) {
-                    found.links.push(Stored { name, written_seconds, is_whole: name.bytes == object.size });
-                } else if let Some(name) = CopyPart::parse(place) {
-                    found.parts.push(Stored { name, written_seconds, is_whole: name.bytes == object.size });
-                } else if place.starts_with(DAMAGED) {
-                    found.damages.insert(place.to_string());
-                } else if object.size == SALT_OBJECT_BYTES as u64 {
-                    found.salts.extend(parse_salt(place));
-                }
+            match *place {
+                "changes" => self.list_changes(&mut found).await?,
+                place => self.list_into(&mut found, vec![self.at(place)]).await?,
             }
         }
-        let known = self
-            .damages
-            .lock()
-            .iter()
-            .filter(|(of, _)| *of == self.name)
-            .map(|(_, place)| place.clone())
-            .collect::<Vec<_>>();
-        found.unrecorded = known.into_iter().filter(|place| found.damages.insert(place.clone())).collect();
-        let (mut links, mut parts) = (std::mem::take(&mut found.links), std::mem::take(&mut found.parts));
+        self.put_in_order(&mut found);
+        Ok(found)
+    }
+
+    async fn list_changes(&self, found: &mut Inventory) -> Result<(), ArchiveError> {
+        let mut folders = self.store.list_with_delimiter(Some(&self.at("changes"))).await?.common_prefixes;
+        folders.sort_unstable();
+        let others = folders.iter().filter(|folder| ["damaged", "packs"].contains(&file_name(folder)));
+        self.list_into(found, others.cloned().collect()).await?;
+        self.put_in_order(found);
+        let packs: Vec<ChainLink> = found.leading_to(u64::MAX, &self.keys).iter().map(|pack| pack.name).collect();
+        folders.retain(|folder| file_name(folder).starts_with(|first: char| first.is_ascii_digit()));
+        let hours: Vec<String> = folders.iter().map(|folder| file_name(folder).to_string()).collect();
+        found.packed_hours = packed_hours(&hours, &packs);
+        folders.retain(|folder| found.packed_hours.binary_search(&file_name(folder).to_string()).is_err());
+        self.list_into(found, folders).await
+    }
+
+    async fn list_into(&self, found: &mut Inventory, folders: Vec<Path>) -> Result<(), ArchiveError> {
+        let root = format!("{}/", self.path);
+        let listings: Vec<_> =
+            folders.iter().map(|folder| self.store.list(Some(folder)).try_collect::<Vec<_>>()).collect();
+        let mut listings = stream::iter(listings).buffer_unordered(TOGETHER);
+        while let Some(objects) = listings.try_next().await? {
+            for object in objects {
+                found.add(object.location.as_ref().strip_prefix(&root).unwrap_or_default(), &object);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sorts the objects, and marks those that are known to be damaged.
+    fn put_in_order(&self, found: &mut Inventory) {
+        for (_, place) in self.damages.lock().iter().filter(|(folder, _)| *folder == self.name) {
+            if found.damages.insert(place.clone()) {
+                found.unrecorded.push(place.clone());
+            }
+        }
+        let mut links = std::mem::take(&mut found.links);
         links.iter_mut().for_each(|link| link.is_whole &= !found.is_damaged(|| link.name.place(), 0));
-        parts.iter_mut().for_each(|part| part.is_whole &= !found.is_damaged(|| part.name.place(), 0));
         links.sort_unstable_by_key(|link| (link.name.last, link.name.is_pack));
+        found.links = links;
+        let mut parts = std::mem::take(&mut found.parts);
+        parts.iter_mut().for_each(|part| part.is_whole &= !found.is_damaged(|| part.name.place(), 0));
         parts.sort_unstable_by_key(|part| part.name);
-        Ok(Inventory { links, parts, ..found })
+        found.parts = parts;
     }
 
     /// Remembers a damage, so that the next listing leaves the object out. Returns the error.

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `names.rs`, `messages.rs` | what the names of objects say, and what is in them |
 //! | `folder.rs` | lists, reads and writes single objects |
+//! | `hours.rs` | decides which hours a listing leaves out |
 //! | `chain.rs` | orders the listed objects, and finds the missing ones |
 //! | `head.rs` | reads what the newest objects say of each tenant |
 //! | `reach.rs` | decides which moments can be restored, and from which sections |
@@ -20,6 +21,7 @@ pub(crate) mod chain;
 pub(crate) mod changes;
 pub(crate) mod folder;
 pub(crate) mod head;
+mod hours;
 pub(crate) mod messages;
 pub(crate) mod names;
 pub(crate) mod reach;

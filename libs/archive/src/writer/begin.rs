@@ -13,6 +13,7 @@ use super::session::{Leader, Session, WriteError};
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
 use crate::keys::random;
+use crate::v2::folder::ALL_PLACES;
 use crate::v2::head::FolderHead;
 use crate::v2::names::{STEP, parse_folder};
 use crate::wanted::{OVERLAP_SECONDS, RAISED_REVISIONS, batches};
@@ -29,7 +30,7 @@ impl<L: Leader> BackupWriter<L> {
             let timeline = leader.timeline();
             let folder =
                 keeper.place.folder(&if timeline.id == 0 { leader.first_folders().0 } else { timeline.folder.clone() });
-            let head = FolderHead::read(&folder, &[""]).await?;
+            let head = FolderHead::read(&folder, ALL_PLACES).await?;
             let newest = head.as_ref().map_or_else(|inventory| inventory, |head| &head.inventory).links.last();
             let is_announced = head.as_ref().map_or(timeline.id != 0, |head| head.is_announced);
             let is_foreign = newest.is_some_and(|newest| is_announced && !timeline.continues(newest.name.last));

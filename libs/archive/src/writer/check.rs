@@ -11,7 +11,7 @@ use super::session::{Leader, Upkeep};
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
 use crate::v2::chain::Chain;
-use crate::v2::folder::Inventory;
+use crate::v2::folder::{ALL_PLACES, Inventory};
 use crate::v2::messages::VERSION;
 
 impl<L: Leader> Upkeep<L> {
@@ -53,14 +53,15 @@ impl<L: Leader> Upkeep<L> {
             let known = session.known.lock();
             (known.head, known.tenants.clone())
         };
-        let mut inventory = folder.list(&[""]).await?;
+        let mut inventory = folder.list(ALL_PLACES).await?;
         let last = head.map_or(0, |head| head.last);
         let chain = Chain::of(&inventory, &folder.keys, last);
         if PlantedBug::TrustMemory.is_planted() {
             return Ok((inventory, chain));
         }
-        if !inventory.has_about {
-            folder.put("about", Bytes::from_static(&[VERSION])).await?;
+        match folder.read("about".to_string(), None).await {
+            Err(ArchiveError::Damaged(_)) => folder.put("about", Bytes::from_static(&[VERSION])).await?,
+            about => _ = about?,
         }
         for id in believed.keys().filter(|id| !inventory.salts.contains(id)).copied().collect::<Vec<_>>() {
             // The salt of a tenant that is gone was deleted on purpose.
@@ -82,6 +83,7 @@ impl<L: Leader> Upkeep<L> {
         known.is_shared |= inventory.links.last().is_some_and(|newest| is_foreign(newest.name.last))
             && !PlantedBug::IgnoreForks.is_planted();
         known.packs = chain.links().filter(|link| link.is_pack).map(|link| link.last).collect();
+        known.packed_until = chain.links().rfind(|link| link.is_pack).map_or(0, |pack| pack.until);
         let before = [0].into_iter().chain(chain.links().map(|link| link.last));
         let missing = chain.links().zip(before).filter(|(link, before)| link.previous != *before);
         known.last_missing = missing.last().map_or(0, |(link, _)| link.previous);

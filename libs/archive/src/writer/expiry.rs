@@ -15,12 +15,30 @@ use crate::v2::folder::Inventory;
 use crate::v2::names::{ChainLink, CopyName, damage_place, folder_name, parse_folder, salt_place};
 use crate::wanted::{Keep, short_retention};
 
+/// Hours that one pass lists to find objects to delete, of those that other listings leave out.
+const SWEPT_HOURS: usize = 4;
+
 impl<L: Leader> Upkeep<L> {
-    /// Returns what may be deleted now.
-    pub(super) fn expired(&self, inventory: &Inventory, chain: &Chain) -> Expired {
+    /// Lists the next few packed hours, and after the last one begins again. So an hour whose
+    /// objects must stay does not keep the others.
+    pub(super) async fn list_packed_hours(&self, inventory: &Inventory) -> Result<Inventory, ArchiveError> {
+        let after = self.0.known.lock().swept_hour.clone();
+        let (swept, waiting) =
+            inventory.packed_hours.split_at(inventory.packed_hours.partition_point(|hour| *hour <= after));
+        let mut places = Vec::new();
+        for hour in waiting.iter().chain(swept).take(SWEPT_HOURS) {
+            self.0.known.lock().swept_hour.clone_from(hour);
+            places.push(format!("changes/{hour}"));
+        }
+        self.0.folder.list(&places.iter().map(String::as_str).collect::<Vec<_>>()).await
+    }
+
+    /// Returns what may be deleted now. `packed` has some of the hours that `inventory` leaves out.
+    pub(super) fn expired(&self, inventory: &Inventory, packed: &Inventory, chain: &Chain) -> Expired {
         let tenants = self.0.known.lock().tenants.clone();
         let expiry = Expiry {
             inventory,
+            packed,
             chain,
             keys: &self.0.folder.keys,
             tenants: &tenants,
@@ -32,7 +50,7 @@ impl<L: Leader> Upkeep<L> {
     }
 
     pub(super) async fn delete(&self, expired: Expired) -> Result<(), ArchiveError> {
-        let Expired { objects, tenants, first_format_before } = expired;
+        let Expired { objects, tenants, first_format_before, .. } = expired;
         let folder = &self.0.folder;
         let has_any = !objects.is_empty() || !tenants.is_empty();
         if let Some(warning) = short_retention(self.0.keeper.keep.seconds).filter(|_| has_any) {
@@ -81,6 +99,7 @@ impl<L: Leader> Upkeep<L> {
 /// The facts that decide what may be deleted.
 struct Expiry<'a> {
     inventory: &'a Inventory,
+    packed: &'a Inventory,
     chain: &'a Chain,
     keys: &'a OperatorKeys,
     tenants: &'a BTreeMap<u32, Tracked>,
@@ -98,20 +117,22 @@ pub(super) struct Expired {
     tenants: Vec<(u32, Vec<String>)>,
     /// The folder of format 1 may go if all of it is older than this second.
     first_format_before: Option<i64>,
+    /// No moment of the retention needs the changes up to this number.
+    pub(super) needed_after: u64,
 }
 
 impl Expiry<'_> {
     fn expired(&self) -> Expired {
         let mut expired = Expired::default();
         let Some(now_seconds) = self.chain.0.last().map(|newest| newest.written_seconds) else { return expired };
-        let mut needed_after = 0;
         if let Some(horizon) = self.horizon() {
-            needed_after = self.add_copies(horizon, &mut expired);
+            expired.needed_after = self.add_copies(horizon, &mut expired);
             expired.first_format_before = self.has_all_copies().then_some(now_seconds - self.keep.seconds);
         }
         let kept_from = self.second_newest_catalog();
-        for link in self.inventory.links.iter().map(|link| link.name).filter(|link| link.last < kept_from) {
-            if link.last <= needed_after || self.is_replaced(link, now_seconds) {
+        let links = self.packed.links.iter().chain(&self.inventory.links);
+        for link in links.map(|link| link.name).filter(|link| link.last < kept_from) {
+            if link.last <= expired.needed_after || self.is_replaced(link, now_seconds) {
                 expired.objects.push(link.place());
             }
         }

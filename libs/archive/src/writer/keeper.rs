@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::samples::{STEP_SECONDS_MAX, Samples, read_second};
 use crate::bug::PlantedBug;
 use crate::location::BackupPlace;
+use crate::moment::hour_name;
 use crate::v2::folder::Salt;
 use crate::v2::messages::Listed;
 use crate::v2::names::{ChainLink, CopyName, CopyPart, salt_place};
@@ -90,12 +91,24 @@ pub(super) struct Known {
     pub(super) is_shared: bool,
     /// The last numbers of the packs.
     pub(super) packs: Vec<u64>,
+    /// The last second of the newest pack.
+    pub(super) packed_until: i64,
     /// The last object that the chain lacks; 0 = none.
     pub(super) last_missing: u64,
     pub(super) check_error: Option<String>,
     /// The objects that the store has failed to return, each with the error. One leaves this list
     /// only when it is read as a whole, or is gone.
     pub(super) unreadable: Vec<(Needed, String)>,
+    /// The last of the packed hours that was searched for objects to delete.
+    pub(super) swept_hour: String,
+}
+
+impl Known {
+    /// Returns whether a listing might leave out the next object, if that ends at this second and
+    /// is no pack. That is so when the clock has gone back into an earlier hour.
+    pub(super) fn would_hide(&self, until: i64) -> bool {
+        hour_name(until) < hour_name(self.head.map_or(0, |head| head.until).max(self.packed_until))
+    }
 }
 
 /// An object that a restore may need.

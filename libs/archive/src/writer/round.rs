@@ -307,6 +307,9 @@ impl<L: Leader> BackupWriter<L> {
 
         let mut known = session.known.lock();
         (known.head, known.applied_index, self.is_proven) = (Some(link), round.index, true);
+        if link.is_pack {
+            known.packed_until = link.until;
+        }
         known.wants_catalog &= !wants_catalog;
         known.is_cut_off &= !has_catalog;
         self.since_catalog = if has_catalog { 0 } else { self.since_catalog + 1 };
@@ -565,12 +568,14 @@ impl<L: Leader> BackupWriter<L> {
         let is_announced = session.leader.timeline().id != 0;
         let announce = is_announced.then_some(LifeCommand::Announce { first: session.first, last });
         session.leader.propose(announce).await.map_err(WriteError::Cell)?;
+        let until = if is_partial { round.from_seconds - 1 } else { round.until_seconds };
         let link = ChainLink {
             last,
             previous: draft.previous,
             era: round.era,
-            until: if is_partial { round.from_seconds - 1 } else { round.until_seconds },
+            until,
             key: session.folder.keys.first(),
+            is_pack: session.known.lock().would_hide(until) && !PlantedBug::IgnoreEarlierHours.is_planted(),
             is_partial,
             has_catalog: catalog.is_some(),
             ..ChainLink::default()

@@ -12,7 +12,7 @@ use super::keeper::{Known, Needed};
 use super::session::{Leader, Upkeep};
 use crate::error::ArchiveError;
 use crate::v2::chain::Chain;
-use crate::v2::folder::{INDEX_READ_BYTES, Inventory, Opened};
+use crate::v2::folder::{INDEX_READ_BYTES, Inventory, Opened, Stored};
 use crate::v2::messages::{Contents, SectionRow};
 use crate::v2::names::{ChainLink, STEP, damage_place};
 
@@ -38,14 +38,14 @@ impl<L: Leader> Upkeep<L> {
     /// Checks the store, and does one pass of the rest. Returns how many objects the backup has.
     pub async fn run(&self) -> usize {
         let Some((inventory, chain)) = self.check_at(&mut *self.0.checked_at.lock().await).await else { return 0 };
-        let passes = [
-            ("read", self.read_some(&inventory, &chain).await),
-            ("pack", self.pack(&inventory, &chain).await),
-            ("expire", self.delete(self.expired(&inventory, &chain)).await),
-        ];
-        for (what, error) in passes.into_iter().filter_map(|(what, result)| Some((what, result.err()?))) {
+        let warn = |what: &str, error: ArchiveError| {
             tracing::warn!(%error, "{what} objects of the backup; the next pass tries again");
-        }
+        };
+        self.read_some(&inventory, &chain).await.unwrap_or_else(|error| warn("read", error));
+        let packed = self.list_packed_hours(&inventory).await.map_err(|error| warn("list", error)).unwrap_or_default();
+        let expired = self.expired(&inventory, &packed, &chain);
+        self.pack(&inventory, chain.after(expired.needed_after)).await.unwrap_or_else(|error| warn("pack", error));
+        self.delete(expired).await.unwrap_or_else(|error| warn("expire", error));
         // What was found damaged counts at once.
         let is_new = |(of, place): &(String, String)| *of == self.0.folder.name && !inventory.damages.contains(place);
         if self.0.folder.damages.lock().iter().any(is_new) {
@@ -146,10 +146,11 @@ impl<L: Leader> Upkeep<L> {
         error.map_or(Ok(opened), Err)
     }
 
-    /// Writes a pack for each row of objects that nothing more will join.
-    async fn pack(&self, inventory: &Inventory, chain: &Chain) -> Result<(), ArchiveError> {
+    /// Writes a pack for each row of objects that nothing more will join. A single object gets one
+    /// too, so that listings can leave out its hour.
+    async fn pack(&self, inventory: &Inventory, links: &[Stored<ChainLink>]) -> Result<(), ArchiveError> {
         let (sizes, mut group) = (self.0.keeper.sizes, Vec::<ChainLink>::new());
-        for link in chain.links() {
+        for link in links.iter().map(|link| link.name) {
             let prefix = damage_place(&link.place(), 0);
             let is_damaged =
                 inventory.damages.iter().any(|place| place.get(..prefix.len() - 8) == prefix.get(..prefix.len() - 8));
@@ -171,7 +172,7 @@ impl<L: Leader> Upkeep<L> {
     }
 
     async fn write_pack(&self, group: Vec<ChainLink>) -> Result<(), ArchiveError> {
-        let [first, .., last] = group[..] else { return Ok(()) };
+        let (Some(&first), Some(&last)) = (group.first(), group.last()) else { return Ok(()) };
         let (mut tenants, mut contents) = (BTreeMap::<u32, Vec<(SectionRow, Vec<Bytes>)>>::new(), Contents::default());
         // It hides the loss of any of its objects, so it needs their last catalog.
         let (with_catalog, mut catalog) = (group.iter().rfind(|link| link.has_catalog).copied(), None);
