@@ -134,6 +134,11 @@ impl Archiving {
         behind.min(at_most.unwrap_or(behind)).as_secs().cast_signed()
     }
 
+    /// Returns whether the store has refused this leader's last attempt to delete expired objects.
+    pub fn are_deletions_refused(&self) -> bool {
+        self.keeper.status().are_deletions_refused
+    }
+
     /// Returns how often a tenant had to be copied because the store had lost or damaged an object.
     pub fn losses(&self) -> u64 {
         self.keeper.status().losses

@@ -30,6 +30,8 @@ fn of_backup(out: &mut String, archiving: &Archiving) {
                 "Seconds for which the oldest write has waited that is not in the backup";
             gauge "tenure_backup_uncopied_tenants" = progress.uncopied_tenants,
                 "Tenants that cannot be restored from the backup, because they wait for a copy";
+            gauge "tenure_backup_deletions_refused" = u8::from(archiving.are_deletions_refused()),
+                "1 if the backup's store has refused the last attempt to delete expired objects";
             gauge "tenure_backup_healthy" = u8::from(progress.error.is_none()),
                 "1 unless the last attempt to write or check the backup failed, or its store has lost what a restore needs";
         }

@@ -26,6 +26,7 @@ const SIZES: Sizes = Sizes {
     pack_objects: 6,
     pack_bytes: 8 << 10,
     packed_seconds: 8,
+    refusal_pause: Duration::from_secs(20),
     copy_seconds: 25,
     changes_bytes: 4 << 20,
 };

@@ -209,8 +209,31 @@ async fn packed_hours_are_deleted_once_the_store_allows_it() {
     rig.live(150).await;
     rig.store.0.lock().locked_seconds = 0;
     rig.live(60).await;
+    assert!(!rig.cell.keeper().status().are_deletions_refused);
     let listed = rig.folder().list(&[""]).await.unwrap();
     let oldest = listed.links.iter().find(|link| !link.name.is_pack).unwrap();
     assert!(oldest.name.until > rig.seconds - 50, "{oldest:?}");
     rig.restore().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_deletions_are_shown_and_not_asked_for_at_each_pass() {
+    let mut rig = Rig::locked();
+    let refused = |rig: &Rig| rig.store.0.lock().refused_deletions;
+    while refused(&rig) == 0 {
+        assert!(!rig.cell.keeper().status().are_deletions_refused && rig.seconds < START_SECONDS + 100);
+        rig.live(1).await;
+    }
+    let first = refused(&rig);
+    // These are three passes.
+    rig.live(18).await;
+    assert_eq!(refused(&rig), first);
+    assert!(rig.cell.keeper().status().are_deletions_refused);
+    assert_eq!(rig.problem().await, None);
+
+    rig.live(900).await;
+    let before = refused(&rig);
+    // This is one attempt, and hundreds of objects have expired.
+    rig.live(24).await;
+    assert_eq!(refused(&rig) - before, 100);
 }

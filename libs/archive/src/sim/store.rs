@@ -45,6 +45,7 @@ pub(super) struct Bucket {
     pub(super) locked_seconds: u64,
     /// All but deletions. A listing takes one for each thousand names.
     pub(super) requests: usize,
+    pub(super) refused_deletions: usize,
     began: Instant,
 }
 
@@ -61,6 +62,7 @@ impl SimStore {
             serves_ranges: true,
             locked_seconds: 0,
             requests: 0,
+            refused_deletions: 0,
             began: Instant::now(),
         })))
     }
@@ -156,6 +158,7 @@ impl ObjectStore for SimStore {
                 .get(&path)
                 .is_some_and(|(_, written)| now.saturating_sub(*written) < bucket.locked_seconds)
             {
+                bucket.refused_deletions += 1;
                 return std::future::ready(Err(Error::Generic { store: "sim", source: "locked".into() }));
             }
             let deleted = (bucket.mood != Mood::Away).then(|| bucket.objects.remove(&path));

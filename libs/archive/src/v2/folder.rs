@@ -39,6 +39,9 @@ const SALT_OBJECT_BYTES: usize = 1 + KEY_BYTES + 4;
 /// Damages that a process remembers. It finds further ones again.
 const DAMAGES_MAX: usize = 10_000;
 
+/// Deletions that a store refuses in a row before the rest is not asked for.
+const REFUSALS_MAX: usize = 100;
+
 /// Random bytes that make a tenant's data key of the operator's key.
 pub(crate) type Salt = [u8; KEY_BYTES];
 
@@ -231,13 +234,20 @@ impl Folder {
         Ok(())
     }
 
+    /// Deletes objects. One that is locked does not keep the others, unless many in a row are.
     pub(crate) async fn delete(&self, objects: Vec<Path>) -> Result<(), ArchiveError> {
         let mut deleted = self.store.delete_stream(stream::iter(objects).map(Ok).boxed());
         let mut result = Ok(());
-        // One object that is locked must not keep the others.
-        while let Some(one) = deleted.next().await {
-            if !matches!(one, Ok(_) | Err(object_store::Error::NotFound { .. })) {
-                result = one.map(drop);
+        let mut refusals = 0;
+        while refusals < REFUSALS_MAX
+            && let Some(one) = deleted.next().await
+        {
+            match one {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => refusals = 0,
+                Err(error) => {
+                    refusals += 1;
+                    result = Err(error);
+                }
             }
         }
         Ok(result?)

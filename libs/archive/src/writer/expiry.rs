@@ -1,8 +1,12 @@
 //! Decides which objects nobody needs any more, and deletes them.
+//!
+//! A store with a retention policy refuses most deletions, and one that gives no right to delete
+//! refuses all. So the oldest objects are asked for first, and a pause follows a refusal.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use futures::TryStreamExt as _;
+use tokio::time::Instant;
 
 use super::keeper::Tracked;
 use super::session::{Leader, Upkeep};
@@ -11,7 +15,7 @@ use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
 use crate::keys::OperatorKeys;
 use crate::v2::chain::{Chain, parts_of, whole_copies};
-use crate::v2::folder::Inventory;
+use crate::v2::folder::{Inventory, Stored};
 use crate::v2::names::{ChainLink, CopyName, damage_place, folder_name, parse_folder, salt_place};
 use crate::wanted::{Keep, short_retention};
 
@@ -22,6 +26,9 @@ impl<L: Leader> Upkeep<L> {
     /// Lists the next few packed hours, and after the last one begins again. So an hour whose
     /// objects must stay does not keep the others.
     pub(super) async fn list_packed_hours(&self, inventory: &Inventory) -> Result<Inventory, ArchiveError> {
+        if self.is_paused() {
+            return Ok(Inventory::default());
+        }
         let after = self.0.known.lock().swept_hour.clone();
         let (swept, waiting) =
             inventory.packed_hours.split_at(inventory.packed_hours.partition_point(|hour| *hour <= after));
@@ -49,7 +56,24 @@ impl<L: Leader> Upkeep<L> {
         expiry.expired()
     }
 
-    pub(super) async fn delete(&self, expired: Expired) -> Result<(), ArchiveError> {
+    fn is_paused(&self) -> bool {
+        self.0.known.lock().refused_at.is_some_and(|at| at.elapsed() < self.0.keeper.sizes.refusal_pause)
+    }
+
+    /// Deletes what has expired, unless the store has refused that lately.
+    pub(super) async fn expire(&self, expired: Expired) {
+        if self.is_paused() {
+            return;
+        }
+        let refusal = self.delete(expired).await.err();
+        self.0.known.lock().refused_at = refusal.is_some().then(Instant::now);
+        if let Some(error) = refusal {
+            let minutes = self.0.keeper.sizes.refusal_pause.as_secs() / 60;
+            tracing::warn!(%error, "the store keeps expired objects of the backup; the next attempt is in {minutes} minutes");
+        }
+    }
+
+    async fn delete(&self, expired: Expired) -> Result<(), ArchiveError> {
         let Expired { objects, tenants, first_format_before, .. } = expired;
         let folder = &self.0.folder;
         let has_any = !objects.is_empty() || !tenants.is_empty();
@@ -58,7 +82,7 @@ impl<L: Leader> Upkeep<L> {
         }
         // A store may lock some objects, which must not keep the others.
         let delete = |places: Vec<String>| folder.delete(places.iter().map(|place| folder.at(place)).collect());
-        let mut result = delete(objects).await;
+        let mut result = delete(objects.into_iter().map(|(_, place)| place).collect()).await;
         for (id, places) in tenants {
             match delete(places).await {
                 Ok(()) => self.forget(id),
@@ -112,7 +136,8 @@ struct Expiry<'a> {
 /// What may be deleted.
 #[derive(Default)]
 pub(super) struct Expired {
-    objects: Vec<String>,
+    /// When each was written and its place, the oldest first.
+    objects: Vec<(i64, String)>,
     /// The tenants that ended before the retention, each with its last objects.
     tenants: Vec<(u32, Vec<String>)>,
     /// The folder of format 1 may go if all of it is older than this second.
@@ -131,12 +156,14 @@ impl Expiry<'_> {
         }
         let kept_from = self.second_newest_catalog();
         let links = self.packed.links.iter().chain(&self.inventory.links);
-        for link in links.map(|link| link.name).filter(|link| link.last < kept_from) {
-            if link.last <= expired.needed_after || self.is_replaced(link, now_seconds) {
-                expired.objects.push(link.place());
+        for Stored { name: link, written_seconds, .. } in links.filter(|link| link.name.last < kept_from) {
+            if link.last <= expired.needed_after || self.is_replaced(*link, now_seconds) {
+                expired.objects.push((*written_seconds, link.place()));
             }
         }
-        expired.objects.extend(self.damage_records(&expired));
+        expired.objects.sort_unstable();
+        let records = self.damage_records(&expired);
+        expired.objects.extend(records.into_iter().map(|record| (now_seconds, record)));
         expired
     }
 
@@ -164,13 +191,13 @@ impl Expiry<'_> {
         let mut needed_after = horizon.previous;
         let copied = self.inventory.parts.iter().map(|part| part.name.copy.tenant);
         for id in self.tenants.keys().copied().chain(copied).collect::<BTreeSet<u32>>() {
-            let parts = parts_of(self.inventory, id).iter().map(|part| part.name);
+            let parts = parts_of(self.inventory, id).iter();
             let is_over = |tracked: &Tracked| {
                 tracked.listed.is_gone() && tracked.listed.gone_number < oldest && tracked.copy.is_ok()
             };
             let Some(tracked) = self.tenants.get(&id).filter(|tracked| !is_over(tracked)) else {
-                if parts.clone().all(|part| part.copy.number <= oldest) {
-                    expired.tenants.push((id, parts.map(|part| part.place()).chain([salt_place(id)]).collect()));
+                if parts.clone().all(|part| part.name.copy.number <= oldest) {
+                    expired.tenants.push((id, parts.map(|part| part.name.place()).chain([salt_place(id)]).collect()));
                 }
                 continue;
             };
@@ -183,7 +210,8 @@ impl Expiry<'_> {
             let kept = &whole[whole.len().saturating_sub(self.keep.copies)..];
             let is_abandoned = |copy: CopyName| copy.number < oldest && !whole.contains(&copy);
             let is_expired = |copy: CopyName| (copy < base || is_abandoned(copy)) && !kept.contains(&copy);
-            expired.objects.extend(parts.filter(|part| is_expired(part.copy)).map(|part| part.place()));
+            let parts = parts.filter(|part| is_expired(part.name.copy));
+            expired.objects.extend(parts.map(|part| (part.written_seconds, part.name.place())));
         }
         needed_after
     }
@@ -221,7 +249,8 @@ impl Expiry<'_> {
         if self.inventory.damages.is_empty() {
             return Vec::new();
         }
-        let places = expired.objects.iter().chain(expired.tenants.iter().flat_map(|(_, places)| places));
+        let of_tenants = expired.tenants.iter().flat_map(|(_, places)| places);
+        let places = expired.objects.iter().map(|(_, place)| place).chain(of_tenants);
         let stems: HashSet<String> = places.map(|place| damage_place(place, 0).replace(".00000000", "")).collect();
         let is_expired = |record: &&String| record.rsplit_once('.').is_some_and(|(stem, _)| stems.contains(stem));
         self.inventory.damages.iter().filter(is_expired).cloned().collect()

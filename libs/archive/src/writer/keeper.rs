@@ -37,6 +37,8 @@ pub struct Sizes {
     pub(crate) pack_bytes: u64,
     /// Seconds for which objects stay beside their pack, for readers and replicas that are behind.
     pub(crate) packed_seconds: i64,
+    /// Time without deletions after the store has refused one.
+    pub(crate) refusal_pause: Duration,
     /// Seconds after which a tenant that has changed is copied again.
     pub(crate) copy_seconds: i64,
     /// Cost of the changes since a copy that never makes another one worth its while, in bytes.
@@ -51,6 +53,7 @@ impl Default for Sizes {
             pack_objects: 128,
             pack_bytes: 32 << 20,
             packed_seconds: 60 * 60,
+            refusal_pause: Duration::from_secs(15 * 60),
             copy_seconds: 24 * 60 * 60,
             changes_bytes: 32 << 20,
         }
@@ -68,6 +71,8 @@ pub struct KeeperStatus {
     /// Tenants whose present cannot be restored, because they wait for a copy.
     pub uncopied_tenants: u64,
     pub problem: Option<String>,
+    /// The store has refused the last attempt to delete objects. Restores do not suffer from that.
+    pub are_deletions_refused: bool,
     /// What this member has done since it started.
     pub objects: u64,
     pub bytes: u64,
@@ -101,6 +106,8 @@ pub(super) struct Known {
     pub(super) unreadable: Vec<(Needed, String)>,
     /// The last of the packed hours that was searched for objects to delete.
     pub(super) swept_hour: String,
+    /// When the last attempt to delete objects has ended, if the store has refused some.
+    pub(super) refused_at: Option<Instant>,
 }
 
 impl Known {
@@ -253,6 +260,7 @@ impl<V: Reader> Keeper<V> {
         if let Some(known) = self.known() {
             let known = known.lock();
             status.until_seconds = known.head.map_or(0, |head| head.until);
+            status.are_deletions_refused = known.refused_at.is_some();
             end = (known.applied_index, status.until_seconds);
             for uncopied in known.tenants.values().filter_map(|tenant| tenant.copy.err()) {
                 status.until_seconds = status.until_seconds.min(uncopied.until_seconds);

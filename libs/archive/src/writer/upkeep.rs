@@ -45,7 +45,7 @@ impl<L: Leader> Upkeep<L> {
         let packed = self.list_packed_hours(&inventory).await.map_err(|error| warn("list", error)).unwrap_or_default();
         let expired = self.expired(&inventory, &packed, &chain);
         self.pack(&inventory, chain.after(expired.needed_after)).await.unwrap_or_else(|error| warn("pack", error));
-        self.delete(expired).await.unwrap_or_else(|error| warn("expire", error));
+        self.expire(expired).await;
         // What was found damaged counts at once.
         let is_new = |(of, place): &(String, String)| *of == self.0.folder.name && !inventory.damages.contains(place);
         if self.0.folder.damages.lock().iter().any(is_new) {
