@@ -597,9 +597,13 @@ impl Builder {
         for listener in for_operators {
             serving.spawn(serve(listener, services.clone(), stopping.clone()));
         }
+        let (domain, issuer) = (self.cell_domain.clone().unwrap_or_default(), self.issuer.clone());
+        let ca_pem = move || issuer.as_ref().and_then(|issuer| issuer.ca_pem().ok()).unwrap_or_default();
         let keep_backup = async move |cell: &Cell| {
             if let Some((archive, keep)) = backup {
-                archiving.get_or_init(|| cell.keep_archive(&archive, keep)).caught_up().await;
+                let archiving = archiving.get_or_init(|| cell.keep_archive(&archive, keep));
+                archiving.record_identity(domain, ca_pem);
+                archiving.caught_up().await;
             }
         };
         opening.complete_after(keep_backup).await?;

@@ -247,6 +247,17 @@ impl AuditedRequest for HistoryWritten {
     }
 }
 
+impl AuditedRequest for api::RestoreStayRequest {
+    fn tenant(&self) -> &str {
+        self.restore.as_ref().map_or("", |restore| &restore.tenant)
+    }
+
+    fn asked(&self, words: &mut Words) {
+        self.restore.iter().for_each(|restore| restore.asked(words));
+        words.add("stay_id", self.stay_id);
+    }
+}
+
 /// Implements [`AuditedRequest`]. A row names a message, the field that has its tenant if there is
 /// one, and what else the log says of it.
 macro_rules! requests {
@@ -355,6 +366,12 @@ requests! {
         words.add_if_set("id", request.id);
     },
     ShredTenantRequest(name) => |request, words| words.add_text("uid", &request.uid),
+    ShredInFoldersRequest(name) => |request, words| {
+        words.add_text("uid", &request.uid);
+        request.folders.iter().for_each(|folder| words.add_text("folder", folder));
+    },
+    ListFoldersRequest(tenant),
+    GetMemberReportRequest,
     AdoptCellRequest => |request, words| words.add("records", request.records.len()),
     ReadBackupRequest(tenant) => |request, words| {
         words.add_if_set("at_revision", request.at_revision);
@@ -446,6 +463,7 @@ responses! {
     ListBackupKeysResponse,
     RestoreFromBackupResponse => |response, words| words.add("complete", response.is_done),
     ShredTenantResponse => |response, words| words.add("uid", &response.uid),
+    GetMemberReportResponse,
     AdoptCellResponse,
     HashTenantResponse,
     WriteKeysResponse => |response, words| words.add("done", response.done.iter().filter(|done| **done).count()),

@@ -14,7 +14,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use sha2::{Digest as _, Sha256};
 use tenure_admin_api::v1::{self as api, get_backup_response, list_backup_keys_response};
-use tenure_archive::{ArchiveError, KeyUse, PastFacts, PastPart, SurveyedTenant, Until};
+use tenure_archive::{ArchiveError, KeyUse, PastFacts, PastPart, StoredBackup, SurveyedTenant, Until};
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::now_ms;
@@ -89,7 +89,7 @@ impl AdminCalls {
             true => (Vec::new(), None),
             false => (
                 backup.survey(name, with_times).await.map_err(status_of)?,
-                Some(backup.seconds().await.map_err(status_of)?[1]),
+                Some(backup.span().await.map_err(status_of)?.restorable_until),
             ),
         };
         let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
@@ -176,8 +176,25 @@ impl AdminCalls {
         &self,
         request: api::RestoreFromBackupRequest,
     ) -> Result<api::RestoreFromBackupResponse, Status> {
+        self.restore_from(self.restores.backup(self.archiving()?, &request.folders), request).await
+    }
+
+    pub(super) async fn restore_stay(
+        &self,
+        request: api::RestoreStayRequest,
+    ) -> Result<api::RestoreFromBackupResponse, Status> {
+        let restore = request.restore.unwrap_or_default();
+        let [folder] = &restore.folders[..] else { return Err(Status::invalid_argument("folders: want one")) };
+        let backup = StoredBackup::of_stay(&self.archiving()?.backup(), folder, request.stay_id);
+        self.restore_from(backup.into(), restore).await
+    }
+
+    async fn restore_from(
+        &self,
+        backup: Arc<StoredBackup>,
+        request: api::RestoreFromBackupRequest,
+    ) -> Result<api::RestoreFromBackupResponse, Status> {
         let (cell, jobs, asked) = (self.cell.clone(), &self.restores.jobs, request.clone());
-        let backup = self.restores.backup(self.archiving()?, &request.folders);
         let until = until_of(request.at_seconds, request.at_revision)?;
         // The call that has found the tenant has read every index that this one needs.
         let known = jobs.last(|(done, _, of)| {
@@ -232,6 +249,14 @@ impl AdminCalls {
         &self,
         request: api::ShredTenantRequest,
     ) -> Result<api::ShredTenantResponse, Status> {
+        let api::ShredTenantRequest { name, uid } = request;
+        self.shred_in_folders(api::ShredInFoldersRequest { name, uid, folders: Vec::new() }).await
+    }
+
+    pub(super) async fn shred_in_folders(
+        &self,
+        request: api::ShredInFoldersRequest,
+    ) -> Result<api::ShredTenantResponse, Status> {
         let (archiving, name, store) = (self.archiving()?, &request.name, self.cell.store());
         self.cell.read_barrier().await?;
         let is_kept = |(id, of): (TenantId, String)| of == *name && store.is_retired(id).unwrap_or(true);
@@ -243,8 +268,11 @@ impl AdminCalls {
         timeout(JOB_WAIT, released).await.map_err(|_| {
             Status::unavailable("the backup has not written the tenant's last changes yet: backup status says why")
         })?;
-        let (backup, served) =
-            (archiving.backup(), self.cell.tenant(name).map(|tenant| tenant.profile().lineage(name).uid_text()));
+        let own = archiving.backup();
+        let mut others = own.other_folders().await.map_err(status_of)?;
+        others.retain(|folder| request.folders.contains(folder));
+        let backup = archiving.other_backup(own.name(), &[own.former_folders(), others].concat());
+        let served = self.cell.tenant(name).map(|tenant| tenant.profile().lineage(name).uid_text());
         let all = backup.readable(name).await.map_err(status_of)?;
         let mut uids: Vec<String> = all.iter().filter_map(|of| Some(of.lineage?.uid_text())).collect();
         uids.retain(|uid| request.uid.is_empty() || uid.eq_ignore_ascii_case(request.uid.trim()));

@@ -31,6 +31,7 @@ mod backup_jobs;
 mod backups;
 mod convert;
 mod credentials;
+mod evidence;
 pub mod issuer;
 mod jobs;
 mod keys;

@@ -1,11 +1,13 @@
 //! The archive as this member knows it: where it is, and how far it reaches.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_archive::summary::{CellDescription, MemberDescription};
 use tenure_archive::writer::{Keeper, KeeperStatus, Sizes, Upkeep, may_have_gone_back};
 use tenure_archive::{Archive, CellArchive, Keep, StoredBackup};
+use tenure_storage::Member;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::leader::CellLeader;
@@ -29,6 +31,8 @@ pub struct Archiving {
     keep: Keep,
     cell: Weak<Inner>,
     pub(super) keeper: Arc<CellKeeper>,
+    /// Returns what the program knows of the cell beyond its replicated state.
+    outside: OnceLock<Box<dyn Fn() -> CellDescription + Send + Sync>>,
     /// Since when this member leads, and the upkeep of its writer once that has begun.
     pub(super) leading: Mutex<Option<(Instant, Option<Upkeep<CellLeader>>)>>,
 }
@@ -57,7 +61,15 @@ impl Archiving {
         sizes.quiet_seconds = 2 * cell.0.backup_interval.as_secs().cast_signed();
         let keeper = Arc::new(Keeper::new(archive, keep, sizes));
         let (place, of_start) = (archive.clone(), archive.named(&cell.0.folders().0));
-        Archiving { archive: of_start, place, keep, cell: Arc::downgrade(&cell.0), keeper, leading: Mutex::default() }
+        Archiving {
+            archive: of_start,
+            place,
+            keep,
+            cell: Arc::downgrade(&cell.0),
+            keeper,
+            outside: OnceLock::new(),
+            leading: Mutex::default(),
+        }
     }
 
     /// Returns the cell's backup, for reading. Nothing of it is cached.
@@ -65,6 +77,28 @@ impl Archiving {
         let (folder, former) =
             self.cell.upgrade().map_or_else(|| (self.archive.name().to_string(), Vec::new()), |cell| cell.folders());
         StoredBackup::new(&self.place, &folder, &former)
+    }
+
+    /// Has the backup record the cell's domain, and the CA that `ca_pem` reads. Call it once.
+    pub fn record_identity(&self, domain: String, ca_pem: impl Fn() -> String + Send + Sync + 'static) {
+        let outside =
+            move || CellDescription { domain: domain.clone(), ca_pem: ca_pem(), ..CellDescription::default() };
+        let _ = self.outside.set(Box::new(outside));
+    }
+
+    /// Tells the writer what the folder has to say of the cell now.
+    pub(super) fn describe_cell(&self) {
+        let Some(cell) = self.cell.upgrade() else { return };
+        let describe = |member: &Member| MemberDescription {
+            name: member.name.clone(),
+            peer_urls: member.peer_urls.clone(),
+            client_urls: member.client_urls.clone(),
+        };
+        self.keeper.describe(CellDescription {
+            members: cell.store.membership().members.iter().map(describe).collect(),
+            interval_seconds: cell.backup_interval.as_secs(),
+            ..self.outside.get().map(|outside| outside()).unwrap_or_default()
+        });
     }
 
     pub fn keep(&self) -> Keep {

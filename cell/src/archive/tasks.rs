@@ -99,6 +99,7 @@ async fn write_term(cell: &Weak<Inner>, archiving: &Archiving, term: u64) -> Opt
         let rounds = async {
             loop {
                 let began = Instant::now();
+                archiving.describe_cell();
                 match writer.write().await {
                     Err(WriteError::Forked) => return,
                     written => keeper.note(written.err().map(|error| error.to_string())),

@@ -36,6 +36,24 @@ pub struct StoredBackup {
     pub(crate) folders: Arc<Vec<(String, OnceCell<Arc<FolderState>>)>>,
     /// The damaged objects that were known when it was named.
     damages: usize,
+    /// Only the tenant with this id is found, also if a later one has its name.
+    stay: Option<u32>,
+}
+
+impl AsRef<BackupPlace> for StoredBackup {
+    fn as_ref(&self) -> &BackupPlace {
+        &self.place
+    }
+}
+
+/// The seconds that a folder has. Each is 0 if it is not known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FolderSpan {
+    pub since: i64,
+    pub restorable_until: i64,
+    /// The last second of which the folder has an object. It is later if objects are missing.
+    pub written_until: i64,
 }
 
 /// A tenant that can be restored as it was asked for.
@@ -144,6 +162,7 @@ impl StoredBackup {
             place: archive.as_ref().clone(),
             folders: Arc::new(names.map(|name| (name, OnceCell::new())).collect()),
             damages: archive.as_ref().damages.lock().len(),
+            stay: None,
         }
     }
 
@@ -164,7 +183,13 @@ impl StoredBackup {
 
     /// Returns the same backup, as it is from now on. It leaves out what was found damaged.
     pub fn again(&self) -> Self {
-        StoredBackup::new(&self.place, self.name(), &self.former_folders())
+        StoredBackup { stay: self.stay, ..StoredBackup::new(&self.place, self.name(), &self.former_folders()) }
+    }
+
+    /// Returns the backup of one stay: the tenant with this id in this folder, which has format 2.
+    #[doc(hidden)]
+    pub fn of_stay(archive: &impl AsRef<BackupPlace>, folder: &str, id: u32) -> Self {
+        StoredBackup { stay: Some(id), ..StoredBackup::new(archive, folder, &[]) }
     }
 
     /// Returns false once a damaged object was found, which [`StoredBackup::again`] leaves out.
@@ -200,16 +225,29 @@ impl StoredBackup {
         state.get_or_try_init(read).await.cloned()
     }
 
-    /// Returns the first and the last second of the cell's own folder, and the last one of which it
-    /// has an object, whole or not. Each is 0 if it is not known.
+    /// Returns how far the cell's own folder reaches.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn span(&self) -> Result<FolderSpan, ArchiveError> {
+        let state = self.state(0).await?;
+        let restorable_until = state.until_seconds().unwrap_or(0);
+        let written_until =
+            if let FolderState::Second(head) = &*state { head.written_until() } else { restorable_until };
+        Ok(FolderSpan { since: state.since_seconds().unwrap_or(0), restorable_until, written_until })
+    }
+
+    /// Returns the fields of [`StoredBackup::span`] in their order.
     ///
     /// # Errors
     /// [`ArchiveError`].
     pub async fn seconds(&self) -> Result<[i64; 3], ArchiveError> {
-        let state = self.state(0).await?;
-        let until = state.until_seconds().unwrap_or(0);
-        let written = if let FolderState::Second(head) = &*state { head.written_until() } else { until };
-        Ok([state.since_seconds().unwrap_or(0), until, written])
+        self.span().await.map(|span| [span.since, span.restorable_until, span.written_until])
+    }
+
+    /// Returns the ids of the keys in the key file. The first key seals.
+    pub fn key_ids(&self) -> Vec<u32> {
+        self.place.keys.ids().collect()
     }
 
     /// Returns whether the objects after the last whole second may have a tenant's settings or the
@@ -303,7 +341,7 @@ impl StoredBackup {
                 FolderState::First(archive, ledger) => find_first(archive, ledger, name, until).await,
                 // What a former timeline has after the fork is not this cell's past.
                 FolderState::Second(_) if matches!(until, Until::Seconds(seconds) if seconds >= before) => continue,
-                FolderState::Second(head) => find_second(head, name, until, &mut uid).await,
+                FolderState::Second(head) => find_second(head, name, self.stay, until, &mut uid).await,
                 FolderState::Empty => continue,
             };
             before = before.min(state.since_seconds().unwrap_or(i64::MAX));
@@ -381,12 +419,15 @@ async fn find_first(archive: &CellArchive, ledger: &Ledger, name: &str, until: U
 async fn find_second(
     head: &FolderHead,
     name: &str,
+    stay: Option<u32>,
     until: Until,
     wanted_uid: &mut Option<u128>,
 ) -> Result<Match, ArchiveError> {
     let (mut refusal, mut is_explained) = (None, false);
     // Ids ascend in time.
-    for tenant in head.tenants.values().rev().filter(|tenant| tenant.name == name) {
+    for tenant in
+        head.tenants.values().rev().filter(|tenant| tenant.name == name && stay.is_none_or(|id| id == tenant.id))
+    {
         // Another tenant of this name had the same revisions, with other content.
         let uid = head.profile(tenant)?.lineage(name).uid;
         if matches!(until, Until::Revision(_)) && *wanted_uid.get_or_insert(uid) != uid {

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`StoredBackup`] | finds a tenant at a moment in either format, lists moments, shreds |
 //! | `writer/` | writes format 2, checks it, and lets it expire |
+//! | `summary.rs` | says what each folder of a store has: its cell, and where its tenants stayed |
 //! | `v2/` | the objects of format 2, and how they are read |
 //! | `v1/` | [`CellArchive`] and format 1, which version 0.1.0 writes |
 //! | `sim/` | the simulation of a tenant's life, with a model and planted bugs |
@@ -31,6 +32,8 @@ mod location;
 mod moment;
 #[cfg(test)]
 mod sim;
+#[doc(hidden)]
+pub mod summary;
 mod survey;
 mod v1;
 mod v2;
@@ -38,7 +41,7 @@ mod wanted;
 #[doc(hidden)]
 pub mod writer;
 
-pub use crate::backup::{FoundTenant, PastFacts, StoredBackup};
+pub use crate::backup::{FolderSpan, FoundTenant, PastFacts, StoredBackup};
 pub use crate::error::ArchiveError;
 pub use crate::keys::{KeyError, OperatorKeys};
 pub use crate::location::BackupPlace;

@@ -162,7 +162,8 @@ impl StoredBackup {
     /// # Errors
     /// [`ArchiveError`].
     pub async fn readable(&self, name: &str) -> Result<Vec<ReadableTenant>, ArchiveError> {
-        let (mut all, [_, until, _]) = (Vec::new(), self.seconds().await?);
+        let until = self.span().await?.restorable_until;
+        let mut all = Vec::new();
         for (at, (folder, _)) in self.folders.iter().enumerate() {
             let state = self.state(at).await?;
             let is_written = at > 0 && state.until_seconds() > Some(until - ABANDONED_SECONDS);

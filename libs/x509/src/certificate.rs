@@ -141,6 +141,11 @@ impl Certificate {
         })
     }
 
+    /// Returns the beginning of its validity.
+    pub fn not_before(&self) -> UnixTime {
+        self.not_before
+    }
+
     /// Returns the end of its validity.
     pub fn not_after(&self) -> UnixTime {
         self.not_after

@@ -75,6 +75,7 @@ pub struct CapturedTenant {
     pub compact_revision: i64,
     /// Changes up to this revision may have been removed.
     pub reclaimed_revision: i64,
+    pub keys: u64,
     pub leases: u64,
     pub is_deleted: bool,
 }
@@ -163,6 +164,7 @@ impl<V: Reader> Capture<V> {
             revision: row.revision,
             compact_revision: row.compact_revision,
             reclaimed_revision: row.reclaimed_revision.max(row.reclaim_cursor.main),
+            keys: row.usage.live_keys,
             leases: row.usage.leases,
             name: row.name,
             is_deleted,
@@ -228,5 +230,15 @@ impl<V: Reader> Capture<V> {
             .chain(former.into_iter().map(CellRecord::Former))
             .chain(records)
             .collect())
+    }
+
+    /// Returns the names that the cell knows from another cell's backup, and has not deleted.
+    pub fn adopted_names(&self) -> Result<Vec<String>, Fault> {
+        let mut names = Vec::new();
+        self.visit(|key, value| {
+            names.extend(meta::decode_former_key(key).filter(|_| value == meta::ADOPTED));
+            Ok(())
+        })?;
+        Ok(names)
     }
 }

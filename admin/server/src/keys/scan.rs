@@ -138,7 +138,8 @@ impl AdminCalls {
         loop {
             let (backup, is_late) = (archiving.backup(), Instant::now() >= deadline);
             if is_late
-                || backup.seconds().await.map_err(status_of)?[1] >= seconds(scan.from).max(seconds(Some(scan.to)))
+                || backup.span().await.map_err(status_of)?.restorable_until
+                    >= seconds(scan.from).max(seconds(Some(scan.to)))
             {
                 let found = backup.find(name, scan.from.unwrap_or(scan.to)).await.map_err(|error| {
                     // A tenant that is served was not shredded.

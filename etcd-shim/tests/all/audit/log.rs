@@ -124,6 +124,8 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
     let back = api::RestoreFromBackupRequest { tenant: s("hooli"), at_seconds: 7, id: 9, ..Default::default() };
     let whole = api::FinishWholeRestoreRequest { name: s("hooli"), id: 9, replace_data: true, ..Default::default() };
     let shred = api::ShredTenantRequest { name: s("hooli"), uid: s("4a") };
+    let shred_more = api::ShredInFoldersRequest { name: s("hooli"), uid: s("4a"), folders: vec![s("f")] };
+    let stay = api::RestoreStayRequest { restore: Some(back.clone()), stay_id: 3 };
     vec![
         case("CreateTenant", &create("acme"), "acme", r#"leases=5 label="team":"a b""#, "OK"),
         case("CreateTenant", &create("Acme"), "Acme", r#"leases=5 label="team":"a b""#, "InvalidArgument"),
@@ -258,6 +260,10 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("HashRestore", &api::HashRestoreRequest { id: 9 }, "", "id=9", "NotFound"),
         case("FinishWholeRestore", &whole, "hooli", "id=9 replace_data=true", "InvalidArgument"),
         case("ShredTenant", &shred, "hooli", r#"uid="4a""#, "FailedPrecondition"),
+        case("ShredInFolders", &shred_more, "hooli", r#"uid="4a" folder="f""#, "FailedPrecondition"),
+        case("RestoreStay", &stay, "hooli", "at_seconds=7 id=9 stay_id=3", "InvalidArgument"),
+        case("ListFolders", &api::ListFoldersRequest::default(), "", "", "FailedPrecondition"),
+        case("GetMemberReport", &api::GetMemberReportRequest {}, "", "", "OK"),
         case("AdoptCell", &api::AdoptCellRequest::default(), "", "records=0", "OK"),
         case(
             "AdoptCell",

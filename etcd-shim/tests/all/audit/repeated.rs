@@ -26,16 +26,20 @@ enum Again {
 }
 
 /// Methods that return a stream or need a cell with a backup: tests/etcd/restore.
-const ELSEWHERE: [&str; 10] = [
+const ELSEWHERE: [&str; 14] = [
     "GetBackup",
+    "GetMemberReport",
     "ListActivity",
     "ListBackup",
     "ListBackupKeys",
     "ListChanges",
+    "ListFolders",
     "ReadBackup",
     "ReadChanges",
     "ReadHistory",
     "RestoreFromBackup",
+    "RestoreStay",
+    "ShredInFolders",
     "ShredTenant",
 ];
 

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use prost::Message;
 
+use crate::summary::CellDescription;
+
 /// Version of the format, the first byte of each object.
 pub(crate) const VERSION: u8 = 2;
 
@@ -57,6 +59,9 @@ pub(crate) struct SectionRow {
     pub(crate) bytes: u64,
     #[prost(fixed32, tag = "12")]
     pub(crate) checksum: u32,
+    /// The number of the tenant's keys after them. Version 0.2.0 does not write it.
+    #[prost(uint64, optional, tag = "13")]
+    pub(crate) keys: Option<u64>,
 }
 
 /// Both ends belong to it.
@@ -82,6 +87,12 @@ pub(crate) struct Catalog {
     /// Tenants that had ended may be missing, because they have expired or the store lost them.
     #[prost(bool, tag = "4")]
     pub(crate) has_forgotten: bool,
+    /// Version 0.2.0 writes neither this nor `adopted_names`.
+    #[prost(message, optional, tag = "5")]
+    pub(crate) cell: Option<CellDescription>,
+    /// Those former names among the records that the cell knows only from another cell's backup.
+    #[prost(string, repeated, tag = "6")]
+    pub(crate) adopted_names: Vec<String>,
 }
 
 /// A tenant under one id. A restore in place gives the same UID another id.
@@ -119,6 +130,9 @@ pub(crate) struct Listed {
     /// Length of the changes since its last copy.
     #[prost(uint64, tag = "13")]
     pub(crate) changed_bytes: u64,
+    /// That of its last [`SectionRow`].
+    #[prost(uint64, optional, tag = "14")]
+    pub(crate) keys: Option<u64>,
 }
 
 impl Listed {
@@ -126,6 +140,7 @@ impl Listed {
     pub(crate) fn add(&mut self, row: &SectionRow) {
         if row.last > self.last {
             (self.last, self.revision, self.digest) = (row.last, row.revision, row.digest);
+            self.keys = row.keys;
             self.changed_bytes += row.changed_bytes;
             if row.follows % 2 == 1 {
                 self.begun = row.follows;

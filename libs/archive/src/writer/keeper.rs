@@ -13,6 +13,7 @@ use super::samples::{STEP_SECONDS_MAX, Samples, read_second};
 use crate::bug::PlantedBug;
 use crate::location::BackupPlace;
 use crate::moment::hour_name;
+use crate::summary::CellDescription;
 use crate::v2::folder::Salt;
 use crate::v2::messages::Listed;
 use crate::v2::names::{ChainLink, CopyName, CopyPart, salt_place};
@@ -174,11 +175,20 @@ pub struct Keeper<V> {
     pub(super) known: Mutex<Option<Arc<Mutex<Known>>>>,
     /// The counters, and why the last attempt to write failed.
     pub(super) done: Mutex<KeeperStatus>,
+    pub(super) description: Mutex<Option<CellDescription>>,
     sampled_at: Mutex<Instant>,
     written_at: Mutex<Instant>,
 }
 
 impl<V: Reader> Keeper<V> {
+    /// Sets what the folder says of its cell. A change is in the next object.
+    pub fn describe(&self, cell: CellDescription) {
+        let former = self.description.lock().replace(cell.clone());
+        if former != Some(cell) {
+            self.known.lock().iter().for_each(|known| known.lock().wants_catalog = true);
+        }
+    }
+
     pub fn new(archive: &impl AsRef<BackupPlace>, keep: Keep, sizes: Sizes) -> Self {
         let (samples, capture, known, done) = Default::default();
         Keeper {
@@ -189,6 +199,7 @@ impl<V: Reader> Keeper<V> {
             capture,
             known,
             done,
+            description: Mutex::default(),
             sampled_at: Instant::now().into(),
             written_at: Instant::now().into(),
         }

@@ -493,6 +493,7 @@ impl<L: Leader> BackupWriter<L> {
                 revision: if rest.is_none() { last.sample.revision } else { listed.revision },
                 compact_revision: first.sample.compact_revision,
                 digest: last.sample.digest(),
+                keys: Some(last.sample.keys),
                 unknown: std::mem::take(&mut unknown),
                 changed_bytes,
                 bytes: section.len() as u64,
@@ -525,8 +526,11 @@ impl<L: Leader> BackupWriter<L> {
             return Ok(None);
         }
         let capture = round.capture.clone();
-        let read = move || Ok((capture.records()?.iter().map(CellRecord::encode).collect(), capture.tenant_ids()?));
-        let (records, mut present): (_, Vec<TenantId>) =
+        let read = move || {
+            let records = capture.records()?.iter().map(CellRecord::encode).collect();
+            Ok((records, capture.adopted_names()?, capture.tenant_ids()?))
+        };
+        let (records, adopted_names, mut present): (_, _, Vec<TenantId>) =
             session.leader.read(TenantId(0), read).await.map_err(WriteError::Cell)?;
         present.sort_unstable();
         let known = session.known.lock();
@@ -551,6 +555,8 @@ impl<L: Leader> BackupWriter<L> {
             records,
             former_folders,
             has_forgotten: known.has_forgotten,
+            cell: session.keeper.description.lock().clone(),
+            adopted_names,
         }))
     }
 
