@@ -7,9 +7,6 @@ use tenure_x509::sign::SignError;
 
 use crate::reason::Reason;
 
-/// An object changed after it was read. The next attempt reads it again, so it is not reported.
-pub(crate) const OUTDATED: Reason = Reason::Outdated;
-
 /// A reason in one word, and a message with the cause and the next step.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Problem {
@@ -18,8 +15,8 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    pub(crate) fn new(reason: impl Into<Reason>, message: impl Into<String>) -> Self {
-        Problem { reason: reason.into(), message: message.into() }
+    pub(crate) fn new(reason: Reason, message: impl Into<String>) -> Self {
+        Problem { reason, message: message.into() }
     }
 }
 

@@ -8,15 +8,12 @@ macro_rules! reasons {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Reason {
             $($($reason,)+)+
-            /// A reason that is given as a text, and has no row.
-            Unlisted(&'static str),
         }
 
         impl Reason {
             pub(crate) fn as_str(self) -> &'static str {
                 match self {
                     $($(Reason::$reason => stringify!($reason),)+)+
-                    Reason::Unlisted(word) => word,
                 }
             }
 
@@ -24,24 +21,7 @@ macro_rules! reasons {
             pub(crate) fn is_stalled(self) -> bool {
                 match self {
                     $($(Reason::$reason)|+ => $is_stalled,)+
-                    Reason::Unlisted(_) => false,
                 }
-            }
-        }
-
-        /// For `cell/founding.rs` and `tenant/source.rs`, which still give their reasons as texts.
-        impl From<&'static str> for Reason {
-            fn from(word: &'static str) -> Self {
-                match word {
-                    $($(stringify!($reason) => Reason::$reason,)+)+
-                    _ => Reason::Unlisted(word),
-                }
-            }
-        }
-
-        impl PartialEq<&str> for Reason {
-            fn eq(&self, word: &&str) -> bool {
-                self.as_str() == *word
             }
         }
 

@@ -161,7 +161,8 @@ pub(crate) struct MoveArgs {
     /// Checks everything and prints the plan, but changes nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Lets a tenant that has a backup go to a cell that keeps none.
+    /// Lets a tenant that has a backup go to a cell that keeps none. With --take-over: goes on
+    /// although a store of backups does not answer.
     #[arg(long)]
     pub(crate) without_backup: bool,
 }
@@ -193,7 +194,7 @@ pub(crate) struct AccessArgs {
 
 /// Where a backup is, if not where the cell keeps it.
 #[derive(Args)]
-pub(crate) struct BackupArgs {
+pub(crate) struct StoreArgs {
     /// Reads the backup in its store, for a cell that is gone: s3://BUCKET/PATH, gs://BUCKET/PATH,
     /// az://CONTAINER/PATH or file:///DIRECTORY. `cell restore` needs it. For the other commands
     /// the cell reads its own backup by default.
@@ -202,6 +203,12 @@ pub(crate) struct BackupArgs {
     /// File with the key of --backup.
     #[arg(long, value_name = "FILE", env = "TENURECTL_BACKUP_KEY_FILE")]
     pub(crate) backup_key_file: Option<PathBuf>,
+}
+
+#[derive(Args)]
+pub(crate) struct BackupArgs {
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
     /// Folder of the cell in --backup, if several cells have their backups there.
     #[arg(long, value_name = "NAME", requires = "backup")]
     pub(crate) backup_cell: Option<String>,
@@ -222,10 +229,28 @@ pub(crate) struct CellRestoreArgs {
     /// Also replaces tenants that have other data by now, which is lost.
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Takes the folder of --backup-cell although the cell went on in another one. Certificates
-    /// that were revoked there get in again.
+    /// Takes the tenants of --backup-cell although other folders may have later writes. Their later
+    /// revocations still hold.
     #[arg(long, requires = "backup_cell")]
     pub(crate) allow_stale: bool,
+    /// Takes a folder that a cell still writes, for a rehearsal. Give no client the new cell.
+    #[arg(long)]
+    pub(crate) allow_running: bool,
+    /// Checks everything and prints what would become of each tenant, but changes nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct UndeleteArgs {
+    /// UID of the tenant, if several had the name.
+    #[arg(long)]
+    pub(crate) uid: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+    /// Folder whose state is taken, if two cells have served the tenant at the same time.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) backup_cell: Option<String>,
 }
 
 #[derive(Subcommand)]
@@ -237,6 +262,9 @@ pub(crate) enum BackupCommands {
         #[command(flatten)]
         backup: BackupArgs,
     },
+    /// Lists the cells that have a folder in the store, with their last write, tenants, members,
+    /// address and CA. With --backup it needs no cell.
+    Cells(StoreArgs),
     /// Shows until when the backup reaches; exits with 1 if it is not up to date.
     Status,
     /// Shows which keys the backup needs, and when a replaced one can be removed.
@@ -246,7 +274,7 @@ pub(crate) enum BackupCommands {
     Shred {
         /// Name that the tenant had.
         name: String,
-        /// Its UID, if several deleted tenants had that name.
+        /// Its UID, if several tenants had that name, or if it was lost and not deleted.
         #[arg(long)]
         uid: Option<String>,
         /// Confirms that the tenant cannot be restored afterwards.
@@ -281,6 +309,9 @@ pub(crate) struct InitArgs {
     /// Keeps the CA in --out and signs certificates for these members, new ones if they have some.
     #[arg(long, conflicts_with = "force")]
     pub(crate) add_members: bool,
+    /// Keeps the CA in --out, and makes all other files for a new cell, such as after a disaster.
+    #[arg(long, conflicts_with_all = ["force", "add_members"])]
+    pub(crate) existing_ca: bool,
     /// Replaces all files in --out, the CA too.
     #[arg(long)]
     pub(crate) force: bool,
@@ -660,11 +691,13 @@ pub(crate) enum TenantCommands {
         #[arg(long)]
         yes: bool,
     },
-    /// Brings a deleted tenant back from the backup of its last cell, as of its last write, with
-    /// its UID and the credentials that counted then.
+    /// Brings a deleted or lost tenant back from the backup of its last cell, as of its last write,
+    /// with its UID and the credentials that counted then.
     Undelete {
         /// Name that the tenant had.
         name: String,
+        #[command(flatten)]
+        args: UndeleteArgs,
     },
     /// Shows how many keys and bytes a tenant has, by Kubernetes resource (the first two parts of a
     /// key). Reads all its keys.

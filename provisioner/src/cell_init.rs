@@ -29,10 +29,10 @@ pub enum InitError {
     #[error("--member {:?}: {}", .0, Member::read(.0).err().unwrap_or(GIVEN_TWICE))]
     Member(String),
     #[error(
-        "{0} is there already: --add-members signs for further members with the CA there is, --force makes everything anew"
+        "{0} is there already: --add-members signs for further members with the CA there is, --existing-ca for a new cell, --force makes everything anew"
     )]
     Exists(String),
-    #[error("read {path}: {what}; without --add-members a CA is made")]
+    #[error("read {path}: {what}; without --add-members or --existing-ca a CA is made")]
     Read { path: String, what: String },
     #[error("write {path}: {error}")]
     Write { path: String, error: std::io::Error },
@@ -154,15 +154,11 @@ pub fn init(dir: &Path, domain: Option<&str>, members: &[Member], start: Start) 
     let now_seconds = OffsetDateTime::now_utc().unix_timestamp();
     let sign = |ca: &Certified, bearer: Bearer<'_>| ca.sign(bearer, now_seconds - SKEW_SECONDS, LEAF_SECONDS);
     let ca = if start == Start::AddMembers {
-        let failed = |path: &Path, what| InitError::Read { path: path.display().to_string(), what };
-        let read = |path| read_pem(path).map_err(|error| failed(path, error.to_string()));
-        let ca_pem = read(&ca_cert)?;
-        let key = PrivateKey::from_pem(&read(&ca_key)?).map_err(|error| failed(&ca_key, error.to_string()))?;
-        Certified::new(&ca_pem, key).map_err(|error| failed(&ca_cert, error.to_string()))?
+        read_ca(dir)?
     } else {
         let ca = Certified::new_ca(&[("CN", domain.unwrap_or("tenure"))], PrivateKey::generate()?, now_seconds)?;
         write(dir, "ca", &ca)?;
-        write(dir, "admin", &sign(&ca, Bearer::Client { uri: ADMIN_URI, user: "admin" })?)?;
+        sign_administrator(dir)?;
         ca
     };
     for Member { name, hosts } in members {
@@ -175,6 +171,28 @@ pub fn init(dir: &Path, domain: Option<&str>, members: &[Member], start: Start) 
         write(&dir, "server", &sign(&ca, Bearer::Server { name, hosts: &hosts })?)?;
     }
     Ok(())
+}
+
+/// Makes `admin.crt` and `admin.key` with the CA in `dir`.
+///
+/// # Errors
+/// [`InitError`].
+pub fn sign_administrator(dir: &Path) -> Result<(), InitError> {
+    let from_seconds = OffsetDateTime::now_utc().unix_timestamp() - SKEW_SECONDS;
+    write(
+        dir,
+        "admin",
+        &read_ca(dir)?.sign(Bearer::Client { uri: ADMIN_URI, user: "admin" }, from_seconds, LEAF_SECONDS)?,
+    )
+}
+
+fn read_ca(dir: &Path) -> Result<Certified, InitError> {
+    let (ca_cert, ca_key) = (dir.join("ca.crt"), dir.join("ca.key"));
+    let failed = |path: &Path, what| InitError::Read { path: path.display().to_string(), what };
+    let read = |path| read_pem(path).map_err(|error| failed(path, error.to_string()));
+    let ca_pem = read(&ca_cert)?;
+    let key = PrivateKey::from_pem(&read(&ca_key)?).map_err(|error| failed(&ca_key, error.to_string()))?;
+    Certified::new(&ca_pem, key).map_err(|error| failed(&ca_cert, error.to_string()))
 }
 
 /// Returns the command that starts `member`, one of the `members` of a new cell.

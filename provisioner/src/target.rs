@@ -8,6 +8,7 @@ use futures::future::join_all;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{Cell, Cells, CellsError, ENDPOINT_DEFAULT, Reached, find};
 use tenure_provisioner::connect::TlsFiles;
+use tenure_provisioner::fleet::life::Witnesses;
 use tenure_units::without_passwords;
 
 /// Name of this machine's member while no cell is known. Output shows it, so `--cell` takes it.
@@ -143,6 +144,25 @@ impl Target {
             }
         }
         Ok(reached)
+    }
+
+    /// Connects to the chosen cells and then to all other known ones, because any may have had a
+    /// tenant last.
+    ///
+    /// # Errors
+    /// If a cell does not answer.
+    pub(crate) async fn witnesses(&self, tenant: &str) -> anyhow::Result<Witnesses> {
+        let mut cells = self.reached_for(tenant).await?;
+        for cell in self.known_cells()?.cells {
+            if cells.iter().all(|chosen| chosen.cell != cell) {
+                let known =
+                    cell.reach().await.context("every known cell has to answer, or be removed with cell remove")?;
+                if !known.is_same_cell(&cells[0]).await {
+                    cells.push(known);
+                }
+            }
+        }
+        Ok(Witnesses::of_cells(cells))
     }
 
     /// Connects to the known cells except this one. Each that does not answer causes a warning.

@@ -12,7 +12,9 @@ use kube::api::ListParams;
 use serde_json::{Map, Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::AdminRefusal;
+use tenure_provisioner::fleet::life::Witnesses;
 use tenure_provisioner::fleet::placement::hosted;
+use tenure_provisioner::transfer::TransferError;
 
 use super::manifests::{self, CELLS_PATH};
 use super::scope::ManagedScope;
@@ -22,13 +24,12 @@ use crate::api::managed::BootstrapSource;
 use crate::api::schema::short_hash;
 use crate::link::{CellLink, address_of};
 use crate::objects::{apply, delete, delete_own, get_own, merge};
-use crate::problem::{OUTDATED, Problem};
+use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// Annotation of the restore's pod: a hash of what it does, and for which volumes. On those it is a
 /// hash of the moment that they get.
 const TASK_ANNOTATION: &str = "tenure.dev/restore";
-
-const FAILED: &str = "RestoreFailed";
 
 /// Returns once the cell, which answers, has all that it is to begin with.
 pub(super) async fn complete(
@@ -49,9 +50,12 @@ pub(super) async fn complete(
                 begin(cell, survey, link, folder.is_none() && from.backup.is_none(), &moment).await?;
             }
             match restore(cell, manifests::restore_pod(cell, from, folder), survey, link).await {
-                Err(failed) if failed.reason == FAILED && is_empty && from.backup.is_none() => {
+                Err(failed) if failed.reason == Reason::RestoreFailed && is_empty && from.backup.is_none() => {
                     let (folders, _) = other_folders(cell, link).await.unwrap_or_default();
-                    Err(Problem::new(FAILED, format!("{}; the store has [{}]", failed.message, folders.join(", "))))
+                    Err(Problem::new(
+                        Reason::RestoreFailed,
+                        format!("{}; the store has [{}]", failed.message, folders.join(", ")),
+                    ))
                 }
                 outcome => outcome,
             }
@@ -61,22 +65,27 @@ pub(super) async fn complete(
         None => {
             let patch = json!({ "metadata": { "annotations": { INCOMPLETE_ANNOTATION: "true" } } });
             merge(&cell.operator.cluster_api::<CellObject>(), cell.object, patch).await?;
-            Err(Problem::new(OUTDATED, "the restore is given up"))
+            Err(Problem::new(Reason::Outdated, "the restore is given up"))
         }
     }
 }
 
 /// Returns the folders of other cells in the cell's store: those that no `Cell` writes, and whether
-/// there are more. A member of version 0.1.0 tells of none.
+/// there are more. A folder whose cell went on in another one does not count. A member of version 0.1.0 tells of none.
 async fn other_folders(cell: ManagedScope<'_>, link: &mut CellLink) -> Result<(Vec<String>, bool), Problem> {
     let request = api::GetBackupRequest { tenant: String::new(), without_tenants: true };
     let mut folders = match link.client.list_backup(request).await {
         Err(refusal) if AdminRefusal::of(&refusal) == AdminRefusal::UnknownCall => Vec::new(),
         Err(refusal) => {
-            return Err(Problem::new("Founding", format!("look for an earlier backup: {}", refusal.message())));
+            return Err(Problem::new(Reason::Founding, format!("look for an earlier backup: {}", refusal.message())));
         }
         Ok(backup) => backup.into_inner().other_folders,
     };
+    if !folders.is_empty() {
+        let evidence = Witnesses::of_cells([link.patient()]).ask::<TransferError>(None).await?;
+        let own = evidence.cells.first().and_then(|own| own.folder.as_deref());
+        folders.retain(|folder| evidence.successor(folder, own).is_none());
+    }
     let all = folders.len();
     for other in cell.operator.cluster_api::<CellObject>().list(&ListParams::default()).await? {
         let id = other.status.and_then(|status| status.cluster_id);
@@ -99,7 +108,7 @@ async fn check_first(cell: ManagedScope<'_>, link: &mut CellLink) -> Result<(), 
          Empty if none of these folders is this cell's: {}",
         folders.join(", ")
     );
-    Err(Problem::new("EarlierBackup", message))
+    Err(Problem::new(Reason::EarlierBackup, message))
 }
 
 /// Notes on the volumes which moment they get. With `is_guessed` `tenurectl` chooses the folder.
@@ -112,11 +121,11 @@ async fn begin(
 ) -> Result<(), Problem> {
     if hosted(&link.status) > 0 {
         let message = "tenants of another folder or time are back already: delete the members' claims and pods first";
-        return Err(Problem::new(FAILED, message));
+        return Err(Problem::new(Reason::RestoreFailed, message));
     }
     if is_guessed && let (folders, true) = other_folders(cell, link).await? {
         let message = format!("other Cells use the store too: set bootstrap.folder to one of: {}", folders.join(", "));
-        return Err(Problem::new(FAILED, message));
+        return Err(Problem::new(Reason::RestoreFailed, message));
     }
     for claim in survey.claims.values() {
         merge(&cell.operator.own_api(), claim, json!({ "metadata": { "annotations": { TASK_ANNOTATION: moment } } }))
@@ -144,11 +153,14 @@ async fn restore(cell: ManagedScope<'_>, mut wanted: Value, survey: &Survey, lin
                 return Ok(());
             } else if let Some(words) = last_words(&pod) {
                 let last = words.lines().next_back().unwrap_or_default();
-                return Err(Problem::new(FAILED, format!("{back}, and the pod {name} will try again: {last}")));
+                return Err(Problem::new(
+                    Reason::RestoreFailed,
+                    format!("{back}, and the pod {name} will try again: {last}"),
+                ));
             }
         }
     }
-    Err(Problem::new("Restoring", format!("the pod {name} restores the cell; {back}")))
+    Err(Problem::new(Reason::Restoring, format!("the pod {name} restores the cell; {back}")))
 }
 
 /// Tells `tenurectl` of all cells, so that it revives no tenant that another one serves.

@@ -18,8 +18,7 @@ use crate::context::Operator;
 use crate::jobs::JobProgress;
 use crate::link::CellLink;
 use crate::problem::Problem;
-
-pub(super) const NOT_FOUND: &str = "SourceNotFound";
+use crate::reason::Reason;
 
 /// A source that exists, and that the object may read.
 pub(super) enum FirstData {
@@ -33,7 +32,8 @@ pub(super) async fn source_object(operator: &Operator, object: &TenantObject) ->
     let Some(name) = object.spec.source.as_ref().and_then(|source| source.tenant.as_ref()) else {
         return Ok(None);
     };
-    let missing = Problem::new(NOT_FOUND, format!("this namespace has no Tenant {name}: name another source"));
+    let missing =
+        Problem::new(Reason::SourceNotFound, format!("this namespace has no Tenant {name}: name another source"));
     Ok(Some(operator.api_beside(object).get_opt(name).await?.ok_or(missing)?))
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn find(
             Err(error) => match error.status() {
                 Some(status) if status.code() == Code::NotFound => None,
                 Some(status) if status.code() == Code::FailedPrecondition => {
-                    return Err(Problem::new(NOT_FOUND, status.message()));
+                    return Err(Problem::new(Reason::SourceNotFound, status.message()));
                 }
                 _ => return Err(error.into()),
             },
@@ -68,7 +68,7 @@ pub(super) async fn find(
     }
     let (cell, namespace) = (&link.name, object.namespace().unwrap_or_default());
     let message = format!("Cell {cell} knows no tenant {from} with the label {NAMESPACE_LABEL}={namespace}");
-    Err(Problem::new(NOT_FOUND, message + ": name another source, or its cell"))
+    Err(Problem::new(Reason::SourceNotFound, message + ": name another source, or its cell"))
 }
 
 /// Returns a tenant as it was at a second, with the namespace that it had last.

@@ -81,7 +81,7 @@ impl TenantScope<'_> {
             None => {
                 let data = match source::find(operator, &self.object, &mut link).await {
                     // The source may have moved, so the tenant is placed anew.
-                    Err(problem) if problem.reason == source::NOT_FOUND => {
+                    Err(problem) if problem.reason == Reason::SourceNotFound => {
                         operator.jobs.stop(&self.object);
                         link.client.cancel_restore(api::CancelRestoreRequest { name: new.name }).await?;
                         self.status.cell = None;

@@ -19,9 +19,9 @@ use crate::commands::print::{explain_limits, print, print_as};
 use crate::target::{Mistake, Target, complete};
 
 pub(crate) fn init(args: &InitArgs) -> anyhow::Result<()> {
-    let InitArgs { out, domain, members, add_members, force } = args;
+    let InitArgs { out, domain, members, add_members, existing_ca, force } = args;
     let domain = domain.as_deref();
-    let start = match (add_members, force) {
+    let start = match (add_members | existing_ca, force) {
         (true, _) => Start::AddMembers,
         (false, true) => Start::Force,
         (false, false) => Start::New,
@@ -30,8 +30,14 @@ pub(crate) fn init(args: &InitArgs) -> anyhow::Result<()> {
     if let Some(domain) = domain.filter(|domain| !cell_init::is_host_name(domain)) {
         bail!(Mistake(format!("--domain {domain:?}: want a DNS name such as etcd.example")));
     }
-    let mut cell = if start == Start::AddMembers { cell_init::members_in(out) } else { members.clone() };
+    let mut cell = if *add_members { cell_init::members_in(out) } else { Vec::new() };
+    if cell.is_empty() {
+        cell.clone_from(&members);
+    }
     cell_init::init(out, domain, &members, start)?;
+    if *existing_ca {
+        cell_init::sign_administrator(out)?;
+    }
     for member in &members {
         // Members join one at a time, so a line does not name those that come later.
         match cell.iter_mut().find(|known| known.name == member.name) {
@@ -42,13 +48,13 @@ pub(crate) fn init(args: &InitArgs) -> anyhow::Result<()> {
         if let Some(first) = cell.iter().find(|other| other.host() == host).filter(|first| first.name != *name) {
             eprintln!("tenurectl: warning: {} and {name} are both at {host}: give them different ports", first.name);
         }
-        let state = if start == Start::AddMembers { " --initial-cluster-state existing" } else { "" };
+        let state = if *add_members { " --initial-cluster-state existing" } else { "" };
         print(&format!("{}{state}\n", cell_init::command(out, domain, &cell, member)))?;
     }
-    if start == Start::AddMembers {
+    if *add_members {
         eprintln!(
             "tenurectl: add a new member with `etcdctl member add` before you start it; --initial-cluster names all \
-             that have a directory in {}, so take out those that were removed",
+             that have a directory in {}, so take out those that were removed. For a new cell say --existing-ca",
             out.display()
         );
     } else {

@@ -26,7 +26,7 @@ fn text(reports: &[CellReport]) -> String {
     let row = |report: &CellReport| {
         let CellReport { name, status, placement, backup_until_seconds, .. } = report;
         if status.members.is_empty() {
-            return [vec![name.clone()], vec!["?".to_string(); 7]].concat();
+            return [vec![name.clone()], vec!["?".to_string(); 8]].concat();
         }
         let of = |used: String, most: Option<String>| most.map_or(used.clone(), |most| format!("{used} of {most}"));
         vec![
@@ -42,9 +42,14 @@ fn text(reports: &[CellReport]) -> String {
                 Some(0) => "?".to_string(),
                 Some(seconds) => moment(seconds * 1_000),
             },
+            match status.compared_at_ms {
+                0 => "-".to_string(),
+                at_ms => format!("{} min ago", (status.now_ms - at_ms).max(0) / 60_000),
+            },
         ]
     };
-    let head = ["CELL", "MEMBERS UP", "AGREE", "TENANTS", "STORED", "DISK FREE", "CORDONED", "BACKUP UNTIL"];
+    let head =
+        ["CELL", "MEMBERS UP", "AGREE", "TENANTS", "STORED", "DISK FREE", "CORDONED", "BACKUP UNTIL", "COMPARED"];
     let mut text = table(&head, &reports.iter().map(row).collect::<Vec<_>>());
     for report in reports {
         for finding in &report.findings {

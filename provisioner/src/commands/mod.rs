@@ -20,12 +20,20 @@ use clap::CommandFactory as _;
 use tenure_admin_api::v1::State;
 use tenure_provisioner::fleet::PROTECTED_LABEL;
 use tenure_provisioner::fleet::placement::PlacementChange;
+use tenure_provisioner::transfer::TransferError;
 
 use crate::args::past::PastCommands;
 use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
 
 /// Runs the command that the command line names.
 pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
+    run_until_interrupt(cli).await.inspect_err(|error| {
+        let causes = error.chain().find_map(|cause| cause.downcast_ref::<TransferError>());
+        print::print_candidates(causes.map(TransferError::candidates).unwrap_or_default());
+    })
+}
+
+async fn run_until_interrupt(cli: Cli) -> anyhow::Result<()> {
     let Some(left) = left_by_interrupt(&cli.command) else { return dispatch(cli).await };
     tokio::select! {
         biased;
@@ -45,7 +53,9 @@ fn left_by_interrupt(command: &Commands) -> Option<String> {
              move {name} --cancel deletes an unfinished copy"
         ),
         Commands::Tenant(TenantCommands::Restore { name, args }) => or_cancel(args.new_name.as_ref().unwrap_or(name)),
-        Commands::Tenant(TenantCommands::Import { name, .. } | TenantCommands::Undelete { name }) => or_cancel(name),
+        Commands::Tenant(TenantCommands::Import { name, .. } | TenantCommands::Undelete { name, .. }) => {
+            or_cancel(name)
+        }
         Commands::Tenant(TenantCommands::Clone { name, .. }) => {
             format!("the cell completes the copy by itself, unless you run tenurectl tenant restore {name} --cancel")
         }
@@ -97,7 +107,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
                     .await
             }
             CellCommands::Retire { name, keep_backup } => placement::retire(target, format, &name, keep_backup).await,
-            CellCommands::Restore(args) => backup::restore_cell(target, format, args).await,
+            CellCommands::Restore(args) => backup::cells::restore(target, format, args).await,
         },
         Commands::Tenant(command) => match command {
             TenantCommands::Create { name, limits, labels } => {
@@ -109,8 +119,8 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
                 let new = restore::new_tenant(&name, &limits, &labels, false)?;
                 restore::clone(target, format, &from, at_revision.unwrap_or(0), new).await
             }
-            TenantCommands::Move { name, to_cell: Some(to_cell), take_over: true, .. } => {
-                moves::take_over(target, format, &name, &to_cell).await
+            TenantCommands::Move { name, to_cell: Some(to_cell), take_over: true, how, .. } => {
+                moves::take_over(target, format, &name, &to_cell, how).await
             }
             TenantCommands::Move { name, to_cell: Some(to_cell), cancel: false, how, .. } => {
                 moves::run(target, format, &name, &to_cell, how).await
@@ -130,7 +140,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
                 tenant::labels(target, format, name, vec![format!("{PROTECTED_LABEL}-")]).await
             }
             TenantCommands::Delete { name, yes } => tenant::delete(target, format, name, yes).await,
-            TenantCommands::Undelete { name } => undo::undelete(target, format, &name).await,
+            TenantCommands::Undelete { name, args } => undo::undelete(target, format, &name, args).await,
             TenantCommands::Past(command) => past::run(target, format, command).await,
             TenantCommands::Usage { name } => tenant::usage(target, format, name).await,
             TenantCommands::Credentials { name, to, force } => {
@@ -151,9 +161,10 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
         },
         Commands::Backup(command) => match command {
             BackupCommands::List { name, backup } => backup::list(target, format, name, &backup).await,
+            BackupCommands::Cells(store) => backup::cells::list(target, format, &store).await,
             BackupCommands::Status => backup::status(target, format).await,
             BackupCommands::Keys => backup::keys::list(target, format).await,
-            BackupCommands::Shred { name, uid, yes: _ } => backup::keys::shred(target, format, name, uid).await,
+            BackupCommands::Shred { name, uid, yes: _ } => backup::shred::run(target, format, name, uid).await,
             BackupCommands::Verify { names, at, backup } => backup::verify(target, format, names, at, &backup).await,
         },
         Commands::Report(args) => past::report(target, args).await,

@@ -80,14 +80,18 @@ async fn whole_fleet(target: &Target) -> anyhow::Result<Vec<CellClient>> {
     Ok(fleet)
 }
 
-pub(super) async fn take_over(target: &Target, format: Format, name: &str, to_cell: &str) -> anyhow::Result<()> {
+pub(super) async fn take_over(
+    target: &Target,
+    format: Format,
+    name: &str,
+    to_cell: &str,
+    how: MoveArgs,
+) -> anyhow::Result<()> {
+    let options = MoveOptions { without_backup: how.without_backup };
     let mut to = CellClient::from(target.known_cells()?.named(to_cell)?.reach().await?);
-    let served = moves::take_over(&mut to, &mut whole_fleet(target).await?, name, &Terminal::default()).await;
+    let served = moves::take_over_with(&mut to, &whole_fleet(target).await?, name, options, &Terminal::default()).await;
     let tenant = served.with_context(|| format!("take {name:?} over"))?;
-    eprintln!(
-        "tenurectl: {name:?} is served by {to_cell:?}, and its clients need that cell's addresses. If a restore has \
-         brought it back in its old cell, delete it there with --cell, and then run tenurectl check"
-    );
+    eprintln!("tenurectl: {name:?} is served by {to_cell:?}, and its clients need that cell's addresses");
     settle_records(target, &to, name).await;
     print_tenant(format, &to.cell, Some(tenant))
 }

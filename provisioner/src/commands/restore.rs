@@ -6,9 +6,10 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 use tenure_admin_api::v1 as api;
-use tenure_archive::Until;
+use tenure_archive::{StoredBackup, Until};
 use tenure_etcd_client::{EtcdAddress, EtcdTls};
-use tenure_provisioner::cells::{CellsError, Reached};
+use tenure_provisioner::cells::Reached;
+use tenure_provisioner::fleet::life::{Evidence, Witnesses};
 use tenure_provisioner::fleet::placement::has_left;
 use tenure_provisioner::fleet::{CellClient, Residence};
 use tenure_provisioner::output::{Format, moment, table};
@@ -17,12 +18,13 @@ use tenure_provisioner::transfer::backup::{BackupReader, PastHistory};
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::Comeback;
+use tenure_provisioner::transfer::restore::plan::{RestoreFacts, RestorePlace, RestorePlan, plan_restore};
 use tenure_provisioner::transfer::restore::unpack::unpack;
 use tenure_provisioner::transfer::{NewTenant, TransferError, TransferNotice, is_empty, restore};
 use tenure_storage::HistoryEnd;
 
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
-use crate::commands::backup::store::{LastFor, in_store};
+use crate::commands::backup::store::in_store;
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
 use crate::commands::tenant::{check_unprotected, home_of_new, only_a_record, read_labels};
 use crate::commands::terminal::Terminal;
@@ -134,52 +136,72 @@ async fn in_backup(target: &Target, name: &str, until: Until, args: &RestoreArgs
         fleet.insert(if serves { 0 } else { fleet.len() }, cell.into());
         known = if serves { tenant } else { known.or(tenant) };
     }
-    // Only then does the backup decide who gets in.
-    let returns = to == name && known.as_ref().is_none_or(|tenant| has_left(tenant) || is_empty(tenant));
-    let stored = in_store(&args.backup, None, if returns { LastFor::Tenant(name) } else { LastFor::Nobody }).await?;
-    let first = fleet.first().filter(|_| returns).map(|cell| (**cell).clone());
-    if to != name && stored.is_none() && known.as_ref().is_some_and(|tenant| !has_left(tenant)) {
+    let stored = in_store(&args.backup).await?;
+    let served = known.as_ref().filter(|tenant| !has_left(tenant));
+    if to != name && stored.is_none() && served.is_some() {
         // Refuses a name that several cells serve, such as `default`.
         target.tenant(name).await?;
     }
     let find = async {
-        match stored {
+        match stored.clone() {
             Some(backup) => BackupReader::in_store(backup).await?.past(name, until).await,
-            None => restore::past_in_fleet(fleet, name, until, known.as_ref()).await,
+            None => restore::past_in_fleet(fleet.clone(), name, until, known.as_ref()).await,
         }
     };
     let mut past = find.await.with_context(|| of_backup(name))?;
-    if let Some(first) = first.filter(|_| !past.facts.is_deleted && !past.facts.newest.has_left()) {
-        let all = target.beside(&first).await.into_iter().chain([first]).collect();
-        let ended = restore::ended_after(all, name, past.backup_until_seconds()).await?;
-        past.facts.is_deleted = ended.contains_key(&past.facts.newest.lineage(name).uid_text());
+    if to != name {
+        let home = home(target, to, args.replace && target.tenant_if_any(to).await?.is_some()).await?;
+        return Ok((home, Source::Backup(past.into(), Comeback::Data { raises: false })));
     }
-    // A deleted tenant returns to its last cell, because its former cells proxy to that one.
-    let is_gone = to == name && past.facts.is_deleted && known.as_ref().is_none_or(has_left);
-    let home = match past.cell().filter(|_| is_gone) {
-        Some(last) if last.clone().tenant(name).await?.is_none() => {
-            for mut other in target.beside(last).await {
-                if let Some(tenant) = other.tenant(name).await?.filter(|tenant| !has_left(tenant)) {
-                    bail!(CellsError::TenantElsewhere { tenant: tenant.name, cell: other.cell.name });
-                }
-            }
-            Home { cell: last.clone(), replaced: None }
-        }
-        // A tenant that goes back in time replaces itself.
-        _ if to == name => home(target, to, known.is_some()).await?,
-        _ => home(target, to, args.replace && target.tenant_if_any(to).await?.is_some()).await?,
+    // A tenant with data keeps its present settings, so no other state matters.
+    let evidence = match served.filter(|tenant| !is_empty(tenant)) {
+        Some(_) => Evidence::default(),
+        None => evidence_on(target, name, &fleet, stored.as_ref()).await?,
     };
-    let comeback = match to == name {
-        true => Comeback::under_own_name(home.replaced.as_ref(), &past, args.keep_revisions, args.replace),
-        false => Ok(Comeback::Data { raises: false }),
+    let cells: Vec<String> = fleet.iter().map(|cell| cell.cell.name.clone()).collect();
+    let plan = plan_restore(&RestoreFacts {
+        name,
+        past: &past.facts,
+        folder_in_store: stored.as_ref().map(StoredBackup::name),
+        cells: &cells,
+        present: known.as_ref(),
+        evidence: &evidence,
+        keeps_revisions: args.keep_revisions,
+        replaces_other: args.replace,
+    });
+    let RestorePlan { place, comeback, guards } = plan.with_context(|| of_backup(name))?;
+    let last = fleet.into_iter().find(|cell| place == RestorePlace::LastCell(cell.cell.name.clone()));
+    let home = match last {
+        Some(cell) => Home { cell, replaced: None },
+        None => home(target, name, place == RestorePlace::Present).await?,
     };
-    Ok((home, Source::Backup(past.into(), comeback.with_context(|| of_backup(name))?)))
+    past.guards = guards;
+    Ok((home, Source::Backup(past.into(), comeback)))
+}
+
+/// Asks the `chosen` cells, all others that answer, and the store that is read.
+async fn evidence_on(
+    target: &Target,
+    name: &str,
+    chosen: &[CellClient],
+    stored: Option<&StoredBackup>,
+) -> anyhow::Result<Evidence> {
+    let mut cells = chosen.to_vec();
+    if let [only] = chosen {
+        cells.extend(target.beside(only).await.into_iter().map(CellClient::from));
+    }
+    let store = stored.map(|backup| backup.as_ref().clone());
+    let mut evidence = Witnesses { cells, store }.ask::<TransferError>(Some(name)).await?;
+    // The cell that gets the tenant may have lost its own store, of which a replica is read.
+    let own = stored.and(chosen.first()).filter(|_| chosen.len() == 1).map(|cell| cell.cell.name.as_str());
+    evidence.require_folders(own).context("another cell's backup may have later revocations")?;
+    Ok(evidence)
 }
 
 /// Finds an earlier revision of a tenant: in its own history, or in the backup if that is compacted
 /// or read in its store.
 async fn at_revision(target: &Target, name: &str, revision: i64, args: &RestoreArgs) -> anyhow::Result<(Home, Source)> {
-    if args.backup.backup.is_none()
+    if args.backup.store.backup.is_none()
         && args.new_name.is_none()
         && let (cell, tenant) = target.tenant(name).await?
         && let Some(usage) = tenant.usage.as_ref().filter(|usage| revision >= usage.compact_revision)

@@ -250,7 +250,7 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
     if let Residence::Left { to } = &residence {
         eprintln!("tenurectl: this only ends the proxying of {name:?}, and deletes nothing at {}", to.join(","));
     } else if residence.is_served() && name != "default" {
-        eprintln!("tenurectl: {}", undo::of_deletion(&cell, &name).await);
+        eprintln!("tenurectl: {}", undo::of_deletion(&cell, &tenant).await);
         others = target.beside(&cell).await;
     }
     if !yes {

@@ -5,11 +5,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{Cell, Reached};
+use tenure_provisioner::fleet::life::{UndeleteWish, Witnesses};
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::output::{self, Format};
-use tenure_provisioner::transfer::restore::undelete;
+use tenure_provisioner::transfer::restore::undelete::undelete_as;
 use tokio::time::{sleep, timeout};
 
+use crate::args::UndeleteArgs;
+use crate::commands::backup::store;
 use crate::commands::print::{print_tenant, warn_of_quota};
 use crate::commands::terminal::Terminal;
 use crate::target::Target;
@@ -19,19 +22,12 @@ const ADVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
 
-pub(super) async fn undelete(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {
-    // Any cell may have had the name last, so the flags only add a cell.
-    let mut fleet = target.reached_for(name).await?;
-    for cell in target.known_cells()?.cells {
-        if fleet.iter().all(|chosen| chosen.cell != cell) {
-            let known = cell.reach().await.context("every known cell has to answer, or be removed with cell remove")?;
-            if !known.is_same_cell(&fleet[0]).await {
-                fleet.push(known);
-            }
-        }
-    }
-    let fleet = fleet.into_iter().map(Into::into).collect();
-    let back = undelete::undelete(fleet, name, &Terminal::default()).await;
+pub(super) async fn undelete(target: &Target, format: Format, name: &str, args: UndeleteArgs) -> anyhow::Result<()> {
+    let witnesses = Witnesses { store: store::open(&args.store)?, ..target.witnesses(name).await? };
+    let wish =
+        UndeleteWish { uid: args.uid, folder: args.backup_cell.as_deref().map(store::folder_name).map(String::from) };
+    let or_cell = target.only_chosen().ok().map(|cell| cell.name);
+    let back = undelete_as(&witnesses, or_cell.as_deref(), name, &wish, &Terminal::default()).await;
     let (cell, tenant) = back.with_context(|| format!("undelete {name:?}"))?;
     let api::Lineage { uid, restored_seconds, .. } = tenant.lineage.clone().unwrap_or_default();
     eprintln!("tenurectl: {name:?} (UID {uid}) is back as of {}", output::moment(restored_seconds * 1_000));
@@ -40,7 +36,8 @@ pub(super) async fn undelete(target: &Target, format: Format, name: &str) -> any
 }
 
 /// Returns whether, and for how long, the deletion of a tenant can be undone.
-pub(super) async fn of_deletion(cell: &Reached, name: &str) -> String {
+pub(super) async fn of_deletion(cell: &Reached, tenant: &api::Tenant) -> String {
+    let name = &tenant.name;
     let backup = timeout(ADVICE_TIMEOUT, async { Members::of(&cell.cell).await?.backup().await }).await;
     let problem = match backup {
         Ok(Err(error)) if is_without_backup(&error) => {
@@ -51,7 +48,8 @@ pub(super) async fn of_deletion(cell: &Reached, name: &str) -> String {
         }
         Ok(Ok(state)) if state.problem.is_empty() => {
             let until = output::moment(cell.status.now_ms + state.retention_seconds * 1_000);
-            return format!("tenurectl tenant undelete {name} undoes this until {until}");
+            let uid = timeout(ADVICE_TIMEOUT, uid_flag(cell, tenant)).await.ok().flatten().unwrap_or_default();
+            return format!("tenurectl tenant undelete {name}{uid} undoes this until {until}");
         }
         Ok(Ok(state)) => state.problem,
         Ok(Err(error)) => error.to_string(),
@@ -60,6 +58,13 @@ pub(super) async fn of_deletion(cell: &Reached, name: &str) -> String {
     format!(
         "warning: tenurectl tenant undelete {name} undoes this only if the backup is well, which is not shown: {problem}"
     )
+}
+
+/// Returns the flag that names a tenant, if the cell's store has another one of its name.
+async fn uid_flag(cell: &Reached, tenant: &api::Tenant) -> Option<String> {
+    let uid = &tenant.lineage.as_ref()?.uid;
+    let evidence = Witnesses::of_cells([cell.clone()]).ask::<anyhow::Error>(Some(&tenant.name)).await.ok()?;
+    evidence.lives().iter().any(|life| life.uid != *uid).then(|| format!(" --uid {uid}"))
 }
 
 /// Returns the command that brings back the tenant which a restore has replaced. It waits until the

@@ -2,13 +2,19 @@
 //! read-only administrator may run it.
 //!
 //! What must hold: whatever cannot be asked is a problem, so that a report without one is true.
+//! Every remedy runs as it is printed, and destroys nothing.
+
+mod across;
+mod backups;
 
 use std::collections::BTreeMap;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use serde::Serialize;
 use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::get_cell_response::Member;
+use tenure_admin_api::v1::get_member_report_response::Forwarding;
+use tenure_archive::summary::SummaryScope;
 use tenure_x509::Certificate;
 use tenure_x509::files::{certificates, certificates_of};
 use tonic::Code;
@@ -16,8 +22,9 @@ use tonic::Code;
 use super::cell::{Cell, Reached};
 use super::error::CellsError;
 use super::features::{CellFeatures, empty_if_unknown};
-use super::members::{Members, connections, is_without_backup};
-use super::placement::{CellPlacement, has_left, is_remnant_of};
+use super::life::{CellEvidence, Evidence, Witnesses};
+use super::members::{Members, is_without_backup};
+use super::placement::{CellPlacement, has_left};
 use super::residence::Residence;
 use super::retry::call;
 use crate::output::{bytes, moment, shell_word};
@@ -36,8 +43,19 @@ pub struct Finding {
     /// False for what is fine until the administrator wants to change it.
     pub is_problem: bool,
     pub what: String,
-    /// The command that mends it, or that leads to the mending.
+    /// The command that mends it, or that leads to the mending. It destroys nothing. A step on the
+    /// members' machines is a comment, which begins with `#`.
     pub remedy: String,
+}
+
+impl Finding {
+    fn problem(kind: &'static str, what: String, remedy: String) -> Self {
+        Finding { kind, is_problem: true, what, remedy }
+    }
+
+    fn note(kind: &'static str, what: String, remedy: String) -> Self {
+        Finding { kind, is_problem: false, what, remedy }
+    }
 }
 
 /// One cell. What could not be asked has its default.
@@ -53,6 +71,9 @@ pub struct CellReport {
     tenants: Option<Vec<api::Tenant>>,
     /// The certificates that it has signed, by the name of their tenant.
     signed: BTreeMap<String, Vec<Signed>>,
+    backup_folder: Option<String>,
+    /// How each forwarding record has fared at the member where it fared worst.
+    forwardings: BTreeMap<String, Forwarding>,
 }
 
 impl CellReport {
@@ -77,92 +98,76 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     // Version 0.1.0 does not tell a tenant that has left from one that is coming back.
     let is_whole =
         is_whole && reports.iter().all(|cell| cell.tenants.is_some() && CellFeatures::of(&cell.status).is_current);
-    let mut homes = BTreeMap::<String, Vec<(String, api::Tenant)>>::new();
-    for report in &reports {
-        for tenant in report.tenants.iter().flatten().filter(|of| !has_left(of)) {
-            homes.entry(tenant.name.clone()).or_default().push((report.name.clone(), tenant.clone()));
-        }
+    look_at_certificates(&mut reports);
+    let mut evidence = gather(&reports, cells).await;
+    let unread: Vec<_> =
+        evidence.cells.iter_mut().filter_map(|cell| Some((cell.name.clone(), cell.unread.take()?))).collect();
+    let lives = evidence.lives();
+    let by_name = lives.chunk_by(|one, other| one.name == other.name);
+    let mut found: Vec<_> = by_name.flat_map(|namesakes| across::findings(namesakes, &reports, is_whole)).collect();
+    if is_whole {
+        found.extend(backups::of_folders(&evidence, &lives));
     }
-    let urls_of = |of: &CellReport| of.status.members.iter().flat_map(|member| member.client_urls.clone()).collect();
-    let urls: BTreeMap<_, Vec<_>> = reports.iter().map(|of| (of.name.clone(), urls_of(of))).collect();
-    let names_of = |of: &CellReport| of.tenants.as_ref().map(|all| all.iter().map(|of| of.name.clone()).collect());
-    let names: BTreeMap<_, Option<Vec<_>>> = reports.iter().map(|of| (of.name.clone(), names_of(of))).collect();
-    // A tenant's former cells still list what they have signed for it.
-    let mut of_former = BTreeMap::<(String, i64), Vec<Signed>>::new();
     for report in &mut reports {
+        if let Some((_, error)) = unread.iter().find(|(cell, _)| *cell == report.name) {
+            report.add("backup", format!("the store's folders cannot be read: {error}"), "backup status");
+        }
+        let CellReport { name, findings, .. } = report;
+        findings.extend(found.extract_if(.., |(cell, _)| cell == name).map(|(_, finding)| finding));
+    }
+    reports
+}
+
+/// Adds the folders of the stores to what the cells have said. A store that fails is not asked again.
+async fn gather(reports: &[CellReport], cells: &[Cell]) -> Evidence {
+    let said = |report: &CellReport| {
+        Some(CellEvidence {
+            name: report.name.clone(),
+            folder: report.backup_folder.clone(),
+            tenants: report.tenants.clone()?,
+            now_seconds: report.status.now_ms / 1_000,
+            ..CellEvidence::default()
+        })
+    };
+    let mut evidence = Evidence { cells: reports.iter().filter_map(said).collect(), folders: Vec::new() };
+    let is_well = |report: &CellReport| report.backup_folder.is_some() && !report.has("backup");
+    let readers = cells.iter().zip(reports).filter(|(_, report)| is_well(report)).map(|(cell, _)| cell.reach());
+    Witnesses::of_cells(join_all(readers).await.into_iter().flatten())
+        .add_folders(&mut evidence, &SummaryScope::default())
+        .await;
+    evidence
+}
+
+/// Looks at the certificates of each served tenant, with those that its former cells have signed.
+fn look_at_certificates(reports: &mut [CellReport]) {
+    let mut of_former = BTreeMap::<(String, i64), Vec<Signed>>::new();
+    for report in reports.iter_mut() {
         for tenant in report.tenants.iter().flatten().filter(|tenant| !Residence::of(tenant).is_served()) {
             let signed = report.signed.remove(&tenant.name).unwrap_or_default();
             of_former.entry((tenant.name.clone(), tenant.created_at_ms)).or_default().extend(signed);
         }
     }
-    for report in &mut reports {
-        let tenants = report.tenants.clone().unwrap_or_default();
-        for tenant in tenants.iter().filter(|tenant| Residence::of(tenant).is_served()) {
+    for report in reports {
+        for tenant in report.served().cloned().collect::<Vec<_>>() {
             let former = of_former.remove(&(tenant.name.clone(), tenant.created_at_ms));
-            report.look_at_certificates(tenant, former.unwrap_or_default());
-        }
-        for tenant in tenants.iter().filter(|of| of.name != "default") {
-            let (name, homes) = (&tenant.name, homes.get(&tenant.name).map_or(&[][..], Vec::as_slice));
-            let residence = Residence::of(tenant);
-            let other = homes.iter().find(|(cell, other)| *cell != report.name && Residence::of(other).is_served());
-            if let Some((cell, other)) = other.filter(|_| residence.is_served()) {
-                // A restored tenant keeps that time, also where it has no UID.
-                let is_one = other.created_at_ms == tenant.created_at_ms;
-                let is_suspended = |of: &api::Tenant| of.state() == api::State::Suspended;
-                let (which, command) = match has_data(tenant) {
-                    // Of two empty ones, one may stay.
-                    false if !has_data(other) && report.name < *cell => continue,
-                    false => ("this one is empty", format!("tenant delete {name}")),
-                    true if is_one && is_suspended(other) && !is_suspended(tenant) => continue,
-                    true if is_one && is_suspended(tenant) && !is_suspended(other) => (
-                        "this copy is suspended: delete it, unless it has writes that you need",
-                        format!("tenant delete {name}"),
-                    ),
-                    true if is_one => (
-                        "both are one tenant: suspend the one that its clients do not use",
-                        format!("tenant suspend {name}"),
-                    ),
-                    true => {
-                        ("they are different tenants: one needs another name", format!("tenant clone {name} NEW-NAME"))
-                    }
-                };
-                report.add("duplicate", format!("cell {cell:?} serves a tenant {name:?} too, and {which}"), &command);
-            } else if has_left(tenant) && homes.is_empty() && is_whole {
-                let what =
-                    format!("{name:?} has left, and no known cell has it: restore its cell if that is lost, or else");
-                report.add("leftover", what, &format!("tenant delete {name}"));
-            } else if let Some((cell, _)) =
-                other.filter(|(_, of)| has_left(tenant) && has_data(tenant) && is_remnant_of(tenant, of))
-            {
-                let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(cell));
-                report.problem("leftover", format!("{name:?} has left, and its old data is still here"), remedy);
-            }
-            if let Some((cell, _)) = other.filter(|(_, of)| has_left(tenant) && is_remnant_of(tenant, of))
-                && !residence.leads_to(&urls[cell])
-            {
-                let what = format!(
-                    "{name:?} is proxied to {}, and not to the members of its cell",
-                    residence.proxied_to().join(",")
-                );
-                let next = urls.iter().find(|(_, urls)| residence.leads_to(urls));
-                let is_dead = next.and_then(|(next, _)| names[next].as_ref()).is_some_and(|all| !all.contains(name));
-                let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(cell));
-                report.findings.push(Finding { kind: "forwarding", is_problem: is_dead, what, remedy });
-            }
-            if has_left(tenant) && connections(tenant) > 0 {
-                let what = format!("{} connections of {name:?} are proxied to its cell", connections(tenant));
-                report.note("forwarding", what, format!("tenurectl tenant rotate {name} --out DIR"));
-            }
+            report.look_at_certificates(&tenant, former.unwrap_or_default());
         }
     }
-    reports
 }
 
 impl CellReport {
     /// Returns whether the members have the same data. `None`: they have compared none.
     pub fn members_agree(&self) -> Option<bool> {
-        let differs = self.findings.iter().any(|finding| finding.kind == DIFFERS);
+        let differs = self.has(DIFFERS);
         (differs || self.status.compared_at_ms != 0).then_some(!differs)
+    }
+
+    fn has(&self, kind: &str) -> bool {
+        self.findings.iter().any(|finding| finding.kind == kind)
+    }
+
+    fn member_urls(&self) -> Vec<String> {
+        self.status.members.iter().flat_map(|member| member.client_urls.clone()).collect()
     }
 
     /// Adds a problem that this command of `tenurectl` mends in this cell.
@@ -171,11 +176,11 @@ impl CellReport {
     }
 
     fn problem(&mut self, kind: &'static str, what: String, remedy: String) {
-        self.findings.push(Finding { kind, is_problem: true, what, remedy });
+        self.findings.push(Finding::problem(kind, what, remedy));
     }
 
     fn note(&mut self, kind: &'static str, what: String, remedy: String) {
-        self.findings.push(Finding { kind, is_problem: false, what, remedy });
+        self.findings.push(Finding::note(kind, what, remedy));
     }
 
     /// Returns how a certificate with this end is described, if that is soon.
@@ -192,7 +197,7 @@ impl CellReport {
             } else if member.is_learner && voters % 2 == 0 {
                 // A replacement that was left half done: with this vote one more member could fail.
                 let what = format!("member {:?} has no vote yet, so the cell has only {voters} voters", member.name);
-                self.problem("learner", what, format!("etcdctl member promote {:x}", member.id));
+                self.problem("learner", what, format!("# etcdctl member promote {:x}", member.id));
             }
         }
     }
@@ -206,11 +211,12 @@ impl CellReport {
         }
         if !CellFeatures::of(&self.status).is_current {
             let what = "it has only just started, or a member runs version 0.1.0, which does not report everything";
-            self.problem("version", what.to_string(), "tenured --version on each member, and upgrade.md".to_string());
+            self.problem("version", what.to_string(), "# tenured --version on each member, and upgrade.md".to_string());
         }
         let own = cell.tls.cert.iter().filter_map(|file| certificates(file).ok()).flatten();
         if let Some(ends) = own.filter_map(|der| end_ms(&der)).min().and_then(|end| self.ends(end)) {
-            self.add("certificate", format!("your own certificate {ends}"), "cell admin-credentials --out DIR");
+            let command = format!("cell admin-credentials --out admin-{:x}", self.status.cluster_id);
+            self.add("certificate", format!("your own certificate {ends}"), &command);
         }
         let mut members = Members::of(cell).await?;
         for error in &members.unanswered {
@@ -222,11 +228,13 @@ impl CellReport {
         }
         self.look_at_differences(&accused);
         self.ask_backup(&mut members).await;
+        self.ask_for_reports(&members).await?;
         let (tenants, member) = (members.tenants().await?, &mut members.reached[0]);
         self.placement = CellPlacement::of(tenants.iter().find(|tenant| tenant.name == "default").cloned());
         if self.placement.is_reached_by(&self.status) || self.status.tenants >= self.status.tenants_max {
-            let remedy = format!("tenurectl cell capacity {} --tenants N --stored-bytes N", shell_word(&self.name));
-            self.note("capacity", "it is at its capacity, and gets no new tenants".to_string(), remedy);
+            let remedy = format!("tenurectl cell capacity {}", shell_word(&self.name));
+            let what = "it is at its capacity, and gets no new tenants until --tenants or --stored-bytes raises that";
+            self.note("capacity", what.to_string(), remedy);
         }
         for restore in member.restores().await? {
             let what =
@@ -252,8 +260,8 @@ impl CellReport {
             let (name, tenants) = (&member.name, member.differing_tenants.join(", "));
             let what = format!("member {name:?} has other data of {tenants} than {reports} of {voters} voters");
             let remedy = match reports > voters / 2 {
-                true => format!("etcdctl member remove {id:x}, as in members-differ.md"),
-                false => "etcdctl get --consistency=s at each member shows which is right, as in members-differ.md"
+                true => format!("# etcdctl member remove {id:x}, as in members-differ.md"),
+                false => "# etcdctl get --consistency=s at each member shows which is right, as in members-differ.md"
                     .to_string(),
             };
             self.problem(DIFFERS, what, remedy);
@@ -268,9 +276,33 @@ impl CellReport {
             let Some(ends) = self.ends(seconds * 1_000) else { continue };
             let ends = if seconds == 0 { "cannot be used" } else { &ends };
             let what = format!("a certificate in {file} of the member at {} {ends}", member.cell.endpoints.join(","));
-            self.problem("certificate", what, "tenurectl cell init --add-members, as in certificates.md".to_string());
+            self.problem("certificate", what, "# tenurectl cell init --add-members, as in certificates.md".to_string());
         }
         Ok(status.members.into_iter().filter(|other| !other.differing_tenants.is_empty()).collect())
+    }
+
+    /// Has each member try the forwarding records, and compares their keys.
+    async fn ask_for_reports(&mut self, members: &Members) -> Result<(), CellsError> {
+        let ask = |mut member: Reached| async move {
+            let report = empty_if_unknown(call!(member.get_member_report(api::GetMemberReportRequest {})))?;
+            Ok::<_, CellsError>((member.cell.endpoints.join(","), report))
+        };
+        let mut keys = Vec::new();
+        for (member, report) in try_join_all(members.reached.iter().cloned().map(ask)).await? {
+            keys.push((member, report.backup_key_ids));
+            for probe in report.forwardings {
+                if self.forwardings.get(&probe.tenant).is_none_or(|known| known.error.is_empty()) {
+                    self.forwardings.insert(probe.tenant.clone(), probe);
+                }
+            }
+        }
+        self.findings.extend(backups::of_keys(&keys));
+        let (asked, all) = (members.reached.len() + members.unanswered.len(), self.status.members.len());
+        if asked < all {
+            let what = format!("only {asked} of its {all} members are known, so the others' settings are not checked");
+            self.note("member", what, "# add the cell again, with an --endpoint for each member".to_string());
+        }
+        Ok(())
     }
 
     async fn ask_backup(&mut self, members: &mut Members) {
@@ -280,15 +312,19 @@ impl CellReport {
                 self.problem(
                     "no-backup",
                     "it keeps no backup".into(),
-                    "tenured --backup URL --backup-key-file FILE".into(),
+                    "# start each member with --backup URL --backup-key-file FILE".into(),
                 );
             }
             Err(error) => self.add("backup", error.to_string(), "backup status"),
             Ok(state) => {
                 self.backup_until_seconds = Some(state.until_seconds);
+                self.backup_folder = Some(state.cell.clone());
                 if !state.problem.is_empty() {
                     self.add("backup", format!("the backup is not up to date: {}", state.problem), "backup status");
+                    return;
                 }
+                let each = members.reached.iter().map(|member| backups::of_member(member.clone(), &state));
+                self.findings.extend(join_all(each).await.into_iter().flatten());
             }
         }
     }
@@ -309,15 +345,16 @@ impl CellReport {
         let limit = tenant.effective_limits.and_then(|limits| limits.stored_bytes).filter(|limit| *limit > 0);
         if let Some(limit) = limit.filter(|limit| usage.stored_bytes > limit / 100 * NEAR_LIMIT_PERCENT) {
             let what = format!("{name:?} stores {} of {}", bytes(usage.stored_bytes), bytes(limit));
-            self.add("limit", what, &format!("tenant limits {name} --stored-bytes BYTES"));
+            self.add(
+                "limit",
+                what,
+                &format!("tenant limits {name} --stored-bytes {}", limit.max(usage.stored_bytes).saturating_mul(2)),
+            );
         }
         let own = certificates_of(&tenant.trusted_ca_pem).unwrap_or_default();
         if let Some(ends) = own.iter().filter_map(|der| end_ms(der)).max().and_then(|end| self.ends(end)) {
-            self.add(
-                "certificate",
-                format!("the CA of {name:?} {ends}"),
-                &format!("tenant trusted-ca {name} --file FILE"),
-            );
+            let remedy = format!("# with the tenant's next CA: tenurectl tenant trusted-ca {name} --file FILE");
+            self.problem("certificate", format!("the CA of {name:?} {ends}"), remedy);
         }
     }
 
@@ -333,10 +370,11 @@ impl CellReport {
             let what =
                 format!("the certificate {serial} of user {user:?} of {tenant:?} {ends}; revoke it if it is unused");
             let command = match last.uri.starts_with(tenure_admin_api::TENANT_URI_PREFIX) {
-                true => format!("tenant rotate {tenant} --out DIR"),
-                false => format!("cell admin-credentials --user {} --out DIR", shell_word(user)),
+                true => format!("tenant credentials {tenant}"),
+                false if last.uri == tenure_admin_api::ADMIN_URI => "cell admin-credentials".to_string(),
+                false => "cell admin-credentials --read-only".to_string(),
             };
-            self.add("certificate", what, &command);
+            self.add("certificate", what, &format!("{command} --user {} --out after-{serial}", shell_word(user)));
         }
     }
 }
@@ -357,10 +395,6 @@ async fn signed(member: &mut Reached, tenant: &str) -> Result<Vec<Signed>, Cells
     }
 }
 
-fn has_data(tenant: &api::Tenant) -> bool {
-    tenant.usage.as_ref().is_some_and(|usage| usage.revision > 1)
-}
-
 fn end_ms(der: &[u8]) -> Option<i64> {
     i64::try_from(Certificate::read(der).ok()?.not_after().as_secs()).ok()?.checked_mul(1_000)
 }
@@ -371,7 +405,7 @@ mod tests {
 
     #[test]
     fn a_learner_is_a_problem_only_where_its_vote_is_missed() {
-        for (voters, remedies) in [(2, &["etcdctl member promote a"][..]), (3, &[])] {
+        for (voters, remedies) in [(2, &["# etcdctl member promote a"][..]), (3, &[])] {
             let mut report = CellReport::default();
             report.status.members = vec![Member::default(); voters];
             report.status.members.push(Member { id: 10, is_learner: true, ..Member::default() });

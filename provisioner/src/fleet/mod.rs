@@ -7,6 +7,8 @@ pub mod check;
 mod client;
 pub(crate) mod error;
 pub(crate) mod features;
+#[doc(hidden)]
+pub mod life;
 pub mod members;
 pub mod placement;
 mod refusal;

@@ -18,6 +18,7 @@ use super::history::{HistorySource, relay, wire_position};
 use super::progress::{Step, TransferNotice};
 use super::writer::HistoryWriter;
 use crate::cells::CellsError;
+use crate::fleet::life::Guards;
 use crate::fleet::{AdminRefusal, CellClient, Residence, call, is_retryable};
 
 const OTHER_STATE: &str = "its store has another state of this backup";
@@ -27,6 +28,10 @@ const OTHER_STATE: &str = "its store has another state of this backup";
 pub struct BackupReader {
     via: Via,
     name: String,
+    /// The cell reads the folder `name` of its store in place of its own backup.
+    is_other_folder: bool,
+    /// The cell finds only the tenant with this id in that folder.
+    stay: Option<u32>,
     /// The second up to which it reaches.
     pub until_seconds: i64,
     reach: Arc<Reach>,
@@ -53,13 +58,36 @@ impl BackupReader {
         let backup =
             call!(cell.get_backup(api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false }))?;
         let (via, name, until_seconds) = (Via::Cell(Box::new(cell)), backup.cell, backup.until_seconds);
-        Ok(BackupReader { via, name, until_seconds, reach: Arc::default() })
+        Ok(BackupReader { via, name, is_other_folder: false, stay: None, until_seconds, reach: Arc::default() })
+    }
+
+    /// Has the cell read one folder of its store, for a restore into that same cell.
+    pub(super) fn in_folder(self, folder: &str) -> Self {
+        BackupReader { is_other_folder: self.name != folder, name: folder.to_string(), ..self }
+    }
+
+    /// Finds only the tenant with this id in the folder, also if a later one has its name.
+    pub(super) fn of_stay(&self, id: u32) -> Self {
+        match &self.via {
+            Via::Store(backup) => {
+                BackupReader { via: Via::Store(StoredBackup::of_stay(backup, &self.name, id)), ..self.clone() }
+            }
+            Via::Cell(_) => BackupReader { is_other_folder: true, stay: Some(id), ..self.clone() },
+        }
     }
 
     /// Reads a backup without its cell.
     pub async fn in_store(backup: StoredBackup) -> Result<Self, ArchiveError> {
-        let (name, [_, until_seconds, _]) = (backup.name().to_string(), backup.seconds().await?);
-        Ok(BackupReader { via: Via::Store(backup), name, until_seconds, reach: Arc::default() })
+        let name = backup.name().to_string();
+        let until_seconds = backup.span().await?.restorable_until;
+        Ok(BackupReader {
+            via: Via::Store(backup),
+            name,
+            is_other_folder: false,
+            stay: None,
+            until_seconds,
+            reach: Arc::default(),
+        })
     }
 
     /// Returns the names of the tenants at that second. A cell returns those that it has now and
@@ -85,6 +113,8 @@ impl BackupReader {
             facts,
             reading: Reading::Relayed,
             keeps_history: true,
+            guards: Guards::default(),
+            name_reused_ms: None,
             is_shut: false,
             prefers_cell: false,
             end: None,
@@ -103,6 +133,11 @@ pub struct PastHistory {
     reading: Reading,
     /// False if the tenant is going to be compacted as it opens.
     pub(super) keeps_history: bool,
+    /// What the tenant's other states know, if it comes back under its own name.
+    #[doc(hidden)]
+    pub guards: Guards,
+    /// For an undelete: certificates from this time on may be those of a later tenant.
+    pub(super) name_reused_ms: Option<i64>,
     /// The tenant opens suspended.
     pub(super) is_shut: bool,
     /// The cell reads the data if its own store has the same. Both then read the indexes, which is
@@ -146,7 +181,7 @@ impl PastHistory {
         };
         let folders = match &self.backup.via {
             Via::Store(backup) => [vec![backup.name().to_string()], backup.former_folders()].concat(),
-            Via::Cell(_) => Vec::new(),
+            Via::Cell(_) => Vec::from_iter(self.backup.is_other_folder.then(|| self.backup.name.clone())),
         };
         api::RestoreFromBackupRequest {
             tenant: self.tenant.clone(),
@@ -168,9 +203,9 @@ impl PastHistory {
             }
             Via::Cell(cell) => cell,
         };
-        match until_done(cell, &request).await {
+        match until_done(cell, &request, self.backup.stay).await {
             Ok(found) => (self.facts, self.reading) = (facts_of(found)?, Reading::ByCell),
-            Err(status) if AdminRefusal::of(&status) == AdminRefusal::UnknownCall => {
+            Err(status) if AdminRefusal::of(&status) == AdminRefusal::UnknownCall && self.backup.stay.is_none() => {
                 let all = call!(
                     cell.get_backup(api::GetBackupRequest { tenant: self.tenant.clone(), without_tenants: false })
                 )?
@@ -232,10 +267,10 @@ impl PastHistory {
         if !self.prefers_cell || self.backup.reach.is_none.load(Ordering::Relaxed) {
             return false;
         }
-        let mut found = until_done(writer.cell, &self.request()).await;
+        let mut found = until_done(writer.cell, &self.request(), self.backup.stay).await;
         if found.as_ref().is_err_and(is_retryable) {
             writer.cell.reconnect().await;
-            found = until_done(writer.cell, &self.request()).await;
+            found = until_done(writer.cell, &self.request(), self.backup.stay).await;
         }
         self.backup.reach.is_none.fetch_or(found.as_ref().is_err_and(is_retryable), Ordering::Relaxed);
         let why = match found {
@@ -293,7 +328,7 @@ impl PastHistory {
         let (request, mut failures) =
             (api::RestoreFromBackupRequest { id: writer.id, source, keeps_history, ..self.request() }, 0);
         loop {
-            let error = match until_done(writer.cell, &request).await {
+            let error = match until_done(writer.cell, &request, self.backup.stay).await {
                 Ok(done) if matches!(self.reading, Reading::Found(_)) && !self.is_same(&done) => {
                     TransferError::Backup(Status::failed_precondition(OTHER_STATE))
                 }
@@ -329,9 +364,16 @@ fn newer() -> TransferError {
 async fn until_done(
     cell: &mut CellClient,
     request: &api::RestoreFromBackupRequest,
+    stay: Option<u32>,
 ) -> Result<api::RestoreFromBackupResponse, Status> {
     loop {
-        let answer = cell.client.restore_from_backup(request.clone()).await?.into_inner();
+        let answer = match stay {
+            Some(stay_id) => {
+                cell.client.restore_stay(api::RestoreStayRequest { restore: Some(request.clone()), stay_id }).await
+            }
+            None => cell.client.restore_from_backup(request.clone()).await,
+        };
+        let answer = answer?.into_inner();
         if answer.is_done {
             return Ok(answer);
         }

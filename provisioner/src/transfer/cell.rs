@@ -1,23 +1,24 @@
 //! Rebuilds a lost cell from its backup, in a new one.
 //!
-//! The cell's own state comes first, because it says who is shut out. Then each tenant opens with
-//! all that it had, in one command.
+//! [`plan_cell`] decides which tenants come back. The cell's own state is restored first, because
+//! it says who is shut out. Then each tenant opens with all that it had, in one command.
 //!
 //! What must hold: whatever the new cell lacks afterwards is in the result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
 use tenure_admin_api::v1 as api;
-use tenure_archive::{StoredBackup, Until, batches};
+use tenure_archive::{ArchiveError, StoredBackup, Until, batches};
 use tenure_storage::CellRecord;
 
 use super::backup::BackupReader;
 use super::error::TransferError;
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
-use super::restore::{Comeback, ended_after, from_backup, is_same};
+use super::restore::{Comeback, from_backup, is_same};
 use super::writer::{NewTenant, is_empty};
-use crate::cells::Reached;
+use crate::cells::{CellsError, Reached};
+use crate::fleet::life::{CellPlan, CellWish, Evidence, Guards, TenantStep, Witnesses, plan_cell};
 use crate::fleet::{CellClient, Residence, retry};
 
 /// Tenants that are restored at the same time.
@@ -44,7 +45,7 @@ pub struct Rebuilt {
 }
 
 /// Restores the cell's own state and all its tenants. What is back already stays, so this can be
-/// repeated. A tenant whose name one of the `others` serves is left out.
+/// repeated. A tenant that has lived on in one of the `others`, or in another folder, is left out.
 pub async fn whole_cell(
     cell: &CellClient,
     others: Vec<Reached>,
@@ -52,73 +53,82 @@ pub async fn whole_cell(
     how: Rebuild,
     progress: &dyn Progress,
 ) -> Result<Rebuilt, TransferError> {
-    let [_, until_seconds, written_seconds] = backup.seconds().await?;
-    let mut rebuilt = Rebuilt { seconds: how.at_seconds.unwrap_or(until_seconds), ..Rebuilt::default() };
-    if rebuilt.seconds > until_seconds {
+    let cells = [cell.clone()].into_iter().chain(others.into_iter().map(CellClient::from)).collect();
+    let mut evidence = Witnesses { cells, store: Some(backup.as_ref().clone()) }.ask::<TransferError>(None).await?;
+    evidence.require_folders(Some(&cell.cell.name))?;
+    let wish = CellWish { at_seconds: how.at_seconds, allows_stale: false };
+    let plan = plan(&evidence, &cell.cell.name, backup, wish, progress).await?;
+    carry_out(cell, backup, plan, how, progress).await
+}
+
+/// Decides what a restore into this cell does, and tells what the administrator should know first.
+#[doc(hidden)]
+pub async fn plan(
+    evidence: &Evidence,
+    cell: &str,
+    backup: &StoredBackup,
+    wish: CellWish,
+    progress: &dyn Progress,
+) -> Result<CellPlan, TransferError> {
+    let until_seconds = backup.span().await?.restorable_until;
+    if wish.at_seconds > Some(until_seconds) {
         return Err(TransferError::BackupEnds(until_seconds));
     }
-    let names = backup.tenants(how.at_seconds).await?;
+    let mut names = backup.tenants(wish.at_seconds).await?;
     if names.is_empty() {
-        return Err(TransferError::BackupEmpty(rebuilt.seconds));
+        return Err(TransferError::BackupEmpty(wish.at_seconds.unwrap_or(until_seconds)));
     }
-    if written_seconds != until_seconds && (how.at_seconds.is_none() || backup.may_lack_settings().await?) {
-        rebuilt.left_out.push(TransferError::BackupIncomplete { whole: until_seconds, written: written_seconds });
+    let target = evidence.cell(cell).ok_or_else(|| CellsError::NoCell(cell.to_string()))?;
+    let folder = evidence.folder(backup.name()).ok_or_else(|| ArchiveError::NoCell(backup.name().to_string()))?;
+    let created_later: Vec<String> = backup.tenants(None).await?.difference(&names).cloned().collect();
+    for forwarded in &folder.forwardings {
+        names.remove(&forwarded.name);
     }
-    progress.step("cell", Step::Adopt).await;
-    let records = backup.records().await?;
-    let has_left = |record: &CellRecord| {
-        let CellRecord::Tenant(name, profile) = record else { return None };
-        profile.has_left().then(|| name.clone())
-    };
-    let moved: Vec<String> = records.iter().filter_map(has_left).collect();
-    let mut admin = cell.clone();
-    for records in batches(records) {
-        let request = api::AdoptCellRequest { records: records.iter().map(|record| record.encode().into()).collect() };
-        match retry!(admin.adopt_cell(request.clone())) {
-            Ok(_) => {}
-            Err(error) if error.is_retryable() => return Err(error.into()),
-            Err(error) => {
-                rebuilt.left_out.push(TransferError::NotAdopted(error));
-                break;
-            }
+    let plan = plan_cell(evidence, target, folder, &names, wish)?;
+    let notices = created_later.into_iter().map(TransferNotice::CreatedLater);
+    let notices = notices.chain(plan.keeps_settings.then(|| TransferNotice::KeepsSettings(cell.to_string())));
+    for notice in notices.chain(TransferNotice::of_evidence(evidence, cell, &folder.name)) {
+        Reporter(progress, "cell").notice(notice);
+    }
+    Ok(plan)
+}
+
+/// Does what a [`plan`] says.
+#[doc(hidden)]
+pub async fn carry_out(
+    cell: &CellClient,
+    backup: &StoredBackup,
+    plan: CellPlan,
+    how: Rebuild,
+    progress: &dyn Progress,
+) -> Result<Rebuilt, TransferError> {
+    let span = backup.span().await?;
+    let (whole, written) = (span.restorable_until, span.written_until);
+    let mut rebuilt = Rebuilt { seconds: how.at_seconds.unwrap_or(whole), ..Rebuilt::default() };
+    if written != whole && (how.at_seconds.is_none() || backup.may_lack_settings().await?) {
+        rebuilt.left_out.push(TransferError::BackupIncomplete { whole, written });
+    }
+    rebuilt.left_out.extend(adopt(&mut cell.clone(), backup.records().await?, &plan, progress).await?);
+    let own = BackupReader::in_store(backup.clone()).await?;
+    let (mut wanted, mut later) = (Vec::new(), BTreeMap::new());
+    for folder in plan.later_folders {
+        let reader = BackupReader::in_store(StoredBackup::open(backup, &folder).await?).await?;
+        later.insert(folder, reader);
+    }
+    for (name, state, step) in plan.tenants {
+        let reader = state.and_then(|state| later.get(&state.folder)).unwrap_or(&own);
+        match step {
+            TenantStep::Restore(guards) => wanted.push((name, reader.clone(), *guards)),
+            TenantStep::Skip(why) => Reporter(progress, &name).notice(TransferNotice::Skipped(name.clone(), why)),
+            TenantStep::LeaveOut(why) => rebuilt.left_out.push(why.into()),
         }
     }
-    Reporter(progress, "cell").event(ProgressEvent::Ended);
-    for name in &moved {
-        match admin.tenant(name).await? {
-            Some(tenant) if !Residence::of(&tenant).is_served() => {
-                Reporter(progress, name).notice(TransferNotice::Forwarded(name.clone()))
-            }
-            Some(_) | None => rebuilt.left_out.push(TransferError::NotForwarded(name.clone())),
-        }
-    }
-    for name in backup.tenants(None).await?.difference(&names) {
-        Reporter(progress, name).notice(TransferNotice::CreatedLater(name.clone()));
-    }
-    let mut served = BTreeMap::new();
-    for mut other in others.iter().cloned() {
-        let all = other.tenants(api::ListTenantsRequest::default()).await?.into_iter();
-        let there = all.filter(|tenant| Residence::of(tenant).is_served() && tenant.name != "default");
-        served.extend(there.map(|tenant| (tenant.name, other.cell.name.clone())));
-    }
-    let mut names: Vec<String> = names.into_iter().filter(|name| !moved.contains(name)).collect();
-    for name in names.extract_if(.., |name| served.contains_key(name)) {
-        rebuilt.left_out.push(TransferError::ServedElsewhere { cell: served[&name].clone(), tenant: name });
-    }
-    let ended = ended_after(others, "", until_seconds).await?;
-    for of in if ended.is_empty() { Vec::new() } else { backup.survey(None, false).await? } {
-        let cell = of.lineage.filter(|_| of.gone_seconds == 0).and_then(|lineage| ended.get(&lineage.uid_text()));
-        if let Some((cell, at)) = cell.zip(names.iter().position(|name| *name == of.name && name != "default")) {
-            rebuilt.left_out.push(TransferError::EndedElsewhere { cell: cell.clone(), tenant: names.remove(at) });
-        }
-    }
-    let reader = &BackupReader::in_store(backup.clone()).await?;
-    let restore = |name: String| async move {
-        let restored = one_tenant(&mut cell.clone(), reader, how, Reporter(progress, &name)).await;
+    let restore = |(name, reader, guards): (String, BackupReader, Guards)| async move {
+        let restored = one_tenant(&mut cell.clone(), &reader, guards, how, Reporter(progress, &name)).await;
         Reporter(progress, &name).event(ProgressEvent::Ended);
         (name, restored)
     };
-    let mut results: Vec<_> = stream::iter(names).map(restore).buffer_unordered(TENANTS_TOGETHER).collect().await;
+    let mut results: Vec<_> = stream::iter(wanted).map(restore).buffer_unordered(TENANTS_TOGETHER).collect().await;
     results.sort_by(|(one, _), (other, _)| one.cmp(other));
     for (name, result) in results {
         match result {
@@ -132,10 +142,61 @@ pub async fn whole_cell(
     Ok(rebuilt)
 }
 
+/// Gives the cell the lost cell's own state, as far as the plan allows. Returns what is left out.
+async fn adopt(
+    cell: &mut CellClient,
+    mut records: Vec<CellRecord>,
+    plan: &CellPlan,
+    progress: &dyn Progress,
+) -> Result<Vec<TransferError>, TransferError> {
+    progress.step("cell", Step::Adopt).await;
+    if plan.has_other_ca {
+        // The cell would list those certificates as valid.
+        records.retain(|record| !matches!(record, CellRecord::Issued(..)));
+    }
+    if plan.keeps_settings {
+        let own = retry!(cell, cell.tenants(api::ListTenantsRequest::default()).await)?;
+        let own: BTreeSet<String> = own.into_iter().map(|tenant| tenant.name).collect();
+        records.retain(|record| match record {
+            CellRecord::Former(name) | CellRecord::Issued(name, _) | CellRecord::Tenant(name, _) => !own.contains(name),
+            CellRecord::Folder(_) => true,
+            CellRecord::Defaults(_) | CellRecord::Access(_) | _ => false,
+        });
+    }
+    let has_left = |record: &CellRecord| {
+        let CellRecord::Tenant(name, profile) = record else { return None };
+        profile.has_left().then(|| name.clone())
+    };
+    let moved: Vec<String> = records.iter().filter_map(has_left).collect();
+    let mut left_out = Vec::new();
+    for records in batches(records) {
+        let request = api::AdoptCellRequest { records: records.iter().map(|record| record.encode().into()).collect() };
+        match retry!(cell.adopt_cell(request.clone())) {
+            Ok(_) => {}
+            Err(error) if error.is_retryable() => return Err(error.into()),
+            Err(error) => {
+                left_out.push(TransferError::NotAdopted(error));
+                break;
+            }
+        }
+    }
+    Reporter(progress, "cell").event(ProgressEvent::Ended);
+    for name in moved {
+        match cell.tenant(&name).await? {
+            Some(tenant) if !Residence::of(&tenant).is_served() => {
+                Reporter(progress, &name).notice(TransferNotice::Forwarded(name.clone()))
+            }
+            Some(_) | None => left_out.push(TransferError::NotForwarded(name)),
+        }
+    }
+    Ok(left_out)
+}
+
 /// Returns the tenant, and its second if that is earlier than the one asked for.
 async fn one_tenant(
     cell: &mut CellClient,
     backup: &BackupReader,
+    guards: Guards,
     how: Rebuild,
     report: Reporter<'_>,
 ) -> Result<(api::Tenant, Option<i64>), TransferError> {
@@ -146,11 +207,17 @@ async fn one_tenant(
         return Err(TransferError::HasLeft);
     }
     // A deleted customer could sign new certificates with a CA of its own.
-    past.is_shut = past.facts.is_deleted && !past.facts.newest.trusted_ca.is_empty();
+    let mut newest = past.facts.newest.clone();
+    guards.apply_to(&mut newest);
+    past.is_shut = (past.facts.is_deleted || guards.has_ended) && !newest.trusted_ca.is_empty();
+    past.guards = guards;
     past.prefers_cell = true;
+    // It may be back from a later folder of the same cell.
+    let takes_later = how.at_seconds.is_none() && !how.replaces_data;
+    let is_wanted = |seconds: i64| seconds == past.facts.seconds || (takes_later && seconds > past.facts.seconds);
     let is_back = |tenant: &api::Tenant| {
         is_same(tenant, &past.facts)
-            && tenant.lineage.as_ref().is_none_or(|of| of.restored_seconds == past.facts.seconds)
+            && tenant.lineage.as_ref().is_none_or(|lineage| is_wanted(lineage.restored_seconds))
     };
     let tenant = match retry!(cell, cell.tenant(name).await)? {
         // Version 0.1.0 opens a tenant in two steps, and has done the first.

@@ -5,6 +5,7 @@ use tenure_etcd_client::EtcdError;
 use tonic::Status;
 
 use crate::cells::CellsError;
+use crate::fleet::life::{LifeError, TenantState};
 use crate::fleet::placement::PlaceError;
 use crate::fleet::{AdminRefusal, FailureKind, is_retryable};
 use crate::import::{FollowError, SpoolError};
@@ -20,6 +21,8 @@ pub enum TransferError {
     Cell(#[from] CellsError),
     #[error(transparent)]
     Place(#[from] PlaceError),
+    #[error(transparent)]
+    Life(#[from] LifeError),
     #[error(transparent)]
     File(#[from] RestoreError),
     #[error(transparent)]
@@ -171,8 +174,15 @@ impl TransferError {
             Self::Etcd(error) if error.may_pass() => FailureKind::Unavailable,
             Self::Unfit { .. } | Self::OtherTenant { .. } => FailureKind::Unfit,
             Self::NameInUse { .. } | Self::NameTaken { .. } | Self::HasData => FailureKind::Conflict,
+            Self::Life(LifeError::InUse(_)) => FailureKind::Conflict,
             _ => FailureKind::Other,
         }
+    }
+
+    /// Returns the states of a tenant that the administrator has to tell apart.
+    #[doc(hidden)]
+    pub fn candidates(&self) -> Vec<&TenantState> {
+        if let Self::Life(error) = self.cause() { error.candidates() } else { Vec::new() }
     }
 
     /// Returns the error without those that only add to its text.

@@ -12,6 +12,7 @@
 mod cancel;
 pub mod forwarding;
 mod source;
+mod take_over;
 
 use std::time::Duration;
 
@@ -23,13 +24,13 @@ use tokio::time::Instant;
 use tonic::Code;
 
 pub use self::cancel::cancel;
+pub use self::take_over::{take_over, take_over_with};
 use super::error::TransferError;
 use super::history::LiveHistory;
-use super::preflight::{MoveOptions, check, gives_way, has_forked, prepare};
+use super::preflight::{MoveOptions, check, gives_way, prepare};
 use super::progress::{Progress, Reporter, Step, TransferNotice, warn_of_sharing};
 use super::writer::{HistoryWriter, NewTenant};
 use crate::cells::CellsError;
-use crate::fleet::placement::is_remnant_of;
 use crate::fleet::{AdminRefusal, CellClient, Residence, call, retry};
 
 pub const STEPS: [Step; 9] = [
@@ -184,27 +185,6 @@ async fn write_rest(
 async fn serve(to: &mut CellClient, report: Reporter<'_>) -> Result<api::Tenant, CellsError> {
     report.step(Step::Serve).await;
     Ok(retry!(to.serve_tenant(api::ServeTenantRequest { name: report.1.to_string() }))?.tenant.unwrap_or_default())
-}
-
-/// Has `to` serve the whole copy of a move whose old cell was lost, with its decision if there was
-/// one. `fleet` must have all cells. One that was restored since keeps serving its older data.
-pub async fn take_over(
-    to: &mut CellClient,
-    fleet: &mut [CellClient],
-    name: &str,
-    progress: &dyn Progress,
-) -> Result<api::Tenant, TransferError> {
-    if let Some(copy) = to.tenant(name).await? {
-        for cell in fleet {
-            let serves = |tenant: api::Tenant| {
-                Residence::of(&tenant).is_served() && is_remnant_of(&copy, &tenant) && !has_forked(&copy, &tenant)
-            };
-            if cell.tenant(name).await?.is_some_and(serves) {
-                return Err(TransferError::StillServed(cell.cell.name.clone()));
-            }
-        }
-    }
-    Ok(serve(to, Reporter(progress, name)).await?)
 }
 
 /// Completes a move that ended between its last two steps. Returns the tenant and the place of its

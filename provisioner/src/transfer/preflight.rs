@@ -9,6 +9,7 @@ use super::error::TransferError;
 use super::writer::is_empty;
 use crate::cells::CellsError;
 use crate::credentials::{certificates_from, new_request};
+use crate::fleet::life::TenantState;
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::is_remnant_of;
 use crate::fleet::{CellClient, CellFeatures, PROTECTED_LABEL, Residence, retry};
@@ -91,15 +92,17 @@ pub(super) async fn gives_way(to: &mut CellClient, tenant: &api::Tenant) -> Resu
             Err(TransferError::OtherTenant { cell: to.cell.name.clone(), tenant: found.name })
         }
         // The move may have been decided, and the old cell has lost that decision.
-        Some(copy) if Residence::of(&copy).is_arriving() && has_forked(&copy, tenant) => {
+        Some(copy) if Residence::of(&copy).is_arriving() && may_be_later(&copy, tenant) => {
             Err(TransferError::LaterCopy(to.cell.name.clone()))
         }
         found => Ok(found.is_some()),
     }
 }
 
-pub(super) fn has_forked(copy: &api::Tenant, tenant: &api::Tenant) -> bool {
-    copy.lineage.as_ref().zip(tenant.lineage.as_ref()).is_some_and(|(copy, now)| copy.timeline != now.timeline)
+/// Returns whether a copy may have writes that the tenant has lost by going back in time.
+fn may_be_later(copy: &api::Tenant, tenant: &api::Tenant) -> bool {
+    let [copy_state, state] = [copy, tenant].map(|tenant| TenantState::of_tenant("", "", tenant, 0));
+    copy.lineage.is_some() && tenant.lineage.is_some() && !state.includes(&copy_state, &[])
 }
 
 /// Returns why the tenant would not work in a cell.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::error::TransferError;
 use crate::cells::{CellsError, Reached};
+use crate::fleet::life::{Evidence, has_ca_of};
 use crate::import::FollowError;
 
 /// Whom a shared cell shuts out, and what they need.
@@ -102,6 +103,26 @@ pub enum TransferNotice {
     InDoubt(String),
     #[error("warning: cell {0:?} keeps no backup, so it is not known whether a later tenant had the name there")]
     MayHaveHadName(String),
+    #[error("warning: the folder {0} may have later states, and cannot be read: {1}")]
+    Unreadable(String, String),
+    #[error(
+        "warning: cell {0:?} has another CA than the folder {1}, so no client gets in until it has new credentials: \
+         see \"A lost CA\" in docs/operations/disaster-recovery.md"
+    )]
+    OtherCa(String, String),
+    #[error("cell {0:?} serves other tenants, so it keeps its own default limits, address, cordon and capacity")]
+    KeepsSettings(String),
+    #[error("{0:?} is not restored, because {1}")]
+    Skipped(String, &'static str),
+    #[error(
+        "{0:?} had moved, and its earlier cells may proxy it no more: clients that still have their addresses need \
+         those of cell {1:?}, which tenurectl tenant rotate {0} --out {0}-credentials writes"
+    )]
+    NotProxied(String, String),
+    #[error(
+        "cell {1:?} has an older state of {0:?}, which is suspended now: tenurectl check shows it until it is deleted"
+    )]
+    TwinSuspended(String, String),
     #[error("{0:?} was created after that moment, and is not restored")]
     CreatedLater(String),
     #[error("{0:?} had moved to another cell: its clients are proxied there again")]
@@ -137,6 +158,17 @@ pub enum TransferNotice {
     WatchLags,
     #[error("the etcd was written to again: the import waits until nothing writes any more")]
     WrittenAgain,
+}
+
+impl TransferNotice {
+    /// Returns what may be wrong with bringing tenants of a folder back in a cell.
+    pub(super) fn of_evidence(evidence: &Evidence, cell: &str, folder: &str) -> impl Iterator<Item = Self> {
+        let has_ca =
+            evidence.cell(cell).zip(evidence.folder(folder)).and_then(|(cell, folder)| has_ca_of(cell, folder));
+        let unreadable =
+            evidence.unreadable().map(|other| Self::Unreadable(other.name.clone(), other.unreadable.clone()));
+        unreadable.chain((has_ca == Some(false)).then(|| Self::OtherCa(cell.to_string(), folder.to_string())))
+    }
 }
 
 fn how_to_delete(copy: &str) -> String {

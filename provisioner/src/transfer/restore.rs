@@ -1,5 +1,7 @@
 //! Makes a tenant of an etcd's database file, or of a moment in a backup.
 
+#[doc(hidden)]
+pub mod plan;
 pub mod undelete;
 pub mod unpack;
 
@@ -9,14 +11,15 @@ use std::sync::Arc;
 
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
-use tenure_archive::PastFacts;
+use tenure_archive::{PastEnd, PastFacts};
 use tenure_storage::{HistoryEnd, Limit, Revision, TenantPhase};
+use tenure_x509::files::certificates_of;
 use tokio::sync::watch;
 
 use super::backup::{BackupReader, PastHistory, Until, is_damaged};
 use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
-use super::writer::{HistoryWriter, NewTenant, is_empty};
+use super::writer::{HistoryWriter, NewTenant, WholeOpening, is_empty};
 use crate::cells::{CellsError, Reached};
 use crate::fleet::members::is_without_backup;
 use crate::fleet::placement::has_left;
@@ -96,13 +99,33 @@ impl Comeback {
         keeps_revisions: bool,
         replaces_other: bool,
     ) -> Result<Self, TransferError> {
-        let (facts, whole) = (&past.facts, Comeback::Whole { raises: !keeps_revisions, replaces_data: false });
+        Comeback::of_facts(present, &past.tenant, &past.facts, keeps_revisions, replaces_other)
+    }
+
+    fn of_facts(
+        present: Option<&api::Tenant>,
+        name: &str,
+        facts: &PastFacts,
+        keeps_revisions: bool,
+        replaces_other: bool,
+    ) -> Result<Self, TransferError> {
+        let whole = Comeback::Whole { raises: !keeps_revisions, replaces_data: false };
         let Some(present) = present else { return Ok(whole) };
         let is_behind = present.usage.as_ref().is_some_and(|usage| usage.revision < facts.newest_revision);
         match is_same(present, facts) {
             false if is_empty(present) && !facts.is_deleted => Ok(whole),
-            false if !replaces_other => Err(TransferError::OtherUid(facts.newest.lineage(&past.tenant).uid_text())),
+            false if !replaces_other => Err(TransferError::OtherUid(facts.newest.lineage(name).uid_text())),
             false | true => Ok(Comeback::Data { raises: is_behind && !keeps_revisions }),
+        }
+    }
+}
+
+impl WholeOpening {
+    fn of(comeback: Comeback) -> Self {
+        match comeback {
+            Comeback::Undeleted => WholeOpening::Undelete,
+            Comeback::Whole { replaces_data: true, .. } => WholeOpening::ReplaceData,
+            Comeback::Whole { .. } | Comeback::Data { .. } => WholeOpening::Plain,
         }
     }
 }
@@ -115,6 +138,7 @@ pub(super) fn is_same(tenant: &api::Tenant, facts: &PastFacts) -> bool {
 
 /// Returns by UID the tenants of this name, or all, that came into one of the cells after a second
 /// and have ended there. A backup that ends at that second lacks their last revocations.
+#[deprecated(note = "a restore asks all cells and folders by itself")]
 pub async fn ended_after(
     cells: Vec<Reached>,
     name: &str,
@@ -208,8 +232,15 @@ async fn attempt(
         HistoryWriter::begin_in_place_of(cell, new.clone(), past.source(), |other| past.repeats(other), report).await?;
     let mut end = past.write(&mut writer).await?;
     let cell = &mut *writer.cell;
-    let facts = PastFacts { is_deleted: past.facts.is_deleted && !undeletes, ..past.facts.clone() };
-    facts.come_back(&mut end, raises, retry!(cell.get_cell(api::GetCellRequest {}))?.now_ms);
+    let facts = PastFacts {
+        is_deleted: (past.facts.is_deleted || past.guards.has_ended) && !undeletes,
+        newest_revision: past.facts.newest_revision.max(past.guards.revision),
+        ..past.facts.clone()
+    };
+    let status = retry!(cell.get_cell(api::GetCellRequest {}))?;
+    past.guards.apply_to(&mut end.profile);
+    let known_valid_from_ms = end.profile.credentials_valid_from_ms.max(own_valid_from_ms);
+    facts.come_back(&mut end, raises, status.now_ms);
     let opened = match comeback {
         Comeback::Data { .. } => writer.open(&end.end, false).await,
         Comeback::Whole { .. } | Comeback::Undeleted => {
@@ -222,10 +253,13 @@ async fn attempt(
                 end.profile.phase = TenantPhase::Suspended;
             }
             end.profile.labels.extend(new.labels.clone());
-            let replaces_data = matches!(comeback, Comeback::Whole { replaces_data: true, .. });
-            writer.open_whole(end, replaces_data, undeletes).await.inspect(|tenant| {
-                if tenant.credentials_valid_from_ms > past.facts.newest.credentials_valid_from_ms.max(own_valid_from_ms)
-                {
+            let signing_ca = certificates_of(&status.ca_pem).into_iter().flatten().next();
+            let opened = match past.name_reused_ms.zip(signing_ca) {
+                Some((reused_ms, ca)) => writer.open_as_moved(signed_before(end, &new.name, &ca, reused_ms)).await,
+                None => writer.open_whole(end, WholeOpening::of(comeback)).await,
+            };
+            opened.inspect(|tenant| {
+                if tenant.credentials_valid_from_ms > known_valid_from_ms {
                     report.notice(TransferNotice::NeedsCredentials(tenant.name.clone()));
                 }
                 if past.facts.newest.has_left() {
@@ -238,4 +272,16 @@ async fn attempt(
         writer.discard().await;
     }
     Ok(opened?)
+}
+
+/// Prepares a tenant whose name another one has had since `reused_ms`. It opens as if it moved in,
+/// because the cell then refuses what it has signed for the name so far. The cell's CA counts as
+/// that of a former cell, for the time before.
+fn signed_before(mut past: PastEnd, name: &str, ca: &[u8], reused_ms: i64) -> PastEnd {
+    past.profile = past.profile.moved_on(name, (Some(ca.to_vec().into()), reused_ms - 1), &[]);
+    // A move keeps the timeline, and a restore must not.
+    if let Some(lineage) = &mut past.profile.lineage {
+        lineage.parent = std::mem::replace(&mut lineage.timeline, rand::random::<u64>().max(1));
+    }
+    past
 }

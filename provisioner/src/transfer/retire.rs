@@ -4,10 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::join_all;
 use tenure_admin_api::v1 as api;
+use tenure_archive::summary::{FolderSummary, StayEnd, SummaryScope};
 
 use crate::cells::{Cell, CellsError, Reached};
 use crate::fleet::features::empty_if_unknown;
+use crate::fleet::life::{TenantState, Witnesses, is_recent};
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::UNSCHEDULABLE_LABEL;
 use crate::fleet::{CellClient, Residence, call, retry};
@@ -45,6 +48,10 @@ pub enum CellNeed {
         moment(.until_seconds * 1_000)
     )]
     Moments { folder: String, tenants: usize, until_seconds: i64 },
+    #[error("it has the old data of {0:?}, which no known cell serves: add or restore that tenant's cell")]
+    OldData(String),
+    #[error("the cell that writes the folder {folder} proxies the clients of {tenant:?} to it: add it with cell add")]
+    ProxiedByUnknown { folder: String, tenant: String },
     #[error("cell {0:?} may proxy clients to it, and cannot be asked: {1}")]
     Unknown(String, CellsError),
     #[error("a member may have clients, and cannot be asked: {}", .0.of_one_member())]
@@ -75,6 +82,7 @@ pub async fn needs(cell: &mut CellClient, others: &[Cell], keeps_backup: bool) -
         }
     }
     needs.extend(proxies(cell, &names, others).await?);
+    needs.extend(beyond_known_cells(cell, others).await?);
     if !keeps_backup {
         needs.extend(moments(cell).await?);
     }
@@ -104,6 +112,34 @@ async fn proxies(cell: &mut CellClient, names: &[String], others: &[Cell]) -> Re
         if residence.leads_to(&own) || (names.contains(&tenant.name) && !residence.leads_to(&of_others)) {
             needs.push(CellNeed::Proxied { cell: other, tenant: tenant.name });
         }
+    }
+    Ok(needs)
+}
+
+/// Returns the needs of tenants and cells that none of the known cells tells of.
+async fn beyond_known_cells(cell: &mut CellClient, others: &[Cell]) -> Result<Vec<CellNeed>, CellsError> {
+    let own_urls = urls(cell).await?;
+    // One that does not answer is a need already.
+    let reached = join_all(others.iter().map(Cell::reach)).await.into_iter().flatten().map(CellClient::from);
+    let witnesses = Witnesses::of_cells([cell.clone()].into_iter().chain(reached));
+    let mut evidence = witnesses.ask_cells(&SummaryScope::default()).await?;
+    let unread = evidence.cells.iter_mut().filter_map(|said| Some((said.name.clone(), said.unread.take()?)));
+    let mut needs: Vec<_> = unread.map(|(name, error)| CellNeed::Unknown(name, error)).collect();
+    for namesakes in evidence.lives().chunk_by(|one, other| one.name == other.name) {
+        let mut records = namesakes.iter().flat_map(|life| life.held_as(StayEnd::Moved));
+        let is_only_copy = |record: &&TenantState| record.cell.as_ref() == Some(&cell.cell.name) && !record.is_blank();
+        if let Some(record) = records.find(is_only_copy)
+            && namesakes.iter().all(|life| life.served().next().is_none())
+        {
+            needs.push(CellNeed::OldData(record.stay.name.clone()));
+        }
+    }
+    let now_seconds = cell.status.now_ms / 1_000;
+    let is_unknown = |folder: &&FolderSummary| evidence.owner(&folder.name).is_none() && is_recent(folder, now_seconds);
+    for folder in evidence.folders.iter().filter(is_unknown) {
+        let proxied = folder.forwardings.iter().filter(|record| record.urls.iter().any(|url| own_urls.contains(url)));
+        let need = |tenant: &String| CellNeed::ProxiedByUnknown { folder: folder.name.clone(), tenant: tenant.clone() };
+        needs.extend(proxied.map(|record| need(&record.name)));
     }
     Ok(needs)
 }

@@ -43,6 +43,16 @@ pub(super) fn is_other_source(error: &CellsError) -> bool {
     error.refusal() == Some(AdminRefusal::OtherHistory)
 }
 
+/// What a tenant may do that opens with its own settings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WholeOpening {
+    Plain,
+    /// It replaces a tenant that has data.
+    ReplaceData,
+    /// Its certificates count again.
+    Undelete,
+}
+
 /// A history that a cell is receiving.
 pub(super) struct HistoryWriter<'a> {
     pub(super) cell: &'a mut CellClient,
@@ -178,35 +188,21 @@ impl<'a> HistoryWriter<'a> {
     }
 
     /// Opens the tenant with the settings and the UID that it had, in one step.
-    pub(super) async fn open_whole(
-        &mut self,
-        past: PastEnd,
-        replace_data: bool,
-        undelete: bool,
-    ) -> Result<api::Tenant, CellsError> {
+    pub(super) async fn open_whole(&mut self, past: PastEnd, opening: WholeOpening) -> Result<api::Tenant, CellsError> {
         self.report.step(Step::Open).await;
         let (name, id, end, cell) = (self.name(), self.id, past.end.encode().to_vec(), &mut *self.cell);
         let request = api::FinishWholeRestoreRequest {
             name: name.clone(),
             id,
-            end: end.clone(),
+            end,
             profile: past.profile.encode().into(),
-            replace_data,
-            undelete,
+            replace_data: opening == WholeOpening::ReplaceData,
+            undelete: opening == WholeOpening::Undelete,
         };
         let opened = match retry!(cell.finish_whole_restore(request.clone())) {
             // Version 0.1.0 opens a tenant with its settings only as the end of a move.
             Err(error) if matches!(error.refusal(), Some(AdminRefusal::UnknownCall | AdminRefusal::OldMembers)) => {
-                let request = api::AwaitTenantRequest {
-                    name: name.clone(),
-                    id,
-                    end,
-                    profile: past.profile.without_lineage().encode().into(),
-                };
-                retry!(cell.await_tenant(request.clone()))?;
-                return Ok(retry!(cell.serve_tenant(api::ServeTenantRequest { name: name.clone() }))?
-                    .tenant
-                    .unwrap_or_default());
+                return self.open_as_moved(PastEnd { profile: past.profile.without_lineage(), ..past }).await;
             }
             opened => opened?,
         };
@@ -214,6 +210,17 @@ impl<'a> HistoryWriter<'a> {
             self.report.notice(TransferNotice::UnsafeCa(name, opened.unsafe_ca));
         }
         Ok(opened.tenant.unwrap_or_default())
+    }
+
+    /// Opens the tenant with its settings, by the two last steps of a move.
+    pub(super) async fn open_as_moved(&mut self, past: PastEnd) -> Result<api::Tenant, CellsError> {
+        let (end, profile) = (past.end.encode().into(), past.profile.encode().into());
+        let request = api::AwaitTenantRequest { name: self.name(), id: self.id, end, profile };
+        let cell = &mut *self.cell;
+        retry!(cell.await_tenant(request.clone()))?;
+        Ok(retry!(cell.serve_tenant(api::ServeTenantRequest { name: request.name.clone() }))?
+            .tenant
+            .unwrap_or_default())
     }
 
     /// Deletes what the cell has, and begins from nothing.

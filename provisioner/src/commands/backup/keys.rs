@@ -1,11 +1,14 @@
-//! The keys of a backup: which can be retired, and shredding one tenant.
+//! The command that shows which keys of a backup can be retired.
+//!
+//! What must hold: a key can be removed only if every cell and every folder was asked.
 
 use std::collections::BTreeSet;
 
-use anyhow::ensure;
 use serde_json::json;
-use tenure_admin_api::v1::list_backup_keys_response::Key;
-use tenure_admin_api::v1::{self as api};
+use tenure_admin_api::v1 as api;
+use tenure_archive::summary::SummaryScope;
+use tenure_provisioner::cells::Reached;
+use tenure_provisioner::fleet::life::{Evidence, Witnesses};
 use tenure_provisioner::output::{self, Format, moment};
 
 use crate::commands::print::print_as;
@@ -14,80 +17,112 @@ use crate::target::{Target, complete};
 /// Seconds by which the copy that the oldest moment needs may be older than that moment.
 const COPY_SECONDS: i64 = 24 * 60 * 60;
 
-/// Shows the keys of all members, and until when the backup needs each.
+/// One key, as the members of the chosen cells know it.
+#[derive(Default)]
+struct Key {
+    /// Empty for the keys of format 1.
+    id: String,
+    /// Its first place in a key file. 0: a member that needs it lacks it.
+    position: u32,
+    seals: bool,
+    objects: u64,
+    folders: Vec<String>,
+    /// The second until which the folders that expire need it.
+    needed_until: i64,
+}
+
+/// Shows the keys of all members, and until when the backups need each.
 pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> {
-    let (members, mut keys, mut sealing) = (target.reached_members().await?, Vec::<Key>::new(), BTreeSet::new());
-    let (mut retention_seconds, mut unasked, mut own) = (0, 0, String::new());
-    let asked = members.reached.len();
-    for mut member in members.reached {
-        let listed = member
-            .client
-            .list_backup_keys(api::ListBackupKeysRequest {})
-            .await
-            .map_err(|status| member.cell.call_error(status))?
-            .into_inner();
-        let backup =
-            member.client.get_backup(api::GetBackupRequest { without_tenants: true, ..Default::default() }).await;
-        own = backup.map_err(|status| member.cell.call_error(status))?.into_inner().cell;
-        (retention_seconds, unasked) =
-            (retention_seconds.max(listed.retention_seconds), member.status.members.len().saturating_sub(asked));
-        for key in listed.keys {
-            sealing.extend((key.position == 1).then(|| key.id.clone()));
-            match keys.iter_mut().find(|known| known.id == key.id) {
-                // One member without it is enough to fail a restore.
-                Some(known) => known.position = known.position.min(key.position),
-                None => keys.push(key),
+    let members = target.reached_members().await?;
+    let (mut keys, mut cells) = (Vec::<Key>::new(), Vec::<Reached>::new());
+    for mut member in members.reached.clone() {
+        let answer = member.client.list_backup_keys(api::ListBackupKeysRequest {}).await;
+        let listed = answer.map_err(|status| member.cell.call_error(status))?.into_inner();
+        let is_first_of_cell = cells.iter().all(|cell| cell.cell.name != member.cell.name);
+        for said in listed.keys {
+            let at = keys.iter().position(|key| key.id == said.id).unwrap_or_else(|| {
+                keys.push(Key { id: said.id.clone(), position: said.position, ..Key::default() });
+                keys.len() - 1
+            });
+            let key = &mut keys[at];
+            key.position = key.position.min(said.position);
+            key.seals |= said.position == 1;
+            let until = said.newest_seconds.saturating_add(listed.retention_seconds).saturating_add(COPY_SECONDS);
+            key.needed_until = key.needed_until.max(until);
+            if is_first_of_cell {
+                key.objects += said.objects;
+                key.folders.extend(said.folders);
             }
         }
+        cells.extend(is_first_of_cell.then_some(member));
     }
-    let has_format_1 = keys.iter().any(|key| key.id.is_empty());
-    let state = |key: &Key| match (key.objects, key.folders.iter().find(|folder| **folder != own)) {
-        _ if sealing.contains(&key.id) => "seals what is written".to_string(),
-        (1.., Some(former)) => format!("needed while the former backup {former} is kept"),
-        (1.., None) => {
-            let until = moment(
-                key.newest_seconds.saturating_add(retention_seconds).saturating_add(COPY_SECONDS).saturating_mul(1_000),
-            );
-            format!(
-                "{} until about {until}",
-                if key.position == 0 { "MISSING in a key file, and needed" } else { "needed" }
-            )
-        }
-        (0, _) if has_format_1 => "may be needed by format 1".to_string(),
-        (0, _) if unasked > 0 => {
-            format!("not needed by the backup; {unasked} members were not asked whether they seal with it")
-        }
-        (0, _) => "can be removed".to_string(),
+    let all_members: usize = cells.iter().map(|cell| cell.status.members.len()).sum();
+    let known = target.known_cells().map_or(0, |known| known.cells.len());
+    let is_whole_fleet = cells.len() >= known;
+    if !is_whole_fleet && let Some(first) = cells.first() {
+        let chosen: BTreeSet<String> = cells.iter().map(|cell| cell.cell.name.clone()).collect();
+        let others = target.beside(first).await.into_iter().filter(|other| !chosen.contains(&other.cell.name));
+        cells.extend(others.collect::<Vec<_>>());
+    }
+    let scope = SummaryScope { tenant: Some("default".to_string()), with_keys: true };
+    let evidence = Witnesses::of_cells(cells).ask_cells(&scope).await?;
+    let needs = KeyNeeds {
+        unasked_members: all_members.saturating_sub(members.reached.len()),
+        unasked_cells: known
+            .saturating_sub(evidence.cells.iter().filter(|cell| cell.unread.is_none()).count())
+            .max(evidence.cells.iter().filter(|cell| cell.unread.is_some()).count()),
+        has_format_1: keys.iter().any(|key| key.id.is_empty()),
+        is_whole_fleet,
+        evidence,
     };
     let id = |key: &Key| if key.id.is_empty() { "format-1".to_string() } else { key.id.clone() };
     let line = |key: &Key| Some(key.position).filter(|position| *position > 0);
     let row = |key: &Key| {
-        vec![id(key), line(key).map_or_else(String::new, |at| at.to_string()), key.objects.to_string(), state(key)]
+        let line = line(key).map_or_else(String::new, |at| at.to_string());
+        vec![id(key), line, key.objects.to_string(), needs.state(key)]
     };
-    let data = |key: &Key| json!({ "id": id(key), "position": line(key), "objects": key.objects, "backups": key.folders, "state": state(key) });
+    let data = |key: &Key| json!({ "id": id(key), "position": line(key), "objects": key.objects, "backups": key.folders, "state": needs.state(key) });
     let table = || output::table(&["KEY", "POSITION", "OBJECTS", "STATE"], &keys.iter().map(row).collect::<Vec<_>>());
     print_as(format, table, || keys.iter().map(data).collect())?;
     complete(members.missing)
 }
 
-pub(crate) async fn shred(target: &Target, format: Format, name: String, uid: Option<String>) -> anyhow::Result<()> {
-    let mut cell = target.only_cell().await?;
-    let answer =
-        cell.client.shred_tenant(api::ShredTenantRequest { name: name.clone(), uid: uid.unwrap_or_default() }).await;
-    let api::ShredTenantResponse { uid, versioned_objects, unread_folders } =
-        answer.map_err(|status| cell.cell.call_error(status))?.into_inner();
-    if unread_folders.is_empty() {
-        eprintln!("tenurectl: cell {:?} cannot restore {name:?} (UID {uid}) any more", cell.cell.name);
+/// What may need a key, beside the objects that the members have counted.
+struct KeyNeeds {
+    evidence: Evidence,
+    is_whole_fleet: bool,
+    unasked_members: usize,
+    unasked_cells: usize,
+    has_format_1: bool,
+}
+
+impl KeyNeeds {
+    fn state(&self, key: &Key) -> String {
+        let former = key.folders.iter().find(|folder| self.evidence.writer(folder).is_none());
+        let needs_key = |ids: &[u32]| ids.iter().any(|id| *id == 0 || format!("{id:08x}") == key.id);
+        let other = self.evidence.folders.iter().find(|folder| needs_key(&folder.key_ids)).map(|folder| &folder.name);
+        if key.seals {
+            "seals what is written".to_string()
+        } else if let Some(former) = former {
+            format!("needed while the former backup {former} is kept")
+        } else if key.objects > 0 {
+            let needed = if key.position == 0 { "MISSING in a key file, and needed" } else { "needed" };
+            format!("{needed} until about {}", moment(key.needed_until.saturating_mul(1_000)))
+        } else if self.has_format_1 {
+            "may be needed by format 1".to_string()
+        } else if self.unasked_members > 0 {
+            format!(
+                "not needed by the backup; {} members were not asked whether they seal with it",
+                self.unasked_members
+            )
+        } else if self.unasked_cells > 0 {
+            format!("not needed by these cells; {} cells have not told their backups", self.unasked_cells)
+        } else {
+            match other {
+                Some(folder) if self.is_whole_fleet => format!("needed while the folder {folder} is kept"),
+                Some(folder) => format!("can be removed from this cell, but keep a copy: the folder {folder} needs it"),
+                None => "can be removed".to_string(),
+            }
+        }
     }
-    let data =
-        json!({ "name": name, "uid": uid, "versioned_objects": versioned_objects, "unread_folders": unread_folders });
-    print_as(format, String::new, || data)?;
-    let versions = "the store keeps former versions, which may still open the tenant's data, and which this command \
-                    cannot list: delete all versions of";
-    let unread = "the cell cannot read some former backups, which may still have the tenant: add their key to its key \
-                  file and repeat this, or delete the folders";
-    let left = [(versions, versioned_objects), (unread, unread_folders)].into_iter().filter(|(_, of)| !of.is_empty());
-    let left: Vec<_> = left.map(|(what, of)| format!("{what} {}", of.join(", "))).collect();
-    ensure!(left.is_empty(), "{}", left.join("; "));
-    Ok(())
 }

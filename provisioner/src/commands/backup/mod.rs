@@ -3,7 +3,9 @@
 //! A cell reads its own backup. With `--backup` the commands read the store themselves, which needs
 //! no cell.
 
+pub(super) mod cells;
 pub(super) mod keys;
+pub(super) mod shred;
 pub(super) mod store;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -12,15 +14,14 @@ use tenure_admin_api::v1::{self as api, get_backup_response};
 use tenure_archive::{SurveyedTenant, Until, short_retention};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
-use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
+use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::backup::BackupReader;
-use tenure_provisioner::transfer::cell::{Rebuild, Rebuilt, whole_cell};
 use tenure_provisioner::transfer::restore::past_in_fleet;
 use tenure_provisioner::transfer::verify::{self, Comparison, Verified};
 
-use self::store::{LastFor, in_store};
-use crate::args::{BackupArgs, CellRestoreArgs};
-use crate::commands::print::{print_as, warn_of_quota};
+use self::store::in_store;
+use crate::args::BackupArgs;
+use crate::commands::print::print_as;
 use crate::commands::terminal::Terminal;
 use crate::target::Target;
 
@@ -70,7 +71,7 @@ pub(super) async fn list(
     const HEAD: [&str; 8] = ["CELL", "TENANT", "REVISION", "SINCE", "DELETED", "COPIED", "UID", "RESTORABLE"];
     let name = name.unwrap_or_default();
     let lacks = || anyhow!("the backup has no tenant {name:?}: tenurectl backup list shows those there are");
-    if args.backup.is_some() || target.chosen()?.len() == 1 {
+    if args.store.backup.is_some() || target.chosen()?.len() == 1 {
         let OfCell { rows, data, .. } = list_cell(target, &name, args).await?;
         ensure!(name.is_empty() || !rows.is_empty(), lacks());
         return print_as(format, || output::table(&HEAD, &rows), || data);
@@ -87,7 +88,7 @@ pub(super) async fn list(
 }
 
 async fn list_cell(target: &Target, name: &str, args: &BackupArgs) -> anyhow::Result<OfCell> {
-    let (cell, backup) = match in_store(args, None, LastFor::Nobody).await? {
+    let (cell, backup) = match in_store(args).await? {
         Some(backup) => {
             let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
             let describe = |tenant: SurveyedTenant| get_backup_response::Tenant {
@@ -118,7 +119,8 @@ async fn list_cell(target: &Target, name: &str, args: &BackupArgs) -> anyhow::Re
                 .into_iter()
                 .map(describe)
                 .collect();
-            let (cell, [_, until_seconds, _]) = (backup.name().to_string(), backup.seconds().await?);
+            let cell = backup.name().to_string();
+            let until_seconds = backup.span().await?.restorable_until;
             (cell.clone(), api::GetBackupResponse { cell, until_seconds, tenants, ..Default::default() })
         }
         None => {
@@ -197,33 +199,6 @@ async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
     Ok(OfCell { rows: vec![row], data, problem })
 }
 
-/// Restores a cell that is gone.
-pub(super) async fn restore_cell(target: &Target, format: Format, args: CellRestoreArgs) -> anyhow::Result<()> {
-    let mut cell = CellClient::from(target.only_cell().await?);
-    // The new cell may write its own backup to the same place.
-    let own = cell.client.get_backup(api::GetBackupRequest { without_tenants: true, ..Default::default() }).await;
-    let own = own.ok().map(|own| own.into_inner().cell);
-    let last_for = if args.allow_stale { LastFor::Nobody } else { LastFor::All };
-    let backup =
-        in_store(&args.backup, own.as_deref(), last_for).await?.context("say where the backup is: --backup URL")?;
-    let how = Rebuild { at_seconds: args.at, keeps_revisions: args.keep_revisions, replaces_data: args.replace };
-    let others = target.beside(&cell).await;
-    let Rebuilt { seconds, tenants, left_out } = whole_cell(&cell, others, &backup, how, &Terminal::default()).await?;
-    eprintln!("tenurectl: {} tenants are back from {}, as of {}", tenants.len(), backup.name(), time(seconds));
-    let name = &cell.cell.name;
-    tenants.iter().for_each(warn_of_quota);
-    let rows = || tenants.iter().map(|tenant| tenant_row(name, tenant)).collect::<Vec<_>>();
-    print_as(
-        format,
-        || output::table(&TENANT_HEAD, &rows()),
-        || tenants.iter().map(|tenant| output::tenant(name, tenant)).collect(),
-    )?;
-    match left_out.iter().map(ToString::to_string).collect::<Vec<_>>().as_slice() {
-        [] => Ok(()),
-        some => bail!("not everything is restored, and the same command goes on: {}", some.join("; ")),
-    }
-}
-
 /// Returns the cell that gets the copy of a tenant, and the one whose backup has that second.
 async fn cells_of(target: &Target, name: &str, at: Option<i64>) -> anyhow::Result<(CellClient, Option<CellClient>)> {
     let Some(seconds) = at else { return Ok((target.tenant(name).await?.0.into(), None)) };
@@ -243,12 +218,12 @@ pub(super) async fn verify(
 ) -> anyhow::Result<()> {
     let (mut cell, keeper) = match names.first() {
         Some(name) if target.chosen()?.len() > 1 => {
-            cells_of(target, name, at.filter(|_| args.backup.is_none())).await?
+            cells_of(target, name, at.filter(|_| args.store.backup.is_none())).await?
         }
         _ => (target.only_cell().await?.into(), None),
     };
     verify::check(&mut cell).await?;
-    let backup = match in_store(args, None, LastFor::Nobody).await? {
+    let backup = match in_store(args).await? {
         Some(backup) => BackupReader::in_store(backup).await?,
         None => BackupReader::of_cell(keeper.unwrap_or_else(|| cell.clone())).await?,
     };

@@ -1,17 +1,15 @@
-//! Brings a deleted tenant back, in the cell that served it last.
+//! Brings back the newest state of a tenant that no cell serves, with its credentials.
 //!
-//! What must hold: this is the only restore that lets old certificates count again. So it takes
-//! nothing but the end of the tenant's life, which has all revocations, and it refuses when the
-//! backup of a cell cannot be asked whether it had the name later.
+//! What must hold: this is the only restore that lets a deleted tenant's certificates count again.
+//! So it takes nothing but the end of the tenant's life, and every cell has to tell its folders.
 
 use tenure_admin_api::v1 as api;
-use tenure_archive::{OVERLAP_SECONDS, PastFacts};
+use tenure_archive::summary::StayEnd;
+use tenure_archive::{PastFacts, StoredBackup};
 use tenure_storage::Transit;
-use tonic::Code;
 
 use super::{Comeback, from_backup};
-use crate::fleet::members::is_without_backup;
-use crate::fleet::placement::has_left;
+use crate::fleet::life::{Evidence, LifeError, TenantLife, TenantState, UndeleteWish, Witnesses, plan_undelete};
 use crate::fleet::{CellClient, retry};
 use crate::transfer::backup::{BackupReader, PastHistory, Until};
 use crate::transfer::error::TransferError;
@@ -20,94 +18,137 @@ use crate::transfer::writer::NewTenant;
 
 /// Undeletes the last tenant that had this name in `fleet`. Returns it with its cell.
 pub async fn undelete(
-    mut fleet: Vec<CellClient>,
+    fleet: Vec<CellClient>,
     name: &str,
     progress: &dyn Progress,
 ) -> Result<(CellClient, api::Tenant), TransferError> {
-    for cell in &mut fleet {
-        let Some(tenant) = retry!(cell, cell.tenant(name).await)?.filter(|tenant| !has_left(tenant)) else { continue };
-        if !is_undeleted(cell, &tenant).await {
-            return Err(TransferError::NameTaken { cell: cell.cell.name.clone(), tenant: tenant.name });
+    let witnesses = Witnesses::of_cells(fleet);
+    match undelete_as(&witnesses, None, name, &UndeleteWish::default(), progress).await {
+        Err(TransferError::Life(LifeError::SeveralTenants(states))) => {
+            let last = UndeleteWish { uid: states.last().map(|state| state.stay.uid.clone()), folder: None };
+            undelete_as(&witnesses, None, name, &last, progress).await
         }
-        Reporter(progress, name).notice(TransferNotice::IsBack(tenant.name.clone()));
-        return Ok((cell.clone(), tenant));
+        back => back,
     }
-    let (mut ends, mut reasons, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
-    for cell in fleet {
-        match end_in(&cell, name).await {
-            // That is the copy of an abandoned move, which lacks what came later.
-            Ok((past, _)) if matches!(past.facts.newest.transit, Some(Transit::Awaited { .. })) => {}
-            Ok((past, has_moved)) => ends.push((cell, past, has_moved)),
-            Err(TransferError::Cell(error)) if is_without_backup(&error) => {
-                reasons.push(error.to_string());
-                unknown.push(cell.cell.name.clone());
-            }
-            Err(error) if error.status().is_some_and(|status| status.code() == Code::NotFound) => {
-                reasons.push(format!("cell {:?}: {error}", cell.cell.name));
-            }
-            Err(error) => return Err(error),
-        }
+}
+
+/// Undeletes the wished tenant in the cell that had it last. It goes to the cell `or_cell` if that
+/// one is not among the witnesses.
+#[doc(hidden)]
+pub async fn undelete_as(
+    witnesses: &Witnesses,
+    or_cell: Option<&str>,
+    name: &str,
+    wish: &UndeleteWish,
+    progress: &dyn Progress,
+) -> Result<(CellClient, api::Tenant), TransferError> {
+    let report = Reporter(progress, name);
+    let evidence = witnesses.ask_settled::<TransferError>(name).await?;
+    if let Some(back) = back_already(witnesses, &evidence, wish).await? {
+        report.notice(TransferNotice::IsBack(name.to_string()));
+        return Ok(back);
     }
-    // The clocks of two cells may disagree on whether a move came before the deletion.
-    let uid = |past: &PastHistory| past.facts.newest.lineage(name).uid;
-    let deleted: Vec<_> = ends.iter().filter(|(.., has_moved)| !has_moved).map(|(_, of, _)| uid(of)).collect();
-    let last = ends.into_iter().max_by_key(|(_, past, has_moved)| {
-        let slack = if *has_moved && deleted.contains(&uid(past)) { OVERLAP_SECONDS } else { 0 };
-        (past.facts.seconds - slack, past.facts.newest.created_at_ms)
-    });
-    let (mut cell, mut past, has_moved) = last.ok_or(TransferError::InNoBackup(reasons))?;
-    unknown.into_iter().for_each(|cell| Reporter(progress, name).notice(TransferNotice::MayHaveHadName(cell)));
+    let plan = plan_undelete(&evidence, name, wish)?;
+    let folder = &plan.state.folder;
+    let home = evidence.owner(folder).map(|cell| cell.name.as_str()).or(or_cell).and_then(|cell| witnesses.cell(cell));
+    let mut cell = home.ok_or_else(|| LifeError::NoHome(plan.state.clone().into()))?.clone();
+    if retry!(cell, cell.tenant(name).await)?.is_some() {
+        return Err(TransferError::OtherTenant { cell: cell.cell.name.clone(), tenant: name.to_string() });
+    }
+    if plan.state.end() == StayEnd::Open {
+        witnesses.require_rest::<TransferError>(&evidence, &[folder]).await?;
+    }
     cell.refresh_features().await;
-    let unknown = |what: &str| TransferError::LastWriteUnknown(format!("cell {:?} {what}", cell.cell.name));
-    if has_moved {
-        return Err(unknown("has moved it to a cell that is not known, or whose backup lacks it"));
-    } else if past.facts.is_older {
-        return Err(unknown("lacks its last changes in the backup"));
-    } else if !cell.features().undeletes {
-        return Err(unknown("has a member of version 0.1.0, which cannot undelete"));
+    if !cell.features().undeletes {
+        let why = format!("cell {:?} has a member of version 0.1.0, which cannot undelete", cell.cell.name);
+        return Err(TransferError::LastWriteUnknown(why));
     }
+    let mut past = end_of(&reader(witnesses, &evidence, &cell, folder).await?, &plan.state).await?;
+    past.guards = plan.guards;
+    past.name_reused_ms = plan.name_reused_ms;
+    for unknown in evidence.cells.iter().filter(|cell| cell.folder.is_none()) {
+        report.notice(TransferNotice::MayHaveHadName(unknown.name.clone()));
+    }
+    TransferNotice::of_evidence(&evidence, &cell.cell.name, folder).for_each(|notice| report.notice(notice));
     let new = NewTenant { name: name.to_string(), ..NewTenant::default() };
     let tenant = from_backup(&mut cell, new, &mut past, Comeback::Undeleted, progress).await?;
+    if plan.has_moved_before {
+        report.notice(TransferNotice::NotProxied(name.to_string(), cell.cell.name.clone()));
+    }
     Ok((cell, tenant))
 }
 
-/// Returns the end of the last tenant of this name in a cell, once its backup has that, and
-/// whether the name has left the cell by a move.
-async fn end_in(cell: &CellClient, name: &str) -> Result<(PastHistory, bool), TransferError> {
-    let mut failures = 0;
-    loop {
-        // The cell releases a deleted tenant only after the backup has all of it, so it is asked
-        // before the backup.
-        let mut known = cell.clone().tenants(api::ListTenantsRequest { deleting: true, ..Default::default() }).await?;
-        known.retain(|of| of.name == name);
-        // The backup lacks a tenant that has left within the second in which it came.
-        let has_record = known.extract_if(.., |of| has_left(of)).count() > 0;
-        let past = BackupReader::of_cell(cell.clone()).await?.past(name, Until::Newest).await;
-        let lags = |facts: &PastFacts| !facts.newest.has_left() && (!facts.is_deleted || !known.is_empty());
-        let is_pending =
-            known.iter().any(|of| of.state() == api::State::Deleting) || past.as_ref().is_ok_and(|of| lags(&of.facts));
-        if !is_pending {
-            return past.map(|past| {
-                let has_moved = has_record || past.facts.newest.has_left();
-                (past, has_moved)
-            });
-        } else if !cell.retry.allows(&mut failures).await {
-            let text =
-                "the backup or the disk is not done with the deletion: see tenurectl backup status, and try again";
-            return Err(cell.cell.call_error(tonic::Status::unavailable(text)).into());
+/// Returns the tenant that an earlier run of the same command has brought back.
+///
+/// # Errors
+/// If a cell has the name for any other reason.
+async fn back_already(
+    witnesses: &Witnesses,
+    evidence: &Evidence,
+    wish: &UndeleteWish,
+) -> Result<Option<(CellClient, api::Tenant)>, TransferError> {
+    for life in evidence.lives() {
+        let Some((state, tenant)) = life.held.iter().find(|(state, _)| state.end() != StayEnd::Moved) else { continue };
+        let Some(mut cell) = state.cell.as_ref().and_then(|cell| witnesses.cell(cell)).cloned() else { continue };
+        if !wish.allows(&life.uid) || !is_undeleted(&life, state, tenant) {
+            return Err(TransferError::NameTaken { cell: cell.cell.name.clone(), tenant: life.name.clone() });
         }
+        // A tenant whose name was used again opens in two steps.
+        let tenant = match state.end() {
+            StayEnd::Awaited => retry!(cell.serve_tenant(api::ServeTenantRequest { name: life.name.clone() }))?.tenant,
+            StayEnd::Open | StayEnd::Deleted | StayEnd::Moved => Some(api::Tenant::clone(tenant)),
+        };
+        return Ok(tenant.map(|tenant| (cell, tenant)));
     }
+    Ok(None)
 }
 
-/// Returns whether a tenant came back as of its deletion and with its credentials, as it has when
-/// the command is repeated.
-async fn is_undeleted(cell: &mut CellClient, tenant: &api::Tenant) -> bool {
-    let api::Lineage { uid, restored_seconds, .. } = tenant.lineage.clone().unwrap_or_default();
-    let is_its_end = |of: &api::get_backup_response::Tenant| {
-        of.deleted_seconds == restored_seconds && of.lineage.as_ref().is_some_and(|lineage| lineage.uid == uid)
+/// Returns whether a tenant came back as of the end of a stay, and with its credentials.
+fn is_undeleted(life: &TenantLife<'_>, state: &TenantState, tenant: &api::Tenant) -> bool {
+    let seconds = state.stay.restored_seconds;
+    let is_same_timeline = |stay: &TenantState| stay.stay.timeline == state.stay.timeline;
+    // Otherwise it is the copy of a move, or the result of one.
+    let has_moved = life.stays.iter().any(|stay| is_same_timeline(stay) && stay.folder != state.folder)
+        || life.held.iter().any(|(held, _)| is_same_timeline(held) && held.cell != state.cell);
+    life.stays.iter().any(|stay| stay.stay.until_seconds == seconds && !is_same_timeline(stay))
+        && !has_moved
+        && tenant.credentials_valid_from_ms <= (seconds + 1) * 1_000
+}
+
+/// Opens a folder where it can be read: by the tenant's new cell, or else in the store.
+async fn reader(
+    witnesses: &Witnesses,
+    evidence: &Evidence,
+    home: &CellClient,
+    folder: &str,
+) -> Result<BackupReader, TransferError> {
+    let is_read_by_cell = evidence.cells.iter().any(|cell| cell.read_folders.iter().any(|read| read == folder));
+    Ok(match &witnesses.store {
+        Some(store) if !is_read_by_cell => BackupReader::in_store(StoredBackup::new(store, folder, &[])).await?,
+        Some(_) | None => BackupReader::of_cell(home.clone()).await?.in_folder(folder),
+    })
+}
+
+/// Finds the end of a stay. Another tenant or a cancelled move may have had the name since.
+async fn end_of(backup: &BackupReader, state: &TenantState) -> Result<PastHistory, TransferError> {
+    let name = &state.stay.name;
+    let is_meant = |past: &PastHistory| {
+        let PastFacts { newest, seconds, .. } = &past.facts;
+        newest.lineage(name).uid_text() == state.stay.uid
+            && *seconds >= state.stay.until_seconds
+            && !matches!(newest.transit, Some(Transit::Awaited { .. }))
     };
-    let request = api::GetBackupRequest { tenant: tenant.name.clone(), without_tenants: false };
-    restored_seconds != 0
-        && tenant.credentials_valid_from_ms <= (restored_seconds + 1) * 1_000
-        && retry!(cell.get_backup(request.clone())).is_ok_and(|backup| backup.tenants.iter().any(is_its_end))
+    // Members of version 0.2.0 find only the last tenant of a name.
+    let past = match backup.past(name, Until::Newest).await {
+        Ok(last) if is_meant(&last) => last,
+        Ok(_) | Err(_) => backup.of_stay(state.stay.id).past(name, Until::Newest).await?,
+    };
+    let why = if !is_meant(&past) || past.facts.is_older {
+        "lacks the tenant's last changes in the backup"
+    } else if past.facts.newest.has_left() {
+        "has moved it to a cell that is not known, or whose backup lacks it"
+    } else {
+        return Ok(past);
+    };
+    Err(TransferError::LastWriteUnknown(format!("{} {why}", state.place())))
 }

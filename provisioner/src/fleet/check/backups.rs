@@ -1,0 +1,111 @@
+//! What the stores show: members that would write another backup, and tenants that no cell serves.
+
+use std::collections::BTreeMap;
+
+use tenure_admin_api::v1 as api;
+use tenure_archive::summary::StayEnd;
+
+use super::Finding;
+use crate::fleet::cell::Reached;
+use crate::fleet::life::{Evidence, Newest, TenantLife, TenantState, is_recent};
+use crate::fleet::members::is_without_backup;
+use crate::fleet::retry::call;
+use crate::output::moment;
+
+/// Seconds by which a member may see less of the folder than the leader, as on a network share.
+const LAG_SECONDS_MAX: i64 = 60;
+
+const SAME_SETTINGS: &str = "# give all members the same --backup, --backup-retention and key file";
+const LIST_CELLS: &str = "tenurectl backup cells";
+
+/// Has a member read the backup that the leader has `written`, as it would on becoming the leader.
+pub(super) async fn of_member(mut member: Reached, written: &api::GetBackupResponse) -> Option<Finding> {
+    let request = api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false };
+    let why = match call!(member.get_backup(request)) {
+        Err(error) if is_without_backup(&error) => "keeps no backup".to_string(),
+        Err(error) => format!("cannot read the backup: {}", error.status()?.message()),
+        Ok(read) if read.cell == written.cell && read.until_seconds + LAG_SECONDS_MAX < written.until_seconds => {
+            "does not see what the leader writes, so it has another place".to_string()
+        }
+        // Version 0.1.0 does not tell its retention.
+        Ok(read) if read.retention_seconds.min(written.retention_seconds) == 0 => return None,
+        Ok(read) if read.retention_seconds != written.retention_seconds => {
+            format!("has a retention of {} s, and the leader {} s", read.retention_seconds, written.retention_seconds)
+        }
+        Ok(_) => return None,
+    };
+    let what = format!("the member at {} {why}", member.cell.endpoints.join(","));
+    Some(Finding::problem("backup", what, SAME_SETTINGS.to_string()))
+}
+
+/// Finds a member that could not read what another one seals. Each has its endpoint and its keys.
+pub(super) fn of_keys(members: &[(String, Vec<String>)]) -> Option<Finding> {
+    members.iter().find_map(|(sealer, keys)| {
+        let key = keys.first()?;
+        let (reader, _) = members.iter().find(|(_, keys)| !keys.is_empty() && !keys.contains(key))?;
+        let what = format!("the member at {sealer} seals with the key {key}, which the member at {reader} lacks");
+        Some(Finding::problem("backup", what, SAME_SETTINGS.to_string()))
+    })
+}
+
+/// Returns what the folders of no known cell show, each with the name of a cell that sees them.
+pub(super) fn of_folders(evidence: &Evidence, lives: &[TenantLife<'_>]) -> Vec<(String, Finding)> {
+    let (mut unserved, mut doubled) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    for life in lives {
+        if let Some(state) = life.unserved() {
+            unserved.entry(state.folder.clone()).or_default().push(state);
+        } else if let (Some(_), Newest::InDoubt(states)) = (life.served().next(), life.newest()) {
+            for state in states.into_iter().filter(|state| state.cell.is_none() && state.end() == StayEnd::Open) {
+                doubled.entry(state.folder.clone()).or_default().push(state);
+            }
+        }
+    }
+    let mut all = Vec::new();
+    for folder in &evidence.folders {
+        let (name, until) = (&folder.name, moment(folder.until_seconds * 1_000));
+        let owner = evidence.owner(name);
+        let Some(cell) = owner.or(evidence.cells.iter().find(|cell| cell.read_folders.contains(name))) else {
+            continue;
+        };
+        let is_written = is_recent(folder, cell.now_seconds);
+        let mut add = |finding| all.push((cell.name.clone(), finding));
+        let lost = unserved.remove(name).unwrap_or_default();
+        if let Some(states) = doubled.remove(name).filter(|_| is_written) {
+            let what = format!(
+                "a cell that is not known has written the folder {name} until {until}, and serves {} too: stop its \
+                 members, or add it with tenurectl cell add",
+                names(&states)
+            );
+            add(Finding::problem("duplicate", what, LIST_CELLS.to_string()));
+        } else if owner.is_some() {
+            lost.iter().map(missing_in_cell).for_each(add);
+        } else if is_written && !lost.is_empty() {
+            let what =
+                format!("a cell that is not known has written the folder {name} until {until}, with {}", names(&lost));
+            add(Finding::note("unserved", what, LIST_CELLS.to_string()));
+        } else if !lost.is_empty() {
+            let what = format!(
+                "no cell serves {}, of the folder {name}, which ends at {until}: restore that cell as in \
+                 disaster-recovery.md",
+                names(&lost)
+            );
+            add(Finding::problem("unserved", what, LIST_CELLS.to_string()));
+        }
+    }
+    all
+}
+
+/// The cell has gone back in time, or its restore has left the tenant out.
+fn missing_in_cell(state: &TenantState) -> Finding {
+    let (name, uid, until) = (&state.stay.name, &state.stay.uid, moment(state.stay.until_seconds * 1_000));
+    let what = format!("no cell serves {name:?}, which nobody has deleted, and which this cell had until {until}");
+    Finding::problem("unserved", what, format!("tenurectl tenant undelete {name} --uid {uid}"))
+}
+
+fn names(states: &[TenantState]) -> String {
+    let first: Vec<String> = states.iter().take(3).map(|state| format!("{:?}", state.stay.name)).collect();
+    match states.len() - first.len() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}

@@ -1,0 +1,195 @@
+//! Asks the cells and reads the stores. It changes nothing, so a read-only administrator may.
+
+use std::time::Duration;
+
+use futures::TryStreamExt as _;
+use futures::future::try_join_all;
+use prost::Message as _;
+use tenure_admin_api::v1 as api;
+use tenure_archive::summary::{FolderSummary, Stay, StayEnd, SummaryScope};
+use tenure_archive::{ArchiveError, BackupPlace};
+use tonic::Status;
+
+use super::error::LifeError;
+use super::evidence::{CellEvidence, Evidence, quiet_seconds};
+use super::state::stay_of;
+use crate::fleet::error::CellsError;
+use crate::fleet::retry::{call, retry};
+use crate::fleet::{client::CellClient, refusal::AdminRefusal};
+
+/// Seconds without an object after which a folder is not watched, because no clock is that wrong.
+const ABANDONED_SECONDS: i64 = 600;
+
+/// Who is asked.
+#[derive(Clone, Default)]
+pub struct Witnesses {
+    pub cells: Vec<CellClient>,
+    /// A store that this program reads itself.
+    pub store: Option<BackupPlace>,
+}
+
+impl Witnesses {
+    pub fn of_cells(cells: impl IntoIterator<Item = impl Into<CellClient>>) -> Self {
+        Witnesses { cells: cells.into_iter().map(Into::into).collect(), store: None }
+    }
+
+    pub fn cell(&self, name: &str) -> Option<&CellClient> {
+        self.cells.iter().find(|cell| cell.cell.name == name)
+    }
+
+    /// Returns the evidence on the tenants of one name, or on all.
+    ///
+    /// # Errors
+    /// If a cell does not list its tenants, or the store does not answer. What a cell cannot read
+    /// of its own store is in [`CellEvidence::unread`].
+    pub async fn ask<E: From<CellsError> + From<ArchiveError>>(&self, tenant: Option<&str>) -> Result<Evidence, E> {
+        let scope = SummaryScope { tenant: tenant.map(str::to_string), with_keys: false };
+        let mut evidence = self.tenants(&scope).await?;
+        if let Some(store) = &self.store {
+            evidence.folders = store.summaries(store.folder_names().await?, scope.clone()).try_collect().await?;
+        }
+        self.add_folders(&mut evidence, &scope).await;
+        Ok(evidence)
+    }
+
+    /// Returns the evidence of the cells and of their stores alone.
+    ///
+    /// # Errors
+    /// If a cell does not list its tenants.
+    pub async fn ask_cells(&self, scope: &SummaryScope) -> Result<Evidence, CellsError> {
+        let mut evidence = self.tenants(scope).await?;
+        self.add_folders(&mut evidence, scope).await;
+        Ok(evidence)
+    }
+
+    /// A cell releases a deleted tenant only after its backup has all of it, so this comes first.
+    async fn tenants(&self, scope: &SummaryScope) -> Result<Evidence, CellsError> {
+        let cells = try_join_all(self.cells.iter().map(|cell| ask_cell(cell.clone(), scope.tenant.as_deref()))).await?;
+        Ok(Evidence { cells, folders: Vec::new() })
+    }
+
+    /// Returns the evidence on one name, once the backups have the tenants that were deleted.
+    ///
+    /// # Errors
+    /// Those of [`Witnesses::ask`], and if a cell does not tell its folders or stays behind.
+    pub async fn ask_settled<E: From<CellsError> + From<ArchiveError>>(&self, tenant: &str) -> Result<Evidence, E> {
+        let mut failures = 0;
+        loop {
+            let mut evidence = self.ask::<E>(Some(tenant)).await?;
+            evidence.require_folders(None)?;
+            let Some(cell) = evidence.behind().and_then(|cell| self.cell(&cell.name)) else { return Ok(evidence) };
+            if !cell.retry.allows(&mut failures).await {
+                let text =
+                    "the backup or the disk is not done with the deletion: see tenurectl backup status, and try again";
+                return Err(cell.cell.call_error(Status::unavailable(text)).into());
+            }
+        }
+    }
+
+    /// Adds the folders that these cells see, to evidence that has the cells already.
+    pub(crate) async fn add_folders(&self, evidence: &mut Evidence, scope: &SummaryScope) {
+        for said in &mut evidence.cells {
+            let Some(cell) = self.cell(&said.name) else { continue };
+            let readable = evidence.folders.iter().filter(|folder| folder.unreadable.is_empty());
+            let request = api::ListFoldersRequest {
+                tenant: scope.tenant.clone().unwrap_or_default(),
+                skipped_folders: readable.map(|folder| folder.name.clone()).collect(),
+                with_keys: scope.with_keys,
+            };
+            let folders = match list_folders(&mut cell.clone(), request).await {
+                Err(error) if error.refusal() == Some(AdminRefusal::NoBackup) => continue,
+                Err(error) => {
+                    said.unread = Some(error);
+                    continue;
+                }
+                Ok(folders) => folders,
+            };
+            said.folder = folders.first().map(|own| own.name.clone());
+            for folder in folders {
+                said.read_folders.push(folder.name.clone());
+                evidence.folders.retain(|known| known.name != folder.name);
+                evidence.folders.push(folder);
+            }
+        }
+    }
+
+    /// Fails if a cell still writes one of these folders. That takes as long as a running cell may
+    /// write nothing, unless the folders have rested for a long time.
+    ///
+    /// # Errors
+    /// [`LifeError::StillWritten`], and those of [`Witnesses::ask`].
+    pub async fn require_rest<E>(&self, evidence: &Evidence, folders: &[&str]) -> Result<(), E>
+    where
+        E: From<CellsError> + From<ArchiveError> + From<LifeError>,
+    {
+        let has_rested = |folder: &FolderSummary| {
+            evidence.cells.iter().all(|cell| cell.now_seconds - folder.until_seconds > ABANDONED_SECONDS)
+        };
+        let watched: Vec<_> =
+            folders.iter().filter_map(|name| evidence.folder(name)).filter(|folder| !has_rested(folder)).collect();
+        let Some(seconds) = watched.iter().map(|folder| quiet_seconds(folder)).max() else { return Ok(()) };
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let later = self.ask::<E>(Some("default")).await?;
+        let has_grown = |before: &&FolderSummary| {
+            later.folder(&before.name).is_some_and(|after| after.until_seconds != before.until_seconds)
+        };
+        watched
+            .into_iter()
+            .find(has_grown)
+            .map_or(Ok(()), |folder| Err(LifeError::StillWritten(folder.name.clone()).into()))
+    }
+}
+
+async fn ask_cell(mut cell: CellClient, name: Option<&str>) -> Result<CellEvidence, CellsError> {
+    let request = api::ListTenantsRequest { deleting: true, ..Default::default() };
+    let mut tenants = retry!(cell, cell.tenants(request.clone()).await)?;
+    tenants.retain(|tenant| name.is_none_or(|name| tenant.name == name));
+    let status = retry!(cell.get_cell(api::GetCellRequest {}))?;
+    let (name, now_seconds) = (cell.cell.name.clone(), status.now_ms / 1_000);
+    Ok(CellEvidence { name, tenants, ca_pem: status.ca_pem, now_seconds, ..CellEvidence::default() })
+}
+
+/// Returns the folders of a cell's store, its own first.
+async fn list_folders(
+    cell: &mut CellClient,
+    request: api::ListFoldersRequest,
+) -> Result<Vec<FolderSummary>, CellsError> {
+    let read = async {
+        let mut parts = cell.client.list_folders(request.clone()).await?.into_inner();
+        let (mut folders, mut encoded) = (Vec::new(), Vec::new());
+        while let Some(message) = parts.message().await? {
+            encoded.extend(message.part);
+            if message.is_last {
+                let summary = FolderSummary::decode(&std::mem::take(&mut encoded)[..]);
+                folders.push(summary.map_err(|error| Status::internal(error.to_string()))?);
+            }
+        }
+        Ok::<_, Status>(folders)
+    };
+    match read.await {
+        Err(status) if AdminRefusal::of(&status) == AdminRefusal::UnknownCall => own_folder(cell, request.tenant).await,
+        folders => folders.map_err(|status| cell.cell.call_error(status)),
+    }
+}
+
+/// Returns what a member of version 0.2.0 or 0.1.0 tells: its own folder, without any settings.
+async fn own_folder(cell: &mut CellClient, tenant: String) -> Result<Vec<FolderSummary>, CellsError> {
+    let backup = call!(cell.get_backup(api::GetBackupRequest { tenant, without_tenants: false }))?;
+    let stay = |listed: api::get_backup_response::Tenant| {
+        let is_gone = listed.deleted_seconds != 0;
+        Some(Stay {
+            end: if is_gone { StayEnd::Deleted } else { StayEnd::Open }.into(),
+            since_seconds: listed.since_seconds,
+            until_seconds: if is_gone { listed.deleted_seconds } else { backup.until_seconds },
+            revision: listed.revision,
+            ..stay_of(&listed.name, listed.id, listed.lineage?)
+        })
+    };
+    Ok(vec![FolderSummary {
+        stays: backup.tenants.into_iter().filter_map(stay).collect(),
+        name: backup.cell,
+        former_folders: backup.former_folders,
+        until_seconds: backup.until_seconds,
+        ..FolderSummary::default()
+    }])
+}

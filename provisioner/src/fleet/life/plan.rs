@@ -1,0 +1,160 @@
+//! What undelete, take-over and shred do with one tenant.
+
+use tenure_archive::summary::StayEnd;
+
+use super::error::LifeError;
+use super::evidence::Evidence;
+use super::state::TenantState;
+use super::tenant::{Guards, Newest, TenantLife};
+
+/// What an administrator has chosen among the states of a name.
+#[derive(Clone, Debug, Default)]
+pub struct UndeleteWish {
+    pub uid: Option<String>,
+    /// The folder whose state is taken if the newest one is in doubt.
+    pub folder: Option<String>,
+}
+
+impl UndeleteWish {
+    pub fn allows(&self, uid: &str) -> bool {
+        self.uid.as_ref().is_none_or(|wanted| wanted.trim().eq_ignore_ascii_case(uid))
+    }
+}
+
+/// The state that an undelete brings back.
+#[derive(Clone, Debug)]
+pub struct Undeletion {
+    pub state: TenantState,
+    pub guards: Guards,
+    /// Another tenant has had the name since. Certificates from this time on may be that one's.
+    pub name_reused_ms: Option<i64>,
+    /// Earlier cells have served the tenant, and clients may still call those.
+    pub has_moved_before: bool,
+}
+
+/// Returns the lives of this name, or the one with this UID.
+fn lives_of<'a>(evidence: &'a Evidence, name: &str, uid: Option<&str>) -> Vec<TenantLife<'a>> {
+    let mut lives = evidence.lives();
+    lives.retain(|life| life.name == name && uid.is_none_or(|uid| life.uid.eq_ignore_ascii_case(uid.trim())));
+    lives
+}
+
+/// Returns the last second of the tenant that a folder has.
+fn last_seconds(life: &TenantLife<'_>) -> Option<i64> {
+    life.stays.iter().map(|state| state.stay.until_seconds).max()
+}
+
+/// Returns the only one of these lives that a folder has.
+fn only<'a>(evidence: &Evidence, mut lives: Vec<TenantLife<'a>>) -> Result<TenantLife<'a>, LifeError> {
+    lives.retain(|life| !life.stays.is_empty());
+    if lives.len() > 1 {
+        lives.sort_by_key(last_seconds);
+        let newest = lives.iter().flat_map(|life| life.newest().candidates().to_vec());
+        return Err(LifeError::SeveralTenants(newest.collect()));
+    }
+    let cells = evidence.cells.iter().map(|cell| match cell.folder {
+        Some(_) => format!("cell {:?} has none of that tenant", cell.name),
+        None => format!("cell {:?} keeps no backup", cell.name),
+    });
+    let folders = evidence.unreadable().map(|folder| format!("the folder {}: {}", folder.name, folder.unreadable));
+    lives.pop().ok_or_else(|| LifeError::InNoFolder(cells.chain(folders).collect()))
+}
+
+/// Chooses the state in which a tenant comes back with its credentials. No cell serves its name.
+///
+/// # Errors
+/// [`LifeError`], unless that state is the end of the tenant's life.
+pub fn plan_undelete(evidence: &Evidence, name: &str, wish: &UndeleteWish) -> Result<Undeletion, LifeError> {
+    let mut lives = lives_of(evidence, name, wish.uid.as_deref());
+    // Nobody means an earlier tenant that never had data, or one that has expired.
+    let last = lives.iter().filter_map(last_seconds).max();
+    let can_be_meant = |newest: Newest| {
+        !matches!(newest, Newest::Expired { .. }) && !newest.candidates().iter().all(TenantState::is_blank)
+    };
+    lives.retain(|life| last_seconds(life) == last || can_be_meant(life.newest()));
+    let life = only(evidence, lives)?;
+    let state = match life.newest() {
+        Newest::Certain(state) => state,
+        Newest::Expired { last_known, in_folder } => {
+            return Err(LifeError::Expired { last_known: last_known.into(), folder: in_folder });
+        }
+        newest @ (Newest::InDoubt(_) | Newest::Unknown) => {
+            let states = newest.candidates().to_vec();
+            let chosen = states.iter().find(|state| Some(&state.folder) == wish.folder.as_ref()).cloned();
+            chosen.ok_or(LifeError::InDoubt { name: life.name.clone(), uid: life.uid.clone(), states })?
+        }
+    };
+    if state.end() == StayEnd::Moved {
+        return Err(LifeError::MovedAway(state.into()));
+    }
+    if state.end() == StayEnd::Awaited || wish.folder.as_ref().is_some_and(|folder| *folder != state.folder) {
+        return Err(LifeError::LivesOn(state.into()));
+    }
+    let others = lives_of(evidence, name, None).into_iter().filter(|other| other.uid != life.uid);
+    let later =
+        others.flat_map(|other| other.stays).filter(|other| other.stay.since_seconds >= state.stay.until_seconds);
+    // A folder notes a deletion only at the next second.
+    let created_ms = |other: TenantState| other.profile().map_or(i64::MAX, |profile| profile.created_at_ms + 1);
+    let own_created_ms = state.profile().map_or(0, |profile| profile.created_at_ms + 1);
+    let reused_ms = later.map(created_ms).map(|ms| if ms > own_created_ms { ms } else { i64::MAX }).min();
+    Ok(Undeletion {
+        name_reused_ms: reused_ms.map(|ms| ms.min(state.stay.until_seconds * 1_000)),
+        has_moved_before: life.served_stays().any(|earlier| earlier.end() == StayEnd::Moved),
+        guards: life.guards(),
+        state,
+    })
+}
+
+/// Decides whether the unfinished copy in a cell may be served. Returns its life, or `None` if the
+/// cell has no such copy.
+///
+/// # Errors
+/// [`LifeError::OlderCopy`] if the tenant has gone on without that copy.
+pub fn plan_take_over<'a>(evidence: &'a Evidence, name: &str, cell: &str) -> Result<Option<TenantLife<'a>>, LifeError> {
+    for life in lives_of(evidence, name, None) {
+        let Some(copy) = life.held_as(StayEnd::Awaited).find(|copy| copy.cell.as_deref() == Some(cell)) else {
+            continue;
+        };
+        if let Some(served) = life.served().find(|served| served.stay.timeline == copy.stay.timeline) {
+            return Err(LifeError::StillServed(served.clone().into()));
+        }
+        // The lost cell's folder may end with just the state that was copied.
+        let is_beyond = |state: &&TenantState| state.end() == StayEnd::Deleted || !life.includes(copy, state);
+        let later = life.served().chain(life.served_stays().filter(is_beyond)).find(|state| life.includes(state, copy));
+        if let Some(later) = later {
+            return Err(LifeError::OlderCopy { copy: copy.clone().into(), later: later.clone().into() });
+        }
+        if let Newest::Expired { last_known, in_folder } = life.newest() {
+            return Err(LifeError::Expired { last_known: last_known.into(), folder: in_folder });
+        }
+        return Ok(Some(life));
+    }
+    Ok(None)
+}
+
+/// The tenant that is shredded, and the folders that have it.
+#[derive(Debug)]
+pub struct Shredding {
+    pub uid: String,
+    pub folders: Vec<String>,
+}
+
+/// Chooses the tenant of a name whose backup is made unreadable.
+///
+/// # Errors
+/// [`LifeError`] if a cell has that tenant, or if it is not clear which one is meant.
+pub fn plan_shred(evidence: &Evidence, name: &str, uid: Option<&str>) -> Result<Shredding, LifeError> {
+    let in_use = |life: &TenantLife<'_>| life.served().chain(life.held_as(StayEnd::Awaited)).next().cloned();
+    let (used, lives): (Vec<_>, Vec<_>) =
+        lives_of(evidence, name, uid).into_iter().partition(|life| in_use(life).is_some());
+    if let Some(state) = used.iter().find_map(in_use).filter(|_| lives.is_empty()) {
+        return Err(LifeError::InUse(state.into()));
+    }
+    let life = only(evidence, lives)?;
+    if let Some(lost) = life.unserved().filter(|_| uid.is_none()) {
+        return Err(LifeError::NotDeleted(lost.into()));
+    }
+    let mut folders: Vec<String> = life.stays.iter().map(|state| state.folder.clone()).collect();
+    folders.dedup();
+    Ok(Shredding { uid: life.uid, folders })
+}

@@ -1,0 +1,195 @@
+//! The life of one tenant: who serves it, which state is its newest, and whom it has shut out.
+
+use tenure_admin_api::v1 as api;
+use tenure_archive::OVERLAP_SECONDS;
+use tenure_archive::summary::{FolderSummary, StayEnd};
+use tenure_storage::Profile;
+
+use super::evidence::Evidence;
+use super::state::TenantState;
+
+/// All states of one UID.
+pub struct TenantLife<'a> {
+    evidence: &'a Evidence,
+    pub name: String,
+    pub uid: String,
+    /// What the running cells have.
+    pub held: Vec<(TenantState, &'a api::Tenant)>,
+    /// What the folders have.
+    pub stays: Vec<TenantState>,
+}
+
+/// The last that the folders know of a tenant.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Newest {
+    Certain(TenantState),
+    /// The cell of the folder `in_folder` had the tenant after this state, and has deleted or moved
+    /// it. That end has expired, with the last revocations.
+    Expired {
+        last_known: TenantState,
+        in_folder: String,
+    },
+    /// None of these follows the others.
+    InDoubt(Vec<TenantState>),
+    /// No folder has the tenant.
+    Unknown,
+}
+
+impl Newest {
+    pub fn candidates(&self) -> &[TenantState] {
+        match self {
+            Newest::Certain(state) | Newest::Expired { last_known: state, .. } => std::slice::from_ref(state),
+            Newest::InDoubt(states) => states,
+            Newest::Unknown => &[],
+        }
+    }
+}
+
+/// What any state of a tenant takes from all others when it comes back.
+#[derive(Clone, Debug, Default)]
+pub struct Guards {
+    /// The settings of the newest states.
+    newest: Vec<Profile>,
+    /// Has the revocations of all states.
+    pub revocations: Profile,
+    /// The tenant was deleted, or went where its revocations are not known.
+    pub has_ended: bool,
+    /// The highest revision that a client may have seen.
+    pub revision: i64,
+}
+
+impl Guards {
+    /// Lets nobody into a profile whom another state has shut out.
+    pub fn apply_to(&self, profile: &mut Profile) {
+        profile.add_revocations(&self.revocations);
+        self.newest.iter().for_each(|newest| profile.take_guards(newest));
+    }
+}
+
+impl<'a> TenantLife<'a> {
+    pub(super) fn new(evidence: &'a Evidence, name: String, uid: String) -> Self {
+        TenantLife { evidence, name, uid, held: Vec::new(), stays: Vec::new() }
+    }
+
+    /// Ends the stays whose running cell has ended them, before its backup has that.
+    pub(super) fn with_cells_ahead(mut self) -> Self {
+        for state in self.stays.iter_mut().filter(|state| state.cell.is_some() && state.end() == StayEnd::Open) {
+            let held = self.held.iter().find(|(held, _)| held.cell == state.cell);
+            state.stay.set_end(held.map_or(StayEnd::Deleted, |(held, _)| match held.end() {
+                StayEnd::Awaited => StayEnd::Moved,
+                end @ (StayEnd::Open | StayEnd::Deleted | StayEnd::Moved) => end,
+            }));
+        }
+        self
+    }
+
+    /// Returns what the running cells have that is in this state.
+    pub fn held_as(&self, end: StayEnd) -> impl Iterator<Item = &TenantState> {
+        self.held.iter().map(|(state, _)| state).filter(move |state| state.end() == end)
+    }
+
+    /// Returns the tenant in each cell that serves it. Several cells are a fault.
+    pub fn served(&self) -> impl Iterator<Item = &TenantState> {
+        self.held_as(StayEnd::Open)
+    }
+
+    /// Returns the stays in which the tenant was served.
+    pub(super) fn served_stays(&self) -> impl Iterator<Item = &TenantState> + Clone {
+        self.stays.iter().filter(|state| state.end() != StayEnd::Awaited)
+    }
+
+    fn follows(&self, later: &TenantState, earlier: &TenantState) -> bool {
+        later.follows(earlier, self.evidence.knows(&later.folder, &earlier.folder), &self.stays)
+    }
+
+    /// Returns whether one state has every write of another.
+    pub(super) fn includes(&self, state: &TenantState, other: &TenantState) -> bool {
+        state.includes(other, &self.stays)
+    }
+
+    /// Returns whether the tenant has lived on after a stay, outside the folder `ignored`.
+    pub(super) fn goes_on_after(&self, state: &TenantState, ignored: Option<&str>) -> bool {
+        let counts = |folder: &str| Some(folder) != ignored;
+        self.served_stays().any(|later| counts(&later.folder) && self.follows(later, state))
+            || self.expired_in(state).is_some_and(|folder| counts(&folder.name))
+    }
+
+    /// Returns a folder whose cell had this name after a stay, and keeps nothing of the tenant.
+    fn expired_in(&self, state: &TenantState) -> Option<&'a FolderSummary> {
+        self.evidence.folders.iter().find(|folder| {
+            let is_successor = self.evidence.knows(&folder.name, &state.folder);
+            let was_deleted =
+                (is_successor || folder.has_forgotten) && folder.deleted_names.binary_search(&self.name).is_ok();
+            let has_left = is_successor
+                && state.end() == StayEnd::Open
+                && folder.forwardings.iter().any(|forwarding| forwarding.name == self.name);
+            (was_deleted || has_left)
+                && folder.oldest_seconds + OVERLAP_SECONDS >= state.stay.until_seconds
+                && self.stays.iter().all(|stay| stay.folder != folder.name)
+        })
+    }
+
+    pub fn newest(&self) -> Newest {
+        let is_last = |state: &&TenantState| !self.served_stays().any(|later| self.follows(later, state));
+        let mut last: Vec<TenantState> = self.served_stays().filter(is_last).cloned().collect();
+        if last.is_empty() {
+            last = self.served_stays().cloned().collect();
+        }
+        // A move was decided, and the new cell's backup ends before that cell served.
+        let is_decided = |copy: &&TenantState| {
+            copy.end() == StayEnd::Awaited
+                && last.iter().all(|state| state.end() == StayEnd::Moved && self.includes(copy, state))
+        };
+        if let Some(copy) = self.stays.iter().filter(is_decided).max_by_key(|copy| copy.stay.since_seconds) {
+            return Newest::Certain(copy.clone());
+        }
+        let expired = last.iter().find_map(|state| Some((state, self.expired_in(state)?)));
+        match (&last[..], expired) {
+            (_, Some((state, folder))) => Newest::Expired { last_known: state.clone(), in_folder: folder.name.clone() },
+            ([], None) => Newest::Unknown,
+            ([only], None) => Newest::Certain(only.clone()),
+            (_, None) => Newest::InDoubt(last),
+        }
+    }
+
+    /// Returns the newest state if no known cell has the tenant, although nobody has deleted it.
+    pub fn unserved(&self) -> Option<TenantState> {
+        let is_held = self.served().chain(self.held_as(StayEnd::Awaited)).next().is_some();
+        let newest = self.newest();
+        let is_lost = |state: &&TenantState| matches!(state.end(), StayEnd::Open | StayEnd::Awaited);
+        let lost = newest.candidates().iter().find(is_lost).filter(|state| self.name != "default" || !state.is_blank());
+        lost.filter(|_| !is_held && !matches!(newest, Newest::Expired { .. })).cloned()
+    }
+
+    pub fn guards(&self) -> Guards {
+        let newest = self.newest();
+        let mut revocations = Profile::default();
+        self.stays.iter().filter_map(TenantState::profile).for_each(|profile| revocations.add_revocations(&profile));
+        for (_, tenant) in &self.held {
+            revocations.revoke_before(tenant.credentials_valid_from_ms);
+            // The admin API does not tell when a revoked certificate expires.
+            for serial in tenant.revoked_serials.iter().filter_map(|serial| serial_bytes(serial)) {
+                revocations.revoked.entry(serial.into()).or_insert(i64::MAX);
+            }
+        }
+        let has_ended = |state: &TenantState| matches!(state.end(), StayEnd::Deleted | StayEnd::Moved);
+        let states = self.stays.iter().chain(self.held.iter().map(|(state, _)| state));
+        Guards {
+            newest: newest.candidates().iter().filter_map(TenantState::profile).collect(),
+            revocations,
+            has_ended: self.served().next().is_none()
+                && (matches!(newest, Newest::Expired { .. }) || newest.candidates().iter().any(has_ended)),
+            revision: states.map(|state| state.stay.revision).max().unwrap_or(0),
+        }
+    }
+}
+
+/// Returns the tenants of one name, among the [`Evidence::lives`].
+pub fn named<'a, 'b>(lives: &'b [TenantLife<'a>], name: &str) -> &'b [TenantLife<'a>] {
+    let from_name = &lives[lives.partition_point(|life| life.name.as_str() < name)..];
+    &from_name[..from_name.partition_point(|life| life.name == name)]
+}
+
+fn serial_bytes(hex: &str) -> Option<Vec<u8>> {
+    hex.as_bytes().chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
+}
