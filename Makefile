@@ -39,7 +39,7 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 .PHONY: run next build env dist manifests programs t test test-release test-semver test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
-  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-fleet bench-crowd bench-instructions soak fuzz sim sim-backup sim-life lint \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-fleet bench-crowd bench-instructions soak fuzz sim sim-backup sim-disasters sim-life lint \
   prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny needs-semver-checks
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
@@ -264,6 +264,9 @@ sim: $(ROCKSDB)
 
 sim-backup:
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=archive F=no_seed NEXTEST_PROFILE=full
+
+sim-disasters:
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=provisioner F=no_seed NEXTEST_PROFILE=full
 
 sim-life:
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=tests F=life::no_seed NEXTEST_PROFILE=full
