@@ -20,15 +20,24 @@ installed() {
 has_ended() { flock --nonblock "$MACHINE" true; }
 is_ready() { grep -qs 'ready to serve client requests' "$MACHINE/journal"; }
 has_started() { is_ready || { has_ended && tail -n 3 "$MACHINE/journal" && exit 1; }; }
+as_service() { set -a && . "$MACHINE/etc/default/tenured" && exec tenured; }
+by_hand() { cd "$MACHINE" && eval "exec $1"; }
+# Runs the member as_service, or by_hand with a command.
 launch() {
   # The member inherits the lock, and holds it until it ends.
   {
     flock 9
-    (set -a && . "$MACHINE/etc/default/tenured" && exec tenured) &
+    ("${@:-as_service}") &
   } 9< "$MACHINE" &> "$MACHINE/journal"
   echo $! > "$MACHINE/pid"
 }
 halt() { has_ended || kill "$(cat "$MACHINE/pid")" || true; await has_ended; }
+# Loses the machines of members, with their disks.
+lose() {
+  local name
+  for name; do on "$name"; kill -KILL "$(cat "$MACHINE/pid")"; done
+  for name; do on "$name"; await has_ended; rm -r "$MACHINE"; done
+}
 
 systemctl() {
   case "$*" in

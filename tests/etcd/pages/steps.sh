@@ -146,12 +146,79 @@ page_continuous-backup() {
   next; cell "${BACKUP[@]}"; acme; backed_up
   await eval "${BLOCKS[NEXT++]}"; next
   await tenurectl backup verify acme
-  # The proof needs the cell that is lost in the block before it.
-  NEXT=4; next
-  tenurectl tenant create acme-tenure-verify-1; next
-  for member in m1 m2 m3; do on "$member"; halt; done
-  tenurectl cell remove west; another_cell
-  NEXT=3; next; NEXT=6; acme_is_whole; is_raised
+  next
+  tenurectl tenant create acme-tenure-verify-1; next; acme_is_whole
+}
+
+# Starts members on empty machines, with the commands that `cell init` has printed into a file.
+start_printed() {
+  local command name names=()
+  while read -r command; do
+    read -r _ _ name _ <<< "$command"
+    on "$name"; mkdir -p "$MACHINE"; names+=("$name")
+    launch by_hand "$command --backup file://$HOME/cells --backup-key-file $HOME/backup.key"
+  done < <(grep '^tenured ' "$1")
+  for name in "${names[@]}"; do on "$name"; await has_started; done
+}
+# Succeeds if the backup of a cell is whole, and reaches beyond a second.
+backup_passes() {
+  local until
+  until=$(tenurectl backup status --cell "$1" -o json | sed -n 's/^ *"until": "\(.*\)".*/\1/p') || return
+  (($(date +%s --date="$until") > $2))
+}
+settled() { local name; for name; do await backup_passes "$name" "$(date +%s)"; done; }
+# Runs etcdctl with the credentials in a directory: DIRECTORY ADDRESS ARGUMENT…
+client() { etcdctl --cacert "$1/ca.crt" --cert "$1/client.crt" --key "$1/client.key" --endpoints "https://$2:2379" "${@:3}"; }
+reads() { [ "$(client "$1" "$2" get k --print-value-only)" = "$3" ]; }
+# Runs the next block until it exits with 0, and the remedies that it prints in between.
+mend() {
+  local remedy
+  until eval "${BLOCKS[NEXT]}" > found; do
+    cat found
+    while read -r remedy; do eval "$remedy"; done < <(grep -A 1 '^problem' found | grep '^  tenurectl ')
+    sleep 0.2
+  done
+  NEXT=$((NEXT + 1))
+}
+
+page_disaster-recovery() {
+  local folder name
+  # Each restore watches its folder for three intervals, which would outlast the test.
+  export ETCD_BACKUP_INTERVAL=1s
+  # The region that is lost is made by the page's blocks too, with new CAs.
+  openssl rand -hex 32 > backup.key
+  eval "${BLOCKS[1]//--existing-ca /}" > printed; start_printed printed; eval "${BLOCKS[2]}"
+  for name in acme globex; do
+    tenurectl tenant create "$name" --cell west; tenurectl tenant credentials "$name" --out "$name"
+    client "$name" "$NET.0.1" put k "$name"
+  done
+  settled west east
+  tenurectl tenant move acme --to-cell east; client acme "$NET.0.1" put k moved
+  settled west east
+  lose m{1,2,3} e{1,2,3}; rm -r .config printed
+  find west east -mindepth 1 -maxdepth 1 ! -name ca.crt ! -name ca.key -exec rm -r {} +
+
+  next > listed; cat listed
+  for name in west east; do
+    grep -F "$(openssl x509 -in "$name/ca.crt" -noout -fingerprint -sha256 | cut -d = -f 2 | cut -c -11)" listed
+  done
+  next > printed; start_printed printed; next 2; mend
+  # The clients know only their first cell, and have their first credentials.
+  reads acme "$NET.0.2" moved; reads globex "$NET.0.3" globex
+  ETCDCTL_ENDPOINTS=https://$NET.0.1:2379 is_raised
+
+  # "A lost CA", for the cell to which the other one proxies acme. Only the client has
+  # its credentials.
+  mv acme proxied; client proxied "$NET.0.1" put k later; settled east
+  lose e{1,2,3}; rm -r east; tenurectl cell remove east
+  eval "${BLOCKS[0]}" > listed
+  folder=$(grep -v 'continued in' listed | grep -F "e1=$NET.3.1" | cut -d ' ' -f 1)
+  eval "$(grep east <<< "${BLOCKS[1]//--existing-ca /}")" > printed; start_printed printed
+  eval "$(grep -A 1 'add east' <<< "${BLOCKS[2]}")"
+  eval "$(grep east <<< "${BLOCKS[3]}") --backup-cell $folder" 2>&1 | tee said; grep -q 'warning: .*CA' said
+  next; reads acme "$NET.3.2" later
+  NEXT=4; mend; NEXT=6
+  reads proxied "$NET.0.2" later
 }
 
 page_look-inside() {
