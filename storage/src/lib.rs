@@ -74,8 +74,8 @@ pub use crate::piece::{HistoryEnd, NamedLeases, PastChange, Piece, PieceError};
 pub use crate::quota::{put_cost, quota_cost};
 pub use crate::rules::Rules;
 pub use crate::store::{
-    AppliedCounts, Arrival, Capture, CapturedTenant, HashKv, Journal, LeaseChange, RangeSummary, RowsFrom, Store,
-    TenantReader, TenantState,
+    AppliedCounts, Arrival, Capture, CapturedTenant, FormerNames, HashKv, Journal, LeaseChange, RangeSummary, RowsFrom,
+    Store, TenantReader, TenantState,
 };
 pub use crate::tenant::access::{Access, IssuedCertificate};
 pub use crate::tenant::auth::{Auth, AuthCommand, AuthRefusal, Caller, Need, PermissionKind};

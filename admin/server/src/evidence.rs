@@ -61,7 +61,8 @@ impl AdminCalls {
         let forwardings = probes.buffer_unordered(PROBES_TOGETHER).concat().await;
         let keys = self.host.archiving().map(|archiving| archiving.backup().key_ids()).unwrap_or_default();
         let backup_key_ids = keys.iter().map(|id| format!("{id:08x}")).collect();
-        Ok(api::GetMemberReportResponse { backup_key_ids, forwardings })
+        let are_deletions_refused = self.host.archiving().is_some_and(|archiving| archiving.are_deletions_refused());
+        Ok(api::GetMemberReportResponse { backup_key_ids, forwardings, are_deletions_refused })
     }
 
     /// Connects to the cell that all these records lead to.

@@ -96,12 +96,14 @@ impl Tls {
         }
         let served = self.served.current();
         let signers = match signers_by(served.of_cell.as_deref().ok_or(CertificateError::UnknownIssuer)?) {
-            // It was signed for an earlier tenant of the same name.
-            Ok(_) if profile.is_some_and(|of| certificate.not_before_ms < of.signed_from_ms()) => {
-                return Err(CertificateError::Revoked.into());
+            Ok(signers) if profile.is_none_or(|profile| certificate.not_before_ms >= profile.signed_from_ms()) => {
+                signers
             }
-            Err(_) if profile.is_some_and(|of| is_of_former_cell(of, certificate, leaf)) => Vec::new(),
-            signers => signers?,
+            // This cell's CA is a former one too, if the tenant was undeleted after a namesake.
+            _ if profile.is_some_and(|profile| is_of_former_cell(profile, certificate, leaf)) => Vec::new(),
+            // It was signed for another tenant of the same name.
+            Ok(_) => return Err(CertificateError::Revoked.into()),
+            Err(refusal) => return Err(refusal),
         };
         self.filter.check(leaf, between)?;
         Ok((Signer::new(), self.separation.foreign(signers)))

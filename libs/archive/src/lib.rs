@@ -26,6 +26,7 @@
 
 mod backup;
 mod bug;
+mod description;
 mod error;
 mod keys;
 mod location;

@@ -12,6 +12,7 @@ use prost::{Enumeration, Message};
 use tenure_storage::{CellRecord, Lineage, Profile, Transit};
 
 use crate::backup::{FolderState, StoredBackup};
+pub use crate::description::{CellDescription, MemberDescription};
 use crate::error::ArchiveError;
 use crate::location::BackupPlace;
 use crate::v1::cell_archive::CellArchive;
@@ -57,32 +58,9 @@ pub struct FolderSummary {
     /// The keys that its objects are sealed with, if those were asked for. 0 stands for format 1.
     #[prost(fixed32, repeated, tag = "12")]
     pub key_ids: Vec<u32>,
-}
-
-/// What it takes to build a cell again.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct CellDescription {
-    #[prost(message, repeated, tag = "1")]
-    pub members: Vec<MemberDescription>,
-    /// The certificates of its CAs, of which the first signs. Empty: the cell signs nothing.
-    #[prost(string, tag = "2")]
-    pub ca_pem: String,
-    /// The value of `--cell-domain`.
-    #[prost(string, tag = "3")]
-    pub domain: String,
-    /// The value of `--backup-interval`. A running cell writes at least every third interval.
-    #[prost(uint64, tag = "4")]
-    pub interval_seconds: u64,
-}
-
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct MemberDescription {
-    #[prost(string, tag = "1")]
-    pub name: String,
-    #[prost(string, repeated, tag = "2")]
-    pub peer_urls: Vec<String>,
-    #[prost(string, repeated, tag = "3")]
-    pub client_urls: Vec<String>,
+    /// The names that the cell has proxied once, in ascending order.
+    #[prost(string, repeated, tag = "13")]
+    pub once_forwarded: Vec<String>,
 }
 
 /// A forwarding record: the cell proxies the clients of this tenant to these URLs.
@@ -127,6 +105,9 @@ pub struct Stay {
     /// Its last settings, as a cell stores them. Empty in format 1, whose index lacks them.
     #[prost(bytes = "bytes", tag = "13")]
     pub profile: Bytes,
+    /// Its salt is gone, so nothing of it can be restored.
+    #[prost(bool, tag = "14")]
+    pub is_shredded: bool,
 }
 
 /// How a stay has ended, as far as its folder knows.
@@ -191,25 +172,30 @@ async fn summary(backup: StoredBackup, scope: SummaryScope) -> Result<FolderSumm
     let read = async {
         match &*backup.state(0).await? {
             FolderState::First(archive, ledger) => of_first_format(archive, ledger, &scope).await,
-            FolderState::Second(head) => of_second_format(head, &scope),
+            FolderState::Second(head) => of_second_format(head, &scope).await,
             FolderState::Empty => Ok(FolderSummary::default()),
         }
     };
     let mut summary = match read.await {
-        Err(error @ ArchiveError::Store(_)) => return Err(error),
+        Err(error) if is_of_whole_store(&error) => return Err(error),
         Err(error) => FolderSummary { unreadable: error.to_string(), ..FolderSummary::default() },
         Ok(summary) => summary,
     };
     summary.name = backup.name().to_string();
     if scope.with_keys {
         summary.key_ids = match backup.keys().await {
-            Err(error @ ArchiveError::Store(_)) => return Err(error),
-            // Only format 1 has to be read to tell its keys.
+            Err(error) if is_of_whole_store(&error) => return Err(error),
+            // Any key may be needed.
             Err(_) => vec![0],
             Ok(keys) => keys.iter().filter(|key| key.objects > 0).map(|key| key.id).collect(),
         };
     }
     Ok(summary)
+}
+
+/// A store may deny one folder alone, by rights for its prefix or because it is archived.
+fn is_of_whole_store(error: &ArchiveError) -> bool {
+    matches!(error, ArchiveError::Store(error) if !matches!(error, object_store::Error::PermissionDenied { .. }))
 }
 
 async fn of_first_format(
@@ -237,7 +223,7 @@ async fn of_first_format(
     Ok(FolderSummary { until_seconds: ledger.until_seconds, stays, ..FolderSummary::default() })
 }
 
-fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<FolderSummary, ArchiveError> {
+async fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<FolderSummary, ArchiveError> {
     let catalog = &head.catalog;
     let mut summary = FolderSummary {
         former_folders: catalog.former_folders.clone(),
@@ -247,19 +233,21 @@ fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<FolderSum
         has_forgotten: catalog.has_forgotten,
         ..FolderSummary::default()
     };
+    let salts = head.folder.list(&["keys"]).await?.salts;
     let mut deleted_names = BTreeSet::new();
     for listed in head.tenants.values().filter(|listed| scope.has(&listed.name)) {
-        summary.stays.extend(stay_of(head, listed)?);
+        let is_shredded = !salts.contains(&listed.id);
+        summary.stays.extend(stay_of(head, listed)?.map(|stay| Stay { is_shredded, ..stay }));
         // The name of a deleted tenant is not recorded while a later tenant has it.
         deleted_names.extend(catalog.has_forgotten.then(|| listed.name.clone()));
     }
     // Version 0.2.0 does not tell a deleted tenant from one that a restore has not brought back.
     let tells_deletions = catalog.cell.is_some() || catalog.has_forgotten;
-    let adopted: BTreeSet<&String> = catalog.adopted_names.iter().collect();
+    let not_deleted: BTreeSet<&String> = catalog.adopted_names.iter().chain(&catalog.forwarded_names).collect();
     for record in &catalog.records {
         match CellRecord::decode(record.clone()).map_err(|_| head.is_newer())? {
             CellRecord::Access(access) => summary.client_urls = access.client_urls,
-            CellRecord::Former(name) if tells_deletions && scope.has(&name) && !adopted.contains(&name) => {
+            CellRecord::Former(name) if tells_deletions && scope.has(&name) && !not_deleted.contains(&name) => {
                 deleted_names.insert(name);
             }
             CellRecord::Tenant(name, profile) if scope.has(&name) => {
@@ -270,6 +258,8 @@ fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<FolderSum
             CellRecord::Defaults(_) | CellRecord::Issued(..) | _ => {}
         }
     }
+    summary.once_forwarded = catalog.forwarded_names.iter().filter(|name| scope.has(name)).cloned().collect();
+    summary.once_forwarded.sort();
     summary.deleted_names = deleted_names.into_iter().collect();
     Ok(summary)
 }

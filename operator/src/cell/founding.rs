@@ -71,7 +71,8 @@ pub(super) async fn complete(
 }
 
 /// Returns the folders of other cells in the cell's store: those that no `Cell` writes, and whether
-/// there are more. A folder whose cell went on in another one does not count. A member of version 0.1.0 tells of none.
+/// there are more. A folder whose cell went on in another one does not count. A member of
+/// version 0.1.0 tells of none.
 async fn other_folders(cell: ManagedScope<'_>, link: &mut CellLink) -> Result<(Vec<String>, bool), Problem> {
     let request = api::GetBackupRequest { tenant: String::new(), without_tenants: true };
     let mut folders = match link.client.list_backup(request).await {

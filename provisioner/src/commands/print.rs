@@ -7,7 +7,7 @@ use serde_json::Value;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::Cell;
-use tenure_provisioner::fleet::life::TenantState;
+use tenure_provisioner::fleet::life::KnownState;
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
 
 pub(crate) fn print(text: &str) -> anyhow::Result<()> {
@@ -73,9 +73,9 @@ pub(super) fn warn_of_quota(tenant: &api::Tenant) {
 }
 
 /// Prints the states that an error speaks of, before that error.
-pub(crate) fn print_candidates<'a>(states: impl IntoIterator<Item = &'a TenantState>) {
-    let rows: Vec<_> = states.into_iter().map(TenantState::row).collect();
+pub(crate) fn print_candidates<'a>(states: impl IntoIterator<Item = &'a KnownState>) {
+    let rows: Vec<_> = states.into_iter().map(KnownState::row).collect();
     if !rows.is_empty() {
-        eprint!("{}", output::table(&TenantState::HEAD, &rows));
+        eprint!("{}", output::table(&KnownState::HEAD, &rows));
     }
 }

@@ -18,7 +18,7 @@ use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use super::restore::{Comeback, from_backup, is_same};
 use super::writer::{NewTenant, is_empty};
 use crate::cells::{CellsError, Reached};
-use crate::fleet::life::{CellPlan, CellWish, Evidence, Guards, TenantStep, Witnesses, plan_cell};
+use crate::fleet::life::{CellPlan, CellWish, Evidence, Guards, RestoreStep, Witnesses, plan_cell};
 use crate::fleet::{CellClient, Residence, retry};
 
 /// Tenants that are restored at the same time.
@@ -118,9 +118,9 @@ pub async fn carry_out(
     for (name, state, step) in plan.tenants {
         let reader = state.and_then(|state| later.get(&state.folder)).unwrap_or(&own);
         match step {
-            TenantStep::Restore(guards) => wanted.push((name, reader.clone(), *guards)),
-            TenantStep::Skip(why) => Reporter(progress, &name).notice(TransferNotice::Skipped(name.clone(), why)),
-            TenantStep::LeaveOut(why) => rebuilt.left_out.push(why.into()),
+            RestoreStep::Restore(guards) => wanted.push((name, reader.clone(), *guards)),
+            RestoreStep::Skip(why) => Reporter(progress, &name).notice(TransferNotice::Skipped(name.clone(), why)),
+            RestoreStep::LeaveOut(why) => rebuilt.left_out.push(why.into()),
         }
     }
     let restore = |(name, reader, guards): (String, BackupReader, Guards)| async move {
@@ -219,16 +219,21 @@ async fn one_tenant(
         is_same(tenant, &past.facts)
             && tenant.lineage.as_ref().is_none_or(|lineage| is_wanted(lineage.restored_seconds))
     };
+    let is_own_record = |tenant: &api::Tenant| Residence::of(tenant).has_left() && is_same(tenant, &past.facts);
     let tenant = match retry!(cell, cell.tenant(name).await)? {
-        // Version 0.1.0 opens a tenant in two steps, and has done the first.
-        Some(tenant) if is_back(&tenant) && tenant.lineage.is_none() && !Residence::of(&tenant).is_served() => {
+        // It opens in two steps, in a cell of version 0.1.0 or in the place of its record.
+        Some(tenant)
+            if is_back(&tenant) && Residence::of(&tenant).is_arriving() && past.facts.newest.transit.is_none() =>
+        {
             retry!(cell.serve_tenant(api::ServeTenantRequest { name: name.to_string() }))?.tenant.unwrap_or_default()
         }
-        Some(tenant) if is_back(&tenant) => {
+        Some(tenant) if is_back(&tenant) && !is_own_record(&tenant) => {
             report.notice(TransferNotice::IsBack(name.to_string()));
             tenant
         }
-        Some(tenant) if !is_empty(&tenant) && !how.replaces_data => return Err(TransferError::HasData),
+        Some(tenant) if !is_empty(&tenant) && !is_own_record(&tenant) && !how.replaces_data => {
+            return Err(TransferError::HasData);
+        }
         found => {
             let new = NewTenant { name: name.to_string(), replace: found.is_some(), ..NewTenant::default() };
             let comeback = Comeback::Whole { raises: !how.keeps_revisions, replaces_data: how.replaces_data };

@@ -5,7 +5,7 @@ use tenure_etcd_client::EtcdError;
 use tonic::Status;
 
 use crate::cells::CellsError;
-use crate::fleet::life::{LifeError, TenantState};
+use crate::fleet::life::{KnownState, LifeError};
 use crate::fleet::placement::PlaceError;
 use crate::fleet::{AdminRefusal, FailureKind, is_retryable};
 use crate::import::{FollowError, SpoolError};
@@ -181,7 +181,7 @@ impl TransferError {
 
     /// Returns the states of a tenant that the administrator has to tell apart.
     #[doc(hidden)]
-    pub fn candidates(&self) -> Vec<&TenantState> {
+    pub fn candidates(&self) -> Vec<&KnownState> {
         if let Self::Life(error) = self.cause() { error.candidates() } else { Vec::new() }
     }
 

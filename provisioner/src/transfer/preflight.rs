@@ -9,7 +9,7 @@ use super::error::TransferError;
 use super::writer::is_empty;
 use crate::cells::CellsError;
 use crate::credentials::{certificates_from, new_request};
-use crate::fleet::life::TenantState;
+use crate::fleet::life::KnownState;
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::is_remnant_of;
 use crate::fleet::{CellClient, CellFeatures, PROTECTED_LABEL, Residence, retry};
@@ -101,7 +101,7 @@ pub(super) async fn gives_way(to: &mut CellClient, tenant: &api::Tenant) -> Resu
 
 /// Returns whether a copy may have writes that the tenant has lost by going back in time.
 fn may_be_later(copy: &api::Tenant, tenant: &api::Tenant) -> bool {
-    let [copy_state, state] = [copy, tenant].map(|tenant| TenantState::of_tenant("", "", tenant, 0));
+    let [copy_state, state] = [copy, tenant].map(|tenant| KnownState::of_tenant("", "", tenant, 0));
     copy.lineage.is_some() && tenant.lineage.is_some() && !state.includes(&copy_state, &[])
 }
 

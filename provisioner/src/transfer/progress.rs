@@ -97,7 +97,7 @@ pub enum TransferNotice {
     #[error("{0:?} was deleted or moved, or had another tenant in its place: it needs new credentials")]
     NeedsCredentials(String),
     #[error(
-        "{0:?} is suspended, because this backup lacks its state and its CAs since it moved: check them, and run \
+        "{0:?} is suspended, because the backup lacks its last state and its last CAs: check them, and run \
          tenurectl tenant resume {0}"
     )]
     InDoubt(String),
@@ -116,7 +116,7 @@ pub enum TransferNotice {
     Skipped(String, &'static str),
     #[error(
         "{0:?} had moved, and its earlier cells may proxy it no more: clients that still have their addresses need \
-         those of cell {1:?}, which tenurectl tenant rotate {0} --out {0}-credentials writes"
+         those of cell {1:?}, which tenurectl tenant credentials {0} --out {0}-credentials --force writes"
     )]
     NotProxied(String, String),
     #[error(

@@ -226,17 +226,20 @@ async fn attempt(
     let undeletes = comeback == Comeback::Undeleted;
     let present = if new.replace { retry!(cell, cell.tenant(&new.name).await)? } else { None };
     past.keeps_history = !raises && present.as_ref().is_none_or(is_empty);
+    let replaces_record = present.as_ref().is_some_and(|present| has_left(present) && is_same(present, &past.facts));
     // The tenant's own revocations are no news, also those that the backup lacks.
     let own_valid_from_ms = present.filter(|of| is_same(of, &past.facts)).map_or(0, |of| of.credentials_valid_from_ms);
     let mut writer =
         HistoryWriter::begin_in_place_of(cell, new.clone(), past.source(), |other| past.repeats(other), report).await?;
     let mut end = past.write(&mut writer).await?;
     let cell = &mut *writer.cell;
-    let facts = PastFacts {
+    let mut facts = PastFacts {
         is_deleted: (past.facts.is_deleted || past.guards.has_ended) && !undeletes,
         newest_revision: past.facts.newest_revision.max(past.guards.revision),
         ..past.facts.clone()
     };
+    // The folder of a moment before a move lacks what came later, and the guards have that.
+    facts.newest.transit.take_if(|_| past.guards.knows_end);
     let status = retry!(cell.get_cell(api::GetCellRequest {}))?;
     past.guards.apply_to(&mut end.profile);
     let known_valid_from_ms = end.profile.credentials_valid_from_ms.max(own_valid_from_ms);
@@ -249,20 +252,28 @@ async fn attempt(
                     TENANT_LIMITS.iter().find(|of| of.name == limit.name()).and_then(|of| (of.get)(&new.limits));
                 end.profile.limits.set(limit, given.or(end.profile.limits.get(limit)));
             }
-            if past.is_shut {
+            let is_in_doubt = past.guards.lacks_end && !end.profile.trusted_ca.is_empty();
+            if past.is_shut || is_in_doubt {
                 end.profile.phase = TenantPhase::Suspended;
             }
             end.profile.labels.extend(new.labels.clone());
             let signing_ca = certificates_of(&status.ca_pem).into_iter().flatten().next();
-            let opened = match past.name_reused_ms.zip(signing_ca) {
-                Some((reused_ms, ca)) => writer.open_as_moved(signed_before(end, &new.name, &ca, reused_ms)).await,
-                None => writer.open_whole(end, WholeOpening::of(comeback)).await,
+            let namesake = past.name_reused_ms.zip(signing_ca);
+            // A cell that opens a tenant as if it moved in refuses what it has signed for the name
+            // so far. Its CA then counts as that of a former cell, until the namesake came.
+            if let Some((reused_ms, ca)) = &namesake {
+                end.profile = end.profile.moved_on(&new.name, (Some(ca.to_vec().into()), reused_ms - 1), &[]);
+            }
+            // Only a move replaces a forwarding record.
+            let opened = match namesake.is_some() || replaces_record {
+                true => writer.open_as_moved(on_new_timeline(end)).await,
+                false => writer.open_whole(end, WholeOpening::of(comeback)).await,
             };
             opened.inspect(|tenant| {
                 if tenant.credentials_valid_from_ms > known_valid_from_ms {
                     report.notice(TransferNotice::NeedsCredentials(tenant.name.clone()));
                 }
-                if past.facts.newest.has_left() {
+                if facts.newest.has_left() || is_in_doubt {
                     report.notice(TransferNotice::InDoubt(tenant.name.clone()));
                 }
             })
@@ -274,12 +285,8 @@ async fn attempt(
     Ok(opened?)
 }
 
-/// Prepares a tenant whose name another one has had since `reused_ms`. It opens as if it moved in,
-/// because the cell then refuses what it has signed for the name so far. The cell's CA counts as
-/// that of a former cell, for the time before.
-fn signed_before(mut past: PastEnd, name: &str, ca: &[u8], reused_ms: i64) -> PastEnd {
-    past.profile = past.profile.moved_on(name, (Some(ca.to_vec().into()), reused_ms - 1), &[]);
-    // A move keeps the timeline, and a restore must not.
+/// Forks a tenant that opens by the steps of a move, because a move keeps the timeline.
+fn on_new_timeline(mut past: PastEnd) -> PastEnd {
     if let Some(lineage) = &mut past.profile.lineage {
         lineage.parent = std::mem::replace(&mut lineage.timeline, rand::random::<u64>().max(1));
     }

@@ -10,7 +10,7 @@ use tenure_archive::summary::{FolderSummary, StayEnd, SummaryScope};
 
 use crate::cells::{Cell, CellsError, Reached};
 use crate::fleet::features::empty_if_unknown;
-use crate::fleet::life::{TenantState, Witnesses, is_recent};
+use crate::fleet::life::{KnownState, Witnesses, is_recent};
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::UNSCHEDULABLE_LABEL;
 use crate::fleet::{CellClient, Residence, call, retry};
@@ -127,7 +127,7 @@ async fn beyond_known_cells(cell: &mut CellClient, others: &[Cell]) -> Result<Ve
     let mut needs: Vec<_> = unread.map(|(name, error)| CellNeed::Unknown(name, error)).collect();
     for namesakes in evidence.lives().chunk_by(|one, other| one.name == other.name) {
         let mut records = namesakes.iter().flat_map(|life| life.held_as(StayEnd::Moved));
-        let is_only_copy = |record: &&TenantState| record.cell.as_ref() == Some(&cell.cell.name) && !record.is_blank();
+        let is_only_copy = |record: &&KnownState| record.cell.as_ref() == Some(&cell.cell.name) && !record.is_blank();
         if let Some(record) = records.find(is_only_copy)
             && namesakes.iter().all(|life| life.served().next().is_none())
         {

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use tenure_archive::summary::StayEnd;
 use tenure_provisioner::fleet::life::{
-    CellWish, Evidence, Guards, LifeError, Newest, TenantLife, TenantState, TenantStep, UndeleteWish, plan_cell,
+    CellWish, Evidence, Guards, KnownState, LifeError, Newest, RestoreStep, TenantLife, UndeleteWish, plan_cell,
     plan_shred, plan_take_over, plan_undelete,
 };
 
@@ -38,7 +38,7 @@ fn word_after<'a>(message: &'a str, words: &str) -> Option<&'a str> {
     message.split_once(words)?.1.split([' ', ',']).next()
 }
 
-fn instance_of(world: &World, state: &TenantState) -> Instance {
+fn instance_of(world: &World, state: &KnownState) -> Instance {
     let folder = &world.cells[number_of(&state.folder)].folder;
     folder.instances.iter().find(|instance| instance.stay.id == state.stay.id).unwrap().clone()
 }
@@ -63,15 +63,8 @@ impl Administrator {
         cell.state != CellState::Lost && cell.backs_up && self.bug != Some(Bug::DoesNotWatch)
     }
 
-    /// Restores a state, and checks it. A state that the administrator has `chosen` may be an older one.
-    fn bring_back(
-        &self,
-        world: &mut World,
-        cell: usize,
-        state: &TenantState,
-        guards: &Guards,
-        chosen: bool,
-    ) -> Checked {
+    /// Restores a state, and checks it. One that the administrator has `chosen` may be older.
+    fn bring_back(&self, world: &mut World, cell: usize, state: &KnownState, guards: &Guards, chosen: bool) -> Checked {
         let mut instance = instance_of(world, state);
         let (name, uid) = (instance.stay.name.clone(), instance.stay.uid.clone());
         if self.bug != Some(Bug::TakesNoGuards) {
@@ -155,7 +148,7 @@ impl Administrator {
         let mut messages = Vec::new();
         for (name, state, step) in plan.tenants {
             match (step, state) {
-                (TenantStep::Restore(guards), Some(state)) if world.cells[new].live.held(&name).is_none() => {
+                (RestoreStep::Restore(guards), Some(state)) if world.cells[new].live.held(&name).is_none() => {
                     let was_deleted =
                         world.durable.get(&state.stay.uid).is_some_and(|it| it.is_deleted && !it.has_split);
                     if was_deleted && !guards.has_ended && state.end() == StayEnd::Open && self.bug.is_none() {
@@ -163,8 +156,8 @@ impl Administrator {
                     }
                     self.bring_back(world, new, &state, &guards, allows_stale)?;
                 }
-                (TenantStep::LeaveOut(why), _) => messages.push(why.to_string()),
-                (TenantStep::Restore(_) | TenantStep::Skip(_), _) => {}
+                (RestoreStep::LeaveOut(why), _) => messages.push(why.to_string()),
+                (RestoreStep::Restore(_) | RestoreStep::Skip(_), _) => {}
             }
         }
         world.pass(1);

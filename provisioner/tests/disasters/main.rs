@@ -1,7 +1,7 @@
 //! A seeded simulation of a fleet's bad days, against the resolver of `fleet/life`.
 //!
 //! `world.rs` models cells and their folders on a virtual clock, so it reaches what real cells
-//! cannot in a test: retentions that pass, a backup that fails for days before a move, wrong clocks,
+//! cannot in a test: retentions that pass, a backup that fails long before a move, wrong clocks,
 //! several cells lost at once, and a cell that is only cut off. `administrator.rs` runs the real
 //! plans, knows only some of the cells, and does whatever a message advises. The world knows what
 //! each state really has, and checks every state that comes back.

@@ -6,10 +6,11 @@ use tenure_admin_api::v1 as api;
 use tenure_archive::PastFacts;
 use tenure_archive::summary::{FolderSummary, Stay, StayEnd};
 use tenure_provisioner::fleet::life::{
-    CellEvidence, CellWish, Evidence, Newest, TenantStep, UndeleteWish, plan_cell, plan_undelete,
+    CellEvidence, CellWish, Evidence, Newest, RestoreStep, UndeleteWish, plan_cell, plan_shred, plan_take_over,
+    plan_undelete,
 };
 use tenure_provisioner::transfer::restore::plan::{RestoreFacts, plan_restore};
-use tenure_storage::Profile;
+use tenure_storage::{Profile, TenantPhase};
 
 use crate::world::DAY;
 
@@ -59,6 +60,7 @@ fn two_stays_are_ordered_or_in_doubt() {
         ("a restore that passed a over", stay(Open, [150, 180], 9), restored(Open, [200, 300], 100), "doubt"),
         ("a cell that was cut off", stay(Open, [0, 900], 9), restored(Open, [200, 950], 100), "doubt"),
         ("an old rehearsal", stay(Open, [0, 9 * DAY], 9), restored(Open, [200, 900], 100), "a"),
+        ("a cell that outlives the deletion", stay(Open, [0, 9 * DAY], 9), restored(Deleted, [200, 900], 100), "doubt"),
         ("a long split", stay(Open, [0, 9 * DAY], 9), restored(Open, [200, 7 * DAY], 100), "doubt"),
     ] {
         let evidence = Evidence { cells: Vec::new(), folders: vec![folder("a", &[], in_a), folder("b", &[], in_b)] };
@@ -120,7 +122,7 @@ fn a_cell_that_was_lost_during_its_restore_gives_its_later_states() {
     let evidence = Evidence { cells: vec![cell("third", &[])], folders: vec![first, second] };
     let names = BTreeSet::from(["acme", "globex"].map(String::from));
     let plan = plan_cell(&evidence, &evidence.cells[0], &evidence.folders[0], &names, CellWish::default()).unwrap();
-    assert!(plan.tenants.iter().all(|(_, _, step)| matches!(step, TenantStep::Restore(_))));
+    assert!(plan.tenants.iter().all(|(_, _, step)| matches!(step, RestoreStep::Restore(_))));
     let sources: Vec<_> = plan.tenants.iter().flat_map(|(_, state, _)| state).map(|state| &state.folder).collect();
     assert_eq!(sources, ["second", "first"]);
     assert_eq!(plan.folders(), ["first", "second"]);
@@ -140,4 +142,51 @@ fn an_undelete_asks_which_tenant_is_meant() {
     assert_eq!((first.state.stay.revision, first.name_reused_ms), (5, Some(100_000)));
     let last = plan_undelete(&evidence(1, 5), "acme", &UndeleteWish::default()).unwrap();
     assert_eq!((last.state.stay.uid.as_str(), last.name_reused_ms), ("later", None));
+}
+
+#[test]
+fn an_end_that_no_folder_has_any_more_still_counts() {
+    let acme = || vec!["acme".to_string()];
+    let later = |former: &[&str]| FolderSummary {
+        oldest_seconds: 9 * DAY,
+        has_forgotten: true,
+        stays: Vec::new(),
+        ..folder("later", former, stay(StayEnd::Open, [0, 16 * DAY], 1))
+    };
+    for (case, later, is_expired) in [
+        ("never restored", later(&["lost"]), false),
+        ("deleted", FolderSummary { deleted_names: acme(), ..later(&["lost"]) }, true),
+        ("moved on", FolderSummary { once_forwarded: acme(), ..later(&["lost"]) }, true),
+        ("the folder between is gone", later(&["between", "lost"]), true),
+        ("its earlier cell has dropped the record", FolderSummary { once_forwarded: acme(), ..later(&[]) }, false),
+    ] {
+        let lost = folder("lost", &[], stay(StayEnd::Open, [0, 100], 5));
+        let evidence = Evidence { cells: Vec::new(), folders: vec![lost, later] };
+        assert_eq!(plan_undelete(&evidence, "acme", &UndeleteWish::default()).is_err(), is_expired, "{case}");
+        assert_eq!(evidence.lives()[0].unserved().is_none(), is_expired, "{case}");
+        assert!(plan_shred(&evidence, "acme", None).is_err(), "{case}");
+    }
+}
+
+#[test]
+fn a_copy_does_not_lift_a_later_suspension() {
+    let copy = api::Tenant { is_elsewhere: true, is_awaited: true, ..tenant(uid(), 5) };
+    for (phase, is_served) in [(TenantPhase::Active, true), (TenantPhase::Suspended, false)] {
+        let mut profile = Profile::default();
+        profile.phase = phase;
+        let lost = folder("a", &[], Stay { profile: profile.encode(), ..stay(StayEnd::Open, [0, 100], 5) });
+        let evidence = Evidence { cells: vec![cell("b", &[&copy])], folders: vec![lost] };
+        assert_eq!(plan_take_over(&evidence, "acme", "b").is_ok_and(|life| life.is_some()), is_served);
+    }
+}
+
+#[test]
+fn a_serving_cell_keeps_its_own_tenant_of_the_same_name() {
+    let (namesake, other) =
+        (tenant("other".into(), 1), api::Tenant { name: "shop".into(), ..tenant("shop".into(), 9) });
+    let lost = folder("lost", &[], stay(StayEnd::Open, [0, 100], 5));
+    let evidence = Evidence { cells: vec![cell("b", &[&namesake, &other])], folders: vec![lost] };
+    let names = BTreeSet::from(["acme".to_string()]);
+    let plan = plan_cell(&evidence, &evidence.cells[0], &evidence.folders[0], &names, CellWish::default()).unwrap();
+    assert!(plan.keeps_settings && matches!(plan.tenants[0].2, RestoreStep::LeaveOut(_)));
 }

@@ -80,6 +80,16 @@ pub struct CapturedTenant {
     pub is_deleted: bool,
 }
 
+/// Names that a cell has had, although it has deleted no served tenant under them.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct FormerNames {
+    /// The cell knows them from another cell's backup.
+    pub adopted: Vec<String>,
+    /// The cell has deleted a forwarding record, or the copy of a move.
+    pub forwarded: Vec<String>,
+}
+
 /// Where [`Capture::rows`] goes on. The default is the beginning.
 #[derive(Clone, Debug, Default)]
 pub struct RowsFrom {
@@ -232,11 +242,16 @@ impl<V: Reader> Capture<V> {
             .collect())
     }
 
-    /// Returns the names that the cell knows from another cell's backup, and has not deleted.
-    pub fn adopted_names(&self) -> Result<Vec<String>, Fault> {
-        let mut names = Vec::new();
-        self.visit(|key, value| {
-            names.extend(meta::decode_former_key(key).filter(|_| value == meta::ADOPTED));
+    /// Returns those former names whose tenant was not deleted in this cell.
+    pub fn former_names(&self) -> Result<FormerNames, Fault> {
+        let mut names = FormerNames::default();
+        self.visit(|key, mark| {
+            let Some(name) = meta::decode_former_key(key) else { return Ok(()) };
+            if mark == meta::ADOPTED {
+                names.adopted.push(name);
+            } else if mark.len() > size_of::<u128>() {
+                names.forwarded.push(name);
+            }
             Ok(())
         })?;
         Ok(names)

@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-pub use self::capture::{Capture, CapturedTenant, Journal, LeaseChange, RowsFrom};
+pub use self::capture::{Capture, CapturedTenant, FormerNames, Journal, LeaseChange, RowsFrom};
 pub use self::reader::{HashKv, RangeSummary, TenantReader};
 pub(crate) use self::shared::StoreShared;
 pub(crate) use self::tenant::StoredTenant;

@@ -33,18 +33,18 @@ func TestCheck(t *testing.T) {
 	west, east := startCell(t, backup...), startCell(t, backup...)
 	f := newFleet(t, map[string]*cell{"west": west, "east": east})
 	passes := func() { harness.Await(t, "a check that passes", func() bool { _, ok := f.findings(); return ok }) }
-	mend := func(found string, placeholders ...string) {
+	mend := func(found string) {
 		t.Helper()
 		all, ok := f.findings()
 		if ok || all[found] == "" {
 			t.Fatalf("want the problem %q, got %v", found, all)
 		}
-		f.must(slices.Delete(strings.Fields(strings.NewReplacer(placeholders...).Replace(all[found])), 0, 1)...)
+		f.must(slices.Delete(strings.Fields(all[found]), 0, 1)...)
 	}
 	west.run("tenant", "create", "acme", "--stored-bytes", "100KiB")
 	passes()
 	f.must("tenant", "credentials", "acme", "--out", "acme", "--days", "7")
-	mend("west certificate", "DIR", "acme")
+	mend("west certificate")
 	passes()
 
 	client := west.account("acme").client(t)
@@ -53,19 +53,21 @@ func TestCheck(t *testing.T) {
 		_, err = client.Put(harness.Context(t), "key", strings.Repeat("v", 4<<10))
 	}
 	has(t, err.Error(), "space exceeded")
-	mend("west limit", "BYTES", "1GiB")
+	mend("west limit")
 	mend("west alarm")
 	east.leaveRestore("globex", west.account("acme").snapshot(t))
 	mend("east transfer")
 	east.run("tenant", "create", "acme")
-	mend("east duplicate", "--cell", "--yes --cell")
+	mend("east duplicate")
+	has(t, f.fails("check"), "this one is empty: tenurectl tenant delete acme --cell east")
+	east.run("tenant", "delete", "acme", "--yes")
 	passes()
 
 	f.must("tenant", "credentials", "acme", "--out", "reader", "--user", "reader", "--days", "7")
 	f.must("tenant", "move", "acme", "--to-cell", "east")
 	_, err = client.Get(harness.Context(t), "key")
 	harness.Must(t, err)
-	mend("east certificate", "DIR", "reader")
+	mend("east certificate")
 	passes()
 	has(t, f.must("check"), `note in west`, `connections of "acme" are proxied`)
 	// A move back that is decided leaves no cell that serves the tenant, and none may delete it.
@@ -79,8 +81,8 @@ func TestCheck(t *testing.T) {
 	has(t, f.fails("cell", "retire", "west"), `it has the tenant "acme"`)
 	mend("west transfer")
 	west.run("tenant", "delete", "acme", "--yes")
-	mend("east leftover", "--cell", "--yes --cell")
 	passes()
+	has(t, f.must("check"), "was deleted there: tenurectl tenant delete acme --cell east")
 
 	f.must("cell", "add", "bare", "--endpoint", "unix:"+startCell(t).sockets[0])
 	east.Kill()

@@ -36,7 +36,8 @@ func TestOneTimeLine(t *testing.T) {
 
 	east.run("tenant", "delete", "acme", "--yes")
 	east.moment()
-	has(t, f.fails("tenant", "restore", "acme", "--at", inTheWest), "tenant delete acme --cell west")
+	has(t, f.must("tenant", "restore", "acme", "--at", inTheWest), "east", "active")
+	holds(east, "in the west")
 	f.must("tenant", "restore", "acme", "--at", inTheEast)
 	holds(east, "in the east")
 }

@@ -101,7 +101,7 @@ func TestCellRestoreInAFleet(t *testing.T) {
 	east.moment()
 	east.run("tenant", "delete", "acme", "--yes")
 	east.moment()
-	silent := newFleet(t, map[string]*cell{"east": {operator: east.through(at("GetBackup", refusal))}, "rebuilt": rebuilt})
+	silent := newFleet(t, map[string]*cell{"east": {operator: east.through(at("ListFolders", refusal))}, "rebuilt": rebuilt})
 	has(t, silent.fails(append([]string{"cell", "restore", "--cell", "rebuilt"}, backup...)...), "refused by the test")
 	has(t, f.fails(append([]string{"cell", "restore", "--cell", "rebuilt"}, backup...)...), `"acme" has lived on in cell "east"`)
 	said, err := f.command(append([]string{"tenant", "restore", "acme", "--at", last, "--cell", "rebuilt"}, backup...)...).CombinedOutput()
@@ -183,7 +183,7 @@ func TestStaleTwin(t *testing.T) {
 	f := newFleet(t, map[string]*cell{"stale": stale, "a": a, "b": b, "c": c})
 	f.must("tenant", "suspend", "acme", "--cell", "stale")
 	all, _ := f.findings()
-	harness.Equal(t, "the advice", all["b duplicate"]+all["stale duplicate"], "tenurectl tenant delete acme --cell stale")
+	harness.Equal(t, "the advice", all["b duplicate"]+all["stale duplicate"], "tenurectl tenant get acme --cell stale")
 	f.must("tenant", "delete", "acme", "--cell", "stale", "--yes")
 	harness.Equal(t, "the value", get(t, acme, "key"), "value")
 

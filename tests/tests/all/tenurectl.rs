@@ -246,6 +246,7 @@ const COMMANDS: &[&str] = &[
     "tenant delete initech --yes",
     "backup list",
     "backup status",
+    "backup cells",
     "check",
 ];
 

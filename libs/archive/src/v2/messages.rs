@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::summary::CellDescription;
+use crate::description::CellDescription;
 
 /// Version of the format, the first byte of each object.
 pub(crate) const VERSION: u8 = 2;
@@ -87,12 +87,15 @@ pub(crate) struct Catalog {
     /// Tenants that had ended may be missing, because they have expired or the store lost them.
     #[prost(bool, tag = "4")]
     pub(crate) has_forgotten: bool,
-    /// Version 0.2.0 writes neither this nor `adopted_names`.
+    /// Version 0.2.0 writes neither this nor the fields that follow.
     #[prost(message, optional, tag = "5")]
     pub(crate) cell: Option<CellDescription>,
     /// Those former names among the records that the cell knows only from another cell's backup.
     #[prost(string, repeated, tag = "6")]
     pub(crate) adopted_names: Vec<String>,
+    /// Those under which the cell has deleted only a forwarding record, or the copy of a move.
+    #[prost(string, repeated, tag = "7")]
+    pub(crate) forwarded_names: Vec<String>,
 }
 
 /// A tenant under one id. A restore in place gives the same UID another id.

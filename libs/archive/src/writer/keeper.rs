@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use super::samples::{STEP_SECONDS_MAX, Samples, read_second};
 use crate::bug::PlantedBug;
+use crate::description::CellDescription;
 use crate::location::BackupPlace;
 use crate::moment::hour_name;
-use crate::summary::CellDescription;
 use crate::v2::folder::Salt;
 use crate::v2::messages::Listed;
 use crate::v2::names::{ChainLink, CopyName, CopyPart, salt_place};

@@ -528,9 +528,9 @@ impl<L: Leader> BackupWriter<L> {
         let capture = round.capture.clone();
         let read = move || {
             let records = capture.records()?.iter().map(CellRecord::encode).collect();
-            Ok((records, capture.adopted_names()?, capture.tenant_ids()?))
+            Ok((records, capture.former_names()?, capture.tenant_ids()?))
         };
-        let (records, adopted_names, mut present): (_, _, Vec<TenantId>) =
+        let (records, former, mut present): (_, _, Vec<TenantId>) =
             session.leader.read(TenantId(0), read).await.map_err(WriteError::Cell)?;
         present.sort_unstable();
         let known = session.known.lock();
@@ -556,7 +556,8 @@ impl<L: Leader> BackupWriter<L> {
             former_folders,
             has_forgotten: known.has_forgotten,
             cell: session.keeper.description.lock().clone(),
-            adopted_names,
+            adopted_names: former.adopted,
+            forwarded_names: former.forwarded,
         }))
     }
 

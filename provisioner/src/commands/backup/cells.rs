@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use tenure_archive::summary::{FolderSummary, MemberDescription, StayEnd};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::life::{
-    CellPlan, CellWish, Evidence, TenantLife, TenantState, TenantStep, Witnesses, is_recent,
+    CellPlan, CellWish, Evidence, KnownState, RestoreStep, TenantLife, Witnesses, is_recent,
 };
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
 use tenure_provisioner::transfer::TransferError;
@@ -30,7 +30,7 @@ pub(crate) async fn list(target: &Target, format: Format, args: &StoreArgs) -> a
     };
     let mut evidence = Witnesses { cells, store }.ask::<anyhow::Error>(None).await?;
     evidence.folders.sort_by_key(|folder| std::cmp::Reverse(folder.until_seconds));
-    let unserved: Vec<TenantState> = evidence.lives().iter().filter_map(TenantLife::unserved).collect();
+    let unserved: Vec<KnownState> = evidence.lives().iter().filter_map(TenantLife::unserved).collect();
     let (rows, data): (Vec<_>, Vec<_>) =
         evidence.folders.iter().map(|folder| describe(&evidence, folder, &unserved)).unzip();
     let head = ["FOLDER", "STATE", "LAST WRITE", "TENANTS", "MEMBERS", "ADDRESS", "CA"];
@@ -40,7 +40,7 @@ pub(crate) async fn list(target: &Target, format: Format, args: &StoreArgs) -> a
     Ok(())
 }
 
-fn describe(evidence: &Evidence, folder: &FolderSummary, unserved: &[TenantState]) -> (Vec<String>, Value) {
+fn describe(evidence: &Evidence, folder: &FolderSummary, unserved: &[KnownState]) -> (Vec<String>, Value) {
     let cell = folder.cell.clone().unwrap_or_default();
     let unserved: Vec<_> = unserved.iter().filter(|state| state.folder == folder.name).collect();
     let now_seconds = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs().cast_signed());
@@ -149,12 +149,12 @@ fn print_plan(format: Format, cell: &str, plan: &CellPlan) -> anyhow::Result<()>
     let (mut rows, mut data, mut left_out) = (Vec::new(), Vec::new(), 0);
     for (name, state, step) in &plan.tenants {
         let (action, why) = match step {
-            TenantStep::Restore(guards) if guards.has_ended => ("restore", "it needs new credentials".to_string()),
-            TenantStep::Restore(_) => ("restore", String::new()),
-            TenantStep::Skip(why) => ("skip", why.to_string()),
-            TenantStep::LeaveOut(why) => ("leave out", why.to_string()),
+            RestoreStep::Restore(guards) if guards.has_ended => ("restore", "it needs new credentials".to_string()),
+            RestoreStep::Restore(_) => ("restore", String::new()),
+            RestoreStep::Skip(why) => ("skip", why.to_string()),
+            RestoreStep::LeaveOut(why) => ("leave out", why.to_string()),
         };
-        left_out += usize::from(matches!(step, TenantStep::LeaveOut(_)));
+        left_out += usize::from(matches!(step, RestoreStep::LeaveOut(_)));
         let (revision, keys) =
             (state.as_ref().map(|state| state.stay.revision), state.as_ref().and_then(|state| state.stay.keys));
         let [revision_text, keys_text] = [revision.map(i64::unsigned_abs), keys]

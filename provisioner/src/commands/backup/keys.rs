@@ -8,7 +8,7 @@ use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::SummaryScope;
 use tenure_provisioner::cells::Reached;
-use tenure_provisioner::fleet::life::{Evidence, Witnesses};
+use tenure_provisioner::fleet::life::{CellEvidence, Evidence, Witnesses};
 use tenure_provisioner::output::{self, Format, moment};
 
 use crate::commands::print::print_as;
@@ -66,11 +66,10 @@ pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> 
     }
     let scope = SummaryScope { tenant: Some("default".to_string()), with_keys: true };
     let evidence = Witnesses::of_cells(cells).ask_cells(&scope).await?;
+    let has_told = |cell: &&CellEvidence| cell.unread.is_none() && !cell.sees_only_own;
     let needs = KeyNeeds {
         unasked_members: all_members.saturating_sub(members.reached.len()),
-        unasked_cells: known
-            .saturating_sub(evidence.cells.iter().filter(|cell| cell.unread.is_none()).count())
-            .max(evidence.cells.iter().filter(|cell| cell.unread.is_some()).count()),
+        unasked_cells: known.max(evidence.cells.len()) - evidence.cells.iter().filter(has_told).count(),
         has_format_1: keys.iter().any(|key| key.id.is_empty()),
         is_whole_fleet,
         evidence,
@@ -116,7 +115,10 @@ impl KeyNeeds {
                 self.unasked_members
             )
         } else if self.unasked_cells > 0 {
-            format!("not needed by these cells; {} cells have not told their backups", self.unasked_cells)
+            format!(
+                "not needed by these cells; {} cells do not answer, or are too old to list their store",
+                self.unasked_cells
+            )
         } else {
             match other {
                 Some(folder) if self.is_whole_fleet => format!("needed while the folder {folder} is kept"),

@@ -44,6 +44,9 @@ pub(crate) async fn run(target: &Target, format: Format, name: String, uid: Opti
     if !left.is_empty() {
         eprintln!("tenurectl: warning: {name:?} is still in {}: repeat this without --cell", left.join(", "));
     }
+    for cell in evidence.cells.iter().filter(|cell| cell.sees_only_own) {
+        eprintln!("tenurectl: warning: cell {:?} is too old to look into other cells' folders", cell.name);
+    }
     for folder in evidence.unreadable().filter(|folder| !done.unread_folders.contains(&folder.name)) {
         eprintln!("tenurectl: warning: {name:?} may still be in {}: {}", folder.name, folder.unreadable);
     }

@@ -1,9 +1,10 @@
-//! What only all cells together show: names that two cells serve, and forwarding that leads nowhere.
+//! What only all cells together show: names that two cells serve, and forwarding that fails.
 
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::StayEnd;
 
-use super::{CellReport, Finding};
+use super::finding::Finding;
+use super::report::CellReport;
 use crate::fleet::Residence;
 use crate::fleet::life::{Newest, TenantLife};
 use crate::fleet::members::connections;
@@ -126,7 +127,7 @@ fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> O
 fn proxied_clients(record: Holding<'_>) -> Option<Finding> {
     let (name, count) = (&record.tenant.name, connections(record.tenant));
     let what = format!("{count} connections of {name:?} are proxied to its cell");
-    let remedy = format!("tenurectl tenant rotate {name} --out {name}-credentials");
+    let remedy = format!("tenurectl tenant credentials {name} --out {name}-credentials --force");
     (count > 0).then(|| Finding::note("forwarding", what, remedy))
 }
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::StayEnd;
 
-use super::Finding;
+use super::finding::Finding;
 use crate::fleet::cell::Reached;
-use crate::fleet::life::{Evidence, Newest, TenantLife, TenantState, is_recent};
+use crate::fleet::life::{Evidence, KnownState, Newest, TenantLife, is_recent, named};
 use crate::fleet::members::is_without_backup;
 use crate::fleet::retry::call;
 use crate::output::moment;
@@ -78,7 +78,7 @@ pub(super) fn of_folders(evidence: &Evidence, lives: &[TenantLife<'_>]) -> Vec<(
             );
             add(Finding::problem("duplicate", what, LIST_CELLS.to_string()));
         } else if owner.is_some() {
-            lost.iter().map(missing_in_cell).for_each(add);
+            lost.iter().map(|state| missing_in_cell(state, lives)).for_each(add);
         } else if is_written && !lost.is_empty() {
             let what =
                 format!("a cell that is not known has written the folder {name} until {until}, with {}", names(&lost));
@@ -96,13 +96,22 @@ pub(super) fn of_folders(evidence: &Evidence, lives: &[TenantLife<'_>]) -> Vec<(
 }
 
 /// The cell has gone back in time, or its restore has left the tenant out.
-fn missing_in_cell(state: &TenantState) -> Finding {
+fn missing_in_cell(state: &KnownState, lives: &[TenantLife<'_>]) -> Finding {
     let (name, uid, until) = (&state.stay.name, &state.stay.uid, moment(state.stay.until_seconds * 1_000));
     let what = format!("no cell serves {name:?}, which nobody has deleted, and which this cell had until {until}");
-    Finding::problem("unserved", what, format!("tenurectl tenant undelete {name} --uid {uid}"))
+    let undelete = format!("tenurectl tenant undelete {name} --uid {uid}");
+    let is_in_doubt = |life: &TenantLife<'_>| life.uid == *uid && matches!(life.newest(), Newest::InDoubt(_));
+    let remedy = if name == "default" {
+        "# repeat the cell restore if it was interrupted, or restore this tenant with --as".to_string()
+    } else if named(lives, name).iter().any(is_in_doubt) {
+        format!("# two cells have served it: {undelete} lists both states, for you to choose")
+    } else {
+        undelete
+    };
+    Finding::problem("unserved", what, remedy)
 }
 
-fn names(states: &[TenantState]) -> String {
+fn names(states: &[KnownState]) -> String {
     let first: Vec<String> = states.iter().take(3).map(|state| format!("{:?}", state.stay.name)).collect();
     match states.len() - first.len() {
         0 => first.join(", "),

@@ -11,7 +11,7 @@ use tenure_x509::{Certificate, KeyDigest};
 
 use super::error::LifeError;
 use super::evidence::{CellEvidence, Evidence};
-use super::state::TenantState;
+use super::state::KnownState;
 use super::tenant::{Guards, Newest, TenantLife, named};
 use crate::fleet::Residence;
 use crate::output::moment;
@@ -37,7 +37,7 @@ pub struct CellPlan {
     /// The folders in which the cell went on with some of its tenants, before it was lost again.
     pub later_folders: BTreeSet<String>,
     /// By name, with the state that is meant if a folder's index has it.
-    pub tenants: Vec<(String, Option<TenantState>, TenantStep)>,
+    pub tenants: Vec<(String, Option<KnownState>, RestoreStep)>,
 }
 
 impl CellPlan {
@@ -48,7 +48,7 @@ impl CellPlan {
 }
 
 #[derive(Debug)]
-pub enum TenantStep {
+pub enum RestoreStep {
     Restore(Box<Guards>),
     /// Nothing is missing without the tenant. The text says why.
     Skip(&'static str),
@@ -83,6 +83,10 @@ pub fn choose_folder<'a>(
         [only] if !has_unread => Ok(Some(only)),
         _ => {
             let others = has_unread.then(|| "and others, which this key does not open".to_string());
+            let describe = |folder| match has_ca(folder) {
+                Some(false) => format!("{}, which had another CA than this cell", describe(folder)),
+                Some(true) | None => describe(folder),
+            };
             Err(LifeError::SeveralCells(candidates.into_iter().map(describe).chain(others).collect()))
         }
     }
@@ -141,11 +145,11 @@ pub fn plan_cell(
     for name in names {
         let namesakes = named(&lives, name);
         let Some((life, state)) = restore.find(namesakes) else {
-            tenants.push((name.clone(), None, TenantStep::Restore(Box::default())));
+            tenants.push((name.clone(), None, RestoreStep::Restore(Box::default())));
             continue;
         };
         let step = restore.step(life, state, namesakes);
-        let is_wanted = matches!(step, TenantStep::Restore(_)) && wish.at_seconds.is_none() && !wish.allows_stale;
+        let is_wanted = matches!(step, RestoreStep::Restore(_)) && wish.at_seconds.is_none() && !wish.allows_stale;
         let later = restore.continued(life).filter(|_| is_wanted);
         later_folders.extend(later.iter().map(|later| later.folder.clone()));
         tenants.push((name.clone(), later.or(Some(state.clone())), step));
@@ -174,8 +178,8 @@ struct CellRestore<'a> {
 
 impl CellRestore<'_> {
     /// Returns the one of these tenants that the lost cell had at the wanted moment.
-    fn find<'a>(&self, namesakes: &'a [TenantLife<'a>]) -> Option<(&'a TenantLife<'a>, &'a TenantState)> {
-        let is_there = |state: &TenantState| {
+    fn find<'a>(&self, namesakes: &'a [TenantLife<'a>]) -> Option<(&'a TenantLife<'a>, &'a KnownState)> {
+        let is_there = |state: &KnownState| {
             let is_open = matches!(state.end(), StayEnd::Open | StayEnd::Awaited);
             let spans = |at| state.stay.since_seconds <= at && (is_open || at < state.stay.until_seconds);
             self.wish.at_seconds.map_or(is_open, spans)
@@ -190,16 +194,16 @@ impl CellRestore<'_> {
 
     /// Returns the tenant's newest state if that is in a cell which was restored from this folder,
     /// and lost before it had all tenants.
-    fn continued(&self, life: &TenantLife<'_>) -> Option<TenantState> {
+    fn continued(&self, life: &TenantLife<'_>) -> Option<KnownState> {
         let is_successor =
             |folder: &str| self.evidence.knows(folder, self.chain[0]) && self.evidence.writer(folder).is_none();
         let Newest::Certain(newest) = life.newest() else { return None };
         (newest.end() == StayEnd::Open && is_successor(&newest.folder)).then_some(newest)
     }
 
-    fn step(&self, life: &TenantLife<'_>, state: &TenantState, namesakes: &[TenantLife<'_>]) -> TenantStep {
-        let restore = || TenantStep::Restore(life.guards().into());
-        let is_here = |held: &TenantState| held.cell.as_ref() == Some(&self.target.name);
+    fn step(&self, life: &TenantLife<'_>, state: &KnownState, namesakes: &[TenantLife<'_>]) -> RestoreStep {
+        let restore = || RestoreStep::Restore(life.guards().into());
+        let is_here = |held: &KnownState| held.cell.as_ref() == Some(&self.target.name);
         if life.served().any(is_here) {
             return restore();
         }
@@ -207,31 +211,33 @@ impl CellRestore<'_> {
         if life.name == "default" {
             return match (self.keeps_settings, state.is_blank()) {
                 (false, _) => restore(),
-                (true, true) => TenantStep::Skip("the cell keeps its own"),
+                (true, true) => RestoreStep::Skip("the cell keeps its own"),
                 (true, false) => {
                     let own = namesakes.iter().flat_map(TenantLife::served).find(|held| is_here(held));
                     let served = own.unwrap_or(state).clone().into();
-                    TenantStep::LeaveOut(LifeError::ServedElsewhere { served, missed: Some(state.clone().into()) })
+                    RestoreStep::LeaveOut(LifeError::ServedElsewhere { served, missed: Some(state.clone().into()) })
                 }
             };
         }
         if state.end() == StayEnd::Awaited {
-            let has_gone_on = |other: &TenantState| {
+            let has_gone_on = |other: &KnownState| {
                 life.includes(other, state) && (other.end() != StayEnd::Moved || !life.includes(state, other))
             };
             let is_needless = life.served().chain(life.served_stays()).any(has_gone_on);
             return if is_needless {
-                TenantStep::Skip("it is the copy of a move that was given up")
+                RestoreStep::Skip("it is the copy of a move that was given up")
             } else {
                 restore()
             };
         }
-        if let Some(served) = namesakes.iter().flat_map(TenantLife::served).find(|held| !is_here(held)) {
+        // In a new cell, a tenant of the name only holds its place.
+        let is_in_the_way = |held: &&KnownState| !is_here(held) || self.keeps_settings;
+        if let Some(served) = namesakes.iter().flat_map(TenantLife::served).find(is_in_the_way) {
             let is_missed = served.stay.uid != life.uid || !life.includes(served, state);
             let missed = is_missed.then(|| state.clone().into());
-            return TenantStep::LeaveOut(LifeError::ServedElsewhere { served: served.clone().into(), missed });
+            return RestoreStep::LeaveOut(LifeError::ServedElsewhere { served: served.clone().into(), missed });
         }
-        TenantStep::LeaveOut(match life.newest() {
+        RestoreStep::LeaveOut(match life.newest() {
             _ if self.wish.allows_stale || self.continued(life).is_some() => return restore(),
             Newest::Unknown => return restore(),
             Newest::Certain(newest) if self.chain.contains(&&newest.folder) => return restore(),

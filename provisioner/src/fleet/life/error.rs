@@ -1,6 +1,6 @@
 //! Why the evidence does not allow a command.
 
-use super::state::TenantState;
+use super::state::KnownState;
 use crate::output::{moment, shell_word};
 
 /// A refusal, with the next step. [`LifeError::candidates`] has the states that it speaks of.
@@ -8,58 +8,60 @@ use crate::output::{moment, shell_word};
 #[non_exhaustive]
 pub enum LifeError {
     #[error("several tenants had this name: say which with --uid")]
-    SeveralTenants(Vec<TenantState>),
+    SeveralTenants(Vec<KnownState>),
     #[error(
         "two cells have served {name:?}, and neither state follows the other: choose one with tenurectl tenant undelete \
          {name} --uid {uid} --backup-cell FOLDER"
     )]
-    InDoubt { name: String, uid: String, states: Vec<TenantState> },
+    InDoubt { name: String, uid: String, states: Vec<KnownState> },
     #[error(
         "{name:?} was deleted or moved later, in the cell of the folder {folder}, and the backup keeps nothing of that \
-         time: tenurectl tenant restore {name} --at {at} brings back an older state, which needs new credentials",
+         time: tenurectl tenant restore {name} --at {at} brings back an older state, which needs new credentials. \
+         If no cell reads it, add --backup and --backup-cell {}",
+        .last_known.folder,
         name = .last_known.stay.name, at = moment(.last_known.stay.until_seconds * 1_000)
     )]
-    Expired { last_known: Box<TenantState>, folder: String },
+    Expired { last_known: Box<KnownState>, folder: String },
     #[error(
         "{} has moved {name:?} to a cell that is not known, or whose backup lacks it: add that cell, or see what \
          tenurectl backup list {name} has of earlier moments",
         .0.place(), name = .0.stay.name
     )]
-    MovedAway(Box<TenantState>),
+    MovedAway(Box<KnownState>),
     #[error(
         "{name:?} has lived on in {}, and was deleted there, so it is not restored here: tenurectl tenant undelete \
          {name} --uid {} brings its last state back",
         .0.place(), .0.stay.uid, name = .0.stay.name
     )]
-    DeletedElsewhere(Box<TenantState>),
+    DeletedElsewhere(Box<KnownState>),
     #[error(
         "{:?} has a later state in the folder {folder}, so it is not restored here: it comes back when that cell is \
          restored, with --backup-cell {folder}",
         .0.stay.name, folder = .0.folder
     )]
-    LivesOn(Box<TenantState>),
+    LivesOn(Box<KnownState>),
     #[error(
         "{} serves a tenant {:?}, so it is not restored here{}",
         .served.place(), .served.stay.name, way_beside(.missed.as_deref())
     )]
-    ServedElsewhere { served: Box<TenantState>, missed: Option<Box<TenantState>> },
+    ServedElsewhere { served: Box<KnownState>, missed: Option<Box<KnownState>> },
     #[error("tenant {:?} exists in {}: delete it first", .0.stay.name, .0.place())]
-    InUse(Box<TenantState>),
+    InUse(Box<KnownState>),
     #[error("{} still serves it: repeat the move without --take-over", .0.place())]
-    StillServed(Box<TenantState>),
+    StillServed(Box<KnownState>),
     #[error("its last cell is not among the known ones: say with --cell where it goes")]
-    NoHome(Box<TenantState>),
+    NoHome(Box<KnownState>),
     #[error(
-        "{} has every write of that copy, and later ones, so the copy is not served: restore the tenant's cell if it \
+        "{} has every write of that copy, and is the later state, so the copy is not served: restore the tenant's cell if it \
          is lost, and then repeat the move without --take-over",
         .later.place()
     )]
-    OlderCopy { copy: Box<TenantState>, later: Box<TenantState> },
+    OlderCopy { copy: Box<KnownState>, later: Box<KnownState> },
     #[error(
-        "{:?} was never deleted, and {} has its only copy: confirm with --uid {}",
+        "no folder has a deletion of {:?}, and {} may have its only copy: confirm with --uid {}",
         .0.stay.name, .0.place(), .0.stay.uid
     )]
-    NotDeleted(Box<TenantState>),
+    NotDeleted(Box<KnownState>),
     #[error("no cell's backup has it: {}", .0.join("; "))]
     InNoFolder(Vec<String>),
     #[error(
@@ -82,8 +84,8 @@ pub enum LifeError {
 }
 
 /// Returns the advice for a state whose writes the served tenant lacks.
-fn way_beside(missed: Option<&TenantState>) -> String {
-    let Some(TenantState { folder, stay, .. }) = missed else { return String::new() };
+fn way_beside(missed: Option<&KnownState>) -> String {
+    let Some(KnownState { folder, stay, .. }) = missed else { return String::new() };
     let (name, at) = (&stay.name, moment(stay.until_seconds * 1_000));
     format!(
         ", although it lacks writes that this folder has: to look at those, run tenurectl tenant restore {name} --at \
@@ -92,20 +94,20 @@ fn way_beside(missed: Option<&TenantState>) -> String {
 }
 
 impl LifeError {
-    pub fn candidates(&self) -> Vec<&TenantState> {
+    pub fn candidates(&self) -> Vec<&KnownState> {
         match self {
             Self::SeveralTenants(states) | Self::InDoubt { states, .. } => states.iter().collect(),
             Self::Expired { last_known: state, .. }
             | Self::MovedAway(state)
             | Self::DeletedElsewhere(state)
             | Self::LivesOn(state)
-            | Self::InUse(state)
-            | Self::StillServed(state)
-            | Self::NoHome(state)
             | Self::NotDeleted(state) => vec![state],
             Self::ServedElsewhere { served, missed } => [&**served].into_iter().chain(missed.as_deref()).collect(),
             Self::OlderCopy { copy, later } => vec![copy, later],
-            Self::InNoFolder(_)
+            Self::InUse(_)
+            | Self::StillServed(_)
+            | Self::NoHome(_)
+            | Self::InNoFolder(_)
             | Self::Superseded(_)
             | Self::SeveralCells(_)
             | Self::StillWritten(_)

@@ -1,16 +1,10 @@
 //! What all cells and all folders have said.
 
-use std::collections::BTreeMap;
-
 use tenure_admin_api::v1 as api;
+use tenure_archive::OVERLAP_SECONDS;
 use tenure_archive::summary::{FolderSummary, StayEnd};
 
-use super::state::TenantState;
-use super::tenant::TenantLife;
 use crate::fleet::error::CellsError;
-
-/// Seconds without an object after which a folder counts as no longer written, by one look.
-const RESTS_AFTER_SECONDS: i64 = 60;
 
 /// The default of `--backup-interval`, for a folder that does not tell.
 const INTERVAL_SECONDS: u64 = 5;
@@ -27,6 +21,8 @@ pub struct CellEvidence {
     pub tenants: Vec<api::Tenant>,
     pub ca_pem: String,
     pub now_seconds: i64,
+    /// The member is of version 0.2.0 or older, and tells only of its own folder.
+    pub sees_only_own: bool,
     /// Why the cell has not told the folders of its store.
     pub unread: Option<CellsError>,
 }
@@ -63,6 +59,16 @@ impl Evidence {
         self.folder(folder).is_some_and(|folder| folder.former_folders.iter().any(|name| name == former))
     }
 
+    /// Returns whether a cell wrote a folder between `former` and `folder` that cannot be read now.
+    pub(super) fn has_gap(&self, folder: &FolderSummary, former: &str) -> bool {
+        // Each folder of format 2 is followed by its name in format 1, which need not exist.
+        let all = || folder.former_folders.iter().chain([&folder.name]);
+        let is_first_format = |name: &String| all().any(|other| other != name && other.starts_with(name));
+        let mut between =
+            folder.former_folders.iter().take_while(|name| *name != former).filter(|name| !is_first_format(name));
+        between.any(|name| self.folder(name).is_none_or(|folder| !folder.unreadable.is_empty()))
+    }
+
     /// Fails if a cell other than this one has not told its folders.
     ///
     /// # Errors
@@ -86,48 +92,6 @@ impl Evidence {
     pub fn unreadable(&self) -> impl Iterator<Item = &FolderSummary> {
         self.folders.iter().filter(|folder| !folder.unreadable.is_empty())
     }
-
-    /// Returns the life of every tenant, by name.
-    pub fn lives(&self) -> Vec<TenantLife<'_>> {
-        let mut lives = BTreeMap::<(String, String), TenantLife<'_>>::new();
-        for folder in &self.folders {
-            let cell = self.writer(&folder.name).map(|cell| cell.name.clone());
-            for stay in &folder.stays {
-                let state = TenantState { cell: cell.clone(), folder: folder.name.clone(), stay: stay.clone() };
-                self.life_in(&mut lives, &state).stays.push(state);
-            }
-        }
-        for cell in &self.cells {
-            for tenant in cell.tenants.iter().filter(|tenant| tenant.state() != api::State::Deleting) {
-                let folder = cell.folder.as_deref().unwrap_or_default();
-                let state = TenantState::of_tenant(&cell.name, folder, tenant, cell.now_seconds);
-                self.life_in(&mut lives, &state).held.push((state, tenant));
-            }
-        }
-        lives.into_values().map(TenantLife::with_cells_ahead).collect()
-    }
-
-    fn life_in<'a, 'b>(
-        &'a self,
-        lives: &'b mut BTreeMap<(String, String), TenantLife<'a>>,
-        state: &TenantState,
-    ) -> &'b mut TenantLife<'a> {
-        let (name, uid) = (state.stay.name.clone(), state.stay.uid.clone());
-        lives.entry((name.clone(), uid.clone())).or_insert_with(|| TenantLife::new(self, name, uid))
-    }
-
-    /// Returns the folder in which a folder's cell went on with all its tenants, if there is one.
-    /// What the folder `ignored` has does not count.
-    pub fn successor(&self, folder: &str, ignored: Option<&str>) -> Option<&FolderSummary> {
-        let later = self.folders.iter().filter(|later| Some(later.name.as_str()) != ignored);
-        let last = later.filter(|later| self.knows(&later.name, folder)).max_by_key(|later| later.until_seconds)?;
-        let is_over = |life: &TenantLife<'_>| {
-            let is_open_here = |state: &&TenantState| state.folder == folder && state.end() == StayEnd::Open;
-            let is_needless = |state: &TenantState| state.stay.name == "default" && state.is_blank();
-            life.stays.iter().filter(is_open_here).all(|state| is_needless(state) || life.goes_on_after(state, ignored))
-        };
-        self.lives().iter().all(is_over).then_some(last)
-    }
 }
 
 /// Returns the longest time for which a running cell writes nothing to its folder.
@@ -137,5 +101,5 @@ pub(super) fn quiet_seconds(folder: &FolderSummary) -> u64 {
 
 /// Returns whether a cell has written a folder just now. That cell may have been lost since.
 pub fn is_recent(folder: &FolderSummary, now_seconds: i64) -> bool {
-    now_seconds - folder.until_seconds <= RESTS_AFTER_SECONDS + quiet_seconds(folder).cast_signed()
+    now_seconds - folder.until_seconds <= 2 * (quiet_seconds(folder).cast_signed() + OVERLAP_SECONDS)
 }

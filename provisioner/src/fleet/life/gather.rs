@@ -96,7 +96,12 @@ impl Witnesses {
                 skipped_folders: readable.map(|folder| folder.name.clone()).collect(),
                 with_keys: scope.with_keys,
             };
-            let folders = match list_folders(&mut cell.clone(), request).await {
+            let mut listed = list_folders(&mut cell.clone(), request.clone()).await;
+            if listed.as_ref().is_err_and(|error| error.refusal() == Some(AdminRefusal::UnknownCall)) {
+                said.sees_only_own = true;
+                listed = own_folder(&mut cell.clone(), request.tenant).await;
+            }
+            let folders = match listed {
                 Err(error) if error.refusal() == Some(AdminRefusal::NoBackup) => continue,
                 Err(error) => {
                     said.unread = Some(error);
@@ -105,6 +110,8 @@ impl Witnesses {
                 Ok(folders) => folders,
             };
             said.folder = folders.first().map(|own| own.name.clone());
+            let own_failure = folders.first().map(|own| own.unreadable.clone()).filter(|why| !why.is_empty());
+            said.unread = own_failure.map(|why| cell.cell.call_error(Status::failed_precondition(why)));
             for folder in folders {
                 said.read_folders.push(folder.name.clone());
                 evidence.folders.retain(|known| known.name != folder.name);
@@ -166,10 +173,7 @@ async fn list_folders(
         }
         Ok::<_, Status>(folders)
     };
-    match read.await {
-        Err(status) if AdminRefusal::of(&status) == AdminRefusal::UnknownCall => own_folder(cell, request.tenant).await,
-        folders => folders.map_err(|status| cell.cell.call_error(status)),
-    }
+    read.await.map_err(|status| cell.cell.call_error(status))
 }
 
 /// Returns what a member of version 0.2.0 or 0.1.0 tells: its own folder, without any settings.

@@ -25,10 +25,10 @@ mod state;
 mod tenant;
 
 pub(crate) use self::cell_plan::has_ca_of;
-pub use self::cell_plan::{CellPlan, CellWish, TenantStep, choose_folder, plan_cell};
+pub use self::cell_plan::{CellPlan, CellWish, RestoreStep, choose_folder, plan_cell};
 pub use self::error::LifeError;
 pub use self::evidence::{CellEvidence, Evidence, is_recent};
 pub use self::gather::Witnesses;
 pub use self::plan::{Shredding, UndeleteWish, Undeletion, plan_shred, plan_take_over, plan_undelete};
-pub use self::state::TenantState;
+pub use self::state::KnownState;
 pub use self::tenant::{Guards, Newest, TenantLife, named};

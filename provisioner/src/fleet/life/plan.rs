@@ -1,10 +1,13 @@
 //! What undelete, take-over and shred do with one tenant.
 
+use tenure_admin_api::v1 as api;
 use tenure_archive::summary::StayEnd;
+use tenure_storage::TenantPhase;
+use tenure_x509::files::certificates_of;
 
 use super::error::LifeError;
 use super::evidence::Evidence;
-use super::state::TenantState;
+use super::state::KnownState;
 use super::tenant::{Guards, Newest, TenantLife};
 
 /// What an administrator has chosen among the states of a name.
@@ -24,7 +27,7 @@ impl UndeleteWish {
 /// The state that an undelete brings back.
 #[derive(Clone, Debug)]
 pub struct Undeletion {
-    pub state: TenantState,
+    pub state: KnownState,
     pub guards: Guards,
     /// Another tenant has had the name since. Certificates from this time on may be that one's.
     pub name_reused_ms: Option<i64>,
@@ -69,7 +72,7 @@ pub fn plan_undelete(evidence: &Evidence, name: &str, wish: &UndeleteWish) -> Re
     // Nobody means an earlier tenant that never had data, or one that has expired.
     let last = lives.iter().filter_map(last_seconds).max();
     let can_be_meant = |newest: Newest| {
-        !matches!(newest, Newest::Expired { .. }) && !newest.candidates().iter().all(TenantState::is_blank)
+        !matches!(newest, Newest::Expired { .. }) && !newest.candidates().iter().all(KnownState::is_blank)
     };
     lives.retain(|life| last_seconds(life) == last || can_be_meant(life.newest()));
     let life = only(evidence, lives)?;
@@ -94,12 +97,14 @@ pub fn plan_undelete(evidence: &Evidence, name: &str, wish: &UndeleteWish) -> Re
     let later =
         others.flat_map(|other| other.stays).filter(|other| other.stay.since_seconds >= state.stay.until_seconds);
     // A folder notes a deletion only at the next second.
-    let created_ms = |other: TenantState| other.profile().map_or(i64::MAX, |profile| profile.created_at_ms + 1);
+    let created_ms = |other: KnownState| other.profile().map_or(i64::MAX, |profile| profile.created_at_ms + 1);
     let own_created_ms = state.profile().map_or(0, |profile| profile.created_at_ms + 1);
     let reused_ms = later.map(created_ms).map(|ms| if ms > own_created_ms { ms } else { i64::MAX }).min();
     Ok(Undeletion {
         name_reused_ms: reused_ms.map(|ms| ms.min(state.stay.until_seconds * 1_000)),
-        has_moved_before: life.served_stays().any(|earlier| earlier.end() == StayEnd::Moved),
+        has_moved_before: life.served_stays().any(|earlier| earlier.end() == StayEnd::Moved)
+            || state.profile().is_some_and(|profile| !profile.former_cas().is_empty())
+            || evidence.folders.iter().any(|folder| folder.once_forwarded.contains(&life.name)),
         guards: life.guards(),
         state,
     })
@@ -112,14 +117,15 @@ pub fn plan_undelete(evidence: &Evidence, name: &str, wish: &UndeleteWish) -> Re
 /// [`LifeError::OlderCopy`] if the tenant has gone on without that copy.
 pub fn plan_take_over<'a>(evidence: &'a Evidence, name: &str, cell: &str) -> Result<Option<TenantLife<'a>>, LifeError> {
     for life in lives_of(evidence, name, None) {
-        let Some(copy) = life.held_as(StayEnd::Awaited).find(|copy| copy.cell.as_deref() == Some(cell)) else {
-            continue;
-        };
+        let is_copy = |state: &KnownState| state.end() == StayEnd::Awaited && state.cell.as_deref() == Some(cell);
+        let Some((copy, settings)) = life.held.iter().find(|(state, _)| is_copy(state)) else { continue };
         if let Some(served) = life.served().find(|served| served.stay.timeline == copy.stay.timeline) {
             return Err(LifeError::StillServed(served.clone().into()));
         }
         // The lost cell's folder may end with just the state that was copied.
-        let is_beyond = |state: &&TenantState| state.end() == StayEnd::Deleted || !life.includes(copy, state);
+        let is_beyond = |state: &&KnownState| {
+            state.end() == StayEnd::Deleted || !life.includes(copy, state) || shuts_out_more(state, settings)
+        };
         let later = life.served().chain(life.served_stays().filter(is_beyond)).find(|state| life.includes(state, copy));
         if let Some(later) = later {
             return Err(LifeError::OlderCopy { copy: copy.clone().into(), later: later.clone().into() });
@@ -130,6 +136,14 @@ pub fn plan_take_over<'a>(evidence: &'a Evidence, name: &str, cell: &str) -> Res
         return Ok(Some(life));
     }
     Ok(None)
+}
+
+/// Returns whether a served state is suspended and a copy is not, or has other CAs than the copy.
+fn shuts_out_more(state: &KnownState, copy: &api::Tenant) -> bool {
+    let Some(profile) = state.profile().filter(|_| state.end() == StayEnd::Open) else { return false };
+    let copied_cas = certificates_of(&copy.trusted_ca_pem).unwrap_or_default();
+    (profile.phase == TenantPhase::Suspended && copy.state() != api::State::Suspended)
+        || !copied_cas.iter().map(|der| &der[..]).eq(profile.trusted_ca.iter().map(|der| &der[..]))
 }
 
 /// The tenant that is shredded, and the folders that have it.
@@ -151,8 +165,10 @@ pub fn plan_shred(evidence: &Evidence, name: &str, uid: Option<&str>) -> Result<
         return Err(LifeError::InUse(state.into()));
     }
     let life = only(evidence, lives)?;
-    if let Some(lost) = life.unserved().filter(|_| uid.is_none()) {
-        return Err(LifeError::NotDeleted(lost.into()));
+    let newest = life.newest();
+    let is_open = |state: &&KnownState| matches!(state.end(), StayEnd::Open | StayEnd::Awaited);
+    if let Some(open) = newest.candidates().iter().find(is_open).filter(|_| uid.is_none()) {
+        return Err(LifeError::NotDeleted(open.clone().into()));
     }
     let mut folders: Vec<String> = life.stays.iter().map(|state| state.folder.clone()).collect();
     folders.dedup();

@@ -17,7 +17,7 @@ const ALONE_SECONDS_MIN: i64 = 24 * 60 * 60;
 
 /// A tenant as a running cell has it, or as one stay in a folder ends.
 #[derive(Clone, Debug, PartialEq)]
-pub struct TenantState {
+pub struct KnownState {
     /// The known cell that has this state, or that writes its folder.
     pub cell: Option<String>,
     /// Empty for a cell that keeps no backup.
@@ -25,7 +25,7 @@ pub struct TenantState {
     pub stay: Stay,
 }
 
-impl TenantState {
+impl KnownState {
     /// Returns what a running cell has at this second.
     pub(crate) fn of_tenant(cell: &str, folder: &str, tenant: &api::Tenant, now_seconds: i64) -> Self {
         let usage = tenant.usage.clone().unwrap_or_default();
@@ -43,7 +43,7 @@ impl TenantState {
             keys: Some(usage.keys),
             ..stay_of(&tenant.name, tenant.id, tenant.lineage.clone().unwrap_or_else(derived))
         };
-        TenantState { cell: Some(cell.to_string()), folder: folder.to_string(), stay }
+        KnownState { cell: Some(cell.to_string()), folder: folder.to_string(), stay }
     }
 
     pub fn end(&self) -> StayEnd {
@@ -67,7 +67,7 @@ impl TenantState {
 
     pub const HEAD: [&str; 8] = ["TENANT", "UID", "CELL", "FOLDER", "STATE", "AS OF", "REVISION", "KEYS"];
 
-    /// Returns the columns of [`TenantState::HEAD`].
+    /// Returns the columns of [`KnownState::HEAD`].
     pub fn row(&self) -> Vec<String> {
         let state = match self.end() {
             StayEnd::Open if self.cell.is_some() => "served",
@@ -90,7 +90,7 @@ impl TenantState {
 
     /// Returns the last revision of a timeline that this state has, if it descends from that
     /// timeline. `known` are the states that may tell of the forks in between.
-    fn reach_on(&self, timeline: u64, known: &[TenantState]) -> Option<i64> {
+    fn reach_on(&self, timeline: u64, known: &[KnownState]) -> Option<i64> {
         let (mut stay, mut reach) = (&self.stay, self.stay.revision);
         for _ in 0..=known.len() {
             if stay.timeline == timeline {
@@ -106,22 +106,22 @@ impl TenantState {
     }
 
     /// Returns whether this state has every write of the other one.
-    pub(crate) fn includes(&self, other: &TenantState, known: &[TenantState]) -> bool {
+    pub(crate) fn includes(&self, other: &KnownState, known: &[KnownState]) -> bool {
         self.reach_on(other.stay.timeline, known).is_some_and(|reach| reach >= other.stay.revision)
     }
 
     /// Returns whether the tenant's life went on in this stay after the `earlier` one.
     /// `knows_folder` says that this stay's cell has the other folder among its former ones.
-    pub(super) fn follows(&self, earlier: &TenantState, knows_folder: bool, known: &[TenantState]) -> bool {
+    pub(super) fn follows(&self, earlier: &KnownState, knows_folder: bool, known: &[KnownState]) -> bool {
         let (own, other) = (&self.stay, &earlier.stay);
         // A cell's ids ascend. Its folder of format 2 has the name of that of format 1, and a tail.
         if self.folder.starts_with(&earlier.folder) || earlier.folder.starts_with(&self.folder) {
             return (own.id, own.until_seconds, &self.folder) > (other.id, other.until_seconds, &earlier.folder);
         }
-        if self.outlasts(earlier) {
+        let was_cut_short = earlier.end() == StayEnd::Open;
+        if was_cut_short && self.outlasts(earlier) {
             return true;
         }
-        let was_cut_short = earlier.end() == StayEnd::Open;
         if was_cut_short && other.until_seconds > own.since_seconds + OVERLAP_SECONDS {
             // Both cells have served the tenant at the same time.
             return false;
@@ -143,14 +143,14 @@ impl TenantState {
 
     /// Returns whether two stays ran at the same time, and this one then ran alone for longer. The
     /// other one was a rehearsal, or a cell that was cut off and then stopped.
-    fn outlasts(&self, other: &TenantState) -> bool {
+    fn outlasts(&self, other: &KnownState) -> bool {
         let together = other.stay.until_seconds - self.stay.since_seconds.max(other.stay.since_seconds);
         let alone = self.stay.until_seconds - other.stay.until_seconds;
         together > OVERLAP_SECONDS && alone > together.max(ALONE_SECONDS_MIN)
     }
 
     /// Orders two stays of one timeline. A tenant that rests has the same revision in both.
-    fn is_further_than(&self, other: &TenantState) -> bool {
+    fn is_further_than(&self, other: &KnownState) -> bool {
         let (own, theirs) = (&self.stay, &other.stay);
         if own.revision != theirs.revision {
             return own.revision > theirs.revision;

@@ -1,12 +1,14 @@
 //! The life of one tenant: who serves it, which state is its newest, and whom it has shut out.
 
+use std::collections::BTreeMap;
+
 use tenure_admin_api::v1 as api;
 use tenure_archive::OVERLAP_SECONDS;
 use tenure_archive::summary::{FolderSummary, StayEnd};
 use tenure_storage::Profile;
 
 use super::evidence::Evidence;
-use super::state::TenantState;
+use super::state::KnownState;
 
 /// All states of one UID.
 pub struct TenantLife<'a> {
@@ -14,29 +16,29 @@ pub struct TenantLife<'a> {
     pub name: String,
     pub uid: String,
     /// What the running cells have.
-    pub held: Vec<(TenantState, &'a api::Tenant)>,
+    pub held: Vec<(KnownState, &'a api::Tenant)>,
     /// What the folders have.
-    pub stays: Vec<TenantState>,
+    pub stays: Vec<KnownState>,
 }
 
 /// The last that the folders know of a tenant.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Newest {
-    Certain(TenantState),
+    Certain(KnownState),
     /// The cell of the folder `in_folder` had the tenant after this state, and has deleted or moved
     /// it. That end has expired, with the last revocations.
     Expired {
-        last_known: TenantState,
+        last_known: KnownState,
         in_folder: String,
     },
     /// None of these follows the others.
-    InDoubt(Vec<TenantState>),
+    InDoubt(Vec<KnownState>),
     /// No folder has the tenant.
     Unknown,
 }
 
 impl Newest {
-    pub fn candidates(&self) -> &[TenantState] {
+    pub fn candidates(&self) -> &[KnownState] {
         match self {
             Newest::Certain(state) | Newest::Expired { last_known: state, .. } => std::slice::from_ref(state),
             Newest::InDoubt(states) => states,
@@ -54,6 +56,10 @@ pub struct Guards {
     pub revocations: Profile,
     /// The tenant was deleted, or went where its revocations are not known.
     pub has_ended: bool,
+    /// The tenant's last settings have expired, so it may have replaced its CA.
+    pub lacks_end: bool,
+    /// A folder has the tenant's deletion, and with it the last settings.
+    pub knows_end: bool,
     /// The highest revision that a client may have seen.
     pub revision: i64,
 }
@@ -66,13 +72,57 @@ impl Guards {
     }
 }
 
+impl Evidence {
+    /// Returns the life of every tenant, by name.
+    pub fn lives(&self) -> Vec<TenantLife<'_>> {
+        let mut lives = BTreeMap::<(String, String), TenantLife<'_>>::new();
+        for folder in &self.folders {
+            let cell = self.writer(&folder.name).map(|cell| cell.name.clone());
+            for stay in &folder.stays {
+                let state = KnownState { cell: cell.clone(), folder: folder.name.clone(), stay: stay.clone() };
+                self.life_in(&mut lives, &state).stays.push(state);
+            }
+        }
+        for cell in &self.cells {
+            for tenant in cell.tenants.iter().filter(|tenant| tenant.state() != api::State::Deleting) {
+                let folder = cell.folder.as_deref().unwrap_or_default();
+                let state = KnownState::of_tenant(&cell.name, folder, tenant, cell.now_seconds);
+                self.life_in(&mut lives, &state).held.push((state, tenant));
+            }
+        }
+        lives.into_values().map(TenantLife::with_cells_ahead).collect()
+    }
+
+    fn life_in<'a, 'b>(
+        &'a self,
+        lives: &'b mut BTreeMap<(String, String), TenantLife<'a>>,
+        state: &KnownState,
+    ) -> &'b mut TenantLife<'a> {
+        let (name, uid) = (state.stay.name.clone(), state.stay.uid.clone());
+        lives.entry((name.clone(), uid.clone())).or_insert_with(|| TenantLife::new(self, name, uid))
+    }
+
+    /// Returns the folder in which a folder's cell went on with all its tenants, if there is one.
+    /// What the folder `ignored` has does not count.
+    pub fn successor(&self, folder: &str, ignored: Option<&str>) -> Option<&FolderSummary> {
+        let later = self.folders.iter().filter(|later| Some(later.name.as_str()) != ignored);
+        let last = later.filter(|later| self.knows(&later.name, folder)).max_by_key(|later| later.until_seconds)?;
+        let is_over = |life: &TenantLife<'_>| {
+            let is_open_here = |state: &&KnownState| state.folder == folder && state.end() == StayEnd::Open;
+            let is_needless = |state: &KnownState| state.stay.name == "default" && state.is_blank();
+            life.stays.iter().filter(is_open_here).all(|state| is_needless(state) || life.goes_on_after(state, ignored))
+        };
+        self.lives().iter().all(is_over).then_some(last)
+    }
+}
+
 impl<'a> TenantLife<'a> {
-    pub(super) fn new(evidence: &'a Evidence, name: String, uid: String) -> Self {
+    fn new(evidence: &'a Evidence, name: String, uid: String) -> Self {
         TenantLife { evidence, name, uid, held: Vec::new(), stays: Vec::new() }
     }
 
     /// Ends the stays whose running cell has ended them, before its backup has that.
-    pub(super) fn with_cells_ahead(mut self) -> Self {
+    fn with_cells_ahead(mut self) -> Self {
         for state in self.stays.iter_mut().filter(|state| state.cell.is_some() && state.end() == StayEnd::Open) {
             let held = self.held.iter().find(|(held, _)| held.cell == state.cell);
             state.stay.set_end(held.map_or(StayEnd::Deleted, |(held, _)| match held.end() {
@@ -84,59 +134,64 @@ impl<'a> TenantLife<'a> {
     }
 
     /// Returns what the running cells have that is in this state.
-    pub fn held_as(&self, end: StayEnd) -> impl Iterator<Item = &TenantState> {
+    pub fn held_as(&self, end: StayEnd) -> impl Iterator<Item = &KnownState> {
         self.held.iter().map(|(state, _)| state).filter(move |state| state.end() == end)
     }
 
     /// Returns the tenant in each cell that serves it. Several cells are a fault.
-    pub fn served(&self) -> impl Iterator<Item = &TenantState> {
+    pub fn served(&self) -> impl Iterator<Item = &KnownState> {
         self.held_as(StayEnd::Open)
     }
 
     /// Returns the stays in which the tenant was served.
-    pub(super) fn served_stays(&self) -> impl Iterator<Item = &TenantState> + Clone {
+    pub(super) fn served_stays(&self) -> impl Iterator<Item = &KnownState> + Clone {
         self.stays.iter().filter(|state| state.end() != StayEnd::Awaited)
     }
 
-    fn follows(&self, later: &TenantState, earlier: &TenantState) -> bool {
+    fn follows(&self, later: &KnownState, earlier: &KnownState) -> bool {
         later.follows(earlier, self.evidence.knows(&later.folder, &earlier.folder), &self.stays)
     }
 
     /// Returns whether one state has every write of another.
-    pub(super) fn includes(&self, state: &TenantState, other: &TenantState) -> bool {
+    pub(super) fn includes(&self, state: &KnownState, other: &KnownState) -> bool {
         state.includes(other, &self.stays)
     }
 
     /// Returns whether the tenant has lived on after a stay, outside the folder `ignored`.
-    pub(super) fn goes_on_after(&self, state: &TenantState, ignored: Option<&str>) -> bool {
+    fn goes_on_after(&self, state: &KnownState, ignored: Option<&str>) -> bool {
         let counts = |folder: &str| Some(folder) != ignored;
         self.served_stays().any(|later| counts(&later.folder) && self.follows(later, state))
             || self.expired_in(state).is_some_and(|folder| counts(&folder.name))
     }
 
     /// Returns a folder whose cell had this name after a stay, and keeps nothing of the tenant.
-    fn expired_in(&self, state: &TenantState) -> Option<&'a FolderSummary> {
+    fn expired_in(&self, state: &KnownState) -> Option<&'a FolderSummary> {
         self.evidence.folders.iter().find(|folder| {
             let is_successor = self.evidence.knows(&folder.name, &state.folder);
             let was_deleted =
                 (is_successor || folder.has_forgotten) && folder.deleted_names.binary_search(&self.name).is_ok();
-            let has_left = is_successor
-                && state.end() == StayEnd::Open
-                && folder.forwardings.iter().any(|forwarding| forwarding.name == self.name);
-            (was_deleted || has_left)
+            let was_forwarded = || {
+                folder.once_forwarded.binary_search(&self.name).is_ok()
+                    || folder.forwardings.iter().any(|forwarding| forwarding.name == self.name)
+            };
+            // The tenant may also have ended in a folder between the two, which is gone.
+            let has_gone_on = is_successor
+                && state.end() != StayEnd::Moved
+                && ((state.end() == StayEnd::Open && was_forwarded()) || self.evidence.has_gap(folder, &state.folder));
+            (was_deleted || has_gone_on)
                 && folder.oldest_seconds + OVERLAP_SECONDS >= state.stay.until_seconds
                 && self.stays.iter().all(|stay| stay.folder != folder.name)
         })
     }
 
     pub fn newest(&self) -> Newest {
-        let is_last = |state: &&TenantState| !self.served_stays().any(|later| self.follows(later, state));
-        let mut last: Vec<TenantState> = self.served_stays().filter(is_last).cloned().collect();
+        let is_last = |state: &&KnownState| !self.served_stays().any(|later| self.follows(later, state));
+        let mut last: Vec<KnownState> = self.served_stays().filter(is_last).cloned().collect();
         if last.is_empty() {
             last = self.served_stays().cloned().collect();
         }
         // A move was decided, and the new cell's backup ends before that cell served.
-        let is_decided = |copy: &&TenantState| {
+        let is_decided = |copy: &&KnownState| {
             copy.end() == StayEnd::Awaited
                 && last.iter().all(|state| state.end() == StayEnd::Moved && self.includes(copy, state))
         };
@@ -153,10 +208,11 @@ impl<'a> TenantLife<'a> {
     }
 
     /// Returns the newest state if no known cell has the tenant, although nobody has deleted it.
-    pub fn unserved(&self) -> Option<TenantState> {
+    pub fn unserved(&self) -> Option<KnownState> {
         let is_held = self.served().chain(self.held_as(StayEnd::Awaited)).next().is_some();
         let newest = self.newest();
-        let is_lost = |state: &&TenantState| matches!(state.end(), StayEnd::Open | StayEnd::Awaited);
+        let is_lost =
+            |state: &&KnownState| matches!(state.end(), StayEnd::Open | StayEnd::Awaited) && !state.stay.is_shredded;
         let lost = newest.candidates().iter().find(is_lost).filter(|state| self.name != "default" || !state.is_blank());
         lost.filter(|_| !is_held && !matches!(newest, Newest::Expired { .. })).cloned()
     }
@@ -164,7 +220,7 @@ impl<'a> TenantLife<'a> {
     pub fn guards(&self) -> Guards {
         let newest = self.newest();
         let mut revocations = Profile::default();
-        self.stays.iter().filter_map(TenantState::profile).for_each(|profile| revocations.add_revocations(&profile));
+        self.stays.iter().filter_map(KnownState::profile).for_each(|profile| revocations.add_revocations(&profile));
         for (_, tenant) in &self.held {
             revocations.revoke_before(tenant.credentials_valid_from_ms);
             // The admin API does not tell when a revoked certificate expires.
@@ -172,13 +228,15 @@ impl<'a> TenantLife<'a> {
                 revocations.revoked.entry(serial.into()).or_insert(i64::MAX);
             }
         }
-        let has_ended = |state: &TenantState| matches!(state.end(), StayEnd::Deleted | StayEnd::Moved);
+        let has_ended = |state: &KnownState| matches!(state.end(), StayEnd::Deleted | StayEnd::Moved);
         let states = self.stays.iter().chain(self.held.iter().map(|(state, _)| state));
         Guards {
-            newest: newest.candidates().iter().filter_map(TenantState::profile).collect(),
+            newest: newest.candidates().iter().filter_map(KnownState::profile).collect(),
             revocations,
             has_ended: self.served().next().is_none()
                 && (matches!(newest, Newest::Expired { .. }) || newest.candidates().iter().any(has_ended)),
+            lacks_end: self.served().next().is_none() && matches!(newest, Newest::Expired { .. }),
+            knows_end: matches!(&newest, Newest::Certain(last) if last.end() == StayEnd::Deleted && last.profile().is_some()),
             revision: states.map(|state| state.stay.revision).max().unwrap_or(0),
         }
     }

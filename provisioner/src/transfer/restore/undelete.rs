@@ -9,7 +9,7 @@ use tenure_archive::{PastFacts, StoredBackup};
 use tenure_storage::Transit;
 
 use super::{Comeback, from_backup};
-use crate::fleet::life::{Evidence, LifeError, TenantLife, TenantState, UndeleteWish, Witnesses, plan_undelete};
+use crate::fleet::life::{Evidence, KnownState, LifeError, TenantLife, UndeleteWish, Witnesses, plan_undelete};
 use crate::fleet::{CellClient, retry};
 use crate::transfer::backup::{BackupReader, PastHistory, Until};
 use crate::transfer::error::TransferError;
@@ -104,9 +104,9 @@ async fn back_already(
 }
 
 /// Returns whether a tenant came back as of the end of a stay, and with its credentials.
-fn is_undeleted(life: &TenantLife<'_>, state: &TenantState, tenant: &api::Tenant) -> bool {
+fn is_undeleted(life: &TenantLife<'_>, state: &KnownState, tenant: &api::Tenant) -> bool {
     let seconds = state.stay.restored_seconds;
-    let is_same_timeline = |stay: &TenantState| stay.stay.timeline == state.stay.timeline;
+    let is_same_timeline = |stay: &KnownState| stay.stay.timeline == state.stay.timeline;
     // Otherwise it is the copy of a move, or the result of one.
     let has_moved = life.stays.iter().any(|stay| is_same_timeline(stay) && stay.folder != state.folder)
         || life.held.iter().any(|(held, _)| is_same_timeline(held) && held.cell != state.cell);
@@ -130,7 +130,7 @@ async fn reader(
 }
 
 /// Finds the end of a stay. Another tenant or a cancelled move may have had the name since.
-async fn end_of(backup: &BackupReader, state: &TenantState) -> Result<PastHistory, TransferError> {
+async fn end_of(backup: &BackupReader, state: &KnownState) -> Result<PastHistory, TransferError> {
     let name = &state.stay.name;
     let is_meant = |past: &PastHistory| {
         let PastFacts { newest, seconds, .. } = &past.facts;

@@ -131,7 +131,7 @@ async fn connections_of_one_tenant_leave_room_for_the_others() {
 #[tokio::test(flavor = "multi_thread")]
 async fn half_requests_are_bounded_in_bytes() {
     const PIECE_BYTES: usize = 64 << 10;
-    let mut scene = Scene::open().await;
+    let mut scene = Scene::open_without_freed_pages().await;
     let piece = Bytes::from(vec![0; PIECE_BYTES]);
     let mut sending = JoinSet::new();
     let sent = Arc::new(AtomicU64::new(0));

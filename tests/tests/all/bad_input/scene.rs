@@ -116,9 +116,13 @@ pub(crate) struct Scene {
 
 impl Scene {
     pub(crate) async fn open() -> Scene {
+        Self::open_on(|data_dir| Server::start(data_dir, &["acme", "globex"])).await
+    }
+
+    /// Opens a server that returns freed pages at once. Otherwise its peak includes what it has
+    /// freed in the last ten seconds, which depends on the machine's speed.
+    pub(crate) async fn open_without_freed_pages() -> Scene {
         let mut command = Command::new(program("tenured"));
-        // Otherwise the peak includes what was freed in the last ten seconds, which depends on the
-        // machine's speed.
         command.arg(PATIENT).env("MALLOC_CONF", "dirty_decay_ms:0");
         Self::open_on(|data_dir| Server::spawn(command, data_dir, &["acme", "globex"])).await
     }
