@@ -233,7 +233,8 @@ pub(crate) struct CellRestoreArgs {
     /// revocations still hold.
     #[arg(long, requires = "backup_cell")]
     pub(crate) allow_stale: bool,
-    /// Takes a folder that a cell still writes, for a rehearsal. Give no client the new cell.
+    /// Takes a folder that a cell with the same CA still writes, for a rehearsal. Give no client
+    /// the new cell.
     #[arg(long)]
     pub(crate) allow_running: bool,
     /// Checks everything and prints what would become of each tenant, but changes nothing.

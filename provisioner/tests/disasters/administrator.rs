@@ -106,8 +106,14 @@ impl Administrator {
         }
         let (fleet, other_fleet) = (served(world), served(&other));
         // Two tenants of one name cannot both come back, and the first one stays.
-        let differs = |name: &String| has_one_uid(world, name) && fleet.get(name) != other_fleet.get(name);
-        if let Some(name) = fleet.keys().chain(other_fleet.keys()).find(|name| differs(name)) {
+        // If one lost cell was restored from another, either folder gives the tenant.
+        let former = |cell: &usize| &world.cells[*cell].folder.former_folders;
+        let are_related = lost.iter().any(|one| lost.iter().any(|other| former(one).contains(&cell_name(*other))));
+        let result = |fleet: &Fleet, name: &str| {
+            fleet.get(name).map(|(cell, state)| ((!are_related).then_some(*cell), state.clone()))
+        };
+        let differs = |name: &str| has_one_uid(world, name) && result(&fleet, name) != result(&other_fleet, name);
+        if let Some(name) = NAMES.into_iter().find(|name| differs(name)) {
             return Err(format!("{name} depends on the order: {fleet:?}, and in {pairs:?} {other_fleet:?}"));
         }
         for _ in 0..20 {
@@ -262,13 +268,15 @@ impl Administrator {
     }
 }
 
-/// Returns the cell and the source of each tenant that the known cells serve.
-fn served(world: &World) -> BTreeMap<String, (usize, String, i64)> {
+/// By name, the cell of a tenant, and its UID with the revision at which it came back.
+type Fleet = BTreeMap<&'static str, (usize, (String, i64))>;
+
+fn served(world: &World) -> Fleet {
     let mut all = BTreeMap::new();
     for name in NAMES {
         for cell in world.homes(name) {
             let stay = &world.cells[cell].live.held(name).unwrap().stay;
-            all.insert(name.to_string(), (cell, stay.uid.clone(), stay.fork_revision));
+            all.insert(name, (cell, (stay.uid.clone(), stay.fork_revision)));
         }
     }
     all

@@ -99,12 +99,12 @@ func startOn(t *testing.T, variables, backup []string) *operator {
 	return o
 }
 
-// comesBack restores the cell of startOn, which still runs, in a new one.
+// comesBack restores the cell of startOn in a new one.
 func comesBack(t *testing.T, variables, backup []string) {
 	t.Helper()
 	c := startCell(t)
 	c.variables = variables
-	c.run(append([]string{"cell", "restore", "--allow-running"}, backup...)...)
+	c.run(append([]string{"cell", "restore"}, backup...)...)
 	harness.Equal(t, "the restored value", get(t, c.account("acme"), "key"), "value")
 }
 

@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use tenure_archive::summary::{FolderSummary, MemberDescription, StayEnd};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::life::{
-    CellPlan, CellWish, Evidence, KnownState, RestoreStep, TenantLife, Witnesses, is_recent,
+    CellPlan, CellWish, Evidence, KnownState, LifeError, RestoreStep, TenantLife, Witnesses, is_recent,
 };
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
 use tenure_provisioner::transfer::TransferError;
@@ -41,7 +41,8 @@ pub(crate) async fn list(target: &Target, format: Format, args: &StoreArgs) -> a
 }
 
 fn describe(evidence: &Evidence, folder: &FolderSummary, unserved: &[KnownState]) -> (Vec<String>, Value) {
-    let cell = folder.cell.clone().unwrap_or_default();
+    let mut cell = folder.cell.clone().unwrap_or_default();
+    cell.members.sort_by(|one, other| one.name.cmp(&other.name));
     let unserved: Vec<_> = unserved.iter().filter(|state| state.folder == folder.name).collect();
     let now_seconds = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs().cast_signed());
     let writer = evidence.writer(&folder.name).map(|cell| &cell.name);
@@ -116,8 +117,13 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
     let planned = plan(&evidence, &name, &backup, wish, &Terminal::default()).await;
     let planned = planned.map_err(|error| or_flag(error, "say --allow-stale"))?;
     if !args.allow_running {
-        let rested = witnesses.require_rest::<TransferError>(&evidence, &planned.folders()).await;
-        rested.map_err(|error| or_flag(error, "for a rehearsal say --allow-running"))?;
+        match witnesses.require_rest::<TransferError>(&evidence, &planned.folders()).await {
+            Err(TransferError::Life(LifeError::StillWritten(folder))) if !planned.takes_identity => eprintln!(
+                "tenurectl: warning: a cell still writes the folder {folder}, so this is a rehearsal: give no client \
+                 the new cell"
+            ),
+            rested => rested.map_err(|error| or_flag(error, "for a rehearsal say --allow-running"))?,
+        }
     }
     if args.dry_run {
         eprintln!("tenurectl: cell {name:?} would be restored from {}", planned.folders().join(" and "));

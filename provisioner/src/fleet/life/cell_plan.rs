@@ -32,6 +32,8 @@ pub struct CellPlan {
     pub keeps_settings: bool,
     /// The cell's CA is not the one that has signed the tenants' credentials.
     pub has_other_ca: bool,
+    /// The cell may have the lost cell's CA, so the same clients would get into both.
+    pub takes_identity: bool,
     /// The folder that is restored.
     pub folder: String,
     /// The folders in which the cell went on with some of its tenants, before it was lost again.
@@ -126,6 +128,8 @@ pub fn plan_cell(
     let mut served = target.tenants.iter().filter(|tenant| Residence::of(tenant).is_served());
     let keeps_settings = served.any(|tenant| tenant.name != "default" && !is_of_folder(&tenant.name));
     let has_other_ca = has_ca_of(target, folder) == Some(false);
+    // Version 0.2.0 does not tell a folder's CA.
+    let takes_identity = has_ca_of(target, folder).unwrap_or(folder.cell.is_none() && !target.ca_pem.is_empty());
     if !wish.allows_stale {
         if let Some(later) = evidence.successor(&folder.name, target.folder.as_deref()) {
             return Err(LifeError::Superseded(later.name.clone()));
@@ -154,7 +158,7 @@ pub fn plan_cell(
         later_folders.extend(later.iter().map(|later| later.folder.clone()));
         tenants.push((name.clone(), later.or(Some(state.clone())), step));
     }
-    Ok(CellPlan { keeps_settings, has_other_ca, folder: folder.name.clone(), later_folders, tenants })
+    Ok(CellPlan { keeps_settings, has_other_ca, takes_identity, folder: folder.name.clone(), later_folders, tenants })
 }
 
 /// Returns whether a cell has the CA that signed in a folder's cell. `None`: one does not tell.

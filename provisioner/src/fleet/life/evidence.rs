@@ -59,6 +59,13 @@ impl Evidence {
         self.folder(folder).is_some_and(|folder| folder.former_folders.iter().any(|name| name == former))
     }
 
+    /// Returns whether a folder's cell has taken over from `former`, and not before this second.
+    pub(super) fn succeeds(&self, folder: &FolderSummary, former: &str, seconds: i64) -> bool {
+        let earlier = folder.former_folders.iter().filter_map(|name| self.folder(name));
+        let is_early = |other: &FolderSummary| other.oldest_seconds + OVERLAP_SECONDS < seconds;
+        self.knows(&folder.name, former) && !earlier.filter(|other| self.knows(&other.name, former)).any(is_early)
+    }
+
     /// Returns whether a cell wrote a folder between `former` and `folder` that cannot be read now.
     pub(super) fn has_gap(&self, folder: &FolderSummary, former: &str) -> bool {
         // Each folder of format 2 is followed by its name in format 1, which need not exist.

@@ -87,8 +87,10 @@ pub fn plan_undelete(evidence: &Evidence, name: &str, wish: &UndeleteWish) -> Re
             chosen.ok_or(LifeError::InDoubt { name: life.name.clone(), uid: life.uid.clone(), states })?
         }
     };
-    if state.end() == StayEnd::Moved {
-        return Err(LifeError::MovedAway(state.into()));
+    // A folder lacks a tenant that has left within the second in which it came back.
+    let later_record = life.held_as(StayEnd::Moved).find(|record| record.descends_from(&state, &life.stays));
+    if let Some(moved) = later_record.or(Some(&state).filter(|state| state.end() == StayEnd::Moved)) {
+        return Err(LifeError::MovedAway(moved.clone().into()));
     }
     if state.end() == StayEnd::Awaited || wish.folder.as_ref().is_some_and(|folder| *folder != state.folder) {
         return Err(LifeError::LivesOn(state.into()));

@@ -110,6 +110,11 @@ impl KnownState {
         self.reach_on(other.stay.timeline, known).is_some_and(|reach| reach >= other.stay.revision)
     }
 
+    /// Returns whether a restore, or several, have made this state of the other one's timeline.
+    pub(super) fn descends_from(&self, other: &KnownState, known: &[KnownState]) -> bool {
+        self.stay.timeline != other.stay.timeline && self.reach_on(other.stay.timeline, known).is_some()
+    }
+
     /// Returns whether the tenant's life went on in this stay after the `earlier` one.
     /// `knows_folder` says that this stay's cell has the other folder among its former ones.
     pub(super) fn follows(&self, earlier: &KnownState, knows_folder: bool, known: &[KnownState]) -> bool {
@@ -129,10 +134,10 @@ impl KnownState {
         if own.timeline == other.timeline {
             return self.is_further_than(earlier);
         }
-        if earlier.reach_on(own.timeline, known).is_some() {
+        if earlier.descends_from(self, known) {
             return false;
         }
-        let descends = self.reach_on(other.timeline, known).is_some();
+        let descends = self.descends_from(earlier, known);
         if !was_cut_short {
             return own.until_seconds + if descends { OVERLAP_SECONDS } else { 0 } > other.until_seconds;
         }

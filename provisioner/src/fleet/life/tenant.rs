@@ -167,7 +167,7 @@ impl<'a> TenantLife<'a> {
     /// Returns a folder whose cell had this name after a stay, and keeps nothing of the tenant.
     fn expired_in(&self, state: &KnownState) -> Option<&'a FolderSummary> {
         self.evidence.folders.iter().find(|folder| {
-            let is_successor = self.evidence.knows(&folder.name, &state.folder);
+            let is_successor = self.evidence.succeeds(folder, &state.folder, state.stay.until_seconds);
             let was_deleted =
                 (is_successor || folder.has_forgotten) && folder.deleted_names.binary_search(&self.name).is_ok();
             let was_forwarded = || {
@@ -190,6 +190,13 @@ impl<'a> TenantLife<'a> {
         if last.is_empty() {
             last = self.served_stays().cloned().collect();
         }
+        // Clocks alone may have put a deletion before another branch, and that before its source.
+        let is_passed_over = |state: &&KnownState| {
+            state.end() == StayEnd::Deleted
+                && !last.contains(state)
+                && last.iter().any(|source| state.descends_from(source, &self.stays))
+        };
+        last.extend(self.served_stays().filter(is_passed_over).cloned().collect::<Vec<_>>());
         // A move was decided, and the new cell's backup ends before that cell served.
         let is_decided = |copy: &&KnownState| {
             copy.end() == StayEnd::Awaited
