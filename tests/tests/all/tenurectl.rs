@@ -338,6 +338,7 @@ fn every_command_prints_for_people_and_for_programs() {
             "admin-credentials" => assert_eq!(table, "", "{line}"),
             "credentials" => assert_eq!(table.is_empty(), line.contains("--out"), "{line}: {table}"),
             "status" if line.starts_with("cell") => assert!(columns.starts_with("MEMBER"), "{line}: {table}"),
+            "cells" => assert!(columns.starts_with("FOLDER") && table.contains("cell east"), "{line}: {table}"),
             "limits" => assert!(columns.starts_with("LIMIT"), "{line}: {table}"),
             "list" if line.starts_with("cell") => assert!(columns.starts_with("NAME"), "{line}: {table}"),
             _ => {
