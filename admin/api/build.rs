@@ -1,8 +1,42 @@
 //! Generates both sides of the admin API from `proto/`, without protoc.
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
+use std::error::Error;
+use std::path::Path;
+
+/// The methods that version 0.2.0 lacks. Each gets a default that answers UNIMPLEMENTED, so that an
+/// implementation of the trait `Admin` which was written before still compiles.
+const LATER_METHODS: [&str; 5] =
+    ["restore_stay", "shred_in_folders", "list_folders", "get_member_report", "get_signed_from"];
+
+/// Those of them that return a stream. The stream is boxed, because an associated type has no
+/// default.
+const LATER_STREAMS: [&str; 1] = ["ListFolders"];
+
+fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let files = protox::compile(["tenure/admin/v1/admin.proto"], ["proto"])?;
     tonic_prost_build::configure().build_transport(false).compile_fds(files)?;
-    Ok(())
+    // tonic gives defaults to all methods or to none, and with them it drops the released types.
+    let path = Path::new(&std::env::var("OUT_DIR")?).join("tenure.admin.v1.rs");
+    let generated = std::fs::read_to_string(&path)?;
+    let (client, server) = generated.split_once("pub mod admin_server").ok_or("no server was generated")?;
+    let mut server = server.to_string();
+    for method in LATER_METHODS {
+        let end = statement(&server, &format!("async fn {method}("))?.end;
+        server.replace_range(end - 1..end, " { let _ = request; Err(tonic::Status::unimplemented(\"\")) }");
+    }
+    for call in LATER_STREAMS {
+        server.replace_range(statement(&server, &format!("/// Server streaming response type for the {call} "))?, "");
+        for owner in ["Self", "T"] {
+            server = server.replace(&format!("{owner}::{call}Stream"), &format!("BoxStream<super::{call}Response>"));
+        }
+    }
+    Ok(std::fs::write(path, format!("{client}pub mod admin_server{server}"))?)
+}
+
+/// Returns the place of the text from `start` through the next semicolon.
+fn statement(code: &str, start: &str) -> Result<std::ops::Range<usize>, String> {
+    let missing = || format!("the generated server has no {start:?}");
+    let begin = code.find(start).ok_or_else(missing)?;
+    Ok(begin..begin + code[begin..].find(';').ok_or_else(missing)? + 1)
 }

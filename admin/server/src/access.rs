@@ -24,6 +24,7 @@ const READ_ONLY_CALLS: &[&str] = &[
     "GetCell",
     "GetCellStatus",
     "GetMemberReport",
+    "GetSignedFrom",
     "GetTenant",
     "GetUsage",
     "ListActivity",

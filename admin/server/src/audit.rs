@@ -372,6 +372,7 @@ requests! {
     },
     ListFoldersRequest(tenant),
     GetMemberReportRequest,
+    GetSignedFromRequest(name),
     AdoptCellRequest => |request, words| words.add("records", request.records.len()),
     ReadBackupRequest(tenant) => |request, words| {
         words.add_if_set("at_revision", request.at_revision);
@@ -464,6 +465,7 @@ responses! {
     RestoreFromBackupResponse => |response, words| words.add("complete", response.is_done),
     ShredTenantResponse => |response, words| words.add("uid", &response.uid),
     GetMemberReportResponse,
+    GetSignedFromResponse,
     AdoptCellResponse,
     HashTenantResponse,
     WriteKeysResponse => |response, words| words.add("done", response.done.iter().filter(|done| **done).count()),

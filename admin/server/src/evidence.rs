@@ -48,12 +48,8 @@ impl AdminCalls {
 
     pub(super) async fn get_member_report(
         &self,
-        request: api::GetMemberReportRequest,
+        _: api::GetMemberReportRequest,
     ) -> Result<api::GetMemberReportResponse, Status> {
-        if !request.arriving_name.is_empty() {
-            let signed_from_ms = self.signed_from_ms(request.arriving_name).await?;
-            return Ok(api::GetMemberReportResponse { signed_from_ms, ..Default::default() });
-        }
         // Records with the same addresses and CA fail together, and a failure takes seconds.
         let mut by_cell = BTreeMap::<_, Vec<(String, OtherCell)>>::new();
         for tenant in self.cell.tenant_names().iter().filter_map(|name| self.cell.tenant(name)) {
@@ -67,16 +63,19 @@ impl AdminCalls {
         let keys = self.host.archiving().map(|archiving| archiving.backup().key_ids()).unwrap_or_default();
         let backup_key_ids = keys.iter().map(|id| format!("{id:08x}")).collect();
         let are_deletions_refused = self.host.archiving().is_some_and(|archiving| archiving.are_deletions_refused());
-        Ok(api::GetMemberReportResponse { backup_key_ids, forwardings, are_deletions_refused, signed_from_ms: 0 })
+        Ok(api::GetMemberReportResponse { backup_key_ids, forwardings, are_deletions_refused })
     }
 
-    async fn signed_from_ms(&self, name: String) -> Result<i64, Status> {
+    pub(super) async fn get_signed_from(
+        &self,
+        api::GetSignedFromRequest { name }: api::GetSignedFromRequest,
+    ) -> Result<api::GetSignedFromResponse, Status> {
         let (default, cell) = (self.tenant("default").await?, self.cell.clone());
         if let Some(record) = cell.tenant(&name).filter(|tenant| tenant.profile().transit.is_some()) {
-            return Ok(record.profile().signed_from_ms());
+            return Ok(api::GetSignedFromResponse { signed_from_ms: record.profile().signed_from_ms() });
         }
         let former = default.read(move |_| cell.store().former_signed_from_ms(&name, now_ms())).await?;
-        Ok(default.answered(former.map_err(ReadError::from))?)
+        Ok(api::GetSignedFromResponse { signed_from_ms: default.answered(former.map_err(ReadError::from))? })
     }
 
     /// Connects to the cell that all these records lead to.

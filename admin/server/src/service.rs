@@ -634,8 +634,9 @@ calls! {
     shred_tenant(ShredTenantRequest) -> api::ShredTenantResponse = shred_tenant,
     restore_stay(RestoreStayRequest) -> api::RestoreFromBackupResponse = restore_stay,
     shred_in_folders(ShredInFoldersRequest) -> api::ShredTenantResponse = shred_in_folders,
-    list_folders(ListFoldersRequest) -> Self::ListFoldersStream = list_folders,
+    list_folders(ListFoldersRequest) -> Messages<api::ListFoldersResponse> = list_folders,
     get_member_report(GetMemberReportRequest) -> api::GetMemberReportResponse = get_member_report,
+    get_signed_from(GetSignedFromRequest) -> api::GetSignedFromResponse = get_signed_from,
     adopt_cell(AdoptCellRequest) -> api::AdoptCellResponse = adopt_cell,
     hash_restore(HashRestoreRequest) -> api::HashTenantResponse = hash_restore,
     hash_tenant(HashTenantRequest) -> api::HashTenantResponse = hash_tenant,
@@ -652,7 +653,6 @@ calls! {
     list_activity(ListActivityRequest) -> Self::ListActivityStream = list_activity,
     {
         type ReadHistoryStream = Messages<api::ReadHistoryResponse>;
-        type ListFoldersStream = Messages<api::ListFoldersResponse>;
         type ListChangesStream = Messages<api::ChangesResponse>;
         type ReadChangesStream = Messages<api::ChangesResponse>;
         type ListActivityStream = Messages<api::ListActivityResponse>;

@@ -120,9 +120,9 @@ async fn attempt(
         report.notice(TransferNotice::LosesUid(name.clone(), writer.cell.cell.name.clone()));
     }
 
-    let arriving = api::GetMemberReportRequest { arriving_name: name.clone() };
+    let arriving = api::GetSignedFromRequest { name: name.clone() };
     let next = &mut *writer.cell;
-    let signed_from_ms = empty_if_unknown(retry!(next.get_member_report(arriving.clone())))?.signed_from_ms;
+    let signed_from_ms = empty_if_unknown(retry!(next.get_signed_from(arriving.clone())))?.signed_from_ms;
 
     report.step(Step::Pause).await;
     let pause = |number, resume| api::PauseTenantRequest { name: name.clone(), number, resume };

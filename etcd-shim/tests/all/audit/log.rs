@@ -263,6 +263,7 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("ShredInFolders", &shred_more, "hooli", r#"uid="4a" folder="f""#, "FailedPrecondition"),
         case("RestoreStay", &stay, "hooli", "at_seconds=7 id=9 stay_id=3", "InvalidArgument"),
         case("ListFolders", &api::ListFoldersRequest::default(), "", "", "FailedPrecondition"),
+        case("GetSignedFrom", &api::GetSignedFromRequest { name: s("hooli") }, "hooli", "", "OK"),
         case("GetMemberReport", &api::GetMemberReportRequest::default(), "", "", "OK"),
         case("AdoptCell", &api::AdoptCellRequest::default(), "", "records=0", "OK"),
         case(

@@ -26,9 +26,10 @@ enum Again {
 }
 
 /// Methods that return a stream or need a cell with a backup: tests/etcd/restore.
-const ELSEWHERE: [&str; 14] = [
+const ELSEWHERE: [&str; 15] = [
     "GetBackup",
     "GetMemberReport",
+    "GetSignedFrom",
     "ListActivity",
     "ListBackup",
     "ListBackupKeys",
