@@ -64,9 +64,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use tenure_durable::{PRIVATE_DIRECTORY, USUAL_DIRECTORY, create_directories, sync_name};
 
@@ -136,6 +136,7 @@ pub struct DataDir {
     identity: Identity,
     /// The content of `IDENTITY`, if it has an earlier layout.
     earlier: Option<Written>,
+    /// Not `parking_lot`'s lock, with which this type would not be `RefUnwindSafe`.
     verified_at: Mutex<SystemTime>,
     /// Closing it releases the lock.
     _lock: File,
@@ -261,11 +262,11 @@ impl DataDir {
 
     /// Returns when the last whole check of the data began, or else when the directory was made.
     pub(crate) fn verified_at(&self) -> SystemTime {
-        *self.verified_at.lock()
+        *self.verified_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn mark_verified(&self, began: SystemTime) -> Result<(), DataDirError> {
-        *self.verified_at.lock() = began;
+        *self.verified_at.lock().unwrap_or_else(PoisonError::into_inner) = began;
         let seconds = began.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         write_whole(&self.path, VERIFIED, &format!("{seconds}\n"))
     }
