@@ -28,23 +28,51 @@ impl Unserved {
         let mut last = self.0.lock().await;
         let names: Vec<String> = cells.iter().map(|cell| cell.cell.name.clone()).collect();
         if last.asked.as_ref().is_none_or(|(at, asked)| at.elapsed() > fresh || *asked != names) {
-            match ask(cells).await {
-                Ok(states) => last.states = states,
+            let (states, failure) = ask(cells).await;
+            last.states = match failure {
+                None => states,
                 // Tenants are also created while a store is away.
-                Err(error) => tracing::warn!(error, "look for lost tenants in the backups; the last answer counts"),
-            }
+                Some(error) => {
+                    tracing::warn!(error, "look for lost tenants in the backups; the last answer counts too");
+                    with_earlier(states, std::mem::take(&mut last.states))
+                }
+            };
             last.asked = Some((Instant::now(), names));
         }
         last.states.iter().filter(|state| object.is_named_in(&state.labels())).cloned().collect()
     }
 }
 
-async fn ask(cells: Vec<CellClient>) -> Result<Vec<KnownState>, String> {
-    let evidence = Witnesses::of_cells(cells).ask::<TransferError>(None).await;
-    let mut evidence = evidence.map_err(|error| error.to_string())?;
-    let states: Vec<KnownState> = evidence.lives().iter().filter_map(TenantLife::unserved).collect();
-    match evidence.require_folders(None) {
-        Err(error) if states.is_empty() => Err(error.to_string()),
-        Ok(()) | Err(_) => Ok(states),
+/// Returns the states that the cells tell, and why there may be more.
+async fn ask(cells: Vec<CellClient>) -> (Vec<KnownState>, Option<String>) {
+    let mut evidence = match Witnesses::of_cells(cells).ask::<TransferError>(None).await {
+        Ok(evidence) => evidence,
+        Err(error) => return (Vec::new(), Some(error.to_string())),
+    };
+    let states = evidence.lives().iter().filter_map(TenantLife::unserved).collect();
+    (states, evidence.require_folders(None).err().map(|error| error.to_string()))
+}
+
+/// Adds to a partial answer the earlier states of tenants that it does not name.
+fn with_earlier(mut states: Vec<KnownState>, mut earlier: Vec<KnownState>) -> Vec<KnownState> {
+    earlier.retain(|old| states.iter().all(|new| new.stay.name != old.stay.name));
+    states.append(&mut earlier);
+    states
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partial_answer_forgets_no_lost_tenant() {
+        let state = |name: &str, folder: &str| {
+            let mut state = KnownState { cell: None, folder: folder.into(), stay: Default::default() };
+            state.stay.name = name.into();
+            state
+        };
+        let all = with_earlier(vec![state("a", "new")], vec![state("a", "old"), state("b", "old")]);
+        let all: Vec<_> = all.iter().map(|state| (state.stay.name.as_str(), state.folder.as_str())).collect();
+        assert_eq!(all, [("a", "new"), ("b", "old")]);
     }
 }

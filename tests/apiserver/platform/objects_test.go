@@ -57,8 +57,14 @@ func (c *cluster) setCell(name, fields string) {
 // namespaces of it. The Secret's files have Windows' line ends.
 func (c *cluster) externalCell(name string, namespaces ...string) (kill func()) {
 	c.t.Helper()
+	return c.externalCellWith("", name, namespaces...)
+}
+
+// externalCellWith does the same, and gives the member further flags.
+func (c *cluster) externalCellWith(flags, name string, namespaces ...string) (kill func()) {
+	c.t.Helper()
 	address := addressOf(name + "." + namespaces[0])
-	kill = c.start("bash", "-c", "exec "+c.sh(`tenurectl cell init --out ~/%s --member %[1]s=%s`, name, address))
+	kill = c.start("bash", "-c", "exec "+c.sh(`tenurectl cell init --out ~/%s --member %[1]s=%s`, name, address)+" "+flags)
 	c.await("", `cd ~/%s; tenurectl cell add %[1]s --endpoint https://%s:2382 --cacert ca.crt --cert admin.crt --key admin.key >&2`, name, address)
 	for _, namespace := range namespaces {
 		c.sh(`cd ~/%s; crlf() { sed 's/$/\r/' $1; }; kubectl -n %s create secret generic %[1]s \

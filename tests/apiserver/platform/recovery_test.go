@@ -1,6 +1,7 @@
 package platform
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -122,4 +123,35 @@ func TestLostCluster(t *testing.T) {
 	m.sh(`kubectl -n lost patch secret s3 -p '{"stringData": {"AWS_SECRET_ACCESS_KEY": "secret"}}'`)
 	m.awaitReason("cell/main", "BackupCurrent", "Restorable")
 	m.awaitSettled(3)
+}
+
+// TestLostTenantInABackup applies a Tenant from Git whose cell is lost. Only the store knows that
+// the Tenant had data.
+func TestLostTenantInABackup(t *testing.T) {
+	harness.FullOnly(t, "the operator's plan has a unit test for the refusal")
+	c := startCluster(t)
+	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace lost-cell
+		mkdir ~/store; openssl rand -hex 32 > ~/backup.key`)
+	c.awaitDefinitions()
+	backup := "--backup file://$HOME/store --backup-key-file $HOME/backup.key"
+	loseEast := c.externalCellWith(backup, "east", "lost-cell")
+	stop := c.start(harness.Built(t, "tenure-operator"), "--namespace=lost-cell")
+	c.tenant("shop", "", "Active")
+	revision := c.put(c.etcd("shop"), "order")
+	name := c.field("tenant/shop", ".status.nameInCell")
+	c.await(fmt.Sprint(revision), "tenurectl backup list %s -o json | jq '.tenants[0].revision'", name)
+	stop()
+	loseEast()
+	c.sh(`kubectl patch cell/east tenant/shop --type=merge -p '{"metadata": {"finalizers": null}}'
+		kubectl delete cell/east tenant/shop; kubectl delete secret shop-etcd --ignore-not-found
+		kubectl -n lost-cell delete configmaps,leases --all; rm -r ~/.config/tenure*`)
+
+	c.externalCellWith(backup, "west", "lost-cell")
+	c.start(harness.Built(t, "tenure-operator"), "--namespace=lost-cell")
+	c.apply(object("Tenant", "shop", ""))
+	c.awaitProblem("tenant/shop", "Lost", "tenurectl tenant undelete "+name+" --cell west")
+	c.tenant("other", "", "Active")
+	c.sh("tenurectl tenant undelete %s --cell west", name)
+	c.awaitReason("tenant/shop", "Ready", "Active")
+	harness.Equal(t, "keys", c.keys(c.etcd("shop"), ""), "order")
 }
