@@ -38,6 +38,21 @@ impl Family {
 pub struct Batch {
     families: [BTreeMap<Vec<u8>, Option<Bytes>>; Family::ALL.len()],
     cleared: Vec<(Vec<u8>, Vec<u8>)>,
+    removed: BTreeMap<Vec<u8>, Removed>,
+}
+
+/// Versions that were reclaimed from one folder of keys.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Removed {
+    pub(crate) rows: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Removed {
+    pub(super) fn add(&mut self, more: Removed) {
+        self.rows += more.rows;
+        self.bytes += more.bytes;
+    }
 }
 
 impl Batch {
@@ -73,6 +88,17 @@ impl Batch {
         &self.cleared
     }
 
+    /// Notes that a version of this size is deleted, whose rows in kv and head begin with `folder`.
+    /// It only tells an engine where to clean up.
+    pub(crate) fn note_removed(&mut self, folder: Vec<u8>, bytes: u64) {
+        self.removed.entry(folder).or_default().add(Removed { rows: 1, bytes });
+    }
+
+    #[cfg(feature = "rocksdb")]
+    pub(super) fn removed(&self) -> &BTreeMap<Vec<u8>, Removed> {
+        &self.removed
+    }
+
     pub fn is_empty(&self) -> bool {
         self.families.iter().all(BTreeMap::is_empty) && self.cleared.is_empty()
     }
@@ -80,6 +106,7 @@ impl Batch {
     pub fn clear(&mut self) {
         self.families.iter_mut().for_each(BTreeMap::clear);
         self.cleared.clear();
+        self.removed.clear();
     }
 
     /// Returns the changes of one family in key order. `None` is a delete.

@@ -60,6 +60,12 @@ pub trait Cursor {
     /// # Errors
     /// Same as [`Cursor::advance`].
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault>;
+
+    /// Returns true if a seek is likely to be cheaper than a step, because the last step had to
+    /// pass many deleted rows. The answer differs between members.
+    fn prefers_seek(&self) -> bool {
+        false
+    }
 }
 
 /// An ordered key-value store. See the essay of [`engine`](crate::engine).

@@ -8,8 +8,10 @@
 //! the old one, and then a small file that names the current database is replaced. Open views
 //! continue on the old database until they are dropped.
 
+mod cursor;
 mod options;
 mod pacing;
+mod sweep;
 mod throttle;
 mod verify;
 
@@ -23,18 +25,20 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, DBCompressionType, DBRawIterator, FlushOptions,
+    BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, DBCompressionType, FlushOptions,
     LruCacheOptions, Options, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
 };
 use self_cell::self_cell;
 
+use self::cursor::RocksCursor;
 pub use self::options::RocksOptions;
 use self::options::{database_options, families};
 use self::pacing::Pacer;
+use self::sweep::{Sweeper, Swept, SweptFile};
 use self::throttle::Throttle;
 use self::verify::{QUICKLY, SLOWLY, open_copy, verify};
 use super::batch::{Batch, Family};
-use super::interface::{Cursor, Engine, IsRight, Pacing, Reader, Writers};
+use super::interface::{Engine, IsRight, Pacing, Reader, Writers};
 use super::removal::{self, REMOVED};
 use super::worker::Worker;
 use crate::error::Fault;
@@ -57,6 +61,7 @@ pub struct RocksEngine {
     left_bytes: AtomicU64,
     throttle: Throttle,
     pacer: Pacer,
+    sweeper: Sweeper,
     /// Worker that flushes on request.
     flusher: Worker,
     /// Worker that is asked for a round before files are created.
@@ -142,6 +147,7 @@ impl RocksEngine {
         let paced = Arc::clone(&current);
         Ok(RocksEngine {
             pacer: Pacer::start(move || paced.load().level0_files())?,
+            sweeper: Sweeper::start(SweptDatabase { current: Arc::clone(&current), remover: Arc::clone(&remover) })?,
             flusher: start_flusher(Arc::clone(&current), Arc::clone(&remover))?,
             current,
             base: dir.to_path_buf(),
@@ -267,6 +273,50 @@ fn start_flusher(current: Arc<ArcSwap<Database>>, remover: Arc<Worker>) -> Resul
         }
     });
     Ok(worker?)
+}
+
+/// The current database, for the thread that sweeps.
+struct SweptDatabase {
+    current: Arc<ArcSwap<Database>>,
+    remover: Arc<Worker>,
+}
+
+impl Swept for SweptDatabase {
+    fn is_busy(&self, sequence: u64) -> bool {
+        let current = self.current.load_full();
+        // A database that has replaced another one has its own numbers.
+        let sequence = sequence.min(current.db.latest_sequence_number());
+        current.oldest_view().is_ok_and(|oldest| oldest.is_some_and(|oldest| oldest < sequence))
+            || current.db.property_int_value(c"rocksdb.num-running-compactions").is_ok_and(|running| running > Some(0))
+    }
+
+    fn file_bytes(&self, lower: &[u8], upper: &[u8]) -> u64 {
+        let current = self.current.load_full();
+        current.db.get_approximate_sizes_cf(current.handle(Family::Kv), &[Range::new(lower, upper)]).iter().sum()
+    }
+
+    fn files(&self, lower: &[u8], upper: &[u8]) -> Vec<SweptFile> {
+        let files = self.current.load_full().db.live_files().unwrap_or_default();
+        let describe = |file: rocksdb::LiveFile| SweptFile {
+            touches_folder: file.start_key.is_some_and(|start| &start[..] <= upper)
+                && file.end_key.is_some_and(|end| &end[..] >= lower),
+            is_in_level0: file.column_family_name == Family::Kv.name() && file.level == 0,
+            tombstones: if file.column_family_name == Family::Kv.name() { file.num_deletions } else { 0 },
+            bytes: file.size as u64,
+            name: file.name,
+        };
+        files.into_iter().map(describe).collect()
+    }
+
+    fn compact(&self, lower: &[u8], upper: &[u8]) {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        let current = self.current.load_full();
+        for family in [Family::Kv, Family::Head] {
+            self.remover.ask();
+            current.db.compact_range_cf_opt(current.handle(family), Some(lower), Some(upper), &options);
+        }
+    }
 }
 
 impl Database {
@@ -402,9 +452,12 @@ impl Engine for RocksEngine {
                 }
             }
         }
-        let pauses = self.throttle.pauses(writes.size_in_bytes() as u64, || current.level0_files());
+        let written_bytes = writes.size_in_bytes() as u64;
+        let pauses = self.throttle.pauses(written_bytes, || current.level0_files());
         pauses.take_while(|_| !self.is_stopped.load(Ordering::Acquire)).for_each(std::thread::sleep);
-        current.db.write_opt(writes, &self.no_wal).map_err(fault)
+        current.db.write_opt(writes, &self.no_wal).map_err(fault)?;
+        self.sweeper.note(batch, written_bytes, || current.db.latest_sequence_number());
+        Ok(())
     }
 
     fn flush(&self) -> Result<(), Fault> {
@@ -541,44 +594,7 @@ impl Reader for RocksView {
         let database = self.snapshot.borrow_owner();
         let mut iterator = database.db.raw_iterator_cf_opt(database.handle(family), options);
         iterator.seek(lower);
-        let mut cursor = RocksCursor { iterator, valid: false };
-        cursor.settle()?;
-        Ok(cursor)
-    }
-}
-
-pub struct RocksCursor<'a> {
-    iterator: DBRawIterator<'a>,
-    valid: bool,
-}
-
-impl RocksCursor<'_> {
-    fn settle(&mut self) -> Result<(), Fault> {
-        self.valid = self.iterator.valid();
-        if self.valid { Ok(()) } else { self.iterator.status().map_err(fault) }
-    }
-}
-
-impl Cursor for RocksCursor<'_> {
-    fn entry(&self) -> Option<(&[u8], &[u8])> {
-        if self.valid { self.iterator.item() } else { None }
-    }
-
-    fn advance(&mut self) -> Result<(), Fault> {
-        if self.valid {
-            self.iterator.next();
-            self.settle()?;
-        }
-        Ok(())
-    }
-
-    fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
-        if self.valid {
-            assert!(self.iterator.key().is_some_and(|current| current <= key), "a cursor moves forward only");
-            self.iterator.seek(key);
-            self.settle()?;
-        }
-        Ok(())
+        RocksCursor::new(iterator)
     }
 }
 

@@ -8,6 +8,7 @@ use crate::types::{KeyRange, Revision, TenantId};
 
 const TAG: u8 = 1;
 const SUFFIX_LEN: usize = 13;
+const FOLDER_BYTES_MAX: usize = 128;
 
 /// Returns the key of one version.
 pub(crate) fn encode(tenant: TenantId, user_key: &[u8], at: Revision, tombstone: bool) -> Vec<u8> {
@@ -21,6 +22,17 @@ pub(crate) fn encode(tenant: TenantId, user_key: &[u8], at: Revision, tombstone:
 pub(crate) fn user_prefix(tenant: TenantId, user_key: &[u8]) -> Vec<u8> {
     let mut key = prefix(tenant, TAG, user_key.len() + 2 + SUFFIX_LEN);
     escape_to(&mut key, user_key);
+    key
+}
+
+/// Returns what the rows of a key's resource begin with, here and in the family head: the key up to
+/// its third slash, as in `/registry/pods/`, or else up to its last one.
+pub(crate) fn folder(tenant: TenantId, user_key: &[u8]) -> Vec<u8> {
+    // A zero is escaped in this family alone.
+    let plain = user_key.iter().take(FOLDER_BYTES_MAX).take_while(|byte| **byte != 0);
+    let length = plain.enumerate().filter(|(_, byte)| **byte == b'/').take(3).last().map_or(0, |(at, _)| at + 1);
+    let mut key = prefix(tenant, TAG, length);
+    key.extend(user_key.iter().take(length));
     key
 }
 

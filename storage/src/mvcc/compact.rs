@@ -85,6 +85,7 @@ fn remove_version<R: Reader>(
     let change = rev::Row::decode(stored)?;
     overlay.delete(Family::Rev, rev_key);
     overlay.delete(Family::Kv, version::encode(tenant, &change.user_key, at, change.tombstone));
+    overlay.note_removed(version::folder(tenant, &change.user_key), change.size_bytes);
     row.usage.versions -= 1;
     row.usage.total_bytes -= change.size_bytes;
 

@@ -59,6 +59,11 @@ impl<R: Reader> Overlay<R> {
         self.batch.clear_range(lower, upper);
     }
 
+    /// See [`Batch::note_removed`].
+    pub(crate) fn note_removed(&mut self, folder: Vec<u8>, bytes: u64) {
+        self.batch.note_removed(folder, bytes);
+    }
+
     fn remember(&mut self, family: Family, key: &[u8]) {
         if let Some(journal) = &mut self.journal {
             let before = self.batch.changes(family).get(key).cloned();

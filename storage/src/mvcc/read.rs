@@ -506,6 +506,9 @@ fn skip_while<C: Cursor>(
     seek_to: impl Fn(&[u8]) -> Vec<u8>,
 ) -> Result<(), Fault> {
     for _ in 0..STEPS_BEFORE_SEEK {
+        if cursor.prefers_seek() {
+            break;
+        }
         cursor.advance()?;
         let Some((row, _)) = cursor.entry() else { return Ok(()) };
         let found = decode_version(row)?;

@@ -38,13 +38,15 @@ type loadSettings struct {
 
 // window is what control planes have seen since they were last asked.
 type window struct {
-	Writes, Reads []time.Duration
-	Failed        int
-	FirstError    string
+	// Lists are among the Reads too.
+	Writes, Reads, Lists []time.Duration
+	Failed               int
+	FirstError           string
 }
 
 func (w *window) add(more window) {
 	w.Writes, w.Reads = append(w.Writes, more.Writes...), append(w.Reads, more.Reads...)
+	w.Lists = append(w.Lists, more.Lists...)
 	w.Failed, w.FirstError = w.Failed+more.Failed, cmp.Or(w.FirstError, more.FirstError)
 }
 
@@ -77,7 +79,10 @@ func (t *tally) add(shape string, due time.Time, err error) {
 		t.window.add(window{Failed: 1, FirstError: fmt.Sprint(shape, ": ", err)})
 	case isWrite(shape):
 		t.Writes = append(t.Writes, time.Since(due))
-	case slices.Contains([]string{"get", "list", "keys", "count"}, shape):
+	case shape == "list" || shape == "keys":
+		t.Lists = append(t.Lists, time.Since(due))
+		fallthrough
+	case shape == "get" || shape == "count":
 		t.Reads = append(t.Reads, time.Since(due))
 	}
 }

@@ -23,7 +23,7 @@ type series struct {
 
 // A fleet runs with compactions and a backup, while tenants come and go. After a quarter of the
 // time each member is restarted. No request may fail. Memory, files, disk space and the median
-// latency must level off.
+// latencies of writes and of lists must level off.
 func TestSoak(t *testing.T) {
 	planes, visitors, steps := sized(2, 100), sized(1, 3), sized(8, 240)
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(4, 7200))) * time.Second
@@ -32,6 +32,7 @@ func TestSoak(t *testing.T) {
 	all := []*series{
 		{name: "memory, MiB", growthMax: 1.1}, {name: "open files", growthMax: 1.1}, {name: "disk space, MiB", growthMax: 1.25},
 		{name: "writes, p50 ms", growthMax: 1.5}, {name: "writes, p99 ms"}, {name: "reads, p99 ms"},
+		{name: "lists, p50 ms", growthMax: 1.5},
 	}
 	var visiting *load
 	began, next := time.Now(), planes
@@ -55,6 +56,7 @@ func TestSoak(t *testing.T) {
 		seen.mustHaveNoFailure(t)
 		figures := []float64{
 			now.memoryMiB, now.files, s.storedMiB(), quantile(seen.Writes, 0.5), quantile(seen.Writes, 0.99), quantile(seen.Reads, 0.99),
+			quantile(seen.Lists, 0.5),
 		}
 		for i, figure := range figures {
 			all[i].values = append(all[i].values, figure)

@@ -100,7 +100,9 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     cf.set_level_zero_stop_writes_trigger(FILES_STOPPED.into());
     cf.set_level_compaction_dynamic_level_bytes(true);
     if family == Family::Kv {
-        cf.set_target_file_size_base(write_buffer_bytes as u64);
+        // A sweep rewrites the files around its range, so they are small in a small database.
+        cf.set_target_file_size_base(write_buffer_bytes as u64 / 8);
+        cf.set_target_file_size_multiplier(3);
     } else {
         // A flush brings few rows to these families, and a file of 64 MiB has millions. A
         // compaction of level 0 rewrites each file that it touches in the level below. So the files

@@ -1,7 +1,7 @@
 //! Tests of the engine on a real RocksDB.
 
 use super::*;
-use crate::engine::MemoryEngine;
+use crate::engine::{Cursor, MemoryEngine};
 
 /// Returns a value that the engine cannot compress. `bytes` is a multiple of four.
 fn incompressible(seed: u32, bytes: usize) -> Bytes {
@@ -21,6 +21,53 @@ fn flushed_files_count_as_arrears() {
         batch.put(Family::Kv, vec![1], Bytes::new());
         engine.write(&batch).and_then(|()| engine.flush()).unwrap();
         assert_eq!(engine.current().level0_files(), files);
+    }
+}
+
+/// Writes 100 versions of 50 keys to a file, and deletes all but the first of each key.
+fn litter(engine: &RocksEngine, is_noted: bool) {
+    let rows = || (0..50).flat_map(|key| (0..100).map(move |version| vec![b'/', key, version]));
+    let mut batch = Batch::default();
+    rows().for_each(|row| batch.put(Family::Kv, row, Bytes::from_static(b"value")));
+    engine.write(&batch).and_then(|()| engine.flush()).unwrap();
+    batch.clear();
+    for row in rows().filter(|row| row[2] > 0) {
+        batch.delete(Family::Kv, row);
+        if is_noted {
+            batch.note_removed(b"/".to_vec(), 100);
+        }
+    }
+    engine.write(&batch).unwrap();
+}
+
+/// Returns the tombstones that a list of those keys passes.
+fn tombstones_of_a_list(engine: &RocksEngine, seeks: bool) -> u64 {
+    let (view, before) = (engine.view(), cursor::passed_tombstones());
+    let mut rows = view.cursor(Family::Kv, b"/", b"0").unwrap();
+    for key in 0..50 {
+        assert_eq!(rows.entry().unwrap().0, [b'/', key, 0]);
+        if seeks && rows.prefers_seek() { rows.seek(&[b'/', key + 1]) } else { rows.advance() }.unwrap();
+    }
+    cursor::passed_tombstones() - before
+}
+
+#[test]
+fn a_cursor_prefers_to_seek_past_many_tombstones() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    litter(&engine, false);
+    assert_eq!([false, true].map(|seeks| tombstones_of_a_list(&engine, seeks)), [50 * 99, 2 * 99]);
+}
+
+#[test]
+fn removed_rows_are_swept_out_of_the_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    litter(&engine, true);
+    let began = std::time::Instant::now();
+    while tombstones_of_a_list(&engine, false) > 0 {
+        assert!(began.elapsed().as_secs() < 60, "the tombstones stay");
+        std::thread::yield_now();
     }
 }
 
