@@ -472,6 +472,7 @@ fn open_member(
         comparisons,
         health: LastHealth::default(),
         stall: watch::Sender::new(None),
+        opened_at: tokio::time::Instant::now(),
         is_set_up: AtomicBool::new(false),
         was_forced: config.force_new_cluster,
         leadership: raft.leadership(),

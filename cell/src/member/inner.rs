@@ -79,6 +79,7 @@ pub(crate) struct Inner {
     /// The work that this member fails at, as of the last look.
     pub(crate) stall: watch::Sender<Option<raft::Stall>>,
     pub(crate) is_set_up: AtomicBool,
+    pub(crate) opened_at: Instant,
     /// This member was started with `--force-new-cluster`.
     pub(crate) was_forced: bool,
     pub(crate) raft: raft::Handle<Answer>,

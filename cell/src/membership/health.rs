@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use prost::Message as _;
 use tenure_raft_server::Stall;
 use tenure_raft_server::transport::peers::{CallError, PeerStats};
@@ -52,6 +53,21 @@ impl Cell {
         let health = self.0.ask_members().await;
         *last = Some((Instant::now(), Arc::clone(&health)));
         health
+    }
+
+    /// Returns whether another member serves that did so before this one started. The clients that
+    /// return to this member then have a working connection already.
+    pub async fn has_serving_peer(&self) -> bool {
+        let (membership, own) = (self.0.store.membership(), self.0.opened_at.elapsed());
+        let voters = membership.members.iter().filter(|member| !member.is_learner);
+        let answers: FuturesUnordered<_> = voters.map(|member| self.0.ask_state(member.id)).collect();
+        let serves = |answer: Answer| match answer {
+            Answer::State(state) => {
+                state.stall.is_empty() && Duration::from_millis(state.serving_ms) > own + ANSWER_WITHIN
+            }
+            Answer::Nothing | Answer::Missing => false,
+        };
+        answers.any(|answer| std::future::ready(serves(answer))).await
     }
 }
 
@@ -103,7 +119,9 @@ impl Inner {
         let status = self.raft.status();
         // A member that fetches a snapshot is catching up, which its indexes show.
         let stall = self.raft.stall().filter(|stall| *stall != Stall::Snapshot);
+        let serving = self.retention.set_up_at.get().map(Instant::elapsed).unwrap_or_default();
         PeerAnswer {
+            serving_ms: u64::try_from(serving.as_millis()).unwrap_or(u64::MAX),
             applied_index: status.applied_index,
             commit_index: status.commit_index,
             stall: stall.map(|stall| stall.to_string()).unwrap_or_default(),

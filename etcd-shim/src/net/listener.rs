@@ -10,8 +10,8 @@
 //! Life of a stop ([`Stop`]):
 //!
 //! 1. The socket is closed, so that new clients are refused.
-//! 2. Clients are told to send no further requests. Running requests may end, for up to
-//!    [`DRAIN_TIMEOUT`].
+//! 2. Clients are told to send no further requests, some at a time (`roll.rs`). Running requests
+//!    may end, for up to seven seconds.
 //! 3. What still runs is cut.
 //!
 //! What must hold: each connection has a slot (`slots.rs`). When [`serve`] returns,
@@ -33,6 +33,7 @@ use url::Url;
 use crate::http::services::Serves;
 use crate::net::connection::{Alive, ClientStream, connection};
 use crate::net::handshakes::Handshakes;
+use crate::net::roll::{Departures, ReturnPace};
 use crate::net::slots::{ConnectionSlot, ListenerSlots};
 use crate::net::terms::{ListenerServices, Terms};
 use crate::net::when_woken::when_woken;
@@ -41,9 +42,6 @@ use crate::tls::listener::Tls;
 /// Connections that may wait in the system's queue, unless `net.core.somaxconn` is lower. Further
 /// clients try again only after a second.
 const BACKLOG: u32 = 65_535;
-
-/// Time that running requests get to end after the stop. etcd's own.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Time that tasks get to notice that their connection was cut.
 const CUT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -234,21 +232,25 @@ pub(crate) enum Stop {
 /// is dropped, everything ends at once.
 pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut stop: watch::Receiver<Stop>) {
     let mut slots = services.slots.of_listener(listener.serves());
-    let (drain, draining) = watch::channel(false);
-    let (cut, cutting) = watch::channel(false);
+    let (cell, mut departures) = (services.http.cell.clone(), Departures::new());
+    let mut pace = ReturnPace::new(listener.terms.tls.is_some() && !listener.serves().is_for_operators());
     let (sender, mut ended) = mpsc::channel(1);
     let alive = Alive { _sender: sender, share: None, own: None };
     let Listener { socket, terms } = listener;
     let shared = Arc::new((Arc::new(terms), services));
     loop {
+        let next = async {
+            pace.wait(cell.has_serving_peer()).await;
+            accept(&socket, &mut slots, &shared.0.handshakes).await
+        };
         let accepted = tokio::select! {
             _ = stop.wait_for(|stop| *stop > Stop::NotYet) => break,
-            accepted = accept(&socket, &mut slots, &shared.0.handshakes) => accepted,
+            accepted = next => accepted,
         };
         match accepted {
             Ok((stream, slot)) => {
-                let (shared, draining, alive) = (Arc::clone(&shared), draining.clone(), alive.clone());
-                let mut cutting = cutting.clone();
+                let (shared, alive) = (Arc::clone(&shared), alive.clone());
+                let (draining, mut cutting) = departures.join();
                 tokio::spawn(async move {
                     let _slot = slot;
                     let cut = pin!(cutting.wait_for(|cut| *cut));
@@ -268,15 +270,12 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
         let _ = std::fs::remove_file(path);
     }
     // Closes the socket. New clients are refused, and do not wait in its queue.
-    drop((socket, shared, alive, draining));
-    drain.send_replace(true);
+    drop((socket, shared, alive));
     tokio::select! {
-        // Each connection's task holds one of its receivers.
-        () = drain.closed() => {}
-        () = tokio::time::sleep(DRAIN_TIMEOUT) => {}
+        () = departures.send_away(departures.spread(&cell)) => {}
         _ = stop.wait_for(|stop| *stop == Stop::Cut) => {}
     }
-    cut.send_replace(true);
+    departures.cut_all();
     // Nothing is ever sent here. `recv` returns when the last connection and the last request have
     // dropped their senders.
     if tokio::time::timeout(CUT_TIMEOUT, ended.recv()).await.is_err() {

@@ -2,7 +2,7 @@
 //!
 //! Life of a connection:
 //!
-//! 1. `listener.rs` accepts it when a slot is free (`slots.rs`).
+//! 1. `listener.rs` accepts it when a slot is free (`slots.rs`), and slowly in a roll (`roll.rs`).
 //! 2. `secure.rs` does the TLS handshake. `handshakes.rs` says when, and for how long.
 //! 3. `admission.rs` decides which tenant the connection belongs to, and whether that tenant
 //!    accepts it.
@@ -31,6 +31,7 @@ pub(crate) mod limits;
 pub(crate) mod listener;
 mod pass_on;
 mod refused_stream;
+mod roll;
 mod secure;
 pub(crate) mod slots;
 pub(crate) mod terms;

@@ -1,0 +1,173 @@
+//! The pace at which a member gives up its connections, and takes them back, when it restarts.
+//!
+//! Each client that changes its member costs a handshake, or a watch that begins anew. Thousands at
+//! once would take the processors from the writes of all tenants. So both happen at
+//! [`PER_PROCESSOR`] connections a second, as long as other members serve these clients.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tenure_cell::Cell;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// Connections a second for each processor. Their handshakes take a tenth of the processor.
+const PER_PROCESSOR: u32 = 75;
+
+/// Time without new connections that counts as saved up. So a client waits only within a crowd.
+const SAVED_MAX: Duration = Duration::from_millis(250);
+
+/// Time after the start for which handshakes are paced. A gRPC client tries again within it.
+const RETURN_WITHIN: Duration = Duration::from_secs(150);
+
+/// Time between two questions whether other members serve.
+const ASK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Longest time over which a stop is spread. With [`DRAIN_TIMEOUT`] it is well within the 30 s that
+/// systemd and Kubernetes allow.
+const SPREAD_MAX: Duration = Duration::from_secs(10);
+
+/// Time that running requests get to end once their connection is told to leave. etcd's own.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The connections of a listener leave in so many groups.
+const GROUPS: u32 = 64;
+
+fn time_per_connection() -> Duration {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    Duration::from_secs(1) / PER_PROCESSOR.saturating_mul(u32::try_from(processors).unwrap_or(u32::MAX))
+}
+
+/// Paces the connections that a listener with TLS accepts after the member's start.
+pub(super) struct ReturnPace {
+    each: Duration,
+    /// `None`: the pace has ended.
+    until: Option<Instant>,
+    due: Instant,
+    ask_at: Instant,
+}
+
+impl ReturnPace {
+    pub(super) fn new(has_handshakes: bool) -> Self {
+        let now = Instant::now();
+        let (until, due) = (has_handshakes.then(|| now + RETURN_WITHIN), now.checked_sub(SAVED_MAX).unwrap_or(now));
+        ReturnPace { each: time_per_connection(), until, due, ask_at: now }
+    }
+
+    /// Waits until the next connection may be accepted.
+    pub(super) async fn wait(&mut self, peers_serve: impl Future<Output = bool>) {
+        let now = Instant::now();
+        if self.until.is_none_or(|until| now >= until) {
+            return;
+        }
+        self.due = self.due.max(now.checked_sub(SAVED_MAX).unwrap_or(now)) + self.each;
+        if self.due <= now {
+            return;
+        }
+        if now >= self.ask_at {
+            if !peers_serve.await {
+                self.until = None;
+                return;
+            }
+            self.ask_at = now + ASK_PERIOD;
+        }
+        sleep_until(self.due).await;
+    }
+}
+
+/// The connections of a listener, in the groups in which they leave.
+pub(super) struct Departures {
+    groups: Vec<Group>,
+    next: usize,
+}
+
+/// Each signal becomes true once. Each connection's task holds a receiver of both.
+#[derive(Default)]
+struct Group {
+    drain: watch::Sender<bool>,
+    cut: watch::Sender<bool>,
+}
+
+impl Departures {
+    pub(super) fn new() -> Self {
+        Departures { groups: (0..GROUPS).map(|_| Group::default()).collect(), next: 0 }
+    }
+
+    /// Returns a new connection's signals: to take no further requests, and to cut running ones.
+    pub(super) fn join(&mut self) -> (watch::Receiver<bool>, watch::Receiver<bool>) {
+        self.next = (self.next + 1) % self.groups.len();
+        let group = &self.groups[self.next];
+        (group.drain.subscribe(), group.cut.subscribe())
+    }
+
+    /// Returns the time over which the connections leave. A member that is alone sends them away at
+    /// once, because its clients wait for its next start.
+    pub(super) fn spread(&self, cell: &Cell) -> Duration {
+        let connections: usize = self.groups.iter().map(|group| group.cut.receiver_count()).sum();
+        let connections = if cell.raft_status().voters > 1 { connections } else { 0 };
+        time_per_connection().saturating_mul(u32::try_from(connections).unwrap_or(u32::MAX)).min(SPREAD_MAX)
+    }
+
+    /// Sends one group after the other away. Returns when each has left or is cut.
+    pub(super) async fn send_away(&self, spread: Duration) {
+        let leaving = self.groups.iter().zip(0..).map(|(group, place)| async move {
+            if group.drain.is_closed() {
+                return;
+            }
+            sleep(spread * place / GROUPS).await;
+            group.drain.send_replace(true);
+            let _ = tokio::time::timeout(DRAIN_TIMEOUT, group.drain.closed()).await;
+            group.cut.send_replace(true);
+        });
+        join_all(leaving).await;
+    }
+
+    pub(super) fn cut_all(&self) {
+        for group in &self.groups {
+            group.drain.send_replace(true);
+            group.cut.send_replace(true);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds that the connections of ten seconds take.
+    async fn seconds_of_a_crowd(pace: &mut ReturnPace, peers_serve_for: Duration) -> u64 {
+        let began = Instant::now();
+        for _ in 0..Duration::from_secs(10).as_nanos() / pace.each.as_nanos() {
+            pace.wait(async { began.elapsed() < peers_serve_for }).await;
+        }
+        (began.elapsed() + 2 * SAVED_MAX).as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crowd_is_paced_only_while_peers_serve_and_only_after_the_start() {
+        let (always, mut pace) = (Duration::MAX, ReturnPace::new(true));
+        assert_eq!(seconds_of_a_crowd(&mut pace, always).await, 10);
+        sleep(RETURN_WITHIN).await;
+        assert_eq!(seconds_of_a_crowd(&mut pace, always).await, 0);
+        assert_eq!(seconds_of_a_crowd(&mut ReturnPace::new(true), Duration::ZERO).await, 0);
+        assert_eq!(seconds_of_a_crowd(&mut ReturnPace::new(true), Duration::from_millis(2_500)).await, 3);
+        assert_eq!(seconds_of_a_crowd(&mut ReturnPace::new(false), always).await, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_leave_evenly_and_each_has_its_time_to_drain() {
+        let (mut departures, began) = (Departures::new(), Instant::now());
+        let connections = Vec::from_iter((0..10 * GROUPS).map(|_| departures.join()));
+        let times = connections.into_iter().map(|(mut drain, mut cut)| async move {
+            drain.wait_for(|is_due| *is_due).await.unwrap();
+            let drained = began.elapsed();
+            cut.wait_for(|is_due| *is_due).await.unwrap();
+            assert_eq!((began.elapsed() - drained).as_secs(), DRAIN_TIMEOUT.as_secs());
+            drained.as_secs()
+        });
+        let (seconds, ()) = tokio::join!(join_all(times), departures.send_away(Duration::from_secs(8)));
+        for second in 0..8 {
+            assert_eq!(seconds.iter().filter(|at| **at == second).count(), 80, "second {second}");
+        }
+    }
+}
