@@ -31,6 +31,7 @@ use tokio::task::JoinSet;
 use crate::background::auto_compaction::compact_old;
 use crate::background::compare_data::compare;
 use crate::background::disk_watch::watch_disk;
+use crate::background::early_compaction::compact_early;
 use crate::background::expired_leases::revoke_expired;
 use crate::background::labelled_compaction::compact_labelled;
 use crate::background::leadership::follow_leadership;
@@ -162,6 +163,7 @@ impl Cell {
         if !config.data_checks.period.is_zero() {
             cell.0.tasks.lock().spawn(verify_regularly(Arc::downgrade(&cell.0), config.data_checks.period));
         }
+        cell.0.tasks.lock().spawn(compact_early(Arc::downgrade(&cell.0), background, config.auto_compaction.is_some()));
         if let Some(kept) = config.auto_compaction {
             cell.0.tasks.lock().spawn(compact_old(Arc::downgrade(&cell.0), kept));
         }

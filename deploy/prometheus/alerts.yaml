@@ -163,7 +163,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its limit on stored bytes.
-          description: Check that its kube-apiserver compacts. tenurectl tenant usage shows what it stores, tenurectl tenant limits raises the limit. Operations, "Tenants".
+          description: tenurectl check says what fills it, and tenurectl tenant limits raises the limit. Operations, "Limits of a tenant".
+      - alert: TenureTenantRefusesWrites
+        # Every member counts every refusal. A tenant that frees its space by itself stays silent.
+        expr: max without (instance, pod) (increase(tenure_tenant_space_refusals_total{job=~".*tenure.*"}[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Tenant {{ $labels.tenant }} refuses writes, because it has too many bytes of {{ $labels.cause }}.
+          description: Its control plane stays alive. With events, only events are refused. With objects, its owner can delete some with kubectl. With history, give it the label tenure.dev/history-seconds. tenurectl tenant limits raises the limit. Operations, "Limits of a tenant".
       - alert: TenureOtherTenantsAlmostFull
         expr: max without (instance, pod) (tenure_other_tenants_almost_full{job=~".*tenure.*"}) > 0
         for: 10m

@@ -64,6 +64,9 @@ reasons! {
     DataStoreShared, DataStoreOverridden: STALLED => "Give each control plane one Tenant.";
     ForeignMember: STALLED =>
         "The cell has a member that is none of its pods. Remove that member with the command in the message.";
+    Full, FullOfHistory: STALLED =>
+        "The tenant refuses new objects. [Free some space](../operations/limits.md#a-tenant-is-out-of-space), or raise \
+         its limit.";
     Alarm: STALLED => "See [out of space](../operations/limits.md#a-tenant-is-out-of-space).";
     Lost: STALLED =>
         "No Cell has the tenant. The operator puts no empty tenant in its place. \

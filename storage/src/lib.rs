@@ -39,6 +39,7 @@ mod codec;
 pub mod command;
 pub mod engine;
 pub mod error;
+mod headroom;
 mod key;
 pub mod key_value;
 pub mod limits;
@@ -75,7 +76,7 @@ pub use crate::quota::{put_cost, quota_cost};
 pub use crate::rules::Rules;
 pub use crate::store::{
     AppliedCounts, Arrival, Capture, CapturedTenant, FormerNames, HashKv, Journal, LeaseChange, RangeSummary, RowsFrom,
-    Store, TenantReader, TenantState,
+    SpaceCause, Store, TenantReader, TenantState,
 };
 pub use crate::tenant::access::{Access, IssuedCertificate};
 pub use crate::tenant::auth::{Auth, AuthCommand, AuthRefusal, Caller, Need, PermissionKind};

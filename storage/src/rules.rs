@@ -53,8 +53,11 @@ impl Rules {
     /// settings of a tenant that is moving or has moved cannot be changed.
     const WITH_TIMELINES: Rules = Rules(7);
 
+    /// A full tenant of a shared cell gets no alarm, and has headroom for what keeps it alive.
+    const WITH_HEADROOM: Rules = Rules(8);
+
     /// Newest rules that this release knows.
-    pub const NEWEST: Rules = Rules::WITH_TIMELINES;
+    pub const NEWEST: Rules = Rules::WITH_HEADROOM;
 
     /// Returns the rules with this number, or `None` if they belong to a later release.
     pub fn of_number(number: u32) -> Option<Rules> {
@@ -93,6 +96,10 @@ impl Rules {
     /// proposed, because earlier releases could not read it.
     pub fn have_timelines(self) -> bool {
         self >= Rules::WITH_TIMELINES
+    }
+
+    pub(crate) fn have_headroom(self) -> bool {
+        self >= Rules::WITH_HEADROOM
     }
 
     fn are_bounded(self) -> bool {

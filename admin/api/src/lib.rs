@@ -61,5 +61,7 @@ pub fn protected(tenant: &str) -> String {
 
 /// Returns why a tenant at its quota takes no write of an administrator.
 pub fn out_of_space(tenant: &str) -> String {
-    format!("tenant {tenant:?} is at its quota: run tenurectl tenant limits or tenant compact, and then tenant disarm")
+    format!(
+        "tenant {tenant:?} is at its quota: tenurectl check says what fills it, and tenurectl tenant limits raises it"
+    )
 }

@@ -69,7 +69,7 @@ tenant_limits! {
         unit: Bytes,
         default: DefaultLimit::Elsewhere("--quota-backend-bytes of tenured"),
         help: "Stored data, old versions included until they are compacted. Beyond it writes are \
-               refused with the NOSPACE alarm",
+               refused until it is smaller",
     }
     requests_per_second {
         unit: Number,

@@ -18,6 +18,10 @@ use crate::member::inner::Inner;
 /// Time between two readings of the labels.
 const PERIOD: Duration = Duration::from_secs(5);
 
+pub(super) fn seconds_of(label: &str) -> Option<u64> {
+    tenure_units::count_of(label, Duration::from_secs(1))
+}
+
 pub(crate) async fn compact_labelled(cell: Weak<Inner>) {
     // Only tenants that have something to compact are here.
     let mut noted = BTreeMap::<TenantId, (Instant, i64)>::new();
@@ -31,7 +35,7 @@ pub(crate) async fn compact_labelled(cell: Weak<Inner>) {
             let Some(reader) = cell.store.reader(tenant) else { continue };
             let profile = reader.profile();
             let Some(label) = profile.labels.get(HISTORY_LABEL).filter(|label| !label.is_empty()) else { continue };
-            let seconds = tenure_units::count_of(label, Duration::from_secs(1));
+            let seconds = seconds_of(label);
             if seconds.is_none() && unreadable.insert(tenant) {
                 tracing::warn!(%tenant, label, "the tenant is not compacted: set {HISTORY_LABEL} to seconds, such as 300");
             }

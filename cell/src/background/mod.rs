@@ -5,6 +5,7 @@
 //! - `leadership.rs` follows who leads, and notifies the lessor;
 //! - `expired_leases.rs` proposes the revokes of expired leases;
 //! - [`auto_compaction`] and `labelled_compaction.rs` propose compactions of old revisions;
+//! - `early_compaction.rs` proposes them sooner for a tenant that is short of space;
 //! - `raise_rules.rs` proposes newer rules once all members know them;
 //! - `compare_data.rs` proposes that members compare a tenant, and does this member's part.
 //!
@@ -28,6 +29,7 @@ pub mod auto_compaction;
 pub(crate) mod compare_data;
 pub(crate) mod deleted_tenants;
 pub(crate) mod disk_watch;
+pub(crate) mod early_compaction;
 pub(crate) mod expired_leases;
 pub(crate) mod labelled_compaction;
 pub(crate) mod leadership;

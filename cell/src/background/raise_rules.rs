@@ -44,7 +44,9 @@ impl Cell {
         }
         let ids: Vec<u64> = self.membership().members.iter().map(|member| member.id).collect();
         let knows = |id: u64| async move {
-            (id == self.member_id() || ask(&self.0, id).await >= Rules::NEWEST.number()).then_some(()).ok_or(())
+            let newest = Rules::NEWEST.number();
+            let known = if id == self.member_id() { newest } else { ask(&self.0, id).await.min(newest) };
+            Rules::of_number(known).is_some_and(Rules::have_timelines).then_some(()).ok_or(())
         };
         let all = try_join_all(ids.into_iter().map(knows));
         if self.0.store.rules().have_timelines() || matches!(timeout(EXPECT_TIMEOUT, all).await, Ok(Ok(_))) {

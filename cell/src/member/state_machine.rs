@@ -22,6 +22,7 @@ use tenure_storage::{
 };
 
 use crate::fairness::answer_bytes::{InFlight, Reservation};
+use crate::fairness::round_robin::Rotation;
 use crate::member::comparisons::Comparisons;
 use crate::member::failure::Failure;
 use crate::member::lessor::Lessor;
@@ -35,6 +36,7 @@ use crate::member::watch_delivery::Deliveries;
 pub(crate) struct Background {
     pub(crate) reclaimer: Reclaimer,
     pub(crate) deliveries: Deliveries,
+    pub(crate) short_of_space: Rotation,
 }
 
 /// The state machine that raft-server drives.
@@ -79,6 +81,10 @@ impl Observer for CellObserver {
 
     fn reclaimed(&self, tenant: TenantId) {
         self.background.reclaimer.remove(tenant);
+    }
+
+    fn short_of_space(&self, tenant: TenantId) {
+        self.background.short_of_space.add(tenant);
     }
 
     fn delivery_pending(&self, tenant: TenantId) {

@@ -544,7 +544,7 @@ spec:
                     - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
                       rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
                   storedBytes:
-                    description: "Stored data, old versions included until they are compacted. Beyond it writes are refused with the NOSPACE alarm. Default: --quota-backend-bytes of tenured."
+                    description: "Stored data, old versions included until they are compacted. Beyond it writes are refused until it is smaller. Default: --quota-backend-bytes of tenured."
                     maxLength: 24
                     nullable: true
                     x-kubernetes-int-or-string: true
@@ -1046,7 +1046,7 @@ spec:
                     - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
                       rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
                   storedBytes:
-                    description: "Stored data, old versions included until they are compacted. Beyond it writes are refused with the NOSPACE alarm. Default: --quota-backend-bytes of tenured."
+                    description: "Stored data, old versions included until they are compacted. Beyond it writes are refused until it is smaller. Default: --quota-backend-bytes of tenured."
                     maxLength: 24
                     nullable: true
                     x-kubernetes-int-or-string: true

@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 
 use parking_lot::Mutex;
 use tenure_raft_server::HistogramSnapshot;
-use tenure_storage::{AlarmKind, TenantId, TenantPhase};
+use tenure_storage::{AlarmKind, SpaceCause, TenantId, TenantPhase};
 
 use super::text::{buckets, family};
 use crate::metrics::rpc::{RpcMetrics, TenantTraffic};
@@ -37,6 +37,7 @@ struct Counters {
     held_back: [u64; Reason::ALL.len()],
     rests: u64,
     bulk_writes: u64,
+    refused_for_space: [u64; SpaceCause::ALL.len()],
 }
 
 impl Counters {
@@ -53,6 +54,7 @@ impl Counters {
             held_back,
             rests: traffic.used.rests(),
             bulk_writes: traffic.used.bulk_writes(),
+            ..Counters::default()
         }
     }
 
@@ -62,6 +64,9 @@ impl Counters {
         self.rests += other.rests;
         self.bulk_writes += other.bulk_writes;
         for (sum, times) in self.held_back.iter_mut().zip(other.held_back) {
+            *sum += times;
+        }
+        for (sum, times) in self.refused_for_space.iter_mut().zip(other.refused_for_space) {
             *sum += times;
         }
         for (call, times) in &other.requests {
@@ -142,9 +147,10 @@ impl Shown {
             };
             *self.alarms.entry(name).or_default() += 1;
         }
-        let Some(traffic) = rpc_metrics.traffic(tenant.id()) else { return Counters::default() };
-        self.connections += traffic.used.connections() as u64;
-        Counters::of(traffic)
+        let traffic = rpc_metrics.traffic(tenant.id());
+        self.connections += traffic.as_ref().map_or(0, |traffic| traffic.used.connections() as u64);
+        let refused_for_space = tenant.reader().applied_counts().refused_for_space;
+        Counters { refused_for_space, ..traffic.map(Counters::of).unwrap_or_default() }
     }
 }
 
@@ -192,6 +198,7 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
     values(out, &shown);
     requests(out, &shown);
     throttled(out, &shown);
+    refused_for_space(out, &shown);
     alarms(out, &shown);
     latency(out, &shown);
 }
@@ -258,6 +265,16 @@ fn throttled(out: &mut String, shown: &[(String, Shown)]) {
         let of_limits = Reason::ALL.map(Reason::name).into_iter().zip(of.counters.held_back);
         for (reason, times) in of_limits.chain([("engine", of.counters.bulk_writes)]) {
             let _ = writeln!(out, "{NAME}{{tenant=\"{tenant}\",reason=\"{reason}\"}} {times}");
+        }
+    }
+}
+
+fn refused_for_space(out: &mut String, shown: &[(String, Shown)]) {
+    const NAME: &str = "tenure_tenant_space_refusals_total";
+    family(out, NAME, "counter", "Writes that a tenant without an alarm had no space for, by what fills it");
+    for (tenant, of) in shown {
+        for (cause, times) in SpaceCause::ALL.map(SpaceCause::name).into_iter().zip(of.counters.refused_for_space) {
+            let _ = writeln!(out, "{NAME}{{tenant=\"{tenant}\",cause=\"{cause}\"}} {times}");
         }
     }
 }

@@ -193,7 +193,7 @@ impl Context {
     ///
     /// This check knows the tenant's size as of the last apply batch, so `apply` checks again. A
     /// tenant that may not write at all is not refused here, so that it gets the true reason from
-    /// `apply`.
+    /// `apply`. Neither is a tenant with headroom, because `apply` ranks its writes.
     ///
     /// # Errors
     /// [`Refusal::NoSpace`].
@@ -201,7 +201,7 @@ impl Context {
         if !exceeds_quota(tenant.quota_bytes(), tenant.reader().db_size_bytes(), cost_bytes) {
             return Ok(());
         }
-        if tenant.profile().phase != TenantPhase::Active {
+        if tenant.profile().phase != TenantPhase::Active || self.cell.store().has_headroom(tenant.reader()) {
             return Ok(());
         }
         let member_id = tenant.member_id();

@@ -221,6 +221,13 @@ impl Play {
         self.scene.limit("acme", limits).await;
     }
 
+    /// Gives acme etcd's rule for a full store, which the tenants of a shared cell do not have.
+    async fn ask_for_alarms(&mut self) {
+        let labels = [("tenure.dev/when-full".to_string(), "alarm".to_string())].into();
+        let update = api::UpdateTenantRequest { name: "acme".to_string(), labels, ..Default::default() };
+        self.scene.admin.update_tenant(update).await.unwrap();
+    }
+
     /// Resets a limit of acme.
     async fn lift(&mut self, limit: &str) {
         let reset_limits = vec![limit.to_string()];
@@ -314,6 +321,7 @@ async fn furnish(caller: &Caller) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_its_stored_bytes_a_tenant_may_still_shrink() {
     let mut play = Play::new().await;
+    play.ask_for_alarms().await;
     let acme = play.acme.clone();
     furnish(&acme).await;
     for _ in 0..10 {
@@ -862,6 +870,9 @@ async fn metrics_tell_what_each_tenant_did() {
     play.lift("streams").await;
     acme.compact(4).await.unwrap();
     play.limit(api::Limits { stored_bytes: Some(1), ..Default::default() }).await;
+    assert_refused(acme.put("k", b"v").await, NO_SPACE, "put");
+    assert_eq!(of(&play.scrape().await, "acme", "space_refusals_total", ",cause=\"objects\""), Some(1.0));
+    play.ask_for_alarms().await;
     assert_refused(acme.put("k", b"v").await, NO_SPACE, "put");
     play.scene.set_state("globex", State::ReadOnly).await;
     drop(watch);

@@ -2,6 +2,7 @@
 
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::Residence;
+use tenure_provisioner::fleet::space::{filler, is_full, is_mostly_history};
 
 use super::credentials::{self, CellReach};
 use super::steps::TenantScope;
@@ -10,6 +11,7 @@ use super::{kamaji, settings};
 use crate::api::schema::short_hash;
 use crate::api::tenant::TrustedCell;
 use crate::context::{now_seconds, time_of};
+use crate::link::CellLink;
 use crate::problem::Problem;
 use crate::reason::Reason;
 
@@ -47,8 +49,20 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
             Reason::Alarm,
             format!("{alarm}: end its cause, then run tenurectl tenant disarm {}", tenant.name),
         )),
+        None if is_full(&tenant) => Err(why_full(scope, &mut link, &tenant).await?),
         None => Ok(()),
     }
+}
+
+/// Returns what fills a tenant. The cell reads all keys for that, so the first answer stays.
+async fn why_full(scope: &TenantScope<'_>, link: &mut CellLink, tenant: &api::Tenant) -> Result<Problem, Problem> {
+    let reason = if is_mostly_history(tenant) { Reason::FullOfHistory } else { Reason::Full };
+    if let Some(told) = scope.status.conditions.iter().find(|condition| condition.reason == reason.as_str()) {
+        return Ok(Problem::new(reason, told.message.clone()));
+    }
+    let filler = filler(link, tenant).await?;
+    let message = format!("the tenant stores as much as it may, and {filler}; or raise spec.limits.storedBytes");
+    Ok(Problem::new(reason, message))
 }
 
 /// Refuses a new tenant if the data of an earlier object turns up, in a `Cell` that came later.

@@ -62,7 +62,7 @@ pub(super) fn warn_of_quota(tenant: &api::Tenant) {
     let quota = tenant.effective_limits.as_ref().and_then(|limits| limits.stored_bytes).unwrap_or(0);
     if quota > 0 && stored >= quota {
         eprintln!(
-            "tenurectl: warning: {:?} stores {} and may store {}: it takes no writes until you raise that, with tenurectl \
+            "tenurectl: warning: {:?} stores {} and may store {}: it takes no new keys until you raise that, with tenurectl \
              tenant limits {} --stored-bytes BYTES",
             tenant.name,
             output::bytes(stored),

@@ -14,8 +14,12 @@ pub mod placement;
 mod refusal;
 mod residence;
 mod retry;
+#[doc(hidden)]
+pub mod space;
 
 use std::time::Duration;
+
+use tenure_storage::profile::WHEN_FULL_LABEL;
 
 pub use self::cell::Unanswered;
 pub use self::client::CellClient;
@@ -39,6 +43,7 @@ pub const HISTORY_LABEL: &str = tenure_storage::profile::HISTORY_LABEL;
 /// One line, if Tenure reads this label and would not understand the value.
 pub fn plain_label(name: &str, value: &str) -> Result<String, String> {
     let (number, want) = match name {
+        WHEN_FULL_LABEL if !["", "heal", "alarm"].contains(&value) => (None, "heal or alarm"),
         _ if value.is_empty() || value.parse::<u64>().is_ok() => return Ok(value.to_string()),
         HISTORY_LABEL => (tenure_units::count_of(value, Duration::from_secs(1)), "seconds, or a duration such as 5m"),
         TENANTS_LABEL | STORED_BYTES_LABEL => (tenure_units::size(value), "a number such as 500 or 100GiB"),

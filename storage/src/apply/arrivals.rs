@@ -149,7 +149,7 @@ impl Registry {
         {
             return Ok(Err(refusal));
         }
-        let tenant = Registered { row, profile: Arc::new(profile), auth: end.auth.map(Arc::new) };
+        let tenant = Registered { profile: Arc::new(profile), auth: end.auth.map(Arc::new), ..Registered::new(row) };
         self.publish_arrival(pending, id, tenant, auth_row);
         Ok(Ok(Reply::Arrival { id, after, began: false }))
     }

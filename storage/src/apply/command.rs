@@ -3,29 +3,36 @@
 use std::collections::BTreeSet;
 
 use super::pending::{Notice, Pending};
+use super::space::Space;
 use super::tenants::check_transit;
 use crate::command::Command;
 use crate::command::reply::Reply;
 use crate::engine::Reader;
 use crate::error::Refusal;
+use crate::headroom::Headroom;
 use crate::key::meta::TenantRow;
 use crate::limits::{ALARMS_MAX, DELETED_KEYS_MAX};
 use crate::mvcc::write::{Step, Writer, accept, attached_keys};
 use crate::mvcc::{compact, txn};
 use crate::quota::{db_size_bytes, exceeds_quota};
 use crate::rules::Rules;
-use crate::store::LeaseChange;
+use crate::store::{LeaseChange, SpaceCause};
 use crate::tenant::auth::{Auth, Caller, Need};
 use crate::tenant::profile::{Profile, TenantPhase};
 use crate::types::{Alarm, AlarmKind, KeyRange, LeaseId, TenantId};
 
 /// Quota that a command must not exceed.
-#[derive(Clone, Copy)]
-pub(super) struct Quota {
+pub(super) struct Quota<'a> {
     /// Negative = no quota.
     pub(super) limit_bytes: i64,
     /// Member under whose id the alarm is raised.
     pub(super) member_id: u64,
+    /// `None`: etcd's rule holds, with its alarm.
+    pub(super) headroom: Option<Headroom>,
+    /// See [`Space::event_bytes`].
+    pub(super) event_bytes: &'a mut Option<u64>,
+    /// Set when the command is refused by the rule of the headroom.
+    pub(super) lacked: Option<SpaceCause>,
 }
 
 /// One command of one tenant, while it runs.
@@ -38,7 +45,7 @@ pub(super) struct Execution<'a, R> {
     pub(super) who: Option<(&'a Auth, &'a Caller)>,
     pub(super) row: &'a mut TenantRow,
     pub(super) profile: &'a Profile,
-    pub(super) quota: Quota,
+    pub(super) quota: Quota<'a>,
     pub(super) rules: Rules,
     /// Limit set for the tenant. `None` and 0: the limit of the rules holds.
     pub(super) leases_max: Option<u64>,
@@ -61,6 +68,7 @@ impl<R: Reader> Execution<'_, R> {
         if let Err(refusal) = self.check_alarms(&command) {
             return Ok(Err(refusal));
         }
+        accept!(self.check_space(&command));
         if !is_compaction {
             accept!(self.check_caller(&command));
         }
@@ -192,6 +200,9 @@ impl<R: Reader> Execution<'_, R> {
     fn change<T>(&mut self, run: impl FnOnce(&mut Writer<'_, R>) -> Step<T>) -> Step<T> {
         let mut writer = Writer::new(&mut self.pending.overlay, self.tenant, self.row, self.rules, self.capture_prev);
         let reply = accept!(run(&mut writer));
+        if let Some(bytes) = self.quota.event_bytes {
+            *bytes = bytes.saturating_add_signed(writer.added_event_bytes);
+        }
         let changes = writer.finish();
         if !changes.events.is_empty() {
             let revision = self.row.revision;
@@ -219,22 +230,35 @@ impl<R: Reader> Execution<'_, R> {
             | Command::RaiseRules { .. }
             | Command::Members(_) => false,
         };
-        let cost_bytes = command.quota_cost_bytes();
         let active = |kind| self.row.alarms.iter().any(|alarm| alarm.kind == kind);
         if changes_keys && active(AlarmKind::CORRUPT) {
             return Err(Refusal::Corrupt);
         }
-        if cost_bytes == 0 {
-            return Ok(());
-        }
-        if active(AlarmKind::NOSPACE) {
-            return Err(Refusal::NoSpace);
-        }
-        if exceeds_quota(self.quota.limit_bytes, db_size_bytes(&self.row.usage), cost_bytes) {
-            self.alarm(true, Alarm { member_id: self.quota.member_id, kind: AlarmKind::NOSPACE });
+        if active(AlarmKind::NOSPACE) && command.quota_cost_bytes() > 0 {
             return Err(Refusal::NoSpace);
         }
         Ok(())
+    }
+
+    fn check_space(&mut self, command: &Command) -> Step<()> {
+        let (cost_bytes, tenant, usage) = (command.quota_cost_bytes(), self.tenant, self.row.usage);
+        let is_refused = match self.quota.headroom {
+            _ if cost_bytes == 0 => false,
+            Some(headroom) => {
+                let event_bytes = &mut *self.quota.event_bytes;
+                // A member that has counted the events before reads fewer rows.
+                let lack =
+                    |reader: &_| Space { reader, tenant, usage, event_bytes }.lack(headroom, command, cost_bytes);
+                self.quota.lacked = self.pending.overlay.uncounted(lack)?;
+                self.quota.lacked.is_some()
+            }
+            None if exceeds_quota(self.quota.limit_bytes, db_size_bytes(&usage), cost_bytes) => {
+                self.alarm(true, Alarm { member_id: self.quota.member_id, kind: AlarmKind::NOSPACE });
+                true
+            }
+            None => false,
+        };
+        Ok(if is_refused { Err(Refusal::NoSpace) } else { Ok(()) })
     }
 
     fn compact(&mut self, revision: i64) -> Result<Reply, Refusal> {

@@ -16,7 +16,8 @@
 //!
 //! Parts: `registry` is the part of the state that is kept in memory. `cell`, `members`, `life`
 //! and `tenants` are the commands that change it. `command` runs all other commands, and
-//! `mvcc/write.rs` changes the keys for it. `pending` collects what a batch changes and publishes.
+//! `mvcc/write.rs` changes the keys for it. `space` decides whether a nearly full tenant takes a
+//! write. `pending` collects what a batch changes and publishes.
 
 mod access;
 mod arrivals;
@@ -27,6 +28,7 @@ mod members;
 mod observer;
 mod pending;
 mod registry;
+mod space;
 mod tenants;
 
 use std::cell::OnceCell;
@@ -47,10 +49,9 @@ use crate::engine::{Engine, Family, Reader, Writers};
 use crate::error::{Fault, Refusal};
 use crate::key::meta::{self, ArrivalRow, CellRow, TenantRow};
 use crate::mvcc::overlay::Overlay;
-use crate::quota::quota_bytes;
 pub use crate::quota::{LEASE_COST_BYTES, QUOTA_BYTES_DEFAULT, exceeds_quota};
 use crate::store::{Arrival, Journal, LeaseChange, Store, StoreShared, StoredTenant};
-use crate::tenant::profile::Limit;
+use crate::tenant::profile::{Limit, TenantPhase};
 use crate::types::TenantId;
 
 /// Bytes that an apply batch may change before it ends, after a whole entry. A few bytes of the log
@@ -117,7 +118,7 @@ impl<E: Engine> StateMachine<E> {
         self.show_access();
         shared.timeline.store(Arc::new(self.registry.timeline.clone()));
         shared.retain(|id| self.registry.tenants.contains_key(&id));
-        for (id, Registered { row, profile, auth }) in &self.registry.tenants {
+        for (id, Registered { row, profile, auth, .. }) in &self.registry.tenants {
             match shared.tenant(*id) {
                 Some(known) => {
                     known.publish(row);
@@ -426,7 +427,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     fn show_created(&self, tenant: TenantId, revision: i64) {
-        let Registered { row, profile, auth } = &self.registry.tenants[&tenant];
+        let Registered { row, profile, auth, .. } = &self.registry.tenants[&tenant];
         // The hub counts up from here with the events of the same batch.
         let created = TenantRow { revision, ..TenantRow::new(row.name.clone()) };
         let known = StoredTenant::new(tenant, &created, profile.shown_with(&self.registry.defaults));
@@ -492,19 +493,30 @@ impl<E: Engine> StateMachine<E> {
             | Command::LeaseGrant { .. }
             | Command::LeaseRevoke { .. }
             | Command::Alarm { .. } => {
-                let Some(Registered { row, profile, auth }) = self.registry.tenants.get_mut(&tenant) else {
+                let quota = self.registry.tenants.get(&tenant).map(|known| self.registry.quota_of(&known.profile));
+                let (Some((limit_bytes, headroom)), Some(Registered { row, profile, auth, event_bytes })) =
+                    (quota, self.registry.tenants.get_mut(&tenant))
+                else {
                     return Ok(Outcome { revision: 0, result: Err(Refusal::TenantNotFound) });
                 };
-                let capture_prev = self.store.shared.tenant(tenant).is_some_and(|known| known.hub.wants_prev_kv());
+                let is_short = headroom.is_some_and(|headroom| headroom.is_short_of_space(&row.usage));
+                if is_short && profile.phase == TenantPhase::Active && command.quota_cost_bytes() > 0 {
+                    self.observer.short_of_space(tenant);
+                }
+                let published = self.store.shared.tenant(tenant);
+                let capture_prev = published.as_ref().is_some_and(|known| known.hub.wants_prev_kv());
                 pending.dirty.insert(tenant);
-                let of = |limit| profile.limits.get(limit).or_else(|| self.registry.defaults.get(limit));
-                let limit_bytes = quota_bytes(of(Limit::StoredBytes), self.registry.cell.quota_bytes);
-                let (quota, leases_max) = (Quota { limit_bytes, member_id }, of(Limit::Leases));
+                let leases_max =
+                    profile.limits.get(Limit::Leases).or_else(|| self.registry.defaults.get(Limit::Leases));
+                let quota = Quota { limit_bytes, member_id, headroom, event_bytes, lacked: None };
                 let CellRow { rules, applied_index: index, .. } = self.registry.cell;
                 let who = auth.as_deref().filter(|auth| auth.enabled).map(|auth| (auth, &caller));
                 let mut execution =
                     Execution { pending, index, tenant, who, row, profile, quota, rules, leases_max, capture_prev };
                 let result = execution.run(command)?;
+                if let Some((known, cause)) = published.zip(execution.quota.lacked) {
+                    known.applied.lock().refused_for_space[cause as usize] += 1;
+                }
                 Ok(Outcome { revision: execution.row.revision, result })
             }
         }

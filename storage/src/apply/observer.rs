@@ -14,6 +14,9 @@ pub trait Observer: Send + Sync {
     fn reclaim_pending(&self, tenant: TenantId);
     /// Nothing is left to reclaim of this tenant until its next compaction.
     fn reclaimed(&self, tenant: TenantId);
+    /// The tenant has history, is near its quota, and a client wants to write. Unlike the other
+    /// calls, this one comes before the batch is in the engine.
+    fn short_of_space(&self, _: TenantId) {}
     /// Events now wait for [`Store::deliver`](crate::Store::deliver), and none waited before.
     fn delivery_pending(&self, tenant: TenantId);
     /// A client authenticated as user `name` of the tenant at this auth revision. From now on,

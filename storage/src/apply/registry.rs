@@ -7,13 +7,14 @@ use bytes::Bytes;
 
 use crate::engine::{Cursor, Family, Reader};
 use crate::error::Fault;
+use crate::headroom::Headroom;
 use crate::key::meta::{self, ArrivalRow, CellKey, CellRow, TenantRow};
-use crate::quota::QUOTA_BYTES_DEFAULT;
+use crate::quota::{QUOTA_BYTES_DEFAULT, quota_bytes};
 use crate::rules::Rules;
 use crate::tenant::access::Access;
 use crate::tenant::auth::Auth;
 use crate::tenant::lineage::CellTimeline;
-use crate::tenant::profile::{Profile, TenantLimits};
+use crate::tenant::profile::{Limit, Profile, TenantLimits};
 use crate::types::{Membership, TenantId};
 
 /// The rows of the family meta, decoded, as the engine has them.
@@ -40,6 +41,8 @@ pub(super) struct Registered {
     pub(super) profile: Arc<Profile>,
     /// `None` if the tenant never had users or roles.
     pub(super) auth: Option<Arc<Auth>>,
+    /// See [`Space::event_bytes`](super::space::Space::event_bytes).
+    pub(super) event_bytes: Option<u64>,
 }
 
 impl Default for CellRow {
@@ -50,7 +53,7 @@ impl Default for CellRow {
 
 impl Registered {
     pub(super) fn new(row: TenantRow) -> Self {
-        Registered { row, profile: Arc::default(), auth: None }
+        Registered { row, profile: Arc::default(), auth: None, event_bytes: None }
     }
 
     /// Returns true if no key was ever written, so that clients have read nothing.
@@ -60,6 +63,15 @@ impl Registered {
 }
 
 impl Registry {
+    /// Returns the quota of a tenant with this profile, which is negative for none, and its
+    /// headroom.
+    pub(super) fn quota_of(&self, profile: &Profile) -> (i64, Option<Headroom>) {
+        let limit = profile.limits.get(Limit::StoredBytes).or_else(|| self.defaults.get(Limit::StoredBytes));
+        let limit_bytes = quota_bytes(limit, self.cell.quota_bytes);
+        let is_shared = self.tenants.len() > 1 || self.access.stays_shared;
+        (limit_bytes, Headroom::of(limit_bytes, self.cell.rules, is_shared, profile))
+    }
+
     /// Reads the registry from the engine. An empty engine is an empty cell.
     pub(super) fn load<R: Reader>(view: &R) -> Result<Self, Fault> {
         let mut registry = Registry::default();

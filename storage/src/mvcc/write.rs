@@ -9,6 +9,7 @@ use super::overlay::Overlay;
 use super::read::{self, KeysAt};
 use crate::engine::{Cursor, Family, Reader};
 use crate::error::{Fault, Refusal};
+use crate::headroom::{EVENTS, resource_of};
 use crate::key::head::Head;
 use crate::key::lease::Grant;
 use crate::key::meta::TenantRow;
@@ -46,6 +47,8 @@ pub(crate) struct Writer<'a, R> {
     prev_bytes: usize,
     /// Bytes that puts have stored so far.
     pub(crate) stored_bytes: usize,
+    /// Change of the bytes that the live Events of Kubernetes take.
+    pub(crate) added_event_bytes: i64,
     /// Changes so far, in order of their sub-revisions.
     pub(crate) events: Vec<Event>,
     next_sub: u32,
@@ -67,6 +70,7 @@ impl<'a, R: Reader> Writer<'a, R> {
             capture_prev,
             prev_bytes: 0,
             stored_bytes: 0,
+            added_event_bytes: 0,
             events: Vec::new(),
             next_sub: 0,
         }
@@ -262,6 +266,7 @@ impl<'a, R: Reader> Writer<'a, R> {
         self.overlay.put(Family::Rev, rev::encode_key(self.tenant, head.at), row.encode());
 
         let usage = &mut self.row.usage;
+        let live_bytes_before = usage.live_bytes;
         usage.versions += 1;
         usage.total_bytes += head.size_bytes;
         if let Some(live) = newest.filter(|newest| !newest.tombstone) {
@@ -271,6 +276,9 @@ impl<'a, R: Reader> Writer<'a, R> {
         if !head.tombstone {
             usage.live_keys += 1;
             usage.live_bytes += head.size_bytes;
+        }
+        if resource_of(key) == EVENTS {
+            self.added_event_bytes += usage.live_bytes.cast_signed() - live_bytes_before.cast_signed();
         }
     }
 

@@ -25,9 +25,10 @@ pub use self::capture::{Capture, CapturedTenant, FormerNames, Journal, LeaseChan
 pub use self::reader::{HashKv, RangeSummary, TenantReader};
 pub(crate) use self::shared::StoreShared;
 pub(crate) use self::tenant::StoredTenant;
-pub use self::tenant::{AppliedCounts, Arrival, TenantState};
+pub use self::tenant::{AppliedCounts, Arrival, SpaceCause, TenantState};
 use crate::engine::{Engine, Family, Pacing};
 use crate::error::Fault;
+use crate::headroom::Headroom;
 use crate::key;
 use crate::mvcc::read::{self, KeysAt, Sink};
 use crate::rules::Rules;
@@ -200,6 +201,21 @@ impl<E: Engine> Store<E> {
         // In this order: a deletion sets the second before it changes the first.
         let has_several = self.shared.tenants.read().by_name.len() > 1;
         has_several || self.shared.access.read().stays_shared
+    }
+
+    /// Returns true if the tenant gets no alarm when it is full, because `apply` ranks its writes.
+    /// Reads memory only.
+    pub fn has_headroom(&self, tenant: &TenantReader<E>) -> bool {
+        self.headroom(tenant).is_some()
+    }
+
+    /// Returns true if such a tenant is near its quota, and has history to lose. Reads memory only.
+    pub fn is_short_of_space(&self, tenant: &TenantReader<E>) -> bool {
+        self.headroom(tenant).is_some_and(|headroom| headroom.is_short_of_space(&tenant.state().usage))
+    }
+
+    fn headroom(&self, tenant: &TenantReader<E>) -> Option<Headroom> {
+        Headroom::of(tenant.quota_bytes(), self.rules(), self.is_shared(), &tenant.profile())
     }
 
     /// Returns the recorded certificates of a tenant, the oldest first. Reads one row.

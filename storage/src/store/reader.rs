@@ -9,6 +9,7 @@ use super::shared::StoreShared;
 use super::tenant::{AppliedCounts, StoredTenant, TenantState};
 use crate::engine::{Engine, Family, Reader};
 use crate::error::{Fault, ReadError, Refusal};
+use crate::headroom::COMPACTOR_KEY;
 use crate::key::head::Head;
 use crate::key::lease::Grant;
 use crate::key::meta::TenantRow;
@@ -120,6 +121,14 @@ impl<E: Engine> TenantReader<E> {
     /// Reads memory only.
     pub fn quota_bytes(&self) -> i64 {
         quota_bytes(self.limit(Limit::StoredBytes), self.shared.quota_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Returns true if the tenant has the key of a kube-apiserver that compacts it.
+    ///
+    /// # Errors
+    /// Any [`Fault`] stops this member.
+    pub fn has_compactor(&self) -> Result<bool, Fault> {
+        Ok(read::newest(&self.engine.view(), self.tenant.id, COMPACTOR_KEY)?.is_some_and(|newest| !newest.tombstone))
     }
 
     /// Returns the tenant's row in this view.

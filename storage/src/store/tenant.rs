@@ -45,6 +45,30 @@ pub struct AppliedCounts {
     pub leases_granted: u64,
     /// Expired ones included.
     pub leases_revoked: u64,
+    /// Writes that a tenant without an alarm had no space for, in the order of [`SpaceCause::ALL`].
+    pub refused_for_space: [u64; SpaceCause::ALL.len()],
+}
+
+/// What fills a tenant that has refused a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SpaceCause {
+    /// Events exceed their share, so they alone are refused.
+    Events,
+    History,
+    Objects,
+}
+
+impl SpaceCause {
+    pub const ALL: [SpaceCause; 3] = [SpaceCause::Events, SpaceCause::History, SpaceCause::Objects];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            SpaceCause::Events => "events",
+            SpaceCause::History => "history",
+            SpaceCause::Objects => "objects",
+        }
+    }
 }
 
 /// A tenant's counters after the last published batch.

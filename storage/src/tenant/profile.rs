@@ -31,6 +31,10 @@ pub const PROTECTED_LABEL: &str = "tenure.dev/protected";
 /// The cell compacts a tenant with this label. Its value is the seconds of history that stay.
 pub const HISTORY_LABEL: &str = "tenure.dev/history-seconds";
 
+/// What happens when the tenant is full: `alarm` is etcd's rule, and with `heal` the tenant stays
+/// alive. Without the label the tenants of a shared cell heal.
+pub const WHEN_FULL_LABEL: &str = "tenure.dev/when-full";
+
 /// Operating phase of a tenant. The numbers are persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TenantPhase {

@@ -6,6 +6,7 @@
 mod arrivals;
 mod cell;
 mod counts;
+mod headroom;
 mod life;
 mod model;
 mod point_reads;

@@ -121,7 +121,8 @@ func badObjects(c *cluster) {
 		c.apply(object("Tenant", fmt.Sprint("bad", number), "deletionPolicy: Delete, "+bad[0]))
 		c.awaitProblem(fmt.Sprint("tenant/bad", number), bad[1], bad[2])
 	}
-	c.tenant("bad0", "limits: {storedBytes: 100}", "Active")
+	c.tenant("bad0", "limits: {storedBytes: 100}", "Full")
+	c.tenant("bad0", "limits: {storedBytes: 100}, labels: {tenure.dev/when-full: alarm}", "Full")
 	if _, err := c.etcd("bad0").Put(harness.Context(c.t), "a", strings.Repeat("x", 500)); err == nil {
 		c.t.Error("the limit does not hold")
 	}

@@ -41,7 +41,7 @@ func TestCheck(t *testing.T) {
 		}
 		f.must(slices.Delete(strings.Fields(all[found]), 0, 1)...)
 	}
-	west.run("tenant", "create", "acme", "--stored-bytes", "100KiB")
+	west.run("tenant", "create", "acme", "--stored-bytes", "100KiB", "--label", "tenure.dev/when-full=alarm")
 	passes()
 	f.must("tenant", "credentials", "acme", "--out", "acme", "--days", "7")
 	mend("west certificate")

@@ -14,12 +14,19 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// TestReleasedCell restores the backup of a cell of 0.1.0, and opens its data directory. Either way
-// the tenants must be what that program showed. fixtures/make-backed-up.sh says what they have.
+// TestReleasedCell restores the backup of a cell of each release, and opens its data directory.
+// Either way the tenants must be what that program showed. fixtures/make-backed-up.sh says what
+// they have.
 func TestReleasedCell(t *testing.T) {
 	t.Parallel()
+	t.Run("0.1.0", func(t *testing.T) { openReleasedCell(t, "backed-up") })
+	t.Run("0.2.0", func(t *testing.T) { openReleasedCell(t, "with-timelines") })
+}
+
+func openReleasedCell(t *testing.T, fixture string) {
+	t.Parallel()
 	dir := t.TempDir()
-	harness.Output(t, exec.Command("tar", "-xzf", "../../fixtures/backed-up.tar.gz", "-C", dir))
+	harness.Output(t, exec.Command("tar", "-xzf", "../../fixtures/"+fixture+".tar.gz", "-C", dir))
 	read := func(name string) string {
 		text, err := os.ReadFile(filepath.Join(dir, name))
 		harness.Must(t, err)

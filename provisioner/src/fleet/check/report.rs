@@ -19,6 +19,7 @@ use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::{CellPlacement, has_left};
 use crate::fleet::residence::Residence;
 use crate::fleet::retry::call;
+use crate::fleet::space::{filler, limit_near};
 use crate::output::{bytes, moment, shell_word};
 
 /// The same thresholds as those of the alerts.
@@ -185,6 +186,7 @@ impl CellReport {
         for tenant in &tenants {
             if !has_left(tenant) {
                 self.look_at(tenant);
+                self.ask_space(member, tenant).await;
             }
             self.signed.insert(tenant.name.clone(), signed(member, &tenant.name).await?);
         }
@@ -274,6 +276,19 @@ impl CellReport {
         }
     }
 
+    /// A compaction or a deletion destroys data, so it is the administrator's choice and no remedy.
+    async fn ask_space(&mut self, member: &mut Reached, tenant: &api::Tenant) {
+        let Some(limit) = limit_near(tenant, NEAR_LIMIT_PERCENT) else { return };
+        let (name, stored_bytes) = (&tenant.name, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
+        let filler = filler(member, tenant).await.unwrap_or_else(|error| format!("its keys are unknown: {error}"));
+        let what = format!("{name:?} stores {} of {}, and {filler}", bytes(stored_bytes), bytes(limit));
+        self.add(
+            "limit",
+            what,
+            &format!("tenant limits {name} --stored-bytes {}", limit.max(stored_bytes).saturating_mul(2)),
+        );
+    }
+
     fn look_at(&mut self, tenant: &api::Tenant) {
         let (name, usage) = (&tenant.name, tenant.usage.clone().unwrap_or_default());
         if !Residence::of(tenant).is_served() {
@@ -285,23 +300,6 @@ impl CellReport {
                 "alarm",
                 format!("{name:?} has the alarm {}", usage.alarms.join(", ")),
                 &format!("tenant disarm {name}"),
-            );
-        }
-        let limit = tenant.effective_limits.and_then(|limits| limits.stored_bytes).filter(|limit| *limit > 0);
-        if let Some(limit) = limit.filter(|limit| usage.stored_bytes > limit / 100 * NEAR_LIMIT_PERCENT) {
-            let mut what = format!("{name:?} stores {} of {}", bytes(usage.stored_bytes), bytes(limit));
-            // A compaction destroys the history, so it is the administrator's choice and no remedy.
-            let history = usage.stored_bytes.saturating_sub(usage.live_bytes);
-            if history > usage.live_bytes {
-                what += &format!(
-                    ", and {} of that is history, which tenurectl tenant compact {name} discards",
-                    bytes(history)
-                );
-            }
-            self.add(
-                "limit",
-                what,
-                &format!("tenant limits {name} --stored-bytes {}", limit.max(usage.stored_bytes).saturating_mul(2)),
             );
         }
         let own = certificates_of(&tenant.trusted_ca_pem).unwrap_or_default();

@@ -532,7 +532,7 @@ async fn a_tenant_at_its_limits_is_so_alone() {
         }
     };
     assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
-    assert_eq!(state_of(&cell.globex).await.alarms.len(), 1);
+    assert_eq!(state_of(&cell.globex).await.alarms.len(), 0);
 
     assert_eq!(state_of(&cell.acme).await, before, "a tenant at its limits moved a neighbour");
     let grants = 2 * FEW;

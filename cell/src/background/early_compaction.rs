@@ -1,0 +1,67 @@
+//! Compaction of a tenant that is short of space, before its next regular one.
+//!
+//! `apply` names such a tenant whenever a client wants to write, so a copy that nobody uses keeps
+//! its history. The leader compacts away the older half of the tenant's revisions, and does so
+//! again until enough is free. So as much history stays as fits.
+//!
+//! What must hold: only a tenant that is compacted anyway loses history. Its clients cope with a
+//! compacted revision, whereas another tenant's history may be its data.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use tenure_storage::profile::HISTORY_LABEL;
+use tenure_storage::{Command, TenantId};
+
+use super::labelled_compaction::seconds_of;
+use crate::error::CellError;
+use crate::member::inner::Inner;
+use crate::member::state_machine::Background;
+
+/// Pause after each look, because a busy tenant is named again at once.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Time between two log lines. A loop can cause several compactions a second.
+const SAY_PERIOD: Duration = Duration::from_secs(10);
+
+/// `compacts_all`: the cell has `--auto-compaction-retention`.
+pub(crate) async fn compact_early(cell: Weak<Inner>, background: Arc<Background>, compacts_all: bool) {
+    let (mut last, mut said) = (TenantId(0), None::<Instant>);
+    loop {
+        let Some(tenant) = background.short_of_space.take_behind(&mut last) else {
+            background.short_of_space.added().await;
+            continue;
+        };
+        let Some(cell) = cell.upgrade() else { return };
+        match halve_history(&cell, tenant, compacts_all).await {
+            Ok(Some((name, revision))) if said.is_none_or(|said| said.elapsed() >= SAY_PERIOD) => {
+                said = Some(Instant::now());
+                tracing::info!(tenant = name, revision, "compacted a tenant early, because it is near its limit");
+            }
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%tenant, %error, "compact a tenant that is short of space"),
+        }
+        drop(cell);
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Returns the tenant's name and its new compact revision, if this member has compacted it.
+async fn halve_history(cell: &Inner, tenant: TenantId, compacts_all: bool) -> Result<Option<(String, i64)>, CellError> {
+    let Some(reader) = cell.store.reader(tenant).filter(|_| cell.raft.status().is_leader) else { return Ok(None) };
+    let state = reader.state();
+    let compacted = state.compact_revision.max(1);
+    // What the last compaction frees is known only once it is reclaimed.
+    if state.reclaimed_revision < state.compact_revision || state.revision <= compacted {
+        return Ok(None);
+    }
+    let has_label = matches!(reader.profile().labels.get(HISTORY_LABEL).and_then(|label| seconds_of(label)), Some(1..));
+    // A fault of the engine stops the member at the next write.
+    let is_compacted_anyway = compacts_all || has_label || reader.has_compactor().unwrap_or(false);
+    if is_compacted_anyway && cell.store.is_short_of_space(&reader) {
+        let revision = state.revision - (state.revision - compacted) / 2;
+        cell.propose(tenant, Command::Compact { revision }).await?.result?;
+        return Ok(Some((reader.name().to_string(), revision)));
+    }
+    Ok(None)
+}

@@ -1,0 +1,110 @@
+//! Decides whether a tenant with [`Headroom`] has space for a command.
+
+use bytes::Bytes;
+
+use crate::command::Command;
+use crate::engine::{Cursor, Family, Reader};
+use crate::error::Fault;
+use crate::headroom::{EVENTS, Headroom, Rank, resource_of, split_prefix};
+use crate::key::head::{self, Head};
+use crate::limits::VERSION_OVERHEAD_BYTES;
+use crate::mvcc::read;
+use crate::quota::db_size_bytes;
+use crate::store::SpaceCause;
+use crate::types::{KeyRange, PutRequest, TenantId, TxnOp, TxnRequest, Usage};
+
+/// Rows that are passed one by one before a seek is cheaper.
+const STEPS_BEFORE_SEEK: usize = 8;
+
+/// What a tenant holds.
+pub(super) struct Space<'a, R> {
+    pub(super) reader: &'a R,
+    pub(super) tenant: TenantId,
+    pub(super) usage: Usage,
+    /// Bytes of its live events. They are counted when one is written, and then kept up to date.
+    /// So the number is the same on all members, although it is not stored.
+    pub(super) event_bytes: &'a mut Option<u64>,
+}
+
+impl<R: Reader> Space<'_, R> {
+    /// Returns why there is no space for the command. Both branches of a txn count, as in etcd.
+    pub(super) fn lack(
+        &mut self,
+        headroom: Headroom,
+        command: &Command,
+        cost_bytes: u64,
+    ) -> Result<Option<SpaceCause>, Fault> {
+        let size_bytes = db_size_bytes(&self.usage).saturating_add(cost_bytes);
+        let mut has_event = false;
+        for_each_put(command, &mut |put| has_event |= resource_of(&put.key) == EVENTS);
+        // Counted at the first event, so that no flood has to be counted at once.
+        if has_event && self.event_bytes()? > headroom.event_share_bytes() && size_bytes >= headroom.near_bytes() {
+            return Ok(Some(SpaceCause::Events));
+        }
+        if size_bytes < headroom.ceiling_bytes(Rank::Growth) {
+            return Ok(None);
+        }
+        let mut ranks = Vec::new();
+        for_each_put(command, &mut |put| ranks.push(self.rank(put)));
+        let rank = ranks.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().min().unwrap_or(Rank::Heartbeat);
+        let is_history = self.usage.total_bytes / 2 > self.usage.live_bytes;
+        let cause = if is_history { SpaceCause::History } else { SpaceCause::Objects };
+        Ok((size_bytes >= headroom.ceiling_bytes(rank)).then_some(cause))
+    }
+
+    fn rank(&self, put: &PutRequest) -> Result<Rank, Fault> {
+        let live = read::newest(self.reader, self.tenant, &put.key)?.filter(|newest| !newest.tombstone);
+        let new_bytes = (2 * put.key.len() + put.value.len()) as u64 + VERSION_OVERHEAD_BYTES;
+        Ok(Rank::of_put(&put.key, live.map(|live| new_bytes.saturating_sub(live.size_bytes))))
+    }
+
+    fn event_bytes(&mut self) -> Result<u64, Fault> {
+        match *self.event_bytes {
+            Some(bytes) => Ok(bytes),
+            None => Ok(*self.event_bytes.insert(count_event_bytes(self.reader, self.tenant)?)),
+        }
+    }
+}
+
+fn for_each_put(command: &Command, visit: &mut impl FnMut(&PutRequest)) {
+    if let Command::Put(put) = command {
+        visit(put);
+    } else if let Command::Txn(txn) = command {
+        for_each_put_of(txn, visit);
+    }
+}
+
+fn for_each_put_of(txn: &TxnRequest, visit: &mut impl FnMut(&PutRequest)) {
+    for op in txn.success.iter().chain(&txn.failure) {
+        match op {
+            TxnOp::Put(put) => visit(put),
+            TxnOp::Txn(inner) => for_each_put_of(inner, visit),
+            TxnOp::Range(_) | TxnOp::DeleteRange(_) => {}
+        }
+    }
+}
+
+/// Sums the live events under every prefix. It seeks past the other resources.
+fn count_event_bytes<R: Reader>(reader: &R, tenant: TenantId) -> Result<u64, Fault> {
+    let with_slash = KeyRange::HalfOpen { start: Bytes::from_static(b"/"), end: Bytes::from_static(b"0") };
+    let bounds = head::bounds(tenant, &with_slash);
+    let mut cursor = reader.cursor(Family::Head, &bounds.lower, &bounds.upper)?;
+    let (mut bytes, mut steps) = (0, 0);
+    while let Some((row, stored)) = cursor.entry() {
+        let key = head::user_key(row);
+        if resource_of(key) == EVENTS {
+            let newest = Head::decode(Bytes::copy_from_slice(stored))?;
+            bytes += if newest.tombstone { 0 } else { newest.size_bytes };
+        } else if let Some((prefix, _)) = split_prefix(key).filter(|_| steps >= STEPS_BEFORE_SEEK) {
+            let events = [prefix, EVENTS, b"/"].concat();
+            // The digit follows the slash, so that key is the first one after the prefix.
+            let next = if key < &events[..] { events } else { [&prefix[..prefix.len() - 1], b"0"].concat() };
+            cursor.seek(&head::encode_key(tenant, &next))?;
+            steps = 0;
+            continue;
+        }
+        steps += 1;
+        cursor.advance()?;
+    }
+    Ok(bytes)
+}

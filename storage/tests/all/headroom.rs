@@ -1,0 +1,167 @@
+//! A full tenant of a shared cell: which writes go on, and that members refuse alike.
+
+use proptest::prelude::*;
+use tenure_storage::profile::WHEN_FULL_LABEL;
+use tenure_storage::{
+    AlarmKind, Command, KeyRange, LeaseId, PutRequest, Refusal, Rules, TenantCommand, TenantId, TxnOp, TxnRequest,
+};
+
+use crate::cell::Cell;
+
+const LIMIT: u64 = 600_000;
+
+const LEASE: &str = "/registry/leases/kube-system/scheduler";
+const NAMESPACE: &str = "/registry/namespaces/shop";
+const SETTINGS: &str = "/registry/configmaps/shop/settings";
+
+fn put(key: &str, value_bytes: usize) -> Command {
+    Command::Txn(TxnRequest {
+        success: vec![TxnOp::Put(PutRequest::new(key, vec![b'x'; value_bytes]))],
+        ..TxnRequest::default()
+    })
+}
+
+fn delete(prefix: &str) -> Command {
+    Command::DeleteRange(KeyRange::prefix(prefix).into())
+}
+
+struct Plane {
+    cell: Cell,
+    id: TenantId,
+}
+
+impl Plane {
+    fn in_cell(mut cell: Cell, names: &[&str]) -> Plane {
+        cell.apply(TenantId(0), Command::Configure { quota_bytes: LIMIT.cast_signed() });
+        let ids: Vec<_> = names.iter().map(|name| cell.create(name)).collect();
+        let mut plane = Plane { cell, id: ids[0] };
+        assert!([LEASE, NAMESPACE, SETTINGS].into_iter().all(|key| plane.takes(put(key, 1_000))));
+        plane
+    }
+
+    fn shared() -> Plane {
+        Plane::in_cell(Cell::new(), &["acme", "globex"])
+    }
+
+    fn takes(&mut self, command: Command) -> bool {
+        match self.cell.apply(self.id, command).result {
+            Ok(_) => true,
+            Err(refusal) => {
+                assert_eq!(refusal, Refusal::NoSpace);
+                false
+            }
+        }
+    }
+
+    /// Puts the keys that `key` names until one is refused. Returns the size in percent of the
+    /// limit.
+    fn flood(&mut self, key: impl Fn(usize) -> String) -> u64 {
+        assert!((0..1_000).any(|number| !self.takes(put(&key(number), 1_000))));
+        (self.cell.reader(self.id).db_size_bytes() * 100).div_ceil(LIMIT)
+    }
+
+    fn compact(&mut self) {
+        let revision = self.cell.reader(self.id).revision();
+        self.cell.apply_all(self.id, [Command::Compact { revision }, Command::Reclaim { rows_max: 100_000 }]);
+    }
+
+    fn has_alarm(&self) -> bool {
+        !self.cell.reader(self.id).state().alarms.is_empty()
+    }
+}
+
+#[test]
+fn each_flood_leaves_room_for_the_ranks_above_it() {
+    let mut plane = Plane::shared();
+    assert_eq!(plane.flood(|number| format!("/registry/secrets/shop/{number}")), 100);
+    assert!(!plane.takes(put(SETTINGS, 10_000)), "an object that grows is like a new one");
+    let grown = (0..1_000).take_while(|number| plane.takes(put(&format!("/registry/secrets/shop/{number}"), 3_000)));
+    assert!((1..10).contains(&grown.count()), "objects that grow a little stop at 104 %");
+    assert_eq!(plane.flood(|_| SETTINGS.to_string()), 108);
+    assert_eq!(plane.flood(|_| NAMESPACE.to_string()), 112);
+    assert!(plane.takes(Command::LeaseGrant { id: LeaseId(1), ttl_seconds: 15 }));
+    assert_eq!(plane.flood(|_| LEASE.to_string()), 124);
+    assert!(plane.takes(put("compact_rev_key", 4)));
+    assert!(!plane.has_alarm());
+    assert_eq!(plane.cell.reader(plane.id).applied_counts().refused_for_space, [0, 0, 6]);
+
+    assert!(plane.takes(delete("/registry/secrets/")));
+    plane.compact();
+    assert!(plane.takes(put("/registry/secrets/shop/new", 100_000)));
+}
+
+#[test]
+fn events_beyond_their_share_are_refused_first_and_alone() {
+    let mut plane = Plane::shared();
+    assert_eq!(plane.flood(|number| format!("/registry/events/shop/{number}")), 67);
+    assert!(plane.takes(put("/registry/example.com/events/shop/a", 1_000)));
+    assert_eq!(plane.flood(|number| format!("/registry/secrets/shop/{number}")), 100);
+    assert!(plane.takes(delete("/registry/events/")));
+    plane.compact();
+    assert!(plane.takes(put("/registry/secrets/shop/large", 250_000)));
+    assert!(plane.takes(put("/registry/events/shop/new", 1_000)), "they are within their share again");
+    assert!(!plane.has_alarm());
+}
+
+#[test]
+fn etcds_rule_holds_for_a_tenant_that_is_alone_unless_a_label_says_otherwise() {
+    let before_headroom = Rules::of_number(7).unwrap();
+    for (rules, names, label, has_alarm) in [
+        (Rules::NEWEST, &["default"][..], None, true),
+        (Rules::NEWEST, &["default"], Some("heal"), false),
+        (Rules::NEWEST, &["acme", "globex"], Some("alarm"), true),
+        (before_headroom, &["acme", "globex"], Some("heal"), true),
+    ] {
+        let mut cell = Cell::with_first_rules();
+        cell.raise_rules(rules);
+        let mut plane = Plane::in_cell(cell, names);
+        let labels = vec![(WHEN_FULL_LABEL.to_string(), label.map(str::to_string))];
+        assert!(plane.takes(Command::Tenant(TenantCommand::Update { limits: Vec::new(), labels })));
+        assert_eq!(plane.flood(|number| format!("/registry/secrets/shop/{number}")), 100);
+        assert_eq!((plane.has_alarm(), plane.takes(put(LEASE, 1_000))), (has_alarm, !has_alarm), "{names:?} {label:?}");
+    }
+}
+
+#[test]
+fn an_alarm_of_a_client_stays() {
+    let mut plane = Plane::shared();
+    assert!(plane.takes(Command::Alarm { activate: true, member_id: 1, kind: AlarmKind::NOSPACE }));
+    plane.compact();
+    assert!(plane.has_alarm() && !plane.takes(put(LEASE, 1)));
+}
+
+fn any_key() -> impl Strategy<Value = String> {
+    let prefix = prop::sample::select(&["/a/", "/a-b/", "/a0/", "/registry/", "//", "/", ""][..]);
+    let resource =
+        prop::sample::select(&["events/", "events/", "events/", "events", "events0/", "a/", "leases/", "pods/"][..]);
+    (prefix, resource, 0..12).prop_map(|(prefix, resource, name)| format!("{prefix}{resource}{name}"))
+}
+
+proptest! {
+    /// One member counts the events anew after each restart, and the other keeps its count.
+    #[test]
+    fn members_refuse_alike_and_within_the_bound(
+        steps in prop::collection::vec((0..20_u8, any_key(), 0..6_000_usize), 300..600),
+    ) {
+        let (mut steady, mut restarted) = (Plane::shared(), Plane::shared());
+        let mut may_exceed = false;
+        for (kind, key, value_bytes) in steps {
+            let command = match kind {
+                0 => delete(&key),
+                1 => {
+                    restarted.cell.restart();
+                    continue;
+                }
+                2 if value_bytes < 1_000 => {
+                    [&mut steady, &mut restarted].into_iter().for_each(Plane::compact);
+                    continue;
+                }
+                _ => put(&key, value_bytes),
+            };
+            let is_taken = steady.takes(command.clone());
+            prop_assert_eq!(restarted.takes(command), is_taken);
+            may_exceed = kind == 0 || (may_exceed && !is_taken);
+            prop_assert!(may_exceed || steady.cell.reader(steady.id).db_size_bytes() < LIMIT / 4 * 5);
+        }
+    }
+}
