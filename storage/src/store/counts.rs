@@ -64,6 +64,17 @@ struct Place {
     id: u64,
 }
 
+impl Armed<'_> {
+    /// Says at which revision the range is being counted. The counter then outlasts any number of
+    /// changes during the count, which takes a second for millions of keys.
+    pub(crate) fn counts_at(&self, at: i64) {
+        if let Some(counter) = self.counts.live.lock().at(self.place) {
+            counter.announced.retain(|(revision, _)| *revision > at);
+            counter.summed = Some((at, 0));
+        }
+    }
+}
+
 impl Drop for Armed<'_> {
     fn drop(&mut self) {
         self.counts.live.lock().disarm(self.place);
@@ -216,6 +227,9 @@ struct Counter {
     counts: VecDeque<(i64, u64)>,
     /// Changes announced before the counter was settled, by revision, the oldest first.
     announced: Vec<(i64, i64)>,
+    /// The sum of the changes that `announced` had no room for, and the revision of the last one.
+    /// `None` until the revision of the count is known.
+    summed: Option<(i64, i64)>,
 }
 
 impl Live {
@@ -260,7 +274,7 @@ impl Live {
         of.index.insert(&range, slot);
         let before = of.slots.insert(range.clone(), slot);
         assert!(before.is_none(), "a range has one counter");
-        self.slots[slot] = Some(Counter { id, tenant, range, used: false, counts, announced });
+        self.slots[slot] = Some(Counter { id, tenant, range, used: false, counts, announced, summed: None });
         self.clock.push_back((slot, id));
         if self.clock.len() > 2 * COUNTERS_MAX {
             let slots = &self.slots;
@@ -286,7 +300,8 @@ impl Live {
 
     fn settle(&mut self, armed: Place, at: i64, count: u64) {
         let Some(counter) = self.at(armed) else { return };
-        counter.counts.push_back((at, count));
+        let (at, summed) = counter.summed.unwrap_or((at, 0));
+        counter.counts.push_back((at, count.checked_add_signed(summed).expect("no more keys go than there are")));
         for (revision, change) in std::mem::take(&mut counter.announced) {
             if revision > at {
                 counter.change(revision, change);
@@ -319,7 +334,11 @@ impl Live {
                 matches += 1;
                 // The read that armed the counter has not returned.
                 if counter.announced.len() > COUNTER_CHANGES_MAX {
-                    lost.push((slot, counter.id));
+                    let (revision, oldest) = counter.announced.remove(0);
+                    match counter.summed {
+                        Some((_, sum)) => counter.summed = Some((revision, sum + oldest)),
+                        None => lost.push((slot, counter.id)),
+                    }
                 }
             });
         }
@@ -450,6 +469,24 @@ mod tests {
         counts.settle(armed, TENANT, 10, &range, 50);
         assert_eq!(counts.get(TENANT, 10, &range), Some(50));
         assert_eq!(counts.live.lock().slots.len(), 1);
+    }
+
+    /// Counting millions of keys takes as long as hundreds of creations do.
+    #[test]
+    fn a_counter_outlasts_the_changes_during_a_long_count() {
+        let (counts, range) = (Counts::default(), KeyRange::From(Bytes::from_static(b"a")));
+        counts.settle(None, TENANT, 10, &range, COUNTED_ROWS_MIN);
+        let armed = counts.arm(TENANT, &range);
+        let key = Bytes::from_static(b"b");
+        let deletion = [Event { kind: EventKind::Delete, key, kv: Bytes::new(), prev_kv: None }];
+        for revision in 11..=1_011 {
+            counts.announce([(TENANT, revision, &deletion[..])].into_iter()).unwrap();
+            counts.written();
+            armed.iter().filter(|_| revision == 12).for_each(|armed| armed.counts_at(11));
+        }
+        counts.settle(armed, TENANT, 11, &range, 5_000);
+        let count_at = |revision| counts.get(TENANT, revision, &range);
+        assert_eq!([1_011, 1_000, 500].map(count_at), [Some(4_000), Some(4_011), None]);
     }
 
     /// The ends of a range are a client's bytes, and may have megabytes.

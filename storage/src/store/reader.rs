@@ -244,6 +244,7 @@ impl<E: Engine> TenantReader<E> {
         let row = self.row(&view)?;
         let at = request.revision.unwrap_or(row.revision);
         check_readable(at, &row)?;
+        armed.iter().for_each(|armed| armed.counts_at(at));
         let count = match count_wanted {
             false => Count::Unwanted,
             true => counts.get(tenant, at, &request.range).map_or(Count::Exact, Count::Known),
