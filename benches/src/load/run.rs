@@ -56,6 +56,12 @@ pub(super) struct Run {
 
 const SCRATCH_BYTES: usize = 256 << 10;
 
+/// Bytes that a connection reads before it is the next one's turn. A fast server fills all sockets
+/// of this one thread. If each were read until it is empty, a connection whose receive buffer the
+/// kernel has left small would get a fifth of the others' share, and its latency would count as the
+/// server's.
+const TURN_BYTES: usize = 64 << 10;
+
 impl Run {
     /// `workload` may differ from that of the load: the same keys are filled first.
     pub(super) fn new(
@@ -95,15 +101,21 @@ impl Run {
     pub(super) async fn connection(&self, number: usize, mut socket: Pin<Box<dyn Socket>>) -> anyhow::Result<()> {
         let connection = &self.connections[number];
         let mut input = BytesMut::with_capacity(256 << 10);
-        let mut flushed = true;
+        let (mut flushed, mut turn_bytes) = (true, 0);
         loop {
             let read = poll_fn(|context| {
                 connection.poll(&mut socket, &mut input, &mut flushed, &mut self.scratch.borrow_mut(), context)
             });
-            if read.await? == 0 {
+            let read_bytes = read.await?;
+            if read_bytes == 0 {
                 bail!("the server closed a connection");
             }
             self.on_input(number, &mut input)?;
+            turn_bytes += read_bytes;
+            if turn_bytes >= TURN_BYTES {
+                turn_bytes = 0;
+                tokio::task::yield_now().await;
+            }
         }
     }
 
