@@ -39,7 +39,7 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 .PHONY: run next build env dist manifests programs t test test-release test-semver test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
-  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-fleet bench-crowd bench-instructions soak fuzz sim sim-backup sim-disasters sim-life sim-undo lint \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-fleet bench-crowd bench-progress bench-large bench-instructions soak fuzz sim sim-backup sim-disasters sim-life sim-undo lint \
   prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny needs-semver-checks
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
@@ -223,6 +223,9 @@ bench-fleet: build etcd-tools
 bench-crowd: build etcd-tools
 	$(FLEET) 'TestCrowd/$(ARGS)'
 
+bench-progress: build etcd-tools
+	$(FLEET) TestProgress
+
 soak: build etcd-tools
 	mkdir -p target/bench
 	TENURE_FLEET_OUT=$(abspath target/bench) $(FLEET) TestSoak
@@ -244,6 +247,12 @@ bench-transfers: build tools
 SCALE ?= 1
 bench-restores: build etcd-tools
 	$(RELEASE)/tenure-bench restores --programs $(RELEASE) --tools $(TENURE_TOOLS) --scale $(SCALE) $(ARGS)
+
+# Measures one control plane of NODES nodes and OBJECTS objects beside etcd. It needs 20 GB of disk.
+OBJECTS ?= 10000000
+NODES ?= 100000
+bench-large: build etcd-tools
+	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/large.sh $(OBJECTS) $(NODES)
 
 # Measures inspect, diff and a snapshot of a tenant with KEYS keys.
 bench-inside: build etcd-tools

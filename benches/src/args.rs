@@ -93,7 +93,7 @@ pub(crate) struct RunArgs {
     /// to the first.
     #[arg(long, default_value_t = 1.0)]
     pub(crate) zipf: f64,
-    /// Watchers, for watch and mixed.
+    /// Watchers, for watch, kube-watched and mixed.
     #[arg(long, default_value_t = 100)]
     pub(crate) watchers: u64,
     /// Seconds of load before the measurement.

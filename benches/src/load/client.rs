@@ -135,7 +135,7 @@ impl Client {
                 Request::LeaseGrant(LeaseGrantRequest { ttl: 3600, id: 0 })
             }
             Workload::Put => self.put(tenant),
-            Workload::KubeTxn => self.kube_txn(tenant, self.space.value_bytes, 0),
+            Workload::KubeTxn | Workload::KubeWatched => self.kube_txn(tenant, self.space.value_bytes, 0),
             Workload::Get => self.get(tenant, false),
             Workload::GetSerializable => self.get(tenant, true),
             Workload::List => Request::Range(self.list(tenant)),

@@ -215,7 +215,7 @@ impl Session {
     /// Opens the watches and waits until the server has confirmed each.
     async fn watch(&self) -> anyhow::Result<()> {
         let run = &self.run;
-        if !matches!(run.load.workload, Workload::Watch | Workload::Mixed) {
+        if !matches!(run.load.workload, Workload::Watch | Workload::KubeWatched | Workload::Mixed) {
             return Ok(());
         }
         run.open_watches();

@@ -36,7 +36,8 @@ impl Watches {
     /// Requests all watches. Their confirmations are counted in [`Watches::created`].
     pub(super) fn open(&self, load: &Load, space: &Keyspace, connections: &[Connection]) {
         let mut streams = self.streams.borrow_mut();
-        for stream in 0..load.watchers.div_ceil(WATCHES_PER_STREAM) {
+        let per_stream = if load.workload == Workload::KubeWatched { 1 } else { WATCHES_PER_STREAM };
+        for stream in 0..load.watchers.div_ceil(per_stream) {
             let tenant = usize::try_from(stream).unwrap_or(0) % load.tenants;
             let within = usize::try_from(stream).unwrap_or(0) / load.tenants % load.connections;
             let number = tenant * load.connections + within;
@@ -48,7 +49,7 @@ impl Watches {
                     ..WatchCreateRequest::default()
                 })),
             };
-            let watches = WATCHES_PER_STREAM.min(load.watchers - stream * WATCHES_PER_STREAM);
+            let watches = per_stream.min(load.watchers - stream * per_stream);
             let tag = WATCH_TAGS + u32::try_from(stream).expect("fewer streams than tags");
             let mut http2 = connections[number].http2.borrow_mut();
             let call = http2.open("/etcdserverpb.Watch/Watch", tag, &create, false);

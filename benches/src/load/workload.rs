@@ -12,6 +12,8 @@ pub enum Workload {
     /// Updates one key as kube-apiserver does: compares its mod revision, then puts or else gets
     /// it.
     KubeTxn,
+    /// Does the same, while each watcher follows the keys on a connection of its own.
+    KubeWatched,
     /// Reads one key, linearizable.
     Get,
     /// Reads one key, serializable.
@@ -48,6 +50,7 @@ impl Workload {
             Workload::Watch => "event",
             Workload::Put
             | Workload::KubeTxn
+            | Workload::KubeWatched
             | Workload::Get
             | Workload::GetSerializable
             | Workload::LeaseGrant
@@ -65,6 +68,7 @@ impl Workload {
             | Workload::ListPaged
             | Workload::Stream
             | Workload::KubeTxn
+            | Workload::KubeWatched
             | Workload::Mixed => true,
             Workload::Put | Workload::Watch | Workload::LeaseGrant | Workload::LeaseKeepAlive | Workload::Fill => false,
         }
@@ -73,7 +77,7 @@ impl Workload {
     /// True if clients update keys. Each client then has keys of its own and must know their
     /// revisions.
     pub fn updates(self) -> bool {
-        matches!(self, Workload::KubeTxn | Workload::Mixed)
+        matches!(self, Workload::KubeTxn | Workload::KubeWatched | Workload::Mixed)
     }
 }
 
@@ -93,7 +97,7 @@ pub struct Load {
     pub tenants: usize,
     /// Exponent of the tenants' weights.
     pub zipf: f64,
-    /// Watchers beside the clients, for [`Workload::Watch`] and [`Workload::Mixed`].
+    /// Watchers beside the clients, for the workloads that have some.
     pub watchers: u64,
     pub warm_up: Duration,
     pub duration: Duration,

@@ -58,15 +58,23 @@ func TestCrowd(t *testing.T) {
 // No request may fail while each of three members is stopped on purpose and started again. The next
 // one is stopped when the clients are back, as the manual asks.
 func TestCrowdInARoll(t *testing.T) {
+	table := "| control planes | restarted member | stop, s | until the clients are back, s | writes | p99 ms: during the stop | afterwards |\n|---:|---:|---:|---:|---:|---:|---:|\n"
 	s := newStore(t, tenants, 3)
-	l := startLoad(t, s.settings("small", 0, sized(2, 100)))
-	for _, member := range s.members[:sized(1, 3)] {
-		connected := s.usage().files
+	planes := harness.Number(t, "TENURE_FLEET_PLANES", sized(2, 100))
+	l := startLoad(t, s.settings("small", 0, planes))
+	for i, member := range s.members[:sized(1, 3)] {
+		l.take().mustHaveNoFailure(t)
+		before := s.usage()
 		harness.Equal(t, "exit status", member.Terminate().ExitCode(), 0)
+		stopped, stopping := time.Now(), l.take()
 		member.Start()
-		harness.Await(t, "the clients", func() bool { return s.usage().files > sized(0.5, 0.98)*connected })
-		seen := l.settle()
-		seen.mustHaveNoFailure(t)
-		t.Logf("%d writes, p99 %.0f ms", len(seen.Writes), quantile(seen.Writes, 0.99))
+		harness.Await(t, "the clients", func() bool { return s.usage().files > sized(0.5, 0.98)*before.files })
+		back, starting := time.Now(), l.take()
+		table += fmt.Sprintf("| %d | %d | %.1f | %.1f | %d | %.0f | %.0f |\n", planes, i+1, stopped.Sub(before.at).Seconds(), back.Sub(stopped).Seconds(),
+			len(stopping.Writes)+len(starting.Writes), quantile(stopping.Writes, 0.99), quantile(starting.Writes, 0.99))
+		stopping.mustHaveNoFailure(t)
+		starting.mustHaveNoFailure(t)
 	}
+	l.settle().mustHaveNoFailure(t)
+	publish(t, true, "docs/benchmarks.md", "roll", table+origin())
 }
