@@ -90,6 +90,17 @@ func StartTenured(t testing.TB, tenants []string, flags ...string) *Server {
 	return s
 }
 
+// AskForAlarms gives each tenant of a tenured the rule of etcd for a full store.
+func (s *Server) AskForAlarms(t testing.TB) {
+	t.Helper()
+	for tenant := range s.Endpoints {
+		label := exec.Command(Built(t, "tenurectl"), "--endpoint", "unix:admin.sock", "tenant", "labels", tenant, "tenure.dev/when-full=alarm")
+		// The directory is named after its test, and so may have a comma.
+		label.Dir = s.DataDir
+		Output(t, label)
+	}
+}
+
 // StartEtcd starts a real etcd of one member and returns when it is ready. It is killed at the end
 // of the test.
 func StartEtcd(t testing.TB, flags ...string) *Server {

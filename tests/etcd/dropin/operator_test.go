@@ -29,6 +29,7 @@ func startIssuing(t *testing.T, flags ...string) *server {
 func TestOperatorFreesATenantWithUsers(t *testing.T) {
 	acme := "http://" + harness.FreeAddress(t)
 	s := start(t, tenured(t), "http", "--tenant-listen=acme="+acme, "--quota-backend-bytes=1000000")
+	s.ctl(0, "tenant", "labels", "acme", "tenure.dev/when-full=alarm")
 	client := connect(t, acme, nil)
 	enableUsers(t, client)
 	ctx := withToken(t, must(client.Authenticate(harness.Context(t), "root", "secret")).Token)

@@ -120,6 +120,7 @@ func (s scenario) compare(t *testing.T, number int) {
 	program := harness.Tool(t, "etcdctl")
 	etcd := harness.StartEtcd(t, s.flags...)
 	tenured := harness.StartTenured(t, []string{"acme"}, s.flags...)
+	tenured.AskForAlarms(t)
 	sessions := []*session{
 		{name: "etcd", endpoint: etcd.Endpoint()},
 		{name: "tenured", endpoint: tenured.Endpoint()},

@@ -67,7 +67,12 @@ page_operations() { members; next; }
 page_audit-log() { cell; next; }
 page_sick-machines() { cell; next; }
 page_disk-full() { cell; acme; next; }
-page_limits() { cell; acme; next 3; acme_is_whole; }
+page_limits() {
+  cell; acme; next 2
+  for name in a b c; do etcdctl put "/registry/events/shop/$name" event; done
+  next; [ -z "$(etcdctl get --prefix /registry/events/)" ]
+  next; acme_is_whole
+}
 page_tenants() { cell; next 4; as_acme put k kept; }
 page_upgrade() { cell; acme; ln -s "$(command -v tenured)" "$(command -v tenurectl)" .; next 3; acme_is_whole; }
 
