@@ -3,9 +3,9 @@
 # docs/benchmarks.md. `make bench-large` builds the programs that it needs and runs it.
 #
 # Each round renews a tenth of the nodes' leases a second, and changes a pod for every twentieth
-# renewal. Five watchers follow each of the two resources. One client lists a page of 10,000
-# pods a second, and the history of the round before is compacted meanwhile. Tenure keeps a backup in a directory, and
-# has a second tenant. etcd has a second prefix in its place.
+# renewal. Five watchers follow each of the two resources. One client lists a page of 10,000 pods a
+# second, and the history of the round before is compacted meanwhile. Tenure keeps a backup in a
+# directory, and has a second tenant. etcd has a second prefix in its place.
 set -euo pipefail
 objects=${1:-10000000} nodes=${2:-100000} rounds=${ROUNDS:-3} seconds=${SECONDS_OF_A_ROUND:-20}
 pods=$((objects * 3 / 10)) url=127.0.0.1:24111 dir=$(mktemp -d)
