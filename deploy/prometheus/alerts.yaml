@@ -171,7 +171,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Tenant {{ $labels.tenant }} refuses writes, because it has too many bytes of {{ $labels.cause }}.
-          description: Its control plane stays alive. With events, only events are refused. With objects, its owner can delete some with kubectl. With history, give it the label tenure.dev/history-seconds. tenurectl tenant limits raises the limit. Operations, "Limits of a tenant".
+          description: Its control plane stays alive. With events, only events are refused. With objects, its owner can delete some with kubectl. With history, ask its owner first, because a compaction discards the old versions for good. tenurectl tenant limits raises the limit. Operations, "Limits of a tenant".
       - alert: TenureOtherTenantsAlmostFull
         expr: max without (instance, pod) (tenure_other_tenants_almost_full{job=~".*tenure.*"}) > 0
         for: 10m
