@@ -11,7 +11,7 @@ deploy=$here/../../deploy/systemd
 install -m 0755 "$tenured" "$root/usr/local/bin/tenured"
 install -m 0755 "$tenurectl" "$root/usr/local/bin/tenurectl"
 
-# These are the steps of deploy/README.md, for a cell of one.
+# These are the steps of docs/operations/start.md, for a cell of one.
 chroot "$root" useradd --system tenure
 install -m 0644 "$deploy/tenured.service" "$root/etc/systemd/system/"
 sed 's/10\.0\.0\.1/127.0.0.1/g; s/^ETCD_INITIAL_CLUSTER=\([^,]*\).*/ETCD_INITIAL_CLUSTER=\1/' "$deploy/tenured.env" > "$work/tenured.env"

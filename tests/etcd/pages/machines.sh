@@ -6,8 +6,8 @@ await() { until "$@"; do sleep 0.2; done; }
 # Goes to the machine of a member.
 on() { MACHINE=$HOME/machines/$1; }
 
-# Installs a member as deploy/README.md says: NAME ADDRESS [VARIABLE=VALUE…]. CA names the directory
-# of its certificates.
+# Installs a member as docs/operations/start.md says: NAME ADDRESS [VARIABLE=VALUE…]. CA names the
+# directory of its certificates.
 installed() {
   on "$1"
   mkdir -p "$MACHINE"/{etc/default,etc/tenure,var/lib/tenure,usr/local/bin}
@@ -42,6 +42,7 @@ lose() {
 systemctl() {
   case "$*" in
     'start tenured' | 'enable --now tenured') launch; await has_started ;;
+    daemon-reload) ;;
     'start --no-block tenured') launch ;;
     'stop tenured' | 'disable --now tenured') halt ;;
     'restart tenured') halt; launch; await has_started ;;

@@ -85,9 +85,9 @@ page_status() {
 
 page_start() {
   next
-  for i in 2 3; do installed "m$i" "$NET.0.$i"; launch; done
+  installed m2 "$NET.0.2"; launch
+  installed m3 "$NET.0.3"; next 2
   installed m1 "$NET.0.1"; beside "$MACHINE/journal"; await is_ready
-  next
   access west "$NET.0.1"; MEMBER=m1; next; voters_are 3
 }
 
