@@ -112,7 +112,7 @@ func TestDeletedNamespace(t *testing.T) {
 	harness.Equal(t, "the steps of the recipe", len(steps), 3)
 	first := strings.Fields(strings.Split(c.sh(steps[0]), "\n")[1])
 	harness.Equal(t, "the first line of the log", strings.Join(first[2:6], " "), "terminating - namespaces shop")
-	follow := func(step string) string { return c.sh(strings.ReplaceAll(step, "2026-01-31T14:02:07Z", first[0])) }
+	follow := func(step string) string { return c.sh(strings.ReplaceAll(step, "2026-12-30T11:07:55Z", first[0])) }
 	c.fails("tenurectl tenant undo acme -n shop --to-revision "+first[1], "was already being deleted")
 	follow(steps[1])
 	began := revision(t, c.etcd)

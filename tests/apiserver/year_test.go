@@ -59,8 +59,8 @@ func TestAYear(t *testing.T) {
 	_, err := etcdClient(t, etcd.Endpoint()).Put(t.Context(), "/registry/configmaps/default/imported", imported)
 	harness.Must(t, err)
 	const source = "https://10.0.5.1:2379"
-	o.run(t, page(t, "import", "tenant import acme --from "+source, source, etcd.Endpoint())+" --cut-over --silence 1 --cell a")
-	o.run(t, page(t, "import", "tenant credentials acme --out acme"))
+	o.run(t, page(t, "move-in", "tenant import acme --from "+source, source, etcd.Endpoint())+" --cut-over --silence 1 --cell a")
+	o.run(t, page(t, "move-in", "tenant credentials acme --out acme"))
 	flags := func() []string { return strings.Fields(o.run(t, "cat acme/apiserver-flags")) }
 	cp := startControlPlaneWith(t, "acme", "acme", flags(), nil)
 	// A kube-apiserver panics if a restore takes this key away.
@@ -131,7 +131,7 @@ func TestAYear(t *testing.T) {
 
 	o.run(t, page(t, "tenants", "tenant delete acme")+" --yes\n"+page(t, "continuous-backup", "tenant undelete acme"))
 	has(all...)
-	const moment, bucket = "2026-01-31T12:00:00Z", "s3://acme-backups/cells"
+	const moment, bucket = "2026-12-30T11:06:12Z", "s3://acme-backups/cells"
 	o.run(t, page(t, "move-tenants", "tenant restore acme --at "+moment+" --backup "+bucket+" --backup-key-file backup.key --backup-cell FOLDER",
 		moment, early, bucket, store, "FOLDER", folder))
 	has("imported")

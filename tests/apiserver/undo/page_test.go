@@ -11,7 +11,7 @@ import (
 )
 
 // exampleMoment stands in the page's commands for the moment of the mistake.
-const exampleMoment = "2026-01-31T14:02:07Z"
+const exampleMoment = "2026-12-30T11:07:55Z"
 
 // recipe returns the commands under a heading of the page.
 func recipe(t *testing.T, heading string) (commands []string) {

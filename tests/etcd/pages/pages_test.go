@@ -30,7 +30,7 @@ var local = [][2]string{
 	{`/(var/lib|etc|usr/local|backup)\b`, `$$MACHINE/$1`},
 	{`-o tenure -g tenure `, ``},
 	{`-R tenure:`, `-R $$UID`},
-	{`2026-01-31T12:00:00Z`, `$$MOMENT`},
+	{`\b2026-\d\d-\d\dT[\d:]{8}Z`, `$$MOMENT`},
 	{`\b4711\b`, `2`},
 	{`s3://acme-backups`, `file://$$HOME`},
 }

@@ -128,14 +128,16 @@ page_certificates() {
 }
 
 page_backup() {
-  cell; acme; next 4
+  cell; acme; next 2
+  # The rollback comes first, because `--replace` compacts its revision.
+  NEXT=3; next; NEXT=2; next; NEXT=4
   ETCD_LISTEN_PEER_URLS=http://$NET.5.1:2380 ETCD_LISTEN_CLIENT_URLS=http://$NET.5.1:2379 ETCD_ADVERTISE_CLIENT_URLS=http://$NET.5.1:2379 next
   await grep -qs 'ready to serve' etcd.log
-  tenurectl tenant delete acme --yes; next; tenurectl tenant get acme
-}
+  tenurectl tenant delete acme --yes; next
+  tenurectl tenant credentials acme --out acme --force; acme_is_whole
 
-page_cell-copy() {
-  cell; acme; next
+  # The copy of a whole cell.
+  next
   tenurectl cell init --out cell --add-members --member "learner=$NET.0.9"
   installed learner "$NET.0.9" "$(grep ^ETCD_ changed)"; systemctl start tenured; next
   for member in learner m1 m2 m3; do on "$member"; halt; done
@@ -149,10 +151,20 @@ page_cell-copy() {
 
 page_continuous-backup() {
   next; cell "${BACKUP[@]}"; acme; backed_up
-  await eval "${BLOCKS[NEXT++]}"; next
+  await eval "${BLOCKS[NEXT++]}"; next 3
+  await tenurectl backup verify acme
+  tenurectl tenant delete acme --yes; next; acme_is_whole
   await tenurectl backup verify acme
   next
   tenurectl tenant create acme-tenure-verify-1; next; acme_is_whole
+}
+
+page_backup-store() {
+  openssl rand -hex 32 > backup.key
+  cell "${BACKUP[@]}"; acme; backed_up
+  next > keys; grep -q 'seals what is written' keys
+  tenurectl tenant delete acme --yes; next
+  if tenurectl tenant undelete acme; then false; fi
 }
 
 # Starts members on empty machines, with the commands that `cell init` has printed into a file.
@@ -230,9 +242,10 @@ page_look-inside() {
   openssl rand -hex 32 > backup.key
   cell "${BACKUP[@]}"; acme
   as_acme put /registry/deployments/shop/web '{"apiVersion":"apps/v1","kind":"Deployment"}'
+  as_acme put /registry/configmaps/shop/settings '{"apiVersion":"v1","kind":"ConfigMap"}'
   backed_up; as_acme del /registry/deployments/shop/web
   ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS%%,*} as_acme snapshot save etcd-snapshot; gzip etcd-snapshot
-  next 4 > said; grep -q '^kind: Deployment' said
+  next 5 > said; grep -q '^kind: ConfigMap' said
 }
 
 page_report() {
@@ -241,21 +254,25 @@ page_report() {
   next; grep -q acme fleet.html; grep -q 'Tenant acme' acme.html
 }
 
-page_import() {
-  cell; old_etcd; next
-  beside import.log; await grep -qs 'has caught up' import.log; kill $!
-  eval "${BLOCKS[1]%$'\n'} --cut-over --silence 1"; acme_is_whole
-  tenurectl tenant delete acme --yes
-  beside prefix.log; await grep -qs 'has caught up' prefix.log
-}
-
 page_move-in() {
-  cell; old_etcd; next 4; acme_is_whole
-  kill $!; wait $! || true
+  local etcd
+  cell; old_etcd; etcd=$!; next
+  beside import.log; await grep -qs 'has caught up' import.log; kill $!
+  BLOCKS[NEXT]="${BLOCKS[NEXT]%$'\n'} --silence 1"; next; acme_is_whole
+  tenurectl tenant delete acme --yes; rm -r acme
+
+  # The same etcd, with a snapshot.
+  next 4; acme_is_whole
+  kill "$etcd"; wait "$etcd" || true
   # The etcd of this block gets addresses of this test in place of its default ones.
   BLOCKS[NEXT]=${BLOCKS[NEXT]//etcdctl/etcdctl --endpoints=$NET.5.1:2379}
   ETCD_LISTEN_PEER_URLS=http://$NET.5.1:2380 ETCD_LISTEN_CLIENT_URLS=http://$NET.5.1:2379 ETCD_ADVERTISE_CLIENT_URLS=http://$NET.5.1:2379 next
+  wait $! || true
   next
+
+  # An etcd that control planes share.
+  tenurectl tenant delete acme --yes; rm -r old; old_etcd
+  beside prefix.log; await grep -qs 'has caught up' prefix.log
 }
 
 page_move-tenants() {
