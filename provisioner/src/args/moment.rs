@@ -1,4 +1,6 @@
-//! The moments of the command line.
+//! The moments and durations of the command line.
+
+use std::time::Duration;
 
 use tenure_provisioner::output;
 use tenure_units::MomentError;
@@ -15,4 +17,8 @@ pub(crate) fn milliseconds(text: &str) -> Result<i64, MomentError> {
 /// Does the same for the second since 1970.
 pub(super) fn moment(text: &str) -> Result<i64, MomentError> {
     Ok(milliseconds(text)? / 1_000)
+}
+
+pub(super) fn seconds(text: &str) -> Result<Duration, &'static str> {
+    tenure_units::duration_in(text, Duration::from_secs(1)).ok_or("want seconds, or a duration such as 500ms or 2m")
 }

@@ -1,0 +1,38 @@
+//! The flags of `top`.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+
+use super::moment::seconds;
+
+/// The column by which tenants are sorted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Sort {
+    #[default]
+    Requests,
+    Bytes,
+    Cpu,
+    Watchers,
+    Stored,
+}
+
+#[derive(Args)]
+pub(crate) struct TopArgs {
+    /// What tenants are sorted by, the highest first.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) sort: Sort,
+    /// Seconds from one measurement to the next.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    pub(crate) interval: Duration,
+    /// Prints one measurement and ends.
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// Most tenants shown.
+    #[arg(long, default_value_t = 30)]
+    pub(crate) rows: usize,
+    /// Also shows the three Kubernetes resources with the most keys of each shown tenant. Reads all
+    /// their keys, once a minute.
+    #[arg(long)]
+    pub(crate) resources: bool,
+}

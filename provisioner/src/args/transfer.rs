@@ -1,0 +1,161 @@
+//! The flags of the commands that write a whole tenant: restore, import, undelete and move.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use tenure_provisioner::selection::KeySelection;
+
+use super::backup::{BackupArgs, StoreArgs};
+use super::limits::LimitArgs;
+use super::moment::{moment, seconds};
+
+#[derive(Args, Clone, Copy)]
+pub(crate) struct MoveArgs {
+    /// Checks everything and prints the plan, but changes nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Lets a tenant that has a backup go to a cell that keeps none. With --take-over: goes on
+    /// although a store of backups does not answer.
+    #[arg(long)]
+    pub(crate) without_backup: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct UndeleteArgs {
+    /// UID of the tenant, if several had the name.
+    #[arg(long)]
+    pub(crate) uid: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+    /// Folder whose state is taken, if two cells have served the tenant at the same time.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) backup_cell: Option<String>,
+}
+
+/// Which keys of an etcd to take.
+#[derive(Args)]
+pub(crate) struct SelectionArgs {
+    /// Takes only keys that begin with this, such as /acme/, without users and roles. For an etcd
+    /// that several control planes share.
+    #[arg(long, value_name = "KEY")]
+    prefix: Option<String>,
+    /// Removes --prefix from the keys, but for a slash at its end: /acme/pods/a becomes /pods/a.
+    #[arg(long, requires = "prefix")]
+    strip_prefix: bool,
+    /// With --strip-prefix: also takes values that kube-apiserver has encrypted with aesgcm or KMS.
+    /// It cannot decrypt them under their new keys.
+    #[arg(long, requires = "strip_prefix")]
+    pub(crate) allow_unreadable_values: bool,
+}
+
+impl SelectionArgs {
+    pub(crate) fn read(&self) -> KeySelection {
+        let prefix = self.prefix.clone().unwrap_or_default();
+        KeySelection { prefix: prefix.into(), is_stripped: self.strip_prefix }
+    }
+}
+
+/// What to import, and how.
+#[derive(Args)]
+pub(crate) struct ImportArgs {
+    /// The etcd or kine: https://HOST:PORT, http://HOST:PORT, unix:PATH or unixs:PATH of a member.
+    /// May be repeated for more members.
+    #[arg(long, value_name = "URL", required = true, value_delimiter = ',')]
+    pub(crate) from: Vec<String>,
+    /// PEM file with the CA certificate of the etcd. Default: the CAs of this system.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from_cacert: Option<PathBuf>,
+    /// PEM file with a client certificate for the etcd.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from_cert: Option<PathBuf>,
+    /// PEM file with the private key of --from-cert.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from_key: Option<PathBuf>,
+    /// A user of the etcd with the role root, USER:PASSWORD.
+    #[arg(long, value_name = "USER:PASSWORD", env = "TENURECTL_FROM_USER", hide_env_values = true)]
+    pub(crate) from_user: Option<String>,
+    #[command(flatten)]
+    pub(crate) selection: SelectionArgs,
+    /// Ends the import and opens the tenant, once nothing has been written to the etcd for
+    /// --silence seconds. Without this the tenant follows the etcd until the command is
+    /// interrupted.
+    #[arg(long)]
+    pub(crate) cut_over: bool,
+    /// With --cut-over: how many seconds without a write show that nothing writes any more.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds)]
+    pub(crate) silence: Duration,
+    /// Replaces the tenant of this name. It serves until the import ends, and keeps its limits,
+    /// labels and credentials. Its clients then read everything again.
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Directory for the snapshot and for changes that wait. Default: that of the system for
+    /// temporary files.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) spool: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) limits: LimitArgs,
+    /// A label of a new tenant, NAME=VALUE; may be repeated.
+    #[arg(long = "label")]
+    pub(crate) labels: Vec<String>,
+}
+
+/// What to restore, and how.
+#[derive(Args)]
+pub(crate) struct RestoreArgs {
+    /// File that etcdctl snapshot save wrote, or the member/snap/db of a stopped etcd. It may be
+    /// packed with zip, gzip, zlib, zstd or tar; - is standard input.
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["cancel", "at_revision", "at"])]
+    pub(crate) from: Option<PathBuf>,
+    /// Directory in which --from is unpacked. Default: that of the system for temporary files.
+    #[arg(long, value_name = "DIR", requires = "from")]
+    pub(crate) spool: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) selection: SelectionArgs,
+    /// Returns the tenant to this revision of its own, from the backup if it is compacted. Its
+    /// clients then read everything again.
+    #[arg(long, value_name = "REVISION", conflicts_with_all = ["from", "bump_revision", "prefix"])]
+    pub(crate) at_revision: Option<i64>,
+    /// Returns the tenant to this moment, such as 2026-01-31T12:00:00Z, "yesterday 14:00" or -10m,
+    /// from the backup of the cell that served it then. Its clients then read everything again.
+    #[arg(
+        long,
+        value_name = "TIME",
+        value_parser = moment,
+        allow_hyphen_values = true,
+        conflicts_with_all = ["from", "at_revision", "bump_revision", "prefix"]
+    )]
+    pub(crate) at: Option<i64>,
+    /// With --at or --at-revision: restores into a tenant of this name, and leaves the other as it
+    /// is.
+    #[arg(long = "as", value_name = "NAME", conflicts_with = "from")]
+    pub(crate) new_name: Option<String>,
+    #[command(flatten)]
+    pub(crate) backup: BackupArgs,
+    /// Replaces the tenant of this name. It serves until the new state is whole, and keeps its
+    /// limits, labels and credentials. Its clients then read everything again.
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Keeps the revisions of the file that replaces a tenant, or of a deleted tenant that comes
+    /// back. Only for clients that know none later than those; others would miss changes.
+    #[arg(long, conflicts_with = "bump_revision")]
+    pub(crate) keep_revisions: bool,
+    /// Raises the revision by this number, for clients that know later revisions than the file has.
+    #[arg(long, value_name = "NUMBER", requires = "mark_compacted")]
+    pub(crate) bump_revision: Option<u64>,
+    /// With --bump-revision: marks everything before the new revision as compacted, so that clients
+    /// read everything again.
+    #[arg(long, requires = "bump_revision")]
+    pub(crate) mark_compacted: bool,
+    /// Finds or checks the source and prints the plan, but changes nothing.
+    #[arg(long, conflicts_with = "cancel")]
+    pub(crate) dry_run: bool,
+    /// Deletes what an interrupted restore has written.
+    #[arg(long, conflicts_with_all = ["from", "at", "at_revision", "replace", "bump_revision"])]
+    pub(crate) cancel: bool,
+    #[command(flatten)]
+    pub(crate) limits: LimitArgs,
+    /// A label of a new tenant, NAME=VALUE; may be repeated.
+    #[arg(long = "label")]
+    pub(crate) labels: Vec<String>,
+}
