@@ -65,23 +65,24 @@ impl Encoder {
 
 /// Decoder of the bytes that an [`Encoder`] wrote. Missing or wrong bytes are a [`Fault::Corrupt`]
 /// that names `what`.
-pub(crate) struct Decoder {
-    rest: Bytes,
+pub(crate) struct Decoder<B = Bytes> {
+    rest: B,
     what: &'static str,
 }
 
-impl Decoder {
-    pub(crate) fn new(bytes: Bytes, what: &'static str) -> Self {
+/// Numbers are also read from borrowed bytes, so that a scan need not copy each row.
+impl<B: Buf + AsRef<[u8]>> Decoder<B> {
+    pub(crate) fn new(bytes: B, what: &'static str) -> Self {
         Decoder { rest: bytes, what }
     }
 
     pub(crate) fn corrupt(&self, detail: &'static str) -> Fault {
         tracing::error!(what = self.what, detail, "undecodable bytes");
-        Fault::Corrupt { what: detail, key: self.rest.slice(..self.rest.len().min(32)).to_vec() }
+        Fault::Corrupt { what: detail, key: self.rest.as_ref().iter().take(32).copied().collect() }
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, Fault> {
-        if self.rest.is_empty() {
+        if !self.rest.has_remaining() {
             return Err(self.corrupt(self.what));
         }
         Ok(self.rest.get_u8())
@@ -97,7 +98,7 @@ impl Decoder {
 
     pub(crate) fn varint(&mut self) -> Result<u64, Fault> {
         let mut value = 0u64;
-        for (place, byte) in self.rest.iter().enumerate() {
+        for (place, byte) in self.rest.as_ref().iter().enumerate() {
             // The tenth byte has only the highest bit of the number.
             if place == 9 && *byte > 1 {
                 return Err(self.corrupt("number"));
@@ -121,6 +122,12 @@ impl Decoder {
         Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
+    pub(crate) fn end(&self) -> Result<(), Fault> {
+        if self.rest.has_remaining() { Err(self.corrupt("trailing bytes")) } else { Ok(()) }
+    }
+}
+
+impl Decoder {
     pub(crate) fn bytes(&mut self) -> Result<Bytes, Fault> {
         let length = self.varint()?;
         match usize::try_from(length) {
@@ -150,9 +157,5 @@ impl Decoder {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty()
-    }
-
-    pub(crate) fn end(&self) -> Result<(), Fault> {
-        if self.rest.is_empty() { Ok(()) } else { Err(self.corrupt("trailing bytes")) }
     }
 }

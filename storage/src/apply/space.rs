@@ -93,7 +93,7 @@ fn count_event_bytes<R: Reader>(reader: &R, tenant: TenantId) -> Result<u64, Fau
     while let Some((row, stored)) = cursor.entry() {
         let key = head::user_key(row);
         if resource_of(key) == EVENTS {
-            let newest = Head::decode(Bytes::copy_from_slice(stored))?;
+            let newest = Head::decode(stored)?;
             bytes += if newest.tombstone { 0 } else { newest.size_bytes };
         } else if let Some((prefix, _)) = split_prefix(key).filter(|_| steps >= STEPS_BEFORE_SEEK) {
             let events = [prefix, EVENTS, b"/"].concat();

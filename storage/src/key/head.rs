@@ -4,7 +4,7 @@
 //! Key: tenant, tag 1, user key. A deleted key keeps its head, as a tombstone, until the tombstone
 //! is reclaimed, because a read at an older revision must still find that the key existed.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::{Bounds, PREFIX_LEN, prefix, raw_bounds};
 use crate::codec::{Decoder, Encoder};
@@ -57,7 +57,7 @@ impl Head {
         w.finish()
     }
 
-    pub(crate) fn decode(stored: Bytes) -> Result<Head, Fault> {
+    pub(crate) fn decode(stored: impl Buf + AsRef<[u8]>) -> Result<Head, Fault> {
         let mut r = Decoder::new(stored, "head");
         let tombstone = r.bool()?;
         let at = Revision { main: r.i64()?, sub: r.varint_u32()? };

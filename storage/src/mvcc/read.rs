@@ -300,7 +300,7 @@ impl<R: Reader> KeysAt<'_, R> {
         let mut cursor = self.reader.cursor(Family::Head, &bounds.lower, &bounds.upper)?;
         let mut count = 0;
         while let Some((row, stored)) = cursor.entry() {
-            let newest = Head::decode(Bytes::copy_from_slice(stored))?;
+            let newest = Head::decode(stored)?;
             let exists = if newest.at.main <= self.at {
                 !newest.tombstone
             } else if !newest.tombstone && newest.create_revision <= self.at {
@@ -538,7 +538,7 @@ pub(crate) fn live_heads<R: Reader>(
     let bounds = head::bounds(tenant, range);
     let mut cursor = reader.cursor(Family::Head, &bounds.lower, &bounds.upper)?;
     while let Some((row, stored)) = cursor.entry() {
-        let newest = Head::decode(Bytes::copy_from_slice(stored))?;
+        let newest = Head::decode(stored)?;
         if !newest.tombstone && visit(head::user_key(row), newest)?.is_break() {
             return Ok(());
         }
