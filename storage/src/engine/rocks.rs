@@ -295,8 +295,9 @@ impl Swept for SweptDatabase {
         current.db.get_approximate_sizes_cf(current.handle(Family::Kv), &[Range::new(lower, upper)]).iter().sum()
     }
 
-    fn files(&self, lower: &[u8], upper: &[u8]) -> Vec<SweptFile> {
-        let files = self.current.load_full().db.live_files().unwrap_or_default();
+    fn files(&self, lower: &[u8], upper: &[u8]) -> Option<Vec<SweptFile>> {
+        let files = self.current.load_full().db.live_files();
+        let files = files.inspect_err(|error| tracing::warn!(%error, "list the engine's files for a sweep")).ok()?;
         let describe = |file: rocksdb::LiveFile| SweptFile {
             touches_folder: file.start_key.is_some_and(|start| &start[..] <= upper)
                 && file.end_key.is_some_and(|end| &end[..] >= lower),
@@ -305,7 +306,7 @@ impl Swept for SweptDatabase {
             bytes: file.size as u64,
             name: file.name,
         };
-        files.into_iter().map(describe).collect()
+        Some(files.into_iter().map(describe).collect())
     }
 
     fn compact(&self, lower: &[u8], upper: &[u8]) {

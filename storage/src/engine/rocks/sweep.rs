@@ -53,7 +53,8 @@ pub(super) trait Swept {
     fn is_busy(&self, sequence: u64) -> bool;
     fn file_bytes(&self, lower: &[u8], upper: &[u8]) -> u64;
     /// Returns all files. The range is that of a folder.
-    fn files(&self, lower: &[u8], upper: &[u8]) -> Vec<SweptFile>;
+    /// `None`: the engine does not list its files.
+    fn files(&self, lower: &[u8], upper: &[u8]) -> Option<Vec<SweptFile>>;
     fn compact(&self, lower: &[u8], upper: &[u8]);
 }
 
@@ -166,12 +167,12 @@ fn sweep_one(litter: &Mutex<Litter>, database: &impl Swept, now: Instant) {
     let before = database.files(&lower, &upper);
     database.compact(&lower, &upper);
     let files = database.files(&lower, &upper);
-    let charged_bytes = charge(&before, &files);
+    let charged_bytes = before.zip(files.as_ref()).map_or(folder_bytes, |(before, after)| charge(&before, after));
     tracing::debug!(rows = removed.rows, folder_bytes, charged_bytes, "swept removed rows");
     let mut litter = litter.lock();
     litter.credit_bytes = litter.credit_bytes.saturating_sub_unsigned(charged_bytes);
     // A small database is rewritten as a whole, which sweeps the other folders too.
-    if files.iter().map(|file| file.tombstones).sum::<u64>() < ROWS_MIN {
+    if files.is_some_and(|files| files.iter().map(|file| file.tombstones).sum::<u64>() < ROWS_MIN) {
         litter.folders.retain(|_, folder| folder.last.is_some_and(|(at, _)| at > now));
     }
 }
@@ -213,8 +214,8 @@ mod tests {
             self.folder_bytes
         }
 
-        fn files(&self, _: &[u8], _: &[u8]) -> Vec<SweptFile> {
-            vec![file(self.swept.borrow().len(), self.folder_bytes)]
+        fn files(&self, _: &[u8], _: &[u8]) -> Option<Vec<SweptFile>> {
+            Some(vec![file(self.swept.borrow().len(), self.folder_bytes)])
         }
 
         fn compact(&self, lower: &[u8], _: &[u8]) {
