@@ -171,6 +171,16 @@ impl Known {
         let exactly = |name: &str| self.0.iter().find(|(known, _)| *known == name).copied();
         exactly(name).or_else(|| exactly(name.strip_prefix(TRIED_OUT)?))
     }
+
+    /// Returns the flag that an unknown name probably means: the nearest that differs in at most a
+    /// third of the letters, or else the only one that contains the name.
+    fn similar(&self, name: &str) -> Option<&'static str> {
+        let name = name.strip_prefix(TRIED_OUT).unwrap_or(name).to_ascii_lowercase();
+        let flags = || self.0.iter().map(|(flag, _)| *flag);
+        let (edits, nearest) = flags().map(|flag| (strsim::osa_distance(&name, flag), flag)).min()?;
+        let mut containing = flags().filter(|flag| flag.contains(&name));
+        if edits <= name.len() / 3 { Some(nearest) } else { containing.next().filter(|_| containing.next().is_none()) }
+    }
 }
 
 /// Texts of the flags that are given, by name.
@@ -189,7 +199,8 @@ impl Given {
                 None => (body, None),
             };
             let Some((name, kind)) = known.flag(name) else {
-                return Err(FlagError(format!("flag provided but not defined: -{name}")));
+                let hint = known.similar(name).map(|flag| format!("; did you mean --{flag}?")).unwrap_or_default();
+                return Err(FlagError(format!("flag provided but not defined: -{name}{hint}")));
             };
             let value = match value {
                 Some(value) => value,

@@ -5,13 +5,29 @@ use tenure_cell::settings::{Flag, FlagGroup, Settings as _};
 use crate::config::command_line::AllFlags;
 
 const INTRODUCTION: &str = "\
+tenured is the server of Tenure, a multi-tenant etcd for Kubernetes control
+planes. One, three or five members form a cell. Each tenant of the cell is a
+virtual etcd, and tenurectl administers the tenants.
+
 Usage: tenured [flags]
 
 Each flag can also be set by a variable: --data-dir by ETCD_DATA_DIR. The server
 accepts other flags of etcd with a warning if nothing depends on them, and
 refuses the rest by name.
 
-`tenured verify DIRECTORY` checks a copy of a data directory for damage.
+`tenured verify DIRECTORY` checks a copy of a data directory for damage. For a
+cell with TLS, `tenurectl cell init` prints the command of each member.
+
+Examples:
+  # Serve the tenant \"default\" on localhost:2379, as a single etcd does.
+  tenured --data-dir data
+
+  # Serve two tenants without certificates, each on a port of its own.
+  tenured --tenant-listen acme=http://127.0.0.1:2401 \\
+    --tenant-listen globex=http://127.0.0.1:2402
+
+  # Keep a continuous backup. `openssl rand -hex 32` makes its key.
+  tenured --backup file:///var/backups/tenure --backup-key-file backup.key
 ";
 
 const COLUMNS: usize = 80;

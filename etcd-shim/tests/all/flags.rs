@@ -274,3 +274,33 @@ fn the_help_names_each_flag_with_its_default() {
     }
     assert!(text.lines().all(|line| line.len() <= 80), "{text}");
 }
+
+#[test]
+fn a_misspelled_flag_gets_a_suggestion() {
+    for (typed, meant) in [
+        ("--data-dri", Some("data-dir")),
+        ("--data_dir=a", Some("data-dir")),
+        ("-Name", Some("name")),
+        ("--listen-client-url", Some("listen-client-urls")),
+        ("--quota", Some("quota-backend-bytes")),
+        ("--experimental-initial-corupt-check", Some("initial-corrupt-check")),
+        ("--listen", None),
+        ("--nope", None),
+        ("--", None),
+    ] {
+        let error = run(&[typed], &[]).unwrap_err();
+        let suggested = error.split_once("; did you mean --").and_then(|(_, flag)| flag.strip_suffix('?'));
+        assert!(error.starts_with("flag provided but not defined: -") && suggested == meant, "{typed}: {error}");
+    }
+}
+
+#[test]
+fn the_examples_of_the_help_are_command_lines() {
+    let text = usage().replace("\\\n", "");
+    let examples: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("  tenured ")).collect();
+    assert!((1..=3).contains(&examples.len()), "{text}");
+    for example in examples {
+        let flags = run(&example.split_whitespace().collect::<Vec<_>>(), &[]);
+        assert!(flags.as_ref().is_ok_and(|flags| flags.without_effect.is_empty()), "{example}: {flags:?}");
+    }
+}
