@@ -1,22 +1,30 @@
 //! The command line of `tenurectl`: every subcommand and flag, with its help.
 //!
-//! Doc comments here are the help texts: each says what the command or flag does, its unit and its
-//! default. A text is one paragraph, because a second one makes clap double the lines of the help.
+//! Doc comments here and in `args/` are the help texts. A command's first paragraph is its summary,
+//! and only `--help` prints the others. A flag's text says what it does, its unit and its default.
+//! A rare flag has `hide_short_help`, so that `-h` leaves it out.
+//!
+//! A new command also needs a task in `args/help.rs`, and an example in `args/examples.txt`.
 
 mod backup;
 mod cell;
 mod credentials;
+mod help;
 mod limits;
 pub(crate) mod moment;
 pub(crate) mod objects;
 pub(crate) mod past;
 mod tenant;
+#[cfg(test)]
+mod tests;
 mod top;
 mod transfer;
 pub(crate) mod undo;
 
+use std::ffi::OsString;
+
 use clap::builder::FalseyValueParser;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use tenure_provisioner::output::Format;
 
 pub(crate) use self::backup::{BackupArgs, BackupCommands, StoreArgs};
@@ -38,14 +46,15 @@ Exit status: 0 if done, 2 for unknown flags, else 1. With --detailed-exit-codes:
   5  a certificate is refused, or may not do this
   6  something exists already, or has to be done first";
 
-/// Administers the tenants of Tenure cells. Each tenant is an etcd of its own, for one control
-/// plane.
+/// Administers Tenure, a multi-tenant etcd. A cell is a cluster of tenured servers, and a tenant is
+/// a virtual etcd in a cell, for one Kubernetes control plane.
 #[derive(Parser)]
-#[command(name = "tenurectl", version, max_term_width = 100, after_help = EXIT_STATUS)]
+#[command(name = "tenurectl", version, max_term_width = help::COLUMNS_MAX, after_long_help = EXIT_STATUS)]
+#[command(mut_args = hide_if_rare)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// Format of the output.
+    /// Format of the output. Errors are always text, on standard error.
     #[arg(short, long, global = true, value_enum, default_value_t, help_heading = None::<&str>)]
     pub(crate) output: Format,
     /// Tells the kind of a failure by the exit status; tenurectl --help lists them.
@@ -55,45 +64,56 @@ pub(crate) struct Cli {
     pub(crate) command: Commands,
 }
 
+/// Leaves all but two of the flags that every command has to the long help.
+fn hide_if_rare(flag: clap::Arg) -> clap::Arg {
+    let is_rare = !["cell", "output"].contains(&flag.get_id().as_str());
+    flag.hide_short_help(is_rare)
+}
+
 #[derive(Subcommand)]
 pub(crate) enum Commands {
-    /// Makes certificates for a new cell, and shows the known cells, their members and limits.
+    /// Sets up, registers, shows, limits, drains, retires and restores cells, and issues
+    /// certificates for their administrators.
     #[command(subcommand)]
     Cell(CellCommands),
-    /// Creates, shows, limits, suspends and deletes tenants, and issues their credentials.
+    /// Creates, lists, limits, suspends, moves and deletes tenants, and issues their credentials.
+    /// Also migrates an etcd, inspects data, restores a tenant and undoes deletions.
     #[command(subcommand)]
     Tenant(TenantCommands),
-    /// Shows and verifies the backup that a cell keeps in an object store.
+    /// Shows and verifies the continuous backup that a cell keeps in an object store, and shreds
+    /// the backup of a deleted tenant.
+    ///
+    /// To get data back, use `tenant undo`, `tenant restore`, `tenant undelete` or `cell restore`.
     #[command(subcommand)]
     Backup(BackupCommands),
-    /// Shows all known cells and what is wrong with them, each with its remedy; exits with 1 if
-    /// there is a problem. Changes nothing.
+    /// Lists what is wrong in all known cells, with a remedy for each problem.
+    ///
+    /// The command changes nothing. It exits with 1 if there is a problem.
     Check,
-    /// Writes one page of HTML about all known cells or one tenant: findings, sizes, restorable
-    /// times, and writes and deletions over time. It has no values, and needs no network.
+    /// Writes an HTML page of problems, sizes, restorable times, writes and deletions.
+    ///
+    /// The page covers all known cells, or one tenant. It contains no values, and needs no network.
     Report(ReportArgs),
-    /// Shows what each tenant does, as it happens.
+    /// Shows each tenant's requests, traffic, CPU, watchers and size, live.
     Top(TopArgs),
-    /// Prints the script that completes tenurectl's commands in a shell.
+    /// Prints a shell's completion script.
     Completion {
         /// The shell.
         shell: clap_complete::Shell,
     },
 }
 
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory as _;
+impl Cli {
+    /// Returns the definition of the command line, with its tasks and examples.
+    fn with_help() -> clap::Command {
+        help::complete(Self::command())
+    }
 
-    #[test]
-    fn every_command_and_flag_has_help() {
-        let mut commands = vec![super::Cli::command()];
-        while let Some(command) = commands.pop() {
-            assert!(command.get_about().is_some(), "{command}");
-            for argument in command.get_arguments() {
-                assert!(argument.get_help().is_some(), "{command} {}", argument.get_id());
-            }
-            commands.extend(command.get_subcommands().cloned());
-        }
+    /// Reads a command line, which begins with the program's name.
+    ///
+    /// # Errors
+    /// If the command line is wrong, or asks for the help or the version.
+    pub(crate) fn read(words: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
+        Self::from_arg_matches(&Self::with_help().try_get_matches_from(words)?)
     }
 }

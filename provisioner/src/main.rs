@@ -16,7 +16,6 @@ mod target;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
 use tenure_provisioner::output::printable;
 use tenure_units::without_passwords;
 
@@ -24,7 +23,7 @@ use crate::args::Cli;
 use crate::commands::exit;
 
 fn main() -> ExitCode {
-    let cli = Cli::try_parse().unwrap_or_else(|error| exit_with(&error));
+    let cli = Cli::read(std::env::args_os()).unwrap_or_else(|error| exit_with(&error));
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&error.into(), exit::OTHER),

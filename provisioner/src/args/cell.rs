@@ -5,50 +5,82 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use tenure_provisioner::limits::{self, Setting};
 
-use super::backup::BackupArgs;
+use super::backup::{BackupArgs, show_store};
 use super::credentials::AdminCredentialsArgs;
-use super::limits::LimitArgs;
+use super::limits::{LimitArgs, show_all_limits};
 use super::moment::moment;
+use super::objects::word;
 use super::transfer::MoveArgs;
+use crate::target::{Mistake, Target};
 
 #[derive(Subcommand)]
 pub(crate) enum CellCommands {
-    /// Makes a CA, certificates for members and for an administrator, and prints the commands that
-    /// start the members.
+    /// Creates the CA and certificates of a cell, and prints the commands that start its members.
+    ///
+    /// The certificates are for the members and for one administrator. The output is for a shell,
+    /// whatever --output says.
     Init(InitArgs),
-    /// Adds a cell to the known ones, if it answers at --endpoint.
+    /// Adds a running cell to the known cells.
+    ///
+    /// The cell must answer at --endpoint. Later commands then find the cell without flags.
     Add {
         /// Name for the cell.
         name: String,
     },
-    /// Removes a cell from the known ones. The cell itself keeps running.
+    /// Removes a cell from the known cells. The cell keeps running.
     Remove {
         /// Name of the cell.
         name: String,
     },
     /// Lists the known cells and how full they are.
     List,
-    /// Shows the members of one cell and which are up. Needs no majority; exits with 1 if it is
-    /// lost.
-    Status,
-    /// Issues an administrator's certificate signed by the cell, to replace one that expires or was
-    /// revoked, or for another person.
-    AdminCredentials(AdminCredentialsArgs),
-    /// Changes the limits of all tenants of a cell that have none of their own; shows them if no
-    /// limit is given.
-    Limits(LimitArgs),
-    /// Changes how clients reach a cell: whether it is shared, and its stable address. Shows both
-    /// if no flag is given.
-    Access(AccessArgs),
-    /// Lists the certificates that a cell has signed for tenants and administrators, those that end
-    /// first at the top.
+    /// Shows a cell's members and their health.
+    ///
+    /// The command works without a quorum, and then exits with 1.
+    Status {
+        #[command(flatten)]
+        cell: CellName,
+    },
+    /// Issues an administrator's certificate.
+    ///
+    /// Use it for another person, or to replace a certificate that expires or was revoked.
+    AdminCredentials {
+        #[command(flatten)]
+        cell: CellName,
+        #[command(flatten)]
+        args: AdminCredentialsArgs,
+    },
+    /// Shows or sets the default limits of a cell's tenants.
+    ///
+    /// A default holds for each tenant that has no such limit of its own.
+    #[command(mut_args = show_all_limits)]
+    Limits {
+        #[command(flatten)]
+        cell: CellName,
+        #[command(flatten)]
+        limits: LimitArgs,
+    },
+    /// Shows or sets a cell's stable address, and whether the cell is shared.
+    Access {
+        #[command(flatten)]
+        cell: CellName,
+        #[command(flatten)]
+        args: AccessArgs,
+    },
+    /// Lists the certificates that a cell has issued, by expiry.
+    ///
+    /// The list has those of tenants and of administrators. The first to expire is at the top.
     Certificates {
+        #[command(flatten)]
+        cell: CellName,
         /// Lists only those of this tenant. Administrators belong to `default`.
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
     },
-    /// Moves all tenants of a cell to other cells while they serve, and shows which clients still
-    /// come here. An interrupted command goes on when it is given again.
+    /// Cordons a cell, moves all its tenants away while they serve, and shows which clients still
+    /// use the cell.
+    ///
+    /// If the command is interrupted, run it again and it continues.
     Drain {
         /// Name of the cell to be emptied.
         name: String,
@@ -58,8 +90,10 @@ pub(crate) enum CellCommands {
         #[command(flatten)]
         how: MoveArgs,
     },
-    /// Places no new tenant in a cell, unless the cell is named. That holds for all administrators
-    /// and for the operator.
+    /// Stops placing new tenants in a cell.
+    ///
+    /// That holds for all administrators and for the operator. A command that names the cell can
+    /// still place a tenant there.
     Cordon {
         /// Name of the cell.
         name: String,
@@ -69,7 +103,9 @@ pub(crate) enum CellCommands {
         /// Name of the cell.
         name: String,
     },
-    /// Shows or sets the load at which no new tenant is placed in a cell, unless the cell is named.
+    /// Shows or sets the load at which a cell gets no new tenants.
+    ///
+    /// A command that names the cell can still place a tenant there.
     Capacity {
         /// Name of the cell.
         name: String,
@@ -80,8 +116,10 @@ pub(crate) enum CellCommands {
         #[arg(long, value_name = "BYTES", value_parser = capacity)]
         stored_bytes: Option<u64>,
     },
-    /// Checks that nothing needs a cell any more, or names what does and exits with 1. Changes
-    /// nothing.
+    /// Checks that a cell can be shut down for good.
+    ///
+    /// The command changes nothing. If something still needs the cell, the command names it and
+    /// exits with 1.
     Retire {
         /// Name of the cell.
         name: String,
@@ -89,9 +127,37 @@ pub(crate) enum CellCommands {
         #[arg(long)]
         keep_backup: bool,
     },
-    /// Restores a cell that is gone from its backup: its settings and all tenants. Exits with 1 if
-    /// anything is left out. An interrupted command goes on when it is given again.
+    /// Restores the settings and all tenants of a lost cell from its backup, into a new cell.
+    ///
+    /// --cell names the new cell. The command exits with 1 if anything is left out. If the command
+    /// is interrupted, run it again and it continues.
     Restore(CellRestoreArgs),
+}
+
+/// The cell of a command that also works without its name.
+#[derive(Args)]
+pub(crate) struct CellName {
+    /// Name of the cell, in place of --cell. Default: the only known cell.
+    #[arg(value_parser = word)]
+    name: Option<String>,
+}
+
+impl CellName {
+    /// Returns the flags as if `--cell` had the name.
+    ///
+    /// # Errors
+    /// If `--cell` has another name.
+    pub(crate) fn choose(self, target: &Target) -> Result<Target, Mistake> {
+        let mut target = target.clone();
+        match (self.name, &target.cell) {
+            (Some(name), Some(flag)) if name != *flag => {
+                return Err(Mistake(format!("{name:?} and --cell {flag:?} name two cells: give one of them")));
+            }
+            (Some(name), _) => target.cell = Some(name),
+            (None, _) => {}
+        }
+        Ok(target)
+    }
 }
 
 /// Reads a capacity. 0: none.
@@ -115,6 +181,7 @@ pub(crate) struct AccessArgs {
 }
 
 #[derive(Args)]
+#[command(mut_args = show_store)]
 pub(crate) struct CellRestoreArgs {
     /// Restores the tenants as they were at this moment, such as 2026-01-31T12:00:00Z. Default: the
     /// newest that the backup has.
@@ -124,18 +191,18 @@ pub(crate) struct CellRestoreArgs {
     pub(crate) backup: BackupArgs,
     /// Keeps the tenants' revisions and histories. Only for clients that know no later revision
     /// than the backup has. Default: revisions rise, so that all clients read everything again.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) keep_revisions: bool,
     /// Also replaces tenants that have other data by now, which is lost.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) replace: bool,
     /// Takes the tenants of --backup-cell although other folders may have later writes. Their later
     /// revocations still hold.
-    #[arg(long, requires = "backup_cell")]
+    #[arg(long, requires = "backup_cell", hide_short_help = true)]
     pub(crate) allow_stale: bool,
     /// Takes a folder that a cell with the same CA still writes, for a rehearsal. Give no client
     /// the new cell.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) allow_running: bool,
     /// Checks everything and prints what would become of each tenant, but changes nothing.
     #[arg(long)]
@@ -145,22 +212,22 @@ pub(crate) struct CellRestoreArgs {
 #[derive(Args)]
 pub(crate) struct InitArgs {
     /// Directory for the certificates and keys.
-    #[arg(long)]
+    #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     /// Domain of the tenants' server names, NAME.DOMAIN. Default: none, only certificates say which
     /// tenant a client is.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) domain: Option<String>,
     /// A member and the names or addresses of its host, NAME=HOST[,HOST]…; once for each member.
-    #[arg(long = "member", required = true)]
+    #[arg(long = "member", value_name = "NAME=HOST", required = true)]
     pub(crate) members: Vec<String>,
     /// Keeps the CA in --out and signs certificates for these members, new ones if they have some.
     #[arg(long, conflicts_with = "force")]
     pub(crate) add_members: bool,
     /// Keeps the CA in --out, and makes all other files for a new cell, such as after a disaster.
-    #[arg(long, conflicts_with_all = ["force", "add_members"])]
+    #[arg(long, conflicts_with_all = ["force", "add_members"], hide_short_help = true)]
     pub(crate) existing_ca: bool,
     /// Replaces all files in --out, the CA too.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) force: bool,
 }

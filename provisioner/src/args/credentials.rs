@@ -13,7 +13,7 @@ fn days(text: &str) -> Result<u64, &'static str> {
 #[derive(Args)]
 pub(crate) struct AdminCredentialsArgs {
     /// Directory for admin.crt and admin.key, and for the cell's ca.crt if there is none yet.
-    #[arg(long)]
+    #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     /// The administrator's name, as the audit log shows it. Default: admin.
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -34,7 +34,7 @@ pub(crate) struct AdminCredentialsArgs {
 #[derive(Args, Clone)]
 pub(crate) struct CredentialsArgs {
     /// Directory for ca.crt, client.crt, client.key and apiserver-flags.
-    #[arg(long)]
+    #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
     /// Prints a Kubernetes Secret and, unless credentials are renewed, a JSON patch that adds it to
     /// the arguments, mounts and volumes of the first container of a kube-apiserver's Deployment.
@@ -44,10 +44,10 @@ pub(crate) struct CredentialsArgs {
     #[arg(long, default_value = "default")]
     pub(crate) namespace: String,
     /// Name of the Secret. Default: TENANT-etcd.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) secret_name: Option<String>,
     /// User inside the tenant. Default: the tenant's name, or when renewed the same user as before.
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "", hide_default_value = true, hide_short_help = true)]
     pub(crate) user: String,
     /// Days until the certificate expires, from 1 to 3650.
     #[arg(long, default_value_t = 365, value_parser = days)]

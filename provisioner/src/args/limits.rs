@@ -11,10 +11,17 @@ use crate::target::Mistake;
 /// Flags for all limits of a tenant, made from [`TENANT_LIMITS`]: those that were given, as text.
 pub(crate) struct LimitArgs(Vec<(&'static TenantLimit, String)>);
 
-/// The end of the help of each command that has [`LimitArgs`].
+const HEADING: &str = "Limits";
+
+/// The end of the long help of each command that has [`LimitArgs`].
 const LIMIT_VALUES: &str = "\
 Limits are numbers such as 500, 20M or 8GiB: K, M, G and T are powers of 1000, Ki, Mi, Gi and Ti of 1024.
 `none` means no limit. `default` removes a setting: then a tenant has its cell's limit, and a cell the default above.";
+
+/// Puts the limits into the short help, for a command that is about them.
+pub(super) fn show_all_limits(flag: Arg) -> Arg {
+    if flag.get_help_heading() == Some(HEADING) { flag.hide_short_help(false) } else { flag }
+}
 
 impl LimitArgs {
     fn flag(limit: &TenantLimit) -> String {
@@ -46,9 +53,10 @@ impl Args for LimitArgs {
                 Unit::Number => "NUMBER",
             };
             let help = StyledStr::from(limits::help(limit));
-            Arg::new(limit.name).long(Self::flag(limit)).value_name(value_name).help(help)
+            let flag = Arg::new(limit.name).long(Self::flag(limit)).value_name(value_name).help(help);
+            flag.help_heading(HEADING).hide_short_help(true)
         };
-        command.args(TENANT_LIMITS.iter().map(flag)).after_help(LIMIT_VALUES)
+        command.args(TENANT_LIMITS.iter().map(flag)).after_long_help(LIMIT_VALUES)
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {

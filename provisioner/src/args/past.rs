@@ -4,25 +4,37 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use tenure_admin_api::v1::PastMoment;
+use tenure_provisioner::output::shell_word;
 
 use super::moment::moment;
-use super::objects::{ObjectArgs, word};
+use super::objects::{ObjectArgs, objects_of, word};
 use super::undo::UndoArgs;
+use crate::target::Mistake;
 
 #[derive(Subcommand)]
 pub(crate) enum PastCommands {
-    /// Shows what fills a tenant or an etcd's snapshot: its limit, bytes by resource and by
-    /// namespace, and the objects with the most bytes, history and writes.
+    /// Shows what fills a tenant or an etcd snapshot, and who writes most.
+    ///
+    /// The output has the tenant's limit, the bytes by resource and by namespace, and the objects
+    /// with the most bytes, history and writes.
     Inspect(InspectArgs),
-    /// Lists the objects that were created, changed and deleted between two moments.
+    /// Lists the objects created, changed and deleted between two moments.
     Diff(DiffArgs),
-    /// Lists a tenant's changes with their time, revision and field manager, the oldest first.
+    /// Lists each change of a tenant's objects, with its time and field manager.
+    ///
+    /// The oldest change comes first. Without --from the list covers the hour before --to. Without
+    /// a backup it covers all since the last compaction.
     Log(LogArgs),
-    /// Prints an object as it is or was, as YAML that kubectl apply takes. With -o yaml or -o json
-    /// it prints all that is stored, such as the UID.
+    /// Prints a Kubernetes object as it is or was.
+    ///
+    /// The output is YAML that kubectl apply takes. With -o yaml or -o json it has all that is
+    /// stored, such as the UID. To see the tenant itself, use `tenant get`.
     Show(ShowArgs),
-    /// Writes objects of an earlier moment back into a live tenant, after showing its plan. Exits
-    /// with 1 if one cannot come back. An interrupted command goes on when it is given again.
+    /// Brings back deleted or changed objects, namespaces or Helm releases, while the tenant
+    /// serves.
+    ///
+    /// The command shows its plan and asks before it writes. It exits with 1 if an object cannot
+    /// come back. If the command is interrupted, run it again and it continues.
     Undo(UndoArgs),
 }
 
@@ -37,7 +49,7 @@ pub(crate) struct AtArgs {
     #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
     pub(crate) at: Option<i64>,
     /// As of this revision.
-    #[arg(long, value_name = "REVISION", conflicts_with = "at", value_parser = value_parser!(i64).range(1..))]
+    #[arg(long, value_name = "REVISION", conflicts_with = "at", value_parser = value_parser!(i64).range(1..), hide_short_help = true)]
     pub(crate) at_revision: Option<i64>,
 }
 
@@ -47,17 +59,19 @@ pub(crate) struct SpanArgs {
     #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
     pub(crate) from: Option<i64>,
     /// Begins after this revision.
-    #[arg(long, value_name = "REVISION", conflicts_with = "from", value_parser = value_parser!(i64).range(1..))]
+    #[arg(long, value_name = "REVISION", conflicts_with = "from", value_parser = value_parser!(i64).range(1..), hide_short_help = true)]
     pub(crate) from_revision: Option<i64>,
     /// Ends before this moment. Default: now.
     #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
     pub(crate) to: Option<i64>,
     /// Ends with this revision.
-    #[arg(long, value_name = "REVISION", conflicts_with = "to", value_parser = value_parser!(i64).range(1..))]
+    #[arg(long, value_name = "REVISION", conflicts_with = "to", value_parser = value_parser!(i64).range(1..), hide_short_help = true)]
     pub(crate) to_revision: Option<i64>,
 }
 
 #[derive(Args)]
+#[command(override_usage = "tenurectl tenant inspect [OPTIONS] <NAME> [OBJECT]...
+       tenurectl tenant inspect [OPTIONS] --from <FILE> [OBJECT]...")]
 pub(crate) struct InspectArgs {
     /// Name of the tenant. With --from there is none, and this is the first OBJECT.
     #[arg(required_unless_present = "from", value_parser = word)]
@@ -67,7 +81,7 @@ pub(crate) struct InspectArgs {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["at", "at_revision"])]
     pub(crate) from: Option<PathBuf>,
     /// Directory in which --from is unpacked. Default: that of the system for temporary files.
-    #[arg(long, value_name = "DIR", requires = "from")]
+    #[arg(long, value_name = "DIR", requires = "from", hide_short_help = true)]
     pub(crate) spool: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) at: AtArgs,
@@ -80,6 +94,7 @@ pub(crate) struct InspectArgs {
 
 #[derive(Args)]
 #[command(group(ArgGroup::new("beginning").args(["from", "from_revision"]).required(true)))]
+#[command(override_usage = "tenurectl tenant diff [OPTIONS] <NAME> [OBJECT]... --from <TIME>")]
 pub(crate) struct DiffArgs {
     /// Name of the tenant.
     pub(crate) name: String,
@@ -96,9 +111,6 @@ pub(crate) struct DiffArgs {
 }
 
 #[derive(Args)]
-#[command(
-    after_help = "Without --from it lists the hour before --to, or without a backup all since the last compaction."
-)]
 pub(crate) struct LogArgs {
     /// Name of the tenant.
     pub(crate) name: String,
@@ -113,27 +125,46 @@ pub(crate) struct LogArgs {
 }
 
 #[derive(Args)]
+#[command(override_usage = "tenurectl tenant show [OPTIONS] <NAME> <OBJECT>")]
 pub(crate) struct ShowArgs {
     /// Name of the tenant.
     pub(crate) name: String,
-    /// RESOURCE/NAME as kubectl takes it, or a key.
-    #[arg(value_parser = word)]
-    pub(crate) object: String,
+    /// RESOURCE/NAME or RESOURCE NAME as kubectl takes them, or a key.
+    #[arg(value_name = "OBJECT", value_parser = word)]
+    words: Vec<String>,
     /// Namespace of the object. Default: the only one that has it.
     #[arg(short, long, value_name = "NAME", value_parser = word)]
     pub(crate) namespace: Option<String>,
     #[command(flatten)]
     pub(crate) at: AtArgs,
     /// Prints the stored bytes, whatever they are. On a terminal they are escaped.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) raw: bool,
     /// Prints the data and the annotations of a Secret or of a Helm release, which are masked
     /// otherwise.
     #[arg(long)]
     pub(crate) show_secrets: bool,
     /// Keeps metadata.managedFields, and all else that is stored.
-    #[arg(long, conflicts_with = "raw")]
+    #[arg(long, conflicts_with = "raw", hide_short_help = true)]
     pub(crate) show_managed_fields: bool,
+}
+
+impl ShowArgs {
+    /// Returns the object, as `RESOURCE/NAME` or as a key.
+    ///
+    /// # Errors
+    /// If the words name none, or several.
+    pub(crate) fn object(&self) -> Result<String, Mistake> {
+        let name = shell_word(&self.name);
+        match &objects_of(&self.words)[..] {
+            [object] => Ok(object.clone()),
+            [] => Err(Mistake(format!(
+                "name an object, as in tenurectl tenant show {name} deployment/web; tenurectl tenant get {name} shows \
+                 the tenant itself"
+            ))),
+            several => Err(Mistake(format!("tenant show prints one object: choose one of {}", several.join(", ")))),
+        }
+    }
 }
 
 #[derive(Args)]

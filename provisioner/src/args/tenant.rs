@@ -5,40 +5,50 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use super::credentials::CredentialsArgs;
-use super::limits::LimitArgs;
+use super::limits::{LimitArgs, show_all_limits};
 use super::past::PastCommands;
 use super::transfer::{ImportArgs, MoveArgs, RestoreArgs, UndeleteArgs};
 
 #[derive(Subcommand)]
 pub(crate) enum TenantCommands {
-    /// Creates a tenant, an empty etcd. If one of that name exists, shows it and changes nothing.
+    /// Creates a tenant, an empty etcd.
+    ///
+    /// If a tenant has that name, the command shows the tenant and changes nothing.
     Create {
         /// Name of the tenant: 1 to 63 of a-z, 0-9 and inner hyphens.
         name: String,
         #[command(flatten)]
         limits: LimitArgs,
         /// A label, NAME=VALUE; may be repeated.
-        #[arg(long = "label")]
+        #[arg(long = "label", value_name = "NAME=VALUE")]
         labels: Vec<String>,
     },
-    /// Makes a tenant of an etcd's snapshot or database, with its revisions, history, leases, users
-    /// and roles. An interrupted restore continues when the command is given again.
+    /// Restores a tenant to a point in time or a revision, or from an etcd snapshot.
+    ///
+    /// A snapshot brings its revisions, history, leases, users and roles. To take a snapshot, see
+    /// `tenant credentials`. To bring back only some objects, use `tenant undo`.
+    ///
+    /// If the command is interrupted, run it again and it continues.
     Restore {
         /// Name of the tenant.
         name: String,
         #[command(flatten)]
         args: RestoreArgs,
     },
-    /// Makes a tenant of an etcd or a kine that runs, or of a tenant of another cell, while it
-    /// serves. An interrupted import continues when the command is given again.
+    /// Migrates a running etcd, kine or tenant of another cell into a tenant.
+    ///
+    /// The source keeps serving meanwhile. If the command is interrupted, run it again and it
+    /// continues.
     Import {
         /// Name of the tenant.
         name: String,
         #[command(flatten)]
         args: ImportArgs,
     },
-    /// Copies a tenant within its cell, with its revisions, history, leases, users and roles. An
-    /// interrupted copy continues when the command is given again.
+    /// Copies a tenant within its cell, as it is or was at a revision.
+    ///
+    /// The copy has the revisions, history, leases, users and roles. If the command is interrupted,
+    /// run it again and it continues.
     Clone {
         /// Name of the tenant to be copied.
         from: String,
@@ -51,11 +61,12 @@ pub(crate) enum TenantCommands {
         #[command(flatten)]
         limits: LimitArgs,
         /// A label of the copy, NAME=VALUE; may be repeated.
-        #[arg(long = "label")]
+        #[arg(long = "label", value_name = "NAME=VALUE")]
         labels: Vec<String>,
     },
-    /// Moves a tenant to another cell while it serves. Its clients keep their connections to the
-    /// old cell, which passes them on.
+    /// Moves a tenant to another cell while it serves, or cancels or takes over such a move.
+    ///
+    /// Clients keep their connections to the old cell, which forwards them.
     Move {
         /// Name of the tenant.
         name: String,
@@ -66,58 +77,68 @@ pub(crate) enum TenantCommands {
         #[arg(long, conflicts_with = "dry_run")]
         cancel: bool,
         /// Has that cell serve the whole copy of an unfinished move, because the old cell is lost.
-        #[arg(long, conflicts_with_all = ["dry_run", "cancel"])]
+        #[arg(long, conflicts_with_all = ["dry_run", "cancel"], hide_short_help = true)]
         take_over: bool,
         #[command(flatten)]
         how: MoveArgs,
     },
-    /// Shows a tenant; with -o json or -o yaml also its limits, labels, usage and revoked
-    /// certificates.
+    /// Shows a tenant's cell, state, size and alarms.
+    ///
+    /// With -o json or -o yaml the output also has its limits, labels, usage and revoked
+    /// certificates. To print a Kubernetes object, use `tenant show`.
     Get {
         /// Name of the tenant.
         name: String,
     },
-    /// Lists the tenants of all known cells, or of those that --cell or --endpoint names.
+    /// Lists the tenants of all known cells.
+    ///
+    /// --cell or --endpoint chooses one cell.
     List {
         /// Lists only tenants with this label, NAME=VALUE; may be repeated, for tenants with all of
         /// them.
-        #[arg(long = "label")]
+        #[arg(long = "label", value_name = "NAME=VALUE")]
         labels: Vec<String>,
         /// Also lists deleted tenants whose disk space is not released yet.
         #[arg(long)]
         deleting: bool,
     },
-    /// Changes a tenant's limits; shows them if no limit is given.
+    /// Shows or sets a tenant's limits.
+    #[command(mut_args = show_all_limits)]
     Limits {
         /// Name of the tenant.
         name: String,
         #[command(flatten)]
         limits: LimitArgs,
     },
-    /// Sets and removes a tenant's labels.
+    /// Shows, sets or removes a tenant's labels.
     Labels {
         /// Name of the tenant.
         name: String,
-        /// NAME=VALUE sets a label, NAME- removes it.
-        #[arg(required = true)]
+        /// NAME=VALUE sets a label, NAME- removes it. Default: shows the labels.
         labels: Vec<String>,
     },
-    /// Closes a tenant's connections and accepts no new ones. Its leases do not expire meanwhile.
+    /// Closes a tenant's connections and refuses new ones.
+    ///
+    /// The tenant's leases do not expire meanwhile.
     Suspend {
         /// Name of the tenant.
         name: String,
     },
-    /// Returns a suspended or read-only tenant to normal use.
+    /// Returns a suspended or read-only tenant to normal.
     Resume {
         /// Name of the tenant.
         name: String,
     },
-    /// Refuses requests that make a tenant grow. It can still read, watch, delete and compact.
+    /// Refuses the requests that make a tenant grow.
+    ///
+    /// The tenant can still read, watch, delete and compact.
     ReadOnly {
         /// Name of the tenant.
         name: String,
     },
-    /// Discards a tenant's history and frees its space. Watchers that lag read everything again.
+    /// Discards a tenant's history to free its space.
+    ///
+    /// Watchers that lag read everything again.
     Compact {
         /// Name of the tenant.
         name: String,
@@ -125,22 +146,29 @@ pub(crate) enum TenantCommands {
         #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
         revision: Option<i64>,
     },
-    /// Clears a tenant's alarms, so that it can write again. Compact it or raise its limit first.
+    /// Clears a tenant's alarms, so that it can write again.
+    ///
+    /// Compact the tenant or raise its limit first.
     Disarm {
         /// Name of the tenant.
         name: String,
     },
-    /// Lets nobody delete or replace a tenant. It can still move.
+    /// Prevents deleting or replacing a tenant.
+    ///
+    /// The tenant can still move.
     Protect {
         /// Name of the tenant.
         name: String,
     },
-    /// Ends a tenant's protection.
+    /// Allows deleting or replacing a tenant again.
     Unprotect {
         /// Name of the tenant.
         name: String,
     },
     /// Deletes a tenant with all its data.
+    ///
+    /// If the cell keeps a backup, `tenant undelete` brings the tenant back until the retention
+    /// ends.
     Delete {
         /// Name of the tenant.
         name: String,
@@ -148,24 +176,29 @@ pub(crate) enum TenantCommands {
         #[arg(long)]
         yes: bool,
     },
-    /// Brings a deleted or lost tenant back from the backup of its last cell, as of its last write,
-    /// with its UID and the credentials that counted then.
+    /// Brings a deleted or lost tenant back from the backup.
+    ///
+    /// The tenant returns as of its last write, from the backup of its last cell. It has its UID,
+    /// and the credentials that were valid then.
     Undelete {
         /// Name that the tenant had.
         name: String,
         #[command(flatten)]
         args: UndeleteArgs,
     },
-    /// Shows how many keys and bytes a tenant has, by Kubernetes resource (the first two parts of a
-    /// key). Reads all its keys.
+    /// Counts a tenant's keys and bytes by resource.
+    ///
+    /// The command reads all the tenant's keys, and groups them by their first two parts. `tenant
+    /// inspect` also shows history and namespaces.
     Usage {
         /// Name of the tenant.
         name: String,
     },
     #[command(flatten)]
     Past(PastCommands),
-    /// Makes a key for a client of a tenant and a certificate signed by the cell, with the flags
-    /// for a kube-apiserver.
+    /// Issues a client certificate, with the flags or the Secret for a kube-apiserver.
+    ///
+    /// etcdctl takes the same files, for example to save a snapshot of the tenant.
     Credentials {
         /// Name of the tenant.
         name: String,
@@ -175,7 +208,7 @@ pub(crate) enum TenantCommands {
         #[arg(long)]
         force: bool,
     },
-    /// Replaces the credentials in --out with new ones.
+    /// Replaces the credentials in a directory, and can revoke the old ones.
     Rotate {
         /// Name of the tenant.
         name: String,
@@ -186,7 +219,7 @@ pub(crate) enum TenantCommands {
         #[arg(long)]
         revoke_old: bool,
     },
-    /// Revokes certificates of a tenant and closes the connections that use them.
+    /// Revokes one or all certificates of a tenant, and closes their connections.
     Revoke {
         /// Name of the tenant; `default` also for an administrator's certificate.
         name: String,
@@ -198,11 +231,12 @@ pub(crate) enum TenantCommands {
         all: bool,
         /// With --all: a moment in place of now, such as 2026-01-31T12:00:00Z or -10m. A repeated
         /// command with the same moment spares certificates issued since.
-        #[arg(long, value_name = "TIME", requires = "all", allow_hyphen_values = true)]
+        #[arg(long, value_name = "TIME", requires = "all", allow_hyphen_values = true, hide_short_help = true)]
         before: Option<String>,
     },
-    /// Sets the CA that signs this tenant's client certificates, or returns to the cell's.
-    /// Connections are closed; clients reconnect.
+    /// Sets the CA of a tenant's client certificates, or returns to the cell's CA.
+    ///
+    /// The tenant's connections are closed, and its clients reconnect.
     TrustedCa {
         /// Name of the tenant.
         name: String,

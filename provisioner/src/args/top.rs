@@ -23,7 +23,7 @@ pub(crate) struct TopArgs {
     #[arg(long, value_enum, default_value_t)]
     pub(crate) sort: Sort,
     /// Seconds from one measurement to the next.
-    #[arg(long, default_value = "2", value_parser = seconds)]
+    #[arg(long, default_value = "2", value_parser = seconds, hide_short_help = true)]
     pub(crate) interval: Duration,
     /// Prints one measurement and ends.
     #[arg(long)]
@@ -33,6 +33,6 @@ pub(crate) struct TopArgs {
     pub(crate) rows: usize,
     /// Also shows the three Kubernetes resources with the most keys of each shown tenant. Reads all
     /// their keys, once a minute.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) resources: bool,
 }

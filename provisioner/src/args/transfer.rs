@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use tenure_provisioner::selection::KeySelection;
 
 use super::backup::{BackupArgs, StoreArgs};
@@ -17,7 +17,7 @@ pub(crate) struct MoveArgs {
     pub(crate) dry_run: bool,
     /// Lets a tenant that has a backup go to a cell that keeps none. With --take-over: goes on
     /// although a store of backups does not answer.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) without_backup: bool,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct UndeleteArgs {
     #[command(flatten)]
     pub(crate) store: StoreArgs,
     /// Folder whose state is taken, if two cells have served the tenant at the same time.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     pub(crate) backup_cell: Option<String>,
 }
 
@@ -38,14 +38,14 @@ pub(crate) struct UndeleteArgs {
 pub(crate) struct SelectionArgs {
     /// Takes only keys that begin with this, such as /acme/, without users and roles. For an etcd
     /// that several control planes share.
-    #[arg(long, value_name = "KEY")]
+    #[arg(long, value_name = "KEY", hide_short_help = true)]
     prefix: Option<String>,
     /// Removes --prefix from the keys, but for a slash at its end: /acme/pods/a becomes /pods/a.
-    #[arg(long, requires = "prefix")]
+    #[arg(long, requires = "prefix", hide_short_help = true)]
     strip_prefix: bool,
     /// With --strip-prefix: also takes values that kube-apiserver has encrypted with aesgcm or KMS.
     /// It cannot decrypt them under their new keys.
-    #[arg(long, requires = "strip_prefix")]
+    #[arg(long, requires = "strip_prefix", hide_short_help = true)]
     pub(crate) allow_unreadable_values: bool,
 }
 
@@ -73,7 +73,13 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) from_key: Option<PathBuf>,
     /// A user of the etcd with the role root, USER:PASSWORD.
-    #[arg(long, value_name = "USER:PASSWORD", env = "TENURECTL_FROM_USER", hide_env_values = true)]
+    #[arg(
+        long,
+        value_name = "USER:PASSWORD",
+        env = "TENURECTL_FROM_USER",
+        hide_env_values = true,
+        hide_short_help = true
+    )]
     pub(crate) from_user: Option<String>,
     #[command(flatten)]
     pub(crate) selection: SelectionArgs,
@@ -83,7 +89,7 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     pub(crate) cut_over: bool,
     /// With --cut-over: how many seconds without a write show that nothing writes any more.
-    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds, hide_short_help = true)]
     pub(crate) silence: Duration,
     /// Replaces the tenant of this name. It serves until the import ends, and keeps its limits,
     /// labels and credentials. Its clients then read everything again.
@@ -91,24 +97,29 @@ pub(crate) struct ImportArgs {
     pub(crate) replace: bool,
     /// Directory for the snapshot and for changes that wait. Default: that of the system for
     /// temporary files.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", hide_short_help = true)]
     pub(crate) spool: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) limits: LimitArgs,
     /// A label of a new tenant, NAME=VALUE; may be repeated.
-    #[arg(long = "label")]
+    #[arg(long = "label", value_name = "NAME=VALUE", hide_short_help = true)]
     pub(crate) labels: Vec<String>,
 }
 
 /// What to restore, and how.
 #[derive(Args)]
+#[command(group(ArgGroup::new("source").args(["from", "at", "at_revision", "cancel"]).required(true).multiple(true)))]
+#[command(override_usage = "tenurectl tenant restore [OPTIONS] <NAME> --at <TIME>
+       tenurectl tenant restore [OPTIONS] <NAME> --at-revision <REVISION>
+       tenurectl tenant restore [OPTIONS] <NAME> --from <FILE>
+       tenurectl tenant restore [OPTIONS] <NAME> --cancel")]
 pub(crate) struct RestoreArgs {
     /// File that etcdctl snapshot save wrote, or the member/snap/db of a stopped etcd. It may be
     /// packed with zip, gzip, zlib, zstd or tar; - is standard input.
-    #[arg(long, value_name = "FILE", required_unless_present_any = ["cancel", "at_revision", "at"])]
+    #[arg(long, value_name = "FILE")]
     pub(crate) from: Option<PathBuf>,
     /// Directory in which --from is unpacked. Default: that of the system for temporary files.
-    #[arg(long, value_name = "DIR", requires = "from")]
+    #[arg(long, value_name = "DIR", requires = "from", hide_short_help = true)]
     pub(crate) spool: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) selection: SelectionArgs,
@@ -138,14 +149,14 @@ pub(crate) struct RestoreArgs {
     pub(crate) replace: bool,
     /// Keeps the revisions of the file that replaces a tenant, or of a deleted tenant that comes
     /// back. Only for clients that know none later than those; others would miss changes.
-    #[arg(long, conflicts_with = "bump_revision")]
+    #[arg(long, conflicts_with = "bump_revision", hide_short_help = true)]
     pub(crate) keep_revisions: bool,
     /// Raises the revision by this number, for clients that know later revisions than the file has.
-    #[arg(long, value_name = "NUMBER", requires = "mark_compacted")]
+    #[arg(long, value_name = "NUMBER", requires = "mark_compacted", hide_short_help = true)]
     pub(crate) bump_revision: Option<u64>,
     /// With --bump-revision: marks everything before the new revision as compacted, so that clients
     /// read everything again.
-    #[arg(long, requires = "bump_revision")]
+    #[arg(long, requires = "bump_revision", hide_short_help = true)]
     pub(crate) mark_compacted: bool,
     /// Finds or checks the source and prints the plan, but changes nothing.
     #[arg(long, conflicts_with = "cancel")]
@@ -156,6 +167,6 @@ pub(crate) struct RestoreArgs {
     #[command(flatten)]
     pub(crate) limits: LimitArgs,
     /// A label of a new tenant, NAME=VALUE; may be repeated.
-    #[arg(long = "label")]
+    #[arg(long = "label", value_name = "NAME=VALUE", hide_short_help = true)]
     pub(crate) labels: Vec<String>,
 }

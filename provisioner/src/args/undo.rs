@@ -8,6 +8,7 @@ use super::objects::{ObjectArgs, word};
 
 #[derive(Args)]
 #[command(mut_group("selection", |group| group.required(true).args(["release", "selector"])))]
+#[command(override_usage = "tenurectl tenant undo [OPTIONS] <NAME> [OBJECT]... --to <TIME>")]
 pub(crate) struct UndoArgs {
     /// Name of the tenant.
     pub(crate) name: String,
@@ -20,14 +21,16 @@ pub(crate) struct UndoArgs {
     #[arg(short = 'l', long, value_name = "LABELS")]
     selector: Option<LabelSelector>,
     /// Leaves out this RESOURCE/NAME, RESOURCE or key, and its dependents; may be repeated.
-    #[arg(long, value_name = "OBJECT", value_delimiter = ',', value_parser = word)]
+    #[arg(long, value_name = "OBJECT", value_delimiter = ',', value_parser = word, hide_short_help = true)]
     except: Vec<String>,
     /// Takes the objects as they were at this moment, such as 2026-01-31T12:00:00Z or -10m. A time
     /// that tenant log shows is before that change.
-    #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true, required_unless_present = "to_revision")]
+    #[arg(long, visible_alias = "at", value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
+    #[arg(required_unless_present = "to_revision")]
     pub(crate) to: Option<i64>,
     /// Takes them as they were at this revision.
-    #[arg(long, value_name = "REVISION", conflicts_with = "to", value_parser = value_parser!(i64).range(1..))]
+    #[arg(long, visible_alias = "at-revision", value_name = "REVISION", value_parser = value_parser!(i64).range(1..))]
+    #[arg(conflicts_with = "to", hide_short_help = true)]
     pub(crate) to_revision: Option<i64>,
     /// Also gives selected objects that exist their former content. They keep their status, and
     /// whatever may only grow or be set once.
@@ -38,7 +41,7 @@ pub(crate) struct UndoArgs {
     pub(crate) delete: bool,
     /// Also writes values that are damaged, or whose key of encryption may be gone. If the
     /// kube-apiserver cannot read one, all its lists of the resource fail.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) allow_unreadable_values: bool,
     /// Prints the plan, but changes nothing.
     #[arg(long, conflicts_with = "yes")]

@@ -92,11 +92,15 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             CellCommands::Add { name } => cell::add(target, name).await,
             CellCommands::Remove { name } => cell::remove(target, &name),
             CellCommands::List => cell::list(target, format).await,
-            CellCommands::Status => cell::status(target, format).await,
-            CellCommands::AdminCredentials(args) => credentials::issue_admin(target, format, &args).await,
-            CellCommands::Limits(limits) => cell::limits(target, format, &limits).await,
-            CellCommands::Access(args) => access::run(target, format, args).await,
-            CellCommands::Certificates { tenant } => access::certificates(target, format, tenant).await,
+            CellCommands::Status { cell } => cell::status(&cell.choose(target)?, format).await,
+            CellCommands::AdminCredentials { cell, args } => {
+                credentials::issue_admin(&cell.choose(target)?, format, &args).await
+            }
+            CellCommands::Limits { cell, limits } => cell::limits(&cell.choose(target)?, format, &limits).await,
+            CellCommands::Access { cell, args } => access::run(&cell.choose(target)?, format, args).await,
+            CellCommands::Certificates { cell, tenant } => {
+                access::certificates(&cell.choose(target)?, format, tenant).await
+            }
             CellCommands::Drain { name, to_cell, how } => {
                 moves::drain(target, format, &name, to_cell.as_deref(), how).await
             }
@@ -129,6 +133,9 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             TenantCommands::Get { name } => tenant::get(target, format, &name).await,
             TenantCommands::List { labels, deleting } => tenant::list(target, format, &labels, deleting).await,
             TenantCommands::Limits { name, limits } => tenant::limits(target, format, name, &limits).await,
+            TenantCommands::Labels { name, labels } if labels.is_empty() => {
+                tenant::show_labels(target, format, &name).await
+            }
             TenantCommands::Labels { name, labels } => tenant::labels(target, format, name, labels).await,
             TenantCommands::Suspend { name } => tenant::set_state(target, format, name, State::Suspended).await,
             TenantCommands::Resume { name } => tenant::set_state(target, format, name, State::Active).await,

@@ -145,6 +145,15 @@ pub(crate) async fn limits(target: &Target, format: Format, name: String, limits
     )
 }
 
+/// Prints a tenant's labels. The data for programs is the whole tenant, as after a change.
+pub(crate) async fn show_labels(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {
+    let (Reached { cell, .. }, tenant) = target.tenant(name).await?;
+    let mut rows: Vec<_> =
+        tenant.labels.iter().map(|(label, value)| vec![cell.name.clone(), label.clone(), value.clone()]).collect();
+    rows.sort();
+    print_as(format, || output::table(&["CELL", "LABEL", "VALUE"], &rows), || output::tenant(&cell.name, &tenant))
+}
+
 pub(crate) async fn labels(target: &Target, format: Format, name: String, labels: Vec<String>) -> anyhow::Result<()> {
     let (gone, kept): (Vec<String>, Vec<String>) =
         labels.into_iter().partition(|label| label.ends_with('-') && !label.contains('='));

@@ -101,12 +101,27 @@ fn describe(page: &mut String, command: &[&str], inherited: &[(String, String)])
     let output = Command::new(program(command[0])).args(&command[1..]).arg("--help").env_clear().output().unwrap();
     assert!(output.status.success(), "{command:?}: {output:?}");
     *page += &format!("\n{} {}\n", if command.len() == 1 { "##" } else { "###" }, command.join(" "));
+    let help = String::from_utf8(output.stdout).unwrap();
+    let (help, usage) = cut_block(&help, "Usage:");
+    let (help, examples) = cut_block(&help, "Examples:");
     let (mut known, mut subcommands) = (inherited.to_vec(), Vec::new());
-    for (text, mut entries) in sections(&String::from_utf8(output.stdout).unwrap()) {
-        if text == "Commands:" {
-            subcommands.extend(entries.into_iter().map(|(name, _)| name).filter(|name| name != "help"));
-        } else if text.starts_with("Usage:") {
-            *page += &format!("\n`{}`\n", text.trim_start_matches("Usage: "));
+    for (text, mut entries) in sections(&help) {
+        // Flags begin with a dash, arguments with a bracket, and exit codes with a digit.
+        if entries.first().is_some_and(|(name, _)| name.starts_with(char::is_alphabetic)) {
+            for name in entries.iter().filter_map(|(name, _)| name.split(' ').next()) {
+                subcommands.extend(Some(name.to_string()).filter(|name| !subcommands.contains(name)));
+            }
+            if command.len() == 1 {
+                *page += &format!("\n| {} | |\n|---|---|\n", text.trim_end_matches(':'));
+                page.extend(entries.iter().map(|(name, text)| {
+                    format!("| [`{name}`](#{}-{}) | {} |\n", command[0], name.replace(' ', "-"), escaped(text))
+                }));
+            }
+        } else if text == "Usage:" {
+            *page += &format!("\n```text\n{}\n```\n", usage.lines().map(str::trim).collect::<Vec<_>>().join("\n"));
+        } else if text == "Examples:" {
+            let lines: Vec<_> = examples.lines().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
+            *page += &format!("\n```sh\n{}\n```\n", lines.join("\n").trim());
         } else if entries.is_empty() {
             *page += &format!("\n{}\n", escaped(&text));
         } else {
@@ -124,6 +139,16 @@ fn describe(page: &mut String, command: &[&str], inherited: &[(String, String)])
     for name in subcommands {
         describe(page, &[command, &[&name]].concat(), &known);
     }
+}
+
+/// Takes out what follows a heading, up to the next line that is not indented. Returns the rest of
+/// the help, which keeps the heading, and that block.
+fn cut_block(help: &str, heading: &str) -> (String, String) {
+    let Some((before, after)) = help.split_once(heading) else { return (help.to_string(), String::new()) };
+    let mut lines = after.split_inclusive('\n');
+    let mut block = lines.next().unwrap_or_default().to_string();
+    block.extend(lines.take_while(|line| line.starts_with([' ', '\n'])));
+    (format!("{before}{heading}\n\n{}", &after[block.len()..]), block.trim_end().to_string())
 }
 
 /// Splits a help into paragraphs, each with the indented entries that follow it.

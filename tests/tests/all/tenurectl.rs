@@ -206,6 +206,7 @@ fn a_new_tenant_goes_where_there_is_room() {
 const COMMANDS: &[&str] = &[
     "cell list",
     "cell status",
+    "cell status east",
     "cell limits --leases 700",
     "cell admin-credentials --out admin --force",
     "tenant create acme --label a=b",
@@ -221,6 +222,7 @@ const COMMANDS: &[&str] = &[
     "tenant list --deleting",
     "tenant limits acme --watchers 5",
     "tenant labels acme c=d",
+    "tenant labels acme",
     "tenant suspend acme",
     "tenant read-only acme",
     "tenant resume acme",
@@ -274,12 +276,11 @@ const WITHOUT_DATA: &[&str] = &[
     "report",
 ];
 
-/// The subcommands that `--help` lists for a command.
-fn below(operator: &Operator, command: &str) -> Vec<String> {
-    let help = operator.said(format!("{command} --help").trim_start());
-    let list = help.split("Commands:\n").nth(1).unwrap().split("\n\n").next().unwrap();
-    let names = list.lines().filter_map(|line| line.split_whitespace().next());
-    names.filter(|name| *name != "help").map(|name| format!("{command} {name}").trim_start().to_string()).collect()
+/// The commands that `--help` lists under its tasks.
+fn listed_commands(operator: &Operator) -> BTreeSet<String> {
+    let help = operator.said("--help");
+    let rows = help.lines().take_while(|line| *line != "Options:").filter_map(|line| line.strip_prefix("  "));
+    rows.filter_map(|row| row.split("  ").next()).filter(|name| !name.is_empty()).map(str::to_string).collect()
 }
 
 /// Names of the cells in the data: that of the whole, or those of all rows.
@@ -291,14 +292,11 @@ fn cells_in(data: &Value) -> BTreeSet<&str> {
 #[test]
 fn every_command_prints_for_people_and_for_programs() {
     let operator = Operator::new();
-    let mut wanted: BTreeSet<String> =
-        ["backup", "cell", "tenant"].iter().flat_map(|of| below(&operator, of)).collect();
-    wanted.extend(below(&operator, "").into_iter().filter(|of| !["backup", "cell", "tenant"].contains(&of.as_str())));
     let given = COMMANDS.iter().chain(WITHOUT_DATA).map(|line| {
         let words = if ["backup", "cell", "tenant"].iter().any(|of| line.starts_with(of)) { 2 } else { 1 };
         line.split(' ').take(words).collect::<Vec<_>>().join(" ")
     });
-    assert_eq!(given.collect::<BTreeSet<_>>(), wanted);
+    assert_eq!(given.collect::<BTreeSet<_>>(), listed_commands(&operator));
 
     let (_server, _) = operator.cell();
     operator.said("cell add east --endpoint unix:default.tenure/admin.sock");

@@ -20,12 +20,12 @@ use super::reading::{OBJECT_HEAD, Reading, object_row, with_object};
 use crate::args::past::{InspectArgs, moment_of};
 use crate::commands::print::print_as;
 
-pub(super) async fn run(reading: Reading<'_>, args: InspectArgs) -> anyhow::Result<()> {
+pub(super) async fn run(reading: Reading<'_>, mut args: InspectArgs) -> anyhow::Result<()> {
     // A file has no name, so all words are objects.
-    let (tenant, first_object) =
-        if args.from.is_some() { (None, args.name.as_deref()) } else { (args.name.as_deref(), None) };
-    let (name, rows, mut selection) = (tenant.unwrap_or("the file"), args.rows.into(), args.objects.read());
-    first_object.into_iter().for_each(|text| selection.add(text));
+    if let Some(word) = args.name.take_if(|_| args.from.is_some()) {
+        args.objects.prepend(word);
+    }
+    let (name, rows, selection) = (args.name.as_deref().unwrap_or("the file"), args.rows.into(), args.objects.read());
     let (all, present) = match &args.from {
         Some(path) => {
             let all = of_file(reading, name, path, &args, selection).await;
@@ -37,7 +37,7 @@ pub(super) async fn run(reading: Reading<'_>, args: InspectArgs) -> anyhow::Resu
         }
     };
     reading.pause(name);
-    let is_whole = first_object.is_none() && args.objects.words().is_empty();
+    let is_whole = args.objects.words().is_empty();
     if !is_whole && all.summary.total.bytes() == 0 {
         eprintln!("tenurectl: nothing is selected; without objects and namespaces this command lists the names");
     }

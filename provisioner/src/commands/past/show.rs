@@ -13,8 +13,9 @@ use crate::args::past::{ShowArgs, moment_of};
 use crate::commands::print::print;
 
 pub(super) async fn run(reading: Reading<'_>, args: ShowArgs) -> anyhow::Result<()> {
+    let wanted = args.object()?;
     let (mut reader, at) = (reading.open(&args.name).await?, moment_of(args.at.at, args.at.at_revision));
-    let (name, version) = state::object(&mut reader, (&args.object, args.namespace), at).await?;
+    let (name, version) = state::object(&mut reader, (&wanted, args.namespace), at).await?;
     reading.pause(&args.name);
     let (decoded, shown) = (KubeObject::decode(&version.value), printable(&name.to_string()));
     let is_named_secret = name.is("secrets") || (name.is("configmaps") && name.name.starts_with("sh.helm.release."));

@@ -1,0 +1,97 @@
+//! What the help has besides clap's own parts: the commands by task, and the examples.
+//!
+//! Both go into a command's template. clap wraps no template, so an example stays a command that
+//! can be copied, however narrow the terminal is.
+
+use clap::Command;
+
+/// The help is as wide as the terminal, up to this.
+pub(super) const COLUMNS_MAX: usize = 100;
+
+/// Every command, under the task that it is for.
+pub(super) const TASKS: &[(&str, &[&str])] = &[
+    ("Create and delete tenants", &["tenant create", "tenant list", "tenant get", "tenant labels", "tenant delete"]),
+    ("Give clients access", &["tenant credentials", "tenant rotate", "tenant revoke", "tenant trusted-ca"]),
+    ("Find what is wrong", &["check", "top", "report", "cell status"]),
+    ("Look inside a tenant", &["tenant inspect", "tenant usage", "tenant log", "tenant diff", "tenant show"]),
+    ("Get data back", &["tenant undo", "tenant restore", "tenant undelete", "cell restore"]),
+    ("Migrate, copy and move tenants", &["tenant import", "tenant clone", "tenant move"]),
+    ("Set limits and free space", &["tenant limits", "cell limits", "tenant compact", "tenant disarm"]),
+    (
+        "Suspend and protect tenants",
+        &["tenant suspend", "tenant read-only", "tenant resume", "tenant protect", "tenant unprotect"],
+    ),
+    (
+        "Look after the backup",
+        &["backup status", "backup list", "backup verify", "backup cells", "backup keys", "backup shred"],
+    ),
+    (
+        "Set up cells",
+        &["cell init", "cell add", "cell list", "cell access", "cell admin-credentials", "cell certificates"],
+    ),
+    (
+        "Fill and empty cells",
+        &["cell capacity", "cell cordon", "cell uncordon", "cell drain", "cell retire", "cell remove"],
+    ),
+    ("Set up your shell", &["completion"]),
+];
+
+/// A line `== COMMAND` begins the examples of a command, and an empty line separates them.
+const EXAMPLES: &str = include_str!("examples.txt");
+
+/// Adds the tasks and the examples to the help of the program and of all its commands.
+pub(super) fn complete(program: Command) -> Command {
+    let name = program.get_name().to_string();
+    with_template(program, &name)
+}
+
+/// Returns the examples of a command, whose `path` is such as `tenurectl tenant create`.
+pub(super) fn examples(path: &str) -> &'static str {
+    let mut sections = EXAMPLES.split("== ").filter_map(|section| section.split_once('\n'));
+    sections.find(|(command, _)| *command == path).map_or("", |(_, text)| text.trim_end())
+}
+
+fn with_template(command: Command, path: &str) -> Command {
+    let style = *command.get_styles().get_header();
+    let heading = |text: &str| format!("{style}{text}:{style:#}\n");
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_string();
+    if command.has_subcommands() {
+        for (task, list) in lists_by_task(&command, path) {
+            template += &format!("{}{list}\n", heading(task));
+        }
+        template += &format!("{}{{options}}", heading("Options"));
+    } else {
+        template += "{all-args}";
+    }
+    template += &format!("{{after-help}}\n\n{}", heading("Examples"));
+    template.extend(examples(path).lines().map(|line| format!("  {line}").trim_end().to_string() + "\n"));
+    if command.has_subcommands() {
+        template += &format!("\n`{path} COMMAND -h` has examples, and --help adds the rare flags.\n");
+    }
+    command.help_template(template).mut_subcommands(|below| {
+        let path = format!("{path} {}", below.get_name());
+        with_template(below, &path)
+    })
+}
+
+/// Returns each task that has commands below `parent`, with the list of those commands.
+///
+/// clap has one heading for all subcommands. So each task becomes a command of its own, whose list
+/// clap lays out and wraps.
+fn lists_by_task(parent: &Command, path: &str) -> Vec<(&'static str, String)> {
+    let prefix = path.split_once(' ').map(|(_, group)| format!("{group} ")).unwrap_or_default();
+    let below =
+        |commands: &[&'static str]| commands.iter().filter_map(|name| name.strip_prefix(&prefix)).collect::<Vec<_>>();
+    let width = TASKS.iter().flat_map(|(_, commands)| below(commands)).map(str::len).max().unwrap_or(0);
+    let entry = |name: &str| {
+        let command = name.split(' ').try_fold(parent, |command, word| command.find_subcommand(word))?;
+        Some(Command::new(format!("{name:width$}")).about(command.get_about()?.clone()))
+    };
+    let list = |names: Vec<&str>| {
+        let list = Command::new("list").subcommands(names.into_iter().filter_map(entry));
+        let mut list = list.disable_help_subcommand(true).max_term_width(COLUMNS_MAX).help_template("{subcommands}");
+        list.render_help().ansi().to_string()
+    };
+    let tasks = TASKS.iter().map(|(task, commands)| (*task, below(commands)));
+    tasks.filter(|(_, names)| !names.is_empty()).map(|(task, names)| (task, list(names))).collect()
+}
