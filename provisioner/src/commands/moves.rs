@@ -120,7 +120,16 @@ pub(super) async fn cancel(target: &Target, format: Format, name: &str) -> anyho
     };
     let others = target.beside(&home).await;
     let cells = moves::cancel(&mut home.clone().into(), &others, &tenant).await.context("cancel the move")?;
+    let is_fleet_whole = !target.known_cells().is_ok_and(|known| known.cells.len() > others.len() + 1);
     match cells.is_empty() {
+        true if !is_fleet_whole => {
+            moves::abandon(&mut home.clone().into(), name).await.context("cancel the move")?;
+            eprintln!(
+                "tenurectl: {name:?} stays in cell {:?}. A cell that did not answer may have a copy of its move: stop \
+                 the command of that move, and repeat this one when the cell is back",
+                home.cell.name
+            );
+        }
         true => eprintln!("tenurectl: no move of {name:?} is under way: nothing to cancel"),
         false => eprintln!("tenurectl: the move of {name:?} to {} is cancelled", cells.join(", ")),
     }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
+use tenure_provisioner::fleet::hosted::OPERATOR_SUSPENSION_LABEL;
 use tenure_provisioner::fleet::placement::{Order, choose, has_left};
 use tenure_provisioner::fleet::{AdminRefusal, PROTECTED_LABEL, Residence, plain_label};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
@@ -192,7 +193,13 @@ pub(super) fn read_labels(given: &[String]) -> anyhow::Result<HashMap<String, St
 }
 
 pub(crate) async fn set_state(target: &Target, format: Format, name: String, state: State) -> anyhow::Result<()> {
-    let (mut cell, _) = target.tenant(&name).await?;
+    let (mut cell, tenant) = target.tenant(&name).await?;
+    // The operator would end its own suspension when the Tenant's spec says so.
+    if state == State::Suspended && tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL) {
+        let remove_labels = vec![OPERATOR_SUSPENSION_LABEL.to_string()];
+        let request = api::UpdateTenantRequest { name: name.clone(), remove_labels, ..Default::default() };
+        cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
+    }
     let request = api::SetTenantStateRequest { name, state: state.into() };
     let changed = cell.client.set_tenant_state(request).await.map_err(|status| cell.cell.call_error(status))?;
     print_tenant(format, &cell.cell, changed.into_inner().tenant)

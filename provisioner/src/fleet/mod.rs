@@ -8,6 +8,8 @@ mod client;
 pub(crate) mod error;
 pub(crate) mod features;
 #[doc(hidden)]
+pub mod hosted;
+#[doc(hidden)]
 pub mod life;
 pub mod members;
 pub mod placement;

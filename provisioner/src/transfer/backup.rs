@@ -9,7 +9,7 @@ use futures::TryStreamExt as _;
 use tenure_admin_api::v1 as api;
 pub use tenure_archive::Until;
 use tenure_archive::{ArchiveError, FoundTenant, PastEnd, PastFacts, PastPart, StoredBackup};
-use tenure_storage::{HistoryEnd, Piece, Profile, Revision};
+use tenure_storage::{HistoryEnd, Piece, Profile, Revision, TenantPhase};
 use tokio::sync::mpsc::{self, Sender};
 use tonic::{Code, Status};
 
@@ -18,6 +18,7 @@ use super::history::{HistorySource, relay, wire_position};
 use super::progress::{Step, TransferNotice};
 use super::writer::HistoryWriter;
 use crate::cells::CellsError;
+use crate::fleet::hosted::OPERATOR_SUSPENSION_LABEL;
 use crate::fleet::life::Guards;
 use crate::fleet::{AdminRefusal, CellClient, Residence, call, is_retryable};
 
@@ -165,6 +166,14 @@ impl PastHistory {
     /// Returns the second up to which its backup reaches.
     pub fn backup_until_seconds(&self) -> i64 {
         self.backup.until_seconds
+    }
+
+    /// Returns whether the tenant was suspended when its backup saw it last, and not by the
+    /// operator.
+    #[doc(hidden)]
+    pub fn was_suspended_by_hand(&self) -> bool {
+        let newest = &self.facts.newest;
+        newest.phase == TenantPhase::Suspended && !newest.labels.contains_key(OPERATOR_SUSPENSION_LABEL)
     }
 
     /// Returns the cell that reads it, unless this program reads the store.

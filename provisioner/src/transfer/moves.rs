@@ -23,7 +23,7 @@ use tenure_x509::files::certificates_of;
 use tokio::time::Instant;
 use tonic::Code;
 
-pub use self::cancel::cancel;
+pub use self::cancel::{abandon, cancel};
 pub use self::take_over::{take_over, take_over_with};
 use super::error::TransferError;
 use super::history::LiveHistory;

@@ -21,6 +21,7 @@ use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
 use super::writer::{HistoryWriter, NewTenant, WholeOpening, is_empty};
 use crate::cells::{CellsError, Reached};
+use crate::fleet::life::Witnesses;
 use crate::fleet::members::is_without_backup;
 use crate::fleet::placement::has_left;
 use crate::fleet::{CellClient, call, retry};
@@ -195,6 +196,35 @@ pub async fn past_in_fleet(
         1 => Ok(found.remove(0).1),
         _ => Err(TransferError::InSeveralBackups(found.into_iter().map(|(of, _)| of).collect())),
     }
+}
+
+/// Finds a tenant in the folders of lost cells that the store of `home` has, for a restore into
+/// `home`. `fleet` tells which folders still have a cell. Returns `None` if no such folder has the
+/// moment.
+#[doc(hidden)]
+pub async fn past_in_lost_cells(
+    fleet: Vec<CellClient>,
+    home: &CellClient,
+    name: &str,
+    until: Until,
+) -> Result<Option<PastHistory>, TransferError> {
+    let evidence = Witnesses::of_cells(fleet).ask::<TransferError>(Some(name)).await?;
+    let lost =
+        evidence.folders.iter().filter(|folder| !folder.stays.is_empty() && evidence.owner(&folder.name).is_none());
+    let mut found = Vec::new();
+    for folder in lost {
+        match async { BackupReader::of_cell(home.clone()).await?.in_folder(&folder.name).past(name, until).await }.await
+        {
+            Ok(past) => found.push((folder, past)),
+            Err(error) if error.is_retryable() => return Err(error),
+            Err(_) => {}
+        }
+    }
+    // Both cells of a move have the revisions before it, and the later one knows the later settings.
+    Ok(found
+        .into_iter()
+        .max_by_key(|(folder, past)| (!past.facts.newest.has_left(), folder.until_seconds))
+        .map(|(_, past)| past))
 }
 
 /// Restores a tenant as it was. If an object turns out to be damaged, it takes another way to the

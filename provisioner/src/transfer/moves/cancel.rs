@@ -41,6 +41,12 @@ pub async fn cancel(
     Ok(cancelled)
 }
 
+/// Makes sure that no move which has begun is decided any more. It asks only `home`, which serves
+/// the tenant. So the copy in a cell that is down stays, until [`cancel`] reaches that cell.
+pub async fn abandon(home: &mut CellClient, name: &str) -> Result<(), TransferError> {
+    Ok(outlast_pause(home, name).await?)
+}
+
 /// Pauses the tenant and resumes it. That succeeds only once every earlier pause is given up, and a
 /// move is decided only within its own pause.
 async fn outlast_pause(home: &mut CellClient, name: &str) -> Result<(), CellsError> {

@@ -1,0 +1,80 @@
+//! What the operator needs to know of a tenant beside its description: who has suspended it, and
+//! which Kubernetes data it has.
+
+use tenure_admin_api::v1 as api;
+use tenure_storage::{Auth, HistoryEnd};
+use tonic::Status;
+
+use super::cell::Reached;
+
+/// The label of a tenant that the operator has suspended. The operator ends no other suspension.
+pub const OPERATOR_SUSPENSION_LABEL: &str = "tenure.dev/suspended-by-operator";
+
+/// Returns whether a tenant is suspended, and not by the operator.
+pub fn is_suspended_by_hand(tenant: &api::Tenant) -> bool {
+    tenant.state() == api::State::Suspended && !tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL)
+}
+
+/// The keys of one kube-apiserver in a tenant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredPlane {
+    /// Its `--etcd-prefix`, without the slash.
+    pub prefix: String,
+    pub keys: u64,
+    /// The users who have the role that is named like the prefix. `None`: there is no such role.
+    pub users: Option<Vec<String>>,
+}
+
+/// Returns the control planes whose keys a tenant has, the largest first. The cell reads all the
+/// tenant's keys for that.
+///
+/// # Errors
+/// The cell's.
+pub async fn stored_planes(cell: &mut Reached, name: &str) -> Result<Vec<StoredPlane>, Status> {
+    let usage = cell.client.get_usage(api::GetUsageRequest { name: name.to_string() }).await?.into_inner();
+    // The end of a history has the users. No change comes before it, but for the newest ones.
+    let after = api::Position { revision: usage.usage.map_or(0, |usage| usage.revision), sub: u32::MAX };
+    let request = api::ReadHistoryRequest { name: name.to_string(), after: Some(after) };
+    let mut messages = cell.client.read_history(request).await?.into_inner();
+    while let Some(message) = messages.message().await? {
+        if !message.end.is_empty() {
+            let end = HistoryEnd::decode(&message.end.into()).map_err(|error| Status::data_loss(error.to_string()))?;
+            return Ok(planes_in(&usage.prefixes, &end.auth.unwrap_or_default()));
+        }
+    }
+    Err(Status::unavailable("the connection to the cell was lost"))
+}
+
+/// A prefix is a control plane's if it has namespaces, which every kube-apiserver creates.
+fn planes_in(folders: &[api::get_usage_response::Prefix], auth: &Auth) -> Vec<StoredPlane> {
+    let describe = |prefix: &str| {
+        let start = format!("/{prefix}/");
+        let holders = auth.users.iter().filter(|(_, user)| user.roles.contains(prefix));
+        StoredPlane {
+            prefix: prefix.to_string(),
+            keys: folders.iter().filter(|folder| folder.prefix.starts_with(&start)).map(|folder| folder.keys).sum(),
+            users: auth.roles.contains_key(prefix).then(|| holders.map(|(name, _)| name.clone()).collect()),
+        }
+    };
+    let prefixes = folders.iter().filter_map(|folder| folder.prefix.strip_prefix('/')?.strip_suffix("/namespaces/"));
+    let mut planes: Vec<StoredPlane> = prefixes.map(describe).collect();
+    planes.sort_by_key(|plane| std::cmp::Reverse(plane.keys));
+    planes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_prefix_with_namespaces_is_a_control_plane() {
+        let folders = [("/a/namespaces/", 4), ("/ab/namespaces/", 4), ("/ab/pods/", 3), ("/cilium/state/", 9), ("", 1)];
+        let folders =
+            folders.map(|(prefix, keys)| api::get_usage_response::Prefix { prefix: prefix.into(), keys, bytes: 0 });
+        let mut auth = Auth::default();
+        auth.roles.entry("a".into()).or_default();
+        let planes = planes_in(&folders, &auth);
+        let planes = Vec::from_iter(planes.iter().map(|plane| (&*plane.prefix, plane.keys, plane.users.clone())));
+        assert_eq!(planes, [("ab", 7, None), ("a", 4, Some(Vec::new()))]);
+    }
+}
