@@ -11,7 +11,7 @@ groups:
           description: Cells serve, but nobody replaces members or renews certificates. Look at the operator's pods and its Lease.
       - alert: TenureOperatorFails
         expr: >-
-          sum by (kind, result) (increase(tenure_operator_reconciles_total{result!~"OK|Outdated"}[10m])) > 0
+          sum by (kind, result) (increase(tenure_operator_reconciles_total{result!~"OK|Outdated|Suspended"}[10m])) > 0
         for: 1h
         labels: {severity: warning}
         annotations:

@@ -41,6 +41,8 @@ pub(crate) struct Operator {
     pub(crate) unserved: Unserved,
     /// Is held while a tenant is placed in a cell with a capacity.
     pub(crate) placing: tokio::sync::Mutex<()>,
+    /// Is held while the notes of kept tenants are changed.
+    pub(crate) noting: tokio::sync::Mutex<()>,
     /// Asks for a reconcile of all Tenants.
     pub(crate) cell_changes: tokio::sync::Notify,
     /// Kamaji's overrides as they were read last.
@@ -55,7 +57,7 @@ pub(crate) struct StoreOverride {
 
 impl Operator {
     pub(crate) fn new(client: Client, namespace: String, resync: Duration) -> Self {
-        let (links, listings, unserved, placing, cell_changes, overrides) = Default::default();
+        let (links, listings, unserved, placing, noting, cell_changes, overrides) = Default::default();
         Operator {
             client,
             namespace,
@@ -66,6 +68,7 @@ impl Operator {
             listings,
             unserved,
             placing,
+            noting,
             cell_changes,
             overrides,
         }

@@ -40,8 +40,8 @@ pub(crate) enum TenantWork {
     Copy(String),
     /// Moves the tenant to this cell.
     Move(String),
-    /// Deletes what a move has written that is not wanted any more.
-    Cancel,
+    /// Gives up the move that has begun, and deletes what moves have written into these cells.
+    Cancel(Vec<String>),
     /// Points the records of former cells at the present one, and deletes their old data.
     Forward,
 }

@@ -1,58 +1,117 @@
-//! The tenants that a cell still had when its `Cell` was deleted.
+//! The tenants whose `Tenant` is gone, and those that a cell still had when its `Cell` was deleted.
 //!
-//! No object leads to such a cell. So a ConfigMap names them, and a `Tenant` that comes back waits
-//! for its data.
+//! A cell that is down or deleted cannot tell of them. So a ConfigMap names them, and a `Tenant`
+//! that comes back waits for its data.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::{ListParams, PostParams};
 use serde_json::{Map, json};
+use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::Residence;
 
-use crate::api::tenant::TenantObject;
+use crate::api::cell::KeptTenant;
+use crate::api::tenant::{NAME_ANNOTATION, NAME_LABEL, NAMESPACE_LABEL, TenantObject};
 use crate::context::Operator;
-use crate::objects::{MANAGER, merge};
+use crate::objects::merge;
 use crate::problem::Problem;
 
 /// It has a key for each such `Cell`, with a line `NAMESPACE/NAME` for each tenant.
 pub(crate) const KEPT_MAP: &str = "tenure-kept-tenants";
 
-/// Notes what the cell had when it was last listed, in place of an earlier note.
-pub(crate) async fn note(operator: &Operator, cell: &str) -> Result<(), Problem> {
-    let Some(lines) = operator.listings.objects(cell) else { return Ok(()) };
-    let maps = operator.own_api::<ConfigMap>();
-    let patch = json!({ "data": { cell: (!lines.is_empty()).then(|| lines.join("\n")) } });
-    if maps.get_metadata_opt(KEPT_MAP).await?.is_some() {
-        maps.patch(KEPT_MAP, &PatchParams::apply(MANAGER), &Patch::Merge(patch)).await?;
-    } else if !lines.is_empty() {
-        let mut map = ConfigMap { data: Some([(cell.to_string(), lines.join("\n"))].into()), ..ConfigMap::default() };
-        map.metadata.name = Some(KEPT_MAP.to_string());
-        maps.create(&PostParams::default(), &map).await?;
-    }
-    Ok(())
+/// The lines of each `Cell`.
+type Notes = BTreeMap<String, BTreeSet<String>>;
+
+/// Returns the tenants of a cell that have had a `Tenant` and have none, and notes them. The notes
+/// of tenants that the cell no longer has are removed.
+pub(crate) async fn review(
+    operator: &Operator,
+    cell: &str,
+    tenants: &[api::Tenant],
+) -> Result<Vec<KeptTenant>, Problem> {
+    let placed = ListParams::default().fields(&format!("status.cell={cell}"));
+    let objects = operator.cluster_api::<TenantObject>().list_metadata(&placed).await?;
+    let claims: HashMap<String, Option<&String>> =
+        objects.iter().map(|object| (line_of(object), object.annotations().get(NAME_ANNOTATION))).collect();
+    let describe = |tenant: &api::Tenant| {
+        Some(KeptTenant {
+            namespace: tenant.labels.get(NAMESPACE_LABEL)?.clone(),
+            name: tenant.labels.get(NAME_LABEL)?.clone(),
+            name_in_cell: tenant.name.clone(),
+            stored_bytes: tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes.cast_signed()),
+        })
+    };
+    let line = |kept: &KeptTenant| format!("{}/{}", kept.namespace, kept.name);
+    let has_object = |kept: &KeptTenant| {
+        claims.get(&line(kept)).is_some_and(|claim| claim.is_none_or(|claim| *claim == kept.name_in_cell))
+    };
+    let served = tenants.iter().filter(|tenant| Residence::of(tenant).is_served());
+    let kept: Vec<KeptTenant> = served.filter_map(describe).filter(|kept| !has_object(kept)).collect();
+    let listed = BTreeSet::from_iter(operator.listings.objects(cell).unwrap_or_default());
+    change(operator, |notes| {
+        let lines = notes.entry(cell.to_string()).or_default();
+        lines.retain(|line| listed.contains(line));
+        lines.extend(kept.iter().map(line));
+    })
+    .await?;
+    Ok(kept)
 }
 
-/// Returns the `Cell`s that had data of this object when they were deleted.
-pub(crate) async fn cells_of(operator: &Operator, object: &TenantObject) -> Result<Vec<String>, Problem> {
-    let notes = operator.own_api::<ConfigMap>().get_opt(KEPT_MAP).await?.and_then(|map| map.data).unwrap_or_default();
-    let own = line_of(object);
-    Ok(notes.into_iter().filter(|(_, lines)| lines.lines().any(|line| line == own)).map(|(cell, _)| cell).collect())
+/// Notes all that a cell had when it was last listed, because its `Cell` goes.
+pub(crate) async fn note_cell(operator: &Operator, cell: &str) -> Result<(), Problem> {
+    let Some(lines) = operator.listings.objects(cell) else { return Ok(()) };
+    change(operator, |notes| drop(notes.insert(cell.to_string(), lines.into_iter().collect()))).await
+}
+
+/// Notes that a cell keeps the data of an object that goes.
+pub(crate) async fn note(operator: &Operator, cell: &str, object: &TenantObject) -> Result<(), Problem> {
+    change(operator, |notes| _ = notes.entry(cell.to_string()).or_default().insert(line_of(object))).await
 }
 
 /// Removes the lines of an object whose data is deleted.
 pub(crate) async fn forget(operator: &Operator, object: &TenantObject) -> Result<(), Problem> {
-    let (maps, own) = (operator.own_api::<ConfigMap>(), line_of(object));
-    let Some(map) = maps.get_opt(KEPT_MAP).await? else { return Ok(()) };
-    let without = |(cell, lines): (&String, &String)| {
-        let rest = Vec::from_iter(lines.lines().filter(|line| *line != own)).join("\n");
-        (rest != *lines).then(|| (cell.clone(), json!(Some(rest).filter(|rest| !rest.is_empty()))))
-    };
-    let data: Map<_, _> = map.data.iter().flatten().filter_map(without).collect();
-    if !data.is_empty() {
-        merge(&maps, &map, json!({ "data": data })).await?;
+    change(operator, |notes| notes.values_mut().for_each(|lines| _ = lines.remove(&line_of(object)))).await
+}
+
+/// Returns the `Cell`s that have kept data of this object.
+pub(crate) async fn cells_of(operator: &Operator, object: &TenantObject) -> Result<Vec<String>, Problem> {
+    let notes = notes_in(operator.own_api::<ConfigMap>().get_opt(KEPT_MAP).await?.as_ref());
+    Ok(notes.into_iter().filter(|(_, lines)| lines.contains(&line_of(object))).map(|(cell, _)| cell).collect())
+}
+
+fn notes_in(map: Option<&ConfigMap>) -> Notes {
+    let cells = map.into_iter().flat_map(|map| map.data.iter().flatten());
+    let lines_of = |text: &str| text.split_whitespace().map(str::to_string).collect();
+    cells.map(|(cell, text)| (cell.clone(), lines_of(text))).collect()
+}
+
+/// Edits the notes, and writes them if that has changed them.
+async fn change(operator: &Operator, edit: impl FnOnce(&mut Notes)) -> Result<(), Problem> {
+    let (maps, _turn) = (operator.own_api::<ConfigMap>(), operator.noting.lock().await);
+    let found = maps.get_opt(KEPT_MAP).await?;
+    let before = notes_in(found.as_ref());
+    let mut notes = before.clone();
+    edit(&mut notes);
+    notes.retain(|cell, lines| before.get(cell).map_or(!lines.is_empty(), |old| old != lines));
+    let texts = notes.into_iter().map(|(cell, lines)| (cell, Vec::from_iter(lines).join("\n")));
+    let texts: BTreeMap<String, String> = texts.collect();
+    match found {
+        _ if texts.is_empty() => {}
+        Some(map) => {
+            let entry = |(cell, text): (String, String)| (cell, json!(Some(text).filter(|text| !text.is_empty())));
+            merge(&maps, &map, json!({ "data": texts.into_iter().map(entry).collect::<Map<_, _>>() })).await?;
+        }
+        None => {
+            let mut map = ConfigMap { data: Some(texts), ..ConfigMap::default() };
+            map.metadata.name = Some(KEPT_MAP.to_string());
+            maps.create(&PostParams::default(), &map).await?;
+        }
     }
     Ok(())
 }
 
-fn line_of(object: &TenantObject) -> String {
+fn line_of(object: &impl kube::Resource) -> String {
     format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
 }

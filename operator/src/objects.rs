@@ -26,6 +26,9 @@ pub(crate) const MANAGER: &str = "tenure-operator";
 
 pub(crate) const OWNER_LABEL: &str = "tenure.dev/owner";
 
+/// The type of a Secret with any keys.
+pub(crate) const OPAQUE: &str = "Opaque";
+
 /// Annotation with a hash of what was applied. It shows that a field is no longer wanted.
 const APPLIED: &str = "tenure.dev/applied";
 
@@ -131,9 +134,12 @@ pub(crate) async fn merge<K: ApiObject>(api: &Api<K>, object: &K, mut patch: Val
 }
 
 pub(crate) fn tls_secret(name: &str, entries: &[(&str, &str)]) -> Value {
-    let entry = |(key, text): &(&str, &str)| (key.to_string(), json!(ByteString(text.as_bytes().to_vec())));
-    let data: Map<_, _> = entries.iter().map(entry).collect();
-    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "type": "kubernetes.io/tls", "data": data })
+    secret_of(name, "kubernetes.io/tls", entries.iter().copied())
+}
+
+pub(crate) fn secret_of<'a>(name: &str, type_: &str, entries: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
+    let data: Map<_, _> = entries.map(|(key, text)| (key.to_string(), json!(ByteString(text.into())))).collect();
+    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "type": type_, "data": data })
 }
 
 /// Removes the fields that `None` has left.

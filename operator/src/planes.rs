@@ -11,9 +11,44 @@ use crate::problem::Problem;
 
 pub(crate) const API_VERSION: &str = "kamaji.clastix.io/v1alpha1";
 
-fn of_kind(operator: &Operator, kind: &str) -> Api<DynamicObject> {
-    let kind = GroupVersionKind::gvk("kamaji.clastix.io", "v1alpha1", kind);
-    Api::all_with(operator.client.clone(), &ApiResource::from_gvk(&kind))
+/// The prefix and the user that Kamaji gives a control plane.
+pub(crate) struct PlaneSetup {
+    /// Namespace and name.
+    pub(crate) title: String,
+    pub(crate) schema: String,
+    pub(crate) user: String,
+}
+
+fn resource(kind: &str) -> ApiResource {
+    ApiResource::from_gvk(&GroupVersionKind::gvk("kamaji.clastix.io", "v1alpha1", kind))
+}
+
+pub(crate) fn of_kind(operator: &Operator, kind: &str) -> Api<DynamicObject> {
+    Api::all_with(operator.client.clone(), &resource(kind))
+}
+
+/// Returns the setup of the plane with this namespace and name, if there is one.
+pub(crate) async fn setup_of(operator: &Operator, title: &str) -> Result<Option<PlaneSetup>, Problem> {
+    let Some((namespace, name)) = title.split_once('/') else { return Ok(None) };
+    let planes =
+        Api::<DynamicObject>::namespaced_with(operator.client.clone(), namespace, &resource("TenantControlPlane"));
+    let found = match planes.list(&ListParams::default().fields(&format!("metadata.name={name}"))).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => None,
+        listed => listed?.items.pop(),
+    };
+    Ok(found.map(|plane| {
+        // Kamaji takes the status first, then the spec, and then the UID.
+        let choose = |in_status: &str, in_spec: &str| {
+            let given = [&plane.data["status"]["storage"]["setup"][in_status], &plane.data["spec"][in_spec]];
+            let first = given.into_iter().filter_map(|value| value.as_str()).find(|value| !value.is_empty());
+            first.map(str::to_string).or(plane.uid()).unwrap_or_default()
+        };
+        PlaneSetup {
+            title: title.to_string(),
+            schema: choose("schema", "dataStoreSchema"),
+            user: choose("user", "dataStoreUsername"),
+        }
+    }))
 }
 
 /// Returns the DataStores, or `None` if the cluster has no such kind.
@@ -32,11 +67,17 @@ pub(crate) fn users_of(store: &DynamicObject) -> Vec<&str> {
 /// Returns the pods of those control planes.
 pub(crate) async fn pods(operator: &Operator, store: &str) -> Result<Vec<Pod>, Problem> {
     let (store, mut pods) = (of_kind(operator, "DataStore").get(store).await?, Vec::new());
-    for (namespace, plane) in users_of(&store).into_iter().filter_map(|user| user.split_once('/')) {
-        let labelled = ListParams::default().labels(&format!("kamaji.clastix.io/name={plane}"));
-        pods.extend(Api::<Pod>::namespaced(operator.client.clone(), namespace).list(&labelled).await?);
+    for plane in users_of(&store) {
+        pods.extend(pods_of(operator, plane).await?);
     }
     Ok(pods)
+}
+
+/// Returns the pods of the plane with this namespace and name.
+pub(crate) async fn pods_of(operator: &Operator, title: &str) -> Result<Vec<Pod>, Problem> {
+    let Some((namespace, name)) = title.split_once('/') else { return Ok(Vec::new()) };
+    let labelled = ListParams::default().labels(&format!("kamaji.clastix.io/name={name}"));
+    Ok(Api::<Pod>::namespaced(operator.client.clone(), namespace).list(&labelled).await?.items)
 }
 
 /// Returns a control plane that has this DataStore beside another one. Kamaji does not list such a

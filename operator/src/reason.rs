@@ -50,6 +50,8 @@ reasons! {
     SourceNotFound: PASSING =>
         "Wait if the backup has not reached the time. Otherwise create the Tenant again with another source.";
     SecretNotFound, SigningFailed: PASSING => "Certificates are not renewed meanwhile. Follow the message.";
+    BackupUnread: PASSING =>
+        "A new Tenant waits for a backup's store. See [recovery](../operations/operator-recovery.md#the-objects-are-lost).";
     KamajiNotFound: PASSING => "Install Kamaji.";
     BackupFailing: PASSING => "Run `tenurectl backup status`. Only the condition `BackupCurrent` has this reason.";
     MembersDiffer: PASSING =>
@@ -62,6 +64,10 @@ reasons! {
     NameTaken: STALLED => "A Secret or another object of that name is somebody else's. Choose another name.";
     InvalidSecret, ForeignCa: STALLED => "Certificates are not renewed meanwhile. Follow the message.";
     DataStoreShared, DataStoreOverridden: STALLED => "Give each control plane one Tenant.";
+    PlaneMissesData: STALLED =>
+        "A control plane of Kamaji has another prefix or user than the tenant's data. \
+         [Bring it back](../start/kamaji.md#bring-a-control-plane-back).";
+    Suspended: STALLED => "Only the platform can end [this suspension](#suspend-a-tenant).";
     ForeignMember: STALLED =>
         "The cell has a member that is none of its pods. Remove that member with the command in the message.";
     Full, FullOfHistory: STALLED =>

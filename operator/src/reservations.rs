@@ -73,11 +73,13 @@ impl Reservations {
         self.renew(object, &TenantObjectStatus::default(), 0);
     }
 
-    /// Returns the tenants and bytes that are on their way into a cell.
-    pub(crate) fn arriving(&self, cell: &str) -> (u64, u64) {
+    /// Returns the tenants and bytes that are on their way into a cell, of one namespace or of all.
+    pub(crate) fn arriving(&self, cell: &str, namespace: Option<&str>) -> (u64, u64) {
         let mut all = self.all.lock();
         all.retain(|_, of| of.renewed.elapsed() < self.lifetime);
-        all.values().filter(|of| of.cell == cell).fold((0, 0), |(tenants, bytes), of| (tenants + 1, bytes + of.bytes))
+        let is_meant = |own: &Option<String>| namespace.is_none() || own.as_deref() == namespace;
+        let arriving = all.iter().filter(|((own, _), reservation)| reservation.cell == cell && is_meant(own));
+        arriving.fold((0, 0), |(tenants, bytes), (_, reservation)| (tenants + 1, bytes + reservation.bytes))
     }
 }
 
@@ -93,7 +95,7 @@ mod tests {
         let renew = |name: &str, status: Value, source_bytes| {
             let object = DynamicObject::new(name, &ApiResource::erase::<TenantObject>(&()));
             reservations.renew(&object, &serde_json::from_value(status).unwrap(), source_bytes);
-            [reservations.arriving("east"), reservations.arriving("west")]
+            [reservations.arriving("east", None), reservations.arriving("west", None)]
         };
         assert_eq!(renew("copy", json!({"cell": "east"}), 7), [(1, 7), (0, 0)]);
         assert_eq!(renew("copy", json!({"cell": "east"}), 0), [(1, 7), (0, 0)]);

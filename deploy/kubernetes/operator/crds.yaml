@@ -26,6 +26,10 @@ spec:
     - jsonPath: .status.capacity.tenants
       name: Tenants
       type: integer
+    - jsonPath: .status.kept.tenants
+      name: Kept
+      priority: 1
+      type: integer
     - jsonPath: .status.conditions[?(@.type=='Progressing')].reason
       name: Step
       type: string
@@ -485,7 +489,9 @@ spec:
                   rule: "!has(self.bootstrap) || self.bootstrap.source == 'Empty' || has(self.bootstrap.backup) || has(self.backup)"
               maxLimits:
                 default: {}
-                description: The highest limits that a Tenant of the cell may choose.
+                description: |-
+                  The highest limits that a Tenant of the cell may choose. With any of them, no Tenant may
+                  set a rate to none, unless this field does.
                 properties:
                   connections:
                     description: "Open connections, on each member. Further ones are closed. Default: three quarters of what a listener for all tenants accepts, with `none` too."
@@ -567,6 +573,25 @@ spec:
                     x-kubernetes-validations:
                     - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
                       rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
+                type: object
+              maxPerNamespace:
+                description: >-
+                  The load from which on one namespace gets no further Tenants here. Its kept
+                  tenants count.
+                nullable: true
+                properties:
+                  storedBytes:
+                    description: Data of all tenants, such as 200Gi.
+                    nullable: true
+                    pattern: ^[1-9][0-9]{0,5}([.][0-9]{1,3})?[kMGT]i?$
+                    type: string
+                  tenants:
+                    description: Number of tenants.
+                    format: int32
+                    maximum: 2147483647.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                 type: object
               namespaceSelector:
                 description: "The namespaces whose Tenants may come into the cell. Default: all."
@@ -756,6 +781,42 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              kept:
+                description: Tenants whose Tenant was deleted with the policy Keep.
+                nullable: true
+                properties:
+                  items:
+                    description: The largest ones, up to 500.
+                    items:
+                      properties:
+                        name:
+                          description: Name of that Tenant.
+                          type: string
+                        nameInCell:
+                          description: The name for tenurectl.
+                          type: string
+                        namespace:
+                          description: Namespace of the Tenant that would adopt it.
+                          type: string
+                        storedBytes:
+                          description: Its data.
+                          format: int64
+                          type: integer
+                      required:
+                      - name
+                      - nameInCell
+                      - namespace
+                      - storedBytes
+                      type: object
+                    type: array
+                  tenants:
+                    description: How many there are.
+                    format: int64
+                    type: integer
+                required:
+                - items
+                - tenants
+                type: object
               leader:
                 description: Name of the leading member.
                 nullable: true
@@ -939,6 +1000,53 @@ spec:
                     nullable: true
                     pattern: ^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$
                     type: string
+                  secrets:
+                    description: >-
+                      Further Secrets with the same certificate, in the shape that a host of control
+                      planes wants.
+                    items:
+                      properties:
+                        form:
+                          description: The host that is to read the Secret.
+                          enum:
+                          - ClusterAPI
+                          - HyperShift
+                          - vCluster
+                          - k3s
+                          - RKE2
+                          - k0s
+                          - kcp
+                          - null
+                          nullable: true
+                          type: string
+                        keys:
+                          additionalProperties:
+                            enum:
+                            - ca.crt
+                            - tls.crt
+                            - tls.key
+                            - endpoints
+                            - address
+                            type: string
+                          description: |-
+                            Your own names for the Secret's keys, each with its content. The content address is the one
+                            URL that leads to all members.
+                          maxProperties: 16
+                          nullable: true
+                          type: object
+                        name:
+                          description: Name of the Secret. For the form ClusterAPI it is the name of the Cluster.
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$
+                          type: string
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: set either form or keys
+                        rule: has(self.form) != has(self.keys)
+                    maxItems: 8
+                    type: array
                   user:
                     description: "The etcd user that the certificate names, if the tenant has users. Default: root."
                     maxLength: 64
@@ -987,7 +1095,9 @@ spec:
                 type: object
               limits:
                 default: {}
-                description: Limits that replace the cell's.
+                description: >-
+                  Limits that replace the cell's. A rate of none also lets the tenant slow its
+                  neighbours down.
                 properties:
                   connections:
                     description: "Open connections, on each member. Further ones are closed. Default: three quarters of what a listener for all tenants accepts, with `none` too."
@@ -1071,7 +1181,7 @@ spec:
                       rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
                 type: object
               source:
-                description: "The tenant begins as a copy of another one of the same cell. Default: it begins empty."
+                description: "The tenant begins as a copy of another one of this namespace. Default: it begins empty."
                 nullable: true
                 properties:
                   nameInCell:
@@ -1082,7 +1192,7 @@ spec:
                     pattern: ^[a-z0-9-]{1,63}$
                     type: string
                   revision:
-                    description: "Clones the source at this revision. Default: its newest."
+                    description: "Copies the source at this revision, from a backup if it is compacted. Default: its newest."
                     format: int64
                     minimum: 1.0
                     nullable: true
@@ -1093,7 +1203,7 @@ spec:
                     pattern: ^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$
                     type: string
                   time:
-                    description: Restores the source from the cell's backup, as it was at this second.
+                    description: Restores the source from a backup, as it was at this second.
                     format: date-time
                     nullable: true
                     pattern: "[Tt][0-9:]{8}([.,][0-9]{1,9})?[-+Zz]"
@@ -1106,7 +1216,9 @@ spec:
                   rule: "!has(self.revision) || !has(self.time)"
               state:
                 default: Active
-                description: ReadOnly refuses writes that add data. Suspended refuses connections.
+                description: |-
+                  ReadOnly refuses writes that add data. Suspended refuses connections. Active does not end
+                  a suspension that the platform has made.
                 enum:
                 - Active
                 - ReadOnly
@@ -1128,6 +1240,14 @@ spec:
             description: What the operator saw last.
             nullable: true
             properties:
+              abandonedCells:
+                description: >-
+                  Cells that were down when a move to them was cancelled. Their copies are still
+                  to be deleted.
+                items:
+                  type: string
+                nullable: true
+                type: array
               adopted:
                 description: The data was there before this object. Not set by version 0.1.0.
                 nullable: true
@@ -1204,6 +1324,35 @@ spec:
                 description: A hash of the address and the CAs that those were given last.
                 nullable: true
                 type: string
+              furtherSecretNames:
+                description: The Secrets of credentials.secrets.
+                items:
+                  type: string
+                nullable: true
+                type: array
+              kamaji:
+                description: What a TenantControlPlane needs to find the tenant's data.
+                nullable: true
+                properties:
+                  dataStoreSchema:
+                    description: The prefix of the keys, for the plane's field of this name.
+                    nullable: true
+                    type: string
+                  dataStoreUsername:
+                    description: The user who has the prefix's role, for the plane's field of this name.
+                    nullable: true
+                    type: string
+                  planes:
+                    default: []
+                    description: The planes that have certificates for the tenant.
+                    items:
+                      type: string
+                    type: array
+                  readTimeline:
+                    description: The tenant's timeline when those were read. A restore changes it.
+                    nullable: true
+                    type: string
+                type: object
               movingTo:
                 description: The Cell that the tenant is moving to.
                 nullable: true
@@ -1266,6 +1415,15 @@ spec:
                 type: string
               secretName:
                 description: The Secret with the credentials.
+                nullable: true
+                type: string
+              suspendedBy:
+                description: "Who has suspended the tenant: its Spec, a label of its Namespace, or an Administrator."
+                enum:
+                - Spec
+                - Namespace
+                - Administrator
+                - null
                 nullable: true
                 type: string
               trusted:

@@ -17,10 +17,10 @@ rules:
   # restored Secret become its owner.
   - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
-  - {apiGroups: [kamaji.clastix.io], resources: [datastores], verbs: [get, create, patch, delete]}
+  - {apiGroups: [kamaji.clastix.io], resources: [datastores], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [list]}
-  # For a Cell's namespaceSelector.
-  - {apiGroups: [""], resources: [namespaces], verbs: [get]}
+  # For a Cell's namespaceSelector, and for the label that suspends a namespace.
+  - {apiGroups: [""], resources: [namespaces], verbs: [get, list, watch]}
   # No volume is given up for one of a class that does not exist.
   - {apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [get]}
   # The volume of a damaged member is labelled and retained before its claim is deleted.
@@ -144,6 +144,27 @@ spec:
 ---
 # Source: tenure/templates/roles.yaml
 apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: tenure-suspensions}
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [tenure.dev], apiVersions: ["*"], resources: [tenants], operations: [UPDATE]}
+  validations:
+    - expression: >-
+        object.spec.state != 'Suspended' || oldObject.spec.state == 'Suspended'
+        || !authorizer.group('tenure.dev').resource('tenants').check('update').allowed()
+      message: "the namespace's admin can end this suspension: to prevent that, label the namespace tenure.dev/suspended=true, or run tenurectl tenant suspend"
+---
+# Source: tenure/templates/roles.yaml
+apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata: {name: tenure-data-store-names}
 spec: {policyName: tenure-data-store-names, validationActions: [Deny]}
+---
+# Source: tenure/templates/roles.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: tenure-suspensions}
+spec: {policyName: tenure-suspensions, validationActions: [Warn]}

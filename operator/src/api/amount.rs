@@ -77,21 +77,39 @@ pub(crate) fn limits_of(fields: &BTreeMap<String, Amount>) -> Result<Limits, Pro
     }
 }
 
-/// Refuses limits above the highest that a cell allows. `none` is higher than every number.
+/// Returns why a cell does not allow one of a tenant's limits. `none` is higher than every number.
+/// As a rate it also exempts the tenant from the rule for noisy neighbours, so a cell with any
+/// highest limit allows that only where it says so.
+fn objection(limit: &TenantLimit, limits: &Limits, highest: &BTreeMap<String, Amount>) -> Option<String> {
+    let (field, own) = (field_of(limit), (limit.get)(limits)?);
+    match highest.get(&field).map(Amount::text) {
+        Some(text) => parse(&text)
+            .filter(|most| *most > 0 && (own == 0 || own > *most))
+            .map(|_| format!("allows limits.{field} up to {text}: lower it")),
+        None => (is_exemption(limit, limits) && !highest.is_empty())
+            .then(|| format!("has maxLimits, so limits.{field} must not be none: remove it, or set a number")),
+    }
+}
+
+fn is_exemption(limit: &TenantLimit, limits: &Limits) -> bool {
+    limit.name.ends_with("_per_second") && (limit.get)(limits) == Some(0)
+}
+
+/// Refuses limits that a cell does not allow.
 pub(crate) fn check_within(limits: &Limits, highest: &BTreeMap<String, Amount>, cell: &str) -> Result<(), Problem> {
+    let first = TENANT_LIMITS.iter().find_map(|limit| objection(limit, limits, highest));
+    first.map_or(Ok(()), |why| Err(Problem::new(Reason::NotAllowed, format!("Cell {cell} {why}"))))
+}
+
+/// Returns what a tenant keeps of its limits while its spec is refused: all but an exemption that
+/// the cell does not allow.
+pub(crate) fn kept_limits(mut limits: Limits, highest: &BTreeMap<String, Amount>) -> Limits {
     for limit in TENANT_LIMITS {
-        let field = field_of(limit);
-        let Some(text) = highest.get(&field).map(Amount::text) else { continue };
-        if let Some((own, most @ 1..)) = (limit.get)(limits).zip(parse(&text))
-            && (own == 0 || own > most)
-        {
-            return Err(Problem::new(
-                Reason::NotAllowed,
-                format!("Cell {cell} allows limits.{field} up to {text}: lower it"),
-            ));
+        if is_exemption(limit, &limits) && objection(limit, &limits, highest).is_some() {
+            (limit.set)(&mut limits, None);
         }
     }
-    Ok(())
+    limits
 }
 
 #[cfg(test)]
@@ -111,5 +129,22 @@ mod tests {
         let is_within = |own, most| check_within(&limits_of(&of(own)).unwrap(), &of(most), "east").is_ok();
         let cases = [("1Gi", "1Gi"), ("1025Mi", "1Gi"), ("none", "1Gi"), ("none", "none"), ("1Ti", "none")];
         assert_eq!(cases.map(|(own, most)| is_within(own, most)), [true, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_cell_with_highest_limits_keeps_its_fairness() {
+        let fields = |fields| serde_json::from_value::<BTreeMap<String, Amount>>(fields).unwrap();
+        let own = limits_of(&fields(json!({"requestsPerSecond": "none", "leases": 9}))).unwrap();
+        for (highest, is_allowed) in [
+            (json!({}), true),
+            (json!({"storedBytes": "8Gi"}), false),
+            (json!({"requestsPerSecond": 100}), false),
+            (json!({"storedBytes": "8Gi", "requestsPerSecond": "none"}), true),
+        ] {
+            let highest = fields(highest);
+            assert_eq!(check_within(&own, &highest, "east").is_ok(), is_allowed, "{highest:?}");
+            let kept = kept_limits(own, &highest);
+            assert_eq!((kept.requests_per_second, kept.leases), (is_allowed.then_some(0), Some(9)), "{highest:?}");
+        }
     }
 }

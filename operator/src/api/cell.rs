@@ -28,6 +28,7 @@ pub(crate) const INCOMPLETE_ANNOTATION: &str = "tenure.dev/restore-incomplete";
     printcolumn = r#"{"name":"Up","type":"string","jsonPath":".status.votersUp"}"#,
     printcolumn = r#"{"name":"Leader","type":"string","jsonPath":".status.leader"}"#,
     printcolumn = r#"{"name":"Tenants","type":"integer","jsonPath":".status.capacity.tenants"}"#,
+    printcolumn = r#"{"name":"Kept","type":"integer","jsonPath":".status.kept.tenants","priority":1}"#,
     printcolumn = r#"{"name":"Step","type":"string","jsonPath":".status.conditions[?(@.type=='Progressing')].reason"}"#,
     printcolumn = r#"{"name":"Age","type":"date","jsonPath":".metadata.creationTimestamp"}"#
 )]
@@ -50,9 +51,12 @@ pub(crate) struct CellSpec {
     pub(crate) allow_moves: bool,
     /// The load from which on the cell gets no further Tenants.
     pub(crate) capacity: Option<WantedCapacity>,
+    /// The load from which on one namespace gets no further Tenants here. Its kept tenants count.
+    pub(crate) max_per_namespace: Option<WantedCapacity>,
     /// The namespaces whose Tenants may come into the cell. Default: all.
     pub(crate) namespace_selector: Option<LabelSelector>,
-    /// The highest limits that a Tenant of the cell may choose.
+    /// The highest limits that a Tenant of the cell may choose. With any of them, no Tenant may
+    /// set a rate to none, unless this field does.
     #[serde(default)]
     #[schemars(schema_with = "limits_schema")]
     pub(crate) max_limits: BTreeMap<String, Amount>,
@@ -104,6 +108,8 @@ pub(crate) struct CellObjectStatus {
     pub(crate) members: Vec<ListedMember>,
     /// How full the cell is.
     pub(crate) capacity: Option<CellCapacity>,
+    /// Tenants whose Tenant was deleted with the policy Keep.
+    pub(crate) kept: Option<KeptTenants>,
     /// In hexadecimal. The names of the cell's folders in its backup begin with it.
     pub(crate) cluster_id: Option<String>,
     /// The folder of the backup that the cell writes.
@@ -154,15 +160,54 @@ pub(crate) struct CellCapacity {
     pub(crate) disk_free_bytes: i64,
 }
 
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub(crate) struct KeptTenants {
+    /// How many there are.
+    pub(crate) tenants: i64,
+    /// The largest ones, up to 500.
+    pub(crate) items: Vec<KeptTenant>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct KeptTenant {
+    /// Namespace of the Tenant that would adopt it.
+    pub(crate) namespace: String,
+    /// Name of that Tenant.
+    pub(crate) name: String,
+    /// The name for tenurectl.
+    pub(crate) name_in_cell: String,
+    /// Its data.
+    pub(crate) stored_bytes: i64,
+}
+
+impl KeptTenants {
+    /// So many keep the `Cell` far below the size that Kubernetes stores.
+    const ITEMS_MAX: usize = 500;
+
+    pub(crate) fn of(mut items: Vec<KeptTenant>) -> Self {
+        let tenants = i64::try_from(items.len()).unwrap_or(i64::MAX);
+        items.sort_by_key(|kept| std::cmp::Reverse(kept.stored_bytes));
+        items.truncate(Self::ITEMS_MAX);
+        KeptTenants { tenants, items }
+    }
+}
+
+impl WantedCapacity {
+    /// Returns the most tenants, and the most bytes.
+    pub(crate) fn bounds(&self) -> (Option<u64>, Option<u64>) {
+        (
+            self.tenants.map(|tenants| tenants.unsigned_abs().into()),
+            self.stored_bytes.as_deref().and_then(amount::parse),
+        )
+    }
+}
+
 impl CellSpec {
     /// Returns what the spec says of new tenants.
     pub(crate) fn placement(&self) -> CellPlacement {
-        let WantedCapacity { tenants, stored_bytes } = self.capacity.clone().unwrap_or_default();
-        CellPlacement {
-            is_cordoned: self.cordoned || self.drain,
-            tenants: tenants.map(|tenants| tenants.unsigned_abs().into()),
-            stored_bytes: stored_bytes.as_deref().and_then(amount::parse),
-        }
+        let (tenants, stored_bytes) = self.capacity.clone().unwrap_or_default().bounds();
+        CellPlacement { is_cordoned: self.cordoned || self.drain, tenants, stored_bytes }
     }
 }
 

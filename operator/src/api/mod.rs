@@ -6,6 +6,7 @@ pub(crate) mod amount;
 pub(crate) mod cell;
 pub(crate) mod managed;
 pub(crate) mod schema;
+pub(crate) mod secrets;
 pub(crate) mod tenant;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSON;

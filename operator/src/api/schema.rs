@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
+pub(super) const OBJECT_NAME: &str = "^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$";
+
 // A part of a pod's spec. Kubernetes checks it in the StatefulSet, because the schemas of all such
 // parts would make the definition too large for `kubectl apply`.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]

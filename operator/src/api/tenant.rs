@@ -6,10 +6,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, T
 use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tenure_provisioner::fleet::hosted::OPERATOR_SUSPENSION_LABEL;
 use tenure_provisioner::fleet::{HISTORY_LABEL, plain_label};
 
 use super::amount::{Amount, limits_schema};
-use super::schema::{immutable, number, short_hash};
+use super::schema::{OBJECT_NAME, immutable, number, short_hash};
+use super::secrets::WantedSecret;
 
 /// Label in the cell: the namespace whose objects may copy the tenant.
 pub(crate) const NAMESPACE_LABEL: &str = "tenure.dev/namespace";
@@ -26,10 +28,17 @@ pub(crate) const STAND_IN_LABEL: &str = "tenure.dev/stands-in-for";
 /// Annotation with the tenant's name in its cell. Backups of Kubernetes keep it, unlike the status.
 pub(crate) const NAME_ANNOTATION: &str = "tenure.dev/name-in-cell";
 
+/// Annotation by which a person says that a new `Tenant` has no data in a backup that is away.
+pub(crate) const NEW_ANNOTATION: &str = "tenure.dev/new";
+
+/// Annotation of a DataStore: namespace and name of its `Tenant`.
+pub(crate) const TENANT_ANNOTATION: &str = "tenure.dev/tenant";
+
+/// Label of a Namespace whose `Tenant`s are all suspended.
+pub(crate) const SUSPENDED_LABEL: &str = "tenure.dev/suspended";
+
 /// The most labels of a tenant, without the one that protects it.
 const LABELS_MAX: usize = 63;
-
-const OBJECT_NAME: &str = "^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$";
 
 /// The format date-time of Kubernetes takes any character before the fraction of a second.
 const TIME_OF_DAY: &str = "[Tt][0-9:]{8}([.,][0-9]{1,9})?[-+Zz]";
@@ -61,7 +70,7 @@ pub(crate) struct TenantSpec {
     pub(crate) cell: Option<String>,
     /// A new tenant goes to the matching Cell with the fewest tenants. Default: all Cells match.
     pub(crate) cell_selector: Option<LabelSelector>,
-    /// Limits that replace the cell's.
+    /// Limits that replace the cell's. A rate of none also lets the tenant slow its neighbours down.
     #[serde(default)]
     #[schemars(schema_with = "limits_schema")]
     pub(crate) limits: BTreeMap<String, Amount>,
@@ -69,13 +78,14 @@ pub(crate) struct TenantSpec {
     #[serde(default)]
     #[schemars(extend("maxProperties" = 62))]
     pub(crate) labels: BTreeMap<String, String>,
-    /// ReadOnly refuses writes that add data. Suspended refuses connections.
+    /// ReadOnly refuses writes that add data. Suspended refuses connections. Active does not end
+    /// a suspension that the platform has made.
     #[serde(default)]
     pub(crate) state: WantedState,
     /// What happens to the data when this object is deleted.
     #[serde(default)]
     pub(crate) deletion_policy: DeletionPolicy,
-    /// The tenant begins as a copy of another one of the same cell. Default: it begins empty.
+    /// The tenant begins as a copy of another one of this namespace. Default: it begins empty.
     pub(crate) source: Option<TenantSource>,
     /// The Secret for a kube-apiserver.
     #[serde(default)]
@@ -110,10 +120,10 @@ pub(crate) struct TenantSource {
     /// A tenant without an object. Its label tenure.dev/namespace must name this namespace.
     #[schemars(regex(pattern = "^[a-z0-9-]{1,63}$"))]
     pub(crate) name_in_cell: Option<String>,
-    /// Clones the source at this revision. Default: its newest.
+    /// Copies the source at this revision, from a backup if it is compacted. Default: its newest.
     #[schemars(range(min = 1))]
     pub(crate) revision: Option<i64>,
-    /// Restores the source from the cell's backup, as it was at this second.
+    /// Restores the source from a backup, as it was at this second.
     #[schemars(extend("pattern" = TIME_OF_DAY))]
     pub(crate) time: Option<Time>,
 }
@@ -137,6 +147,10 @@ pub(crate) struct WantedCredentials {
     #[schemars(range(min = 15, max = i32::MAX))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expiration_seconds: Option<i32>,
+    /// Further Secrets with the same certificate, in the shape that a host of control planes wants.
+    #[schemars(length(max = 8))]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) secrets: Vec<WantedSecret>,
 }
 
 #[derive(Clone, Debug, Deserialize, KubeSchema, Serialize)]
@@ -168,10 +182,16 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) name_in_cell: Option<String>,
     /// The Secret with the credentials.
     pub(crate) secret_name: Option<String>,
+    /// The Secrets of credentials.secrets.
+    pub(crate) further_secret_names: Option<Vec<String>>,
     /// When the certificate in the Secret is replaced.
     pub(crate) renewal_time: Option<Time>,
     /// Kamaji's DataStore.
     pub(crate) data_store_name: Option<String>,
+    /// What a TenantControlPlane needs to find the tenant's data.
+    pub(crate) kamaji: Option<KamajiStatus>,
+    /// Who has suspended the tenant: its Spec, a label of its Namespace, or an Administrator.
+    pub(crate) suspended_by: Option<Suspender>,
     /// What the tenant holds.
     pub(crate) usage: Option<ReportedUsage>,
     /// Where the operator will compact next, in a cell that cannot do that itself.
@@ -180,6 +200,8 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) adopted: Option<bool>,
     /// The Cell that the tenant is moving to.
     pub(crate) moving_to: Option<String>,
+    /// Cells that were down when a move to them was cancelled. Their copies are still to be deleted.
+    pub(crate) abandoned_cells: Option<Vec<String>>,
     /// The copy, move or cleanup that is under way.
     pub(crate) operation: Option<TenantOperation>,
     /// Cells that the tenant has left, and that still proxy its clients.
@@ -188,6 +210,26 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) forwarding_hash: Option<String>,
     /// The CAs that the Secret has, of its Cell and the former ones.
     pub(crate) trusted: Option<Vec<TrustedCell>>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub(crate) enum Suspender {
+    Spec,
+    Namespace,
+    Administrator,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct KamajiStatus {
+    /// The prefix of the keys, for the plane's field of this name.
+    pub(crate) data_store_schema: Option<String>,
+    /// The user who has the prefix's role, for the plane's field of this name.
+    pub(crate) data_store_username: Option<String>,
+    /// The tenant's timeline when those were read. A restore changes it.
+    pub(crate) read_timeline: Option<String>,
+    /// The planes that have certificates for the tenant.
+    pub(crate) planes: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -288,6 +330,7 @@ impl TenantObject {
         // Ours come last, so that they replace others of their names.
         let mut labels: HashMap<_, _> = self.spec.labels.iter().map(plain).chain(self.owner_labels()).collect();
         labels.remove(STAND_IN_LABEL);
+        labels.remove(OPERATOR_SUSPENSION_LABEL);
         let history = self.spec.kamaji.as_ref().map(|offer| offer.history_seconds.to_string());
         for (name, value) in [(HISTORY_LABEL, history), (SOURCE_LABEL, self.source_hash())] {
             labels.extend(value.filter(|_| labels.len() < LABELS_MAX).map(|value| (name.to_string(), value)));

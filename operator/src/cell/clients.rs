@@ -120,8 +120,9 @@ pub(super) async fn awaited(
         if pods.0 != namespace {
             pods = (namespace, cell.operator.api_beside::<Pod>(&tenant).list(&ListParams::default()).await?.items);
         }
-        let mut clients: Vec<Pod> =
-            pods.1.iter().filter(|pod| mounts(pod, own.secret_name.as_ref())).cloned().collect();
+        let secrets = || own.secret_name.iter().chain(own.further_secret_names.iter().flatten());
+        let is_client = |pod: &&Pod| secrets().any(|secret| mounts(pod, Some(secret)));
+        let mut clients: Vec<Pod> = pods.1.iter().filter(is_client).cloned().collect();
         if let Some(store) = &own.data_store_name {
             clients.extend(planes::pods(cell.operator, store).await?);
         }

@@ -7,14 +7,15 @@
 //! the members' service account, variables and files.
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::ResourceExt as _;
 use kube::api::ListParams;
-use serde_json::{Map, Value, json};
-use tenure_admin_api::v1 as api;
+use kube::{Api, ResourceExt as _};
+use serde_json::{Value, json};
+use tenure_admin_api::{ADMIN_URI, v1 as api};
 use tenure_provisioner::fleet::AdminRefusal;
 use tenure_provisioner::fleet::life::Witnesses;
 use tenure_provisioner::fleet::placement::hosted;
 use tenure_provisioner::transfer::TransferError;
+use tenure_x509::sign::{Certified, DAY_SECONDS, PrivateKey};
 
 use super::manifests::{self, CELLS_PATH};
 use super::scope::ManagedScope;
@@ -22,14 +23,19 @@ use super::survey::{Survey, last_words};
 use crate::api::cell::{CellObject, CellObjectStatus, INCOMPLETE_ANNOTATION};
 use crate::api::managed::BootstrapSource;
 use crate::api::schema::short_hash;
+use crate::context::now_seconds;
 use crate::link::{CellLink, address_of};
-use crate::objects::{apply, delete, delete_own, get_own, merge};
+use crate::objects::{OPAQUE, apply, delete, delete_own, get_own, merge, secret_of};
+use crate::pki::{certified_in, pem_in};
 use crate::problem::Problem;
 use crate::reason::Reason;
 
 /// Annotation of the restore's pod: a hash of what it does, and for which volumes. On those it is a
 /// hash of the moment that they get.
 const TASK_ANNOTATION: &str = "tenure.dev/restore";
+
+/// Life of the certificates with which the pod asks other cells. They are renewed while it fails.
+const READER_SECONDS: i64 = DAY_SECONDS;
 
 /// Returns once the cell, which answers, has all that it is to begin with.
 pub(super) async fn complete(
@@ -153,6 +159,7 @@ async fn restore(cell: ManagedScope<'_>, mut wanted: Value, survey: &Survey, lin
             } else if phase == Some("Succeeded") {
                 return Ok(());
             } else if let Some(words) = last_words(&pod) {
+                write_known_cells(cell, &name).await?;
                 let last = words.lines().next_back().unwrap_or_default();
                 return Err(Problem::new(
                     Reason::RestoreFailed,
@@ -164,23 +171,56 @@ async fn restore(cell: ManagedScope<'_>, mut wanted: Value, survey: &Survey, lin
     Err(Problem::new(Reason::Restoring, format!("the pod {name} restores the cell; {back}")))
 }
 
-/// Tells `tenurectl` of all cells, so that it revives no tenant that another one serves.
+/// Tells `tenurectl` of all cells that answer, so that it revives no tenant that another one
+/// serves. The pod runs an image that this `Cell` names. So it is an administrator of this cell
+/// alone, and can read no value in the others.
 async fn write_known_cells(cell: ManagedScope<'_>, name: &str) -> Result<(), Problem> {
     let secrets = cell.operator.own_api::<Secret>();
-    let (mut known, mut data) = (Vec::new(), Map::new());
+    let (found, mut known, mut files) = (get_own(&secrets, name, cell.object).await?, Vec::new(), Vec::new());
     for other in cell.operator.cluster_api::<CellObject>().list(&ListParams::default()).await? {
-        let ((endpoints, secret), name) = (address_of(&secrets, &other).await?, other.name_any());
-        let mut entry = json!({ "name": name, "endpoints": endpoints });
-        for (field, file) in [("cacert", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")] {
-            entry[field] = json!(format!("{CELLS_PATH}/{name}.{file}"));
-            data.insert(format!("{name}.{file}"), json!(secret.data.as_ref().and_then(|data| data.get(file))));
-        }
-        known.push(entry);
+        let ((endpoints, admin), name) = (address_of(&secrets, &other).await?, other.name_any());
+        let [cacert, cert, key] = ["ca.crt", "tls.crt", "tls.key"].map(|file| format!("{name}.{file}"));
+        let earlier = found.as_ref().and_then(|found| {
+            Certified::new(&pem_in(found, &cert).ok()?, PrivateKey::from_pem(&pem_in(found, &key).ok()?).ok()?).ok()
+        });
+        let is_good = |earlier: &Certified| {
+            !earlier.has_uri(ADMIN_URI) && now_seconds() < earlier.renewal_seconds(READER_SECONDS)
+        };
+        let certified = match earlier.filter(is_good) {
+            _ if other.metadata.name == cell.object.metadata.name => certified_in(&admin)?,
+            Some(earlier) => earlier,
+            None => match reader_of(&secrets, &other).await {
+                // `tenurectl` goes on without a cell that is down. It reads that cell's folder.
+                Err(problem) if problem.reason == Reason::CellUnreachable => continue,
+                reader => reader?,
+            },
+        };
+        let [cacert_path, cert_path, key_path] = [&cacert, &cert, &key].map(|file| format!("{CELLS_PATH}/{file}"));
+        known.push(
+            json!({ "name": name, "endpoints": endpoints, "cacert": cacert_path, "cert": cert_path, "key": key_path }),
+        );
+        files.extend([(cacert, pem_in(&admin, "ca.crt")?), (key, certified.key.pem()?), (cert, certified.pem)]);
     }
-    let list = k8s_openapi::ByteString(json!({ "cells": known }).to_string().into_bytes());
-    data.insert("cells.json".to_string(), json!(list));
-    let wanted = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "data": data });
-    apply(&secrets, get_own(&secrets, name, cell.object).await?, wanted, cell.object).await.map(drop)
+    files.push(("cells.json".to_string(), json!({ "cells": known }).to_string()));
+    let wanted = secret_of(name, OPAQUE, files.iter().map(|(file, text)| (file.as_str(), text.as_str())));
+    apply(&secrets, found, wanted, cell.object).await.map(drop)
+}
+
+/// Has a cell sign the certificate of a read-only administrator.
+async fn reader_of(secrets: &Api<Secret>, cell: &CellObject) -> Result<Certified, Problem> {
+    let (mut link, key) = (CellLink::open(secrets, cell).await?, PrivateKey::generate()?);
+    let request = api::IssueCredentialsRequest {
+        csr_der: key.signing_request()?,
+        user: "restore".to_string(),
+        ttl_seconds: READER_SECONDS.unsigned_abs(),
+        admin: true,
+        ..Default::default()
+    };
+    let issued = link.client.issue_read_only_credentials(request).await.map_err(|refusal| {
+        let Problem { reason, message } = refusal.into();
+        Problem::new(reason, format!("get read-only credentials of Cell {} for the restore: {message}", link.name))
+    })?;
+    Ok(Certified::new(&issued.into_inner().certificate_pem, key)?)
 }
 
 /// Deletes the restore's pod and Secret.

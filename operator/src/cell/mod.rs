@@ -42,7 +42,7 @@ pub(crate) use self::manifests::CELL_LABEL;
 use self::scope::ManagedScope;
 use crate::api::cell::{CellNames, CellObject, CellObjectStatus, ClientSettings, FOUNDED};
 use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL, TenantObject};
-use crate::context::{Operator, is_false, set_condition, set_finalizer, write_status};
+use crate::context::{Operator, READY, is_false, set_condition, set_finalizer, write_status};
 use crate::kept;
 use crate::link::CellLink;
 use crate::problem::Problem;
@@ -67,7 +67,7 @@ pub(crate) async fn reconcile(
     } else if let Some(message) = in_use(&operator, &object).await? {
         deleted = Err(Problem::new(Reason::CellInUse, message));
     } else {
-        kept::note(&operator, &name).await?;
+        kept::note_cell(&operator, &name).await?;
         if let Some(spec) = &object.spec.managed {
             managed::dismantle(ManagedScope { operator: &operator, object: &object, spec, names }).await?;
         }
@@ -120,7 +120,12 @@ pub(crate) async fn reconcile(
         }
     };
     let concerning = |of: &CellObjectStatus| {
-        (of.observed_generation, of.clients.clone(), of.applied.clone(), is_false(&of.conditions, FOUNDED))
+        (
+            of.observed_generation,
+            of.clients.clone(),
+            of.applied.clone(),
+            [FOUNDED, READY].map(|type_| is_false(&of.conditions, type_)),
+        )
     };
     let (before, ready) = (object.status.as_ref().map(concerning), outcome.as_ref().map(|()| "Serving"));
     operator

@@ -14,9 +14,10 @@ use tokio::time::timeout;
 
 use super::scope::ManagedScope;
 use super::survey::Survey;
-use crate::api::cell::{ADMIN_PORT, CellCapacity, CellObject, CellObjectStatus, ListedMember};
+use crate::api::cell::{ADMIN_PORT, CellCapacity, CellObject, CellObjectStatus, KeptTenants, ListedMember};
 use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL};
 use crate::context::{Operator, set_condition};
+use crate::kept;
 use crate::link::{CellLink, ONCE, address_of, admin_config};
 use crate::listings::is_hosted;
 use crate::problem::Problem;
@@ -116,6 +117,7 @@ pub(super) async fn inspect(
         operator.listings.replace(&link.name, &tenants);
         report_agreement(operator, object, status, &members).await;
         report_backup(operator, object, status, &mut members).await;
+        status.kept = Some(KeptTenants::of(kept::review(operator, &link.name, &tenants).await?));
     }
     if !object.spec.drain {
         status.conditions.retain(|condition| condition.type_ != DRAINED);

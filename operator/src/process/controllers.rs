@@ -5,29 +5,31 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt as _;
 use futures::stream::unfold;
-use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::ResourceExt as _;
+use futures::{Stream, StreamExt as _};
+use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
+use kube::api::DynamicObject;
 use kube::core::PartialObjectMeta;
 use kube::runtime::controller::{self, Action, Controller};
 use kube::runtime::reflector::{self, ObjectRef};
 use kube::runtime::{Predicate as _, WatchStreamExt as _, predicates, watcher};
+use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 
 use super::metrics::OperatorMetrics;
 use crate::api::cell::CellObject;
-use crate::api::tenant::TenantObject;
+use crate::api::tenant::{SUSPENDED_LABEL, TENANT_ANNOTATION, TenantObject};
 use crate::cell::{self, CELL_LABEL};
 use crate::context::Operator;
 use crate::objects::{ApiObject, OWNER_LABEL};
 use crate::problem::Problem;
 use crate::reason::Reason;
-use crate::tenant;
+use crate::{planes, tenant};
 
 /// Objects of one kind that are looked at together. The others wait, each at most once.
 const CONCURRENCY: u16 = 16;
@@ -53,11 +55,25 @@ pub(crate) async fn run(operator: Arc<Operator>, metrics: Arc<OperatorMetrics>) 
         Some((ObjectRef::new(&name).within(&namespace), operator))
     });
     let tenants = of_kind::<TenantObject>(&operator).owns(secrets, labelled(OWNER_LABEL));
-    let tenants = tenants.reconcile_all_on(cell_changes).reconcile_on(job_changes);
+    let tenant_of = async |store: DynamicObject| {
+        let (namespace, name) = store.annotations().get(TENANT_ANNOTATION)?.split_once('/')?;
+        Some(ObjectRef::new(name).within(namespace))
+    };
+    let store_changes = changes_of(planes::of_kind(&operator, "DataStore"), OWNER_LABEL).filter_map(tenant_of);
+    let tenants = tenants.reconcile_all_on(cell_changes).reconcile_on(job_changes).reconcile_on(store_changes);
+    let namespaces = changes_of(operator.cluster_api::<PartialObjectMeta<Namespace>>(), SUSPENDED_LABEL);
     tokio::join!(
+        namespaces.for_each(async |_| operator.cell_changes.notify_one()),
         drive(cells, cell::reconcile, &operator, &metrics),
         drive(tenants, tenant::reconcile, &operator, &metrics)
     );
+}
+
+/// Returns the objects with a label as they change. Their kind may be missing, or the role to watch
+/// them. The resync then finds the changes, and no other watch is held up.
+fn changes_of<K: ApiObject + Send + 'static>(objects: Api<K>, label: &str) -> impl Stream<Item = K> + Send + use<K> {
+    let changes = watcher(objects, watcher::Config::default().labels(label)).default_backoff().touched_objects();
+    changes.filter_map(|change| ready(change.inspect_err(|error| tracing::debug!(%error, "watch objects")).ok()))
 }
 
 fn of_kind<K: ApiObject<DynamicType = ()> + Send + Sync + 'static>(

@@ -5,19 +5,25 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
+use serde_json::Value;
 use tenure_admin_api::{TENANT_URI_PREFIX, v1 as api};
 use tenure_x509::files::{certificates_of, explain, only_certificates};
 use tenure_x509::sign::{Bearer, Certified, DAY_SECONDS, PrivateKey};
 
+use super::forms::{TenantAccess, check_names};
 use super::steps::TenantScope;
 use crate::api::cell::CellObject;
-use crate::api::tenant::WantedCredentials;
+use crate::api::schema::short_hash;
+use crate::api::secrets::WantedSecret;
+use crate::api::tenant::{TenantObject, TenantObjectStatus, WantedCredentials};
 use crate::context::{now_seconds, time_of};
 use crate::link::CellLink;
-use crate::objects::{apply, get_own, tls_secret};
+use crate::objects::{apply, delete, get_own, tls_secret};
 use crate::pki::{certified_in, pem_in};
 use crate::problem::Problem;
 use crate::reason::Reason;
+
+const CELL_LIFE_MAX_SECONDS: i64 = 3_650 * DAY_SECONDS;
 
 /// How a tenant's clients reach its cell.
 pub(super) struct CellReach {
@@ -45,6 +51,22 @@ impl CellReach {
         }
         Ok(CellReach { endpoints, stable_endpoints, bundles })
     }
+
+    /// Returns whether a file of CAs differs from the wanted one only by those of cells that the
+    /// tenant no longer has. That is no reason to restart its control plane.
+    fn differs_only_by_former_cells(&self, status: &TenantObjectStatus, present: &str, wanted: &str) -> bool {
+        let is_unchanged = |(cell, bundle): &(String, String)| {
+            status
+                .trusted
+                .iter()
+                .flatten()
+                .any(|trusted| trusted.cell == *cell && trusted.ca_hash == short_hash(bundle))
+        };
+        let (present, wanted) = (cas_in(present), cas_in(wanted));
+        self.bundles.iter().all(is_unchanged)
+            && present.first() == wanted.first()
+            && wanted.iter().all(|ca| present.contains(ca))
+    }
 }
 
 /// A Secret that is to have credentials.
@@ -59,7 +81,7 @@ pub(super) struct Destination<'a> {
     pub(super) of_kamaji: Option<&'a Certified>,
 }
 
-/// Writes the Secret that the spec asks for. One of an earlier name stays until the object goes,
+/// Writes the Secrets that the spec asks for. One of an earlier name stays until the object goes,
 /// because pods may still mount it.
 pub(super) async fn write(
     scope: &mut TenantScope<'_>,
@@ -71,9 +93,43 @@ pub(super) async fn write(
     let (object, name) = (&scope.object, scope.object.secret_name());
     let (secrets, wanted) = (scope.operator.api_beside(object), &object.spec.credentials);
     let destination = Destination { secrets, name: name.clone(), wanted, own_ca, of_kamaji: None };
-    scope.status.renewal_time = Some(time_of(destination.fill(scope, link, reach, tenant).await?));
+    let (credentials, renewal_seconds) = destination.fill(scope, link, reach, tenant).await?;
+    let further = write_further(scope, &credentials).await;
+    let names = Vec::from_iter(wanted.secrets.iter().flat_map(WantedSecret::names));
+    scope.status.further_secret_names = Some(names).filter(|names| !names.is_empty());
+    scope.status.renewal_time = Some(time_of(renewal_seconds));
     scope.status.secret_name = Some(name);
-    Ok(())
+    further
+}
+
+/// Writes all that it can of `credentials.secrets`, because each has a certificate that expires.
+async fn write_further(scope: &TenantScope<'_>, credentials: &TenantAccess) -> Result<(), Problem> {
+    let (object, mut outcome) = (&scope.object, Ok(()));
+    let (secrets, all) = (scope.operator.api_beside::<Secret>(object), &object.spec.credentials.secrets);
+    check_names(&object.secret_name(), all)?;
+    for wanted in all {
+        let written = async {
+            for (name, secret) in wanted.names().iter().zip(credentials.secrets(wanted)?) {
+                put(&secrets, get_own(&secrets, name, object).await?, secret, object).await?;
+            }
+            Ok(())
+        };
+        outcome = outcome.and(written.await);
+    }
+    outcome
+}
+
+/// Applies a Secret. Its type cannot change, so one of another type is replaced.
+async fn put(
+    secrets: &Api<Secret>,
+    mut found: Option<Secret>,
+    wanted: Value,
+    object: &TenantObject,
+) -> Result<(), Problem> {
+    if let Some(other) = found.take_if(|found| found.type_.as_deref() != wanted["type"].as_str()) {
+        delete(secrets, &other).await?;
+    }
+    apply(secrets, found, wanted, object).await.map(drop)
 }
 
 impl Destination<'_> {
@@ -85,14 +141,14 @@ impl Destination<'_> {
         self.wanted.user.as_deref().unwrap_or("root")
     }
 
-    /// Writes the Secret. Returns the second at which its certificate is to be renewed.
+    /// Writes the Secret. Returns what it has, and the second at which its certificate is to be renewed.
     pub(super) async fn fill(
         &self,
         scope: &TenantScope<'_>,
         link: &mut CellLink,
         reach: &CellReach,
         tenant: &api::Tenant,
-    ) -> Result<i64, Problem> {
+    ) -> Result<(TenantAccess, i64), Problem> {
         let (object, name, endpoints) = (&scope.object, &tenant.name, reach.endpoints.join(","));
         if self.own_ca.is_none() && !tenant.trusted_ca_pem.is_empty() {
             let message =
@@ -110,7 +166,9 @@ impl Destination<'_> {
             // The plane's certificate is refused too after a revocation of all, or a restore.
             if *name == object.name_in_cell() && (is_too_old(old) || !old.has_uri(&uri)) {
                 ca_pem += &format!("# Certificates count from second {}.\n", first_valid_second(link, tenant).await?);
-            } else if is_same_trust(&present, &ca_pem) {
+            } else if is_same_trust(&present, &ca_pem)
+                || reach.differs_only_by_former_cells(&scope.status, &present, &ca_pem)
+            {
                 ca_pem = present;
             }
         }
@@ -119,7 +177,10 @@ impl Destination<'_> {
             // A member signs with a new CA a little before all members do.
             let signers = signer.map_or([&*ca_pem, &link.status.ca_pem], |ca| [&*ca.pem; 2]);
             let is_signed = signers.iter().any(|signer| old.is_for(bearer, signer));
-            !is_revoked && is_signed && now_seconds() < old.renewal_seconds(self.life_seconds())
+            // A cell signs for ten years at most.
+            let lives = [self.life_seconds(), self.life_seconds().min(CELL_LIFE_MAX_SECONDS)];
+            let has_life = lives.contains(&(old.end_seconds() - old.begin_seconds()));
+            !is_revoked && is_signed && has_life && now_seconds() < old.renewal_seconds(self.life_seconds())
         });
         let is_new = kept.is_none();
         let certified = match (kept, signer) {
@@ -136,23 +197,31 @@ impl Destination<'_> {
             ));
         }
 
-        let dir = self.wanted.mount_path.as_deref().unwrap_or("/etc/kubernetes/pki/tenure").trim_end_matches('/');
+        let directory = self.wanted.mount_path.as_deref().unwrap_or("/etc/kubernetes/pki/tenure");
+        let credentials = TenantAccess {
+            ca_pem,
+            key_pem: certified.key.pem()?,
+            certificate_pem: certified.pem,
+            endpoints: reach.endpoints.clone(),
+            address: reach.stable_endpoints.first().filter(|_| reach.stable_endpoints.len() == 1).cloned(),
+            directory: directory.trim_end_matches('/').to_string(),
+        };
+        let [ca, certificate, key] = credentials.paths();
         let flags = format!(
-            "--etcd-servers={endpoints} --etcd-cafile={dir}/ca.crt --etcd-certfile={dir}/tls.crt \
-             --etcd-keyfile={dir}/tls.key\n"
+            "--etcd-servers={endpoints} --etcd-cafile={ca} --etcd-certfile={certificate} --etcd-keyfile={key}\n"
         );
         let entries = [
-            ("ca.crt", ca_pem.as_str()),
-            ("tls.crt", &certified.pem),
-            ("tls.key", &certified.key.pem()?),
+            ("ca.crt", credentials.ca_pem.as_str()),
+            ("tls.crt", &credentials.certificate_pem),
+            ("tls.key", &credentials.key_pem),
             ("endpoints", &endpoints),
             ("apiserver-flags", &flags),
         ];
-        apply(&self.secrets, found, tls_secret(&self.name, &entries), object).await?;
+        put(&self.secrets, found, tls_secret(&self.name, &entries), object).await?;
         if is_new {
             scope.event("Issued", &format!("Secret {} has a new certificate", self.name)).await;
         }
-        Ok(renewal_seconds)
+        Ok((credentials, renewal_seconds))
     }
 
     async fn issue(&self, link: &mut CellLink, tenant: &str) -> Result<Certified, Problem> {
@@ -179,10 +248,13 @@ fn trusted_pem(own_ca: Option<&Certified>, of_cell: &str) -> Result<String, Prob
     Ok(format!("{}{of_cell}", own_ca.map_or("", |ca| &ca.pem)))
 }
 
+fn cas_in(pem: &str) -> Vec<Vec<u8>> {
+    certificates_of(pem).unwrap_or_default().iter().map(|der| der.to_vec()).collect()
+}
+
 /// Returns whether two files have the same CAs, and the same one first.
 fn is_same_trust(one: &str, other: &str) -> bool {
-    let read = |pem| certificates_of(pem).unwrap_or_default().iter().map(|der| der.to_vec()).collect::<Vec<_>>();
-    let (one, other) = (read(one), read(other));
+    let (one, other) = (cas_in(one), cas_in(other));
     one.first() == other.first() && BTreeSet::from_iter(one) == BTreeSet::from_iter(other)
 }
 

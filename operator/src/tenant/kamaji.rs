@@ -4,40 +4,30 @@
 //! reads are in the operator's namespace: Kamaji needs them to delete a control plane, also while
 //! the tenant's namespace is being deleted.
 //!
-//! What must hold: Kamaji's own certificate is admitted whenever the cell is up, because Kamaji
-//! waits for it and serves no other plane meanwhile. So a suspended tenant trusts a second CA, the
-//! fence, which signs that certificate alone. For a lost tenant the fence opens an empty stand-in.
+//! What must hold: Kamaji's own certificate is admitted, or else the DataStore is closed, because
+//! Kamaji waits for the store and serves no other plane meanwhile. So a tenant that shuts its plane
+//! out trusts a second CA, the fence, which signs that certificate alone. For a lost tenant the
+//! fence opens an empty stand-in.
 
 use k8s_openapi::api::core::v1::Secret;
-use kube::ResourceExt as _;
-use serde_json::json;
 use tenure_admin_api::{TENANT_CA_UNIT, v1 as api};
-use tenure_provisioner::fleet::HISTORY_LABEL;
+use tenure_provisioner::fleet::{HISTORY_LABEL, Residence};
 use tenure_x509::sign::{Certified, PrivateKey};
 
 use super::credentials::{self, CellReach, Destination};
+use super::data_store::{DataStore, secret_names};
+use super::plane_data;
 use super::steps::TenantScope;
 use super::survey::TenantSurvey;
 use crate::api::schema::short_hash;
-use crate::api::tenant::{STAND_IN_LABEL, SeenRevision, TenantObject, WantedCredentials, WantedState};
+use crate::api::tenant::{STAND_IN_LABEL, SeenRevision, Suspender, TenantObject, WantedCredentials};
 use crate::context::{now_seconds, time_of};
 use crate::link::CellLink;
-use crate::objects::{apply, delete, delete_own, get_own, is_owned, tls_secret};
+use crate::objects::{apply, delete, delete_own, get_own, tls_secret};
 use crate::pki::certified_in;
-use crate::planes::{API_VERSION, data_stores, overriding, users_of};
+use crate::planes::{overriding, setup_of, users_of};
 use crate::problem::Problem;
 use crate::reason::Reason;
-
-fn data_store_name(object: &TenantObject) -> String {
-    let given = object.spec.kamaji.as_ref().and_then(|offer| offer.data_store_name.clone());
-    given.unwrap_or_else(|| format!("{}-{}", object.namespace().unwrap_or_default(), object.name_any()))
-}
-
-/// Returns the names of the Secrets with the tenant's CA, with Kamaji's own credentials, and with
-/// the fence.
-fn secret_names(object: &TenantObject) -> [String; 3] {
-    ["ca", "root", "fence"].map(|part| format!("kamaji-{}-{part}", object.name_in_cell()))
-}
 
 fn stand_in_name(object: &TenantObject) -> String {
     format!("stand-in-{}", short_hash(object.name_in_cell()))
@@ -52,59 +42,78 @@ pub(super) async fn offer(
     tenant: &api::Tenant,
     is_fenced: &mut bool,
 ) -> Result<Option<Problem>, Problem> {
-    let (operator, [ca_name, root_name, fence_name]) = (scope.operator, secret_names(&scope.object));
-    let ca = own_ca(scope, &tenant.trusted_ca_pem).await?;
+    let (operator, [.., fence_name]) = (scope.operator, secret_names(&scope.object));
+    let store = DataStore::read(scope).await?;
+    let tenant = &shut_out_leavers(scope, link, store.as_ref()).await?.unwrap_or_else(|| tenant.clone());
     let old_fence = get_own(&operator.own_api::<Secret>(), &fence_name, &scope.object).await?;
-    let fence = match scope.object.spec.state {
-        WantedState::Suspended => Some(fence(scope, old_fence.as_ref()).await?),
-        WantedState::Active | WantedState::ReadOnly => None,
+    let status = scope.status.kamaji.get_or_insert_default();
+    let plane = match &status.planes[..] {
+        [only] => setup_of(operator, only).await?,
+        _ => None,
     };
+    let misfit = plane_data::check(operator, link, tenant, plane.as_ref(), old_fence.is_some(), status).await?;
+
+    let ca = own_ca(scope, &tenant.trusted_ca_pem).await?;
+    let is_shut = scope.status.suspended_by.is_some() || misfit.as_ref().is_some_and(|misfit| misfit.would_begin_empty);
+    let fence = if is_shut { Some(fence(scope, old_fence.as_ref()).await?) } else { None };
     if old_fence.is_some() {
         delete_stand_in(link, &scope.object).await?;
     }
     let trusted = fence.as_ref().unwrap_or(&ca);
     trust(link, tenant, trusted).await?;
     *is_fenced = fence.is_some();
-    write_root(scope, link, reach, tenant, (&ca, trusted)).await?;
+    let ca_pem = write_root(scope, link, reach, tenant, (&ca, trusted)).await?;
     if let Some(old) = old_fence.filter(|_| fence.is_none()) {
         delete(&operator.own_api(), &old).await?;
     }
-    credentials::write(scope, link, reach, tenant, Some(&ca)).await?;
-
+    // Kamaji comes first, because the namespace can make its own Secrets fail.
     let missing = Problem::new(Reason::KamajiNotFound, "the cluster has no kind DataStore: install Kamaji");
-    let (stores, name) = (data_stores(operator).await?.ok_or(missing)?, data_store_name(&scope.object));
-    let entry = |secret: &str, key: &str| json!({ "secretReference": { "namespace": operator.namespace, "name": secret, "keyPath": key } });
-    let urls = &reach.stable_endpoints;
-    let endpoints: Vec<_> = urls.iter().map(|url| url.trim_start_matches("https://").trim_end_matches('/')).collect();
-    let wanted = json!({
-        "apiVersion": API_VERSION,
-        "kind": "DataStore",
-        "metadata": { "name": name },
-        "spec": {
-            "driver": "etcd",
-            "endpoints": endpoints,
-            "tlsConfig": {
-                "certificateAuthority": {
-                    "certificate": entry(&root_name, "ca.crt"),
-                    "privateKey": entry(&ca_name, "tls.key"),
-                },
-                "clientCertificate": {
-                    "certificate": entry(&root_name, "tls.crt"),
-                    "privateKey": entry(&root_name, "tls.key"),
-                },
-            },
-        },
-    });
-    let store = apply(&stores, get_own(&stores, &name, &scope.object).await?, wanted, &scope.object).await?;
-    scope.status.data_store_name = Some(name.clone());
-    if let users @ [_, _, ..] = users_of(&store).as_slice() {
+    let offered = async {
+        let store = store.ok_or(missing)?;
+        store.write(scope, reach, &ca_pem, scope.status.suspended_by != Some(Suspender::Administrator)).await?;
+        Ok::<_, Problem>(store.name)
+    };
+    let offered = offered.await.inspect(|name| scope.status.data_store_name = Some(name.clone()));
+    credentials::write(scope, link, reach, tenant, Some(&ca)).await?;
+    let name = offered?;
+
+    if let Some(users @ [_, _, ..]) = scope.status.kamaji.as_ref().map(|status| &status.planes[..]) {
         let message = format!("{} can read each other's data: give each a Tenant", users.join(" and "));
         return Ok(Some(Problem::new(Reason::DataStoreShared, message)));
     }
-    Ok(overriding(operator, &name).await?.map(|plane| {
+    let overridden = overriding(operator, &name).await?.map(|plane| {
         let why = "Kamaji has one certificate for all stores of a plane, and that opens one tenant";
         Problem::new(Reason::DataStoreOverridden, format!("{why}: remove dataStoreOverrides from {plane}"))
-    }))
+    });
+    Ok(misfit.map(|misfit| misfit.problem).or(overridden))
+}
+
+/// Notes the planes of the DataStore. If one has left, revokes all certificates, and returns the
+/// tenant as it is then. Kamaji only deletes the plane's user, which a tenant without
+/// authentication ignores. It signs again for a plane that stays.
+async fn shut_out_leavers(
+    scope: &mut TenantScope<'_>,
+    link: &mut CellLink,
+    store: Option<&DataStore>,
+) -> Result<Option<api::Tenant>, Problem> {
+    // Kamaji has not looked at a DataStore without a status.
+    let Some(store) = store.and_then(|store| store.own.as_ref()).filter(|own| own.data["status"].is_object()) else {
+        return Ok(None);
+    };
+    let (users, mut status) = (users_of(store), scope.status.kamaji.clone().unwrap_or_default());
+    let mut revoked = None;
+    if let Some(leaver) = status.planes.iter().find(|plane| !users.contains(&plane.as_str())) {
+        let request =
+            api::RevokeCredentialsRequest { tenant: scope.object.name_in_cell(), all: true, ..Default::default() };
+        revoked = link.client.revoke_credentials(request).await?.into_inner().tenant;
+        scope.event("Revoked", &format!("revoked all certificates, because {leaver} has left the DataStore")).await;
+    }
+    if status.planes != users {
+        (status.planes, status.read_timeline) = (users.into_iter().map(str::to_string).collect(), None);
+        scope.status.kamaji = Some(status);
+        scope.save().await?;
+    }
+    Ok(revoked)
 }
 
 async fn trust(link: &mut CellLink, tenant: &api::Tenant, ca: &Certified) -> Result<(), Problem> {
@@ -115,18 +124,18 @@ async fn trust(link: &mut CellLink, tenant: &api::Tenant, ca: &Certified) -> Res
     Ok(())
 }
 
-/// Writes Kamaji's own credentials for a tenant.
+/// Writes Kamaji's own credentials for a tenant. Returns the file with the CAs.
 async fn write_root(
     scope: &TenantScope<'_>,
     link: &mut CellLink,
     reach: &CellReach,
     tenant: &api::Tenant,
     (own_ca, signer): (&Certified, &Certified),
-) -> Result<(), Problem> {
+) -> Result<String, Problem> {
     let ([_, name, _], wanted) = (secret_names(&scope.object), &WantedCredentials::default());
     let root =
         Destination { secrets: scope.operator.own_api(), name, wanted, own_ca: Some(own_ca), of_kamaji: Some(signer) };
-    root.fill(scope, link, reach, tenant).await.map(drop)
+    Ok(root.fill(scope, link, reach, tenant).await?.0.ca_pem)
 }
 
 /// Returns the CA with which Kamaji signs. `trusted_pem` is what the tenant trusts now.
@@ -171,9 +180,26 @@ async fn save(scope: &TenantScope<'_>, found: Option<Secret>, name: &str, ca: Ce
     apply(&scope.operator.own_api(), found, wanted, &scope.object).await.map(|_| ca)
 }
 
+/// Keeps Kamaji from waiting for a tenant that cannot be served.
+pub(super) async fn spare_waiting(
+    scope: &TenantScope<'_>,
+    survey: &TenantSurvey,
+    why: &Problem,
+) -> Result<(), Problem> {
+    let is_down = matches!(why.reason, Reason::CellUnreachable | Reason::CellNotFounded | Reason::CellNotFound);
+    if scope.status.data_store_name.is_none() || !(is_down || why.reason == Reason::Lost) {
+        return Ok(());
+    }
+    match DataStore::read(scope).await? {
+        Some(store) if is_down => store.close(scope).await,
+        Some(store) => stand_in(scope, survey, &store).await,
+        None => Ok(()),
+    }
+}
+
 /// Leads Kamaji to an empty tenant in place of a lost one. The control plane cannot open that,
 /// because its certificate names the lost one.
-pub(super) async fn stand_in(scope: &TenantScope<'_>, survey: &TenantSurvey) -> Result<(), Problem> {
+async fn stand_in(scope: &TenantScope<'_>, survey: &TenantSurvey, store: &DataStore) -> Result<(), Problem> {
     let ((mut link, _), object) = (survey.answer(&scope.home())?, &scope.object);
     let found = get_own(&scope.operator.own_api::<Secret>(), &secret_names(object)[2], object).await?;
     let (ca, fence, name) = (own_ca(scope, "").await?, fence(scope, found.as_ref()).await?, stand_in_name(object));
@@ -186,7 +212,8 @@ pub(super) async fn stand_in(scope: &TenantScope<'_>, survey: &TenantSurvey) -> 
     }
     trust(&mut link, &tenant, &fence).await?;
     let reach = CellReach::of(scope, &link).await?;
-    write_root(scope, &mut link, &reach, &tenant, (&ca, &fence)).await
+    let ca_pem = write_root(scope, &mut link, &reach, &tenant, (&ca, &fence)).await?;
+    store.write(scope, &reach, &ca_pem, true).await
 }
 
 async fn delete_stand_in(link: &mut CellLink, object: &TenantObject) -> Result<(), Problem> {
@@ -224,27 +251,35 @@ pub(super) async fn compact(
 }
 
 /// Deletes the DataStore, its Secrets and its stand-in, once no control plane uses them.
-pub(super) async fn withdraw(scope: &TenantScope<'_>) -> Result<(), Problem> {
-    let (operator, object, name) = (scope.operator, &scope.object, data_store_name(&scope.object));
-    if object.spec.kamaji.is_none() || scope.status.cell.is_none() {
+pub(super) async fn withdraw(scope: &mut TenantScope<'_>) -> Result<(), Problem> {
+    let operator = scope.operator;
+    if scope.object.spec.kamaji.is_none() || scope.status.cell.is_none() {
         return Ok(());
     }
-    if let Some(stores) = data_stores(operator).await?
-        && let Some(store) = stores.get_opt(&name).await?.filter(|store| is_owned(store, object))
+    let mut link = operator.link(&scope.home()).await.ok();
+    if let Some(store) = DataStore::read(scope).await?
+        && let DataStore { api, name, own: Some(own) } = &store
     {
-        if let Some(user) = users_of(&store).first().map(ToString::to_string).or(overriding(operator, &name).await?) {
+        if let Some(user) = users_of(own).first().map(ToString::to_string).or(overriding(operator, name).await?) {
             return Err(Problem::new(
                 Reason::DataStoreInUse,
                 format!("the TenantControlPlane {user} uses the tenant: delete it first"),
             ));
         }
-        delete(&stores, &store).await?;
-        if stores.get_opt(&name).await?.is_some() {
+        // A plane that has migrated away leaves its keys, and `Keep` leaves those too.
+        if let Some(link) = &mut link
+            && link.tenant(&scope.object.name_in_cell()).await?.is_some_and(|tenant| Residence::of(&tenant).is_served())
+        {
+            shut_out_leavers(scope, link, Some(&store)).await?;
+        }
+        delete(api, own).await?;
+        if api.get_opt(name).await?.is_some() {
             return Err(Problem::new(Reason::Deleting, format!("the DataStore {name} waits for its finalizers")));
         }
     }
-    if let Ok(mut link) = operator.link(&scope.home()).await {
-        delete_stand_in(&mut link, object).await?;
+    let object = &scope.object;
+    if let Some(link) = &mut link {
+        delete_stand_in(link, object).await?;
     }
     let secrets = operator.own_api::<Secret>();
     for name in secret_names(object) {

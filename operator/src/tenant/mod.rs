@@ -16,14 +16,18 @@
 //! for the truth.
 
 mod credentials;
+mod data_store;
+mod forms;
 mod kamaji;
 #[cfg(test)]
 mod model;
 mod plan;
+mod plane_data;
 mod settings;
 mod source;
 mod steps;
 mod survey;
+mod suspension;
 mod upkeep;
 
 use std::sync::Arc;
@@ -217,11 +221,9 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
             }
             TenantStep::Refuse(problem) if deletion.is_some() => return Err(or_keep(problem)),
             TenantStep::Refuse(problem) => {
-                if problem.reason == Reason::Lost && scope.status.data_store_name.is_some() {
-                    // The condition tells of the loss, which matters more.
-                    if let Err(Problem { message, .. }) = kamaji::stand_in(scope, &survey).await {
-                        tracing::warn!(name = scope.object.name_any(), message, "give Kamaji a stand-in");
-                    }
+                // The condition tells of the problem, which matters more.
+                if let Err(Problem { message, .. }) = kamaji::spare_waiting(scope, &survey, &problem).await {
+                    tracing::warn!(name = scope.object.name_any(), message, "keep Kamaji from waiting");
                 }
                 return Err(problem);
             }

@@ -13,6 +13,7 @@ use crate::api::tenant::DeletionPolicy;
 use crate::jobs::TenantWork;
 use crate::problem::Problem;
 use crate::reason::Reason;
+use crate::unserved::LostTenants;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const ARRIVING: Residence = Residence::Arriving { proxied_to: Vec::new() };
@@ -38,7 +39,10 @@ struct ModelFleet {
     uid: u32,
     /// A tenant that a person has deleted, and may undelete.
     deleted: Option<(usize, String)>,
+    /// The cell of a move that is decided, until it serves.
+    decided: Option<usize>,
     moves: u32,
+    abandonments: u32,
     adoptions: u32,
 }
 
@@ -94,6 +98,7 @@ impl ModelFleet {
         let (name, _) = self.cells[from].held.clone().unwrap();
         if self.cells[to].held.as_ref().is_some_and(|(_, residence)| residence.is_arriving()) {
             self.cells[from].held = Some((name, LEFT));
+            self.decided = Some(to);
             self.moves += 1;
         } else {
             self.cells[to].held = Some((name, ARRIVING));
@@ -102,9 +107,7 @@ impl ModelFleet {
 
     /// Serves the copy of a move that is decided.
     fn complete(&mut self) {
-        let Some(to) = self.with(Residence::is_arriving).filter(|_| self.with(Residence::is_served).is_none()) else {
-            return;
-        };
+        let Some(to) = self.decided.take() else { return };
         self.cells[to].held.as_mut().unwrap().1 = Residence::Served;
     }
 
@@ -185,9 +188,14 @@ impl ModelFleet {
                         assert_eq!(at(&cell), to, "a copy that the status does not name");
                         self.advance_move(home.unwrap(), to);
                     }
-                    (Ok(Some(TenantWork::Cancel)), Some(to)) => {
-                        self.cells[to].held.take_if(|(_, residence)| residence.is_arriving());
-                        self.object.moving_to = None;
+                    (Ok(Some(TenantWork::Cancel(cells))), _) => {
+                        for cell in &cells {
+                            assert!(!self.cells[at(cell)].is_down, "a cancellation that waits");
+                            self.cells[at(cell)].held.take_if(|(_, residence)| residence.is_arriving());
+                        }
+                        self.abandonments += u32::from(self.object.moving_to.is_some() && to.is_none());
+                        self.object.abandoned.extend(self.object.moving_to.take());
+                        self.object.abandoned.retain(|cell| !cells.contains(cell));
                     }
                     _ => {}
                 }
@@ -214,7 +222,7 @@ impl ModelFleet {
 
 #[test]
 fn no_fault_gives_an_empty_store_and_every_tenant_settles() {
-    let (mut moves, mut adoptions) = (0, 0);
+    let (mut moves, mut adoptions, mut abandonments) = (0, 0, 0);
     'seeds: for seed in 0..5_000 {
         let (mut random, mut fleet) = (StdRng::seed_from_u64(seed), ModelFleet::default());
         // The last line before a failure has its seed.
@@ -237,9 +245,12 @@ fn no_fault_gives_an_empty_store_and_every_tenant_settles() {
         assert_eq!(fleet.decide(), TenantStep::Serve(Ok(None)), "{fleet:#?}");
         let home = fleet.with(Residence::is_served).unwrap();
         assert!(fleet.is_selected(home) && !fleet.cells[home].drains, "{fleet:#?}");
+        assert!(fleet.object.abandoned.is_empty(), "{fleet:#?}");
+        abandonments += fleet.abandonments;
         (moves, adoptions) = (moves + fleet.moves, adoptions + fleet.adoptions);
     }
     assert!(moves > 5_000 && adoptions > 5_000, "{moves} moves, {adoptions} adoptions");
+    assert!(abandonments > 20, "{abandonments} moves to a cell that is down were cancelled");
 }
 
 /// Returns facts with cells that serve these tenants. The hash of each one's source is "same".
@@ -323,11 +334,13 @@ fn no_empty_store_is_made_beside_a_cell_that_is_being_restored() {
 fn no_empty_store_is_made_beside_a_lost_tenant_in_a_backup() {
     let mut lost = KnownState { cell: None, folder: "folder".into(), stay: Default::default() };
     lost.stay.name = "old".into();
-    let object = TenantFacts { unserved: vec![lost], ..TenantFacts::default() };
+    let object = TenantFacts { unserved: LostTenants { states: vec![lost], unread: None }, ..TenantFacts::default() };
     let mut facts = serving([&[], &[]], object.clone());
     assert_eq!(outcome(&facts), "Lost");
     assert_eq!(outcome(&serving([&[], &["old"]], object)), "old in b");
     assert_eq!(outcome(&TenantFacts { source_name: Some("old".into()), ..facts.clone() }), "Place(\"a\")");
+    let unserved = LostTenants { states: Vec::new(), unread: Some("away".into()) };
+    assert_eq!(outcome(&TenantFacts { unserved, ..facts.clone() }), "BackupUnread");
     facts.cells[0].begins_empty = true;
     assert_eq!(outcome(&facts), "Place(\"a\")");
 }

@@ -17,11 +17,12 @@ use tenure_provisioner::fleet::placement::{CellLoad, Order, least_loaded};
 use tenure_provisioner::output::moment;
 
 use crate::api::cell::INCOMPLETE_ANNOTATION;
-use crate::api::tenant::{DeletionPolicy, NAME_ANNOTATION};
+use crate::api::tenant::{DeletionPolicy, NAME_ANNOTATION, NEW_ANNOTATION};
 use crate::jobs::TenantWork;
 use crate::kept::KEPT_MAP;
 use crate::problem::Problem;
 use crate::reason::Reason;
+use crate::unserved::LostTenants;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct TenantFacts {
@@ -29,6 +30,8 @@ pub(super) struct TenantFacts {
     pub(super) name: Option<String>,
     pub(super) cell: Option<String>,
     pub(super) moving_to: Option<String>,
+    /// `status.abandonedCells`.
+    pub(super) abandoned: Vec<String>,
     /// `spec.cell`.
     pub(super) wanted: Option<String>,
     /// The name in the cell that the object's annotation has.
@@ -38,7 +41,7 @@ pub(super) struct TenantFacts {
     /// A `Cell` that was deleted with the data of such an object.
     pub(super) deleted_cell: Option<String>,
     /// The tenants of such objects that only a backup has, although nobody has deleted them.
-    pub(super) unserved: Vec<KnownState>,
+    pub(super) unserved: LostTenants,
     /// `source.nameInCell`, and the hash of the whole `source`.
     pub(super) source_name: Option<String>,
     pub(super) source_hash: Option<String>,
@@ -213,10 +216,18 @@ fn adopt_or_place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
 /// Decides for an object whose data no cell has.
 fn place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     let cell = choose(facts, None)?;
-    let is_given_up = facts.cell(&cell).is_some_and(|cell| cell.begins_empty);
-    let is_meant = |state: &&KnownState| Some(&state.stay.name) != facts.source_name.as_ref();
-    let Some(KnownState { folder, stay, .. }) = facts.unserved.iter().find(is_meant).filter(|_| !is_given_up) else {
+    if facts.cell(&cell).is_some_and(|cell| cell.begins_empty) {
         return Ok(TenantStep::Place(cell));
+    }
+    let is_meant = |state: &&KnownState| Some(&state.stay.name) != facts.source_name.as_ref();
+    let Some(KnownState { folder, stay, .. }) = facts.unserved.states.iter().find(is_meant) else {
+        return facts.unserved.unread.as_ref().map_or(Ok(TenantStep::Place(cell)), |why| {
+            let remedy = format!("repair it, or set the annotation {NEW_ANNOTATION}=true if the Tenant never had data");
+            Err(Problem::new(
+                Reason::BackupUnread,
+                format!("a backup's store may have this Tenant's data: {remedy}; {why}"),
+            ))
+        });
     };
     let message = format!(
         "no Cell serves this Tenant's data, which the backup's folder {folder} has as {name} until {until}: add or \
@@ -251,6 +262,7 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
     let is_other = |cell: &&CellFacts| cell.is_selected && leaving.is_none_or(|home| home.name != cell.name);
     let mut open = Vec::new();
     let mut closed = Vec::new();
+    let mut begun = None;
     for cell in facts.cells.iter().filter(is_other) {
         let is_begun = Some(&cell.name) == facts.moving_to.as_ref();
         let old = leaving.filter(|home| home.is_old || cell.is_old).map(|home| {
@@ -259,15 +271,16 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
                 format!("Cell {} or {} has a member of 0.1.0: upgrade it", home.name, cell.name),
             )
         });
-        // A move that has begun is counted in the load, and waits for a cell that is down.
+        // A move that has begun is counted in the load. If its cell is down, it takes another.
         let passing = [&cell.failure, &cell.fullness].into_iter().flatten().find(|_| !is_begun);
         match passing.or(cell.refusal.as_ref()).cloned().or(old) {
             Some(problem) => closed.push(problem),
-            None if is_begun => return Ok(cell.name.clone()),
+            None if is_begun && cell.failure.is_none() => return Ok(cell.name.clone()),
+            None if is_begun => begun = Some(cell),
             None => open.push(cell),
         }
     }
-    match (least_loaded(open, Order::FewestTenants, |cell| cell.load), &facts.wanted, &closed[..]) {
+    match (least_loaded(open, Order::FewestTenants, |cell| cell.load).or(begun), &facts.wanted, &closed[..]) {
         (Some(cell), ..) => Ok(cell.name.clone()),
         (None, Some(_), [only]) => Err(only.clone()),
         (None, Some(name), _) => Err(Problem::new(Reason::CellNotFound, format!("there is no Cell {name}: create it"))),
@@ -281,8 +294,9 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
 /// Decides for a tenant that the cell in its status serves.
 fn serve(facts: &TenantFacts, home: &CellFacts) -> TenantStep {
     let should_leave = facts.wanted.as_ref().map_or(home.drains, |wanted| *wanted != home.name);
+    let copies = || facts.moving_to.iter().chain(&facts.abandoned);
     if !facts.has_all_cells
-        && (should_leave || facts.moving_to.is_some() || facts.is_unsettled || facts.is_elsewhere_too)
+        && (should_leave || copies().next().is_some() || facts.is_unsettled || facts.is_elsewhere_too)
     {
         return TenantStep::AskAllCells;
     }
@@ -309,9 +323,13 @@ fn serve(facts: &TenantFacts, home: &CellFacts) -> TenantStep {
             Err(Problem::new(Reason::NotMoved, message))
         }
     });
+    // A cell that is down keeps its copy for now. One without a `Cell` keeps it for good.
+    let is_down = |cell: &&String| facts.cell(cell).is_some_and(|cell| cell.failure.is_some());
+    let cancelled = Vec::from_iter(copies().filter(|cell| !is_down(cell)).cloned());
     match (&facts.moving_to, goal) {
         (Some(begun), Some(Ok(goal))) if *begun == goal => TenantStep::Serve(Ok(Some(TenantWork::Move(goal)))),
-        (Some(_), _) => TenantStep::Serve(Ok(Some(TenantWork::Cancel))),
+        (Some(_), _) => TenantStep::Serve(Ok(Some(TenantWork::Cancel(cancelled)))),
+        (None, _) if !cancelled.is_empty() => TenantStep::Serve(Ok(Some(TenantWork::Cancel(cancelled)))),
         (None, Some(Ok(goal))) => TenantStep::Announce(goal),
         (None, _) if facts.is_unsettled => TenantStep::Serve(Ok(Some(TenantWork::Forward))),
         (None, Some(Err(problem))) => TenantStep::Serve(Err(problem)),
@@ -325,7 +343,7 @@ fn delete(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     }
     // Such a cell may have a copy of the data.
     let is_needed = |cell: &CellFacts| {
-        [&facts.cell, &facts.moving_to].into_iter().flatten().any(|name| *name == cell.name)
+        facts.cell.iter().chain(&facts.moving_to).chain(&facts.abandoned).any(|name| *name == cell.name)
             || cell.had_namesake == Some(true)
     };
     facts.failure(is_needed).map_or(Ok(TenantStep::Delete), Err)

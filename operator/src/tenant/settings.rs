@@ -1,14 +1,16 @@
 //! State, limits and labels of a tenant. The spec has the last word on all of them, except that it
-//! does not end a protection.
+//! ends neither a protection nor a suspension of the platform (`suspension`).
 
 use kube::runtime::events::EventType;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::hosted::OPERATOR_SUSPENSION_LABEL;
 use tenure_provisioner::fleet::{PROTECTED_LABEL, plain_label};
 
 use super::steps::TenantScope;
-use crate::api::amount::{check_within, limits_of};
-use crate::api::tenant::{TenantObject, WantedState};
+use super::suspension::set_state;
+use crate::api::amount::{check_within, kept_limits, limits_of};
+use crate::api::tenant::{Suspender, TenantObject, WantedState};
 use crate::context::{Operator, READY, is_false};
 use crate::link::CellLink;
 use crate::problem::Problem;
@@ -22,26 +24,32 @@ pub(super) async fn settle(
     is_fenced: bool,
 ) -> Result<(), Problem> {
     let (operator, object, name) = (scope.operator, &scope.object, tenant.name.clone());
-    let state = match object.spec.state {
-        WantedState::Active => api::State::Active,
-        WantedState::ReadOnly => api::State::ReadOnly,
-        WantedState::Suspended if is_fenced => api::State::ReadOnly,
-        WantedState::Suspended => api::State::Suspended,
+    let by = scope.status.suspended_by;
+    let state = match (by, object.spec.state) {
+        (Some(Suspender::Spec | Suspender::Namespace), _) if is_fenced => api::State::ReadOnly,
+        (Some(_), _) | (None, WantedState::Suspended) => api::State::Suspended,
+        (None, WantedState::ReadOnly) => api::State::ReadOnly,
+        (None, WantedState::Active) => api::State::Active,
     };
-    if tenant.state() != state {
-        link.client.set_tenant_state(api::SetTenantStateRequest { name: name.clone(), state: state.into() }).await?;
-        report(operator, object, "the state").await;
+    if set_state(link, tenant, state, by).await? {
+        match object.status.as_ref().is_some_and(|before| before.suspended_by != by) {
+            true => scope.event("Updated", "set the state").await,
+            false => report(operator, object, "the state").await,
+        }
     }
 
     let (limits, mut labels) = (limits_of(&object.spec.limits)?, object.labels_in_cell());
     labels.extend(tenant.labels.get(PROTECTED_LABEL).map(|value| (PROTECTED_LABEL.to_string(), value.clone())));
+    let mut present = tenant.labels.clone();
+    present.remove(OPERATOR_SUSPENSION_LABEL);
     // Limits that are not allowed must not keep the labels back, because the cell compacts by one.
-    let allowed = check_within(&limits, &link.object.spec.max_limits, &link.name);
-    let limits = if allowed.is_ok() { limits } else { tenant.limits.unwrap_or_default() };
-    if tenant.limits.unwrap_or_default() != limits || tenant.labels != labels {
+    let highest = &link.object.spec.max_limits;
+    let allowed = check_within(&limits, highest, &link.name);
+    let limits = if allowed.is_ok() { limits } else { kept_limits(tenant.limits.unwrap_or_default(), highest) };
+    if tenant.limits.unwrap_or_default() != limits || present != labels {
         let unset = TENANT_LIMITS.iter().filter(|limit| (limit.get)(&limits).is_none());
         let reset_limits = unset.map(|limit| limit.name.to_string()).collect();
-        let remove_labels = tenant.labels.keys().filter(|label| !labels.contains_key(*label)).cloned().collect();
+        let remove_labels = present.into_keys().filter(|label| !labels.contains_key(label)).collect();
         let update = api::UpdateTenantRequest { name, limits: Some(limits), reset_limits, labels, remove_labels };
         link.client.update_tenant(update).await?;
         report(operator, object, "limits and labels").await;

@@ -1,18 +1,21 @@
-//! The first data of a tenant: none, a clone of another tenant, or a moment out of the backup.
+//! The first data of a tenant: none, a clone of another tenant, or a moment out of a backup.
 //!
 //! An object may copy only tenants of its own namespace. All others count as missing, in the same
 //! words.
 
 use kube::ResourceExt as _;
+use kube::api::ListParams;
 use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::hosted::is_suspended_by_hand;
 use tenure_provisioner::fleet::{CellClient, Residence};
-use tenure_provisioner::transfer::backup::{BackupReader, PastHistory, Until};
+use tenure_provisioner::transfer::NewTenant;
+use tenure_provisioner::transfer::backup::{PastHistory, Until};
 use tenure_provisioner::transfer::clone::clone_tenant;
-use tenure_provisioner::transfer::restore::{Comeback, from_backup};
-use tenure_provisioner::transfer::{NewTenant, TransferError};
+use tenure_provisioner::transfer::restore::{Comeback, from_backup, past_in_fleet, past_in_lost_cells};
 use tonic::Code;
 
 use crate::api::amount::limits_of;
+use crate::api::cell::CellObject;
 use crate::api::tenant::{NAMESPACE_LABEL, TenantObject};
 use crate::context::Operator;
 use crate::jobs::JobProgress;
@@ -47,34 +50,70 @@ pub(super) async fn find(
     };
     let of_object = source_object(operator, object).await?.map(|source| source.name_in_cell());
     let from = of_object.or(source.name_in_cell.clone()).unwrap_or_default();
-    let found = match &source.time {
-        None => link.tenant(&from).await?.filter(|from| Residence::of(from).is_served()).map(|from| {
-            let owner = from.labels.get(NAMESPACE_LABEL).cloned();
-            (owner, FirstData::Clone { from: Box::new(from), at_revision: source.revision.unwrap_or(0) })
-        }),
-        Some(time) => match in_backup(link, &from, time.0.as_second()).await {
-            Ok(found) => Some(found),
-            Err(error) => match error.status() {
-                Some(status) if status.code() == Code::NotFound => None,
-                Some(status) if status.code() == Code::FailedPrecondition => {
-                    return Err(Problem::new(Reason::SourceNotFound, status.message()));
-                }
-                _ => return Err(error.into()),
-            },
-        },
+    let served = link.tenant(&from).await?.filter(|from| Residence::of(from).is_served());
+    let has_revision = |from: &api::Tenant| {
+        source.revision.zip(from.usage.as_ref()).is_none_or(|(revision, usage)| revision >= usage.compact_revision)
     };
-    if let Some((_, data)) = found.filter(|(owner, _)| *owner == object.namespace()) {
-        return Ok(data);
+    let until = source.time.as_ref().map(|time| Until::Seconds(time.0.as_second()));
+    let found = match (
+        served.filter(|from| until.is_none() && has_revision(from)),
+        until.or(source.revision.map(Until::Revision)),
+    ) {
+        (Some(from), _) => Ok(FirstData::Clone { from: Box::new(from), at_revision: source.revision.unwrap_or(0) }),
+        (None, Some(until)) => {
+            in_backups(operator, link, &from, until).await?.map(|past| FirstData::Backup(past.into()))
+        }
+        (None, None) => Err(None),
+    };
+    let (owner, is_suspended) = match &found {
+        Ok(FirstData::Clone { from, .. }) => (from.labels.get(NAMESPACE_LABEL), is_suspended_by_hand(from)),
+        Ok(FirstData::Backup(past)) => (past.facts.newest.labels.get(NAMESPACE_LABEL), past.was_suspended_by_hand()),
+        Ok(FirstData::Empty) | Err(_) => (None, false),
+    };
+    let is_own = owner == object.namespace().as_ref();
+    match found {
+        // The copy would be a way round the suspension.
+        Ok(_) if is_own && is_suspended => {
+            let message = format!("the platform has suspended {from}, so only tenurectl can copy that tenant");
+            Err(Problem::new(Reason::NotAllowed, message))
+        }
+        Ok(data) if is_own => Ok(data),
+        Err(Some(why)) => Err(Problem::new(Reason::SourceNotFound, why)),
+        Ok(_) | Err(None) => {
+            let (cell, namespace) = (&link.name, object.namespace().unwrap_or_default());
+            let message = format!("Cell {cell} knows no tenant {from} with the label {NAMESPACE_LABEL}={namespace}");
+            Err(Problem::new(Reason::SourceNotFound, message + ": name another source, or its cell"))
+        }
     }
-    let (cell, namespace) = (&link.name, object.namespace().unwrap_or_default());
-    let message = format!("Cell {cell} knows no tenant {from} with the label {NAMESPACE_LABEL}={namespace}");
-    Err(Problem::new(Reason::SourceNotFound, message + ": name another source, or its cell"))
 }
 
-/// Returns a tenant as it was at a second, with the namespace that it had last.
-async fn in_backup(link: &CellLink, tenant: &str, seconds: i64) -> Result<(Option<String>, FirstData), TransferError> {
-    let past = BackupReader::of_cell(link.patient()).await?.past(tenant, Until::Seconds(seconds)).await?;
-    Ok((past.facts.newest.labels.get(NAMESPACE_LABEL).cloned(), FirstData::Backup(Box::new(past))))
+/// Finds a tenant as it was: in the backup of any cell that answers, or else in a lost cell's
+/// folder of the store of `home`. The inner error says why a backup lacks the moment.
+async fn in_backups(
+    operator: &Operator,
+    home: &CellLink,
+    name: &str,
+    until: Until,
+) -> Result<Result<PastHistory, Option<String>>, Problem> {
+    let (mut fleet, mut present) = (Vec::new(), None);
+    for cell in operator.cluster_api::<CellObject>().list_metadata(&ListParams::default()).await? {
+        let Ok(mut link) = operator.link(&cell.name_any()).await else { continue };
+        // The cell that serves the tenant is asked first, because it knows the newest settings.
+        let served = link.tenant(name).await?.filter(|tenant| Residence::of(tenant).is_served());
+        fleet.insert(if served.is_some() { 0 } else { fleet.len() }, link.patient());
+        present = present.or(served);
+    }
+    let error = match past_in_fleet(fleet.clone(), name, until, present.as_ref()).await {
+        Ok(past) => return Ok(Ok(past)),
+        Err(error) => error,
+    };
+    let why = match error.status().map(|status| (status.code(), status.message())) {
+        Some((Code::NotFound, _)) => None,
+        Some((Code::FailedPrecondition | Code::OutOfRange, message)) => Some(message.to_string()),
+        Some(_) => return Err(error.into()),
+        None => Some(error.to_string()),
+    };
+    Ok(past_in_lost_cells(fleet, &home.patient(), name, until).await?.ok_or(why))
 }
 
 impl FirstData {

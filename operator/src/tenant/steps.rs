@@ -1,5 +1,7 @@
 //! Carries out the plan's steps, but for the upkeep of a tenant that is served (`upkeep`).
 
+use std::collections::BTreeSet;
+
 use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use serde_json::json;
@@ -8,7 +10,7 @@ use tenure_provisioner::fleet::placement::has_left;
 use tenure_provisioner::fleet::{CellClient, PROTECTED_LABEL, Residence};
 use tenure_provisioner::transfer::Silent;
 use tenure_provisioner::transfer::moves::forwarding::{delete_everywhere, settle};
-use tenure_provisioner::transfer::moves::{cancel, complete, move_tenant};
+use tenure_provisioner::transfer::moves::{abandon, cancel, complete, move_tenant};
 use tenure_provisioner::transfer::preflight::{MoveOptions, check};
 
 use super::source;
@@ -175,29 +177,33 @@ impl TenantScope<'_> {
         let (home, tenant) = survey.answer(&self.home())?;
         let (mut home, tenant) = (home.patient(), tenant.unwrap_or_default());
         let jobs = &self.operator.jobs;
-        // That cell may have a copy, which only it can serve or delete.
-        let target = |to: &str| {
-            let (link, _) = survey.answer(to).map_err(|why| {
-                Problem::new(why.reason, format!("a move has begun: repair or delete Cell {to}; {}", why.message))
-            })?;
-            Ok::<_, Problem>(link)
-        };
         match work.clone() {
             TenantWork::Move(to) => {
-                let link = target(&to)?.patient();
+                let (link, _) = survey.answer(&to).map_err(|why| {
+                    let remedy = format!("to cancel it, set spec.cell to {} or to a third Cell", home.cell.name);
+                    Problem::new(why.reason, format!("the move waits for Cell {to}: {remedy}; {}", why.message))
+                })?;
+                let link = link.patient();
                 let job = jobs.ensure(&self.object, work, |progress| leave(home, link, tenant.name, progress));
                 self.report(job, Problem::new(Reason::Moving, format!("the tenant moves to Cell {to}")))?;
                 Err(Problem::new(Reason::Outdated, "the tenant has moved"))
             }
-            TenantWork::Cancel => {
-                // The `Cell` may have been deleted.
-                let to = self.status.moving_to.as_ref().filter(|to| survey.facts.cell(to).is_some());
-                let others = Vec::from_iter(to.map(|to| target(to)).transpose()?.map(|link| (**link).clone()));
+            TenantWork::Cancel(cells) => {
+                // A `Cell` may have been deleted.
+                let others =
+                    Vec::from_iter(cells.iter().filter_map(|cell| Some((**survey.answer(cell).ok()?.0).clone())));
+                let is_begun = self.status.moving_to.is_some();
                 let job = jobs.ensure(&self.object, work, |_| async move {
+                    if is_begun {
+                        abandon(&mut home, &tenant.name).await?;
+                    }
                     Ok(cancel(&mut home, &others, &tenant).await.map(drop)?)
                 });
                 self.report(job, Problem::new(Reason::Cancelling, "the copy of a move is being deleted"))?;
-                self.status.moving_to = None;
+                let copies =
+                    self.status.abandoned_cells.take().into_iter().flatten().chain(self.status.moving_to.take());
+                let left = BTreeSet::from_iter(copies.filter(|cell| !cells.contains(cell)));
+                self.status.abandoned_cells = Some(Vec::from_iter(left)).filter(|left| !left.is_empty());
                 self.save().await?;
                 Err(Problem::new(Reason::Outdated, "the move is cancelled"))
             }
@@ -259,6 +265,9 @@ impl TenantScope<'_> {
                 }
             }
             _ => {}
+        }
+        if !matches!(survey.answer(cell), Ok((_, None))) {
+            kept::note(self.operator, cell, &self.object).await?;
         }
         self.event("Kept", &format!("Cell {cell} keeps the data as {name}")).await;
         Ok(())

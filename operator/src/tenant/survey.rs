@@ -9,15 +9,19 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use kube::core::{Selector, SelectorExt as _};
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::placement::{CellLoad, PlacementChange, change};
+use tenure_provisioner::fleet::placement::{CellLoad, PlacementChange, change, has_left};
 use tenure_provisioner::fleet::{CellClient, Residence};
+use tenure_provisioner::output;
 
 use super::plan::{CellFacts, HeldTenant, TenantFacts};
 use super::source::source_object;
 use crate::api::amount::{check_within, limits_of};
-use crate::api::cell::{CellObject, FOUNDED, INCOMPLETE_ANNOTATION};
+use crate::api::cell::{CellObject, FOUNDED, INCOMPLETE_ANNOTATION, WantedCapacity};
 use crate::api::managed::BootstrapSource;
-use crate::api::tenant::{NAME_ANNOTATION, SOURCE_LABEL, TenantObject, TenantObjectStatus, uid_in};
+use crate::api::tenant::{
+    NAME_ANNOTATION, NAME_LABEL, NAMESPACE_LABEL, NEW_ANNOTATION, SOURCE_LABEL, TenantObject, TenantObjectStatus,
+    uid_in,
+};
 use crate::context::{Operator, is_false};
 use crate::jobs::TenantWork;
 use crate::kept;
@@ -43,6 +47,7 @@ impl TenantSurvey {
             name: status.name_in_cell.clone(),
             cell: status.cell.clone(),
             moving_to: status.moving_to.clone(),
+            abandoned: status.abandoned_cells.clone().unwrap_or_default(),
             wanted: object.spec.cell.clone(),
             claim: object.annotations().get(NAME_ANNOTATION).map(|name| name.trim().to_string()),
             source_name: object.spec.source.as_ref().and_then(|source| source.name_in_cell.clone()),
@@ -94,6 +99,8 @@ impl TenantSurvey {
             self.drop_disowned(object).await?;
             if self.facts.cells.iter().all(|cell| cell.held.is_empty()) {
                 self.facts.unserved = operator.unserved.of(object, self.fleet(), operator.resync).await;
+                let is_new = object.annotations().get(NEW_ANNOTATION).is_some_and(|value| value == "true");
+                self.facts.unserved.unread.take_if(|_| is_new);
             }
         }
         // A copy is made in its source's cell. A source that is gone must not stop an adoption.
@@ -131,7 +138,8 @@ impl TenantSurvey {
             if let Some((link, _)) =
                 self.answers.get_mut(&name).filter(|_| facts.is_selected && facts.refusal.is_none())
             {
-                facts.fullness = weigh(operator, cell, link, facts).await.err();
+                let weighed = weigh(operator, cell, link, facts).await;
+                facts.fullness = weighed.and(weigh_namespace(operator, cell, link, object).await).err();
             }
         }
         Ok(())
@@ -248,13 +256,46 @@ async fn weigh(
         let message = "would shut out certificates that name none: run tenurectl cell access --shared";
         return Err(Problem::new(Reason::CellNotShared, format!("a tenant in Cell {} {message}", link.name)));
     }
-    let (tenants, bytes) = operator.reservations.arriving(&link.name);
+    let (tenants, bytes) = operator.reservations.arriving(&link.name, None);
     link.refresh().await?;
     link.status.tenants += tenants;
     link.status.stored_bytes += bytes;
     facts.load = CellLoad::of(&link.status);
     // The cell learns of a changed spec only after this may have run.
     let (of_spec, of_cell) = (cell.spec.placement(), change(link, PlacementChange::default()).await?);
-    facts.has_capacity = [of_spec, of_cell].iter().any(|of| of.tenants.or(of.stored_bytes).is_some());
+    facts.has_capacity = [of_spec, of_cell].iter().any(|of| of.tenants.or(of.stored_bytes).is_some())
+        || cell.spec.max_per_namespace.is_some();
     of_spec.why_closed(link).or(of_cell.why_closed(link)).map_or(Ok(()), |why| Err(Problem::new(Reason::NoCell, why)))
+}
+
+/// Refuses a cell in which the object's namespace has as much as it may.
+async fn weigh_namespace(
+    operator: &Operator,
+    cell: &CellObject,
+    link: &mut CellLink,
+    object: &TenantObject,
+) -> Result<(), Problem> {
+    let Some((tenants_max, bytes_max)) = cell.spec.max_per_namespace.as_ref().map(WantedCapacity::bounds) else {
+        return Ok(());
+    };
+    let namespace = object.namespace().unwrap_or_default();
+    let (arriving, arriving_bytes) = operator.reservations.arriving(&link.name, Some(&namespace));
+    let labels = [(NAMESPACE_LABEL.to_string(), namespace.clone())].into();
+    let mut held = link.tenants(api::ListTenantsRequest { labels, ..Default::default() }).await?;
+    held.retain(|tenant| !has_left(tenant));
+    let tenants = held.len() as u64 + arriving;
+    let bytes =
+        held.iter().flat_map(|tenant| &tenant.usage).map(|usage| usage.stored_bytes).sum::<u64>() + arriving_bytes;
+    if tenants_max.is_none_or(|most| tenants < most) && bytes_max.is_none_or(|most| bytes < most) {
+        return Ok(());
+    }
+    let names = Vec::from_iter(held.iter().filter_map(|tenant| tenant.labels.get(NAME_LABEL).map(String::as_str)));
+    let message = format!(
+        "namespace {namespace} has reached maxPerNamespace of Cell {} with {tenants} tenants and {}, kept ones included: \
+         a kept tenant goes if you create a Tenant of its name with deletionPolicy Delete, and delete that; the names: {}",
+        link.name,
+        output::bytes(bytes),
+        names.join(", ")
+    );
+    Err(Problem::new(Reason::NoCell, message))
 }

@@ -7,9 +7,9 @@ use tenure_provisioner::fleet::space::{filler, is_full, is_mostly_history};
 use super::credentials::{self, CellReach};
 use super::steps::TenantScope;
 use super::survey::TenantSurvey;
-use super::{kamaji, settings};
+use super::{kamaji, settings, suspension};
 use crate::api::schema::short_hash;
-use crate::api::tenant::TrustedCell;
+use crate::api::tenant::{TenantObjectStatus, TrustedCell};
 use crate::context::{now_seconds, time_of};
 use crate::link::CellLink;
 use crate::problem::Problem;
@@ -23,6 +23,7 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     let (tenant, reach) = (tenant.unwrap_or_default(), CellReach::of(scope, &link).await);
     let api::Usage { alarms, .. } = tenant.usage.clone().unwrap_or_default();
     scope.report_usage(&tenant);
+    scope.status.suspended_by = suspension::suspender(scope.operator, &scope.object, &tenant).await?;
 
     // One failure must not hold up the others: a wrong limit would let the certificate expire.
     let mut is_fenced = false;
@@ -42,6 +43,11 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
         });
         scope.status.trusted = Some(trusted.collect());
     }
+    if let Some(suspended) = suspension::overruled(&scope.object, scope.status.suspended_by)
+        && (is_fenced || tenant.state() == api::State::Suspended || settled.is_ok())
+    {
+        return Err(suspended);
+    }
     settled.and(written)?.map_or(compacted, Err)?;
     check_namesakes(scope).await?;
     match alarms.first() {
@@ -54,10 +60,14 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     }
 }
 
-/// Returns what fills a tenant. The cell reads all keys for that, so the first answer stays.
+/// Returns what fills a tenant. The cell reads all keys for that, so an answer stays while their
+/// number hardly changes.
 async fn why_full(scope: &TenantScope<'_>, link: &mut CellLink, tenant: &api::Tenant) -> Result<Problem, Problem> {
     let reason = if is_mostly_history(tenant) { Reason::FullOfHistory } else { Reason::Full };
-    if let Some(told) = scope.status.conditions.iter().find(|condition| condition.reason == reason.as_str()) {
+    let keys_of = |status: &TenantObjectStatus| status.usage.as_ref().map_or(0, |usage| usage.keys);
+    let (keys, keys_before) = (keys_of(&scope.status), scope.object.status.as_ref().map_or(0, keys_of));
+    let told = scope.status.conditions.iter().find(|condition| condition.reason == reason.as_str());
+    if let Some(told) = told.filter(|_| (keys - keys_before).abs() <= keys / 100) {
         return Ok(Problem::new(reason, told.message.clone()));
     }
     let filler = filler(link, tenant).await?;

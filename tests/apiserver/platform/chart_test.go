@@ -30,7 +30,7 @@ func TestChart(t *testing.T) {
 	const template = "helm template tenure deploy/helm/tenure -n tenure --kube-version 1.33.0 "
 	const everything = template + "--include-crds --set=monitoring.{serviceMonitor,prometheusRule,dashboard}=true "
 	rendered := c.sh("%s", everything+"--set 'image.pullSecrets={pull}' | tee ~/rendered")
-	harness.Equal(t, "accepted objects", c.sh("%s < ~/rendered | wc -l", dryRun), "18")
+	harness.Equal(t, "accepted objects", c.sh("%s < ~/rendered | wc -l", dryRun), "20")
 	for document := range strings.SplitSeq(rendered, "\n---") {
 		for kind, into := range foreign {
 			if strings.Contains(document, "\nkind: "+kind) {
@@ -43,7 +43,9 @@ func TestChart(t *testing.T) {
 	harness.Equal(t, "first alert", rules.Spec.Groups[0].Rules[0].Alert, "TenureMemberDown")
 	c.refused("members", template+"--set cell.managed.members=2")
 	c.refused("replica", template+"--set operator.replica=1")
-	c.sh("%s <<'END'\n%s\nEND", dryRun, strings.Join(blocks("reference/operator.md", "yaml"), "---\n"))
+	for _, page := range []string{"reference/operator.md", "start/hosts.md", "start/kamaji.md"} {
+		c.sh("%s <<'END'\n%s\nEND", dryRun, strings.Join(blocks(page, "yaml"), "---\n"))
+	}
 
 	// Helm and Flux wait for an object that no operator has seen.
 	c.apply(object("Tenant", "unseen", ""))
@@ -57,6 +59,9 @@ func TestChart(t *testing.T) {
 	}
 	c.await("refused", "(%s\n) >/dev/null || echo refused", asAda("taken", "kamaji: {dataStoreName: other-acme}"))
 	c.sh("%s", asAda("own", "kamaji: {dataStoreName: default.own}"))
+
+	const suspend = `kubectl patch tenant unseen --dry-run=server --type=merge -p '{"spec": {"state": "Suspended"}}'`
+	c.await("1 0", "echo $(for as in '' --as=ada; do %s $as 2>&1 | grep -c 'can end this suspension' || true; done)", suspend)
 
 	t.Run("Validation", func(t *testing.T) {
 		c := c.on(t)
@@ -73,6 +78,8 @@ func TestChart(t *testing.T) {
 			{"Tenant", "new", "source: {tenant: a, revision: 2, time: '2026-01-01T00:00:00Z'}", "not both"},
 			{"Tenant", "new", "credentials: {secretName: ../a}", "secretName"},
 			{"Tenant", "new", "credentials: {mountPath: /a --b}", "mountPath"},
+			{"Tenant", "new", "credentials: {secrets: [{name: a}]}", "either form or keys"},
+			{"Tenant", "new", "credentials: {secrets: [{name: a, form: K3S}]}", `"k3s"`},
 			{"Tenant", "old", "source: {tenant: a}", "immutable"},
 			{"Tenant", "old", "kamaji: {}", "cannot be added"},
 			{"Cell", "new", "", "either managed or external"},

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/base64"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ import (
 // dataStore is what Kamaji reads from a DataStore. What it does with that is in clastix/kamaji:
 // internal/datastore, internal/crypto and internal/builders/controlplane.
 type dataStore struct {
+	name      string
 	endpoints []string
 	caPEM     string
 	ca        *x509.Certificate
@@ -30,8 +32,16 @@ type dataStore struct {
 	root      *clientv3.Client
 }
 
+// awaitDataStore waits until Kamaji would connect to a DataStore, or would skip its planes.
+func (c *cluster) awaitDataStore(name string, isOpen bool) {
+	c.t.Helper()
+	pattern := map[bool]string{true: "-root$", false: "unavailable$"}[isOpen]
+	c.awaitField("datastore/"+name, ".spec.tlsConfig.clientCertificate.certificate.secretReference.name", pattern)
+}
+
 func (c *cluster) dataStore(name string) dataStore {
 	object := "datastore/" + name
+	c.awaitDataStore(name, true)
 	// Each Secret is read once, because the operator may replace a certificate with its key.
 	secrets := map[string]map[string]string{}
 	content := func(path string) string {
@@ -46,7 +56,8 @@ func (c *cluster) dataStore(name string) dataStore {
 		return block.Bytes
 	}
 	harness.Equal(c.t, "driver", c.field(object, ".spec.driver"), "etcd")
-	s := dataStore{endpoints: strings.Fields(c.field(object, ".spec.endpoints[*]")), caPEM: content("certificateAuthority.certificate")}
+	spec := strings.Fields(c.field(object, ".spec.tlsConfig.certificateAuthority.certificate.content}{' '}{.spec.endpoints[*]"))
+	s := dataStore{name: name, endpoints: spec[1:], caPEM: string(must(base64.StdEncoding.DecodeString(spec[0])))}
 	s.ca = must(x509.ParseCertificate(first(s.caPEM)))
 	s.caKey = must(x509.ParsePKCS1PrivateKey(first(content("certificateAuthority.privateKey"))))
 	s.root = c.dial(s.endpoints, s.caPEM, content("clientCertificate.certificate"), content("clientCertificate.privateKey"))
@@ -88,6 +99,23 @@ const schema = "default_cluster"
 
 func errorOf[T any](_ T, err error) error { return err }
 
+// dialAs returns a client with the certificate that Kamaji signs for a plane.
+func (c *cluster) dialAs(s dataStore, user string) *clientv3.Client {
+	certificate, key := s.sign(user)
+	return c.dial(s.endpoints, s.caPEM, certificate, key)
+}
+
+func (c *cluster) reads(client *clientv3.Client) bool {
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+	defer cancel()
+	return errorOf(client.Get(ctx, "a")) == nil
+}
+
+// setUsers writes the planes of a DataStore into its status, as Kamaji does.
+func (c *cluster) setUsers(store, names string) {
+	c.sh(`kubectl patch datastore %s --type=merge -p '{"status": {"usedBy": [%s]}}'`, store, names)
+}
+
 // startControlPlane does what Kamaji does for a new TenantControlPlane.
 func (c *cluster) startControlPlane(s dataStore, rangeEnd string) *apiserver {
 	ctx, dir := harness.Context(c.t), c.t.TempDir()
@@ -112,13 +140,7 @@ func (c *cluster) startControlPlane(s dataStore, rangeEnd string) *apiserver {
 func suspendedAndLost(c *cluster) {
 	c.tenant("late", "kamaji: {}, deletionPolicy: Delete", "Active")
 	store, name := c.dataStore("default-late"), c.field("tenant/late", ".status.nameInCell")
-	certificate, key := store.sign(schema)
-	reads := func(client *clientv3.Client) bool {
-		ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
-		defer cancel()
-		return errorOf(client.Get(ctx, "a")) == nil
-	}
-	plane := c.dial(store.endpoints, store.caPEM, certificate, key)
+	plane, reads := c.dialAs(store, schema), c.reads
 	c.put(plane, "a")
 	for _, state := range []string{"Suspended", "Active"} {
 		c.tenant("late", "kamaji: {}, deletionPolicy: Delete, state: "+state, state)
@@ -127,6 +149,11 @@ func suspendedAndLost(c *cluster) {
 		harness.Equal(c.t, "what Kamaji reads", c.keys(now.root, ""), "a")
 		harness.Equal(c.t, "the CA file, whose change restarts the plane", now.caPEM, store.caPEM)
 	}
+
+	c.sh("tenurectl tenant suspend %s", name)
+	c.awaitDataStore("default-late", false)
+	c.sh("tenurectl tenant resume %s", name)
+	c.awaitDataStore("default-late", true)
 
 	c.sh("tenurectl tenant delete %s --yes", name)
 	c.awaitProblem("tenant/late", "Lost", name)
@@ -143,8 +170,6 @@ func suspendedAndLost(c *cluster) {
 	c.sh("tenurectl tenant revoke %s --all", name)
 	harness.Await(c.t, "a CA file for which Kamaji signs again", func() bool { return c.dataStore("default-late").caPEM != back.caPEM })
 
-	c.apply(standIn("kamaji.clastix.io", "v1alpha1", "TenantControlPlane", "Namespaced"))
-	c.awaitDefinitions()
 	c.sh("%s", applying(`{apiVersion: kamaji.clastix.io/v1alpha1, kind: TenantControlPlane, metadata: {name: two},
   spec: {dataStore: other, dataStoreOverrides: [{resource: /events, dataStore: default-late}]}}`))
 	c.awaitProblem("tenant/late", "DataStoreOverridden", "default/two")
@@ -154,7 +179,7 @@ func suspendedAndLost(c *cluster) {
 }
 
 func kamaji(c *cluster) {
-	c.apply(standIn("kamaji.clastix.io", "v1alpha1", "DataStore", "Cluster"))
+	c.apply(standIn("kamaji.clastix.io", "v1alpha1", "DataStore", "Cluster") + standIn("kamaji.clastix.io", "v1alpha1", "TenantControlPlane", "Namespaced"))
 	c.awaitDefinitions()
 	c.tenant("acme", "kamaji: {}, deletionPolicy: Delete", "Active")
 	c.tenant("globex", "kamaji: {dataStoreName: globex}", "Active")
@@ -185,13 +210,17 @@ func kamaji(c *cluster) {
 		suspendedAndLost(c)
 	}
 
-	usedBy := func(names string) {
-		c.sh(`kubectl patch datastore default-acme --type=merge -p '{"status": {"usedBy": [%s]}}'`, names)
-	}
+	usedBy := func(names string) { c.setUsers("default-acme", names) }
 	c.tenant("acme", "kamaji: {historySeconds: 1}, deletionPolicy: Delete", "Active")
 	usedBy(`"default/a", "default/b"`)
 	c.awaitProblem("tenant/acme", "DataStoreShared", "default/b")
+	// The plane that stays needs a new certificate too, so the CA file changes.
+	leaver := c.dialAs(acme, "b")
+	c.put(leaver, "b")
 	usedBy(`"default/a"`)
+	harness.Await(c.t, "the end of the leaver's access", func() bool { return !c.reads(leaver) })
+	harness.Await(c.t, "a CA file for which Kamaji signs again", func() bool { return c.dataStore("default-acme").caPEM != acme.caPEM })
+	acme = c.dataStore("default-acme")
 	c.sh("kubectl delete tenant acme --wait=false")
 	c.awaitProblem("tenant/acme", "DataStoreInUse", "default/a")
 	old := clientv3.WithRev(c.put(acme.root, "a") - 1)

@@ -151,6 +151,8 @@ func TestLostTenantInABackup(t *testing.T) {
 	c.apply(object("Tenant", "shop", ""))
 	c.awaitProblem("tenant/shop", "Lost", "tenurectl tenant undelete "+name+" --cell west")
 	c.tenant("other", "", "Active")
+	c.tenant("copy", fmt.Sprintf("source: {nameInCell: %s, revision: %d}", name, revision), "Active")
+	harness.Equal(t, "keys out of the lost cell's folder", c.keys(c.etcd("copy"), ""), "order")
 	c.sh("tenurectl tenant undelete %s --cell west", name)
 	c.awaitReason("tenant/shop", "Ready", "Active")
 	harness.Equal(t, "keys", c.keys(c.etcd("shop"), ""), "order")

@@ -27,6 +27,9 @@ func TestTenants(t *testing.T) {
 	t.Run("BadObjects", func(t *testing.T) { badObjects(c.on(t)) })
 	t.Run("UnreadableValues", func(t *testing.T) { unreadableValues(c.on(t)) })
 	t.Run("Kamaji", func(t *testing.T) { kamaji(c.on(t)) })
+	t.Run("PlaneComesBack", func(t *testing.T) { planeComesBack(c.on(t)) })
+	t.Run("Forms", func(t *testing.T) { forms(c.on(t)) })
+	t.Run("Suspensions", func(t *testing.T) { suspensions(c.on(t)) })
 	t.Run("ChangesByHand", func(t *testing.T) { changesByHand(c.on(t)) })
 	t.Run("Adoption", func(t *testing.T) { adoption(c.on(t)) })
 	t.Run("OtherCell", func(t *testing.T) { otherCell(c.on(t)) })
@@ -83,6 +86,8 @@ func sources(c *cluster) {
 	c.put(source, "c")
 	copied("clone", "tenant: source", "a b c")
 	copied("early", fmt.Sprint("tenant: source, revision: ", first), "a")
+	c.sh("tenurectl tenant compact %s", name)
+	copied("compacted", fmt.Sprint("tenant: source, revision: ", first), "a")
 
 	// Another namespace gets the data in neither way.
 	ofBackup := "nameInCell: " + name + ", time: '" + moment + "'"
@@ -144,7 +149,7 @@ func badObjects(c *cluster) {
 func changesByHand(c *cluster) {
 	c.tenant("handled", "limits: {leases: 7}", "Active")
 	name, want := c.field("tenant/handled", ".status.nameInCell"), fmt.Sprint(c.stored()["handled"])
-	c.sh("tenurectl tenant limits %s --leases 9 --watchers 5; tenurectl tenant suspend %[1]s", name)
+	c.sh("tenurectl tenant limits %s --leases 9 --watchers 5; tenurectl tenant read-only %[1]s", name)
 	harness.Await(c.t, "the spec's settings", func() bool { return fmt.Sprint(c.stored()["handled"]) == want })
 	c.awaitField("events --field-selector involvedObject.name=handled", ".items[*].reason", "Reverted")
 

@@ -8,7 +8,7 @@ metadata:
   labels: {{ toJson .Values.cell.labels }}
   annotations: {helm.sh/resource-policy: keep}
 spec:
-  {{- with pick .Values.cell "cordoned" "drain" "allowMoves" "capacity" "namespaceSelector" "maxLimits" }}
+  {{- with pick .Values.cell "cordoned" "drain" "allowMoves" "capacity" "maxPerNamespace" "namespaceSelector" "maxLimits" }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
   managed: {{- mergeOverwrite $defaults .Values.cell.managed | toYaml | nindent 4 }}

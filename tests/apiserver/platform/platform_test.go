@@ -1,0 +1,90 @@
+package platform
+
+import (
+	"strings"
+	"testing"
+
+	"tenure.dev/tests/harness"
+)
+
+// suspensions tries each way in which a namespace could end the platform's suspension.
+func suspensions(c *cluster) {
+	c.tenant("debtor", "state: Suspended", "Suspended")
+	name := c.field("tenant/debtor", ".status.nameInCell")
+	c.sh("tenurectl tenant suspend %s", name)
+	c.tenant("debtor", "labels: {tenure.dev/suspended-by-operator: 'true'}", "Suspended")
+	c.sh("kubectl delete tenant debtor")
+	c.tenant("debtor", "state: Suspended", "Suspended")
+	c.tenant("debtor", "", "Suspended")
+	harness.Equal(c.t, "who", c.field("tenant/debtor", ".status.suspendedBy"), "Administrator")
+	c.tenant("debtor-copy", "source: {tenant: debtor}", "NotAllowed")
+	harness.Equal(c.t, "state", c.stored()["debtor"].State, "suspended")
+	c.sh("kubectl delete tenant debtor-copy; tenurectl tenant resume %s", name)
+	c.awaitReason("tenant/debtor", "Ready", "Active")
+
+	c.sh("kubectl create namespace late; kubectl label namespace late tenure.dev/suspended=true")
+	c.apply(object("Tenant", "newcomer, namespace: late", ""))
+	c.awaitProblem("-n late tenant/newcomer", "Suspended", "kubectl label namespace late tenure.dev/suspended-")
+	harness.Equal(c.t, "state", c.stored()["newcomer"].State, "suspended")
+	c.sh("kubectl label namespace late tenure.dev/suspended-")
+	c.awaitReason("-n late tenant/newcomer", "Ready", "Active")
+	harness.Equal(c.t, "labels", len(c.stored()["newcomer"].Labels), 2)
+}
+
+// TestCellsThatAreDown has kept tenants, a move and a DataStore in a cell that is then killed.
+func TestCellsThatAreDown(t *testing.T) {
+	harness.FullOnly(t, "the operator's plan has a simulation with such cells")
+	c := startCluster(t)
+	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace down`)
+	c.apply(standIn("kamaji.clastix.io", "v1alpha1", "DataStore", "Cluster"))
+	c.awaitDefinitions()
+	start := func() func() {
+		c.sh("kubectl -n down delete leases --all")
+		return c.start(harness.Built(t, "tenure-operator"), "--namespace=down", "--resync-seconds=2")
+	}
+	stop := start()
+	c.externalCell("west", "down")
+	killEast := c.externalCell("east", "down")
+	c.setCell("west", `"allowMoves": true`)
+	c.setCell("east", `"allowMoves": true, "maxPerNamespace": {"tenants": 3}`)
+
+	c.tenant("hosted", "cell: west, kamaji: {}", "Active")
+	generation := c.field("datastore/default-hosted", ".metadata.generation")
+	c.tenant("hosted", "cell: east, kamaji: {}", "Active")
+	c.awaitField("tenant/hosted", ".status['cell','operation']", "^east$")
+	c.awaitField("tenant/hosted", ".status.trusted[0].cell", "^east$")
+	harness.Equal(t, "writes of the DataStore, each of which restarts the plane", generation+" "+c.field("datastore/default-hosted", ".metadata.generation"), "1 2")
+
+	for _, name := range []string{"kept", "late"} {
+		c.tenant(name, "cell: east", "Active")
+	}
+	name := c.field("tenant/kept", ".status.nameInCell")
+	c.sh("kubectl delete tenant kept")
+	c.await("default/kept "+name+" 0", "%s", blocks("reference/operator.md", "sh kept")[0])
+	c.apply(object("Tenant", "fourth", "cell: east"))
+	c.awaitProblem("tenant/fourth", "NoCell", "with 3 tenants")
+	c.sh("kubectl delete tenant fourth")
+
+	c.tenant("mover", "cell: west", "Active")
+	c.put(c.etcd("mover"), "a")
+	stop()
+	killEast()
+	// The last operator has begun a move.
+	c.sh(`kubectl patch tenant mover --type=merge -p '{"spec": {"cell": "east"}}'
+		kubectl get tenant mover -o json | sed 's/"nameInCell":/"movingTo": "east", &/' |
+		kubectl apply --server-side --subresource=status --field-manager=tenure-operator -f -`)
+	start()
+	c.awaitDataStore("default-hosted", false)
+	c.awaitField("tenant/mover", "..message", "to cancel it, set spec.cell to west")
+	c.sh(`kubectl patch tenant mover --type=merge -p '{"spec": {"cell": "west"}}'`)
+	c.awaitField("tenant/mover", ".status['movingTo','abandonedCells']", `^\["east"\]$`)
+	c.put(c.etcd("mover"), "b")
+
+	c.sh("kubectl delete tenant late hosted; kubectl delete cell east")
+	c.awaitField("tenant/mover", ".status.abandonedCells", "^$")
+	for _, name := range []string{"kept", "late"} {
+		c.apply(object("Tenant", name, ""))
+		c.awaitProblem("tenant/"+name, "Lost", "which Cell east kept")
+	}
+	harness.Equal(t, "tenants", strings.Count(c.sh("tenurectl tenant list --cell west"), "late-"), 0)
+}
