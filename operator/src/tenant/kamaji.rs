@@ -47,10 +47,12 @@ pub(super) async fn offer(
     let tenant = &shut_out_leavers(scope, link, store.as_ref()).await?.unwrap_or_else(|| tenant.clone());
     let old_fence = get_own(&operator.own_api::<Secret>(), &fence_name, &scope.object).await?;
     let status = scope.status.kamaji.get_or_insert_default();
-    let plane = match &status.planes[..] {
-        [only] => setup_of(operator, only).await?,
-        _ => None,
-    };
+    let mut setups = Vec::new();
+    // A second plane must not shut out the one that runs, nor let in one that is shut out.
+    for title in status.planes.iter().filter(|_| status.planes.len() == 1 || old_fence.is_some()) {
+        setups.extend(setup_of(operator, title).await?);
+    }
+    let plane = setups.into_iter().min_by_key(|plane| status.data_store_schema.as_ref() == Some(&plane.schema));
     let misfit = plane_data::check(operator, link, tenant, plane.as_ref(), old_fence.is_some(), status).await?;
 
     let ca = own_ca(scope, &tenant.trusted_ca_pem).await?;

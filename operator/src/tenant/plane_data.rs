@@ -111,8 +111,8 @@ fn misfit(plane: &PlaneSetup, stored: &[StoredPlane]) -> Option<Misfit> {
             switch_to(data, plane)
         ),
         (Some(own), Some(data)) => format!(
-            "the control plane {title} uses {} keys under {}, and not the {} under {other}: if those are obsolete, run \
-             etcdctl del --prefix {other} with the Tenant's Secret; to use them instead, run {}",
+            "the control plane {title} uses {} keys under {}, and not the {} under {other}: to use those, run {}; \
+             only if they are obsolete, run etcdctl del --prefix {other} with the Tenant's Secret",
             own.keys,
             folder(schema),
             data.keys,

@@ -38,14 +38,15 @@ pub(super) async fn settle(
         }
     }
 
-    let (limits, mut labels) = (limits_of(&object.spec.limits)?, object.labels_in_cell());
+    let mut labels = object.labels_in_cell();
     labels.extend(tenant.labels.get(PROTECTED_LABEL).map(|value| (PROTECTED_LABEL.to_string(), value.clone())));
     let mut present = tenant.labels.clone();
     present.remove(OPERATOR_SUSPENSION_LABEL);
     // Limits that are not allowed must not keep the labels back, because the cell compacts by one.
     let highest = &link.object.spec.max_limits;
-    let allowed = check_within(&limits, highest, &link.name);
-    let limits = if allowed.is_ok() { limits } else { kept_limits(tenant.limits.unwrap_or_default(), highest) };
+    let allowed =
+        limits_of(&object.spec.limits).and_then(|limits| check_within(&limits, highest, &link.name).map(|()| limits));
+    let limits = allowed.clone().unwrap_or_else(|_| kept_limits(tenant.limits.unwrap_or_default(), highest));
     if tenant.limits.unwrap_or_default() != limits || present != labels {
         let unset = TENANT_LIMITS.iter().filter(|limit| (limit.get)(&limits).is_none());
         let reset_limits = unset.map(|limit| limit.name.to_string()).collect();

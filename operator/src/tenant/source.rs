@@ -55,21 +55,23 @@ pub(super) async fn find(
         source.revision.zip(from.usage.as_ref()).is_none_or(|(revision, usage)| revision >= usage.compact_revision)
     };
     let until = source.time.as_ref().map(|time| Until::Seconds(time.0.as_second()));
+    let mut present = served.clone();
     let found = match (
         served.filter(|from| until.is_none() && has_revision(from)),
         until.or(source.revision.map(Until::Revision)),
     ) {
         (Some(from), _) => Ok(FirstData::Clone { from: Box::new(from), at_revision: source.revision.unwrap_or(0) }),
         (None, Some(until)) => {
-            in_backups(operator, link, &from, until).await?.map(|past| FirstData::Backup(past.into()))
+            in_backups(operator, link, &from, until, &mut present).await?.map(|past| FirstData::Backup(past.into()))
         }
         (None, None) => Err(None),
     };
-    let (owner, is_suspended) = match &found {
-        Ok(FirstData::Clone { from, .. }) => (from.labels.get(NAMESPACE_LABEL), is_suspended_by_hand(from)),
+    let (owner, was_suspended) = match &found {
+        Ok(FirstData::Clone { from, .. }) => (from.labels.get(NAMESPACE_LABEL), false),
         Ok(FirstData::Backup(past)) => (past.facts.newest.labels.get(NAMESPACE_LABEL), past.was_suspended_by_hand()),
         Ok(FirstData::Empty) | Err(_) => (None, false),
     };
+    let is_suspended = present.as_ref().map_or(was_suspended, is_suspended_by_hand);
     let is_own = owner == object.namespace().as_ref();
     match found {
         // The copy would be a way round the suspension.
@@ -88,20 +90,22 @@ pub(super) async fn find(
 }
 
 /// Finds a tenant as it was: in the backup of any cell that answers, or else in a lost cell's
-/// folder of the store of `home`. The inner error says why a backup lacks the moment.
+/// folder of the store of `home`. The inner error says why a backup lacks the moment. `present` gets
+/// the tenant as a cell serves it now.
 async fn in_backups(
     operator: &Operator,
     home: &CellLink,
     name: &str,
     until: Until,
+    present: &mut Option<api::Tenant>,
 ) -> Result<Result<PastHistory, Option<String>>, Problem> {
-    let (mut fleet, mut present) = (Vec::new(), None);
+    let mut fleet = Vec::new();
     for cell in operator.cluster_api::<CellObject>().list_metadata(&ListParams::default()).await? {
         let Ok(mut link) = operator.link(&cell.name_any()).await else { continue };
         // The cell that serves the tenant is asked first, because it knows the newest settings.
         let served = link.tenant(name).await?.filter(|tenant| Residence::of(tenant).is_served());
         fleet.insert(if served.is_some() { 0 } else { fleet.len() }, link.patient());
-        present = present.or(served);
+        *present = present.take().or(served);
     }
     let error = match past_in_fleet(fleet.clone(), name, until, present.as_ref()).await {
         Ok(past) => return Ok(Ok(past)),

@@ -15,6 +15,7 @@ use tenure_provisioner::transfer::preflight::{MoveOptions, check};
 
 use super::source;
 use super::survey::TenantSurvey;
+use super::suspension::is_by_administrator;
 use crate::api::amount::{check_within, limits_of};
 use crate::api::tenant::{NAME_ANNOTATION, ReportedUsage, TenantObject, TenantObjectStatus};
 use crate::context::{Operator, READY, set_condition, write_status};
@@ -230,6 +231,13 @@ impl TenantScope<'_> {
                 Reason::CellRefused,
                 format!("the tenant is protected: run tenurectl tenant unprotect {name}"),
             ));
+        }
+        // A new Tenant of this name would be active.
+        if tenant.as_ref().is_some_and(|tenant| is_by_administrator(&self.object, tenant)) {
+            let message = format!(
+                "the platform has suspended the tenant: its administrator resumes or deletes {name} with tenurectl"
+            );
+            return Err(Problem::new(Reason::Suspended, message));
         }
         home.client.cancel_restore(api::CancelRestoreRequest { name: name.clone() }).await?;
         let others: Vec<_> = survey.answers.values().filter(|(link, _)| link.name != home.name).cloned().collect();

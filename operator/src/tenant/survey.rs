@@ -19,8 +19,7 @@ use crate::api::amount::{check_within, limits_of};
 use crate::api::cell::{CellObject, FOUNDED, INCOMPLETE_ANNOTATION, WantedCapacity};
 use crate::api::managed::BootstrapSource;
 use crate::api::tenant::{
-    NAME_ANNOTATION, NAME_LABEL, NAMESPACE_LABEL, NEW_ANNOTATION, SOURCE_LABEL, TenantObject, TenantObjectStatus,
-    uid_in,
+    NAME_ANNOTATION, NAMESPACE_LABEL, NEW_ANNOTATION, SOURCE_LABEL, TenantObject, TenantObjectStatus, uid_in,
 };
 use crate::context::{Operator, is_false};
 use crate::jobs::TenantWork;
@@ -242,7 +241,10 @@ fn check_admits(cell: &CellObject, object: &TenantObject, namespace: &BTreeMap<S
     } else if cell.spec.placement().is_cordoned || cell.metadata.deletion_timestamp.is_some() {
         return Err(Problem::new(Reason::NoCell, format!("Cell {name} is cordoned by its spec, or is being deleted")));
     }
-    limits_of(&object.spec.limits).map_or(Ok(()), |limits| check_within(&limits, &cell.spec.max_limits, &name))
+    match cell.spec.max_limits.is_empty() {
+        true => Ok(()),
+        false => check_within(&limits_of(&object.spec.limits)?, &cell.spec.max_limits, &name),
+    }
 }
 
 /// Reads how full a cell is now, and refuses one that takes no further tenant.
@@ -289,13 +291,17 @@ async fn weigh_namespace(
     if tenants_max.is_none_or(|most| tenants < most) && bytes_max.is_none_or(|most| bytes < most) {
         return Ok(());
     }
-    let names = Vec::from_iter(held.iter().filter_map(|tenant| tenant.labels.get(NAME_LABEL).map(String::as_str)));
-    let message = format!(
-        "namespace {namespace} has reached maxPerNamespace of Cell {} with {tenants} tenants and {}, kept ones included: \
-         a kept tenant goes if you create a Tenant of its name with deletionPolicy Delete, and delete that; the names: {}",
+    let mut message = format!(
+        "namespace {namespace} has reached maxPerNamespace of Cell {} with {tenants} tenants and {}",
         link.name,
-        output::bytes(bytes),
-        names.join(", ")
+        output::bytes(bytes)
     );
+    let kept = cell.status.iter().flat_map(|status| &status.kept).flat_map(|kept| &kept.items);
+    let names = Vec::from_iter(kept.filter(|kept| kept.namespace == namespace).map(|kept| kept.name.as_str()));
+    if !names.is_empty() {
+        message +=
+            "; to erase a kept tenant, create a Tenant of its name with deletionPolicy Delete, and delete that; kept: ";
+        message += &names.join(", ");
+    }
     Err(Problem::new(Reason::NoCell, message))
 }

@@ -16,17 +16,23 @@ use crate::link::CellLink;
 use crate::problem::Problem;
 use crate::reason::Reason;
 
+/// Returns whether the tenant has a suspension that the operator did not make.
+pub(super) fn is_by_administrator(object: &TenantObject, tenant: &api::Tenant) -> bool {
+    // The operator of 0.2.0 has set neither the tenant's label nor `suspendedBy`.
+    let is_inherited = object.status.as_ref().filter(|status| status.suspended_by.is_none()).is_some_and(|status| {
+        let is_seen = status.observed_generation == object.metadata.generation;
+        (is_seen && matches!(object.spec.state, WantedState::Suspended))
+            || status.conditions.iter().any(|condition| condition.type_ == READY && condition.reason == "Suspended")
+    });
+    is_suspended_by_hand(tenant) && !is_inherited
+}
+
 pub(super) async fn suspender(
     operator: &Operator,
     object: &TenantObject,
     tenant: &api::Tenant,
 ) -> Result<Option<Suspender>, Problem> {
-    // The operator of 0.2.0 has set neither the tenant's label nor `suspendedBy`.
-    let is_inherited = object.status.as_ref().is_some_and(|status| {
-        status.suspended_by.is_none()
-            && status.conditions.iter().any(|condition| condition.type_ == READY && condition.reason == "Suspended")
-    });
-    if is_suspended_by_hand(tenant) && !is_inherited {
+    if is_by_administrator(object, tenant) {
         return Ok(Some(Suspender::Administrator));
     }
     let namespace = operator.cluster_api::<Namespace>().get_metadata(&object.namespace().unwrap_or_default()).await?;

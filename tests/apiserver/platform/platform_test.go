@@ -19,8 +19,10 @@ func suspensions(c *cluster) {
 	harness.Equal(c.t, "who", c.field("tenant/debtor", ".status.suspendedBy"), "Administrator")
 	c.tenant("debtor-copy", "source: {tenant: debtor}", "NotAllowed")
 	harness.Equal(c.t, "state", c.stored()["debtor"].State, "suspended")
-	c.sh("kubectl delete tenant debtor-copy; tenurectl tenant resume %s", name)
-	c.awaitReason("tenant/debtor", "Ready", "Active")
+	c.tenant("debtor", "deletionPolicy: Delete", "Suspended")
+	c.sh("kubectl delete tenant debtor-copy debtor --wait=false")
+	c.awaitProblem("tenant/debtor", "Suspended", "resumes or deletes")
+	c.sh("tenurectl tenant resume %s; kubectl wait --for=delete tenant/debtor --timeout=5m", name)
 
 	c.sh("kubectl create namespace late; kubectl label namespace late tenure.dev/suspended=true")
 	c.apply(object("Tenant", "newcomer, namespace: late", ""))
@@ -60,9 +62,9 @@ func TestCellsThatAreDown(t *testing.T) {
 	}
 	name := c.field("tenant/kept", ".status.nameInCell")
 	c.sh("kubectl delete tenant kept")
-	c.await("default/kept "+name+" 0", "%s", blocks("reference/operator.md", "sh kept")[0])
+	c.await("default/kept "+name, "%s", blocks("reference/operator.md", "sh kept")[0])
 	c.apply(object("Tenant", "fourth", "cell: east"))
-	c.awaitProblem("tenant/fourth", "NoCell", "with 3 tenants")
+	c.awaitProblem("tenant/fourth", "NoCell", "kept: kept")
 	c.sh("kubectl delete tenant fourth")
 
 	c.tenant("mover", "cell: west", "Active")
