@@ -8,6 +8,7 @@ mod code;
 mod facts;
 mod imports;
 mod modules;
+mod paragraphs;
 mod references;
 mod tree;
 
@@ -335,6 +336,12 @@ fn folders_open_with_an_essay() {
 #[test]
 fn references_lead_somewhere() {
     none("files, decisions and headings that are referred to exist", &references::broken(&tree::read(&root())));
+}
+
+/// Task pages are read during incidents. A rare case belongs in a table, not in one more sentence.
+#[test]
+fn paragraphs_of_task_pages_are_short() {
+    none("a paragraph of a task page has at most 80 words", &paragraphs::too_long(&tree::read(&root())));
 }
 
 #[test]
