@@ -1,4 +1,4 @@
-# `make run` and `make test` work on a fresh Debian machine with Rust and Go. CONTRIBUTING.md lists
+# `make demo` and `make test` work on a fresh Debian machine with Rust and Go. CONTRIBUTING.md lists
 # the targets. Everything is built into CACHE, outside the clone, so that a new clone starts warm.
 
 CACHE ?= $(or $(TENURE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tenure)
@@ -45,19 +45,50 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
 # ./default.tenure. ARGS has flags: make run ARGS="--name m1". These are the unoptimized programs of
 # the tests.
-run: rocksdb
-	$(CARGO) build $(SHARED) -p tenure-etcd-shim -p tenure-provisioner --bins
+run: cell-programs
 	@$(MAKE) -s --no-print-directory next
 	exec $(TENURED) $(ARGS)
 
-# Prints the directory of the programs and the commands of the README, before `run` serves. A test
-# runs the same commands.
+# Prints the PATH and the commands of docs/start/first-cell.md, before `run` serves. A test runs the
+# same commands.
 next:
 	@echo
-	@echo '# A cell with certificates and a control plane on it, in another terminal (README.md):'
-	@echo 'PATH=$(abspath $(dir $(TENURED))):$$PATH'
-	@sed -n '/^```sh /,/^```$$/{/^```/!p}' README.md
+	@echo '# A cell with certificates and a control plane on it, in another terminal (docs/start/first-cell.md).'
+	@echo '# `make kubernetes` installs kube-apiserver and kubectl.'
+	@echo 'PATH=$(CELL_PATH):$$PATH'
+	@sed -n '/^```sh /,/^```$$/{/^```/!p}' docs/start/first-cell.md
 	@echo
+
+.PHONY: cell-programs kubernetes demo pictures headline docs needs-mdbook
+CELL_PATH = $(abspath $(dir $(TENURED))):$(abspath $(TENURE_TOOLS))
+
+cell-programs: rocksdb
+	$(CARGO) build $(SHARED) -p tenure-etcd-shim -p tenure-provisioner --bins
+
+# Starts a cell of three and two control planes, shows what Tenure does, and serves until Ctrl-C.
+demo: needs-go cell-programs kubernetes
+	@PATH="$(CELL_PATH):$$PATH" exec demo/run.sh
+
+# Runs the demo, and writes what it shows into docs/images and docs/start/demo.md, with Chromium.
+pictures: needs-go cell-programs kubernetes
+	PATH="$(CELL_PATH):$$PATH" demo/pictures.py
+
+# Copies the main figures of docs/benchmarks.md into the README and docs/start/comparison.md.
+headline: needs-go
+	UPDATE_GOLDENFILES=1 go test -C tests/etcd ./fleet -count=1 -run TestHeadline
+
+# Renders the manual into target/site, and checks its links.
+MDBOOK_PACKAGES = mdbook@0.5.2 mdbook-mermaid@0.17.0
+MDBOOK = $(abspath $(CACHE))/mdbook/$(shell echo $(MDBOOK_PACKAGES) | cksum | cut -d ' ' -f 1)
+docs: needs-mdbook
+	PATH="$(MDBOOK)/bin:$$PATH" docs/site/build.py target/site
+
+needs-mdbook:
+	@command -v python3 >/dev/null || { echo "tenure: install python3 first" >&2; exit 1; }
+	@[ -x $(MDBOOK)/bin/mdbook -a -x $(MDBOOK)/bin/mdbook-mermaid ] \
+	  || { command -v micromamba >/dev/null && rm -rf $(MDBOOK) \
+	    && micromamba create -q -y -p $(MDBOOK) --override-channels -c conda-forge $(subst @,=,$(MDBOOK_PACKAGES)); } \
+	  || CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --root $(MDBOOK) $(MDBOOK_PACKAGES)
 
 # Builds optimized programs into RELEASE.
 build: $(ROCKSDB)
@@ -177,8 +208,11 @@ test-operator: programs tools
 # and its operating system.
 tools: etcd-tools kubernetes-tools
 
-kubernetes-tools: helm
+kubernetes-tools: helm kubernetes
 	$(if $(TENURE_FULL),GOBIN=$(abspath $(TENURE_TOOLS)) go install github.com/k3s-io/kine@v0.17.6)
+
+kubernetes: needs-go prebuilt
+	@mkdir -p $(TENURE_TOOLS)
 	$(if $(TAKES_PREBUILT),cp -f $(addprefix $(PREBUILT)/bin/kube,-apiserver -controller-manager -scheduler ctl) $(TENURE_TOOLS),\
 	  cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool)
 
@@ -297,6 +331,7 @@ lint: rocksdb needs-go needs-linters needs-deny
 	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
 	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
 	mypy --strict --cache-dir=/dev/null deploy/packaging
+	shellcheck -x -P SCRIPTDIR -S warning demo/*.sh && mypy --strict --cache-dir=/dev/null demo docs/site
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
 	cargo deny --locked check licenses bans sources
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings

@@ -1,22 +1,26 @@
 #!/usr/bin/env bash
-# Runs the README's commands for cargo on the last commit, outside the checkout.
+# Runs the manual's commands for cargo on the last commit, outside the checkout.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 checkout=$PWD work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 unset ROCKSDB_LIB_DIR ROCKSDB_STATIC MAKEFLAGS MAKELEVEL
 export URL=file://$checkout CARGO_INSTALL_ROOT=$work
-readme() { eval "$(grep -F "$1" "$checkout/README.md")"; }
+# Runs the lines of a page in docs/start that begin with these words.
+run_lines() {
+  local lines
+  lines=$(grep "^$2" "$checkout/docs/start/$1")
+  eval "$lines"
+}
 
-readme 'make -s env'
+run_lines first-cell.md eval
 cd "$work"
-readme 'cargo install'
+run_lines first-cell.md 'cargo install'
 for program in tenured tenurectl tenure-operator; do "bin/$program" --version; done
 
 cargo new embedder
 cd embedder
-readme 'cargo add'
-cargo add tokio --features full
+run_lines embed.md 'cargo add'
 cargo add tempfile
 cp "$checkout/tenure/examples/one_member.rs" src/main.rs
 cargo run

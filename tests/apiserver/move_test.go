@@ -13,7 +13,7 @@ import (
 func TestMovedControlPlane(t *testing.T) {
 	harness.FullOnly(t, "TestMoveOfTenant moves a tenant under a checked load")
 	o := &operator{dir: t.TempDir()}
-	first := readme(t, "cell")
+	first := firstCell(t, "cell")
 	o.run(t, first)
 	acme := o.host(t, "acme")
 	second := strings.NewReplacer(

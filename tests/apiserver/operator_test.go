@@ -25,11 +25,11 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// TestOperator runs the commands that README gives a new operator: a cell of three, three tenants,
+// TestOperator runs the commands of docs/start/first-cell.md: a cell of three, three tenants, and
 // a kube-apiserver for each with the flags that tenurectl wrote, and kubectl.
 func TestOperator(t *testing.T) {
 	o := &operator{dir: t.TempDir()}
-	o.run(t, readme(t, "cell"))
+	o.run(t, firstCell(t, "cell"))
 	var all []*hosted
 	for _, tenant := range []string{"acme", "globex", "initech"} {
 		all = append(all, o.host(t, tenant))
@@ -65,7 +65,7 @@ func TestOperator(t *testing.T) {
 	all[2].waitReady(t)
 }
 
-// make run prints the same commands as README.
+// make run prints the same commands as that page.
 func TestOperatorIsTold(t *testing.T) {
 	run, err := exec.Command("make", "-C", "../..", "--dry-run", "run").CombinedOutput()
 	if err != nil || !strings.Contains(string(run), "next\n") {
@@ -76,21 +76,21 @@ func TestOperatorIsTold(t *testing.T) {
 		t.Fatalf("%v\n%s", err, said)
 	}
 	for _, block := range []string{"cell", "tenant"} {
-		if !strings.Contains(string(said), readme(t, block)) {
-			t.Errorf("block %q of README is not in:\n%s", block, said)
+		if !strings.Contains(string(said), firstCell(t, block)) {
+			t.Errorf("block %q of the page is not in:\n%s", block, said)
 		}
 	}
 }
 
-// readme returns the commands of a block of README, which stands between "```sh NAME" and "```".
-func readme(t *testing.T, name string) string {
+// firstCell returns the commands of that page which stand between "```sh NAME" and "```".
+func firstCell(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../README.md")
+	text, err := os.ReadFile("../../docs/start/first-cell.md")
 	harness.Must(t, err)
 	_, rest, found := strings.Cut(string(text), "```sh "+name+"\n")
 	block, _, closed := strings.Cut(rest, "```\n")
 	if !found || !closed {
-		t.Fatalf("README has no block %q", name)
+		t.Fatalf("the page has no block %q", name)
 	}
 	return block
 }
@@ -178,18 +178,18 @@ func inPod(t *testing.T, cp *controlPlane, printed string) {
 // operator runs commands in a directory of its own.
 type operator struct{ dir string }
 
-// hosted is the control plane of a tenant, started with README's commands.
+// hosted is the control plane of a tenant, started with the page's commands.
 type hosted struct {
 	*controlPlane
 	end func()
 }
 
-// host creates a tenant and its control plane with README's commands, changed as README says for
-// another tenant.
+// host creates a tenant and its control plane with the page's commands, changed as the page says
+// for another tenant.
 func (o *operator) host(t *testing.T, tenant string) *hosted {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(harness.FreeAddress(t))
-	said, end := o.start(t, strings.NewReplacer("acme", tenant, "6443", port).Replace(readme(t, "tenant")))
+	said, end := o.start(t, strings.NewReplacer("acme", tenant, "6443", port).Replace(firstCell(t, "tenant")))
 	if !strings.HasSuffix(said, tenant) {
 		t.Errorf("kubectl reads of %s:\n%s", tenant, said)
 	}

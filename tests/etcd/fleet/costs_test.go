@@ -53,13 +53,6 @@ func TestCosts(t *testing.T) {
 	}
 	isWhole := len(costs) == len(costCases) && seconds == 0 && planes == 0
 	publish(t, isWhole, "docs/benchmarks.md", "costs", table+origin())
-	if isWhole && measures {
-		publish(t, isWhole, "README.md", "headline", fmt.Sprintf("**Figures.** A recorded control plane of 5 nodes, with its "+
-			"210 TLS connections and its backup, takes **%.1f millicores and %.0f MiB** of a cell of three members. "+
-			"In a shared etcd it takes %.1f millicores and %.0f MiB, and with an etcd of its own %.0f millicores and %.0f MiB. "+
-			"[Benchmarks](docs/benchmarks.md) has the method, larger control planes, and where etcd is better.\n",
-			costs[0].millicores, costs[0].memoryMiB, costs[1].millicores, costs[1].memoryMiB, costs[2].millicores, costs[2].memoryMiB))
-	}
 }
 
 // measureCost replays two cycles, unless another length is given. Memory and disk space are means

@@ -40,16 +40,24 @@ func sized[T any](short, measurement T) T {
 func publish(t *testing.T, isWhole bool, page, name, text string) {
 	t.Helper()
 	fmt.Printf("\n%s\n", text)
-	page = "../../../" + page
-	old, err := os.ReadFile(page)
-	harness.Must(t, err)
-	begin, end := "<!-- fleet: "+name+" -->\n", "<!-- end -->"
-	before, rest, _ := strings.Cut(string(old), begin)
-	_, after, found := strings.Cut(rest, end)
-	if !found {
-		t.Fatalf("%s has no place for %q", page, name)
-	}
+	before, _, after := cutPage(t, page, "fleet: "+name)
 	if measures && isWhole && !t.Failed() {
-		harness.Must(t, os.WriteFile(page, []byte(before+begin+text+end+after), 0o644))
+		harness.Must(t, os.WriteFile(root+page, []byte(before+text+after), 0o644))
 	}
+}
+
+const root = "../../../"
+
+// cutPage splits a page around the text between the comments `MARKER` and `end`.
+func cutPage(t *testing.T, page, marker string) (before, marked, after string) {
+	t.Helper()
+	text, err := os.ReadFile(root + page)
+	harness.Must(t, err)
+	begin, end := "<!-- "+marker+" -->\n", "<!-- end -->"
+	before, rest, _ := strings.Cut(string(text), begin)
+	marked, after, found := strings.Cut(rest, end)
+	if !found {
+		t.Fatalf("%s has no place for %q", page, marker)
+	}
+	return before + begin, marked, end + after
 }

@@ -1,0 +1,70 @@
+package fleet
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"tenure.dev/tests/harness"
+)
+
+// TestHeadline checks that the pages which compare Tenure with etcd have the present figures of
+// docs/benchmarks.md. `make headline` rewrites them.
+func TestHeadline(t *testing.T) {
+	table := headline(t)
+	for _, page := range []string{"README.md", "docs/start/comparison.md"} {
+		before, old, after := cutPage(t, page, "fleet: headline")
+		switch {
+		case old == table:
+		case os.Getenv("UPDATE_GOLDENFILES") != "":
+			harness.Must(t, os.WriteFile(root+page, []byte(before+table+after), 0o644))
+		default:
+			t.Errorf("%s has other figures than docs/benchmarks.md. Run make headline, for:\n%s", page, table)
+		}
+	}
+}
+
+func headline(t *testing.T) string {
+	costs := func(column string) (ours, shared, own float64) {
+		of := func(store string) float64 { return figure(t, "fleet: costs", column, "small", store) }
+		return of("Tenure"), of("shared etcd"), of("an etcd each")
+	}
+	noisyMillis := func(server string) float64 { return figure(t, "bench: noisy", "together", server) / 1000 }
+	crowd := func(column, store string) float64 { return figure(t, "fleet: crowd", column, "small", store) }
+	const recovery = "after kill -9: all work again, s"
+
+	table := "| | Tenure | one shared etcd | an etcd for each |\n|---|---:|---:|---:|\n"
+	ours, shared, own := costs("each: millicores")
+	table += fmt.Sprintf("| CPU for a control plane of 5 nodes, millicores | **%.1f** | %.1f | %.1f |\n", ours, shared, own)
+	ours, shared, own = costs("memory, MiB")
+	table += fmt.Sprintf("| memory for that control plane, MiB | **%.0f** | %.0f | %.0f |\n", ours, shared, own)
+	table += fmt.Sprintf("| p99 of a write while a neighbour floods the server, ms | **%.1f** | %.0f | not measured |\n",
+		noisyMillis("tenured"), noisyMillis("etcd"))
+	table += fmt.Sprintf("| time until %.0f control planes work again after a crash, s | **%.0f** | %.0f | not measured |\n",
+		crowd("control planes", "Tenure"), crowd(recovery, "Tenure"), crowd(recovery, "shared etcd"))
+	return table
+}
+
+// figure returns a number from a table of docs/benchmarks.md. The row is the first one that begins
+// with these fields.
+func figure(t *testing.T, marker, column string, row ...string) float64 {
+	t.Helper()
+	_, table, _ := cutPage(t, "docs/benchmarks.md", marker)
+	at := -1
+	for line := range strings.Lines(table) {
+		fields := strings.Split(strings.Trim(line, "| \n"), " | ")
+		if at < 0 {
+			at = slices.Index(fields, column)
+		} else if len(fields) > max(at, len(row)) && slices.Equal(fields[:len(row)], row) {
+			digits, _, _ := strings.Cut(strings.ReplaceAll(fields[at], ",", ""), " ")
+			number, err := strconv.ParseFloat(digits, 64)
+			harness.Must(t, err)
+			return number
+		}
+	}
+	t.Fatalf("the table %q of docs/benchmarks.md has no %q for %q", marker, column, row)
+	return 0
+}
