@@ -235,7 +235,7 @@ impl TenantScope<'_> {
         // A new Tenant of this name would be active.
         if tenant.as_ref().is_some_and(|tenant| is_by_administrator(&self.object, tenant)) {
             let message = format!(
-                "the platform has suspended the tenant: its administrator resumes or deletes {name} with tenurectl"
+                "the platform has suspended the tenant: this deletion erases its data after tenurectl tenant resume {name}"
             );
             return Err(Problem::new(Reason::Suspended, message));
         }

@@ -21,7 +21,7 @@ func suspensions(c *cluster) {
 	harness.Equal(c.t, "state", c.stored()["debtor"].State, "suspended")
 	c.tenant("debtor", "deletionPolicy: Delete", "Suspended")
 	c.sh("kubectl delete tenant debtor-copy debtor --wait=false")
-	c.awaitProblem("tenant/debtor", "Suspended", "resumes or deletes")
+	c.awaitProblem("tenant/debtor", "Suspended", "erases its data after")
 	c.sh("tenurectl tenant resume %s; kubectl wait --for=delete tenant/debtor --timeout=5m", name)
 
 	c.sh("kubectl create namespace late; kubectl label namespace late tenure.dev/suspended=true")
