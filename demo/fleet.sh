@@ -78,6 +78,6 @@ start_controllers() {
 
 # Kills whatever `start` has started. A graceful stop would only save data that is deleted next.
 stop_all() {
-  jobs -p | xargs -r kill -KILL || true
-  wait
+  local pid
+  for pid in $(jobs -p); do kill -KILL "$pid" && wait "$pid" || true; done
 } 2> /dev/null

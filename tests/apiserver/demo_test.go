@@ -25,7 +25,9 @@ func TestDemo(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
 	defer cancel()
-	demo := exec.CommandContext(ctx, "make", "-s", "-C", "../..", "-o", "cell-programs", "-o", "kubernetes", "demo",
+	// A test in the background of a script ignores SIGINT, and the demo would inherit that.
+	demo := exec.CommandContext(ctx, "env", "--default-signal=INT",
+		"make", "-s", "-C", "../..", "-o", "cell-programs", "-o", "kubernetes", "demo",
 		"TENURED="+harness.Built(t, "tenured"), "TENURE_TOOLS="+harness.Tool(t, "."))
 	demo.Env = append(environment, "MAKEFLAGS=", "GOGC=300", fmt.Sprintf("DEMO_NET=127.7.%d", os.Getpid()%256))
 	// A terminal sends Ctrl-C to the whole process group. Make passes a SIGTERM on.
