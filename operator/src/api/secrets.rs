@@ -55,7 +55,8 @@ pub(crate) enum SecretContent {
 }
 
 impl WantedSecret {
-    /// Returns the names of its Secrets. Cluster API has one for the client, and then one for the CA.
+    /// Returns the names of its Secrets. Cluster API has one for the client, and then one for the
+    /// CA.
     pub(crate) fn names(&self) -> Vec<String> {
         match self.form == Some(SecretForm::ClusterApi) {
             true => ["apiserver-etcd-client", "etcd"].map(|purpose| format!("{}-{purpose}", self.name)).into(),

@@ -70,7 +70,8 @@ pub(crate) struct TenantSpec {
     pub(crate) cell: Option<String>,
     /// A new tenant goes to the matching Cell with the fewest tenants. Default: all Cells match.
     pub(crate) cell_selector: Option<LabelSelector>,
-    /// Limits that replace the cell's. A rate of none also lets the tenant slow its neighbours down.
+    /// Limits that replace the cell's. A rate of none also lets the tenant slow its neighbours
+    /// down.
     #[serde(default)]
     #[schemars(schema_with = "limits_schema")]
     pub(crate) limits: BTreeMap<String, Amount>,
@@ -200,7 +201,8 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) adopted: Option<bool>,
     /// The Cell that the tenant is moving to.
     pub(crate) moving_to: Option<String>,
-    /// Cells that were down when a move to them was cancelled. Their copies are still to be deleted.
+    /// Cells that were down when a move to them was cancelled. Their copies are still to be
+    /// deleted.
     pub(crate) abandoned_cells: Option<Vec<String>>,
     /// The copy, move or cleanup that is under way.
     pub(crate) operation: Option<TenantOperation>,

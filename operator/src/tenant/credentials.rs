@@ -141,7 +141,8 @@ impl Destination<'_> {
         self.wanted.user.as_deref().unwrap_or("root")
     }
 
-    /// Writes the Secret. Returns what it has, and the second at which its certificate is to be renewed.
+    /// Writes the Secret. Returns what it has, and the second at which its certificate is to be
+    /// renewed.
     pub(super) async fn fill(
         &self,
         scope: &TenantScope<'_>,

@@ -90,8 +90,8 @@ pub(super) async fn find(
 }
 
 /// Finds a tenant as it was: in the backup of any cell that answers, or else in a lost cell's
-/// folder of the store of `home`. The inner error says why a backup lacks the moment. `present` gets
-/// the tenant as a cell serves it now.
+/// folder of the store of `home`. The inner error says why a backup lacks the moment. `present`
+/// gets the tenant as a cell serves it now.
 async fn in_backups(
     operator: &Operator,
     home: &CellLink,

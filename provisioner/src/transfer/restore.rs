@@ -220,7 +220,8 @@ pub async fn past_in_lost_cells(
             Err(_) => {}
         }
     }
-    // Both cells of a move have the revisions before it, and the later one knows the later settings.
+    // Both cells of a move have the revisions before it, and the later one knows the later
+    // settings.
     Ok(found
         .into_iter()
         .max_by_key(|(folder, past)| (!past.facts.newest.has_left(), folder.until_seconds))
