@@ -15,6 +15,7 @@ ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/version = "\(.
 export ROCKSDB_LIB_DIR = $(abspath $(CACHE))/rocksdb/$(ROCKSDB_VERSION)-$(shell uname -m)
 export ROCKSDB_STATIC = 1
 ROCKSDB = $(ROCKSDB_LIB_DIR)/librocksdb.a
+ARM64_ROCKSDB_LIB_DIR = $(abspath $(CACHE))/rocksdb/$(ROCKSDB_VERSION)-aarch64-cross
 # What conda-forge has compiled, where micromamba is installed. That saves half an hour. Optimized
 # programs never link this RocksDB, and the full tier does not run this Kubernetes.
 ROCKSDB_RELEASE = $(firstword $(subst -, ,$(lastword $(subst +, ,$(ROCKSDB_VERSION)))))
@@ -99,10 +100,22 @@ env:
 	@$(MAKE) -s $(ROCKSDB) >&2
 	@echo "export ROCKSDB_LIB_DIR='$(ROCKSDB_LIB_DIR)' ROCKSDB_STATIC=1"
 
-# Makes a tarball, a Debian package, an OCI image and the chart in DIST.
+# Makes a tarball, a Debian package and an OCI image for each of ARCHITECTURES, one image for all of
+# them, and the chart in DIST. An amd64 machine also builds for arm64.
 DIST ?= dist
-dist: $(ROCKSDB)
-	CARGO_TARGET_DIR=$(abspath $(CACHE))/dist-target deploy/packaging/dist.sh $(DIST)
+NATIVE := $(shell dpkg --print-architecture 2>/dev/null)
+CROSS = $(if $(filter amd64,$(NATIVE)),arm64)
+ARCHITECTURES ?= $(NATIVE) $(CROSS)
+BUILDS_CROSS = $(filter $(CROSS),$(ARCHITECTURES))
+# Debian's glibc for arm64 is fetched again whenever the machine's glibc has been upgraded.
+export ARM64_GLIBC := $(abspath $(CACHE))/arm64-glibc/$(shell dpkg-query -W -f '$${Version}' libc6:amd64 2>/dev/null)
+dist: $(if $(BUILDS_CROSS),needs-arm64 $(ARM64_GLIBC) $(ARM64_ROCKSDB_LIB_DIR)/librocksdb.a) \
+  $(if $(filter $(NATIVE),$(ARCHITECTURES)),$(ROCKSDB))
+	CARGO_TARGET_DIR=$(abspath $(CACHE))/dist-target ARM64_ROCKSDB_LIB_DIR=$(ARM64_ROCKSDB_LIB_DIR) \
+	  deploy/packaging/dist.sh $(DIST) $(ARCHITECTURES)
+
+$(ARM64_GLIBC):
+	deploy/packaging/arm64-glibc.sh $@
 
 # Generates the CRDs from the operator's types, and its kustomization from the chart.
 manifests: programs helm
@@ -126,7 +139,13 @@ test-release: dist programs $(CACHE)/released/$(RELEASED)/tenured
 	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(CACHE)/shipped --strip-components 1
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
 	  $(MAKE) -o programs TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
+	$(if $(BUILDS_CROSS),$(MAKE) -o dist test-arm64)
 	$(MAKE) test-semver
+
+# Runs the arm64 programs of `make dist` under qemu, on a data directory that amd64 wrote.
+.PHONY: test-arm64 needs-arm64 needs-skopeo
+test-arm64: needs-skopeo dist etcd-tools
+	PATH=$(abspath $(TENURE_TOOLS)):$$PATH tests/arm64.sh $(DIST)
 
 # Checks that the libraries break no Rust caller of the last release, whatever their version number
 # would allow. The tool skips unpublished crates unless they are named. It builds each crate by
@@ -142,7 +161,7 @@ test-semver: rocksdb needs-semver-checks
 # The programs of a released commit, as its own `make dist` compiles them.
 $(CACHE)/released/%/tenured:
 	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $*
-	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE))
+	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE)
 	mkdir -p $(@D) && tar -x -f $(CACHE)/before/dist/tenure-*-linux-*.tar.gz -C $(@D) --strip-components 1
 
 programs: rocksdb
@@ -174,7 +193,7 @@ BEFORE ?= HEAD~1
 test-packages: needs-container dist
 	@for tool in umoci skopeo docker-registry; do command -v $$tool >/dev/null || { echo "tenure: install $$tool first" >&2; exit 1; }; done
 	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $$(git rev-parse $(BEFORE))
-	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE))
+	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE)
 	tests/systemd/packages.sh $(DIST) $(CACHE)/before/dist
 
 # Installs the programs with `cargo install --git`, and builds a program with a git dependency.
@@ -329,7 +348,7 @@ lint: rocksdb needs-go needs-linters needs-deny
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
-	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* tests/install.sh tests/systemd/packages*.sh
+	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* tests/arm64.sh tests/install.sh tests/systemd/packages*.sh
 	mypy --strict --cache-dir=/dev/null deploy/packaging
 	shellcheck -x -P SCRIPTDIR -S warning demo/*.sh && mypy --strict --cache-dir=/dev/null demo docs/site
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
@@ -348,6 +367,9 @@ rocksdb: needs prebuilt
 $(ROCKSDB): | needs
 	./storage/rocksdb.sh $(@D)
 
+$(ARM64_ROCKSDB_LIB_DIR)/librocksdb.a: | needs-arm64
+	./storage/rocksdb.sh $(@D) aarch64
+
 # Installs what the build needs beside Rust: a C++ compiler for RocksDB, libclang for its bindings,
 # the system's OpenSSL, and Perl to compile that of the optimized programs.
 needs:
@@ -358,6 +380,22 @@ needs:
 	  command -v apt-get >/dev/null || { echo "tenure: install g++, make, perl, pkg-config, libssl-dev and libclang-dev" >&2; exit 1; }; \
 	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
 	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq g++ make perl pkg-config libssl-dev libclang-dev; \
+	fi
+
+# Installs what an amd64 machine needs to build for arm64, and to run the result.
+needs-arm64: needs
+	@[ -d "$$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] || rustup target add aarch64-unknown-linux-gnu
+	@if ! command -v aarch64-linux-gnu-g++ >/dev/null || ! command -v qemu-aarch64 >/dev/null; then \
+	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
+	  $$SUDO apt-get update -qq \
+	    && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends g++-aarch64-linux-gnu qemu-user \
+	    || { echo "tenure: cannot install the tools for arm64. To build without them: make dist ARCHITECTURES=amd64" >&2; exit 1; }; \
+	fi
+
+needs-skopeo:
+	@if ! command -v skopeo >/dev/null; then \
+	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
+	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends skopeo; \
 	fi
 
 needs-linters:

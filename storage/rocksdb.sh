@@ -2,10 +2,14 @@
 # Builds RocksDB into the given directory, from the sources of librocksdb-sys and with its settings.
 # librocksdb-sys compiles each file by itself, and spends half of the time on reading the same
 # headers again. This script compiles the files in groups. `make` uses the result, plain cargo does
-# not. CXXFLAGS and Rust's target-cpu have no effect here.
+# not. CXXFLAGS and Rust's target-cpu have no effect here. A second argument, such as aarch64, names
+# another machine than this one.
 set -euo pipefail
 
 into=$1
+machine=${2:-$(uname -m)}
+compiler=${CXX:-c++}
+[ "$machine" = "$(uname -m)" ] || compiler=$machine-linux-gnu-g++
 groups=16
 group_kib=1500000
 host=$(rustc -vV | sed -n 's/^host: //p')
@@ -30,17 +34,22 @@ for at in "${!files[@]}"; do
 done
 
 compile=(
-  "${CXX:-c++}" -std=c++20 -O3 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
+  "$compiler" -std=c++20 -O3 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
   -I "$rocksdb/rocksdb/include" -I "$rocksdb/rocksdb" -I "$rocksdb" -I "$lz4/liblz4/lib" -I "$zstd/zstd/lib"
   # Messages name source files. The result must not depend on where those are.
   "-ffile-prefix-map=$rocksdb=."
   -DNDEBUG -DLZ4 -DZSTD -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -D_GNU_SOURCE -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX
   -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
 )
+if [ "$machine" = aarch64 ]; then
+  # RocksDB uses the instructions for CRC only if the processor has them, which it asks at run time.
+  # A char is signed as on amd64, where the tests run.
+  compile+=(-march=armv8-a+crc+crypto -fsigned-char)
+fi
 # As many jobs as the processors and the free memory allow.
 jobs=$(($(sed -n 's/^MemAvailable: *\([0-9]*\).*/\1/p' /proc/meminfo) / group_kib))
 jobs=$((jobs < 1 ? 1 : jobs < $(nproc) ? jobs : $(nproc)))
-echo "building RocksDB, once: ${#files[@]} files in $groups groups, $jobs at a time"
+echo "building RocksDB for $machine, once: ${#files[@]} files in $groups groups, $jobs at a time"
 (cd "$work" && printf '%s\0' ./*.cc | xargs -0 -n 1 -P "$jobs" "${compile[@]}" -c)
 LC_ALL=C
 ar rcsD "$work/librocksdb.a" "$work"/*.o

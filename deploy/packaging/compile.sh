@@ -1,14 +1,31 @@
 #!/usr/bin/env bash
-# Compiles the programs of the packages into CARGO_TARGET_DIR/release. They need no library but
-# glibc, which stays dynamic because it loads the machine's modules to resolve names. They contain
-# no path of this machine and no date.
+# Compiles the programs of the packages for a Debian architecture, which is the machine's or arm64,
+# and prints their directory. They need no library but glibc, which stays dynamic because it loads
+# the machine's modules to resolve names. They contain no path of this machine and no date.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+
+architecture=$1
+compiler=c++
+target=
+if [ "$architecture" != "$(dpkg --print-architecture)" ]; then
+  compiler=aarch64-linux-gnu-g++
+  target=aarch64-unknown-linux-gnu
+  # In one directory, the two builds would replace each other's build scripts and macros.
+  export CARGO_TARGET_DIR=$CARGO_TARGET_DIR/$architecture
+  export ROCKSDB_LIB_DIR=$ARM64_ROCKSDB_LIB_DIR
+  export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+  export CC_aarch64_unknown_linux_gnu=aarch64-linux-gnu-gcc CXX_aarch64_unknown_linux_gnu=$compiler
+  export BINDGEN_EXTRA_CLANG_ARGS_aarch64_unknown_linux_gnu=--sysroot=/usr/aarch64-linux-gnu
+fi
+# Kernels for arm64 have pages of 4, 16 or 64 KiB. jemalloc refuses to start if the kernel's pages
+# are larger than its own, so its own have 2^16 bytes.
+export AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE=16
 
 # The linker finds these before the shared libraries of the same names.
 static=$CARGO_TARGET_DIR/static
 mkdir -p "$static"
-ln -sf "$(c++ -print-file-name=libstdc++.a)" "$static"
+ln -sf "$($compiler -print-file-name=libstdc++.a)" "$static"
 echo 'GROUP(-lgcc_eh -lgcc)' > "$static/libgcc_s.a"
 
 cargo fetch --locked
@@ -23,8 +40,10 @@ export SOURCE_DATE_EPOCH=1 GNUMAKEFLAGS=MODULESDIR=/usr/local/lib/ossl-modules
 
 # Checkouts share the directory, and cargo would take another one's newer results for this one's.
 if [ "$(readlink "$CARGO_TARGET_DIR/checkout")" != "$PWD" ]; then
-  cargo clean --release --workspace
+  cargo clean --release --workspace ${target:+--target $target}
   ln -sfn "$PWD" "$CARGO_TARGET_DIR/checkout"
 fi
-cargo build --release --locked --bins -p tenure-etcd-shim -p tenure-provisioner -p tenure-operator \
+cargo build --release --locked ${target:+--target $target} --bins \
+  -p tenure-etcd-shim -p tenure-provisioner -p tenure-operator \
   --config profile.release.debug=false --config 'profile.release.package.tenure-operator.opt-level="s"'
+echo "$CARGO_TARGET_DIR/${target:+$target/}release"

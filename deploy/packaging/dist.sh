@@ -1,5 +1,8 @@
 #!/usr/bin/env bash
-# Makes all packages in the given directory (deploy/README.md). `make dist` runs it.
+# Makes all packages (deploy/README.md): dist.sh DIRECTORY [ARCHITECTURE...]. `make dist` runs it.
+#
+# The directory itself has only the machine's architecture, so that a pattern such as *.deb matches
+# one file. Another architecture and the image for all architectures have subdirectories.
 #
 # One commit gives the same bytes wherever the versions of Rust and of Debian's packages are the
 # same: every file has the commit's time and the owner root, and archives are sorted.
@@ -11,7 +14,17 @@ cd "$(dirname "$0")/../.."
 for tool in git dpkg-deb objdump python3; do
   command -v $tool > /dev/null || { echo "tenure: make dist needs Debian with $tool" >&2; exit 1; }
 done
-deploy/packaging/compile.sh
+native=$(dpkg --print-architecture)
+architectures=("${@:2}")
+[ $# -gt 1 ] || architectures=("$native")
+for architecture in "${architectures[@]}"; do
+  [[ $architecture = "$native" || $native/$architecture = amd64/arm64 ]] \
+    || { echo "tenure: an $native machine cannot build for $architecture: change ARCHITECTURES" >&2; exit 1; }
+done
+declare -A programs_of
+for architecture in "${architectures[@]}"; do
+  programs_of[$architecture]=$(deploy/packaging/compile.sh "$architecture")
+done
 
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export SOURCE_DATE_EPOCH
@@ -19,8 +32,6 @@ export SOURCE_DATE_EPOCH
 release=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 version=$release-$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).g$(git rev-parse HEAD | cut -c -7)
 git diff --quiet HEAD || version+=.dirty
-architecture=$(dpkg --print-architecture)
-programs=$CARGO_TARGET_DIR/release
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 made=$work/made
@@ -34,16 +45,28 @@ copy_tracked() { git ls-files -z "${@:2}" | xargs -0 -I {} install -D -m 0644 {}
 
 install_notices() { install -D -m 0644 -t "$1" LICENSE "$made/THIRD-PARTY-LICENSES.txt" "$made/sbom.cdx.json"; }
 
+# Runs a program of the architecture.
+run() { if [ "$architecture" = "$native" ]; then "$@"; else qemu-aarch64 -L "$glibc_root" "$@"; fi; }
+
+# Prints the paths of the shared libraries that these programs of the architecture load.
+libraries() {
+  if [ "$architecture" = "$native" ]; then
+    ldd "$@"
+  else
+    printf '%s\0' "$@" | xargs -0 -n 1 qemu-aarch64 -L "$glibc_root" -E LD_TRACE_LOADED_OBJECTS=1
+  fi | sed -n 's|^[^/]*\(/[^ ]*\) (0x.*|\1|p'
+}
+
 tarball() {
   local name=tenure-$version-linux-$architecture
   install -D -t "$work/$name" "$programs"/{tenured,tenurectl,tenure-operator}
   install_notices "$work/$name"
   copy_tracked "$work/$name" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md docs deploy ':!deploy/packaging'
-  archive "$work" "$name" | gzip -n > "$made/$name.tar.gz"
+  archive "$work" "$name" | gzip -n > "$into/$name.tar.gz"
 }
 
 debian_package() {
-  local root=$work/debian glibc
+  local root=$work/debian-$architecture glibc
   local share=$root/usr/share
   install -D -t "$root/usr/bin" "$programs"/{tenured,tenurectl}
   install_notices "$share/doc/tenure"
@@ -52,9 +75,9 @@ debian_package() {
   mkdir -p "$root/lib/systemd/system" "$share"/{tenure,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
   sed 's|/usr/local/bin|/usr/bin|' deploy/systemd/tenured.service > "$root/lib/systemd/system/tenured.service"
   install -m 0644 deploy/packaging/debian/tenured.env "$share/tenure"
-  "$programs/tenurectl" completion bash > "$share/bash-completion/completions/tenurectl"
-  "$programs/tenurectl" completion zsh > "$share/zsh/vendor-completions/_tenurectl"
-  "$programs/tenurectl" completion fish > "$share/fish/vendor_completions.d/tenurectl.fish"
+  run "$programs/tenurectl" completion bash > "$share/bash-completion/completions/tenurectl"
+  run "$programs/tenurectl" completion zsh > "$share/zsh/vendor-completions/_tenurectl"
+  run "$programs/tenurectl" completion fish > "$share/fish/vendor_completions.d/tenurectl.fish"
 
   install -D -t "$root/DEBIAN" deploy/packaging/debian/{postinst,prerm,postrm}
   (cd "$root" && find lib usr -type f -print0 | sort -z | xargs -0 md5sum > DEBIAN/md5sums)
@@ -62,14 +85,14 @@ debian_package() {
   sed "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@GLIBC@/$glibc/
     s/@KIB@/$(($(archive "$root" lib usr | wc -c) / 1024))/" deploy/packaging/debian/control > "$root/DEBIAN/control"
   find "$root" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
-  dpkg-deb --root-owner-group -Zgzip --build "$root" "$made/tenure_${version}_$architecture.deb" > /dev/null
+  dpkg-deb --root-owner-group -Zgzip --build "$root" "$into/tenure_${version}_$architecture.deb" > /dev/null
 }
 
 image() {
-  local root=$work/image package
+  local root=$work/image-$architecture layout=$work/oci/$architecture
   install -D -t "$root/usr/local/bin" "$programs"/{tenured,tenurectl,tenure-operator}
   install_notices "$root/usr/share/doc/tenure"
-  ldd "$root"/usr/local/bin/* | sed -n 's|^[^/]*\(/[^ ]*\) (0x.*|\1|p' | xargs -I {} install -D {} "$root{}"
+  libraries "$root"/usr/local/bin/* | xargs -I {} install -D "$glibc_root{}" "$root{}"
   mkdir -p "$root"/{etc/ssl/certs,var/lib/dpkg/status.d}
   install -d -m 1777 "$root/tmp"
   # The machine's own bundle may have CAs of its owner.
@@ -78,16 +101,26 @@ image() {
   echo 'tenure:x:65532:65532::/var/lib/tenure:/nonexistent' > "$root/etc/passwd"
   # Scanners find the versions of Debian's parts in these.
   cat /etc/os-release > "$root/etc/os-release"
-  for package in libc6 ca-certificates; do
-    dpkg-query --status $package > "$root/var/lib/dpkg/status.d/$package"
-    install -D -m 0644 {,"$root"}/usr/share/doc/$package/copyright
-  done
+  dpkg-query --status ca-certificates > "$root/var/lib/dpkg/status.d/ca-certificates"
+  if [ "$architecture" = "$native" ]; then
+    dpkg-query --status "libc6:$native"
+  else
+    sed '1a Status: install ok installed' "$glibc_root/DEBIAN/control"
+  fi > "$root/var/lib/dpkg/status.d/libc6"
+  install -D -m 0644 {,"$root"}/usr/share/doc/ca-certificates/copyright
+  install -D -m 0644 {"$glibc_root","$root"}/usr/share/doc/libc6/copyright
   install -D -m 0644 -t "$root/usr/share/common-licenses" /usr/share/common-licenses/{LGPL-2.1,MPL-2.0}
   archive "$root" . > "$work/programs.tar"
   install -d -m 0700 "$root/var/lib/tenure"
   archive "$root" --owner=65532 --group=65532 var/lib/tenure > "$work/home.tar"
-  python3 deploy/packaging/image.py "$work/oci" "$version" "$architecture" "$work"/{programs,home}.tar
-  archive "$work/oci" blobs index.json manifest.json oci-layout > "$made/tenure-$version-$architecture.oci.tar"
+  python3 deploy/packaging/image.py "$layout" "$version" "$architecture" "$work"/{programs,home}.tar
+  archive "$layout" blobs index.json manifest.json oci-layout > "$into/tenure-$version-$architecture.oci.tar"
+}
+
+multiarch_image() {
+  python3 -B deploy/packaging/image_index.py "$work/index" "$version" "$work"/oci/*
+  mkdir "$made/multiarch"
+  archive "$work/index" blobs index.json oci-layout > "$made/multiarch/tenure-$version.oci.tar"
 }
 
 chart() {
@@ -98,13 +131,23 @@ chart() {
 
 echo "$version" > "$made/VERSION"
 python3 deploy/packaging/notices.py "$made" "$version"
-tarball
-debian_package
-image
+for architecture in "${!programs_of[@]}"; do
+  programs=${programs_of[$architecture]}
+  if [ "$architecture" = "$native" ]; then
+    into=$made glibc_root=
+  else
+    into=$made/$architecture glibc_root=$ARM64_GLIBC
+    mkdir "$into"
+  fi
+  tarball
+  debian_package
+  image
+done
+multiarch_image
 chart
-(cd "$made" && sha256sum -- * > ../SHA256SUMS)
+(cd "$made" && find . -type f -printf '%P\n' | sort | xargs sha256sum > ../SHA256SUMS)
 mkdir -p "$out"
-rm -f "$out"/{tenure-*.tar.gz,tenure_*.deb,tenure-*.oci.tar,tenure-chart-*.tgz}
-mv "$made"/* "$work/SHA256SUMS" "$out"
+rm -f "$out"/{.,arm64,multiarch}/{tenure-*.tar.gz,tenure_*.deb,tenure-*.oci.tar,tenure-chart-*.tgz}
+cp -r "$made"/* "$work/SHA256SUMS" "$out"
 echo "In $out:"
 cat "$out/SHA256SUMS"

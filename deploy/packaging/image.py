@@ -26,6 +26,13 @@ def write_blob(layout: Path, kind: str, content: bytes) -> dict[str, object]:
     return descriptor
 
 
+def write_entry(layout: Path, version: str, descriptor: dict[str, object]) -> None:
+    """Makes the blob with this descriptor the layout's only image."""
+    named = descriptor | {"annotations": {"org.opencontainers.image.ref.name": version}}
+    (layout / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [named]}))
+    (layout / "oci-layout").write_text(json.dumps({"imageLayoutVersion": "1.0.0"}))
+
+
 def write_image(layout: Path, version: str, architecture: str, tars: list[bytes]) -> None:
     (layout / "blobs/sha256").mkdir(parents=True)
     platform = {"architecture": architecture, "os": "linux"}
@@ -47,9 +54,7 @@ def write_image(layout: Path, version: str, architecture: str, tars: list[bytes]
     layers = [write_blob(layout, "layer.v1.tar+gzip", gzip.compress(tar, 6, mtime=0)) for tar in tars]
     manifest = {"schemaVersion": 2, "mediaType": MEDIA_TYPE + "manifest.v1+json", "config": config, "layers": layers}
     image = write_blob(layout, "manifest.v1+json", json.dumps(manifest).encode())
-    image |= {"platform": platform, "annotations": {"org.opencontainers.image.ref.name": version}}
-    (layout / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [image]}))
-    (layout / "oci-layout").write_text(json.dumps({"imageLayoutVersion": "1.0.0"}))
+    write_entry(layout, version, image | {"platform": platform})
     # `docker load` reads this one.
     for_docker = {"Config": path_of(config), "RepoTags": [f"tenure:{version}"], "Layers": list(map(path_of, layers))}
     (layout / "manifest.json").write_text(json.dumps([for_docker]))

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PROGRAMS = ["-p", "tenure-etcd-shim", "-p", "tenure-provisioner", "-p", "tenure-operator"]
+TARGETS = ["--target=x86_64-unknown-linux-gnu", "--target=aarch64-unknown-linux-gnu"]
 
 # Crates with the sources of a C library. Its version follows the plus in theirs.
 BUNDLES = {
@@ -45,8 +46,8 @@ def cargo(*arguments: str) -> str:
 
 
 def linked_crates() -> list[Crate]:
-    """Returns the crates of others that the programs are made of."""
-    tree = cargo("tree", *PROGRAMS, "--edges=normal", "--prefix=none")
+    """Returns the crates of others that the programs are made of, on either architecture."""
+    tree = cargo("tree", *PROGRAMS, *TARGETS, "--edges=normal", "--prefix=none")
     linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
     locked = tomllib.loads(Path("Cargo.lock").read_text())["package"]
     checksums = {(of["name"], of["version"]): of.get("checksum") for of in locked}

@@ -20,7 +20,12 @@ here=$(cd "$(dirname "$0")" && pwd)
   ln -s "$(realpath "$new")" ~/dist
   cd
   eval "$(sed -n '/^...sh image$/,/^...$/{/^`/!p}' "$here/../../docs/start/platform.md")"
-  skopeo inspect --format 'pushed: {{.Digest}}' "docker://$REGISTRY/tenure:$(cat dist/VERSION)"
+  pushed=docker://$REGISTRY/tenure:$(cat dist/VERSION)
+  find dist/ -name '*.deb' | while read -r package; do
+    architecture=$(dpkg-deb -f "$package" Architecture)
+    [ "$(skopeo --override-arch "$architecture" inspect --format '{{.Architecture}}' "$pushed")" = "$architecture" ]
+    echo "pushed: the image for $architecture"
+  done
 )
 
 for age in old new; do
