@@ -1095,9 +1095,9 @@ spec:
                 type: object
               limits:
                 default: {}
-                description: >-
-                  Limits that replace the cell's. A rate of none also lets the tenant slow its
-                  neighbours down.
+                description: |-
+                  Limits that replace the cell's. A rate of none also lets the tenant slow its neighbours
+                  down.
                 properties:
                   connections:
                     description: "Open connections, on each member. Further ones are closed. Default: three quarters of what a listener for all tenants accepts, with `none` too."
@@ -1241,9 +1241,9 @@ spec:
             nullable: true
             properties:
               abandonedCells:
-                description: >-
-                  Cells that were down when a move to them was cancelled. Their copies are still
-                  to be deleted.
+                description: |-
+                  Cells that were down when a move to them was cancelled. Their copies are still to be
+                  deleted.
                 items:
                   type: string
                 nullable: true

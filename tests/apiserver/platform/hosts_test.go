@@ -41,6 +41,7 @@ func (c *cluster) setUpPlane(store, name string) (string, error) {
 
 // planeComesBack creates a plane of Kamaji again, with another UID, and obeys the Tenant.
 func planeComesBack(c *cluster) {
+	c.defineKamaji()
 	create := func(name, spec string) {
 		c.sh("%s", applying(fmt.Sprintf("{apiVersion: kamaji.clastix.io/v1alpha1, kind: TenantControlPlane, metadata: {name: %s}, spec: {%s}}", name, spec)))
 	}

@@ -32,6 +32,11 @@ type dataStore struct {
 	root      *clientv3.Client
 }
 
+func (c *cluster) defineKamaji() {
+	c.apply(standIn("kamaji.clastix.io", "v1alpha1", "DataStore", "Cluster") + standIn("kamaji.clastix.io", "v1alpha1", "TenantControlPlane", "Namespaced"))
+	c.awaitDefinitions()
+}
+
 // awaitDataStore waits until Kamaji would connect to a DataStore, or would skip its planes.
 func (c *cluster) awaitDataStore(name string, isOpen bool) {
 	c.t.Helper()
@@ -179,8 +184,7 @@ func suspendedAndLost(c *cluster) {
 }
 
 func kamaji(c *cluster) {
-	c.apply(standIn("kamaji.clastix.io", "v1alpha1", "DataStore", "Cluster") + standIn("kamaji.clastix.io", "v1alpha1", "TenantControlPlane", "Namespaced"))
-	c.awaitDefinitions()
+	c.defineKamaji()
 	c.tenant("acme", "kamaji: {}, deletionPolicy: Delete", "Active")
 	c.tenant("globex", "kamaji: {dataStoreName: globex}", "Active")
 	c.tenant("namesake", "kamaji: {dataStoreName: globex}", "NameTaken")

@@ -103,9 +103,16 @@ func TestLostCluster(t *testing.T) {
 	create("own.json", "annotations", "finalizers")
 	m.awaitProblem("cell/main", "EarlierBackup", "bootstrap")
 	m.awaitProblem("tenant/hosted", "CellNotFounded", "main")
+	m.externalCell("beside", "lost")
+	m.awaitReason("cell/beside", "Ready", "Serving")
 	m.set(`"bootstrap": {"source": "Backup", "folder": "0000000000000000-20200101T000000Z"}`)
 	m.awaitProblem("cell/main", "RestoreFailed", "20200101")
 	m.awaitProblem("cell/main", "RestoreFailed", "the store has ["+folder)
+	keys := must(m.secret("lost", "tenure-main-restore"))
+	for cell, uri := range map[string]string{"main": "[tenure://admin]", "beside": "[tenure://admin/read-only]"} {
+		leaf := tlsOf("", keys[cell+".tls.crt"], keys[cell+".tls.key"]).Certificates[0].Leaf
+		harness.Equal(t, "the restore's rights in "+cell, fmt.Sprint(leaf.URIs), uri)
+	}
 	m.set(`"bootstrap": null`)
 	m.sh("%s", blocks("operations/operator-recovery.md", "sh bootstrap")[0])
 	check()
