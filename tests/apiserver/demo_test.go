@@ -50,7 +50,7 @@ func TestDemo(t *testing.T) {
 		"the killed member":                  `cell status\n(.*\n){1,3}m\d .* down`,
 		"the deletion":                       `deleted +- +namespaces +shop`,
 		"the restored objects":               `\ndeployment.apps/web\nservice/web\nsecret/database\n`,
-		"both tenants in top":                `top --once\n(.*\n)*(.*(acme|globex) .*\n){2}(.*\n)*\$ tenurectl check`,
+		"both tenants in top":                `top --once\n((.*\n)*demo +(acme|globex) .*\n){2}(.*\n)*\$ tenurectl check`,
 	} {
 		if !regexp.MustCompile(pattern).MatchString(said) {
 			t.Errorf("the demo does not show %s:\n%s", what, said)

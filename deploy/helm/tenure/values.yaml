@@ -30,8 +30,8 @@ cell:
   name: main
   # For the cellSelector of Tenants.
   labels: {}
-  # cordoned, drain, allowMoves, capacity, maxPerNamespace, namespaceSelector and maxLimits may stand
-  # here too, as in `kubectl explain cell.spec`.
+  # cordoned, drain, allowMoves, capacity, maxPerNamespace, namespaceSelector and maxLimits may
+  # stand here too, as in `kubectl explain cell.spec`.
   # Any field of `kubectl explain cell.spec.managed`. By default the image is that above.
   managed:
     members: 3
