@@ -149,8 +149,9 @@ impl Client {
         self.member.call(self.inner.compact(revision)).await
     }
 
-    /// Lets the tenant write again after it has reached its quota. As in etcd, free space alone
-    /// does not, so first delete and [compact](Client::compact), or raise the quota.
+    /// Lets the tenant write again after it has reached its quota. First delete and
+    /// [compact](Client::compact), or raise the quota. This waits until the compacted history is
+    /// freed, and ends the alarm of a tenant that keeps etcd's rule.
     pub async fn resume_writes(&self) -> Result<()> {
         self.member
             .call(async {

@@ -79,8 +79,9 @@ async fn writes_resume_after_a_compaction() {
     let (store, client) = start(&dir).await;
     store.set_quota("acme", 100_000).await.unwrap();
     while client.put("k", [0; 10_000]).await.is_ok() {}
-    client.compact(client.delete_range(KeyRange::prefix("")).await.unwrap().revision).await.unwrap();
-    assert_eq!(kind(client.put("k", "").await), ErrorKind::Exhausted);
+    let deleted = client.delete_range(KeyRange::prefix("")).await.unwrap();
+    assert_eq!(kind(client.put("k", [0; 10_000]).await), ErrorKind::Exhausted);
+    client.compact(deleted.revision).await.unwrap();
     client.resume_writes().await.unwrap();
     client.put("k", [0; 10_000]).await.unwrap();
 }
