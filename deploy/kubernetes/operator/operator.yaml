@@ -108,7 +108,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator
-          image: "tenure:0.2.0"
+          image: "tenure:0.3.0"
           command: [tenure-operator]
           args:
             - --listen=0.0.0.0:8080
