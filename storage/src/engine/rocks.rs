@@ -32,7 +32,7 @@ use self_cell::self_cell;
 
 use self::cursor::RocksCursor;
 pub use self::options::RocksOptions;
-use self::options::{database_options, families};
+use self::options::{BASE_LEVEL_BYTES, database_options, families};
 use self::pacing::Pacer;
 use self::sweep::{Sweeper, Swept, SweptFile};
 use self::throttle::Throttle;
@@ -295,13 +295,12 @@ impl Swept for SweptDatabase {
         current.db.get_approximate_sizes_cf(current.handle(Family::Kv), &[Range::new(lower, upper)]).iter().sum()
     }
 
-    fn files(&self, lower: &[u8], upper: &[u8]) -> Option<Vec<SweptFile>> {
+    fn files(&self) -> Option<Vec<SweptFile>> {
         let files = self.current.load_full().db.live_files();
         let files = files.inspect_err(|error| tracing::warn!(%error, "list the engine's files for a sweep")).ok()?;
         let describe = |file: rocksdb::LiveFile| SweptFile {
-            touches_folder: file.start_key.is_some_and(|start| &start[..] <= upper)
-                && file.end_key.is_some_and(|end| &end[..] >= lower),
-            is_in_level0: file.column_family_name == Family::Kv.name() && file.level == 0,
+            keys: file.start_key.unwrap_or_default()..=file.end_key.unwrap_or_default(),
+            level: (file.column_family_name == Family::Kv.name()).then_some(file.level),
             tombstones: if file.column_family_name == Family::Kv.name() { file.num_deletions } else { 0 },
             bytes: file.size as u64,
             name: file.name,
@@ -317,6 +316,21 @@ impl Swept for SweptDatabase {
             self.remover.ask();
             current.db.compact_range_cf_opt(current.handle(family), Some(lower), Some(upper), &options);
         }
+    }
+
+    /// With a tenth of the size, RocksDB makes the empty level above the base level the base. With
+    /// the former size, RocksDB empties that level again.
+    fn compact_staged(&self, lower: &[u8], upper: &[u8]) {
+        let current = self.current.load_full();
+        let resize = |bytes: u64| {
+            let option = [("max_bytes_for_level_base", &*bytes.to_string())];
+            if let Err(error) = current.db.set_options_cf(current.handle(Family::Kv), &option) {
+                tracing::warn!(%error, "resize the engine's base level for a sweep");
+            }
+        };
+        resize(BASE_LEVEL_BYTES / 10);
+        self.compact(lower, upper);
+        resize(BASE_LEVEL_BYTES);
     }
 }
 

@@ -8,6 +8,10 @@ use rocksdb::{
 use super::throttle::{FILES_DELAYED, FILES_STOPPED};
 use crate::engine::batch::Family;
 
+/// The largest size of the base level of the family of versions. Level 0 is compacted into the
+/// base level, and each level below is ten times as large.
+pub(super) const BASE_LEVEL_BYTES: u64 = 256 << 20;
+
 /// Memory and threads of one engine.
 #[derive(Clone, Debug)]
 pub struct RocksOptions {
@@ -103,6 +107,7 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
         // A sweep rewrites the files around its range, so they are small in a small database.
         cf.set_target_file_size_base(write_buffer_bytes as u64 / 8);
         cf.set_target_file_size_multiplier(3);
+        cf.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
     } else {
         // A flush brings few rows to these families, and a file of 64 MiB has millions. A
         // compaction of level 0 rewrites each file that it touches in the level below. So the files

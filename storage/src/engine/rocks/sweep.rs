@@ -4,10 +4,15 @@
 //! drops them, which may take days. So the engine counts the removed rows of each folder of keys,
 //! and compacts a folder's range once its reclaim has ended.
 //!
+//! A file in level 0 spans all tenants, and its compaction rewrites the whole base level. So a
+//! sweep compacts level 0 into an empty staging level. From there RocksDB rewrites only the files
+//! that have new rows.
+//!
 //! What must hold: sweeps write a small share of what the member writes. Each write earns credit,
 //! each sweep is charged what it writes beyond RocksDB's own work, and no sweep begins in debt.
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -43,6 +48,9 @@ const QUIET: Duration = Duration::from_millis(300);
 /// Files in level 0 at which RocksDB compacts that level by itself.
 const LEVEL0_FILES_DUE: u64 = 4;
 
+/// A smaller base level is rewritten, because it has only a few files.
+const STAGED_LEVEL_BYTES_MIN: u64 = 32 << 20;
+
 /// Folders that are counted. At the limit the counts begin anew.
 const FOLDERS_MAX: usize = 8_192;
 
@@ -52,19 +60,26 @@ pub(super) trait Swept {
     /// RocksDB is compacting.
     fn is_busy(&self, sequence: u64) -> bool;
     fn file_bytes(&self, lower: &[u8], upper: &[u8]) -> u64;
-    /// Returns all files. The range is that of a folder.
-    /// `None`: the engine does not list its files.
-    fn files(&self, lower: &[u8], upper: &[u8]) -> Option<Vec<SweptFile>>;
+    /// Returns all files. `None`: the engine does not list its files.
+    fn files(&self) -> Option<Vec<SweptFile>>;
     fn compact(&self, lower: &[u8], upper: &[u8]);
+    /// Does the same, through a staging level above the base level.
+    fn compact_staged(&self, lower: &[u8], upper: &[u8]);
 }
 
 pub(super) struct SweptFile {
     pub(super) name: String,
     pub(super) bytes: u64,
-    pub(super) touches_folder: bool,
+    pub(super) keys: RangeInclusive<Vec<u8>>,
     /// These two are set only in the family of versions.
-    pub(super) is_in_level0: bool,
+    pub(super) level: Option<i32>,
     pub(super) tombstones: u64,
+}
+
+impl SweptFile {
+    fn touches(&self, keys: &RangeInclusive<Vec<u8>>) -> bool {
+        self.keys.start() <= keys.end() && self.keys.end() >= keys.start()
+    }
 }
 
 pub(super) struct Sweeper {
@@ -164,11 +179,16 @@ fn sweep_one(litter: &Mutex<Litter>, database: &impl Swept, now: Instant) {
         return;
     }
     litter.lock().folders.remove(&lower);
-    let before = database.files(&lower, &upper);
-    database.compact(&lower, &upper);
-    let files = database.files(&lower, &upper);
-    let charged_bytes = before.zip(files.as_ref()).map_or(folder_bytes, |(before, after)| charge(&before, after));
-    tracing::debug!(rows = removed.rows, folder_bytes, charged_bytes, "swept removed rows");
+    let before = database.files();
+    let staged_bytes = before.as_ref().and_then(|files| staging_bytes(files, folder_bytes));
+    match staged_bytes {
+        Some(_) => database.compact_staged(&lower, &upper),
+        None => database.compact(&lower, &upper),
+    }
+    let files = database.files();
+    let rewritten_bytes = before.zip(files.as_ref()).map(|(before, after)| charge(&before, after, &(lower..=upper)));
+    let charged_bytes = rewritten_bytes.unwrap_or(folder_bytes) + staged_bytes.unwrap_or(0);
+    tracing::debug!(rows = removed.rows, folder_bytes, staged_bytes, charged_bytes, "swept removed rows");
     let mut litter = litter.lock();
     litter.credit_bytes = litter.credit_bytes.saturating_sub_unsigned(charged_bytes);
     // A small database is rewritten as a whole, which sweeps the other folders too.
@@ -177,13 +197,33 @@ fn sweep_one(litter: &Mutex<Litter>, database: &impl Swept, now: Instant) {
     }
 }
 
-/// Returns the bytes of the new files. A sweep also compacts all of level 0, which rewrites files
-/// far from the folder. That is charged only as far as it was not due anyway.
-fn charge(before: &[SweptFile], after: &[SweptFile]) -> u64 {
-    let early = LEVEL0_FILES_DUE.saturating_sub(before.iter().filter(|file| file.is_in_level0).count() as u64);
-    let old: HashSet<&str> = before.iter().map(|file| file.name.as_str()).collect();
-    let new = after.iter().filter(|file| !old.contains(file.name.as_str()));
-    new.map(|file| if file.touches_folder { file.bytes } else { file.bytes * early / LEVEL0_FILES_DUE }).sum()
+fn base_level(files: &[SweptFile]) -> Option<i32> {
+    files.iter().filter_map(|file| file.level).filter(|level| *level > 0).min()
+}
+
+fn in_level(files: &[SweptFile], level: i32) -> impl Iterator<Item = &SweptFile> {
+    files.iter().filter(move |file| file.level == Some(level))
+}
+
+/// Returns what a staging level costs, or `None` if it would save too little. The rows outside the
+/// folder are written once more.
+fn staging_bytes(files: &[SweptFile], folder_bytes: u64) -> Option<u64> {
+    let [level0_bytes, base_bytes] =
+        [0, base_level(files)?].map(|level| in_level(files, level).map(|file| file.bytes).sum::<u64>());
+    let bytes = level0_bytes.saturating_sub(folder_bytes);
+    (base_bytes >= STAGED_LEVEL_BYTES_MIN.max(4 * bytes)).then_some(bytes)
+}
+
+/// Returns the bytes of the new files, and of those that RocksDB rewrites next to empty a staging
+/// level. A sweep also compacts all of level 0, which rewrites files far from the folder. That is
+/// charged only as far as it was not due anyway.
+fn charge(before: &[SweptFile], after: &[SweptFile], folder: &RangeInclusive<Vec<u8>>) -> u64 {
+    let early = LEVEL0_FILES_DUE.saturating_sub(in_level(before, 0).count() as u64);
+    let (old, base): (HashSet<&str>, _) = (before.iter().map(|file| file.name.as_str()).collect(), base_level(before));
+    let staged = Vec::from_iter(after.iter().filter(|file| file.level > Some(0) && file.level < base));
+    let is_next = |file: &SweptFile| file.level == base && staged.iter().any(|above| file.touches(&above.keys));
+    let written = after.iter().filter(|file| !old.contains(file.name.as_str()) || is_next(file));
+    written.map(|file| if file.touches(folder) { file.bytes } else { file.bytes * early / LEVEL0_FILES_DUE }).sum()
 }
 
 #[cfg(test)]
@@ -202,7 +242,11 @@ mod tests {
     }
 
     fn file(number: usize, bytes: u64) -> SweptFile {
-        SweptFile { name: number.to_string(), bytes, touches_folder: true, is_in_level0: false, tombstones: 999 }
+        SweptFile { name: number.to_string(), bytes, keys: vec![0]..=vec![u8::MAX], level: Some(6), tombstones: 999 }
+    }
+
+    fn placed(number: usize, bytes: u64, level: i32, keys: RangeInclusive<u8>) -> SweptFile {
+        SweptFile { level: Some(level), keys: vec![*keys.start()]..=vec![*keys.end()], ..file(number, bytes) }
     }
 
     impl Swept for Noted {
@@ -214,12 +258,16 @@ mod tests {
             self.folder_bytes
         }
 
-        fn files(&self, _: &[u8], _: &[u8]) -> Option<Vec<SweptFile>> {
+        fn files(&self) -> Option<Vec<SweptFile>> {
             Some(vec![file(self.swept.borrow().len(), self.folder_bytes)])
         }
 
         fn compact(&self, lower: &[u8], _: &[u8]) {
             self.swept.borrow_mut().extend(lower);
+        }
+
+        fn compact_staged(&self, lower: &[u8], upper: &[u8]) {
+            self.compact(lower, upper);
         }
     }
 
@@ -249,10 +297,32 @@ mod tests {
 
     #[test]
     fn work_that_was_nearly_due_is_charged_in_part() {
-        let after = [file(0, 9_000), file(8, 1), SweptFile { touches_folder: false, ..file(9, 400) }];
+        let after = [file(0, 9_000), file(8, 1), placed(9, 400, 6, 5..=9)];
         for (level0_files, charged_bytes) in [(0, 401), (3, 101), (5, 1)] {
-            let flushed = (1..=level0_files).map(|number| SweptFile { is_in_level0: true, ..file(number, 7) });
-            assert_eq!(charge(&Vec::from_iter(flushed.chain([file(0, 9_000)])), &after), charged_bytes);
+            let flushed = (1..=level0_files).map(|number| placed(number, 7, 0, 0..=9));
+            assert_eq!(
+                charge(&Vec::from_iter(flushed.chain([file(0, 9_000)])), &after, &(vec![1]..=vec![2])),
+                charged_bytes
+            );
+        }
+    }
+
+    #[test]
+    fn the_files_below_a_staging_level_are_charged_before_they_are_rewritten() {
+        let base = || [placed(1, 100, 6, 3..=4), placed(2, 2_000, 6, 5..=6), placed(3, 30_000, 6, 7..=9)];
+        for (staged_keys, charged_bytes) in [(9..=9, 30_005), (4..=5, 2_105), (10..=11, 5)] {
+            let after = Vec::from_iter(base().into_iter().chain([placed(4, 5, 5, staged_keys)]));
+            assert_eq!(charge(&base(), &after, &(vec![1]..=vec![2])), charged_bytes);
+        }
+    }
+
+    #[test]
+    fn a_staging_level_is_used_only_if_it_is_far_smaller_than_the_base_level() {
+        for (level0_mib, base_mib, staged_mib) in
+            [(0, 31, None), (0, 32, Some(0)), (40, 120, Some(30)), (41, 120, None)]
+        {
+            let files = [placed(1, level0_mib << 20, 0, 0..=9), placed(2, base_mib << 20, 5, 0..=9), file(3, 1 << 30)];
+            assert_eq!(staging_bytes(&files, 10 << 20), staged_mib.map(|mib| mib << 20));
         }
     }
 

@@ -72,6 +72,33 @@ fn removed_rows_are_swept_out_of_the_files() {
 }
 
 #[test]
+fn a_sweep_beside_another_tenant_leaves_the_files_between_the_two() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    let put = |key: Vec<u8>, value: Bytes| {
+        let mut batch = Batch::default();
+        batch.put(Family::Kv, key, value);
+        engine.write(&batch).unwrap();
+    };
+    (0..60).for_each(|key| put(vec![b'm', key], incompressible(key.into(), 1 << 20)));
+    engine.compact().unwrap();
+    let resting = || {
+        let files = engine.current().db.live_files().unwrap().into_iter();
+        std::collections::BTreeSet::from_iter(files.filter(|file| file.size > 1 << 20).map(|file| file.name))
+    };
+    let before = resting();
+    put(b"z".to_vec(), Bytes::new());
+    litter(&engine, true);
+    let began = std::time::Instant::now();
+    while tombstones_of_a_list(&engine, false) > 0 {
+        assert!(began.elapsed().as_secs() < 60, "the tombstones stay");
+        std::thread::yield_now();
+    }
+    assert!(before.len() > 4, "{before:?}");
+    assert_eq!(resting(), before);
+}
+
+#[test]
 fn the_blocks_of_removed_files_leave_the_cache() {
     let dir = tempfile::tempdir().unwrap();
     let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
