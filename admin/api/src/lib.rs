@@ -31,6 +31,9 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// URI SAN of an administrator's certificate.
 pub const ADMIN_URI: &str = "tenure://admin";
 
+/// Longest lifetime of a certificate that a cell signs: ten years.
+pub const CERTIFICATE_SECONDS_MAX: u64 = 3650 * 24 * 3600;
+
 /// URI SAN of an administrator who may change nothing, and read no values of keys.
 pub const READ_ONLY_ADMIN_URI: &str = "tenure://admin/read-only";
 

@@ -22,7 +22,7 @@ use tenure_x509::{Roots, files};
 pub const TTL_DEFAULT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Longest lifetime of a certificate: ten years.
-pub const TTL_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
+pub const TTL_MAX: Duration = Duration::from_secs(tenure_admin_api::CERTIFICATE_SECONDS_MAX);
 
 /// Files of the CA that signs.
 #[derive(Clone, Debug)]

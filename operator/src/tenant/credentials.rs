@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use serde_json::Value;
-use tenure_admin_api::{TENANT_URI_PREFIX, v1 as api};
+use tenure_admin_api::{CERTIFICATE_SECONDS_MAX, TENANT_URI_PREFIX, v1 as api};
 use tenure_x509::files::{certificates_of, explain, only_certificates};
 use tenure_x509::sign::{Bearer, Certified, DAY_SECONDS, PrivateKey};
 
@@ -22,8 +22,6 @@ use crate::objects::{apply, delete, get_own, tls_secret};
 use crate::pki::{certified_in, pem_in};
 use crate::problem::Problem;
 use crate::reason::Reason;
-
-const CELL_LIFE_MAX_SECONDS: i64 = 3_650 * DAY_SECONDS;
 
 /// How a tenant's clients reach its cell.
 pub(super) struct CellReach {
@@ -178,8 +176,7 @@ impl Destination<'_> {
             // A member signs with a new CA a little before all members do.
             let signers = signer.map_or([&*ca_pem, &link.status.ca_pem], |ca| [&*ca.pem; 2]);
             let is_signed = signers.iter().any(|signer| old.is_for(bearer, signer));
-            // A cell signs for ten years at most.
-            let lives = [self.life_seconds(), self.life_seconds().min(CELL_LIFE_MAX_SECONDS)];
+            let lives = [self.life_seconds(), self.life_seconds().min(CERTIFICATE_SECONDS_MAX.cast_signed())];
             let has_life = lives.contains(&(old.end_seconds() - old.begin_seconds()));
             !is_revoked && is_signed && has_life && now_seconds() < old.renewal_seconds(self.life_seconds())
         });
