@@ -7,11 +7,12 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::hosted::is_suspended_by_hand;
+use tenure_provisioner::fleet::life::KnownState;
 use tenure_provisioner::fleet::{CellClient, Residence};
-use tenure_provisioner::transfer::NewTenant;
 use tenure_provisioner::transfer::backup::{PastHistory, Until};
 use tenure_provisioner::transfer::clone::clone_tenant;
-use tenure_provisioner::transfer::restore::{Comeback, from_backup, past_in_fleet, past_in_lost_cells};
+use tenure_provisioner::transfer::restore::{Comeback, from_backup, last_states, past_in_fleet, past_in_lost_cells};
+use tenure_provisioner::transfer::{NewTenant, TransferError};
 use tonic::Code;
 
 use crate::api::amount::limits_of;
@@ -55,27 +56,27 @@ pub(super) async fn find(
         source.revision.zip(from.usage.as_ref()).is_none_or(|(revision, usage)| revision >= usage.compact_revision)
     };
     let until = source.time.as_ref().map(|time| Until::Seconds(time.0.as_second()));
-    let mut present = served.clone();
+    let mut fleet = SourceFleet { present: served.clone(), ..SourceFleet::default() };
     let found = match (
         served.filter(|from| until.is_none() && has_revision(from)),
         until.or(source.revision.map(Until::Revision)),
     ) {
         (Some(from), _) => Ok(FirstData::Clone { from: Box::new(from), at_revision: source.revision.unwrap_or(0) }),
         (None, Some(until)) => {
-            in_backups(operator, link, &from, until, &mut present).await?.map(|past| FirstData::Backup(past.into()))
+            fleet.ask_all(operator, &from).await?;
+            fleet.in_backups(link, &from, until).await?.map(|past| FirstData::Backup(past.into()))
         }
         (None, None) => Err(None),
     };
-    let (owner, was_suspended) = match &found {
-        Ok(FirstData::Clone { from, .. }) => (from.labels.get(NAMESPACE_LABEL), false),
-        Ok(FirstData::Backup(past)) => (past.facts.newest.labels.get(NAMESPACE_LABEL), past.was_suspended_by_hand()),
-        Ok(FirstData::Empty) | Err(_) => (None, false),
+    let owner = match &found {
+        Ok(FirstData::Clone { from, .. }) => from.labels.get(NAMESPACE_LABEL),
+        Ok(FirstData::Backup(past)) => past.facts.newest.labels.get(NAMESPACE_LABEL),
+        Ok(FirstData::Empty) | Err(_) => None,
     };
-    let is_suspended = present.as_ref().map_or(was_suspended, is_suspended_by_hand);
     let is_own = owner == object.namespace().as_ref();
     match found {
         // The copy would be a way round the suspension.
-        Ok(_) if is_own && is_suspended => {
+        Ok(data) if is_own && fleet.has_suspended(&from, &data).await? => {
             let message = format!("the platform has suspended {from}, so only tenurectl can copy that tenant");
             Err(Problem::new(Reason::NotAllowed, message))
         }
@@ -89,35 +90,77 @@ pub(super) async fn find(
     }
 }
 
-/// Finds a tenant as it was: in the backup of any cell that answers, or else in a lost cell's
-/// folder of the store of `home`. The inner error says why a backup lacks the moment. `present`
-/// gets the tenant as a cell serves it now.
-async fn in_backups(
-    operator: &Operator,
-    home: &CellLink,
-    name: &str,
-    until: Until,
-    present: &mut Option<api::Tenant>,
-) -> Result<Result<PastHistory, Option<String>>, Problem> {
-    let mut fleet = Vec::new();
-    for cell in operator.cluster_api::<CellObject>().list_metadata(&ListParams::default()).await? {
-        let Ok(mut link) = operator.link(&cell.name_any()).await else { continue };
-        // The cell that serves the tenant is asked first, because it knows the newest settings.
-        let served = link.tenant(name).await?.filter(|tenant| Residence::of(tenant).is_served());
-        fleet.insert(if served.is_some() { 0 } else { fleet.len() }, link.patient());
-        *present = present.take().or(served);
+/// The cells that were asked for a source.
+#[derive(Default)]
+struct SourceFleet {
+    /// Those that answer. The one that serves the source is first, because it knows the newest
+    /// settings.
+    cells: Vec<CellClient>,
+    /// The name of one that does not answer.
+    silent: Option<String>,
+    /// The source as a cell serves it now.
+    present: Option<api::Tenant>,
+}
+
+impl SourceFleet {
+    async fn ask_all(&mut self, operator: &Operator, name: &str) -> Result<(), Problem> {
+        for cell in operator.cluster_api::<CellObject>().list_metadata(&ListParams::default()).await? {
+            let Ok(mut link) = operator.link(&cell.name_any()).await else {
+                self.silent = Some(cell.name_any());
+                continue;
+            };
+            let served = link.tenant(name).await?.filter(|tenant| Residence::of(tenant).is_served());
+            self.cells.insert(if served.is_some() { 0 } else { self.cells.len() }, link.patient());
+            self.present = self.present.take().or(served);
+        }
+        Ok(())
     }
-    let error = match past_in_fleet(fleet.clone(), name, until, present.as_ref()).await {
-        Ok(past) => return Ok(Ok(past)),
-        Err(error) => error,
-    };
-    let why = match error.status().map(|status| (status.code(), status.message())) {
-        Some((Code::NotFound, _)) => None,
-        Some((Code::FailedPrecondition | Code::OutOfRange, message)) => Some(message.to_string()),
-        Some(_) => return Err(error.into()),
-        None => Some(error.to_string()),
-    };
-    Ok(past_in_lost_cells(fleet, &home.patient(), name, until).await?.ok_or(why))
+
+    /// Finds a tenant as it was: in the backup of any cell that answers, or else in a lost cell's
+    /// folder of the store of `home`. The inner error says why a backup lacks the moment.
+    async fn in_backups(
+        &self,
+        home: &CellLink,
+        name: &str,
+        until: Until,
+    ) -> Result<Result<PastHistory, Option<String>>, Problem> {
+        let why = match past_in_fleet(self.cells.clone(), name, until, self.present.as_ref()).await {
+            Ok(past) => return Ok(Ok(past)),
+            Err(error) => why_missing(error)?,
+        };
+        Ok(match past_in_lost_cells(self.cells.clone(), &home.patient(), name, until).await {
+            Ok(past) => past.ok_or(why),
+            Err(error) => {
+                Err([why, why_missing(error)?].into_iter().flatten().reduce(|one, other| one + "; " + &other))
+            }
+        })
+    }
+
+    /// Returns whether `tenurectl` has suspended the source, wherever that was last.
+    async fn has_suspended(&self, name: &str, data: &FirstData) -> Result<bool, Problem> {
+        let (None, FirstData::Backup(past)) = (&self.present, data) else {
+            return Ok(self.present.as_ref().is_some_and(is_suspended_by_hand));
+        };
+        let last = last_states(self.cells.clone(), past).await?;
+        if let Some(cell) = self.silent.as_ref().filter(|_| last.iter().any(KnownState::has_moved)) {
+            let message = format!(
+                "{name} has moved, perhaps to Cell {cell}, which does not answer and may have suspended it: wait for \
+                 that Cell, delete the Cell if it is lost, or copy with tenurectl tenant restore"
+            );
+            return Err(Problem::new(Reason::CellUnreachable, message));
+        }
+        Ok(past.was_suspended_by_hand() || last.iter().any(KnownState::is_suspended_by_hand))
+    }
+}
+
+/// Returns why a backup lacks a moment, or `None` if it lacks the tenant. Other failures stay.
+fn why_missing(error: TransferError) -> Result<Option<String>, Problem> {
+    match error.status().map(|status| (status.code(), status.message())) {
+        Some((Code::NotFound, _)) => Ok(None),
+        Some((Code::FailedPrecondition | Code::OutOfRange, message)) => Ok(Some(message.to_string())),
+        Some(_) => Err(error.into()),
+        None => Ok(Some(error.to_string())),
+    }
 }
 
 impl FirstData {

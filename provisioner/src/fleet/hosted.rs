@@ -2,7 +2,7 @@
 //! which Kubernetes data it has.
 
 use tenure_admin_api::v1 as api;
-use tenure_storage::{Auth, HistoryEnd};
+use tenure_storage::{Auth, HistoryEnd, Profile, TenantPhase};
 use tonic::Status;
 
 use super::cell::Reached;
@@ -13,6 +13,11 @@ pub const OPERATOR_SUSPENSION_LABEL: &str = "tenure.dev/suspended-by-operator";
 /// Returns whether a tenant is suspended, and not by the operator.
 pub fn is_suspended_by_hand(tenant: &api::Tenant) -> bool {
     tenant.state() == api::State::Suspended && !tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL)
+}
+
+/// Returns the same for the settings in a backup.
+pub(crate) fn has_suspension_by_hand(profile: &Profile) -> bool {
+    profile.phase == TenantPhase::Suspended && !profile.labels.contains_key(OPERATOR_SUSPENSION_LABEL)
 }
 
 /// The keys of one kube-apiserver in a tenant.

@@ -9,7 +9,7 @@ use futures::TryStreamExt as _;
 use tenure_admin_api::v1 as api;
 pub use tenure_archive::Until;
 use tenure_archive::{ArchiveError, FoundTenant, PastEnd, PastFacts, PastPart, StoredBackup};
-use tenure_storage::{HistoryEnd, Piece, Profile, Revision, TenantPhase};
+use tenure_storage::{HistoryEnd, Piece, Profile, Revision};
 use tokio::sync::mpsc::{self, Sender};
 use tonic::{Code, Status};
 
@@ -18,7 +18,7 @@ use super::history::{HistorySource, relay, wire_position};
 use super::progress::{Step, TransferNotice};
 use super::writer::HistoryWriter;
 use crate::cells::CellsError;
-use crate::fleet::hosted::OPERATOR_SUSPENSION_LABEL;
+use crate::fleet::hosted::has_suspension_by_hand;
 use crate::fleet::life::Guards;
 use crate::fleet::{AdminRefusal, CellClient, Residence, call, is_retryable};
 
@@ -172,8 +172,7 @@ impl PastHistory {
     /// operator.
     #[doc(hidden)]
     pub fn was_suspended_by_hand(&self) -> bool {
-        let newest = &self.facts.newest;
-        newest.phase == TenantPhase::Suspended && !newest.labels.contains_key(OPERATOR_SUSPENSION_LABEL)
+        has_suspension_by_hand(&self.facts.newest)
     }
 
     /// Returns the cell that reads it, unless this program reads the store.

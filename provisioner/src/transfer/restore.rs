@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
+use tenure_archive::summary::FolderSummary;
 use tenure_archive::{PastEnd, PastFacts};
 use tenure_storage::{HistoryEnd, Limit, Revision, TenantPhase};
 use tenure_x509::files::certificates_of;
@@ -21,7 +22,7 @@ use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
 use super::writer::{HistoryWriter, NewTenant, WholeOpening, is_empty};
 use crate::cells::{CellsError, Reached};
-use crate::fleet::life::Witnesses;
+use crate::fleet::life::{KnownState, Witnesses};
 use crate::fleet::members::is_without_backup;
 use crate::fleet::placement::has_left;
 use crate::fleet::{CellClient, call, retry};
@@ -200,7 +201,10 @@ pub async fn past_in_fleet(
 
 /// Finds a tenant in the folders of lost cells that the store of `home` has, for a restore into
 /// `home`. `fleet` tells which folders still have a cell. Returns `None` if no such folder has the
-/// moment.
+/// tenant.
+///
+/// # Errors
+/// Why a folder with the tenant lacks the moment, or why a store or a folder cannot be read.
 #[doc(hidden)]
 pub async fn past_in_lost_cells(
     fleet: Vec<CellClient>,
@@ -208,24 +212,31 @@ pub async fn past_in_lost_cells(
     name: &str,
     until: Until,
 ) -> Result<Option<PastHistory>, TransferError> {
-    let evidence = Witnesses::of_cells(fleet).ask::<TransferError>(Some(name)).await?;
-    let lost =
-        evidence.folders.iter().filter(|folder| !folder.stays.is_empty() && evidence.owner(&folder.name).is_none());
+    let mut evidence = Witnesses::of_cells(fleet).ask::<TransferError>(Some(name)).await?;
+    let mut failure = evidence.require_folders(None).err().map(TransferError::from);
+    let may_have_it = |folder: &&FolderSummary| !folder.stays.is_empty() || !folder.unreadable.is_empty();
     let mut found = Vec::new();
-    for folder in lost {
+    for folder in evidence.folders.iter().filter(may_have_it).filter(|folder| evidence.owner(&folder.name).is_none()) {
         match async { BackupReader::of_cell(home.clone()).await?.in_folder(&folder.name).past(name, until).await }.await
         {
             Ok(past) => found.push((folder, past)),
             Err(error) if error.is_retryable() => return Err(error),
-            Err(_) => {}
+            Err(error) => failure = failure.or(Some(error)),
         }
     }
     // Both cells of a move have the revisions before it, and the later one knows the later
     // settings.
-    Ok(found
-        .into_iter()
-        .max_by_key(|(folder, past)| (!past.facts.newest.has_left(), folder.until_seconds))
-        .map(|(_, past)| past))
+    let last = found.into_iter().max_by_key(|(folder, past)| (!past.facts.newest.has_left(), folder.until_seconds));
+    last.map(|(_, past)| Ok(past)).or(failure.map(Err)).transpose()
+}
+
+/// Returns the last states that any backup has of the tenant of a past.
+#[doc(hidden)]
+pub async fn last_states(fleet: Vec<CellClient>, past: &PastHistory) -> Result<Vec<KnownState>, TransferError> {
+    let evidence = Witnesses::of_cells(fleet).ask::<TransferError>(Some(&past.tenant)).await?;
+    let uid = past.facts.newest.lineage(&past.tenant).uid_text();
+    let life = evidence.lives().into_iter().find(|life| life.uid == uid);
+    Ok(life.map(|life| life.newest().candidates().to_vec()).unwrap_or_default())
 }
 
 /// Restores a tenant as it was. If an object turns out to be damaged, it takes another way to the

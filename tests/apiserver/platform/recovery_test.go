@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
@@ -163,4 +164,52 @@ func TestLostTenantInABackup(t *testing.T) {
 	c.sh("tenurectl tenant undelete %s --cell west", name)
 	c.awaitReason("tenant/shop", "Ready", "Active")
 	harness.Equal(t, "keys", c.keys(c.etcd("shop"), ""), "order")
+}
+
+// TestSourcesOfOtherCells copies tenants out of the backups of two cells, which have a store each.
+func TestSourcesOfOtherCells(t *testing.T) {
+	harness.FullOnly(t, "TestTenants copies within one cell")
+	c := startCluster(t)
+	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace apart
+		mkdir ~/east-store ~/west-store; openssl rand -hex 32 > ~/backup.key`)
+	c.awaitDefinitions()
+	startCell := func(name string) func() {
+		defer c.setCell(name, `"allowMoves": true`)
+		return c.externalCellWith("--backup file://$HOME/"+name+"-store --backup-key-file $HOME/backup.key", name, "apart")
+	}
+	startOperator := func() func() {
+		c.sh("kubectl -n apart delete leases --all")
+		return c.start(harness.Built(t, "tenure-operator"), "--namespace=apart", "--resync-seconds=2")
+	}
+	startCell("east")
+	killWest, stop := startCell("west"), startOperator()
+
+	// Each tenant has a second in the east's backup, moves to the west, and is suspended there.
+	names, sources := map[string]string{}, map[string]string{}
+	for _, tenant := range []string{"erased", "silent"} {
+		c.tenant(tenant, "cell: east", "Active")
+		c.put(c.etcd(tenant), "order")
+		names[tenant] = c.field("tenant/"+tenant, ".status.nameInCell")
+		moment := time.Now().Add(2 * time.Second).Format(time.RFC3339)
+		sources[tenant] = fmt.Sprintf("source: {nameInCell: %s, time: '%s'}", names[tenant], moment)
+		c.tenant(tenant+"-early", "cell: west, "+sources[tenant], "Active")
+		harness.Equal(t, "keys out of another cell's backup", c.keys(c.etcd(tenant+"-early"), ""), "order")
+		c.tenant(tenant, "cell: west", "Active")
+		c.awaitField("tenant/"+tenant, ".status['cell','operation']", "^west$")
+		c.sh("tenurectl tenant suspend %s; kubectl delete tenant %s", names[tenant], tenant)
+	}
+	c.sh("tenurectl tenant delete %s --yes", names["erased"])
+	c.await("", "tenurectl backup list %s --cell west | grep -i deleted >&2", names["erased"])
+	c.tenant("erased-copy", "cell: east, "+sources["erased"], "NotAllowed")
+	killWest()
+	c.apply(object("Tenant", "silent-copy", "cell: east, "+sources["silent"]))
+	c.awaitProblem("tenant/silent-copy", "CellUnreachable", "perhaps to Cell west")
+
+	// A store that has never answered may have the data of any new Tenant.
+	stop()
+	c.sh("mv ~/east-store ~/away; touch ~/east-store")
+	startOperator()
+	c.tenant("newcomer", "cell: east", "BackupUnread")
+	c.sh("rm ~/east-store; mv ~/away ~/east-store")
+	c.awaitReason("tenant/newcomer", "Ready", "Active")
 }

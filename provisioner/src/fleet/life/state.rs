@@ -12,6 +12,7 @@ use tenure_archive::summary::{Stay, StayEnd};
 use tenure_storage::Profile;
 
 use crate::fleet::Residence;
+use crate::fleet::hosted::has_suspension_by_hand;
 use crate::output::moment;
 
 /// Seconds for which a stay has to outlast another one. Clocks are taken to differ by less.
@@ -60,6 +61,16 @@ impl KnownState {
     /// Returns the labels of a state in a folder.
     pub fn labels(&self) -> HashMap<String, String> {
         self.profile().into_iter().flat_map(|profile| profile.labels).collect()
+    }
+
+    /// Returns whether a state in a folder is suspended, and not by the operator.
+    pub fn is_suspended_by_hand(&self) -> bool {
+        self.profile().is_some_and(|profile| has_suspension_by_hand(&profile))
+    }
+
+    /// Returns whether the tenant has gone on in another cell after this state.
+    pub fn has_moved(&self) -> bool {
+        self.end() == StayEnd::Moved
     }
 
     /// Returns whether nothing was ever written to the tenant, or nothing is left in a `default`.
