@@ -15,6 +15,7 @@ pub(crate) const API_VERSION: &str = "kamaji.clastix.io/v1alpha1";
 pub(crate) struct PlaneSetup {
     /// Namespace and name.
     pub(crate) title: String,
+    pub(crate) uid: String,
     pub(crate) schema: String,
     pub(crate) user: String,
 }
@@ -45,6 +46,7 @@ pub(crate) async fn setup_of(operator: &Operator, title: &str) -> Result<Option<
         };
         PlaneSetup {
             title: title.to_string(),
+            uid: plane.uid().unwrap_or_default(),
             schema: choose("schema", "dataStoreSchema"),
             user: choose("user", "dataStoreUsername"),
         }

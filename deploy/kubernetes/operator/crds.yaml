@@ -983,7 +983,9 @@ spec:
                 description: The Secret for a kube-apiserver.
                 properties:
                   expirationSeconds:
-                    description: "Life of a certificate. It is renewed after two thirds of that. Default: 90 days."
+                    description: |-
+                      Life of a certificate. It is renewed after two thirds of that. Default: 90 days. A cell
+                      signs for ten years at most.
                     format: int32
                     maximum: 2147483647.0
                     minimum: 15.0
@@ -1343,11 +1345,11 @@ spec:
                     nullable: true
                     type: string
                   planes:
-                    default: []
-                    description: The planes that have certificates for the tenant.
-                    items:
+                    additionalProperties:
                       type: string
-                    type: array
+                    default: {}
+                    description: The planes that have certificates for the tenant, each with its UID.
+                    type: object
                   readTimeline:
                     description: The tenant's timeline when those were read. A restore changes it.
                     nullable: true

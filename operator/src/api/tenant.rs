@@ -144,7 +144,8 @@ pub(crate) struct WantedCredentials {
     #[schemars(length(min = 1, max = 64))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
-    /// Life of a certificate. It is renewed after two thirds of that. Default: 90 days.
+    /// Life of a certificate. It is renewed after two thirds of that. Default: 90 days. A cell
+    /// signs for ten years at most.
     #[schemars(range(min = 15, max = i32::MAX))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expiration_seconds: Option<i32>,
@@ -230,8 +231,8 @@ pub(crate) struct KamajiStatus {
     pub(crate) data_store_username: Option<String>,
     /// The tenant's timeline when those were read. A restore changes it.
     pub(crate) read_timeline: Option<String>,
-    /// The planes that have certificates for the tenant.
-    pub(crate) planes: Vec<String>,
+    /// The planes that have certificates for the tenant, each with its UID.
+    pub(crate) planes: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]

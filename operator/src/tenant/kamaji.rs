@@ -9,6 +9,8 @@
 //! out trusts a second CA, the fence, which signs that certificate alone. For a lost tenant the
 //! fence opens an empty stand-in.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::Secret;
 use tenure_admin_api::{TENANT_CA_UNIT, v1 as api};
 use tenure_provisioner::fleet::{HISTORY_LABEL, Residence};
@@ -49,14 +51,19 @@ pub(super) async fn offer(
     let status = scope.status.kamaji.get_or_insert_default();
     let mut setups = Vec::new();
     // A second plane must not shut out the one that runs, nor let in one that is shut out.
-    for title in status.planes.iter().filter(|_| status.planes.len() == 1 || old_fence.is_some()) {
+    for title in status.planes.keys().filter(|_| status.planes.len() == 1 || old_fence.is_some()) {
         setups.extend(setup_of(operator, title).await?);
     }
     let plane = setups.into_iter().min_by_key(|plane| status.data_store_schema.as_ref() == Some(&plane.schema));
-    let misfit = plane_data::check(operator, link, tenant, plane.as_ref(), old_fence.is_some(), status).await?;
+    let checked = plane_data::check(operator, link, tenant, plane.as_ref(), old_fence.is_some(), status).await;
+    let would_begin_empty = match &checked {
+        Ok(misfit) => misfit.as_ref().is_some_and(|misfit| misfit.would_begin_empty),
+        // Certificates are renewed all the same, but nobody new is let in.
+        Err(_) => old_fence.is_some() || scope.status.data_store_name.is_none(),
+    };
 
     let ca = own_ca(scope, &tenant.trusted_ca_pem).await?;
-    let is_shut = scope.status.suspended_by.is_some() || misfit.as_ref().is_some_and(|misfit| misfit.would_begin_empty);
+    let is_shut = scope.status.suspended_by.is_some() || would_begin_empty;
     let fence = if is_shut { Some(fence(scope, old_fence.as_ref()).await?) } else { None };
     if old_fence.is_some() {
         delete_stand_in(link, &scope.object).await?;
@@ -77,9 +84,10 @@ pub(super) async fn offer(
     };
     let offered = offered.await.inspect(|name| scope.status.data_store_name = Some(name.clone()));
     credentials::write(scope, link, reach, tenant, Some(&ca)).await?;
-    let name = offered?;
+    let (name, misfit) = (offered?, checked?);
 
-    if let Some(users @ [_, _, ..]) = scope.status.kamaji.as_ref().map(|status| &status.planes[..]) {
+    let users = Vec::from_iter(scope.status.kamaji.iter().flat_map(|status| status.planes.keys().cloned()));
+    if users.len() > 1 {
         let message = format!("{} can read each other's data: give each a Tenant", users.join(" and "));
         return Ok(Some(Problem::new(Reason::DataStoreShared, message)));
     }
@@ -90,9 +98,9 @@ pub(super) async fn offer(
     Ok(misfit.map(|misfit| misfit.problem).or(overridden))
 }
 
-/// Notes the planes of the DataStore. If one has left, revokes all certificates, and returns the
-/// tenant as it is then. Kamaji only deletes the plane's user, which a tenant without
-/// authentication ignores. It signs again for a plane that stays.
+/// Notes the planes of the DataStore. If one has left or is replaced, revokes all certificates,
+/// and returns the tenant as it is then. Kamaji only deletes the plane's user, which a tenant
+/// without authentication ignores. It signs again for a plane that stays.
 async fn shut_out_leavers(
     scope: &mut TenantScope<'_>,
     link: &mut CellLink,
@@ -102,16 +110,21 @@ async fn shut_out_leavers(
     let Some(store) = store.and_then(|store| store.own.as_ref()).filter(|own| own.data["status"].is_object()) else {
         return Ok(None);
     };
-    let (users, mut status) = (users_of(store), scope.status.kamaji.clone().unwrap_or_default());
+    let (mut users, mut status) = (BTreeMap::new(), scope.status.kamaji.clone().unwrap_or_default());
+    for title in users_of(store) {
+        // The DataStore names a deleted plane for a moment longer.
+        let uid = setup_of(scope.operator, title).await?.map(|plane| plane.uid);
+        users.insert(title.to_string(), uid.or(status.planes.get(title).cloned()).unwrap_or_default());
+    }
     let mut revoked = None;
-    if let Some(leaver) = status.planes.iter().find(|plane| !users.contains(&plane.as_str())) {
+    if let Some((leaver, _)) = status.planes.iter().find(|(title, uid)| users.get(*title) != Some(uid)) {
         let request =
             api::RevokeCredentialsRequest { tenant: scope.object.name_in_cell(), all: true, ..Default::default() };
         revoked = link.client.revoke_credentials(request).await?.into_inner().tenant;
         scope.event("Revoked", &format!("revoked all certificates, because {leaver} has left the DataStore")).await;
     }
     if status.planes != users {
-        (status.planes, status.read_timeline) = (users.into_iter().map(str::to_string).collect(), None);
+        (status.planes, status.read_timeline) = (users, None);
         scope.status.kamaji = Some(status);
         scope.save().await?;
     }

@@ -111,8 +111,8 @@ fn misfit(plane: &PlaneSetup, stored: &[StoredPlane]) -> Option<Misfit> {
             switch_to(data, plane)
         ),
         (Some(own), Some(data)) => format!(
-            "the control plane {title} uses {} keys under {}, and not the {} under {other}: to use those, run {}; \
-             only if they are obsolete, run etcdctl del --prefix {other} with the Tenant's Secret",
+            "the control plane {title} uses {} keys under {}, and not the {} under {other}: if the plane has all its \
+             objects, run etcdctl del --prefix {other} with the Tenant's Secret; only if it lacks them, run {}",
             own.keys,
             folder(schema),
             data.keys,
@@ -144,14 +144,14 @@ mod tests {
             keys: 50,
             users: users.map(|users| users.iter().map(ToString::to_string).collect()),
         };
-        let plane = PlaneSetup { title: "default/a".into(), schema: "new".into(), user: "ada".into() };
+        let plane = PlaneSetup { title: "default/a".into(), uid: "1".into(), schema: "new".into(), user: "ada".into() };
         let old = data("old", Some(&["bob"]));
         for (stored, wanted) in [
             (vec![], None),
             (vec![data("new", None)], None),
             (vec![data("new", Some(&["bob", "ada"]))], None),
             (vec![old.clone()], Some((true, r#"{"schema":"old","user":"bob"}"#))),
-            (vec![data("new", Some(&["ada"])), old], Some((false, "etcdctl del --prefix /old/ "))),
+            (vec![data("new", Some(&["ada"])), old], Some((false, "all its objects, run etcdctl del --prefix /old/ "))),
             (vec![data("new", Some(&["bob"]))], Some((false, r#"{"schema":"new","user":"bob"}"#))),
             (vec![data("new", Some(&[]))], Some((false, "etcdctl role delete new "))),
         ] {

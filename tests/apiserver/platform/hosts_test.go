@@ -82,6 +82,13 @@ func planeComesBack(c *cluster) {
 	obey("shop-copy")
 	harness.Equal(c.t, "the copy's prefix", must(c.setUpPlane("shop-copy", "copy")), first)
 	c.awaitReason("tenant/shop-copy", "Ready", "Active")
+
+	// A namesake replaces the plane, and the DataStore's list of planes stays the same.
+	replaced := c.dialAs(c.dataStore("shop-copy"), first)
+	c.put(replaced, "/"+first+"/a")
+	c.sh("kubectl delete tenantcontrolplane copy")
+	create("copy", "dataStore: shop-copy, dataStoreSchema: "+first+", dataStoreUsername: "+first)
+	harness.Await(c.t, "the end of the replaced plane's access", func() bool { return !c.reads(replaced) })
 }
 
 // forms asks for Secrets in other shapes, and changes the life of their certificate.
