@@ -24,9 +24,8 @@ pub(crate) const KEPT_MAP: &str = "tenure-kept-tenants";
 /// The lines of each `Cell`.
 type Notes = BTreeMap<String, BTreeSet<String>>;
 
-/// Returns the tenants of a cell that have had a `Tenant` and have none, and notes them. The notes
-/// of tenants that the cell no longer has are removed.
-pub(crate) async fn review(
+/// Returns those of a cell's tenants that have had a `Tenant` and have none.
+pub(crate) async fn among(
     operator: &Operator,
     cell: &str,
     tenants: &[api::Tenant],
@@ -43,17 +42,26 @@ pub(crate) async fn review(
             stored_bytes: tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes.cast_signed()),
         })
     };
-    let line = |kept: &KeptTenant| format!("{}/{}", kept.namespace, kept.name);
     let has_object = |kept: &KeptTenant| {
-        claims.get(&line(kept)).is_some_and(|claim| claim.is_none_or(|claim| *claim == kept.name_in_cell))
+        claims.get(&line_of_kept(kept)).is_some_and(|claim| claim.is_none_or(|claim| *claim == kept.name_in_cell))
     };
     let served = tenants.iter().filter(|tenant| Residence::of(tenant).is_served());
-    let kept: Vec<KeptTenant> = served.filter_map(describe).filter(|kept| !has_object(kept)).collect();
+    Ok(served.filter_map(describe).filter(|kept| !has_object(kept)).collect())
+}
+
+/// Returns the kept tenants of a cell, and notes them. The notes of tenants that the cell no longer
+/// has are removed.
+pub(crate) async fn review(
+    operator: &Operator,
+    cell: &str,
+    tenants: &[api::Tenant],
+) -> Result<Vec<KeptTenant>, Problem> {
+    let kept = among(operator, cell, tenants).await?;
     let listed = BTreeSet::from_iter(operator.listings.objects(cell).unwrap_or_default());
     change(operator, |notes| {
         let lines = notes.entry(cell.to_string()).or_default();
         lines.retain(|line| listed.contains(line));
-        lines.extend(kept.iter().map(line));
+        lines.extend(kept.iter().map(line_of_kept));
     })
     .await?;
     Ok(kept)
@@ -110,6 +118,10 @@ async fn change(operator: &Operator, edit: impl FnOnce(&mut Notes)) -> Result<()
         }
     }
     Ok(())
+}
+
+fn line_of_kept(kept: &KeptTenant) -> String {
+    format!("{}/{}", kept.namespace, kept.name)
 }
 
 fn line_of(object: &impl kube::Resource) -> String {

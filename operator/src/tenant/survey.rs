@@ -296,8 +296,7 @@ async fn weigh_namespace(
         link.name,
         output::bytes(bytes)
     );
-    let kept = cell.status.iter().flat_map(|status| &status.kept).flat_map(|kept| &kept.items);
-    let names = Vec::from_iter(kept.filter(|kept| kept.namespace == namespace).map(|kept| kept.name.as_str()));
+    let names = Vec::from_iter(kept::among(operator, &link.name, &held).await?.into_iter().map(|kept| kept.name));
     if !names.is_empty() {
         message +=
             "; to erase a kept tenant, create a Tenant of its name with deletionPolicy Delete, and delete that; kept: ";
