@@ -319,12 +319,14 @@ impl Swept for SweptDatabase {
     }
 
     /// With a tenth of the size, RocksDB makes the empty level above the base level the base. With
-    /// the former size, RocksDB empties that level again.
+    /// the former size, RocksDB empties that level again. Its own compactions pause meanwhile,
+    /// because they would shrink the levels to the smaller size.
     fn compact_staged(&self, lower: &[u8], upper: &[u8]) {
         let current = self.current.load_full();
         let resize = |bytes: u64| {
-            let option = [("max_bytes_for_level_base", &*bytes.to_string())];
-            if let Err(error) = current.db.set_options_cf(current.handle(Family::Kv), &option) {
+            let [size, pauses] = [bytes.to_string(), (bytes < BASE_LEVEL_BYTES).to_string()];
+            let options = [("max_bytes_for_level_base", &*size), ("disable_auto_compactions", &*pauses)];
+            if let Err(error) = current.db.set_options_cf(current.handle(Family::Kv), &options) {
                 tracing::warn!(%error, "resize the engine's base level for a sweep");
             }
         };

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::options::BASE_LEVEL_BYTES;
 use crate::engine::batch::{Batch, Removed};
 use crate::engine::worker::Worker;
 use crate::error::Fault;
@@ -197,8 +198,14 @@ fn sweep_one(litter: &Mutex<Litter>, database: &impl Swept, now: Instant) {
     }
 }
 
+/// Returns `None` if the base level is empty. RocksDB adds an empty one above a large level.
 fn base_level(files: &[SweptFile]) -> Option<i32> {
-    files.iter().filter_map(|file| file.level).filter(|level| *level > 0).min()
+    let highest = files.iter().filter_map(|file| file.level).filter(|level| *level > 0).min();
+    highest.filter(|level| level_bytes(files, *level) <= BASE_LEVEL_BYTES)
+}
+
+fn level_bytes(files: &[SweptFile], level: i32) -> u64 {
+    in_level(files, level).map(|file| file.bytes).sum()
 }
 
 fn in_level(files: &[SweptFile], level: i32) -> impl Iterator<Item = &SweptFile> {
@@ -208,10 +215,8 @@ fn in_level(files: &[SweptFile], level: i32) -> impl Iterator<Item = &SweptFile>
 /// Returns what a staging level costs, or `None` if it would save too little. The rows outside the
 /// folder are written once more.
 fn staging_bytes(files: &[SweptFile], folder_bytes: u64) -> Option<u64> {
-    let [level0_bytes, base_bytes] =
-        [0, base_level(files)?].map(|level| in_level(files, level).map(|file| file.bytes).sum::<u64>());
-    let bytes = level0_bytes.saturating_sub(folder_bytes);
-    (base_bytes >= STAGED_LEVEL_BYTES_MIN.max(4 * bytes)).then_some(bytes)
+    let bytes = level_bytes(files, 0).saturating_sub(folder_bytes);
+    (level_bytes(files, base_level(files)?) >= STAGED_LEVEL_BYTES_MIN.max(4 * bytes)).then_some(bytes)
 }
 
 /// Returns the bytes of the new files, and of those that RocksDB rewrites next to empty a staging
@@ -314,6 +319,13 @@ mod tests {
             let after = Vec::from_iter(base().into_iter().chain([placed(4, 5, 5, staged_keys)]));
             assert_eq!(charge(&base(), &after, &(vec![1]..=vec![2])), charged_bytes);
         }
+    }
+
+    #[test]
+    fn a_large_level_is_no_base_level() {
+        let large = || placed(1, 10 << 30, 6, 3..=9);
+        assert_eq!(staging_bytes(&[large()], 0), None);
+        assert_eq!(charge(&[large()], &[large(), placed(2, 5, 4, 3..=9)], &(vec![1]..=vec![2])), 5);
     }
 
     #[test]
