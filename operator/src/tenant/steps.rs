@@ -17,7 +17,7 @@ use super::source;
 use super::survey::TenantSurvey;
 use super::suspension::is_by_administrator;
 use crate::api::amount::{check_within, limits_of};
-use crate::api::tenant::{NAME_ANNOTATION, ReportedUsage, TenantObject, TenantObjectStatus};
+use crate::api::tenant::{NAME_ANNOTATION, ReportedUsage, Suspender, TenantObject, TenantObjectStatus};
 use crate::context::{Operator, READY, set_condition, write_status};
 use crate::jobs::{JobProgress, JobState, TenantWork};
 use crate::kept;
@@ -223,7 +223,7 @@ impl TenantScope<'_> {
     }
 
     /// Deletes the tenant, with its records and unfinished copies.
-    pub(super) async fn delete(&self, survey: &TenantSurvey) -> Result<(), Problem> {
+    pub(super) async fn delete(&mut self, survey: &TenantSurvey) -> Result<(), Problem> {
         let ((mut home, tenant), name) = (survey.answer(&self.home())?, self.object.name_in_cell());
         // The cell would refuse only after the records are gone.
         if tenant.as_ref().is_some_and(|tenant| tenant.labels.contains_key(PROTECTED_LABEL)) {
@@ -234,6 +234,8 @@ impl TenantScope<'_> {
         }
         // A new Tenant of this name would be active.
         if tenant.as_ref().is_some_and(|tenant| is_by_administrator(&self.object, tenant)) {
+            // Without this, the next look would take the suspension for one of version 0.2.0.
+            self.status.suspended_by = Some(Suspender::Administrator);
             let message = format!(
                 "the platform has suspended the tenant: this deletion erases its data after tenurectl tenant resume {name}"
             );

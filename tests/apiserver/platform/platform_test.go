@@ -24,6 +24,14 @@ func suspensions(c *cluster) {
 	c.awaitProblem("tenant/debtor", "Suspended", "erases its data after")
 	c.sh("tenurectl tenant resume %s; kubectl wait --for=delete tenant/debtor --timeout=5m", name)
 
+	// The deletion comes before the operator has seen the suspension.
+	c.tenant("hasty", "deletionPolicy: Delete", "Active")
+	name = c.field("tenant/hasty", ".status.nameInCell")
+	c.sh("tenurectl tenant suspend %s; kubectl delete tenant hasty --wait=false", name)
+	c.awaitProblem("tenant/hasty", "Suspended", "erases its data after")
+	harness.Equal(c.t, "who", c.field("tenant/hasty", ".status.suspendedBy"), "Administrator")
+	c.sh("tenurectl tenant resume %s; kubectl wait --for=delete tenant/hasty --timeout=5m", name)
+
 	c.sh("kubectl create namespace late; kubectl label namespace late tenure.dev/suspended=true")
 	c.apply(object("Tenant", "newcomer, namespace: late", ""))
 	c.awaitProblem("-n late tenant/newcomer", "Suspended", "kubectl label namespace late tenure.dev/suspended-")
