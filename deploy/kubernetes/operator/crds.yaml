@@ -1350,6 +1350,7 @@ spec:
                     default: {}
                     description: The planes that have certificates for the tenant, each with its UID.
                     type: object
+                    x-kubernetes-map-type: atomic
                   readTimeline:
                     description: The tenant's timeline when those were read. A restore changes it.
                     nullable: true

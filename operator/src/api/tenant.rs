@@ -232,6 +232,7 @@ pub(crate) struct KamajiStatus {
     /// The tenant's timeline when those were read. A restore changes it.
     pub(crate) read_timeline: Option<String>,
     /// The planes that have certificates for the tenant, each with its UID.
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub(crate) planes: BTreeMap<String, String>,
 }
 

@@ -46,6 +46,7 @@ pub(super) async fn offer(
 ) -> Result<Option<Problem>, Problem> {
     let (operator, [.., fence_name]) = (scope.operator, secret_names(&scope.object));
     let store = DataStore::read(scope).await?;
+    let planes_before = scope.status.kamaji.clone().unwrap_or_default().planes;
     let tenant = &shut_out_leavers(scope, link, store.as_ref()).await?.unwrap_or_else(|| tenant.clone());
     let old_fence = get_own(&operator.own_api::<Secret>(), &fence_name, &scope.object).await?;
     let status = scope.status.kamaji.get_or_insert_default();
@@ -55,11 +56,15 @@ pub(super) async fn offer(
         setups.extend(setup_of(operator, title).await?);
     }
     let plane = setups.into_iter().min_by_key(|plane| status.data_store_schema.as_ref() == Some(&plane.schema));
+    let is_stranger = plane.as_ref().is_some_and(|plane| {
+        planes_before.get(&plane.title) != Some(&plane.uid)
+            && status.data_store_schema.as_ref().is_some_and(|schema| *schema != plane.schema)
+    });
     let checked = plane_data::check(operator, link, tenant, plane.as_ref(), old_fence.is_some(), status).await;
     let would_begin_empty = match &checked {
         Ok(misfit) => misfit.as_ref().is_some_and(|misfit| misfit.would_begin_empty),
         // Certificates are renewed all the same, but nobody new is let in.
-        Err(_) => old_fence.is_some() || scope.status.data_store_name.is_none(),
+        Err(_) => is_stranger || old_fence.is_some() || scope.status.data_store_name.is_none(),
     };
 
     let ca = own_ca(scope, &tenant.trusted_ca_pem).await?;
