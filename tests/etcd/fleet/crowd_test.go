@@ -61,6 +61,10 @@ func TestCrowdInARoll(t *testing.T) {
 	table := "| control planes | restarted member | stop, s | until the clients are back, s | writes | p99 ms: during the stop | afterwards |\n|---:|---:|---:|---:|---:|---:|---:|\n"
 	s := newStore(t, tenants, 3)
 	planes := harness.Number(t, "TENURE_FLEET_PLANES", sized(2, 100))
+	// Fifty control planes share a heap here, which real ones do not. Each collection of that heap
+	// would delay all their writes by up to a second.
+	t.Setenv("GOGC", sized("100", "off"))
+	t.Setenv("GOMEMLIMIT", "6GiB")
 	l := startLoad(t, s.settings("small", 0, planes))
 	for i, member := range s.members[:sized(1, 3)] {
 		l.take().mustHaveNoFailure(t)
