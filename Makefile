@@ -74,9 +74,10 @@ demo: needs-go cell-programs kubernetes
 pictures: needs-go cell-programs kubernetes
 	PATH="$(CELL_PATH):$$PATH" demo/pictures.py
 
-# Copies the main figures of docs/benchmarks.md into the README and docs/start/comparison.md.
+# Copies the main figures of docs/benchmarks.md into the README and docs/start/comparison.md. It also
+# removes the lines below tables that repeat the page's commit.
 headline: needs-go
-	UPDATE_GOLDENFILES=1 go test -C tests/etcd ./fleet -count=1 -run TestHeadline
+	UPDATE_GOLDENFILES=1 go test -C tests/etcd ./fleet -count=1 -run 'TestHeadline|TestOneCommit'
 
 # Renders the manual into target/site, and checks its links.
 MDBOOK_PACKAGES = mdbook@0.5.2 mdbook-mermaid@0.17.0
@@ -133,14 +134,23 @@ test: programs tools
 
 # Every suite at full counts, beside a real etcd and with the faults, on the shipped programs.
 # RELEASED is 0.1.0, the oldest version that the tests of upgrades and mixed cells begin with.
+# LAST_RELEASE is 0.2.0, from which the upgrades under load run once more.
 RELEASED = 99702b7
-test-release: dist programs $(CACHE)/released/$(RELEASED)/tenured
+LAST_RELEASE = 40c782e
+test-release: dist programs $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_RELEASE)/tenured
 	rm -rf $(CACHE)/shipped && mkdir $(CACHE)/shipped
 	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(CACHE)/shipped --strip-components 1
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
 	  $(MAKE) -o programs TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
+	$(MAKE) -o programs TENURED=$(abspath $(CACHE))/shipped/tenured test-upgrade
 	$(if $(BUILDS_CROSS),$(MAKE) -o dist test-arm64)
 	$(MAKE) test-semver
+
+# Upgrades cells of three from the last release, member by member and under load.
+.PHONY: test-upgrade
+test-upgrade: programs etcd-tools $(CACHE)/released/$(LAST_RELEASE)/tenured
+	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(LAST_RELEASE) \
+	  go test -C tests/etcd ./cluster ./restore -count=1 -p 1 -timeout 30m -run '^TestRoll$$|AnUpgrade$$'
 
 # Runs the arm64 programs of `make dist` under qemu, on a data directory that amd64 wrote.
 .PHONY: test-arm64 needs-arm64 needs-skopeo
@@ -150,7 +160,6 @@ test-arm64: needs-skopeo dist etcd-tools
 # Checks that the libraries break no Rust caller of the last release, whatever their version number
 # would allow. The tool skips unpublished crates unless they are named. It builds each crate by
 # itself, so one build directory keeps it from compiling the dependencies 26 times.
-LAST_RELEASE = 40c782e
 RELEASED_LIBRARIES = tenure $(addprefix tenure-,admin admin-api archive cell etcd-client etcd-file etcd-shim kube-data \
   provisioner raft-server storage x509)
 test-semver: export CARGO_BUILD_BUILD_DIR = $(abspath $(CACHE))/semver-build

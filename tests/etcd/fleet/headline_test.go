@@ -3,6 +3,7 @@ package fleet
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,6 +25,25 @@ func TestHeadline(t *testing.T) {
 		default:
 			t.Errorf("%s has other figures than docs/benchmarks.md. Run make headline, for:\n%s", page, table)
 		}
+	}
+}
+
+// TestOneCommit checks that docs/benchmarks.md names the commit of its figures once. Each benchmark
+// writes its commit below its table, and `make headline` removes those lines that name the commit of
+// the whole page.
+func TestOneCommit(t *testing.T) {
+	const page = "docs/benchmarks.md"
+	_, run, _ := cutPage(t, page, "bench: run")
+	_, commit, _ := strings.Cut(run, "| commit | ")
+	commit, _, _ = strings.Cut(commit, " |")
+	old := read(root + page)
+	text := regexp.MustCompile(`\nMeasured on [0-9-]+, commit `+regexp.QuoteMeta(commit)+`,.*\n`).ReplaceAllString(old, "")
+	switch {
+	case text == old:
+	case os.Getenv("UPDATE_GOLDENFILES") != "":
+		harness.Must(t, os.WriteFile(root+page, []byte(text), 0o644))
+	default:
+		t.Errorf("%s names the commit %s more than once. Run make headline.", page, commit)
 	}
 }
 
