@@ -56,30 +56,53 @@ func TestCrowd(t *testing.T) {
 	publish(t, rows == len(cases), "docs/benchmarks.md", "crowd", table+origin())
 }
 
-// No request may fail while each of three members is stopped on purpose and started again. The next
-// one is stopped when the clients are back, as the manual asks.
+// No request to Tenure may fail while each of three members is stopped on purpose and started again.
+// The next one is stopped when the clients are back, as the manual asks.
 func TestCrowdInARoll(t *testing.T) {
-	table := "| control planes | restarted member | stop, s | until the clients are back, s | writes | p99 ms: during the stop | afterwards |\n|---:|---:|---:|---:|---:|---:|---:|\n"
-	s := newStore(t, tenants, 3)
+	table := "| store | control planes | restarted member | stop, s | until the clients are back, s | writes | failed requests | p99 ms: during the stop | afterwards |\n" +
+		"|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
 	planes := harness.Number(t, "TENURE_FLEET_PLANES", sized(2, 100))
 	// Fifty control planes share a heap here, which real ones do not. Each collection of that heap
 	// would delay all their writes by up to a second.
 	t.Setenv("GOGC", sized("100", "off"))
 	t.Setenv("GOMEMLIMIT", "6GiB")
+	stores, rolled := sized([]hosting{tenants}, []hosting{tenants, sharedEtcd}), 0
+	for _, store := range stores {
+		t.Run(string(store), func(t *testing.T) {
+			table += roll(t, store, planes)
+			rolled++
+		})
+	}
+	publish(t, rolled == len(stores), "docs/reference/measurements.md", "roll", table+origin())
+}
+
+// roll returns a row for each restarted member.
+func roll(t *testing.T, store hosting, planes int) (rows string) {
+	s := newStore(t, store, 3)
 	l := startLoad(t, s.settings("small", 0, planes))
+	var seen window
 	for i, member := range s.members[:sized(1, 3)] {
-		l.take().mustHaveNoFailure(t)
+		seen.add(l.take())
 		before := s.usage()
-		harness.Equal(t, "exit status", member.Terminate().ExitCode(), 0)
+		status := member.Terminate().ExitCode()
+		if store == tenants {
+			harness.Equal(t, "exit status", status, 0)
+		}
 		stopped, stopping := time.Now(), l.take()
 		member.Start()
 		harness.Await(t, "the clients", func() bool { return s.usage().files > sized(0.5, 0.98)*before.files })
 		back, starting := time.Now(), l.take()
-		table += fmt.Sprintf("| %d | %d | %.1f | %.1f | %d | %.0f | %.0f |\n", planes, i+1, stopped.Sub(before.at).Seconds(), back.Sub(stopped).Seconds(),
-			len(stopping.Writes)+len(starting.Writes), quantile(stopping.Writes, 0.99), quantile(starting.Writes, 0.99))
-		stopping.mustHaveNoFailure(t)
-		starting.mustHaveNoFailure(t)
+		row := fmt.Sprintf("| %s | %d | %d | %.1f | %.1f | %d | %d | %.0f | %.0f |\n", store, planes, i+1,
+			stopped.Sub(before.at).Seconds(), back.Sub(stopped).Seconds(), len(stopping.Writes)+len(starting.Writes),
+			stopping.Failed+starting.Failed, quantile(stopping.Writes, 0.99), quantile(starting.Writes, 0.99))
+		t.Log(row)
+		rows += row
+		seen.add(stopping)
+		seen.add(starting)
 	}
-	l.settle().mustHaveNoFailure(t)
-	publish(t, true, "docs/benchmarks.md", "roll", table+origin())
+	if store == tenants {
+		seen.add(l.settle())
+		seen.mustHaveNoFailure(t)
+	}
+	return rows
 }
