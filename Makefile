@@ -74,8 +74,8 @@ demo: needs-go cell-programs kubernetes
 pictures: needs-go cell-programs kubernetes
 	PATH="$(CELL_PATH):$$PATH" demo/pictures.py
 
-# Copies the main figures of docs/benchmarks.md into the README and docs/start/comparison.md. It also
-# removes the lines below tables that repeat the page's commit.
+# Copies the main figures of docs/benchmarks.md into the README and docs/start/comparison.md. It
+# also removes the lines below tables that repeat the page's commit.
 headline: needs-go
 	UPDATE_GOLDENFILES=1 go test -C tests/etcd ./fleet -count=1 -run 'TestHeadline|TestOneCommit'
 

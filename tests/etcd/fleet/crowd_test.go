@@ -56,8 +56,8 @@ func TestCrowd(t *testing.T) {
 	publish(t, rows == len(cases), "docs/benchmarks.md", "crowd", table+origin())
 }
 
-// No request to Tenure may fail while each of three members is stopped on purpose and started again.
-// The next one is stopped when the clients are back, as the manual asks.
+// No request to Tenure may fail while each of three members is stopped on purpose and started
+// again. The next one is stopped when the clients are back, as the manual asks.
 func TestCrowdInARoll(t *testing.T) {
 	table := "| store | control planes | restarted member | stop, s | until the clients are back, s | writes | failed requests | p99 ms: during the stop | afterwards |\n" +
 		"|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"

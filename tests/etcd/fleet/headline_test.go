@@ -29,8 +29,8 @@ func TestHeadline(t *testing.T) {
 }
 
 // TestOneCommit checks that docs/benchmarks.md names the commit of its figures once. Each benchmark
-// writes its commit below its table, and `make headline` removes those lines that name the commit of
-// the whole page.
+// writes its commit below its table, and `make headline` removes those lines that name the commit
+// of the whole page.
 func TestOneCommit(t *testing.T) {
 	const page = "docs/benchmarks.md"
 	_, run, _ := cutPage(t, page, "bench: run")
