@@ -61,9 +61,10 @@ func TestCrowd(t *testing.T) {
 func TestCrowdInARoll(t *testing.T) {
 	table := "| store | control planes | restarted member | stop, s | until the clients are back, s | writes | failed requests | p99 ms: during the stop | afterwards |\n" +
 		"|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
-	planes := harness.Number(t, "TENURE_FLEET_PLANES", sized(2, 100))
-	// Fifty control planes share a heap here, which real ones do not. Each collection of that heap
-	// would delay all their writes by up to a second.
+	usual := sized(2, 100)
+	planes := harness.Number(t, "TENURE_FLEET_PLANES", usual)
+	// Fifty control planes share a heap here, which real ones do not. A collection of that heap
+	// would hold up all of them at once.
 	t.Setenv("GOGC", sized("100", "off"))
 	t.Setenv("GOMEMLIMIT", "6GiB")
 	stores, rolled := sized([]hosting{tenants}, []hosting{tenants, sharedEtcd}), 0
@@ -73,7 +74,7 @@ func TestCrowdInARoll(t *testing.T) {
 			rolled++
 		})
 	}
-	publish(t, rolled == len(stores), "docs/reference/measurements.md", "roll", table+origin())
+	publish(t, rolled == len(stores) && planes == usual, "docs/reference/measurements.md", "roll", table+origin())
 }
 
 // roll returns a row for each restarted member.
