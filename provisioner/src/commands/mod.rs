@@ -53,9 +53,10 @@ fn left_by_interrupt(command: &Commands) -> Option<String> {
              move {name} --cancel deletes an unfinished copy"
         ),
         Commands::Tenant(TenantCommands::Restore { name, args }) => or_cancel(args.new_name.as_ref().unwrap_or(name)),
-        Commands::Tenant(TenantCommands::Import { name, .. } | TenantCommands::Undelete { name, .. }) => {
-            or_cancel(name)
+        Commands::Tenant(TenantCommands::Import { name, .. }) => {
+            format!("the import ends only with --cut-over; {}", or_cancel(name))
         }
+        Commands::Tenant(TenantCommands::Undelete { name, .. }) => or_cancel(name),
         Commands::Tenant(TenantCommands::Clone { name, .. }) => {
             format!("the cell completes the copy by itself, unless you run tenurectl tenant restore {name} --cancel")
         }

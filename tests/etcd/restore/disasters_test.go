@@ -531,7 +531,9 @@ func TestCellThatIsOnlyCutOff(t *testing.T) {
 	r.must("cell", "remove", "west")
 	delete(r.urls, "west")
 	west := r.found("west")
-	has(t, r.fails(r.restoring("west")...), "a cell still writes the folder "+folder)
+	refusal := r.fails(r.restoring("west")...)
+	has(t, refusal, "checking that no cell still writes "+folder)
+	has(t, refusal, "a cell still writes the folder "+folder)
 	harness.Equal(t, "tenants after the refusal", west.names(), "default")
 
 	r.must(r.restoring("west", "--allow-running")...)

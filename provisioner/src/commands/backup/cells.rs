@@ -117,6 +117,7 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
     let planned = plan(&evidence, &name, &backup, wish, &Terminal::default()).await;
     let planned = planned.map_err(|error| or_flag(error, "say --allow-stale"))?;
     if !args.allow_running {
+        eprintln!("tenurectl: checking that no cell still writes {}", planned.folders().join(" or "));
         match witnesses.require_rest::<TransferError>(&evidence, &planned.folders()).await {
             Err(TransferError::Life(LifeError::StillWritten(folder))) if !planned.takes_identity => eprintln!(
                 "tenurectl: warning: a cell still writes the folder {folder}, so this is a rehearsal: give no client \
