@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
 use kube::api::{ListParams, PostParams};
+use kube::core::PartialObjectMeta;
 use serde_json::{Map, json};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::Residence;
 
 use crate::api::cell::KeptTenant;
 use crate::api::tenant::{NAME_ANNOTATION, NAME_LABEL, NAMESPACE_LABEL, TenantObject};
-use crate::context::Operator;
+use crate::context::{Operator, has_finalizer};
 use crate::objects::merge;
 use crate::problem::Problem;
 
@@ -32,8 +33,15 @@ pub(crate) async fn among(
 ) -> Result<Vec<KeptTenant>, Problem> {
     let placed = ListParams::default().fields(&format!("status.cell={cell}"));
     let objects = operator.cluster_api::<TenantObject>().list_metadata(&placed).await?;
-    let claims: HashMap<String, Option<&String>> =
-        objects.iter().map(|object| (line_of(object), object.annotations().get(NAME_ANNOTATION))).collect();
+    // Another finalizer can hold an object that the operator has released.
+    let is_released = |object: &PartialObjectMeta<TenantObject>| {
+        object.metadata.deletion_timestamp.is_some() && !has_finalizer(object)
+    };
+    let claims: HashMap<String, Option<&String>> = objects
+        .iter()
+        .filter(|object| !is_released(object))
+        .map(|object| (line_of(object), object.annotations().get(NAME_ANNOTATION)))
+        .collect();
     let describe = |tenant: &api::Tenant| {
         Some(KeptTenant {
             namespace: tenant.labels.get(NAMESPACE_LABEL)?.clone(),

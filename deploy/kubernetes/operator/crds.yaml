@@ -1421,8 +1421,11 @@ spec:
                 nullable: true
                 type: string
               suspendedBy:
-                description: "Who has suspended the tenant: its Spec, a label of its Namespace, or an Administrator."
+                description: |-
+                  Who has suspended the tenant: Nobody, its Spec, a label of its Namespace, or an
+                  Administrator. Not set by version 0.2.0.
                 enum:
+                - Nobody
                 - Spec
                 - Namespace
                 - Administrator

@@ -17,7 +17,7 @@ use super::secrets::WantedSecret;
 pub(crate) const NAMESPACE_LABEL: &str = "tenure.dev/namespace";
 
 /// Label in the cell: the name of the object that may adopt the tenant.
-pub(crate) const NAME_LABEL: &str = "tenure.dev/name";
+pub(crate) const NAME_LABEL: &str = tenure_provisioner::fleet::hosted::OBJECT_NAME_LABEL;
 
 /// Label in the cell: a hash of the object's `source`.
 pub(crate) const SOURCE_LABEL: &str = "tenure.dev/source";
@@ -192,7 +192,8 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) data_store_name: Option<String>,
     /// What a TenantControlPlane needs to find the tenant's data.
     pub(crate) kamaji: Option<KamajiStatus>,
-    /// Who has suspended the tenant: its Spec, a label of its Namespace, or an Administrator.
+    /// Who has suspended the tenant: Nobody, its Spec, a label of its Namespace, or an
+    /// Administrator. Not set by version 0.2.0.
     pub(crate) suspended_by: Option<Suspender>,
     /// What the tenant holds.
     pub(crate) usage: Option<ReportedUsage>,
@@ -217,6 +218,7 @@ pub(crate) struct TenantObjectStatus {
 
 #[derive(Clone, Copy, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub(crate) enum Suspender {
+    Nobody,
     Spec,
     Namespace,
     Administrator,

@@ -68,7 +68,7 @@ pub(super) async fn offer(
     };
 
     let ca = own_ca(scope, &tenant.trusted_ca_pem).await?;
-    let is_shut = scope.status.suspended_by.is_some() || would_begin_empty;
+    let is_shut = scope.status.suspended_by != Some(Suspender::Nobody) || would_begin_empty;
     let fence = if is_shut { Some(fence(scope, old_fence.as_ref()).await?) } else { None };
     if old_fence.is_some() {
         delete_stand_in(link, &scope.object).await?;

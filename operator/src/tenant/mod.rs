@@ -107,21 +107,10 @@ pub(crate) async fn reconcile(
         return Ok(Duration::MAX);
     }
     set_finalizer(&objects, &mut object, true).await?;
-    let scope = &mut TenantScope { operator: &operator, status: object.status.clone().unwrap_or_default(), object };
+    let scope = &mut TenantScope { operator: &operator, status: suspension::first_status(&object), object };
     scope.status.operation = None;
 
-    let outcome = match is_deleted {
-        false => advance(scope, None).await,
-        true => match kamaji::withdraw(scope).await {
-            Ok(()) => advance(scope, Some(scope.object.spec.deletion_policy)).await,
-            Err(problem) if problem.reason == Reason::DataStoreInUse => {
-                // Kamaji has to get in. The condition tells of the deletion.
-                let _ = advance(scope, None).await;
-                Err(problem)
-            }
-            Err(problem) => Err(problem),
-        },
-    };
+    let outcome = if is_deleted { end(scope).await } else { advance(scope, None).await };
     let (ready, pending) = match outcome {
         Ok(Reconciled::Released) => {
             set_finalizer(&objects, &mut scope.object, false).await?;
@@ -146,6 +135,25 @@ pub(crate) async fn reconcile(
             Ok(Duration::from_secs(renewal.max(1).unsigned_abs()))
         }
     }
+}
+
+/// Ends the life of a deleted object. While that waits, the platform's suspensions still apply.
+async fn end(scope: &mut TenantScope<'_>) -> Result<Reconciled, Problem> {
+    let ended = match kamaji::withdraw(scope).await {
+        Ok(()) => advance(scope, Some(scope.object.spec.deletion_policy)).await,
+        Err(problem) => Err(problem),
+    };
+    let kept_up = match &ended {
+        Ok(_) => Ok(()),
+        // Kamaji has to get in.
+        Err(problem) if problem.reason == Reason::DataStoreInUse => advance(scope, None).await.map(drop),
+        Err(_) => suspension::enforce_while_deleted(scope.operator, &scope.object).await,
+    };
+    // The condition tells of the deletion.
+    if let Err(Problem { message, .. }) = kept_up {
+        tracing::debug!(name = scope.object.name_any(), message, "keep up a tenant whose deletion waits");
+    }
+    ended
 }
 
 /// Takes the plan's steps, until one of them leaves nothing to do for now.

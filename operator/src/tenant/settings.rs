@@ -21,18 +21,18 @@ pub(super) async fn settle(
     scope: &TenantScope<'_>,
     link: &mut CellLink,
     tenant: &api::Tenant,
+    by: Suspender,
     is_fenced: bool,
 ) -> Result<(), Problem> {
     let (operator, object, name) = (scope.operator, &scope.object, tenant.name.clone());
-    let by = scope.status.suspended_by;
     let state = match (by, object.spec.state) {
-        (Some(Suspender::Spec | Suspender::Namespace), _) if is_fenced => api::State::ReadOnly,
-        (Some(_), _) | (None, WantedState::Suspended) => api::State::Suspended,
-        (None, WantedState::ReadOnly) => api::State::ReadOnly,
-        (None, WantedState::Active) => api::State::Active,
+        (Suspender::Nobody, WantedState::Active) => api::State::Active,
+        (Suspender::Nobody, WantedState::ReadOnly) => api::State::ReadOnly,
+        (Suspender::Spec | Suspender::Namespace, _) if is_fenced => api::State::ReadOnly,
+        _ => api::State::Suspended,
     };
     if set_state(link, tenant, state, by).await? {
-        match object.status.as_ref().is_some_and(|before| before.suspended_by != by) {
+        match object.status.as_ref().is_some_and(|before| before.suspended_by != Some(by)) {
             true => scope.event("Updated", "set the state").await,
             false => report(operator, object, "the state").await,
         }

@@ -234,7 +234,6 @@ impl TenantScope<'_> {
         }
         // A new Tenant of this name would be active.
         if tenant.as_ref().is_some_and(|tenant| is_by_administrator(&self.object, tenant)) {
-            // Without this, the next look would take the suspension for one of version 0.2.0.
             self.status.suspended_by = Some(Suspender::Administrator);
             let message = format!(
                 "the platform has suspended the tenant: this deletion erases its data after tenurectl tenant resume {name}"

@@ -10,7 +10,7 @@ use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::hosted::{OPERATOR_SUSPENSION_LABEL, is_suspended_by_hand};
 use tenure_provisioner::fleet::is_unanswered;
 
-use crate::api::tenant::{SUSPENDED_LABEL, Suspender, TenantObject, WantedState};
+use crate::api::tenant::{SUSPENDED_LABEL, Suspender, TenantObject, TenantObjectStatus, WantedState};
 use crate::context::{Operator, READY};
 use crate::link::CellLink;
 use crate::problem::Problem;
@@ -18,28 +18,66 @@ use crate::reason::Reason;
 
 /// Returns whether the tenant has a suspension that the operator did not make.
 pub(super) fn is_by_administrator(object: &TenantObject, tenant: &api::Tenant) -> bool {
-    // The operator of 0.2.0 has set neither the tenant's label nor `suspendedBy`.
-    let is_inherited = object.status.as_ref().filter(|status| status.suspended_by.is_none()).is_some_and(|status| {
+    is_suspended_by_hand(tenant) && !has_inherited_suspension(object)
+}
+
+/// Returns whether an operator of 0.2.0 or earlier has suspended the tenant. Such an operator has
+/// set neither the tenant's label nor `suspendedBy`.
+fn has_inherited_suspension(object: &TenantObject) -> bool {
+    let earlier = object.status.as_ref().filter(|status| status.suspended_by.is_none());
+    earlier.filter(|status| status.name_in_cell.is_some()).is_some_and(|status| {
         let is_seen = status.observed_generation == object.metadata.generation;
         (is_seen && matches!(object.spec.state, WantedState::Suspended))
             || status.conditions.iter().any(|condition| condition.type_ == READY && condition.reason == "Suspended")
-    });
-    is_suspended_by_hand(tenant) && !is_inherited
+    })
+}
+
+/// Returns the status that a reconcile begins with. No later reconcile takes that status for one of
+/// an earlier operator, unless it is one.
+pub(super) fn first_status(object: &TenantObject) -> TenantObjectStatus {
+    let mut status = object.status.clone().unwrap_or_default();
+    if !has_inherited_suspension(object) {
+        status.suspended_by.get_or_insert(Suspender::Nobody);
+    }
+    status
+}
+
+/// Labels the suspension by an earlier operator as this operator's own, before the status forgets
+/// where the suspension came from.
+pub(super) async fn label_inherited(
+    object: &TenantObject,
+    link: &mut CellLink,
+    tenant: &mut api::Tenant,
+) -> Result<(), Problem> {
+    if is_suspended_by_hand(tenant) && has_inherited_suspension(object) {
+        match link.client.update_tenant(own_label(tenant)).await {
+            Ok(labelled) => *tenant = labelled.into_inner().tenant.unwrap_or_default(),
+            Err(status) if is_unanswered(&status) => return Err(status.into()),
+            // Without room for the label, the suspension becomes an administrator's.
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+fn own_label(tenant: &api::Tenant) -> api::UpdateTenantRequest {
+    let labels = [(OPERATOR_SUSPENSION_LABEL.to_string(), "true".to_string())].into();
+    api::UpdateTenantRequest { name: tenant.name.clone(), labels, ..Default::default() }
 }
 
 pub(super) async fn suspender(
     operator: &Operator,
     object: &TenantObject,
     tenant: &api::Tenant,
-) -> Result<Option<Suspender>, Problem> {
+) -> Result<Suspender, Problem> {
     if is_by_administrator(object, tenant) {
-        return Ok(Some(Suspender::Administrator));
+        return Ok(Suspender::Administrator);
     }
     let namespace = operator.cluster_api::<Namespace>().get_metadata(&object.namespace().unwrap_or_default()).await?;
     if namespace.labels().get(SUSPENDED_LABEL).is_some_and(|value| value != "false") {
-        return Ok(Some(Suspender::Namespace));
+        return Ok(Suspender::Namespace);
     }
-    Ok(matches!(object.spec.state, WantedState::Suspended).then_some(Suspender::Spec))
+    Ok(if matches!(object.spec.state, WantedState::Suspended) { Suspender::Spec } else { Suspender::Nobody })
 }
 
 /// Gives a tenant a state. Returns whether it had another one. The label of the operator's own
@@ -48,33 +86,52 @@ pub(super) async fn set_state(
     link: &mut CellLink,
     tenant: &api::Tenant,
     state: api::State,
-    by: Option<Suspender>,
+    by: Suspender,
 ) -> Result<bool, Problem> {
     let (name, label) = (tenant.name.clone(), OPERATOR_SUSPENSION_LABEL.to_string());
-    let is_own = state == api::State::Suspended && by != Some(Suspender::Administrator);
+    let is_own = state == api::State::Suspended && by != Suspender::Administrator;
     let is_labelled = tenant.labels.contains_key(&label);
-    let update = api::UpdateTenantRequest { name: name.clone(), ..Default::default() };
+    if tenant.state() == state && is_own == is_labelled {
+        return Ok(false);
+    }
+    // An administrator may have suspended the tenant since this reconcile began.
+    if !is_suspended_by_hand(tenant) && link.tenant(&name).await?.as_ref().is_some_and(is_suspended_by_hand) {
+        return Err(Problem::new(Reason::Outdated, "the tenant was suspended meanwhile"));
+    }
     let mut labelled = Ok(());
     if is_own && !is_labelled {
         // A tenant without room for the label is suspended all the same.
-        let labels = [(label.clone(), "true".to_string())].into();
-        labelled = link.client.update_tenant(api::UpdateTenantRequest { labels, ..update.clone() }).await.map(drop);
+        labelled = link.client.update_tenant(own_label(tenant)).await.map(drop);
     }
     let has_answered = !labelled.as_ref().is_err_and(is_unanswered);
     if tenant.state() != state && has_answered {
-        link.client.set_tenant_state(api::SetTenantStateRequest { name, state: state.into() }).await?;
+        link.client.set_tenant_state(api::SetTenantStateRequest { name: name.clone(), state: state.into() }).await?;
     }
     if !is_own && is_labelled {
-        link.client.update_tenant(api::UpdateTenantRequest { remove_labels: vec![label], ..update }).await?;
+        let unlabel = api::UpdateTenantRequest { name, remove_labels: vec![label], ..Default::default() };
+        link.client.update_tenant(unlabel).await?;
     }
     labelled?;
     Ok(tenant.state() != state)
 }
 
+/// Suspends the tenant of an object whose deletion waits, if its Namespace says so. The namespace
+/// can make a deletion wait for ever.
+pub(super) async fn enforce_while_deleted(operator: &Operator, object: &TenantObject) -> Result<(), Problem> {
+    let Some(cell) = object.status.as_ref().and_then(|status| status.cell.as_ref()) else { return Ok(()) };
+    let mut link = operator.link(cell).await?;
+    if let Some(tenant) = link.tenant(&object.name_in_cell()).await?
+        && suspender(operator, object, &tenant).await? == Suspender::Namespace
+    {
+        set_state(&mut link, &tenant, api::State::Suspended, Suspender::Namespace).await?;
+    }
+    Ok(())
+}
+
 /// Returns a suspension that the spec cannot end. No other problem matters while that lasts.
-pub(super) fn overruled(object: &TenantObject, by: Option<Suspender>) -> Option<Problem> {
-    let remedy = match by? {
-        Suspender::Spec => return None,
+pub(super) fn overruled(object: &TenantObject, by: Suspender) -> Option<Problem> {
+    let remedy = match by {
+        Suspender::Nobody | Suspender::Spec => return None,
         Suspender::Administrator => format!("tenurectl tenant resume {}", object.name_in_cell()),
         Suspender::Namespace => {
             format!("kubectl label namespace {} {SUSPENDED_LABEL}-", object.namespace().unwrap_or_default())
@@ -82,4 +139,37 @@ pub(super) fn overruled(object: &TenantObject, by: Option<Suspender>) -> Option<
     };
     let message = format!("the platform has suspended the tenant: its administrator ends that with {remedy}");
     Some(Problem::new(Reason::Suspended, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_suspension_by_an_earlier_operator_is_inherited() {
+        let tenant = api::Tenant { state: api::State::Suspended.into(), ..Default::default() };
+        for (state, observed_generation, reason, by, is_inherited) in [
+            ("Suspended", 2, "Suspended", None, true),
+            ("Suspended", 2, "CellUnreachable", None, true),
+            // The spec has changed during the upgrade.
+            ("Active", 1, "Suspended", None, true),
+            ("Suspended", 1, "Active", None, false),
+            ("Active", 2, "Active", None, false),
+            ("Suspended", 2, "CellUnreachable", Some("Nobody"), false),
+            ("Suspended", 2, "Suspended", Some("Spec"), false),
+        ] {
+            let ready = json!({ "type": READY, "reason": reason, "lastTransitionTime": "2026-01-01T00:00:00Z" });
+            let status = json!({
+                "observedGeneration": observed_generation, "conditions": [ready], "nameInCell": "a", "suspendedBy": by,
+            });
+            let object = json!({ "metadata": { "generation": 2 }, "spec": { "state": state }, "status": status });
+            let mut read: TenantObject = serde_json::from_value(object.clone()).unwrap();
+            assert_eq!(is_by_administrator(&read, &tenant), !is_inherited, "{object}");
+            // A reconcile that does not reach the cell changes nothing about that.
+            read.status = Some(TenantObjectStatus { observed_generation: Some(2), ..first_status(&read) });
+            assert_eq!(is_by_administrator(&read, &tenant), !is_inherited, "later: {object}");
+        }
+    }
 }

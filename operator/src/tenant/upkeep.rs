@@ -20,19 +20,26 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     // A pod that the Secret's change restarts must not seem older than that.
     let now = time_of(now_seconds());
     let (mut link, tenant) = survey.answer(&scope.home())?;
-    let (tenant, reach) = (tenant.unwrap_or_default(), CellReach::of(scope, &link).await);
+    let (mut tenant, reach) = (tenant.unwrap_or_default(), CellReach::of(scope, &link).await);
     let api::Usage { alarms, .. } = tenant.usage.clone().unwrap_or_default();
     scope.report_usage(&tenant);
-    scope.status.suspended_by = suspension::suspender(scope.operator, &scope.object, &tenant).await?;
+    suspension::label_inherited(&scope.object, &mut link, &mut tenant).await?;
+    let suspender = suspension::suspender(scope.operator, &scope.object, &tenant).await?;
+    scope.status.suspended_by = Some(suspender);
 
     // One failure must not hold up the others: a wrong limit would let the certificate expire.
     let mut is_fenced = false;
-    let written = match (&reach, scope.object.spec.kamaji.is_some()) {
+    let offered = match (&reach, scope.object.spec.kamaji.is_some()) {
         (Err(problem), _) => Err(problem.clone()),
-        (Ok(reach), false) => credentials::write(scope, &mut link, reach, &tenant, None).await.map(|()| None),
+        (Ok(_), false) => Ok(None),
         (Ok(reach), true) => kamaji::offer(scope, &mut link, reach, &tenant, &mut is_fenced).await,
     };
-    let settled = settings::settle(scope, &mut link, &tenant, is_fenced).await;
+    let settled = settings::settle(scope, &mut link, &tenant, suspender, is_fenced).await;
+    // A new tenant is suspended before its first Secret exists. Kamaji's fence does the same.
+    let written = match (&reach, &scope.object.spec.kamaji) {
+        (Ok(reach), None) => credentials::write(scope, &mut link, reach, &tenant, None).await.map(|()| None),
+        _ => offered,
+    };
     let compacted = kamaji::compact(scope, &mut link, &tenant).await;
     if let (Ok(reach), Ok(_)) = (reach, &written) {
         let before = scope.status.trusted.take().unwrap_or_default();
@@ -43,7 +50,7 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
         });
         scope.status.trusted = Some(trusted.collect());
     }
-    if let Some(suspended) = suspension::overruled(&scope.object, scope.status.suspended_by)
+    if let Some(suspended) = suspension::overruled(&scope.object, suspender)
         && (is_fenced || tenant.state() == api::State::Suspended || settled.is_ok())
     {
         return Err(suspended);

@@ -138,7 +138,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
                 tenant::show_labels(target, format, &name).await
             }
             TenantCommands::Labels { name, labels } => tenant::labels(target, format, name, labels).await,
-            TenantCommands::Suspend { name } => tenant::set_state(target, format, name, State::Suspended).await,
+            TenantCommands::Suspend { name } => tenant::suspend(target, format, name).await,
             TenantCommands::Resume { name } => tenant::set_state(target, format, name, State::Active).await,
             TenantCommands::ReadOnly { name } => tenant::set_state(target, format, name, State::ReadOnly).await,
             TenantCommands::Compact { name, revision } => tenant::compact(target, format, name, revision).await,

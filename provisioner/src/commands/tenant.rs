@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 use std::io::IsTerminal as _;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
-use tenure_provisioner::fleet::hosted::OPERATOR_SUSPENSION_LABEL;
+use tenure_provisioner::fleet::hosted::{OBJECT_NAME_LABEL, OPERATOR_SUSPENSION_LABEL, is_suspended_by_hand};
 use tenure_provisioner::fleet::placement::{Order, choose, has_left};
 use tenure_provisioner::fleet::{AdminRefusal, PROTECTED_LABEL, Residence, plain_label};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
@@ -193,16 +194,44 @@ pub(super) fn read_labels(given: &[String]) -> anyhow::Result<HashMap<String, St
 }
 
 pub(crate) async fn set_state(target: &Target, format: Format, name: String, state: State) -> anyhow::Result<()> {
-    let (mut cell, tenant) = target.tenant(&name).await?;
-    // The operator would end its own suspension when the Tenant's spec says so.
-    if state == State::Suspended && tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL) {
-        let remove_labels = vec![OPERATOR_SUSPENSION_LABEL.to_string()];
-        let request = api::UpdateTenantRequest { name: name.clone(), remove_labels, ..Default::default() };
-        cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
-    }
+    let (mut cell, _) = target.tenant(&name).await?;
+    let changed = write_state(&mut cell, name, state).await?;
+    print_tenant(format, &cell.cell, changed)
+}
+
+async fn write_state(cell: &mut Reached, name: String, state: State) -> Result<Option<api::Tenant>, CellsError> {
     let request = api::SetTenantStateRequest { name, state: state.into() };
     let changed = cell.client.set_tenant_state(request).await.map_err(|status| cell.cell.call_error(status))?;
-    print_tenant(format, &cell.cell, changed.into_inner().tenant)
+    Ok(changed.into_inner().tenant)
+}
+
+/// The operator reads a tenant just before it changes the state. This is the time for which such a
+/// change is expected to be under way.
+const OPERATOR_CHANGE: Duration = Duration::from_secs(1);
+
+const SUSPEND_ATTEMPTS: usize = 10;
+
+/// Suspends a tenant, and does so again if a change by the operator has crossed that.
+pub(crate) async fn suspend(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
+    let (mut cell, mut tenant) = target.tenant(&name).await?;
+    for _ in 0..SUSPEND_ATTEMPTS {
+        // The operator would end its own suspension when the Tenant's spec says so.
+        if tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL) {
+            let remove_labels = vec![OPERATOR_SUSPENSION_LABEL.to_string()];
+            let request = api::UpdateTenantRequest { name: name.clone(), remove_labels, ..Default::default() };
+            cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
+        }
+        let changed = write_state(&mut cell, name.clone(), State::Suspended).await?;
+        if !tenant.labels.contains_key(OBJECT_NAME_LABEL) {
+            return print_tenant(format, &cell.cell, changed);
+        }
+        tokio::time::sleep(OPERATOR_CHANGE).await;
+        (cell, tenant) = target.tenant(&name).await?;
+        if is_suspended_by_hand(&tenant) {
+            return print_tenant(format, &cell.cell, Some(tenant));
+        }
+    }
+    bail!("the operator keeps resuming {name:?}: upgrade the operator, or set spec.state of the Tenant to Suspended")
 }
 
 pub(crate) async fn compact(

@@ -7,6 +7,9 @@ use tonic::Status;
 
 use super::cell::Reached;
 
+/// The label of a tenant that the operator looks after. Its value is the name of the `Tenant`.
+pub const OBJECT_NAME_LABEL: &str = "tenure.dev/name";
+
 /// The label of a tenant that the operator has suspended. The operator ends no other suspension.
 pub const OPERATOR_SUSPENSION_LABEL: &str = "tenure.dev/suspended-by-operator";
 
@@ -18,6 +21,12 @@ pub fn is_suspended_by_hand(tenant: &api::Tenant) -> bool {
 /// Returns the same for the settings in a backup.
 pub(crate) fn has_suspension_by_hand(profile: &Profile) -> bool {
     profile.phase == TenantPhase::Suspended && !profile.labels.contains_key(OPERATOR_SUSPENSION_LABEL)
+}
+
+/// Suspends the tenant of these settings, so that the operator does not resume it.
+pub(crate) fn suspend_by_hand(profile: &mut Profile) {
+    profile.phase = TenantPhase::Suspended;
+    profile.labels.remove(OPERATOR_SUSPENSION_LABEL);
 }
 
 /// The keys of one kube-apiserver in a tenant.

@@ -13,7 +13,7 @@ use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::FolderSummary;
 use tenure_archive::{PastEnd, PastFacts};
-use tenure_storage::{HistoryEnd, Limit, Revision, TenantPhase};
+use tenure_storage::{HistoryEnd, Limit, Revision};
 use tenure_x509::files::certificates_of;
 use tokio::sync::watch;
 
@@ -22,6 +22,7 @@ use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
 use super::writer::{HistoryWriter, NewTenant, WholeOpening, is_empty};
 use crate::cells::{CellsError, Reached};
+use crate::fleet::hosted::suspend_by_hand;
 use crate::fleet::life::{KnownState, Witnesses};
 use crate::fleet::members::is_without_backup;
 use crate::fleet::placement::has_left;
@@ -296,7 +297,7 @@ async fn attempt(
             }
             let is_in_doubt = past.guards.lacks_end && !end.profile.trusted_ca.is_empty();
             if past.is_shut || is_in_doubt {
-                end.profile.phase = TenantPhase::Suspended;
+                suspend_by_hand(&mut end.profile);
             }
             end.profile.labels.extend(new.labels.clone());
             let signing_ca = certificates_of(&status.ca_pem).into_iter().flatten().next();

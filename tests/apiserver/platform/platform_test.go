@@ -1,7 +1,9 @@
 package platform
 
 import (
+	"context"
 	"strings"
+	"sync"
 	"testing"
 
 	"tenure.dev/tests/harness"
@@ -14,7 +16,11 @@ func suspensions(c *cluster) {
 	c.sh("tenurectl tenant suspend %s", name)
 	c.tenant("debtor", "labels: {tenure.dev/suspended-by-operator: 'true'}", "Suspended")
 	c.sh("kubectl delete tenant debtor")
+	// A status without a tenant must not pass for one that version 0.2.0 has written.
+	c.apply(object("Tenant", "debtor, annotations: {tenure.dev/name-in-cell: absent}", "state: Suspended"))
+	c.awaitReason("tenant/debtor", "Ready", "Lost")
 	c.tenant("debtor", "state: Suspended", "Suspended")
+	harness.Equal(c.t, "who", c.field("tenant/debtor", ".status.suspendedBy"), "Administrator")
 	c.tenant("debtor", "", "Suspended")
 	harness.Equal(c.t, "who", c.field("tenant/debtor", ".status.suspendedBy"), "Administrator")
 	c.tenant("debtor-copy", "source: {tenant: debtor}", "NotAllowed")
@@ -32,13 +38,47 @@ func suspensions(c *cluster) {
 	harness.Equal(c.t, "who", c.field("tenant/hasty", ".status.suspendedBy"), "Administrator")
 	c.sh("tenurectl tenant resume %s; kubectl wait --for=delete tenant/hasty --timeout=5m", name)
 
-	c.sh("kubectl create namespace late; kubectl label namespace late tenure.dev/suspended=true")
+	// The spec changes all the time.
+	c.tenant("restless", "", "Active")
+	name = c.field("tenant/restless", ".status.nameInCell")
+	for range harness.ByTier(2, 20) {
+		whileStateChanges(c, "restless", func() { c.sh("tenurectl tenant suspend %s", name) })
+		c.tenant("restless", "", "Suspended")
+		c.sh("tenurectl tenant resume %s", name)
+	}
+
+	// A deletion that waits is no shelter, and neither is a finalizer.
+	c.sh("kubectl create namespace late")
+	c.apply(object("Tenant", "stuck, namespace: late", "deletionPolicy: Delete, labels: {tenure.dev/protected: 'true'}"))
+	c.apply(object("Tenant", "held, namespace: late, finalizers: [example.com/hold]", ""))
+	c.awaitReason("-n late tenant/stuck", "Ready", "Active")
+	c.awaitReason("-n late tenant/held", "Ready", "Active")
+	c.sh("kubectl -n late delete tenant stuck held --wait=false")
+	c.awaitReason("-n late tenant/stuck", "Ready", "CellRefused")
+	c.awaitField("cell/main", ".status.kept..name", `\bheld\b`)
+	c.sh("kubectl label namespace late tenure.dev/suspended=true")
+	harness.Await(c.t, "the suspension of a deleted Tenant", func() bool { return c.stored()["stuck"].State == "suspended" })
+
 	c.apply(object("Tenant", "newcomer, namespace: late", ""))
 	c.awaitProblem("-n late tenant/newcomer", "Suspended", "kubectl label namespace late tenure.dev/suspended-")
 	harness.Equal(c.t, "state", c.stored()["newcomer"].State, "suspended")
 	c.sh("kubectl label namespace late tenure.dev/suspended-")
 	c.awaitReason("-n late tenant/newcomer", "Ready", "Active")
 	harness.Equal(c.t, "labels", len(c.stored()["newcomer"].Labels), 2)
+}
+
+// whileStateChanges takes a Tenant through all states, again and again, until `during` returns.
+func whileStateChanges(c *cluster, tenant string, during func()) {
+	ctx, stop := context.WithCancel(c.t.Context())
+	var changing sync.WaitGroup
+	defer changing.Wait()
+	defer stop()
+	changing.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			c.apply(object("Tenant", tenant, "state: "+[]string{"ReadOnly", "Active", "Suspended"}[i%3]))
+		}
+	})
+	during()
 }
 
 // TestCellsThatAreDown has kept tenants, a move and a DataStore in a cell that is then killed.

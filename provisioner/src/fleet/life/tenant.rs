@@ -9,6 +9,7 @@ use tenure_storage::Profile;
 
 use super::evidence::{CellEvidence, Evidence};
 use super::state::KnownState;
+use crate::fleet::hosted::{has_suspension_by_hand, suspend_by_hand};
 
 /// All states of one UID.
 pub struct TenantLife<'a> {
@@ -69,6 +70,9 @@ impl Guards {
     pub fn apply_to(&self, profile: &mut Profile) {
         profile.add_revocations(&self.revocations);
         self.newest.iter().for_each(|newest| profile.take_guards(newest));
+        if self.newest.iter().any(has_suspension_by_hand) {
+            suspend_by_hand(profile);
+        }
     }
 }
 
@@ -273,4 +277,24 @@ pub fn named<'a, 'b>(lives: &'b [TenantLife<'a>], name: &str) -> &'b [TenantLife
 
 fn serial_bytes(hex: &str) -> Option<Vec<u8>> {
     hex.as_bytes().chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_storage::TenantPhase;
+
+    use super::*;
+    use crate::fleet::hosted::OPERATOR_SUSPENSION_LABEL;
+
+    #[test]
+    fn an_earlier_state_does_not_hand_a_later_suspension_to_the_operator() {
+        let by_hand = Profile { phase: TenantPhase::Suspended, ..Profile::default() };
+        let labels = [(OPERATOR_SUSPENSION_LABEL.to_string(), "true".to_string())].into();
+        let by_operator = Profile { labels, ..by_hand.clone() };
+        for (newest, is_by_hand) in [(by_hand, true), (by_operator.clone(), false)] {
+            let mut restored = by_operator.clone();
+            Guards { newest: vec![newest], ..Guards::default() }.apply_to(&mut restored);
+            assert_eq!(has_suspension_by_hand(&restored), is_by_hand);
+        }
+    }
 }

@@ -9,6 +9,7 @@ use tenure_archive::summary::StayEnd;
 use tenure_storage::CellRecord;
 
 use super::serve;
+use crate::fleet::hosted::OPERATOR_SUSPENSION_LABEL;
 use crate::fleet::life::{TenantLife, Witnesses, plan_take_over};
 use crate::fleet::{CellClient, retry};
 use crate::transfer::error::TransferError;
@@ -54,6 +55,11 @@ pub async fn take_over_with(
     let mut tenant = serve(to, report).await?;
     let suspend = api::SetTenantStateRequest { name: name.to_string(), state: api::State::Suspended.into() };
     if twins.iter().any(|twin| twin.is_in_doubt) {
+        if tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL) {
+            let remove_labels = vec![OPERATOR_SUSPENSION_LABEL.to_string()];
+            let disown = api::UpdateTenantRequest { name: name.to_string(), remove_labels, ..Default::default() };
+            retry!(to.update_tenant(disown.clone()))?;
+        }
         tenant = retry!(to.set_tenant_state(suspend.clone()))?.tenant.unwrap_or_default();
         report.notice(TransferNotice::InDoubt(name.to_string()));
     }
