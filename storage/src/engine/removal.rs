@@ -259,7 +259,7 @@ fn may_wait(waiting_bytes: u64, free_bytes: u64, kept_free_bytes: u64) -> bool {
     waiting_bytes <= free_bytes.saturating_sub(kept_free_bytes) / 2
 }
 
-fn free_bytes(dir: &Path) -> io::Result<u64> {
+pub(super) fn free_bytes(dir: &Path) -> io::Result<u64> {
     let disk = rustix::fs::statvfs(dir)?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }

@@ -11,10 +11,12 @@
 mod cursor;
 mod options;
 mod pacing;
+mod rewrite;
 mod sweep;
 mod throttle;
 mod verify;
 
+use std::collections::BTreeSet;
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,10 +34,11 @@ use self_cell::self_cell;
 
 use self::cursor::RocksCursor;
 pub use self::options::RocksOptions;
-use self::options::{BASE_LEVEL_BYTES, database_options, families};
+use self::options::{database_options, families, memtable_bytes};
 use self::pacing::Pacer;
-use self::sweep::{Sweeper, Swept, SweptFile};
-use self::throttle::Throttle;
+use self::rewrite::{Piece, PieceSize, WriteGate};
+use self::sweep::{Sweeper, Swept};
+use self::throttle::{FILES_OF_BULK, Throttle};
 use self::verify::{QUICKLY, SLOWLY, open_copy, verify};
 use super::batch::{Batch, Family};
 use super::interface::{Engine, IsRight, Pacing, Reader, Writers};
@@ -73,6 +76,7 @@ pub struct RocksEngine {
 /// the last view is dropped.
 struct Database {
     db: DB,
+    gate: WriteGate,
     // After `db` in this order, so that RocksDB closes the files before they are removed.
     files: Files,
 }
@@ -140,14 +144,21 @@ impl RocksEngine {
         let db = open_database(&dir.join(&name), options)?;
         let mut no_wal = WriteOptions::default();
         no_wal.disable_wal(true);
-        let database = Database { db, files: Files { name, superseded_in: OnceLock::new() } };
+        let database = Database::new(db, name);
         let current = Arc::new(ArcSwap::from_pointee(database));
         let kept_free_bytes = Arc::<AtomicU64>::default();
         let remover = Arc::new(removal::start(dir, NAME_PREFIX, Arc::clone(&kept_free_bytes))?);
         let paced = Arc::clone(&current);
+        let swept = SweptDatabase {
+            current: Arc::clone(&current),
+            base: dir.to_path_buf(),
+            remover: Arc::clone(&remover),
+            kept_free_bytes: Arc::clone(&kept_free_bytes),
+            memtable_bytes: memtable_bytes(options.write_buffer_bytes) as u64,
+        };
         Ok(RocksEngine {
             pacer: Pacer::start(move || paced.load().level0_files())?,
-            sweeper: Sweeper::start(SweptDatabase { current: Arc::clone(&current), remover: Arc::clone(&remover) })?,
+            sweeper: Sweeper::start(swept)?,
             flusher: start_flusher(Arc::clone(&current), Arc::clone(&remover))?,
             current,
             base: dir.to_path_buf(),
@@ -278,16 +289,25 @@ fn start_flusher(current: Arc<ArcSwap<Database>>, remover: Arc<Worker>) -> Resul
 /// The current database, for the thread that sweeps.
 struct SweptDatabase {
     current: Arc<ArcSwap<Database>>,
+    base: PathBuf,
     remover: Arc<Worker>,
+    kept_free_bytes: Arc<AtomicU64>,
+    memtable_bytes: u64,
 }
 
+/// The files of a flush take about this much, however few rows they have.
+const FLUSH_BYTES_MIN: u64 = 256 << 10;
+
 impl Swept for SweptDatabase {
-    fn is_busy(&self, sequence: u64) -> bool {
+    fn is_behind(&self) -> bool {
         let current = self.current.load_full();
-        // A database that has replaced another one has its own numbers.
-        let sequence = sequence.min(current.db.latest_sequence_number());
-        current.oldest_view().is_ok_and(|oldest| oldest.is_some_and(|oldest| oldest < sequence))
-            || current.db.property_int_value(c"rocksdb.num-running-compactions").is_ok_and(|running| running > Some(0))
+        current.level0_files() >= FILES_OF_BULK
+            || current.of_all(c"rocksdb.num-immutable-mem-table").iter().any(|tables| *tables > 0)
+    }
+
+    fn has_room(&self) -> bool {
+        let needed_bytes = self.kept_free_bytes.load(Ordering::Relaxed) + 2 * self.memtable_bytes;
+        removal::free_bytes(&self.base).is_ok_and(|free_bytes| free_bytes > needed_bytes)
     }
 
     fn file_bytes(&self, lower: &[u8], upper: &[u8]) -> u64 {
@@ -295,48 +315,59 @@ impl Swept for SweptDatabase {
         current.db.get_approximate_sizes_cf(current.handle(Family::Kv), &[Range::new(lower, upper)]).iter().sum()
     }
 
-    fn files(&self) -> Option<Vec<SweptFile>> {
-        let files = self.current.load_full().db.live_files();
-        let files = files.inspect_err(|error| tracing::warn!(%error, "list the engine's files for a sweep")).ok()?;
-        let describe = |file: rocksdb::LiveFile| SweptFile {
-            keys: file.start_key.unwrap_or_default()..=file.end_key.unwrap_or_default(),
-            level: (file.column_family_name == Family::Kv.name()).then_some(file.level),
-            tombstones: if file.column_family_name == Family::Kv.name() { file.num_deletions } else { 0 },
-            bytes: file.size as u64,
-            name: file.name,
-        };
-        Some(files.into_iter().map(describe).collect())
-    }
-
-    fn compact(&self, lower: &[u8], upper: &[u8]) {
-        let mut options = CompactOptions::default();
-        options.set_exclusive_manual_compaction(false);
+    fn rewrite(
+        &self,
+        lower: &[u8],
+        upper: &[u8],
+        goes_on: &dyn Fn() -> bool,
+        wants: &mut dyn FnMut(PieceSize) -> bool,
+    ) -> Result<bool, Fault> {
         let current = self.current.load_full();
+        let files = current.db.live_files().map_err(fault)?;
+        let mut is_whole = true;
         for family in [Family::Kv, Family::Head] {
-            self.remover.ask();
-            current.db.compact_range_cf_opt(current.handle(family), Some(lower), Some(upper), &options);
+            // A piece also ends with each file, so that no piece has tombstones without end.
+            let of_family = files.iter().filter(|file| file.column_family_name == family.name());
+            let ends = of_family.filter_map(|file| file.end_key.as_deref()).filter(|end| lower < *end && *end < upper);
+            let mut from = lower.to_vec();
+            for end in BTreeSet::from_iter(ends.chain([upper])) {
+                while from[..] < *end {
+                    let piece = Piece::read((&current.db, &current.gate), (family, current.handle(family)), &from, end);
+                    let piece = piece.map_err(fault)?;
+                    from.clone_from(&piece.end);
+                    let wanted = Some(piece).filter(|piece| wants(piece.size));
+                    is_whole &= wanted.map_or(Ok(true), Piece::write).map_err(fault)?;
+                    if !goes_on() {
+                        return Ok(false);
+                    }
+                }
+            }
         }
+        Ok(is_whole)
     }
 
-    /// With a tenth of the size, RocksDB makes the empty level above the base level the base. With
-    /// the former size, RocksDB empties that level again. Its own compactions pause meanwhile,
-    /// because they would shrink the levels to the smaller size.
-    fn compact_staged(&self, lower: &[u8], upper: &[u8]) {
+    /// An early flush brings the next compaction of level 0 nearer. In a small database that
+    /// compaction is cheap, so the flush is too.
+    fn unused_bytes(&self) -> u64 {
         let current = self.current.load_full();
-        let resize = |bytes: u64| {
-            let [size, pauses] = [bytes.to_string(), (bytes < BASE_LEVEL_BYTES).to_string()];
-            let options = [("max_bytes_for_level_base", &*size), ("disable_auto_compactions", &*pauses)];
-            if let Err(error) = current.db.set_options_cf(current.handle(Family::Kv), &options) {
-                tracing::warn!(%error, "resize the engine's base level for a sweep");
-            }
-        };
-        resize(BASE_LEVEL_BYTES / 10);
-        self.compact(lower, upper);
-        resize(BASE_LEVEL_BYTES);
+        let used_bytes = current.of_all(c"rocksdb.cur-size-active-mem-table").into_iter().max().unwrap_or(0);
+        let file_bytes: u64 = current.of_all(c"rocksdb.live-sst-files-size").into_iter().sum();
+        self.memtable_bytes.saturating_sub(used_bytes).min(file_bytes).max(FLUSH_BYTES_MIN)
+    }
+
+    fn flush(&self) -> Result<(), Fault> {
+        match self.current.load_full().flush(&self.remover) {
+            Err(Fault::Engine(error)) if error.starts_with(STOPPED) => Ok(()),
+            flushed => flushed,
+        }
     }
 }
 
 impl Database {
+    fn new(db: DB, name: String) -> Self {
+        Database { db, gate: WriteGate::default(), files: Files { name, superseded_in: OnceLock::new() } }
+    }
+
     /// Makes all families durable together, and waits for it.
     fn flush(&self, remover: &Worker) -> Result<(), Fault> {
         remover.ask();
@@ -472,8 +503,8 @@ impl Engine for RocksEngine {
         let written_bytes = writes.size_in_bytes() as u64;
         let pauses = self.throttle.pauses(written_bytes, || current.level0_files());
         pauses.take_while(|_| !self.is_stopped.load(Ordering::Acquire)).for_each(std::thread::sleep);
-        current.db.write_opt(writes, &self.no_wal).map_err(fault)?;
-        self.sweeper.note(batch, written_bytes, || current.db.latest_sequence_number());
+        current.gate.pass(batch, || current.db.write_opt(writes, &self.no_wal)).map_err(fault)?;
+        self.sweeper.note(batch, written_bytes);
         Ok(())
     }
 
@@ -569,7 +600,7 @@ impl Engine for RocksEngine {
             Ok(value.map(|value| Bytes::copy_from_slice(&value)))
         })?;
         tenure_durable::write_whole(&self.base.join(ACTIVE), format!("{name}\n").as_bytes(), 0o666)?;
-        let new = Database { db, files: Files { name, superseded_in: OnceLock::new() } };
+        let new = Database::new(db, name);
         self.current.store(Arc::new(new));
         // Fails only if it was already set, to the same value.
         let _ = before.files.superseded_in.set(self.base.clone());
@@ -663,5 +694,7 @@ impl RocksLog {
     }
 }
 
+#[cfg(test)]
+mod sweep_tests;
 #[cfg(test)]
 mod tests;

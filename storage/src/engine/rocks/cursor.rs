@@ -5,8 +5,9 @@ use rocksdb::{DBRawIterator, PerfContext, PerfMetric};
 use crate::engine::interface::Cursor;
 use crate::error::Fault;
 
-/// Deleted rows whose passing costs as much as a seek.
-const TOMBSTONES_PER_SEEK: u64 = 4;
+/// Comparisons of keys that cost as much as a seek. RocksDB has no counter for all deleted rows
+/// that a step passes, because it leaves out those that a range tombstone covers.
+const COMPARISONS_PER_SEEK: u64 = 32;
 
 thread_local! {
     /// RocksDB's counters of this thread.
@@ -16,6 +17,11 @@ thread_local! {
 /// Returns how many tombstones the cursors of this thread have passed.
 pub(super) fn passed_tombstones() -> u64 {
     COUNTERS.with(|counters| counters.metric(PerfMetric::InternalDeleteSkippedCount))
+}
+
+/// Returns how many keys this thread has compared.
+pub(super) fn comparisons() -> u64 {
+    COUNTERS.with(|counters| counters.metric(PerfMetric::UserKeyComparisonCount))
 }
 
 pub struct RocksCursor<'a> {
@@ -45,9 +51,9 @@ impl Cursor for RocksCursor<'_> {
 
     fn advance(&mut self) -> Result<(), Fault> {
         if self.valid {
-            let before = passed_tombstones();
+            let before = comparisons();
             self.iterator.next();
-            self.preferred_seeks = passed_tombstones().saturating_sub(before) / TOMBSTONES_PER_SEEK;
+            self.preferred_seeks = comparisons().saturating_sub(before) / COMPARISONS_PER_SEEK;
             self.settle()?;
         }
         Ok(())

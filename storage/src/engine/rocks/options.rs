@@ -8,9 +8,9 @@ use rocksdb::{
 use super::throttle::{FILES_DELAYED, FILES_STOPPED};
 use crate::engine::batch::Family;
 
-/// The largest size of the base level of the family of versions. Level 0 is compacted into the
-/// base level, and each level below is ten times as large.
-pub(super) const BASE_LEVEL_BYTES: u64 = 256 << 20;
+/// Files in level 0 at which that level is compacted. RocksDB's default is 4. The early flushes of
+/// sweeps add up to half as many again, which must not make that compaction more frequent.
+pub(super) const LEVEL0_FILES_DUE: u16 = 6;
 
 /// Memory and threads of one engine.
 #[derive(Clone, Debug)]
@@ -27,6 +27,11 @@ impl Default for RocksOptions {
     fn default() -> Self {
         RocksOptions { block_cache_bytes: 128 << 20, write_buffer_bytes: 64 << 20, background_threads: 2 }
     }
+}
+
+/// Returns the memory for the writes of one family, which is flushed when that is full.
+pub(super) fn memtable_bytes(write_buffer_bytes: usize) -> usize {
+    write_buffer_bytes / 2
 }
 
 pub(super) fn open_files_max() -> u16 {
@@ -99,15 +104,13 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     cf.set_block_based_table_factory(&table);
     cf.set_compression_type(DBCompressionType::Lz4);
     cf.set_bottommost_compression_type(DBCompressionType::Zstd);
-    cf.set_write_buffer_size(write_buffer_bytes / 2);
+    cf.set_write_buffer_size(memtable_bytes(write_buffer_bytes));
+    cf.set_level_zero_file_num_compaction_trigger(LEVEL0_FILES_DUE.into());
     cf.set_level_zero_slowdown_writes_trigger(FILES_DELAYED.into());
     cf.set_level_zero_stop_writes_trigger(FILES_STOPPED.into());
     cf.set_level_compaction_dynamic_level_bytes(true);
     if family == Family::Kv {
-        // A sweep rewrites the files around its range, so they are small in a small database.
-        cf.set_target_file_size_base(write_buffer_bytes as u64 / 8);
-        cf.set_target_file_size_multiplier(3);
-        cf.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
+        cf.set_target_file_size_base(write_buffer_bytes as u64);
     } else {
         // A flush brings few rows to these families, and a file of 64 MiB has millions. A
         // compaction of level 0 rewrites each file that it touches in the level below. So the files

@@ -1,86 +1,88 @@
-//! Sweeps the rows of reclaimed versions out of RocksDB's files (docs/decisions/0030-sweeps.md).
+//! Decides when the rows of reclaimed versions are swept out of the way of lists
+//! (docs/decisions/0030-sweeps.md).
 //!
 //! RocksDB deletes a row by adding a tombstone. A list steps over both until an engine compaction
 //! drops them, which may take days. So the engine counts the removed rows of each folder of keys,
-//! and compacts a folder's range once its reclaim has ended.
-//!
-//! A file in level 0 spans all tenants, and its compaction rewrites the whole base level. So a
-//! sweep compacts level 0 into an empty staging level. From there RocksDB rewrites only the files
-//! that have new rows.
+//! and rewrites the folder's remaining rows once its reclaim has ended (`rewrite`). A list would
+//! still step over the removed rows that share the memory with the rewritten ones, so a flush comes
+//! first.
 //!
 //! What must hold: sweeps write a small share of what the member writes. Each write earns credit,
-//! each sweep is charged what it writes beyond RocksDB's own work, and no sweep begins in debt.
+//! which pays for the rewritten rows and for the flushes.
 
-use std::collections::{BTreeMap, HashSet};
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::options::BASE_LEVEL_BYTES;
+use super::rewrite::PieceSize;
 use crate::engine::batch::{Batch, Removed};
 use crate::engine::worker::Worker;
 use crate::error::Fault;
 
-/// A sweep may write one byte for so many that the member writes.
-const WRITTEN_PER_CREDIT: u64 = 12;
+/// Sweeps may rewrite one byte for so many that the member writes. Those are written to the log,
+/// and again by a flush, so the share of the disk's bytes is a twelfth.
+const WRITTEN_PER_REWRITTEN: u64 = 6;
 
 /// What the log's sync writes for a batch, however small the batch is.
 const SYNC_BYTES: u64 = 4 << 10;
 
-/// Credit of a member that has just started, and the most that a member saves up.
-const CREDIT_BYTES_FIRST: i64 = 8 << 20;
-const CREDIT_BYTES_MAX: i64 = 256 << 20;
+/// Credit for rewrites of a member that has just started, and the most that a member saves up.
+const REWRITE_BYTES_FIRST: i64 = 8 << 20;
+const REWRITE_BYTES_MAX: i64 = 256 << 20;
 
-/// A larger folder is left to RocksDB's own compactions, because its sweep would hold them up.
-const FOLDER_BYTES_MAX: u64 = 256 << 20;
+/// An early flush leaves memory unused: one byte may be, for so many that the member writes. Level
+/// 0 then gets at most half as many files again.
+const WRITTEN_PER_UNUSED: u64 = 2;
+
+/// Credit for early flushes of a member that has just started, which is also the most.
+const UNUSED_BYTES_MAX: u64 = 128 << 20;
 
 /// Fewer tombstones cost a list less than its request does.
 const ROWS_MIN: u64 = 200;
 
-/// A folder is swept if the removed versions, uncompressed, make up this part of its files.
+/// A folder is read if the removed versions, uncompressed, make up this part of its files.
 const PART_OF_FOLDER: u64 = 4;
+
+/// A piece is rewritten if it has one tombstone for so many rows.
+const ROWS_PER_TOMBSTONE: u64 = 2;
 
 /// Time without a removal after which a folder's reclaim counts as ended, and time between looks.
 const QUIET: Duration = Duration::from_millis(300);
 
-/// Files in level 0 at which RocksDB compacts that level by itself.
-const LEVEL0_FILES_DUE: u64 = 4;
-
-/// A smaller base level is rewritten, because it has only a few files.
-const STAGED_LEVEL_BYTES_MIN: u64 = 32 << 20;
-
-/// Folders that are counted. At the limit the counts begin anew.
+/// Folders that are counted. At the limit half are forgotten, those with few rows first.
 const FOLDERS_MAX: usize = 8_192;
 
 /// The database, as a sweep needs it.
 pub(super) trait Swept {
-    /// Returns whether a view from before this sequence number is open, whose rows must stay, or
-    /// RocksDB is compacting.
-    fn is_busy(&self, sequence: u64) -> bool;
+    /// Returns whether RocksDB is flushing, or its compactions are behind.
+    fn is_behind(&self) -> bool;
+    /// Returns whether the disk can take a second copy of some rows.
+    fn has_room(&self) -> bool;
     fn file_bytes(&self, lower: &[u8], upper: &[u8]) -> u64;
-    /// Returns all files. `None`: the engine does not list its files.
-    fn files(&self) -> Option<Vec<SweptFile>>;
-    fn compact(&self, lower: &[u8], upper: &[u8]);
-    /// Does the same, through a staging level above the base level.
-    fn compact_staged(&self, lower: &[u8], upper: &[u8]);
+    /// Reads a range piece by piece while `goes_on`, and rewrites the pieces that `wants` chooses.
+    /// Returns false if it has ended early, or a rewrite was given up.
+    fn rewrite(
+        &self,
+        lower: &[u8],
+        upper: &[u8],
+        goes_on: &dyn Fn() -> bool,
+        wants: &mut dyn FnMut(PieceSize) -> bool,
+    ) -> Result<bool, Fault>;
+    /// Returns the credit that a flush would take now.
+    fn unused_bytes(&self) -> u64;
+    fn flush(&self) -> Result<(), Fault>;
 }
 
-pub(super) struct SweptFile {
-    pub(super) name: String,
-    pub(super) bytes: u64,
-    pub(super) keys: RangeInclusive<Vec<u8>>,
-    /// These two are set only in the family of versions.
-    pub(super) level: Option<i32>,
-    pub(super) tombstones: u64,
-}
-
-impl SweptFile {
-    fn touches(&self, keys: &RangeInclusive<Vec<u8>>) -> bool {
-        self.keys.start() <= keys.end() && self.keys.end() >= keys.start()
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Rewrite,
+    /// The piece has few tombstones.
+    Leave,
+    /// The piece waits for credit.
+    PutOff,
 }
 
 pub(super) struct Sweeper {
@@ -89,262 +91,222 @@ pub(super) struct Sweeper {
 }
 
 struct Litter {
-    credit_bytes: i64,
+    credit: Credit,
     /// By the beginning of their keys.
     folders: BTreeMap<Vec<u8>, Folder>,
 }
 
-#[derive(Clone, Copy)]
+struct Credit {
+    rewrite_bytes: i64,
+    unused_bytes: u64,
+}
+
+#[derive(Clone, Copy, Default)]
 struct Folder {
     removed: Removed,
-    /// The time and the sequence number of the last removal. `None`: a sweep was found too
-    /// expensive since.
-    last: Option<(Instant, u64)>,
+    /// The time of the last removal. `None`: a sweep was put off until the next one.
+    last: Option<Instant>,
 }
 
 impl Sweeper {
     pub(super) fn start(database: impl Swept + Send + 'static) -> Result<Self, Fault> {
-        let litter = Arc::new(Mutex::new(Litter { credit_bytes: CREDIT_BYTES_FIRST, folders: BTreeMap::new() }));
+        let credit = Credit { rewrite_bytes: REWRITE_BYTES_FIRST, unused_bytes: UNUSED_BYTES_MAX };
+        let litter = Arc::new(Mutex::new(Litter { credit, folders: BTreeMap::new() }));
         let shared = Arc::clone(&litter);
         Ok(Sweeper { litter, worker: Worker::start("sweep", move |asked| run(&shared, &database, asked))? })
     }
 
-    /// Counts a batch that was written. `sequence` returns the database's sequence number.
-    pub(super) fn note(&self, batch: &Batch, written_bytes: u64, sequence: impl Fn() -> u64) {
+    /// Counts a batch that was written.
+    pub(super) fn note(&self, batch: &Batch, written_bytes: u64) {
         let mut litter = self.litter.lock();
-        let was_in_debt = litter.credit_bytes <= 0;
-        // The rows are written to the log, and again by a flush.
-        let earned = (2 * written_bytes + SYNC_BYTES) / WRITTEN_PER_CREDIT;
-        litter.credit_bytes = litter.credit_bytes.saturating_add_unsigned(earned).min(CREDIT_BYTES_MAX);
-        let mut has_news = was_in_debt;
+        litter.credit.earn(written_bytes);
+        let mut has_news = false;
         for (prefix, removed) in batch.removed() {
-            if litter.folders.len() >= FOLDERS_MAX {
-                litter.folders.clear();
-            }
-            let empty = Folder { removed: Removed::default(), last: None };
-            let folder = litter.folders.entry(prefix.clone()).or_insert(empty);
+            let folder = litter.folder(prefix.clone());
             let was_waiting = folder.waits_since().is_some();
             folder.removed.add(*removed);
-            folder.last = Some((Instant::now(), sequence()));
+            folder.last = Some(Instant::now());
             has_news |= !was_waiting && folder.waits_since().is_some();
         }
-        if has_news && litter.credit_bytes > 0 {
+        if has_news {
             self.worker.ask();
         }
     }
 }
 
+impl Credit {
+    fn earn(&mut self, written_bytes: u64) {
+        let earned = (written_bytes + SYNC_BYTES / 2) / WRITTEN_PER_REWRITTEN;
+        self.rewrite_bytes = self.rewrite_bytes.saturating_add_unsigned(earned).min(REWRITE_BYTES_MAX);
+        self.unused_bytes = (self.unused_bytes + written_bytes / WRITTEN_PER_UNUSED).min(UNUSED_BYTES_MAX);
+    }
+
+    /// Decides about a piece, and pays for its rewrite. A piece whose removed rows have earned its
+    /// cost is rewritten also in debt, so that other folders cannot starve it.
+    fn judge(&mut self, piece: PieceSize, removed: Removed) -> Verdict {
+        if piece.tombstones * ROWS_PER_TOMBSTONE <= piece.rows {
+            return Verdict::Leave;
+        }
+        let earned_bytes = piece.tombstones * (removed.bytes / removed.rows.max(1)) / WRITTEN_PER_REWRITTEN;
+        if self.rewrite_bytes <= 0 && earned_bytes < piece.bytes {
+            return Verdict::PutOff;
+        }
+        self.rewrite_bytes = self.rewrite_bytes.saturating_sub_unsigned(piece.bytes);
+        Verdict::Rewrite
+    }
+
+    fn pay_flush(&mut self, unused_bytes: u64) -> bool {
+        self.unused_bytes.checked_sub(unused_bytes).inspect(|left| self.unused_bytes = *left).is_some()
+    }
+}
+
 impl Folder {
-    fn waits_since(&self) -> Option<(Instant, u64)> {
+    fn waits_since(&self) -> Option<Instant> {
         self.last.filter(|_| self.removed.rows >= ROWS_MIN)
     }
 }
 
 impl Litter {
-    fn has_work(&self) -> bool {
-        self.credit_bytes > 0 && self.folders.values().any(|folder| folder.waits_since().is_some())
-    }
-
-    /// Returns the folder with the most removed rows, of those whose reclaim has ended.
-    fn most_littered(&self, now: Instant) -> Option<(Vec<u8>, Removed, u64)> {
-        let ended = self.folders.iter().filter_map(|(prefix, folder)| {
-            let (_, sequence) = folder.waits_since().filter(|(at, _)| now.duration_since(*at) >= QUIET)?;
-            Some((prefix, folder.removed, sequence))
-        });
-        let (prefix, removed, sequence) = ended.max_by_key(|(_, removed, _)| removed.rows)?;
-        Some((prefix.clone(), removed, sequence))
-    }
-}
-
-fn run(litter: &Mutex<Litter>, database: &impl Swept, asked: &Receiver<()>) {
-    while asked.recv().is_ok() {
-        while litter.lock().has_work() {
-            if asked.recv_timeout(QUIET) == Err(RecvTimeoutError::Disconnected) {
-                return;
-            }
-            sweep_one(litter, database, Instant::now());
+    fn folder(&mut self, prefix: Vec<u8>) -> &mut Folder {
+        if self.folders.len() >= FOLDERS_MAX {
+            let mut room = 0..FOLDERS_MAX / 2;
+            self.folders.retain(|_, folder| folder.removed.rows >= ROWS_MIN && room.next().is_some());
         }
+        self.folders.entry(prefix).or_default()
+    }
+
+    /// Keeps the counts of a folder for its next reclaim.
+    fn put_off(&mut self, prefix: Vec<u8>, removed: Removed) {
+        self.folder(prefix).removed.add(removed);
+    }
+
+    fn has_work(&self) -> bool {
+        self.folders.values().any(|folder| folder.waits_since().is_some())
+    }
+
+    /// Removes the folders whose reclaim has ended, and returns them, the most littered one first.
+    fn take_ended(&mut self, now: Instant) -> Vec<(Vec<u8>, Removed)> {
+        let mut ended = Vec::new();
+        self.folders.retain(|prefix, folder| {
+            let has_ended = folder.waits_since().is_some_and(|at| now.duration_since(at) >= QUIET);
+            ended.extend(has_ended.then(|| (prefix.clone(), folder.removed)));
+            !has_ended
+        });
+        ended.sort_by_key(|(_, removed)| std::cmp::Reverse(removed.rows));
+        ended
     }
 }
 
 /// Holds the lock only between calls of the database, because every write needs the lock.
-fn sweep_one(litter: &Mutex<Litter>, database: &impl Swept, now: Instant) {
-    let Some((lower, removed, sequence)) = litter.lock().most_littered(now) else { return };
-    if database.is_busy(sequence) {
-        return;
+fn run(litter: &Mutex<Litter>, database: &impl Swept, asked: &Receiver<()>) {
+    let is_closed_after = |time| asked.recv_timeout(time) == Err(RecvTimeoutError::Disconnected);
+    // Waits for the engine's own work. Returns false if no piece may follow.
+    let goes_on = || {
+        let mut pause = Duration::ZERO;
+        while !is_closed_after(pause) && database.has_room() {
+            if !database.is_behind() {
+                return true;
+            }
+            pause = QUIET;
+        }
+        false
+    };
+    while asked.recv().is_ok() {
+        while litter.lock().has_work() {
+            if is_closed_after(QUIET) {
+                return;
+            }
+            let ended = litter.lock().take_ended(Instant::now());
+            let (due, early): (Vec<_>, Vec<_>) = ended.into_iter().partition(|(lower, removed)| {
+                removed.bytes >= database.file_bytes(lower, &upper_of(lower)) / PART_OF_FOLDER
+            });
+            early.into_iter().for_each(|(lower, removed)| litter.lock().put_off(lower, removed));
+            if !due.is_empty() && goes_on() {
+                flush_early(litter, database);
+            }
+            for (lower, removed) in due {
+                sweep(litter, database, lower, removed, &goes_on);
+            }
+        }
     }
-    let upper = [&lower[..], &[u8::MAX]].concat();
-    let folder_bytes = database.file_bytes(&lower, &upper);
-    if removed.bytes < folder_bytes / PART_OF_FOLDER || folder_bytes > FOLDER_BYTES_MAX {
-        litter.lock().folders.entry(lower).and_modify(|folder| folder.last = None);
-        return;
-    }
-    litter.lock().folders.remove(&lower);
-    let before = database.files();
-    let staged_bytes = before.as_ref().and_then(|files| staging_bytes(files, folder_bytes));
-    match staged_bytes {
-        Some(_) => database.compact_staged(&lower, &upper),
-        None => database.compact(&lower, &upper),
-    }
-    let files = database.files();
-    let rewritten_bytes = before.zip(files.as_ref()).map(|(before, after)| charge(&before, after, &(lower..=upper)));
-    let charged_bytes = rewritten_bytes.unwrap_or(folder_bytes) + staged_bytes.unwrap_or(0);
-    tracing::debug!(rows = removed.rows, folder_bytes, staged_bytes, charged_bytes, "swept removed rows");
-    let mut litter = litter.lock();
-    litter.credit_bytes = litter.credit_bytes.saturating_sub_unsigned(charged_bytes);
-    // A small database is rewritten as a whole, which sweeps the other folders too.
-    if files.is_some_and(|files| files.iter().map(|file| file.tombstones).sum::<u64>() < ROWS_MIN) {
-        litter.folders.retain(|_, folder| folder.last.is_some_and(|(at, _)| at > now));
+}
+
+fn upper_of(folder: &[u8]) -> Vec<u8> {
+    [folder, &[u8::MAX]].concat()
+}
+
+fn flush_early(litter: &Mutex<Litter>, database: &impl Swept) {
+    let unused_bytes = database.unused_bytes();
+    let is_paid = litter.lock().credit.pay_flush(unused_bytes);
+    if is_paid && let Err(error) = database.flush() {
+        tracing::warn!(%error, "flush the state for a sweep");
     }
 }
 
-/// Returns `None` if the base level is empty. RocksDB adds an empty one above a large level.
-fn base_level(files: &[SweptFile]) -> Option<i32> {
-    let highest = files.iter().filter_map(|file| file.level).filter(|level| *level > 0).min();
-    highest.filter(|level| level_bytes(files, *level) <= BASE_LEVEL_BYTES)
-}
-
-fn level_bytes(files: &[SweptFile], level: i32) -> u64 {
-    in_level(files, level).map(|file| file.bytes).sum()
-}
-
-fn in_level(files: &[SweptFile], level: i32) -> impl Iterator<Item = &SweptFile> {
-    files.iter().filter(move |file| file.level == Some(level))
-}
-
-/// Returns what a staging level costs, or `None` if it would save too little. The rows outside the
-/// folder are written once more.
-fn staging_bytes(files: &[SweptFile], folder_bytes: u64) -> Option<u64> {
-    let bytes = level_bytes(files, 0).saturating_sub(folder_bytes);
-    (level_bytes(files, base_level(files)?) >= STAGED_LEVEL_BYTES_MIN.max(4 * bytes)).then_some(bytes)
-}
-
-/// Returns the bytes of the new files, and of those that RocksDB rewrites next to empty a staging
-/// level. A sweep also compacts all of level 0, which rewrites files far from the folder. That is
-/// charged only as far as it was not due anyway.
-fn charge(before: &[SweptFile], after: &[SweptFile], folder: &RangeInclusive<Vec<u8>>) -> u64 {
-    let early = LEVEL0_FILES_DUE.saturating_sub(in_level(before, 0).count() as u64);
-    let (old, base): (HashSet<&str>, _) = (before.iter().map(|file| file.name.as_str()).collect(), base_level(before));
-    let staged = Vec::from_iter(after.iter().filter(|file| file.level > Some(0) && file.level < base));
-    let is_next = |file: &SweptFile| file.level == base && staged.iter().any(|above| file.touches(&above.keys));
-    let written = after.iter().filter(|file| !old.contains(file.name.as_str()) || is_next(file));
-    written.map(|file| if file.touches(folder) { file.bytes } else { file.bytes * early / LEVEL0_FILES_DUE }).sum()
+fn sweep(litter: &Mutex<Litter>, database: &impl Swept, lower: Vec<u8>, removed: Removed, goes_on: &dyn Fn() -> bool) {
+    let (mut rewritten_pieces, mut is_put_off) = (0u64, false);
+    let mut wants = |piece| {
+        let verdict = litter.lock().credit.judge(piece, removed);
+        rewritten_pieces += u64::from(verdict == Verdict::Rewrite);
+        is_put_off |= verdict == Verdict::PutOff;
+        verdict == Verdict::Rewrite
+    };
+    let is_whole = goes_on()
+        && database.rewrite(&lower, &upper_of(&lower), goes_on, &mut wants).unwrap_or_else(|error| {
+            tracing::warn!(%error, "sweep removed rows; the next compaction tries again");
+            false
+        });
+    tracing::debug!(rows = removed.rows, rewritten_pieces, is_whole, is_put_off, "swept removed rows");
+    if !is_whole || is_put_off {
+        litter.lock().put_off(lower, removed);
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::{Cell, RefCell};
-
     use super::*;
 
-    /// A database in which each folder has `folder_bytes`, and each sweep leaves a file of that
-    /// size.
-    #[derive(Default)]
-    struct Noted {
-        oldest_view: Cell<Option<u64>>,
-        folder_bytes: u64,
-        swept: RefCell<Vec<u8>>,
-    }
-
-    fn file(number: usize, bytes: u64) -> SweptFile {
-        SweptFile { name: number.to_string(), bytes, keys: vec![0]..=vec![u8::MAX], level: Some(6), tombstones: 999 }
-    }
-
-    fn placed(number: usize, bytes: u64, level: i32, keys: RangeInclusive<u8>) -> SweptFile {
-        SweptFile { level: Some(level), keys: vec![*keys.start()]..=vec![*keys.end()], ..file(number, bytes) }
-    }
-
-    impl Swept for Noted {
-        fn is_busy(&self, sequence: u64) -> bool {
-            self.oldest_view.get().is_some_and(|oldest| oldest < sequence)
-        }
-
-        fn file_bytes(&self, _: &[u8], _: &[u8]) -> u64 {
-            self.folder_bytes
-        }
-
-        fn files(&self) -> Option<Vec<SweptFile>> {
-            Some(vec![file(self.swept.borrow().len(), self.folder_bytes)])
-        }
-
-        fn compact(&self, lower: &[u8], _: &[u8]) {
-            self.swept.borrow_mut().extend(lower);
-        }
-
-        fn compact_staged(&self, lower: &[u8], upper: &[u8]) {
-            self.compact(lower, upper);
+    #[test]
+    fn a_piece_needs_credit_unless_its_removed_rows_have_earned_its_cost() {
+        let removed = Removed { rows: 9_000, bytes: 9_000_000 };
+        for (rewrite_bytes, tombstones, verdict) in [
+            (1, 50, Verdict::Leave),
+            (1, 51, Verdict::Rewrite),
+            (0, 599, Verdict::PutOff),
+            (-1 << 30, 600, Verdict::Rewrite),
+        ] {
+            let mut credit = Credit { rewrite_bytes, unused_bytes: 0 };
+            assert_eq!(credit.judge(PieceSize { rows: 100, bytes: 100_000, tombstones }, removed), verdict);
+            assert_eq!(rewrite_bytes - credit.rewrite_bytes, if verdict == Verdict::Rewrite { 100_000 } else { 0 });
         }
     }
 
-    /// Returns the folders that are swept of these, each a name with its removed rows of 1 KiB.
-    fn swept(database: &Noted, credit_bytes: i64, folders: &[(u8, u64)], after: Duration) -> String {
+    #[test]
+    fn early_flushes_leave_half_as_much_unused_as_is_written() {
+        let mut credit = Credit { rewrite_bytes: 0, unused_bytes: 0 };
+        let flushes = (0..640).filter(|_| {
+            credit.earn(1 << 20);
+            credit.pay_flush(32 << 20)
+        });
+        assert_eq!(flushes.count(), 10);
+    }
+
+    #[test]
+    fn many_small_folders_do_not_displace_a_littered_one() {
+        let mut litter = Litter { credit: Credit { rewrite_bytes: 0, unused_bytes: 0 }, folders: BTreeMap::new() };
+        litter.put_off(vec![u8::MAX], Removed { rows: ROWS_MIN, bytes: 0 });
+        (0..3 * FOLDERS_MAX).for_each(|name| litter.put_off(name.to_be_bytes().into(), Removed { rows: 1, bytes: 0 }));
+        assert!(litter.folders.len() <= FOLDERS_MAX && litter.folders.contains_key(&[u8::MAX][..]));
+    }
+
+    #[test]
+    fn a_sweep_waits_for_enough_rows_and_for_the_end_of_their_reclaim() {
         let began = Instant::now();
-        let folder = |rows| Folder { removed: Removed { rows, bytes: rows << 10 }, last: Some((began, 7)) };
-        let folders = folders.iter().map(|(name, rows)| (vec![*name], folder(*rows))).collect();
-        let litter = Mutex::new(Litter { credit_bytes, folders });
-        for _ in 0..9 {
-            if litter.lock().has_work() {
-                sweep_one(&litter, database, began + after);
-            }
-        }
-        String::from_utf8(database.swept.take()).unwrap()
-    }
-
-    #[test]
-    fn the_most_littered_folders_are_swept_as_far_as_the_credit_goes() {
-        let database = Noted { folder_bytes: 1 << 20, ..Noted::default() };
-        let folders = [(b'a', 1_024), (b'b', 5_000), (b'c', 2_000), (b'd', 199), (b'e', 255)];
-        assert_eq!(swept(&database, 9 << 20, &folders, QUIET), "bca");
-        assert_eq!(swept(&database, (1 << 20) + 1, &folders, QUIET), "bc");
-        let large = Noted { folder_bytes: FOLDER_BYTES_MAX + 1, ..Noted::default() };
-        assert_eq!(swept(&large, CREDIT_BYTES_MAX, &[(b'a', 1 << 20)], QUIET), "");
-    }
-
-    #[test]
-    fn work_that_was_nearly_due_is_charged_in_part() {
-        let after = [file(0, 9_000), file(8, 1), placed(9, 400, 6, 5..=9)];
-        for (level0_files, charged_bytes) in [(0, 401), (3, 101), (5, 1)] {
-            let flushed = (1..=level0_files).map(|number| placed(number, 7, 0, 0..=9));
-            assert_eq!(
-                charge(&Vec::from_iter(flushed.chain([file(0, 9_000)])), &after, &(vec![1]..=vec![2])),
-                charged_bytes
-            );
-        }
-    }
-
-    #[test]
-    fn the_files_below_a_staging_level_are_charged_before_they_are_rewritten() {
-        let base = || [placed(1, 100, 6, 3..=4), placed(2, 2_000, 6, 5..=6), placed(3, 30_000, 6, 7..=9)];
-        for (staged_keys, charged_bytes) in [(9..=9, 30_005), (4..=5, 2_105), (10..=11, 5)] {
-            let after = Vec::from_iter(base().into_iter().chain([placed(4, 5, 5, staged_keys)]));
-            assert_eq!(charge(&base(), &after, &(vec![1]..=vec![2])), charged_bytes);
-        }
-    }
-
-    #[test]
-    fn a_large_level_is_no_base_level() {
-        let large = || placed(1, 10 << 30, 6, 3..=9);
-        assert_eq!(staging_bytes(&[large()], 0), None);
-        assert_eq!(charge(&[large()], &[large(), placed(2, 5, 4, 3..=9)], &(vec![1]..=vec![2])), 5);
-    }
-
-    #[test]
-    fn a_staging_level_is_used_only_if_it_is_far_smaller_than_the_base_level() {
-        for (level0_mib, base_mib, staged_mib) in
-            [(0, 31, None), (0, 32, Some(0)), (40, 120, Some(30)), (41, 120, None)]
-        {
-            let files = [placed(1, level0_mib << 20, 0, 0..=9), placed(2, base_mib << 20, 5, 0..=9), file(3, 1 << 30)];
-            assert_eq!(staging_bytes(&files, 10 << 20), staged_mib.map(|mib| mib << 20));
-        }
-    }
-
-    #[test]
-    fn a_sweep_waits_for_the_reclaim_and_for_earlier_views() {
-        let database = Noted::default();
-        assert_eq!(swept(&database, 1, &[(b'a', 500)], QUIET / 2), "");
-        database.oldest_view.set(Some(6));
-        assert_eq!(swept(&database, 1, &[(b'a', 500)], QUIET), "");
-        database.oldest_view.set(Some(7));
-        assert_eq!(swept(&database, 1, &[(b'a', 500)], QUIET), "a");
+        let folder = |rows, last| Folder { removed: Removed { rows, bytes: 0 }, last };
+        let folders = [(b'a', 200, Some(began)), (b'b', 900, Some(began)), (b'c', 199, Some(began)), (b'd', 900, None)];
+        let folders = folders.map(|(name, rows, last)| (vec![name], folder(rows, last))).into();
+        let mut litter = Litter { credit: Credit { rewrite_bytes: 0, unused_bytes: 0 }, folders };
+        let mut ended = |after| Vec::from_iter(litter.take_ended(began + after).into_iter().flat_map(|(name, _)| name));
+        assert_eq!([ended(QUIET / 2), ended(QUIET), ended(QUIET)], [&b""[..], b"ba", b""]);
     }
 }

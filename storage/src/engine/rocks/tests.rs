@@ -4,7 +4,7 @@ use super::*;
 use crate::engine::{Cursor, MemoryEngine};
 
 /// Returns a value that the engine cannot compress. `bytes` is a multiple of four.
-fn incompressible(seed: u32, bytes: usize) -> Bytes {
+pub(super) fn incompressible(seed: u32, bytes: usize) -> Bytes {
     let words = (0..bytes / 4).scan(seed, |state, _| {
         *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         Some(state.to_be_bytes())
@@ -22,80 +22,6 @@ fn flushed_files_count_as_arrears() {
         engine.write(&batch).and_then(|()| engine.flush()).unwrap();
         assert_eq!(engine.current().level0_files(), files);
     }
-}
-
-/// Writes 100 versions of 50 keys to a file, and deletes all but the first of each key.
-fn litter(engine: &RocksEngine, is_noted: bool) {
-    let rows = || (0..50).flat_map(|key| (0..100).map(move |version| vec![b'/', key, version]));
-    let mut batch = Batch::default();
-    rows().for_each(|row| batch.put(Family::Kv, row, Bytes::from_static(b"value")));
-    engine.write(&batch).and_then(|()| engine.flush()).unwrap();
-    batch.clear();
-    for row in rows().filter(|row| row[2] > 0) {
-        batch.delete(Family::Kv, row);
-        if is_noted {
-            batch.note_removed(b"/".to_vec(), 100);
-        }
-    }
-    engine.write(&batch).unwrap();
-}
-
-/// Returns the tombstones that a list of those keys passes.
-fn tombstones_of_a_list(engine: &RocksEngine, seeks: bool) -> u64 {
-    let (view, before) = (engine.view(), cursor::passed_tombstones());
-    let mut rows = view.cursor(Family::Kv, b"/", b"0").unwrap();
-    for key in 0..50 {
-        assert_eq!(rows.entry().unwrap().0, [b'/', key, 0]);
-        if seeks && rows.prefers_seek() { rows.seek(&[b'/', key + 1]) } else { rows.advance() }.unwrap();
-    }
-    cursor::passed_tombstones() - before
-}
-
-#[test]
-fn a_cursor_prefers_to_seek_past_many_tombstones() {
-    let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
-    litter(&engine, false);
-    assert_eq!([false, true].map(|seeks| tombstones_of_a_list(&engine, seeks)), [50 * 99, 2 * 99]);
-}
-
-#[test]
-fn removed_rows_are_swept_out_of_the_files() {
-    let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
-    litter(&engine, true);
-    let began = std::time::Instant::now();
-    while tombstones_of_a_list(&engine, false) > 0 {
-        assert!(began.elapsed().as_secs() < 60, "the tombstones stay");
-        std::thread::yield_now();
-    }
-}
-
-#[test]
-fn a_sweep_beside_another_tenant_leaves_the_files_between_the_two() {
-    let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
-    let put = |key: Vec<u8>, value: Bytes| {
-        let mut batch = Batch::default();
-        batch.put(Family::Kv, key, value);
-        engine.write(&batch).unwrap();
-    };
-    (0..60).for_each(|key| put(vec![b'm', key], incompressible(key.into(), 1 << 20)));
-    engine.compact().unwrap();
-    let resting = || {
-        let files = engine.current().db.live_files().unwrap().into_iter();
-        std::collections::BTreeSet::from_iter(files.filter(|file| file.size > 1 << 20).map(|file| file.name))
-    };
-    let before = resting();
-    put(b"z".to_vec(), Bytes::new());
-    litter(&engine, true);
-    let began = std::time::Instant::now();
-    while tombstones_of_a_list(&engine, false) > 0 {
-        assert!(began.elapsed().as_secs() < 60, "the tombstones stay");
-        std::thread::yield_now();
-    }
-    assert!(before.len() > 4, "{before:?}");
-    assert_eq!(resting(), before);
 }
 
 #[test]
@@ -413,8 +339,8 @@ fn a_few_rows_cause_no_large_rewrite() {
         let live = || engine.current().db.live_files().unwrap();
         let before = live();
 
-        // Four files in level 0 start a compaction. Tiny ones would only be merged with each other.
-        (0..4).for_each(|_| put(&mut touched.into_iter(), 64 << 10));
+        // These files in level 0 start a compaction. Tiny ones would only be merged with each other.
+        (0..options::LEVEL0_FILES_DUE).for_each(|_| put(&mut touched.into_iter(), 64 << 10));
         let began = Instant::now();
         while live().iter().any(|file| file.level == 0) {
             assert!(began.elapsed() < Duration::from_secs(180), "level 0 stays: {:?}", live());

@@ -28,7 +28,7 @@ const FILES_PER_RATE: u64 = 4;
 
 /// Files of level 0 from which each tenant has those rates for itself, each for half as many
 /// files. So the one that writes most waits before all do.
-const FILES_OF_BULK: u64 = 12;
+pub(super) const FILES_OF_BULK: u64 = 12;
 
 /// Counts the bytes that one engine writes.
 #[derive(Default)]
