@@ -40,7 +40,7 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 .PHONY: run next build env dist manifests programs t test test-release test-semver test-rust test-go test-etcd test-apiserver \
   test-operator test-faults test-systemd test-packages test-install test-moments test-clients test-sources \
-  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-fleet bench-crowd bench-progress bench-large bench-instructions soak fuzz sim sim-backup sim-disasters sim-life sim-undo lint \
+  tools etcd-tools kubernetes-tools helm etcd bench bench-smoke bench-transfers bench-restores bench-inside bench-fleet bench-crowd bench-progress bench-age bench-large bench-instructions soak fuzz sim sim-backup sim-disasters sim-life sim-undo lint \
   prebuilt rocksdb needs needs-go needs-linters needs-container needs-fuzz needs-nextest needs-deny needs-semver-checks
 
 # Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
@@ -287,6 +287,9 @@ bench-crowd: build etcd-tools
 
 bench-progress: build etcd-tools
 	$(FLEET) TestProgress
+
+bench-age: build etcd-tools
+	$(FLEET) TestAge
 
 soak: build etcd-tools
 	mkdir -p target/bench

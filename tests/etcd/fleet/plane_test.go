@@ -34,6 +34,19 @@ type placement struct {
 	LeavesCompactions bool
 }
 
+func (at placement) credentials() *tls.Config {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(must(os.ReadFile(at.CA)))
+	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{must(tls.LoadX509KeyPair(at.Cert, at.Key))}}
+}
+
+func (at placement) connect(credentials *tls.Config) *clientv3.Client {
+	return must(clientv3.New(clientv3.Config{
+		Endpoints: at.Endpoints, Logger: zap.NewNop(), TLS: credentials,
+		DialKeepAliveTime: 30 * time.Second, DialKeepAliveTimeout: 10 * time.Second,
+	}))
+}
+
 // plane is one replayed control plane.
 type plane struct {
 	placement
@@ -73,15 +86,8 @@ func raise(number *atomic.Int64, to int64) {
 
 // startPlane connects, lists each resource and watches it. It creates the objects that are missing.
 func startPlane(p *profile, at placement) *plane {
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(must(os.ReadFile(at.CA)))
-	own := []tls.Certificate{must(tls.LoadX509KeyPair(at.Cert, at.Key))}
-	connect := func() *clientv3.Client {
-		return must(clientv3.New(clientv3.Config{
-			Endpoints: at.Endpoints, Logger: zap.NewNop(), TLS: &tls.Config{RootCAs: roots, Certificates: own},
-			DialKeepAliveTime: 30 * time.Second, DialKeepAliveTimeout: 10 * time.Second,
-		}))
-	}
+	credentials := at.credentials()
+	connect := func() *clientv3.Client { return at.connect(credentials) }
 	pl := &plane{placement: at, profile: p, resources: map[string]*resource{}}
 	var starting sync.WaitGroup
 	for name, recorded := range p.Resources {
