@@ -146,11 +146,14 @@ test-release: dist programs $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/relea
 	$(if $(BUILDS_CROSS),$(MAKE) -o dist test-arm64)
 	$(MAKE) test-semver
 
-# Upgrades cells of three from the last release, member by member and under load.
+# Upgrades cells of three from the last release, member by member and under load: by hand, and with
+# the chart.
 .PHONY: test-upgrade
-test-upgrade: programs etcd-tools $(CACHE)/released/$(LAST_RELEASE)/tenured
+test-upgrade: programs tools $(CACHE)/released/$(LAST_RELEASE)/tenured
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(LAST_RELEASE) \
 	  go test -C tests/etcd ./cluster ./restore -count=1 -p 1 -timeout 30m -run '^TestRoll$$|AnUpgrade$$'
+	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(LAST_RELEASE) \
+	  go test -C tests/apiserver ./platform -count=1 -timeout 30m -run '^TestUpgrade$$'
 
 # Runs the arm64 programs of `make dist` under qemu, on a data directory that amd64 wrote.
 .PHONY: test-arm64 needs-arm64 needs-skopeo

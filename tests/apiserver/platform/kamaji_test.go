@@ -61,8 +61,12 @@ func (c *cluster) dataStore(name string) dataStore {
 		return block.Bytes
 	}
 	harness.Equal(c.t, "driver", c.field(object, ".spec.driver"), "etcd")
-	spec := strings.Fields(c.field(object, ".spec.tlsConfig.certificateAuthority.certificate.content}{' '}{.spec.endpoints[*]"))
-	s := dataStore{name: name, endpoints: spec[1:], caPEM: string(must(base64.StdEncoding.DecodeString(spec[0])))}
+	inline, endpoints, _ := strings.Cut(c.field(object, ".spec.tlsConfig.certificateAuthority.certificate.content}{'|'}{.spec.endpoints[*]"), "|")
+	s := dataStore{name: name, endpoints: strings.Fields(endpoints), caPEM: string(must(base64.StdEncoding.DecodeString(inline)))}
+	// The released operators keep the CA file in a Secret.
+	if inline == "" {
+		s.caPEM = content("certificateAuthority.certificate")
+	}
 	s.ca = must(x509.ParseCertificate(first(s.caPEM)))
 	s.caKey = must(x509.ParsePKCS1PrivateKey(first(content("certificateAuthority.privateKey"))))
 	s.root = c.dial(s.endpoints, s.caPEM, content("clientCertificate.certificate"), content("clientCertificate.privateKey"))
