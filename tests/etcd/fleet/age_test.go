@@ -2,12 +2,14 @@ package fleet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"sync"
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"tenure.dev/tests/harness"
@@ -194,7 +196,10 @@ func (r *agingResource) write(count int, change func(i int) clientv3.Op) {
 // compact writes a key first, as a kube-apiserver does.
 func (r *agingResource) compact() {
 	revision := must(r.client.Put(context.Background(), "compact_rev_key", "")).Header.Revision
-	must(r.client.Compact(context.Background(), revision, clientv3.WithCompactPhysical()))
+	// The compaction goes on after a timeout.
+	if _, err := r.client.Compact(context.Background(), revision, clientv3.WithCompactPhysical()); !errors.Is(err, rpctypes.ErrTimeout) {
+		harness.Must(r.store.t, err)
+	}
 }
 
 func (r *agingResource) list(times int) {
