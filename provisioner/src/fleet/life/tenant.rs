@@ -288,9 +288,10 @@ mod tests {
 
     #[test]
     fn an_earlier_state_does_not_hand_a_later_suspension_to_the_operator() {
-        let by_hand = Profile { phase: TenantPhase::Suspended, ..Profile::default() };
-        let labels = [(OPERATOR_SUSPENSION_LABEL.to_string(), "true".to_string())].into();
-        let by_operator = Profile { labels, ..by_hand.clone() };
+        let mut by_hand = Profile::default();
+        by_hand.phase = TenantPhase::Suspended;
+        let mut by_operator = by_hand.clone();
+        by_operator.labels.insert(OPERATOR_SUSPENSION_LABEL.to_string(), "true".to_string());
         for (newest, is_by_hand) in [(by_hand, true), (by_operator.clone(), false)] {
             let mut restored = by_operator.clone();
             Guards { newest: vec![newest], ..Guards::default() }.apply_to(&mut restored);
