@@ -9,8 +9,9 @@ use super::throttle::{FILES_DELAYED, FILES_STOPPED};
 use crate::engine::batch::Family;
 
 /// Files in level 0 at which that level is compacted. RocksDB's default is 4. The early flushes of
-/// sweeps add up to half as many again, which must not make that compaction more frequent.
-pub(super) const LEVEL0_FILES_DUE: u16 = 6;
+/// sweeps add up to half as many again, and their rewritten rows fill some more. That must not make
+/// this compaction more frequent.
+pub(super) const LEVEL0_FILES_DUE: u16 = 7;
 
 /// Memory and threads of one engine.
 #[derive(Clone, Debug)]
@@ -110,7 +111,10 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     cf.set_level_zero_stop_writes_trigger(FILES_STOPPED.into());
     cf.set_level_compaction_dynamic_level_bytes(true);
     if family == Family::Kv {
-        cf.set_target_file_size_base(write_buffer_bytes as u64);
+        // A file of the last level keeps the tombstones that are newer than a view, and is written
+        // again when that view ends. So files are small in a small database.
+        cf.set_target_file_size_base(write_buffer_bytes as u64 / 8);
+        cf.set_target_file_size_multiplier(3);
     } else {
         // A flush brings few rows to these families, and a file of 64 MiB has millions. A
         // compaction of level 0 rewrites each file that it touches in the level below. So the files
