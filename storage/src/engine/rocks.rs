@@ -36,7 +36,7 @@ use self::cursor::RocksCursor;
 pub use self::options::RocksOptions;
 use self::options::{database_options, families, memtable_bytes};
 use self::pacing::Pacer;
-use self::rewrite::{Piece, PieceSize, WriteGate};
+use self::rewrite::{PieceSize, RangePiece, WriteGate};
 use self::sweep::{Sweeper, Swept};
 use self::throttle::{FILES_OF_BULK, Throttle};
 use self::verify::{QUICKLY, SLOWLY, open_copy, verify};
@@ -332,11 +332,12 @@ impl Swept for SweptDatabase {
             let mut from = lower.to_vec();
             for end in BTreeSet::from_iter(ends.chain([upper])) {
                 while from[..] < *end {
-                    let piece = Piece::read((&current.db, &current.gate), (family, current.handle(family)), &from, end);
+                    let piece =
+                        RangePiece::read((&current.db, &current.gate), (family, current.handle(family)), &from, end);
                     let piece = piece.map_err(fault)?;
                     from.clone_from(&piece.end);
                     let wanted = Some(piece).filter(|piece| wants(piece.size));
-                    is_whole &= wanted.map_or(Ok(true), Piece::write).map_err(fault)?;
+                    is_whole &= wanted.map_or(Ok(true), RangePiece::write).map_err(fault)?;
                     if !goes_on() {
                         return Ok(false);
                     }

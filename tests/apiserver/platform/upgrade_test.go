@@ -55,8 +55,8 @@ func TestUpgrade(t *testing.T) {
 	harness.Equal(t, "their Secrets", m.field("secrets", "..data"), secrets)
 	harness.Equal(t, "volumes", m.field("-n upgraded pvc", "..uid"), volumes)
 	harness.Equal(t, "reasons", m.field("tenants", `..conditions[?(@.type=="Ready")].reason`), "Active Suspended Active Active NotMoved Active Suspended")
-	// Kamaji restarts a plane for each change of the endpoints, and of the CA file. Only the DataStores
-	// of 0.1.0 get other endpoints.
+	// Kamaji restarts a plane for each change of the endpoints, and of the CA file. Only the
+	// DataStores of 0.1.0 get other endpoints.
 	wanted := map[bool]string{true: "2", false: "1"}[commit == "99702b7"]
 	harness.Equal(t, "lists of endpoints", m.sh("uniq ~/endpoints | wc -l"), wanted)
 	harness.Equal(t, "CA file", m.dataStore("default-plane").caPEM, store.caPEM)

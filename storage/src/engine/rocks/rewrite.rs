@@ -71,7 +71,7 @@ pub(super) struct PieceSize {
 }
 
 /// The first rows of a range. A database has one piece at a time.
-pub(super) struct Piece<'a> {
+pub(super) struct RangePiece<'a> {
     db: &'a DB,
     handle: &'a ColumnFamily,
     gate: &'a WriteGate,
@@ -81,7 +81,7 @@ pub(super) struct Piece<'a> {
     pub(super) end: Vec<u8>,
 }
 
-impl<'a> Piece<'a> {
+impl<'a> RangePiece<'a> {
     /// Reads the first piece of `[lower, upper)`, which is not empty.
     pub(super) fn read(
         (db, gate): (&'a DB, &'a WriteGate),
@@ -90,7 +90,7 @@ impl<'a> Piece<'a> {
         upper: &[u8],
     ) -> Result<Self, rocksdb::Error> {
         let size = PieceSize { rows: 0, bytes: 0, tombstones: 0 };
-        let mut piece = Piece { db, handle, gate, rows: Vec::new(), size, end: upper.to_vec() };
+        let mut piece = RangePiece { db, handle, gate, rows: Vec::new(), size, end: upper.to_vec() };
         // The record begins before the iterator, so each write is in one of them at least.
         let record =
             Record { family, lower: lower.to_vec(), upper: upper.to_vec(), changes: BTreeMap::new(), bytes: 0 };
@@ -139,7 +139,7 @@ impl<'a> Piece<'a> {
     }
 }
 
-impl Drop for Piece<'_> {
+impl Drop for RangePiece<'_> {
     fn drop(&mut self) {
         *self.gate.record.lock() = None;
     }

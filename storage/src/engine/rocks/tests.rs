@@ -339,7 +339,7 @@ fn a_few_rows_cause_no_large_rewrite() {
         let live = || engine.current().db.live_files().unwrap();
         let before = live();
 
-        // These files in level 0 start a compaction. Tiny ones would only be merged with each other.
+        // These files start a compaction. Tiny ones would only be merged with each other.
         (0..options::LEVEL0_FILES_DUE).for_each(|_| put(&mut touched.into_iter(), 64 << 10));
         let began = Instant::now();
         while live().iter().any(|file| file.level == 0) {
