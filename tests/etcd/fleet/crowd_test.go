@@ -77,6 +77,11 @@ func TestCrowdInARoll(t *testing.T) {
 	publish(t, rolled == len(stores) && planes == usual, "docs/reference/measurements.md", "roll", table+origin())
 }
 
+// awaitClients waits until the members have about as many connections as before a restart.
+func (s *store) awaitClients(before usage) {
+	harness.Await(s.t, "the clients", func() bool { return s.usage().files > sized(0.5, 0.98)*before.files })
+}
+
 // roll returns a row for each restarted member.
 func roll(t *testing.T, store hosting, planes int) (rows string) {
 	s := newStore(t, store, 3)
@@ -91,7 +96,7 @@ func roll(t *testing.T, store hosting, planes int) (rows string) {
 		}
 		stopped, stopping := time.Now(), l.take()
 		member.Start()
-		harness.Await(t, "the clients", func() bool { return s.usage().files > sized(0.5, 0.98)*before.files })
+		s.awaitClients(before)
 		back, starting := time.Now(), l.take()
 		row := fmt.Sprintf("| %s | %d | %d | %.1f | %.1f | %d | %d | %.0f | %.0f |\n", store, planes, i+1,
 			stopped.Sub(before.at).Seconds(), back.Sub(stopped).Seconds(), len(stopping.Writes)+len(starting.Writes),

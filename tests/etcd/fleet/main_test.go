@@ -2,8 +2,9 @@
 // kube-apiserver connects: one client for each resource, each with mutual TLS to every member.
 //
 // The tests measure what a control plane costs (`make bench-fleet`), how crowds get through
-// (`make bench-crowd`) and whether anything grows over hours (`make soak`). Those targets set
-// TENURE_FLEET=1. Without it, the same tests run a few control planes for some seconds.
+// (`make bench-crowd`), what age costs a list (`make bench-age`) and whether anything grows over
+// hours (`make soak`). Those targets set TENURE_FLEET=1. Without it, the same tests run a few
+// control planes for some seconds.
 //
 // Left out: the order of the requests within a phase of the recording.
 package fleet

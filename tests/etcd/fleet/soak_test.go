@@ -48,8 +48,10 @@ func TestSoak(t *testing.T) {
 			visiting, next = startLoad(t, s.settings("small", next, visitors)), next+visitors
 		}
 		if member := (step - steps/4) / 4; step == steps/4+4*member && member >= 0 && member < sized(1, s.size) {
+			before := s.usage()
 			harness.Equal(t, "exit status", s.members[member].Terminate().ExitCode(), 0)
 			s.members[member].Start()
+			s.awaitClients(before)
 		}
 		time.Sleep(time.Until(began.Add(length * time.Duration(step+1) / time.Duration(steps))))
 		seen, now := l.take(), s.usage()
