@@ -231,7 +231,10 @@ pub(crate) async fn suspend(target: &Target, format: Format, name: String) -> an
             return print_tenant(format, &cell.cell, Some(tenant));
         }
     }
-    bail!("the operator keeps resuming {name:?}: upgrade the operator, or set spec.state of the Tenant to Suspended")
+    bail!(
+        "{name:?} is not suspended, because the operator keeps resuming it: upgrade the operator if it is older than \
+         0.3.0, and give the Tenant's Namespace the label tenure.dev/suspended=true"
+    )
 }
 
 pub(crate) async fn compact(
