@@ -151,7 +151,7 @@ async fn end(scope: &mut TenantScope<'_>) -> Result<Reconciled, Problem> {
     };
     // The condition tells of the deletion.
     if let Err(Problem { message, .. }) = kept_up {
-        tracing::debug!(name = scope.object.name_any(), message, "keep up a tenant whose deletion waits");
+        tracing::warn!(name = scope.object.name_any(), message, "keep up a tenant whose deletion waits");
     }
     ended
 }
