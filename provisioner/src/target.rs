@@ -11,7 +11,7 @@ use tenure_provisioner::connect::TlsFiles;
 use tenure_provisioner::fleet::life::Witnesses;
 use tenure_units::without_passwords;
 
-/// Name of this machine's member while no cell is known. Output shows it, so `--cell` takes it.
+/// Name of this machine's member while no cell is known.
 const LOCAL: &str = "local";
 
 /// A mistake in the command line that only the command finds.
@@ -83,12 +83,22 @@ impl Target {
         }
         let known = self.known_cells()?;
         Ok(match self.cell.as_deref() {
-            None | Some(LOCAL) if known.cells.is_empty() => {
-                vec![Cell { name: LOCAL.to_string(), endpoints: vec![local_endpoint()], tls: TlsFiles::default() }]
-            }
-            Some(name) => vec![known.named(name)?.clone()],
-            None => known.cells,
+            None if !known.cells.is_empty() => known.cells,
+            name => vec![self.named(&known, name.unwrap_or(LOCAL))?],
         })
+    }
+
+    /// Returns the cell that output calls by this name, so that a printed command can be run.
+    /// Output calls a cell that is not known by its endpoints.
+    pub(crate) fn named(&self, known: &Cells, name: &str) -> Result<Cell, CellsError> {
+        let (endpoints, tls) = match known.named(name) {
+            Err(_) if name == LOCAL && known.cells.is_empty() => (vec![local_endpoint()], TlsFiles::default()),
+            Err(_) if name.starts_with("unix:") || name.starts_with("https://") => {
+                (name.split(',').map(str::to_string).collect(), self.tls())
+            }
+            found => return found.cloned(),
+        };
+        Ok(Cell { name: without_passwords(name), endpoints, tls })
     }
 
     /// Returns the flags that choose only this one of the chosen cells.

@@ -19,7 +19,7 @@ pub(super) async fn among_others(target: &Target, name: &str) -> anyhow::Result<
 }
 
 pub(super) async fn set(target: &Target, format: Format, name: &str, wanted: PlacementChange) -> anyhow::Result<()> {
-    let (mut cell, _) = among_others(target, name).await?;
+    let mut cell = CellClient::from(target.named(&target.known_cells()?, name)?.reach().await?);
     let placement = change(&mut cell, wanted).await?;
     let of = |used: String, most: Option<String>| format!("{used} of {}", most.as_deref().unwrap_or("any"));
     let (tenants, stored_bytes) = (hosted(&cell.status), cell.status.stored_bytes);

@@ -10,8 +10,8 @@ import (
 )
 
 // findings returns the remedies of `tenurectl check` by "CELL KIND", and whether it has passed.
-func (f *fleet) findings() (map[string]string, bool) {
-	said, failure := f.command("check", "-o", "json").Output()
+func (f *fleet) findings(flags ...string) (map[string]string, bool) {
+	said, failure := f.command(append([]string{"check", "-o", "json"}, flags...)...).Output()
 	var cells []struct {
 		Cell     string
 		Findings []struct{ Kind, Remedy string }
@@ -24,6 +24,23 @@ func (f *fleet) findings() (map[string]string, bool) {
 		}
 	}
 	return all, failure == nil
+}
+
+// TestCheckOfACellThatIsNotKnown runs the remedies that name a cell by its endpoint.
+func TestCheckOfACellThatIsNotKnown(t *testing.T) {
+	t.Parallel()
+	endpoint := "unix:" + startCell(t).sockets[0]
+	f := newFleet(t, nil)
+	f.must("tenant", "create", "acme", "--endpoint", endpoint)
+	f.must("cell", "capacity", endpoint, "--tenants", "1")
+	remedies, _ := f.findings("--endpoint", endpoint)
+	for _, kind := range []string{"no-backup", "capacity"} {
+		words := strings.Fields(strings.ReplaceAll(remedies[endpoint+" "+kind], "'", ""))
+		if !slices.Contains(words, endpoint) {
+			t.Fatalf("want a remedy for %s that names the endpoint, got %v", kind, remedies)
+		}
+		f.must(words[1:]...)
+	}
 }
 
 // TestCheck does one thing wrong after the other, and mends it with the command that it is told.
