@@ -100,6 +100,8 @@ func TestDeletedNamespace(t *testing.T) {
 	c.sh(`kubectl delete namespace shop --wait=false; kubectl delete deployment web -n shop --ignore-not-found`)
 	c.await(`kubectl annotate configmap busy -n cafe --overwrite at=$RANDOM; ! kubectl get namespace shop`)
 	c.sh(`kubectl annotate configmap busy -n cafe --overwrite at=last; tenurectl tenant compact acme`)
+	// A change has its time once the backup has the change.
+	c.await(`tenurectl tenant log acme namespace/shop --deletions | grep '^[0-9].* terminating '`)
 
 	page, err := os.ReadFile("../../docs/operations/deleted-objects.md")
 	harness.Must(t, err)
