@@ -137,14 +137,15 @@ test: programs tools
 # LAST_RELEASE is 0.2.0, from which the upgrades under load run once more.
 RELEASED = 99702b7
 LAST_RELEASE = 40c782e
-test-release: dist programs $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_RELEASE)/tenured
+# The released programs come first, because their builds replace what `dist` has compiled.
+test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_RELEASE)/tenured dist programs
+	$(MAKE) test-semver
+	$(if $(BUILDS_CROSS),$(MAKE) -o dist test-arm64)
 	rm -rf $(CACHE)/shipped && mkdir $(CACHE)/shipped
 	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(CACHE)/shipped --strip-components 1
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
-	  $(MAKE) -o programs TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
-	$(MAKE) -o programs TENURED=$(abspath $(CACHE))/shipped/tenured test-upgrade
-	$(if $(BUILDS_CROSS),$(MAKE) -o dist test-arm64)
-	$(MAKE) test-semver
+	  $(MAKE) -k -o programs TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
+	$(MAKE) -o programs -o tools TENURED=$(abspath $(CACHE))/shipped/tenured test-upgrade
 
 # Upgrades cells of three from the last release, member by member and under load: by hand, and with
 # the chart.
@@ -171,7 +172,7 @@ test-semver: rocksdb needs-semver-checks
 	  $(addprefix -p ,$(RELEASED_LIBRARIES))
 
 # The programs of a released commit, as its own `make dist` compiles them.
-$(CACHE)/released/%/tenured:
+$(CACHE)/released/%/tenured: | needs
 	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $*
 	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE)
 	mkdir -p $(@D) && tar -x -f $(CACHE)/before/dist/tenure-*-linux-*.tar.gz -C $(@D) --strip-components 1
