@@ -343,6 +343,7 @@ func TestRestoreIntoAServingCell(t *testing.T) {
 	r.must("cell", "cordon", "west")
 	r.must("cell", "capacity", "west", "--tenants", "1")
 	folder := r.lose("west", west)
+	east.saved()
 	has(t, fmt.Sprint(r.foundIn("east")), "unserved", folder, `"acme"`)
 	settings := func() string {
 		placement := decoded[map[string]any](r.fleet, "cell capacity east")

@@ -123,16 +123,21 @@ func (o *operator) awaitFirstCopies() {
 	})
 }
 
+// put closes its connection, because a client that dials again can complete an interrupted move.
 func put(t testing.TB, of account, key, value string) {
 	t.Helper()
-	_, err := of.client(t).Put(harness.Context(t), key, value)
+	client := of.client(t)
+	defer client.Close()
+	_, err := client.Put(harness.Context(t), key, value)
 	harness.Must(t, err)
 }
 
 // get returns the value of a key that must exist.
 func get(t testing.TB, of account, key string) string {
 	t.Helper()
-	got, err := of.client(t).Get(harness.Context(t), key)
+	client := of.client(t)
+	defer client.Close()
+	got, err := client.Get(harness.Context(t), key)
 	harness.Must(t, err)
 	if len(got.Kvs) == 0 {
 		t.Fatalf("there is no key %q", key)
