@@ -10,9 +10,12 @@ func unreadableValues(c *cluster) {
 	c.refused("expirationSeconds: Invalid value", applying(century))
 	c.refused("source.time: Invalid value", applying(colon))
 
-	// The definition of 0.2.0 has no maximum, so such objects exist.
+	// The definition of 0.2.0 has no maximum, so such objects exist. Older versions of
+	// Kubernetes do not check the format either.
 	path := "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/credentials/properties/expirationSeconds"
-	c.sh(`kubectl patch crd tenants.tenure.dev --type=json -p '[{"op": "remove", "path": "%s/maximum"}]'`, path)
+	for _, rule := range []string{"maximum", "format"} {
+		c.sh(`kubectl patch crd tenants.tenure.dev --type=json -p '[{"op": "remove", "path": "%s/%s"}]'`, path, rule)
+	}
 	c.await("", "kubectl apply --server-side --field-manager=test -f - > /dev/null <<'END'\n%s\nEND", century)
 	c.awaitProblem("tenant/century", "InvalidSpec", "3153600000")
 
