@@ -99,6 +99,7 @@ pub use crate::config::{AutoCompactionFlags, CellConfig, ClusterState, EngineFla
 pub use crate::identity::{ids, urls};
 pub use crate::member::comparisons::Agreement;
 pub use crate::member::health::{MemberHealth, MemberState, majority_lost, problems};
+pub use crate::member::inner::MOVE_KNOWN;
 pub use crate::membership::bootstrap::BootstrapError;
 pub use crate::open::{OpenError, Opening};
 pub use crate::status::MOVED;

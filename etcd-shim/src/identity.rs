@@ -67,6 +67,12 @@ impl ConnectionIdentity {
         }
     }
 
+    /// Returns whether the tenant that admitted the connection has moved to another cell, and this
+    /// cell has dropped its data.
+    pub(crate) fn is_left_behind(&self) -> bool {
+        matches!(&self.admitted, Admitted::By(tenant) if tenant.is_deleted() && tenant.reader().is_elsewhere())
+    }
+
     /// Returns the tenant's name.
     pub(crate) fn tenant(&self) -> &str {
         &self.tenant

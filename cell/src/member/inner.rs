@@ -53,7 +53,7 @@ const READ_GRACE: Duration = Duration::from_secs(1);
 
 /// Time until all members should have applied that a tenant has moved, and told its clients. Those
 /// repeat a refused request only once.
-const MOVE_KNOWN: Duration = Duration::from_millis(250);
+pub const MOVE_KNOWN: Duration = Duration::from_millis(250);
 
 /// The lane of commands that belong to no tenant.
 const CELL_LANE: u32 = 0;

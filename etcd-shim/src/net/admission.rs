@@ -312,6 +312,7 @@ impl Guest {
                         }
                     }
                     (None, None) => {}
+                    _ if name.is_left_behind() => return NoTenant::Moved,
                     (Some(_) | None, _) => return NoTenant::Gone,
                 }
             }

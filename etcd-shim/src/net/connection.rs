@@ -61,7 +61,7 @@ use crate::net::io::ping_guard::PingGuard;
 use crate::net::io::send_rate::{Receiver, SendRate};
 use crate::net::limits::ConnectionLimits;
 use crate::net::pass_on::{let_in, pass_on};
-use crate::net::refused_stream::{NotProcessed, is_of_other_cell};
+use crate::net::refused_stream::{NotProcessed, unless_of_other_cell};
 use crate::net::secure::{check_signers, secure};
 use crate::net::terms::{ListenerServices, Terms};
 use crate::net::when_woken::when_woken;
@@ -499,7 +499,7 @@ async fn served<S>(
     let upgraded = Arc::clone(&dispatch);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         let context = own.next_call(&identity, may_be_short(&request));
-        let dispatch = Arc::clone(&dispatch);
+        let (dispatch, identity) = (Arc::clone(&dispatch), Arc::clone(&identity));
         let open = open.open();
         let tenant = identity.tenant_in(&dispatch.services().cell);
         request.extensions_mut().insert(context);
@@ -507,8 +507,7 @@ async fn served<S>(
             if only_http2.is_some_and(|wanted| wanted != (request.version() == http::Version::HTTP_2)) {
                 return Err(NotProcessed::new());
             }
-            let response = dispatch.answer(request, tenant, open).await;
-            if is_of_other_cell(&response) { Err(NotProcessed::new()) } else { Ok(response) }
+            unless_of_other_cell(dispatch.answer(request, tenant, open).await, &identity).await
         }
     });
     let connection = pin!(async move {

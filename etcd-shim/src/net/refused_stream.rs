@@ -6,8 +6,10 @@
 
 use h2::Reason;
 use http::Response;
-use tenure_cell::MOVED;
-use tonic::Status;
+use tenure_cell::{MOVE_KNOWN, MOVED};
+use tonic::{Code, Status};
+
+use crate::identity::ConnectionIdentity;
 
 /// The error for a request that was not processed. The HTTP library sends the reason in it.
 #[derive(Debug, thiserror::Error)]
@@ -20,10 +22,29 @@ impl NotProcessed {
     }
 }
 
-/// Returns whether a response says that another cell has to answer the request. Such a response has
-/// its status in the headers, because there is no message.
-pub(crate) fn is_of_other_cell<B>(response: &Response<B>) -> bool {
+/// Returns the response, unless another cell has to answer the request.
+///
+/// A move ends by dropping the tenant's data, while requests may still be on their way. Such a
+/// request finds no tenant, so nothing was done for it either.
+pub(crate) async fn unless_of_other_cell<B>(
+    response: Response<B>,
+    identity: &ConnectionIdentity,
+) -> Result<Response<B>, NotProcessed> {
+    match refusal_in(&response) {
+        Some(status) if status.message() == MOVED => Err(NotProcessed::new()),
+        Some(status)
+            if matches!(status.code(), Code::PermissionDenied | Code::NotFound) && identity.is_left_behind() =>
+        {
+            // The box keeps the timer out of the future of every request.
+            Box::pin(tokio::time::sleep(MOVE_KNOWN)).await;
+            Err(NotProcessed::new())
+        }
+        Some(_) | None => Ok(response),
+    }
+}
+
+/// Returns the status of a response without a message, which has its status in the headers.
+fn refusal_in<B>(response: &Response<B>) -> Option<Status> {
     // Other responses, which are nearly all, have no such header.
-    response.headers().contains_key("grpc-message")
-        && Status::from_header_map(response.headers()).is_some_and(|status| status.message() == MOVED)
+    response.headers().contains_key("grpc-message").then(|| Status::from_header_map(response.headers()))?
 }

@@ -300,6 +300,13 @@ impl<E: Engine> StateMachine<E> {
             if let Notice::Tenant(tenant, TenantChange::Deleted) = notice
                 && let Some(known) = self.store.shared.tenant(*tenant)
             {
+                // A member that lags applies a move and the drop of the data in one batch. The
+                // tenant's clients must still learn that another cell serves them.
+                if let Some(record) = self.registry.names.get(&known.name).map(|id| &self.registry.tenants[id])
+                    && record.profile.has_left()
+                {
+                    known.show_profile(&record.profile.shown_with(&self.registry.defaults));
+                }
                 known.end();
             }
             if let Notice::Auth(tenant) = notice

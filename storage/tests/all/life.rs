@@ -169,6 +169,22 @@ fn a_record_is_renewed_while_its_tenant_moves_back() {
 }
 
 #[test]
+fn a_tenant_that_leaves_and_loses_its_data_in_one_batch_is_known_to_be_elsewhere() {
+    let mut cell = Cell::with_timeline(1);
+    let (moved, deleted) = (cell.create("acme"), cell.create("globex"));
+    let readers = [moved, deleted].map(|id| cell.reader(id));
+    let commands = [
+        Command::LeaseGrant { id: LeaseId(1), ttl_seconds: 60 },
+        Command::Tenant(TenantCommand::Pause { number: 1 }),
+        Command::Tenant(TenantCommand::Leave { number: 1, to: cell_at("east") }),
+        LifeCommand::Forward { to: None, drops_data: true }.into(),
+    ];
+    cell.apply_all(moved, commands);
+    cell.apply(deleted, Command::Tenant(TenantCommand::Delete)).result.unwrap();
+    assert_eq!(readers.map(|reader| (reader.is_deleted(), reader.is_elsewhere())), [(true, true), (true, false)]);
+}
+
+#[test]
 fn members_compare_leases_users_and_the_profile_too() {
     let add_role = |name: &str| Command::Auth(AuthCommand::AddRole { name: name.to_string() });
     let pairs = [

@@ -3,6 +3,8 @@ package restore
 import (
 	"context"
 	"fmt"
+	"io"
+	"net"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -15,6 +17,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"tenure.dev/tests/harness"
 )
@@ -174,6 +178,68 @@ func (u *user) check() {
 		}
 	}
 	u.t.Logf("%d writes, %d events, longest write and read %v", len(u.written), len(u.seen), u.longest)
+}
+
+// relay passes connections on to a cell. What clients send waits while the gate is locked.
+func relay(t testing.TB, url string, gate *sync.Mutex) string {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	harness.Must(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	pass := func(client net.Conn) {
+		defer client.Close()
+		server, err := net.Dial("tcp", strings.TrimPrefix(url, "https://"))
+		if err != nil {
+			return
+		}
+		defer server.Close()
+		go func() { _, _ = io.Copy(gated{server, gate}, client) }()
+		_, _ = io.Copy(client, server)
+	}
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			go pass(client)
+		}
+	}()
+	return "https://" + listener.Addr().String()
+}
+
+type gated struct {
+	io.Writer
+	gate *sync.Mutex
+}
+
+func (g gated) Write(bytes []byte) (int, error) {
+	g.gate.Lock()
+	defer g.gate.Unlock()
+	return g.Writer.Write(bytes)
+}
+
+// TestWriteOnItsWayDuringAMove has a write reach the old cell when that has dropped the data.
+func TestWriteOnItsWayDuringAMove(t *testing.T) {
+	t.Parallel()
+	west, east := startCell(t), startCell(t)
+	f := newFleet(t, map[string]*cell{"west": west, "east": east})
+	f.must("tenant", "create", "acme", "--cell", "west")
+	var gate sync.Mutex
+	acme := west.account("acme")
+	acme.url = relay(t, acme.url, &gate)
+	client := acme.client(t)
+	_, err := client.Put(harness.Context(t), "key", "early")
+	harness.Must(t, err)
+
+	gate.Lock()
+	written := make(chan error)
+	go func() {
+		_, err := client.Put(harness.Context(t), "key", "late")
+		written <- err
+	}()
+	f.must("tenant", "move", "acme", "--to-cell", "east")
+	gate.Unlock()
+	// On a very slow machine the old cell has closed the connection by now.
+	if err := <-written; status.Code(err) != codes.Unavailable {
+		harness.Must(t, err)
+		harness.Equal(t, "the value", get(t, east.account("acme"), "key"), "late")
+	}
 }
 
 // TestMove moves a tenant to and fro between two cells while a client uses it, which knows one of
