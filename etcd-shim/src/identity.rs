@@ -67,10 +67,9 @@ impl ConnectionIdentity {
         }
     }
 
-    /// Returns whether the tenant that admitted the connection has moved to another cell, and this
-    /// cell has dropped its data.
+    /// Returns [`Tenant::is_left_behind`] of the tenant that admitted the connection.
     pub(crate) fn is_left_behind(&self) -> bool {
-        matches!(&self.admitted, Admitted::By(tenant) if tenant.is_deleted() && tenant.reader().is_elsewhere())
+        matches!(&self.admitted, Admitted::By(tenant) if tenant.is_left_behind())
     }
 
     /// Returns the tenant's name.

@@ -116,6 +116,11 @@ impl Tenant {
         self.0.parts.reader.is_deleted()
     }
 
+    /// Returns whether the tenant has moved to another cell, and this cell has dropped its data.
+    pub fn is_left_behind(&self) -> bool {
+        self.is_deleted() && self.reader().is_elsewhere()
+    }
+
     /// Returns the time that reading threads have worked for the tenant since this member started.
     pub fn read_time(&self) -> Duration {
         Duration::from_nanos(self.0.parts.read_ns.load(Ordering::Relaxed))

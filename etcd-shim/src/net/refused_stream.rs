@@ -6,7 +6,9 @@
 
 use h2::Reason;
 use http::Response;
+use tenure_cell::error::CellError;
 use tenure_cell::{MOVE_KNOWN, MOVED};
+use tenure_storage::Refusal;
 use tonic::{Code, Status};
 
 use crate::identity::ConnectionIdentity;
@@ -32,9 +34,7 @@ pub(crate) async fn unless_of_other_cell<B>(
 ) -> Result<Response<B>, NotProcessed> {
     match refusal_in(&response) {
         Some(status) if status.message() == MOVED => Err(NotProcessed::new()),
-        Some(status)
-            if matches!(status.code(), Code::PermissionDenied | Code::NotFound) && identity.is_left_behind() =>
-        {
+        Some(status) if identity.is_left_behind() && has_found_no_tenant(&status) => {
             // The box keeps the timer out of the future of every request.
             Box::pin(tokio::time::sleep(MOVE_KNOWN)).await;
             Err(NotProcessed::new())
@@ -47,4 +47,10 @@ pub(crate) async fn unless_of_other_cell<B>(
 fn refusal_in<B>(response: &Response<B>) -> Option<Status> {
     // Other responses, which are nearly all, have no such header.
     response.headers().contains_key("grpc-message").then(|| Status::from_header_map(response.headers()))?
+}
+
+/// Locks and elections keep only the text of an error, and not its code.
+fn has_found_no_tenant(status: &Status) -> bool {
+    status.code() == Code::PermissionDenied
+        || status.message() == Status::from(CellError::from(Refusal::TenantNotFound)).message()
 }

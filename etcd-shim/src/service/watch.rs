@@ -368,11 +368,14 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Stream for WatchRes
         }
         this.hub_signal.register(task.waker());
         for _ in 0..SILENT_STEPS_MAX {
-            let advance = match this.advance(task) {
-                Ok(advance) => advance,
-                Err(status) => return Poll::Ready(Some(Err(status))),
-            };
-            if let Some(mut response) = this.next_response(task) {
+            let step = this.advance(task).map(|advance| (advance, this.next_response(task)));
+            // A replay takes dropped data for compacted, so this is checked after the step. The
+            // client resumes its watches at the other cell, which has the history.
+            if this.tenant.is_left_behind() {
+                return Poll::Ready(Some(Err(CellError::Moved.into())));
+            }
+            let (advance, response) = step?;
+            if let Some(mut response) = response {
                 this.collected_bytes += FRAME_HEADER_BYTES + response.encoded_len();
                 if this.collected_bytes >= ENCODER_BYTES {
                     this.collected_bytes = 0;

@@ -214,8 +214,9 @@ func (g gated) Write(bytes []byte) (int, error) {
 	return g.Writer.Write(bytes)
 }
 
-// TestWriteOnItsWayDuringAMove has a write reach the old cell when that has dropped the data.
-func TestWriteOnItsWayDuringAMove(t *testing.T) {
+// TestRequestsOnTheirWayDuringAMove has a write and a watch of history reach the old cell when that
+// has dropped the data.
+func TestRequestsOnTheirWayDuringAMove(t *testing.T) {
 	t.Parallel()
 	west, east := startCell(t), startCell(t)
 	f := newFleet(t, map[string]*cell{"west": west, "east": east})
@@ -224,10 +225,15 @@ func TestWriteOnItsWayDuringAMove(t *testing.T) {
 	acme := west.account("acme")
 	acme.url = relay(t, acme.url, &gate)
 	client := acme.client(t)
-	_, err := client.Put(harness.Context(t), "key", "early")
+	// The first watch opens the stream, which takes further watches until the connection ends.
+	first := client.Watch(harness.Context(t), "key")
+	early, err := client.Put(harness.Context(t), "key", "early")
 	harness.Must(t, err)
+	<-first
 
 	gate.Lock()
+	watched := make(chan clientv3.WatchResponse)
+	go func() { watched <- <-client.Watch(harness.Context(t), "key", clientv3.WithRev(early.Header.Revision)) }()
 	written := make(chan error)
 	go func() {
 		_, err := client.Put(harness.Context(t), "key", "late")
@@ -240,6 +246,9 @@ func TestWriteOnItsWayDuringAMove(t *testing.T) {
 		harness.Must(t, err)
 		harness.Equal(t, "the value", get(t, east.account("acme"), "key"), "late")
 	}
+	history := <-watched
+	harness.Must(t, history.Err())
+	harness.Equal(t, "the first event", string(history.Events[0].Kv.Value), "early")
 }
 
 // TestMove moves a tenant to and fro between two cells while a client uses it, which knows one of
