@@ -154,7 +154,8 @@ page_continuous-backup() {
   await eval "${BLOCKS[NEXT++]}"; next 3
   await tenurectl backup verify acme
   tenurectl tenant delete acme --yes; next; acme_is_whole
-  await tenurectl backup verify acme
+  # For a moment the command still verifies the tenant from before the deletion.
+  await eval 'tenurectl backup verify acme | grep "equal to the tenant"'
   next
   tenurectl tenant create acme-tenure-verify-1; next; acme_is_whole
 }
