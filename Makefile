@@ -16,7 +16,7 @@ export ROCKSDB_LIB_DIR = $(abspath $(CACHE))/rocksdb/$(ROCKSDB_VERSION)-$(shell 
 export ROCKSDB_STATIC = 1
 ROCKSDB = $(ROCKSDB_LIB_DIR)/librocksdb.a
 ARM64_ROCKSDB_LIB_DIR = $(abspath $(CACHE))/rocksdb/$(ROCKSDB_VERSION)-aarch64-cross
-# What conda-forge has compiled, where micromamba is installed. That saves half an hour. Optimized
+# What conda-forge has compiled, where micromamba is installed. That saves 20 minutes. Optimized
 # programs never link this RocksDB, and the full tier does not run this Kubernetes.
 ROCKSDB_RELEASE = $(firstword $(subst -, ,$(lastword $(subst +, ,$(ROCKSDB_VERSION)))))
 PACKAGES = cargo-nextest cargo-deny 'rocksdb=$(ROCKSDB_RELEASE)=*default' kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4
