@@ -117,7 +117,10 @@ impl<E: Engine> StateMachine<E> {
         shared.show_cell(&self.registry.cell);
         self.show_access();
         shared.timeline.store(Arc::new(self.registry.timeline.clone()));
-        shared.retain(|id| self.registry.tenants.contains_key(&id));
+        for dropped in shared.tenants().iter().filter(|known| !self.registry.tenants.contains_key(&known.id)) {
+            self.end(dropped);
+            shared.remove(dropped.id);
+        }
         for (id, Registered { row, profile, auth, .. }) in &self.registry.tenants {
             match shared.tenant(*id) {
                 Some(known) => {
@@ -143,6 +146,17 @@ impl<E: Engine> StateMachine<E> {
         *shared.defaults.write() = Arc::clone(&self.registry.defaults);
         self.show_arrivals();
         self.show_members();
+    }
+
+    /// Tells the readers of a tenant that its data is gone. A member that lags learns of a move and
+    /// of the dropped data at once, and must still tell the clients that another cell serves them.
+    fn end(&self, dropped: &StoredTenant) {
+        if let Some(record) = self.registry.names.get(&dropped.name).map(|id| &self.registry.tenants[id])
+            && record.profile.has_left()
+        {
+            dropped.show_profile(&record.profile.shown_with(&self.registry.defaults));
+        }
+        dropped.end();
     }
 
     fn show_access(&self) {
@@ -300,14 +314,7 @@ impl<E: Engine> StateMachine<E> {
             if let Notice::Tenant(tenant, TenantChange::Deleted) = notice
                 && let Some(known) = self.store.shared.tenant(*tenant)
             {
-                // A member that lags applies a move and the drop of the data in one batch. The
-                // tenant's clients must still learn that another cell serves them.
-                if let Some(record) = self.registry.names.get(&known.name).map(|id| &self.registry.tenants[id])
-                    && record.profile.has_left()
-                {
-                    known.show_profile(&record.profile.shown_with(&self.registry.defaults));
-                }
-                known.end();
+                self.end(&known);
             }
             if let Notice::Auth(tenant) = notice
                 && let Some(known) = self.store.shared.tenant(*tenant)

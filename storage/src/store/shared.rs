@@ -78,18 +78,8 @@ impl StoreShared {
         Replacing(&self.is_replacing)
     }
 
-    /// Drops the tenants for which `kept` returns false. Their readers get
-    /// [`Refusal::TenantNotFound`](crate::Refusal::TenantNotFound).
-    pub(crate) fn retain(&self, kept: impl Fn(TenantId) -> bool) {
-        let mut tenants = self.tenants.write();
-        tenants.by_id.retain(|id, tenant| {
-            kept(*id) || {
-                tenant.end();
-                false
-            }
-        });
-        let Tenants { by_id, by_name } = &mut *tenants;
-        by_name.retain(|_, id| by_id.contains_key(id));
+    pub(crate) fn tenants(&self) -> Vec<Arc<StoredTenant>> {
+        self.tenants.read().by_id.values().cloned().collect()
     }
 
     pub(crate) fn remove(&self, id: TenantId) {

@@ -19,6 +19,13 @@ impl Cell {
         cell
     }
 
+    fn install_snapshot_of(&mut self, leader: &Cell) {
+        let directory = tempfile::tempdir().unwrap();
+        let copy = directory.path().join("copy");
+        self.index = leader.machine.copier().write_to(&copy).unwrap();
+        self.machine.install(&copy, self.index).unwrap();
+    }
+
     fn profile(&self, tenant: TenantId) -> Profile {
         Profile::clone(&self.reader(tenant).profile())
     }
@@ -169,10 +176,12 @@ fn a_record_is_renewed_while_its_tenant_moves_back() {
 }
 
 #[test]
-fn a_tenant_that_leaves_and_loses_its_data_in_one_batch_is_known_to_be_elsewhere() {
+fn a_tenant_that_leaves_and_loses_its_data_in_one_batch_or_snapshot_is_known_to_be_elsewhere() {
     let mut cell = Cell::with_timeline(1);
     let (moved, deleted) = (cell.create("acme"), cell.create("globex"));
-    let readers = [moved, deleted].map(|id| cell.reader(id));
+    let mut lagging = Cell::new();
+    lagging.install_snapshot_of(&cell);
+    let members = [&cell, &lagging].map(|member| [moved, deleted].map(|id| member.reader(id)));
     let commands = [
         Command::LeaseGrant { id: LeaseId(1), ttl_seconds: 60 },
         Command::Tenant(TenantCommand::Pause { number: 1 }),
@@ -181,7 +190,10 @@ fn a_tenant_that_leaves_and_loses_its_data_in_one_batch_is_known_to_be_elsewhere
     ];
     cell.apply_all(moved, commands);
     cell.apply(deleted, Command::Tenant(TenantCommand::Delete)).result.unwrap();
-    assert_eq!(readers.map(|reader| (reader.is_deleted(), reader.is_elsewhere())), [(true, true), (true, false)]);
+    lagging.install_snapshot_of(&cell);
+    for readers in members {
+        assert_eq!(readers.map(|reader| (reader.is_deleted(), reader.is_elsewhere())), [(true, true), (true, false)]);
+    }
 }
 
 #[test]
