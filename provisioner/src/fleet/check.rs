@@ -53,6 +53,7 @@ async fn gather(reports: &[CellReport], cells: &[Cell]) -> Evidence {
             name: report.name.clone(),
             folder: report.backup_folder.clone(),
             tenants: report.tenants.clone()?,
+            ca_pem: report.status.ca_pem.clone(),
             now_seconds: report.status.now_ms / 1_000,
             ..CellEvidence::default()
         })

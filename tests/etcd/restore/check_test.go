@@ -43,6 +43,18 @@ func TestCheckOfACellThatIsNotKnown(t *testing.T) {
 	}
 }
 
+// TestCheckRightAfterALoss runs before the lost cell's folder has stopped looking alive.
+func TestCheckRightAfterALoss(t *testing.T) {
+	r := newRegion(t)
+	west := r.found("west")
+	west.host("acme", "value")
+	r.lose("west", west)
+	r.found("west").saved()
+	r.follow(r.problem("west", "unserved"))
+	r.must(r.restoring("west")...)
+	r.awaitPass()
+}
+
 // TestCheck does one thing wrong after the other, and mends it with the command that it is told.
 func TestCheck(t *testing.T) {
 	t.Parallel()

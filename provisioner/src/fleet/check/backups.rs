@@ -7,7 +7,7 @@ use tenure_archive::summary::StayEnd;
 
 use super::finding::Finding;
 use crate::fleet::cell::Reached;
-use crate::fleet::life::{Evidence, KnownState, Newest, TenantLife, is_recent, named};
+use crate::fleet::life::{Evidence, KnownState, Newest, TenantLife, has_ca_of, is_recent, named};
 use crate::fleet::members::is_without_backup;
 use crate::fleet::retry::call;
 use crate::output::moment;
@@ -66,6 +66,8 @@ pub(super) fn of_folders(evidence: &Evidence, lives: &[TenantLife<'_>]) -> Vec<(
             continue;
         };
         let is_written = is_recent(folder, cell.now_seconds);
+        // A cell that replaces a lost one has its CA, and may start within seconds of the loss.
+        let is_replaced = evidence.cells.iter().any(|known| has_ca_of(known, folder) == Some(true));
         let mut add = |finding| all.push((cell.name.clone(), finding));
         let lost = unserved.remove(name).unwrap_or_default();
         if let Some(states) = doubled.remove(name).filter(|_| is_written) {
@@ -77,14 +79,14 @@ pub(super) fn of_folders(evidence: &Evidence, lives: &[TenantLife<'_>]) -> Vec<(
             add(Finding::problem("duplicate", what, LIST_CELLS.to_string()));
         } else if owner.is_some() {
             lost.iter().map(|state| missing_in_cell(state, lives)).for_each(add);
-        } else if is_written && !lost.is_empty() {
+        } else if is_written && !is_replaced && !lost.is_empty() {
             let what =
                 format!("a cell that is not known has written the folder {name} until {until}, with {}", names(&lost));
             add(Finding::note("unserved", what, LIST_CELLS.to_string()));
         } else if !lost.is_empty() {
             let what = format!(
                 "no cell serves {}, of the folder {name}, which ends at {until}: restore that cell as in \
-                 disaster-recovery.md",
+                 disaster-recovery.md, or add that cell with tenurectl cell add if it runs",
                 names(&lost)
             );
             add(Finding::problem("unserved", what, LIST_CELLS.to_string()));
