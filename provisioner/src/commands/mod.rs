@@ -54,7 +54,7 @@ fn left_by_interrupt(command: &Commands) -> Option<String> {
         ),
         Commands::Tenant(TenantCommands::Restore { name, args }) => or_cancel(args.new_name.as_ref().unwrap_or(name)),
         Commands::Tenant(TenantCommands::Import { name, .. }) => {
-            format!("the import ends only with --cut-over; {}", or_cancel(name))
+            format!("the import is unfinished until a run with --cut-over succeeds; {}", or_cancel(name))
         }
         Commands::Tenant(TenantCommands::Undelete { name, .. }) => or_cancel(name),
         Commands::Tenant(TenantCommands::Clone { name, .. }) => {

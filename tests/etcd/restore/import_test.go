@@ -48,7 +48,7 @@ func TestImport(t *testing.T) {
 	second := c.follow(args...)
 	second.await("has caught up")
 	harness.Must(t, second.cmd.Process.Signal(os.Interrupt))
-	second.await("only with --cut-over; the same command goes on from here")
+	second.await("with --cut-over succeeds; the same command goes on from here")
 	if strings.Contains(second.said(), "begins again") {
 		t.Errorf("the second command did not continue:\n%s", second.said())
 	}

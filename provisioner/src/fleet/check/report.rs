@@ -179,8 +179,11 @@ impl CellReport {
             self.note("capacity", what.to_string(), remedy);
         }
         for restore in member.restores().await? {
-            let what =
-                format!("{:?} is being written, {} keys so far, or that was abandoned", restore.name, restore.keys);
+            let what = format!(
+                "{:?} is being written, {} keys so far, or that was abandoned: to go on, repeat the import, move or \
+                 restore, because --cancel deletes what has arrived",
+                restore.name, restore.keys
+            );
             self.add("transfer", what, &format!("tenant restore {} --cancel", restore.name));
         }
         for tenant in &tenants {
