@@ -4,6 +4,8 @@
 use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use prost::Message;
+use tenure_storage::TenantCommand;
+use tenure_storage::profile::WHEN_FULL_LABEL;
 use tokio_stream::StreamExt;
 use tonic::body::Body;
 use tonic::codegen::Service;
@@ -161,6 +163,11 @@ async fn a_request_is_checked_before_its_size() {
 #[tokio::test]
 async fn a_write_that_does_not_fit_the_quota_raises_the_alarm() {
     let full = TestCell::with_quota(13 * 4096).await;
+    // With the newest rules, a tenant of a shared cell gets the alarm only if it asks for that.
+    full.context().cell.expect_timeline().await;
+    let labels = vec![(WHEN_FULL_LABEL.to_string(), Some("alarm".to_string()))];
+    let update = Command::Tenant(TenantCommand::Update { limits: Vec::new(), labels });
+    full.tenant("default").for_cell().propose(update).await.unwrap().result.unwrap();
     let kv = Grpc(KvService::new(full.context()));
     let put = |key: &'static str| PutRequest { key: key.into(), value: vec![0; 4096].into(), ..Default::default() };
     let mut puts = 0;
