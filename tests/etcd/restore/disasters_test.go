@@ -211,13 +211,11 @@ func TestUndeleteInARebuiltCell(t *testing.T) {
 	west.saved()
 	r.must("tenant", "delete", "acme", "--yes")
 	folder := west.saved()
-	// The last two catalogs never expire, and each start writes one.
 	west.Flags = []string{"--backup-retention=2s"}
-	for range 3 {
-		west.Restart()
-		west.saved()
-	}
+	west.Restart()
 	harness.Await(t, "the expiry of the deletion", func() bool {
+		// The last two catalogs never expire, and each changed label writes one.
+		west.run("tenant", "labels", "default", "changed="+west.moment())
 		type listed struct{ Name, Backup string }
 		return !slices.Contains(decoded[struct{ Tenants []listed }](r.fleet, "backup list").Tenants, listed{"acme", folder})
 	})
