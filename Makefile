@@ -70,9 +70,10 @@ cell-programs: rocksdb
 demo: needs-go cell-programs kubernetes
 	@PATH="$(CELL_PATH):$$PATH" exec demo/run.sh
 
-# Runs the demo, and writes what it shows into docs/images and docs/start/demo.md, with Chromium.
+# Runs the demo, and writes what it shows into docs/images and docs/start/demo.md. It needs
+# Chromium and Prometheus.
 pictures: needs-go cell-programs kubernetes
-	PATH="$(CELL_PATH):$$PATH" demo/pictures.py
+	PATH="$(CELL_PATH):$$PATH" python3 -B demo/pictures.py
 
 # Copies the main figures of docs/benchmarks.md into the README and docs/start/comparison.md. It
 # also removes the lines below tables that repeat the page's commit.

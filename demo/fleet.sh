@@ -35,7 +35,8 @@ await() {
 
 # Starts a member with the command that `tenurectl cell init` has printed for it.
 start_member() {
-  eval "start $1 $(grep -e "--name $1 " members)" '--backup "file://$PWD/backup" --backup-key-file backup.key'
+  eval "start $1 $(grep -e "--name $1 " members)" '--backup "file://$PWD/backup" --backup-key-file backup.key' \
+    "--listen-metrics-urls http://$NET.${1#m}:2381"
 }
 
 start_cell() {

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the demo, and puts what it shows into the README and the manual. `make pictures` runs it.
 
-It writes docs/images/demo.svg, docs/images/report.png, and the output in docs/start/demo.md.
+It writes the pictures in docs/images, and the output in docs/start/demo.md.
 """
 
 import os
@@ -12,6 +12,8 @@ import sys
 import tempfile
 from html import escape
 from pathlib import Path
+
+import dashboard
 
 DEMO = Path(__file__).resolve().parent
 DOCS = DEMO.parent / "docs"
@@ -49,8 +51,14 @@ def photograph(browser: str, url: str, picture: Path) -> None:
 
 def main() -> None:
     browser = shutil.which("chromium") or sys.exit("tenure: install chromium first")
+    if not shutil.which("prometheus"):
+        sys.exit("tenure: install prometheus first")
+    net = os.environ.setdefault("DEMO_NET", "127.0.7")
     output = ""
-    with subprocess.Popen([DEMO / "run.sh"], stdout=subprocess.PIPE, text=True) as demo:
+    with (
+        dashboard.scraping(net) as prometheus,
+        subprocess.Popen([DEMO / "run.sh"], stdout=subprocess.PIPE, text=True) as demo,
+    ):
         try:
             for line in demo.stdout or []:
                 print(line, end="", flush=True)
@@ -59,6 +67,7 @@ def main() -> None:
                     break
             report = re.search(r"The report is (file://.*)", output) or sys.exit("tenure: the demo has failed")
             photograph(browser, report[1], DOCS / "images/report.png")
+            (DOCS / "images/dashboard.svg").write_text(dashboard.draw(prometheus), encoding="utf-8")
         finally:
             demo.terminate()
 
