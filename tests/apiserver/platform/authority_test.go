@@ -55,6 +55,8 @@ func TestReplacedCA(t *testing.T) {
 	m.sh(`cd; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ca.key -out ca.crt -subj /CN=new -days 365
 		%s`, strings.ReplaceAll(blocks("operations/operator-certificates.md", "sh replace")[0], "-n tenure ", "-n signed "))
 	awaitStage("Trusting", "pod signed-a/kube-apiserver.* has to restart")
+	stage := m.sh("%s", blocks("operations/operator-certificates.md", "sh stage")[0])
+	harness.Equal(t, "the stage in "+stage, strings.HasPrefix(stage, "Trusting "), true)
 	reconnect("1")
 	awaitStage("Trusting", "has to restart")
 	stop()
