@@ -26,6 +26,9 @@ RPATH = -Clink-arg=-Wl,-rpath,$(PREBUILT)/lib
 export PATH := $(PATH):$(PREBUILT)/bin:$(abspath $(CACHE))/cargo-tools/bin
 # Cargo in the dev profile. It links the system's OpenSSL, because compiling one takes minutes.
 CARGO = $(if $(HAS_PREBUILT),env -u ROCKSDB_STATIC ROCKSDB_LIB_DIR=$(PREBUILT)/lib RUSTFLAGS="$$RUSTFLAGS $(RPATH)") OPENSSL_NO_VENDOR=1 cargo
+# Tools are not optimized, because that would take minutes and save seconds.
+CARGO_INSTALL = CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --debug \
+  --config profile.dev.debug=false --config profile.dev.debug-assertions=false
 # Go compiles faster without what only a debugger reads.
 export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -gcflags=all=-dwarf=false -ldflags=-s
 # With this package selected, a part of the workspace is built with the features of the whole.
@@ -91,7 +94,7 @@ needs-mdbook:
 	@[ -x $(MDBOOK)/bin/mdbook -a -x $(MDBOOK)/bin/mdbook-mermaid ] \
 	  || { command -v micromamba >/dev/null && rm -rf $(MDBOOK) \
 	    && micromamba create -q -y -p $(MDBOOK) --override-channels -c conda-forge $(subst @,=,$(MDBOOK_PACKAGES)); } \
-	  || CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --root $(MDBOOK) $(MDBOOK_PACKAGES)
+	  || $(CARGO_INSTALL) --root $(MDBOOK) $(MDBOOK_PACKAGES)
 
 # Builds optimized programs into RELEASE.
 build: $(ROCKSDB)
@@ -240,6 +243,9 @@ test-operator: programs tools
 # Builds the programs that the Go tests run, and the library that fault tests load between a member
 # and its operating system.
 tools: etcd-tools kubernetes-tools
+
+# Go's compiler and linker otherwise spend much of their time collecting garbage.
+etcd etcd-tools helm kubernetes kubernetes-tools lint: export GOGC = 400
 
 kubernetes-tools: helm kubernetes
 	$(if $(TENURE_FULL),GOBIN=$(abspath $(TENURE_TOOLS)) go install github.com/k3s-io/kine@v0.17.6)
@@ -422,7 +428,7 @@ needs-linters:
 	fi
 
 needs-nextest needs-deny needs-semver-checks: needs-%: prebuilt
-	@command -v cargo-$* >/dev/null || CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --root $(CACHE)/cargo-tools cargo-$*
+	@command -v cargo-$* >/dev/null || $(CARGO_INSTALL) --root $(CACHE)/cargo-tools cargo-$*
 
 needs-container:
 	@command -v debootstrap >/dev/null && command -v systemd-nspawn >/dev/null \
