@@ -11,7 +11,9 @@ export TENURED = $(CARGO_TARGET_DIR)/debug/tenured
 RELEASE = $(CARGO_TARGET_DIR)/release
 # RocksDB is built once and by itself (storage/rocksdb.sh). Each version of it, and each change of
 # its settings, has a directory of its own.
-ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/version = "\(.*\)"/\1/p;}' Cargo.lock)-$(shell cksum < storage/rocksdb.sh | cut -d ' ' -f 1)
+PRINT_ROCKSDB_CRATE = sed -n '/^name = "librocksdb-sys"/{n;s/version = "\(.*\)"/\1/p;}'
+ROCKSDB_SETTINGS := $(shell cksum < storage/rocksdb.sh | cut -d ' ' -f 1)
+ROCKSDB_VERSION := $(shell $(PRINT_ROCKSDB_CRATE) Cargo.lock)-$(ROCKSDB_SETTINGS)
 export ROCKSDB_LIB_DIR = $(abspath $(CACHE))/rocksdb/$(ROCKSDB_VERSION)-$(shell uname -m)
 export ROCKSDB_STATIC = 1
 ROCKSDB = $(ROCKSDB_LIB_DIR)/librocksdb.a
@@ -175,10 +177,12 @@ test-semver: rocksdb needs-semver-checks
 	$(CARGO) semver-checks --baseline-rev $(LAST_RELEASE) --release-type minor --default-features \
 	  $(addprefix -p ,$(RELEASED_LIBRARIES))
 
-# The programs of a released commit, as its own `make dist` compiles them.
-$(CACHE)/released/%/tenured: | needs
+# The programs of a released commit, as its own `make dist` compiles them. A release with today's
+# version of RocksDB links today's library.
+$(CACHE)/released/%/tenured: | $(ROCKSDB)
 	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $*
-	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE)
+	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE) \
+	  ROCKSDB_VERSION=$$($(PRINT_ROCKSDB_CRATE) $(CACHE)/before/Cargo.lock)-$(ROCKSDB_SETTINGS)
 	mkdir -p $(@D) && tar -x -f $(CACHE)/before/dist/tenure-*-linux-*.tar.gz -C $(@D) --strip-components 1
 
 programs: rocksdb
