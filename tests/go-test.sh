@@ -2,30 +2,42 @@
 # Runs Go tests: go-test.sh MODULE/PACKAGE… The package `...` stands for all of a module. Prints a
 # line for each package, the slowest tests, and last what failed. The whole output is in LOGS.
 #
-# In the small tier packages run side by side. In the full one each has the machine to itself,
-# because some tests keep all processors busy.
+# Packages run side by side. In the full tier etcd/cluster has the machine to itself, because its
+# tests keep all processors busy, or fail at an election that they have not caused.
 set -uo pipefail
 cd "$(dirname "$0")" || exit
 LOGS=$(mktemp -d -t tenure-go-test.XXXX)
+# The tests, etcd and Kubernetes then spend less time collecting garbage.
+export GOGC=300
 
-# Tests the packages of one module. `make lint` runs go vet, and `make test-clients` runs the
-# package `libraries`, whose clients it installs.
-test_module() {
-  # The clusters of the operator mostly wait. Cells lose their leaders beside too many other tests.
-  local packages flags=(-p 3 -parallel 3 -timeout 20m)
-  [ "$1" != apiserver ] || flags=(-p 2 -parallel 5 -timeout 20m)
-  [ "${TENURE_FULL:-}" != 1 ] || flags=(-p 1 -parallel 2 -timeout 60m)
-  mapfile -t packages < <(go list -C "$1" "${@:2}" | grep -v '/libraries$')
-  go test -C "$1" -count=1 -vet=off -v "${flags[@]}" "${packages[@]}" 2>&1 | tee "$LOGS/$1.log" |
-    grep --line-buffered -E $'^(ok  |FAIL)\t' || mv "$LOGS/$1".{log,failed}
+# Prints the chosen packages of a module. The longest come first, so that the run does not end with
+# one of them alone. `make test-clients` runs the package `libraries`, whose clients it installs.
+packages_of() {
+  local all longest='/(restore|platform)$'
+  all=$(printf '%s\n' "${@:2}" | sed -n "s|^$1/|./|p" | xargs -r go list -C "$1") || return
+  grep -E "$longest" <<< "$all"
+  grep -vE "$longest|/libraries$" <<< "$all" || true
 }
 
-for module in apiserver etcd; do
-  mapfile -t patterns < <(printf '%s\n' "$@" | sed -n "s|^$module/|./|p")
-  ((${#patterns[@]} == 0)) || test_module "$module" "${patterns[@]}" &
-  [ "${TENURE_FULL:-}" != 1 ] || wait
-done
-wait
+# Tests the packages on standard input: test_packages LOG MODULE FLAG… `make lint` runs go vet.
+test_packages() {
+  xargs -r go test -C "$2" -count=1 -vet=off -v "${@:3}" 2>&1 | tee "$LOGS/$1.log" |
+    sed -nuE $'/^(ok  |FAIL)\t/p' || mv "$LOGS/$1".{log,failed}
+}
+
+apiserver=$(packages_of apiserver "$@") && etcd=$(packages_of etcd "$@") || exit
+if [ "${TENURE_FULL:-}" = 1 ]; then
+  test_packages apiserver apiserver -p 2 -parallel 2 -timeout 90m <<< "$apiserver" &
+  grep -v '/cluster$' <<< "$etcd" | test_packages etcd etcd -p 1 -parallel 2 -timeout 60m
+  wait
+  grep '/cluster$' <<< "$etcd" | test_packages cluster etcd -parallel 2 -timeout 60m
+else
+  # Most tests wait for timers, but cells lose their leaders beside too many other tests.
+  test_packages apiserver apiserver -p 3 -parallel 4 -timeout 20m <<< "$apiserver" &
+  grep '/restore$' <<< "$etcd" | test_packages restore etcd -parallel 4 -timeout 20m &
+  grep -v '/restore$' <<< "$etcd" | test_packages etcd etcd -p 2 -parallel 3 -timeout 20m
+  wait
+fi
 
 # A machine may be unable to cut the power, which must not pass for a test of it.
 grep -hoE 'no power was cut: .*' "$LOGS"/* | sort -u | sed 's/^/SKIPPED: /'

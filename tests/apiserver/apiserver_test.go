@@ -71,6 +71,7 @@ func TestMain(m *testing.M) { harness.Main(m) }
 
 // The life of two control planes, in the order of its events. Each step builds on those before.
 func TestTwoControlPlanes(t *testing.T) {
+	t.Parallel()
 	server := harness.StartTenured(t, []string{"acme", "globex", "idle"})
 	acme := startControlPlane(t, "acme", "acme", server.Endpoints["acme"])
 	globex := startControlPlane(t, "globex", "globex", server.Endpoints["globex"])

@@ -24,6 +24,7 @@ func (c customer) prints(script string, patterns ...string) string {
 
 // TestLookingInside asks what happened in a control plane, and applies what tenant show prints.
 func TestLookingInside(t *testing.T) {
+	t.Parallel()
 	c := startCustomer(t)
 	c.sh(`kubectl apply -f testdata/baskets.yaml; kubectl wait --for condition=established crd/baskets.example.com
 		kubectl apply -f testdata/shop.yaml; kubectl config set-context --current --namespace shop

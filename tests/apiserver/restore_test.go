@@ -29,6 +29,7 @@ import (
 // while both run, and to another tenant by a snapshot. Its clients go on with the resource versions
 // that they know: they list, update, and resume a watch.
 func TestControlPlaneMovesIn(t *testing.T) {
+	t.Parallel()
 	etcd := harness.StartEtcd(t)
 	// Without a watch cache for them, watches of configmaps may begin at any revision of the store.
 	flags := []string{"--etcd-servers=" + etcd.Endpoint(), "--etcd-compaction-interval=0", "--watch-cache-sizes=configmaps#0"}

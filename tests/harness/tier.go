@@ -42,9 +42,10 @@ func Number(t testing.TB, name string, otherwise int) int {
 }
 
 // Tuning returns variables for the processes that a test starts. In the small tier tenured has
-// short periods, and programs in Go collect garbage less often. The full tier tests the defaults.
+// short periods, and the full tier tests the defaults. Programs in Go get the GOGC of go-test.sh.
 func Tuning() []string {
-	return ByTier([]string{"ETCD_PEER_HEALTHY_AFTER=500ms", "ETCD_BACKUP_INTERVAL=1s", "GOGC=300"}, nil)
+	periods := ByTier([]string{"ETCD_PEER_HEALTHY_AFTER=500ms", "ETCD_BACKUP_INTERVAL=1s"}, nil)
+	return append(periods, "GOGC="+os.Getenv("GOGC"))
 }
 
 // Throttle slows down a loop of requests in the small tier, because it would take the processors
