@@ -143,15 +143,23 @@ test: programs tools
 # LAST_RELEASE is 0.2.0, from which the upgrades under load run once more.
 RELEASED = 99702b7
 LAST_RELEASE = 40c782e
+SHIPPED = $(abspath $(CACHE))/shipped
 # The released programs come first, because their builds replace what `dist` has compiled.
-test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_RELEASE)/tenured dist programs
-	$(MAKE) test-semver
+test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_RELEASE)/tenured programs
+	$(MAKE) dist ARCHITECTURES=$(NATIVE)
+	rm -rf $(SHIPPED) && mkdir $(SHIPPED)
+	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(SHIPPED) --strip-components 1
+	$(MAKE) -k -j2 release-suites release-builds
 	$(if $(BUILDS_CROSS),$(MAKE) -o dist test-arm64)
-	rm -rf $(CACHE)/shipped && mkdir $(CACHE)/shipped
-	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(CACHE)/shipped --strip-components 1
+
+.PHONY: release-suites release-builds
+release-suites:
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
-	  $(MAKE) -k -o programs TENURED=$(abspath $(CACHE))/shipped/tenured test-rust test-go
-	$(MAKE) -o programs -o tools TENURED=$(abspath $(CACHE))/shipped/tenured test-upgrade
+	  $(MAKE) -k -j1 -o programs TENURED=$(SHIPPED)/tenured test-upgrade test-rust test-go
+
+# These only compile, in the time that the suites spend waiting.
+release-builds:
+	chrt --idle 0 $(MAKE) -k -j1 test-semver $(if $(BUILDS_CROSS),dist)
 
 # Upgrades cells of three from the last release, member by member and under load: by hand, and with
 # the chart.
