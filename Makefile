@@ -150,6 +150,10 @@ test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_REL
 	rm -rf $(SHIPPED) && mkdir $(SHIPPED)
 	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(SHIPPED) --strip-components 1
 	$(MAKE) -k -j2 release-suites release-builds
+	for program in tenured tenurectl tenure-operator; do \
+	  tar -x -O -f $(DIST)/tenure-*-linux-*.tar.gz --wildcards --no-wildcards-match-slash "*/$$program" | cmp - $(SHIPPED)/$$program \
+	    || { echo "tenure: the source has changed during the tests, so run them again" >&2; exit 1; }; \
+	done
 	$(if $(BUILDS_CROSS),$(MAKE) -o dist test-arm64)
 
 .PHONY: release-suites release-builds

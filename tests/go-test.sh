@@ -2,7 +2,7 @@
 # Runs Go tests: go-test.sh MODULE/PACKAGE… The package `...` stands for all of a module. Prints a
 # line for each package, the slowest tests, and last what failed. The whole output is in LOGS.
 #
-# Packages run side by side. In the full tier etcd/cluster has the machine to itself, because its
+# Packages run side by side. In the full tier etcd/cluster runs after the others, because its
 # tests keep all processors busy, or fail at an election that they have not caused.
 set -uo pipefail
 cd "$(dirname "$0")" || exit
@@ -26,6 +26,7 @@ test_packages() {
 }
 
 apiserver=$(packages_of apiserver "$@") && etcd=$(packages_of etcd "$@") || exit
+[ -n "$apiserver$etcd" ] || { echo "tenure: no package to test among: $*" >&2; exit 1; }
 if [ "${TENURE_FULL:-}" = 1 ]; then
   test_packages apiserver apiserver -p 2 -parallel 2 -timeout 90m <<< "$apiserver" &
   grep -v '/cluster$' <<< "$etcd" | test_packages etcd etcd -p 1 -parallel 2 -timeout 60m
