@@ -1,6 +1,7 @@
 package platform
 
 import (
+	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -25,18 +26,37 @@ func (c *cluster) setUpPlane(store, name string) (string, error) {
 	}
 	prefix, user := chosen("schema", "dataStoreSchema"), chosen("user", "dataStoreUsername")
 	c.setUsers(store, `"default/`+name+`"`)
-	root, ctx := c.dataStore(store).root, harness.Context(c.t)
-	if errorOf(root.UserGet(ctx, user)) == rpctypes.ErrUserNotFound {
-		harness.Must(c.t, errorOf(root.UserAddWithOptions(ctx, user, "unused", &clientv3.UserAddOptions{NoPassword: true})))
-	}
-	if !slices.Contains(must(root.UserGet(ctx, user)).Roles, prefix) {
-		if err := errorOf(root.RoleAdd(ctx, prefix)); err != nil {
-			return prefix, err
-		}
-		harness.Must(c.t, errorOf(root.UserGrantRole(ctx, user, prefix)))
+	if err := c.setUpUser(store, user, prefix); err != nil {
+		return prefix, err
 	}
 	c.sh(`kubectl patch tenantcontrolplane %s --type=merge -p '{"status": {"storage": {"setup": {"schema": "%s", "user": "%s"}}}}'`, name, prefix, user)
 	return prefix, nil
+}
+
+// setUpUser gives a plane's user its role, and fails as Kamaji does if the role is another user's.
+// Each attempt reads the DataStore anew, because the operator replaces Kamaji's certificate when it
+// shuts the plane out.
+func (c *cluster) setUpUser(store, user, role string) (refusal error) {
+	mayHaveAddedRole := false
+	c.eventually(func() error {
+		root := c.dataStore(store).root
+		ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
+		defer cancel()
+		_, err := root.UserAddWithOptions(ctx, user, "unused", &clientv3.UserAddOptions{NoPassword: true})
+		if err != nil && err != rpctypes.ErrUserAlreadyExist {
+			return err
+		}
+		if found, err := root.UserGet(ctx, user); err != nil || slices.Contains(found.Roles, role) {
+			return err
+		}
+		if _, err = root.RoleAdd(ctx, role); err == rpctypes.ErrRoleAlreadyExist && !mayHaveAddedRole {
+			refusal = err
+			return nil
+		}
+		mayHaveAddedRole = true
+		return errorOf(root.UserGrantRole(ctx, user, role))
+	})
+	return refusal
 }
 
 // planeComesBack creates a plane of Kamaji again, with another UID, and obeys the Tenant.
