@@ -27,7 +27,8 @@ HAS_PREBUILT = $(shell ls $(PREBUILT)/whole 2>/dev/null)
 RPATH = -Clink-arg=-Wl,-rpath,$(PREBUILT)/lib
 export PATH := $(PATH):$(PREBUILT)/bin:$(abspath $(CACHE))/cargo-tools/bin
 # Cargo in the dev profile. It links the system's OpenSSL, because compiling one takes minutes.
-CARGO = $(if $(HAS_PREBUILT),env -u ROCKSDB_STATIC ROCKSDB_LIB_DIR=$(PREBUILT)/lib RUSTFLAGS="$$RUSTFLAGS $(RPATH)") OPENSSL_NO_VENDOR=1 cargo
+DEV_VARIABLES = $(if $(HAS_PREBUILT),env -u ROCKSDB_STATIC ROCKSDB_LIB_DIR=$(PREBUILT)/lib RUSTFLAGS="$$RUSTFLAGS $(RPATH)") OPENSSL_NO_VENDOR=1
+CARGO = $(DEV_VARIABLES) cargo
 # Tools are not optimized, because that would take minutes and save seconds.
 CARGO_INSTALL = CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --debug \
   --config profile.dev.debug=false --config profile.dev.debug-assertions=false
@@ -179,15 +180,11 @@ test-upgrade: programs tools $(CACHE)/released/$(LAST_RELEASE)/tenured
 test-arm64: needs-skopeo dist etcd-tools
 	PATH=$(abspath $(TENURE_TOOLS)):$$PATH tests/arm64.sh $(DIST)
 
-# Checks that the libraries break no Rust caller of the last release, whatever their version number
-# would allow. The tool skips unpublished crates unless they are named. It builds each crate by
-# itself, so one build directory keeps it from compiling the dependencies 26 times.
+# Checks that the libraries break no Rust caller of the last release.
 RELEASED_LIBRARIES = tenure $(addprefix tenure-,admin admin-api archive cell etcd-client etcd-file etcd-shim kube-data \
   provisioner raft-server storage x509)
-test-semver: export CARGO_BUILD_BUILD_DIR = $(abspath $(CACHE))/semver-build
 test-semver: rocksdb needs-semver-checks
-	$(CARGO) semver-checks --baseline-rev $(LAST_RELEASE) --release-type minor --default-features \
-	  $(addprefix -p ,$(RELEASED_LIBRARIES))
+	CARGO_TARGET_DIR=$(abspath $(CACHE))/semver-target $(DEV_VARIABLES) tests/semver.sh $(LAST_RELEASE) $(RELEASED_LIBRARIES)
 
 # The programs of a released commit, as its own `make dist` compiles them. A release with today's
 # version of RocksDB links today's library.
@@ -387,7 +384,7 @@ lint: rocksdb needs-go needs-linters needs-deny
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
-	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* tests/arm64.sh tests/install.sh tests/systemd/packages*.sh
+	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* tests/arm64.sh tests/go-test.sh tests/install.sh tests/semver.sh tests/systemd/packages*.sh
 	mypy --strict --cache-dir=/dev/null deploy/packaging
 	shellcheck -x -P SCRIPTDIR -S warning demo/*.sh && mypy --strict --cache-dir=/dev/null demo docs/site
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
