@@ -42,8 +42,14 @@ func Equal[T comparable](t testing.TB, what string, got, want T) {
 // with the wait, because an attempt may start a process.
 func Attempts(limit time.Duration) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		for n, began := 0, time.Now(); yield(n) && time.Since(began) < limit; n++ {
-			time.Sleep(min(5*time.Millisecond+time.Since(began)/4, 250*time.Millisecond))
+		for n, began := 0, time.Now(); ; n++ {
+			attempted := time.Now()
+			if !yield(n) || time.Since(began) >= limit {
+				return
+			}
+			// Costly attempts on a busy machine would take the processors from what they wait for.
+			rest := min(time.Since(attempted), time.Second)
+			time.Sleep(rest + min(5*time.Millisecond+time.Since(began)/4, 250*time.Millisecond))
 		}
 	}
 }

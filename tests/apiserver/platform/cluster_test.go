@@ -115,7 +115,7 @@ func (c *cluster) eventually(check func() error) {
 func (c *cluster) every(period time.Duration, check func() error) {
 	c.t.Helper()
 	deadline := time.Now().Add(harness.Hang)
-	for tick := time.Tick(period); ; <-tick {
+	for ; ; time.Sleep(period) {
 		if err := check(); err == nil {
 			return
 		} else if time.Now().After(deadline) {

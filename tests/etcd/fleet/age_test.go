@@ -51,6 +51,7 @@ func histories() []history {
 // After each compaction, a list of an aged resource may cost Tenure at most 1.5 times the CPU of
 // a list in a new tenant with the same live keys, and no more than it costs etcd.
 func TestAge(t *testing.T) {
+	harness.FullOnly(t, "the tests of storage have the sweeps")
 	table := "| writing neighbours | between compactions | live keys | Tenure, µs: new | aged | etcd: new | aged |\n" +
 		"|---:|---|---:|---:|---:|---:|---:|\n"
 	cases, measured := sized([]int{1}, []int{0, 20}), 0

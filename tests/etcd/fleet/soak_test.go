@@ -25,6 +25,7 @@ type series struct {
 // time each member is restarted. No request may fail. Memory, files, disk space and the median
 // latencies of writes and of lists must level off.
 func TestSoak(t *testing.T) {
+	harness.FullOnly(t, "TestCosts runs the same load, and seconds show no growth")
 	planes, visitors, steps := sized(2, 100), sized(1, 3), sized(8, 240)
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(4, 7200))) * time.Second
 	s := newStore(t, tenants, 3)
