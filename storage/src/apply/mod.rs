@@ -153,6 +153,7 @@ impl<E: Engine> StateMachine<E> {
     fn end(&self, dropped: &StoredTenant) {
         if let Some(record) = self.registry.names.get(&dropped.name).map(|id| &self.registry.tenants[id])
             && record.profile.has_left()
+            && record.profile.lineage(&dropped.name).uid == dropped.uid()
         {
             dropped.show_profile(&record.profile.shown_with(&self.registry.defaults));
         }

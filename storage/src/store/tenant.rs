@@ -149,6 +149,10 @@ impl StoredTenant {
         }
     }
 
+    pub(crate) fn uid(&self) -> u128 {
+        self.profile.load().lineage(&self.name).uid
+    }
+
     pub(crate) fn show_profile(&self, profile: &Arc<Profile>) {
         self.is_elsewhere.store(is_elsewhere(profile), Ordering::Release);
         self.profile.store(Arc::clone(profile));

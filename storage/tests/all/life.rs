@@ -188,8 +188,10 @@ fn a_tenant_that_leaves_and_loses_its_data_in_one_batch_or_snapshot_is_known_to_
         Command::Tenant(TenantCommand::Leave { number: 1, to: cell_at("east") }),
         LifeCommand::Forward { to: None, drops_data: true }.into(),
     ];
-    cell.apply_all(moved, commands);
+    cell.apply_all(moved, commands.clone());
     cell.apply(deleted, Command::Tenant(TenantCommand::Delete)).result.unwrap();
+    let namesake = cell.create("globex");
+    cell.apply_all(namesake, commands);
     lagging.install_snapshot_of(&cell);
     for readers in members {
         assert_eq!(readers.map(|reader| (reader.is_deleted(), reader.is_elsewhere())), [(true, true), (true, false)]);
