@@ -532,7 +532,7 @@ func TestCellThatIsOnlyCutOff(t *testing.T) {
 	west := r.found("west")
 	refusal := r.fails(r.restoring("west")...)
 	has(t, refusal, "checking that no cell still writes "+folder)
-	has(t, refusal, "a cell still writes the folder "+folder)
+	has(t, refusal, "a cell still writes the folder "+folder, "tenurectl cell add")
 	harness.Equal(t, "tenants after the refusal", west.names(), "default")
 
 	r.must(r.restoring("west", "--allow-running")...)

@@ -71,8 +71,9 @@ pub enum LifeError {
     #[error("the store has the backups of several cells: say which with --backup-cell: {}", .0.join(", "))]
     SeveralCells(Vec<String>),
     #[error(
-        "a cell still writes the folder {0}, so two cells would serve its tenants: stop its members first. If that \
-         folder is a replica, wait until it has caught up"
+        "a cell still writes the folder {0}, so two cells would serve its tenants: if that cell should go on, add it \
+         with tenurectl cell add, and otherwise stop its members first. If that folder is a replica, \
+         wait until it has caught up"
     )]
     StillWritten(String),
     #[error(
@@ -81,6 +82,8 @@ pub enum LifeError {
         shell_word(.matching)
     )]
     MixedUp { cell: String, folder: String, matching: String },
+    #[error("the folder {0} cannot be read again, so its cell may still run: check the store, and repeat the command")]
+    NotReadAgain(String),
 }
 
 /// Returns the advice for a state whose writes the served tenant lacks.
@@ -111,6 +114,7 @@ impl LifeError {
             | Self::Superseded(_)
             | Self::SeveralCells(_)
             | Self::StillWritten(_)
+            | Self::NotReadAgain(_)
             | Self::MixedUp { .. } => Vec::new(),
         }
     }

@@ -20,6 +20,9 @@ use crate::fleet::{client::CellClient, refusal::AdminRefusal};
 /// Seconds without an object after which a folder is not watched, because no clock is that wrong.
 const ABANDONED_SECONDS: i64 = 600;
 
+/// How often a watch reads the folders, which is about once for each backup interval.
+const READS_OF_A_WATCH: u32 = 3;
+
 /// Who is asked.
 #[derive(Clone, Default)]
 pub struct Witnesses {
@@ -124,7 +127,7 @@ impl Witnesses {
     /// write nothing, unless the folders have rested for a long time.
     ///
     /// # Errors
-    /// [`LifeError::StillWritten`], and those of [`Witnesses::ask`].
+    /// [`LifeError::StillWritten`], [`LifeError::NotReadAgain`], and those of [`Witnesses::ask`].
     pub async fn require_rest<E>(&self, evidence: &Evidence, folders: &[&str]) -> Result<(), E>
     where
         E: From<CellsError> + From<ArchiveError> + From<LifeError>,
@@ -134,16 +137,36 @@ impl Witnesses {
         };
         let watched: Vec<_> =
             folders.iter().filter_map(|name| evidence.folder(name)).filter(|folder| !has_rested(folder)).collect();
-        let Some(seconds) = watched.iter().map(|folder| quiet_seconds(folder)).max() else { return Ok(()) };
-        tokio::time::sleep(Duration::from_secs(seconds)).await;
-        let later = self.ask::<E>(Some("default")).await?;
-        let has_grown = |before: &&FolderSummary| {
-            later.folder(&before.name).is_some_and(|after| after.until_seconds != before.until_seconds)
-        };
-        watched
-            .into_iter()
-            .find(has_grown)
-            .map_or(Ok(()), |folder| Err(LifeError::StillWritten(folder.name.clone()).into()))
+        let (grown, mut later) = self.watch::<E>(watched.clone()).await?;
+        if let Some(folder) = grown.into_iter().next() {
+            return Err(LifeError::StillWritten(folder).into());
+        }
+        for before in watched {
+            if later.folder(&before.name).is_none_or(|after| after.until_seconds != before.until_seconds) {
+                later.require_folders(None)?;
+                return Err(LifeError::NotReadAgain(before.name.clone()).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until all folders have grown, or for as long as a running cell may write nothing.
+    /// Returns the names of the folders that have grown, and the evidence that was read last.
+    pub(crate) async fn watch<E>(&self, mut folders: Vec<&FolderSummary>) -> Result<(Vec<String>, Evidence), E>
+    where
+        E: From<CellsError> + From<ArchiveError>,
+    {
+        let (mut grown, mut later) = (Vec::new(), Evidence::default());
+        for _ in 0..READS_OF_A_WATCH {
+            let Some(seconds) = folders.iter().map(|folder| quiet_seconds(folder)).max() else { break };
+            tokio::time::sleep(Duration::from_secs(seconds) / READS_OF_A_WATCH).await;
+            later = self.ask::<E>(Some("default")).await?;
+            let has_grown = |before: &mut &FolderSummary| {
+                later.folder(&before.name).is_some_and(|after| after.until_seconds > before.until_seconds)
+            };
+            grown.extend(folders.extract_if(.., has_grown).map(|folder| folder.name.clone()));
+        }
+        Ok((grown, later))
     }
 }
 

@@ -6,6 +6,7 @@ use futures::future::{join_all, try_join_all};
 use tenure_admin_api::v1 as api;
 use tenure_archive::{Archive, OperatorKeys, StoredBackup};
 use tenure_etcd_client::{Etcd, EtcdAddress};
+use tenure_provisioner::fleet::life::{LifeError, Witnesses};
 use tenure_provisioner::import::{fetch_snapshot, path_of};
 use tenure_provisioner::selection::KeySelection;
 use tenure_provisioner::transfer::backup::{BackupReader, Until};
@@ -14,7 +15,7 @@ use tenure_provisioner::transfer::clone::{self, clone_tenant};
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::{self, Comeback, check_file, from_backup, from_file};
 use tenure_provisioner::transfer::verify::{self, Comparison, verify};
-use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step};
+use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step, TransferError};
 use tenure_storage::CellRecord;
 
 use super::fleet::{Steps, TestCell, new_tenant, stop_before};
@@ -162,6 +163,15 @@ async fn certificates_of_an_adopted_name_do_not_open_another_cells_tenant() {
     let new = NewTenant { replace: true, ..new_tenant("acme") };
     let restored = from_backup(&mut admin, new, &mut past, comeback, &Silent).await.unwrap();
     assert!(restored.credentials_valid_from_ms > empty.created_at_ms);
+}
+
+#[tokio::test]
+async fn a_folder_that_is_not_seen_again_does_not_count_as_resting() {
+    let ((running, _), without_store) = (with_backup().await, TestCell::start("").await);
+    let evidence = Witnesses::of_cells([running.admin("cell").await]).ask::<TransferError>(None).await.unwrap();
+    let blind = Witnesses::of_cells([without_store.admin("cell").await]);
+    let rested = blind.require_rest(&evidence, &[&evidence.folders[0].name]).await;
+    assert!(matches!(rested, Err(TransferError::Life(LifeError::NotReadAgain(_)))), "{rested:?}");
 }
 
 #[tokio::test]
