@@ -27,14 +27,15 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     let is_whole =
         is_whole && reports.iter().all(|cell| cell.tenants.is_some() && CellFeatures::of(&cell.status).is_current);
     look_at_certificates(&mut reports);
-    let mut evidence = gather(&reports, cells).await;
+    let witnesses = store_readers(&reports, cells).await;
+    let mut evidence = gather(&reports, &witnesses).await;
     let unread: Vec<_> =
         evidence.cells.iter_mut().filter_map(|cell| Some((cell.name.clone(), cell.unread.take()?))).collect();
     let lives = evidence.lives();
     let by_name = lives.chunk_by(|one, other| one.name == other.name);
     let mut found: Vec<_> = by_name.flat_map(|namesakes| across::findings(namesakes, &reports, is_whole)).collect();
     if is_whole {
-        found.extend(backups::of_folders(&evidence, &lives));
+        found.extend(backups::of_folders(&witnesses, &evidence, &lives).await);
     }
     for report in &mut reports {
         if let Some((_, error)) = unread.iter().find(|(cell, _)| *cell == report.name) {
@@ -46,23 +47,25 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     reports
 }
 
-/// Adds the stores' folders to what the cells have said. A store that fails is not asked again.
-async fn gather(reports: &[CellReport], cells: &[Cell]) -> Evidence {
+/// Returns the cells through which the stores are read. A store that fails is not asked again.
+async fn store_readers(reports: &[CellReport], cells: &[Cell]) -> Witnesses {
+    let is_well = |report: &CellReport| report.backup_folder.is_some() && !report.has("backup");
+    let readers = cells.iter().zip(reports).filter(|(_, report)| is_well(report)).map(|(cell, _)| cell.reach());
+    Witnesses::of_cells(join_all(readers).await.into_iter().flatten())
+}
+
+/// Adds the stores' folders to what the cells have said.
+async fn gather(reports: &[CellReport], witnesses: &Witnesses) -> Evidence {
     let said = |report: &CellReport| {
         Some(CellEvidence {
             name: report.name.clone(),
             folder: report.backup_folder.clone(),
             tenants: report.tenants.clone()?,
-            ca_pem: report.status.ca_pem.clone(),
             now_seconds: report.status.now_ms / 1_000,
             ..CellEvidence::default()
         })
     };
     let mut evidence = Evidence { cells: reports.iter().filter_map(said).collect(), folders: Vec::new() };
-    let is_well = |report: &CellReport| report.backup_folder.is_some() && !report.has("backup");
-    let readers = cells.iter().zip(reports).filter(|(_, report)| is_well(report)).map(|(cell, _)| cell.reach());
-    Witnesses::of_cells(join_all(readers).await.into_iter().flatten())
-        .add_folders(&mut evidence, &SummaryScope::default())
-        .await;
+    witnesses.add_folders(&mut evidence, &SummaryScope::default()).await;
     evidence
 }

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -48,11 +49,26 @@ func TestCheckRightAfterALoss(t *testing.T) {
 	r := newRegion(t)
 	west := r.found("west")
 	west.host("acme", "value")
+	r.found("east").saved()
 	r.lose("west", west)
+	r.follow(r.problem("east", "unserved"))
 	r.found("west").saved()
-	r.follow(r.problem("west", "unserved"))
+	has(t, r.fails("check"), `no cell serves "acme"`)
 	r.must(r.restoring("west")...)
 	r.awaitPass()
+}
+
+// TestCheckBesideARunningCell passes although nobody has added a cell with the same store and CA.
+func TestCheckBesideARunningCell(t *testing.T) {
+	r := newRegion(t)
+	west := r.found("west")
+	west.host("acme", "value")
+	folder := west.saved()
+	r.must("cell", "remove", "west")
+	r.cas["east"] = r.cas["west"]
+	r.found("east").saved()
+	r.awaitPass()
+	has(t, fmt.Sprint(r.foundIn("east")), "unserved", folder, `"acme"`)
 }
 
 // TestCheck does one thing wrong after the other, and mends it with the command that it is told.

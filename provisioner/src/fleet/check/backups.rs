@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use tenure_admin_api::v1 as api;
-use tenure_archive::summary::StayEnd;
+use tenure_archive::summary::{FolderSummary, StayEnd};
 
 use super::finding::Finding;
 use crate::fleet::cell::Reached;
-use crate::fleet::life::{Evidence, KnownState, Newest, TenantLife, has_ca_of, is_recent, named};
+use crate::fleet::life::{Evidence, KnownState, Newest, TenantLife, Witnesses, is_recent, named};
 use crate::fleet::members::is_without_backup;
 use crate::fleet::retry::call;
 use crate::output::moment;
@@ -47,7 +47,11 @@ pub(super) fn of_keys(members: &[(String, Vec<String>)]) -> Option<String> {
 }
 
 /// Returns what the folders of no known cell show, each with the name of a cell that sees them.
-pub(super) fn of_folders(evidence: &Evidence, lives: &[TenantLife<'_>]) -> Vec<(String, Finding)> {
+pub(super) async fn of_folders(
+    witnesses: &Witnesses,
+    evidence: &Evidence,
+    lives: &[TenantLife<'_>],
+) -> Vec<(String, Finding)> {
     let (mut unserved, mut doubled) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
     for life in lives {
         if let Some(state) = life.unserved() {
@@ -58,6 +62,8 @@ pub(super) fn of_folders(evidence: &Evidence, lives: &[TenantLife<'_>]) -> Vec<(
             }
         }
     }
+    let with_unserved = unserved.keys().filter_map(|name| evidence.folder(name)).collect();
+    let running = written_by_unknown_cells(witnesses, evidence, with_unserved).await;
     let mut all = Vec::new();
     for folder in &evidence.folders {
         let (name, until) = (&folder.name, moment(folder.until_seconds * 1_000));
@@ -65,12 +71,9 @@ pub(super) fn of_folders(evidence: &Evidence, lives: &[TenantLife<'_>]) -> Vec<(
         let Some(cell) = owner.or(evidence.cells.iter().find(|cell| cell.read_folders.contains(name))) else {
             continue;
         };
-        let is_written = is_recent(folder, cell.now_seconds);
-        // A cell that replaces a lost one has its CA, and may start within seconds of the loss.
-        let is_replaced = evidence.cells.iter().any(|known| has_ca_of(known, folder) == Some(true));
         let mut add = |finding| all.push((cell.name.clone(), finding));
         let lost = unserved.remove(name).unwrap_or_default();
-        if let Some(states) = doubled.remove(name).filter(|_| is_written) {
+        if let Some(states) = doubled.remove(name).filter(|_| is_recent(folder, cell.now_seconds)) {
             let what = format!(
                 "a cell that is not known has written the folder {name} until {until}, and serves {} too: stop its \
                  members, or add it with tenurectl cell add",
@@ -79,20 +82,36 @@ pub(super) fn of_folders(evidence: &Evidence, lives: &[TenantLife<'_>]) -> Vec<(
             add(Finding::problem("duplicate", what, LIST_CELLS.to_string()));
         } else if owner.is_some() {
             lost.iter().map(|state| missing_in_cell(state, lives)).for_each(add);
-        } else if is_written && !is_replaced && !lost.is_empty() {
-            let what =
-                format!("a cell that is not known has written the folder {name} until {until}, with {}", names(&lost));
+        } else if running.contains(name) {
+            let what = format!(
+                "a cell that is not known writes the folder {name}, with {}: add it with tenurectl cell add",
+                names(&lost)
+            );
             add(Finding::note("unserved", what, LIST_CELLS.to_string()));
         } else if !lost.is_empty() {
             let what = format!(
-                "no cell serves {}, of the folder {name}, which ends at {until}: restore that cell as in \
-                 disaster-recovery.md, or add that cell with tenurectl cell add if it runs",
+                "no cell serves {}, of the folder {name}, which ends at {until}: if that cell runs, add it with \
+                 tenurectl cell add, and otherwise restore it as in disaster-recovery.md",
                 names(&lost)
             );
             add(Finding::problem("unserved", what, LIST_CELLS.to_string()));
         }
     }
     all
+}
+
+/// Returns the names of those folders that a cell writes which is not known. Only a further write
+/// shows that a cell runs, because the folder of a cell that was lost a moment ago is recent too.
+async fn written_by_unknown_cells(
+    witnesses: &Witnesses,
+    evidence: &Evidence,
+    mut folders: Vec<&FolderSummary>,
+) -> Vec<String> {
+    folders.retain(|folder| {
+        evidence.owner(&folder.name).is_none() && evidence.cells.iter().any(|cell| is_recent(folder, cell.now_seconds))
+    });
+    // A failed watch shows no write, so the folders' tenants stay a problem.
+    witnesses.watch::<anyhow::Error>(folders).await.map(|(grown, _)| grown).unwrap_or_default()
 }
 
 /// The cell has gone back in time, or its restore has left the tenant out.
