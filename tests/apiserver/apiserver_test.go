@@ -97,17 +97,21 @@ func TestTwoControlPlanes(t *testing.T) {
 }
 
 // testObjects changes both control planes at once, with the same names, so that a mix-up would
-// show.
+// show. It does not call t.Parallel, because the test would then queue behind the other tests
+// while its servers run.
 func testObjects(t *testing.T, both []*controlPlane, prefix string) {
+	var group sync.WaitGroup
 	for _, cp := range both {
-		t.Run(cp.tenant, func(t *testing.T) {
-			t.Parallel()
-			createWidgetDefinition(t, cp)
-			for _, k := range kinds {
-				exercise(t, cp, k, prefix)
-			}
+		group.Go(func() {
+			t.Run(cp.tenant, func(t *testing.T) {
+				createWidgetDefinition(t, cp)
+				for _, k := range kinds {
+					exercise(t, cp, k, prefix)
+				}
+			})
 		})
 	}
+	group.Wait()
 }
 
 // createWidgetDefinition creates the CRD, unless it exists, and waits until its objects are served.
@@ -338,11 +342,15 @@ func testListStream(t *testing.T, both []*controlPlane) {
 		if count := sumOf(metrics, `etcd_request_duration_seconds_count`, `operation="listStream"`); count == 0 {
 			t.Errorf("%s's kube-apiserver streamed no list", cp.tenant)
 		}
-		// The kube-apiserver also counts a list as failed that it gives up itself.
+		// The kube-apiserver also counts a list as failed that it gives up itself, or whose revision
+		// it has compacted. Its periodic check of the watch cache asks for such revisions.
 		failed := sumOf(metrics, `etcd_request_errors_total`, `operation="listStream"`)
-		canceled := sumOf(cp.served(t), `grpc_server_handled_total`, `grpc_code="Canceled",grpc_method="RangeStream"`)
-		if failed > canceled {
-			t.Errorf("%v streamed lists of %s's kube-apiserver failed, of which it gave up %v", failed, cp.tenant, canceled)
+		served := cp.served(t)
+		canceled := sumOf(served, `grpc_server_handled_total`, `grpc_code="Canceled",grpc_method="RangeStream"`)
+		compacted := sumOf(served, `grpc_server_handled_total`, `grpc_code="OutOfRange",grpc_method="RangeStream"`)
+		if failed > canceled+compacted {
+			t.Errorf("%v streamed lists of %s's kube-apiserver failed: it gave up %v, and %v were of a compacted revision",
+				failed, cp.tenant, canceled, compacted)
 		}
 	}
 }
