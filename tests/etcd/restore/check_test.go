@@ -3,6 +3,8 @@ package restore
 import (
 	"encoding/json"
 	"fmt"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -56,6 +58,31 @@ func TestCheckRightAfterALoss(t *testing.T) {
 	has(t, r.fails("check"), `no cell serves "acme"`)
 	r.must(r.restoring("west")...)
 	r.awaitPass()
+}
+
+// TestCheckWhileAReplicaCatchesUp lets the last objects of a lost cell arrive during the check.
+func TestCheckWhileAReplicaCatchesUp(t *testing.T) {
+	r := newRegion(t)
+	west, east := r.found("west"), r.found("east")
+	west.host("acme", "value")
+	folder := filepath.Join(r.store, west.saved())
+	west.Kill()
+	lagging := copyOf(t, folder)
+	west.Start()
+	r.lose("west", west)
+	whole := copyOf(t, folder)
+	putBack(t, lagging, folder)
+	east.saved()
+
+	var said strings.Builder
+	check := r.command("check")
+	check.Stdout = &said
+	harness.Must(t, check.Start())
+	east.moment()
+	// With hard links, each object arrives whole.
+	harness.Output(t, exec.Command("cp", "-alf", whole+"/.", folder))
+	harness.Equal(t, "a failed check", check.Wait() != nil, true)
+	has(t, said.String(), `no cell serves "acme"`)
 }
 
 // TestCheckBesideARunningCell passes although nobody has added a cell with the same store and CA.

@@ -100,8 +100,9 @@ pub(super) async fn of_folders(
     all
 }
 
-/// Returns the names of those folders that a cell writes which is not known. Only a further write
-/// shows that a cell runs, because the folder of a cell that was lost a moment ago is recent too.
+/// Returns the names of those folders that a cell writes which is not known. Only a write made
+/// during the check shows that a cell runs, because the folder of a cell that was lost a moment ago
+/// is recent too, and its replica may still grow.
 async fn written_by_unknown_cells(
     witnesses: &Witnesses,
     evidence: &Evidence,
@@ -110,8 +111,9 @@ async fn written_by_unknown_cells(
     folders.retain(|folder| {
         evidence.owner(&folder.name).is_none() && evidence.cells.iter().any(|cell| is_recent(folder, cell.now_seconds))
     });
+    let now_seconds = evidence.cells.iter().map(|cell| cell.now_seconds).max().unwrap_or_default();
     // A failed watch shows no write, so the folders' tenants stay a problem.
-    witnesses.watch::<anyhow::Error>(folders).await.map(|(grown, _)| grown).unwrap_or_default()
+    witnesses.watch::<anyhow::Error>(folders, now_seconds).await.map(|(grown, _)| grown).unwrap_or_default()
 }
 
 /// The cell has gone back in time, or its restore has left the tenant out.

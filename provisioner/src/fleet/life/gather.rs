@@ -137,7 +137,7 @@ impl Witnesses {
         };
         let watched: Vec<_> =
             folders.iter().filter_map(|name| evidence.folder(name)).filter(|folder| !has_rested(folder)).collect();
-        let (grown, mut later) = self.watch::<E>(watched.clone()).await?;
+        let (grown, mut later) = self.watch::<E>(watched.clone(), i64::MIN).await?;
         if let Some(folder) = grown.into_iter().next() {
             return Err(LifeError::StillWritten(folder).into());
         }
@@ -150,9 +150,13 @@ impl Witnesses {
         Ok(())
     }
 
-    /// Waits until all folders have grown, or for as long as a running cell may write nothing.
-    /// Returns the names of the folders that have grown, and the evidence that was read last.
-    pub(crate) async fn watch<E>(&self, mut folders: Vec<&FolderSummary>) -> Result<(Vec<String>, Evidence), E>
+    /// Waits until all folders have grown and reach `until_seconds`, or for as long as a running
+    /// cell may write nothing. Returns the names of such folders, and the evidence read last.
+    pub(crate) async fn watch<E>(
+        &self,
+        mut folders: Vec<&FolderSummary>,
+        until_seconds: i64,
+    ) -> Result<(Vec<String>, Evidence), E>
     where
         E: From<CellsError> + From<ArchiveError>,
     {
@@ -162,7 +166,8 @@ impl Witnesses {
             tokio::time::sleep(Duration::from_secs(seconds) / READS_OF_A_WATCH).await;
             later = self.ask::<E>(Some("default")).await?;
             let has_grown = |before: &mut &FolderSummary| {
-                later.folder(&before.name).is_some_and(|after| after.until_seconds > before.until_seconds)
+                let reached = later.folder(&before.name).map(|after| after.until_seconds);
+                reached.is_some_and(|seconds| seconds > before.until_seconds && seconds >= until_seconds)
             };
             grown.extend(folders.extract_if(.., has_grown).map(|folder| folder.name.clone()));
         }
