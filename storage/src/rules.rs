@@ -56,8 +56,12 @@ impl Rules {
     /// A full tenant of a shared cell gets no alarm, and has headroom for what keeps it alive.
     const WITH_HEADROOM: Rules = Rules(8);
 
+    /// One tenant endangers no other. The bounds of a command count bytes, a tenant whose command
+    /// ends members is stopped, and a full tenant can finish its deletions.
+    const CONTAINED: Rules = Rules(9);
+
     /// Newest rules that this release knows.
-    pub const NEWEST: Rules = Rules::WITH_HEADROOM;
+    pub const NEWEST: Rules = Rules::CONTAINED;
 
     /// Returns the rules with this number, or `None` if they belong to a later release.
     pub fn of_number(number: u32) -> Option<Rules> {
@@ -100,6 +104,13 @@ impl Rules {
 
     pub(crate) fn have_headroom(self) -> bool {
         self >= Rules::WITH_HEADROOM
+    }
+
+    /// Internal. Returns true if the bounds count bytes, tenants can be stopped, and a full tenant
+    /// can finish its deletions.
+    #[doc(hidden)]
+    pub fn are_contained(self) -> bool {
+        self >= Rules::CONTAINED
     }
 
     fn are_bounded(self) -> bool {
