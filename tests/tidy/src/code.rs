@@ -41,7 +41,7 @@ pub(crate) fn is_test(attribute: &Attribute) -> bool {
     list.path.is_ident("cfg") && has("test") && !has("not")
 }
 
-pub(crate) fn line(word: &Ident) -> usize {
+fn line(word: &Ident) -> usize {
     word.span().start().line
 }
 

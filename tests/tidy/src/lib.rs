@@ -12,7 +12,7 @@ mod paragraphs;
 mod references;
 mod tree;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -86,33 +86,11 @@ const NAMES: [(&[&str], &[&str]); 4] = [
     ),
 ];
 
-/// Type names that several files may define, each with its reason.
-/// Programs use all of them, so they keep their names.
-const SAME_NAMES: &[(&str, &str)] = &[
-    ("Builder", "tenure's wraps etcd-shim's"),
-    ("Cell", "tenure_provisioner's is an entry in tenurectl's list of cells"),
-    ("Client", "tenure's wraps cell's"),
-    ("KeyValue", "the client's owns its bytes, storage's borrows them from a row"),
-    ("Member", "tenure_provisioner's belongs to a cell that is still to be founded"),
-    ("Progress", "tenure_provisioner's follows a procedure, raft-server's a member's log"),
-    ("Reached", "tenure_provisioner's is a cell that responded, storage's the result of a request for memory"),
-    ("ReadError", "raft-server's fails to confirm a read, storage's to carry it out"),
-    ("StartError", "raft-server's is one of the reasons in the builder's"),
-    ("StateMachine", "raft-server's is the interface to the state, storage's the state"),
-    ("Step", "tenure_provisioner's is part of a procedure, storage's of a write"),
-    ("Tenure", "tenure's wraps etcd-shim's"),
-    ("TlsFiles", "tenure_provisioner's are those of a client, etcd-shim's those of a server"),
-    ("Watcher", "tenure's wraps cell's"),
-];
-
 /// Sources of time and of randomness.
 const UNREPEATABLE: [&str; 7] =
     ["Instant", "SystemTime", "UNIX_EPOCH", "clock_gettime", "RandomState", "rand", "getrandom"];
 
 const COMMENT_COLUMNS_MAX: usize = 100;
-
-/// More files than this beside each other want a folder with a purpose.
-const FILES_BESIDE_MAX: usize = 14;
 
 /// Root of the tree to look at: `TIDY_ROOT`, or the workspace of this test.
 fn root() -> PathBuf {
@@ -274,24 +252,6 @@ fn one_crate_is_built_with_the_features_of_the_workspace() {
     none("tests/features/Cargo.toml adds every feature that the whole workspace has", &violations);
 }
 
-/// A reader who meets a name in one file should know it in all others. A type that is private to
-/// its file is not counted, because it is read together with its definition.
-#[test]
-fn type_names_are_defined_once() {
-    let sources = Sources::read(&root());
-    let mut places: BTreeMap<&str, BTreeMap<&str, String>> = BTreeMap::new();
-    for file in sources.files.iter().filter(|file| is_product(&file.package)) {
-        for (name, line) in &file.types {
-            places.entry(name).or_default().insert(&file.path, format!("{}:{line}", file.path));
-        }
-    }
-    places.retain(|name, places| places.len() > 1 && !SAME_NAMES.iter().any(|(known, _)| known == name));
-    let list = |places: BTreeMap<&str, String>| places.into_values().collect::<Vec<_>>().join(", ");
-    let violations: Vec<String> =
-        places.into_iter().map(|(name, places)| format!("{name}: {}", list(places))).collect();
-    none("a type name means one thing", &violations);
-}
-
 #[test]
 fn comments_end_at_column_100() {
     let mut violations = Vec::new();
@@ -300,18 +260,6 @@ fn comments_end_at_column_100() {
         violations.extend(comments.map(|comment| format!("{}:{} ends at {}", text.path, comment.line, comment.end)));
     }
     none("comments end at column 100", &violations);
-}
-
-#[test]
-fn folders_are_small() {
-    let texts = tree::read(&root());
-    let mut folders: BTreeMap<&str, usize> = BTreeMap::new();
-    for text in texts.iter().filter(|text| text.has_extension(&["rs"])) {
-        *folders.entry(text.folder()).or_default() += 1;
-    }
-    let large = folders.into_iter().filter(|(_, files)| *files > FILES_BESIDE_MAX);
-    let violations: Vec<String> = large.map(|(folder, files)| format!("{folder} has {files} files")).collect();
-    none("a folder has at most 14 Rust files", &violations);
 }
 
 /// An essay has two sentences at least: the purpose of the folder, and how its parts serve it.

@@ -8,9 +8,9 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use syn::{Item, Visibility};
+use syn::Item;
 
-use crate::code::{Code, Kind, is_test, line};
+use crate::code::{Code, Kind, is_test};
 
 /// Index of a module in [`Sources::modules`].
 pub(crate) type ModuleId = usize;
@@ -21,8 +21,6 @@ pub(crate) struct File {
     pub(crate) path: String,
     /// Folder of the package, such as `storage`.
     pub(crate) package: String,
-    /// Names and lines of the types that the file defines for other files.
-    pub(crate) types: Vec<(String, usize)>,
 }
 
 #[derive(Default)]
@@ -86,7 +84,7 @@ impl Sources {
         let source = fs::read_to_string(path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()));
         let parsed = syn::parse_file(&source).unwrap_or_else(|error| panic!("parse {}: {error}", path.display()));
         let name = path.strip_prefix(&self.root).unwrap_or(path).to_string_lossy().into_owned();
-        self.files.push(File { path: name, package: package.to_string(), types: Vec::new() });
+        self.files.push(File { path: name, package: package.to_string() });
         let owns_folder = parent.is_none() || path.ends_with("mod.rs");
         let folder = if owns_folder { path.with_file_name("") } else { path.with_extension("") };
         self.module(self.files.len() - 1, parent, &parsed.items, &folder)
@@ -110,12 +108,9 @@ impl Sources {
                 };
                 define(child.ident.to_string(), Definition::Module(read));
             } else if module.code.add(item)
-                && let Some((name, of_type)) = defined(item)
+                && let Some(name) = defined(item)
             {
                 define(name.to_string(), Definition::Item);
-                if !matches!(of_type, None | Some(Visibility::Inherited)) {
-                    self.files[file].types.push((name.to_string(), line(name)));
-                }
             }
         }
         for named in &module.code.paths {
@@ -214,19 +209,19 @@ impl Sources {
     }
 }
 
-/// The name that an item defines, and its visibility if it is a type.
+/// The name that an item defines.
 #[expect(clippy::wildcard_enum_match_arm, reason = "no other item has a name that a path can end in")]
-fn defined(item: &Item) -> Option<(&syn::Ident, Option<&Visibility>)> {
+fn defined(item: &Item) -> Option<&syn::Ident> {
     Some(match item {
-        Item::Struct(item) => (&item.ident, Some(&item.vis)),
-        Item::Enum(item) => (&item.ident, Some(&item.vis)),
-        Item::Union(item) => (&item.ident, Some(&item.vis)),
-        Item::Trait(item) => (&item.ident, Some(&item.vis)),
-        Item::Type(item) => (&item.ident, Some(&item.vis)),
-        Item::Fn(item) => (&item.sig.ident, None),
-        Item::Const(item) => (&item.ident, None),
-        Item::Static(item) => (&item.ident, None),
-        Item::Macro(item) => (item.ident.as_ref()?, None),
+        Item::Struct(item) => &item.ident,
+        Item::Enum(item) => &item.ident,
+        Item::Union(item) => &item.ident,
+        Item::Trait(item) => &item.ident,
+        Item::Type(item) => &item.ident,
+        Item::Fn(item) => &item.sig.ident,
+        Item::Const(item) => &item.ident,
+        Item::Static(item) => &item.ident,
+        Item::Macro(item) => item.ident.as_ref()?,
         _ => return None,
     })
 }
