@@ -21,14 +21,14 @@ const FACTS: [Fact; 5] = [
     Fact {
         readings: &["is_elsewhere"],
         ask: "Residence",
-        homes: &["fleet/residence.rs", "output.rs", "commands/top.rs"],
+        homes: &["fleet/residence.rs", "output.rs", "bin/tenurectl/commands/top.rs"],
     },
     Fact { readings: &["is_awaited"], ask: "Residence", homes: &["fleet/residence.rs"] },
     // The released `drain::Left` has a field of the same name.
     Fact {
         readings: &["served_by"],
         ask: "Residence",
-        homes: &["fleet/residence.rs", "output.rs", "transfer/drain.rs", "commands/moves.rs"],
+        homes: &["fleet/residence.rs", "output.rs", "transfer/drain.rs", "bin/tenurectl/commands/moves.rs"],
     },
     Fact { readings: &["timeline.is_empty"], ask: "CellFeatures", homes: &["fleet/features.rs"] },
     Fact {

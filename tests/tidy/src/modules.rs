@@ -68,7 +68,7 @@ impl Sources {
         for package in packages(root) {
             let source = root.join(&package).join("src");
             let mut roots = vec![source.join("lib.rs"), source.join("main.rs")];
-            roots.extend(rust_files(&source.join("bin")));
+            roots.extend(programs(&source.join("bin")));
             for file in roots.iter().filter(|file| file.exists()) {
                 let module = sources.file(&package, file, None);
                 if file.ends_with("lib.rs") {
@@ -240,9 +240,10 @@ fn package_name(root: &Path, package: &str) -> String {
     name.trim_end_matches('"').to_string()
 }
 
-fn rust_files(folder: &Path) -> Vec<PathBuf> {
+/// The root files of the programs in a folder `bin`.
+fn programs(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
-    entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|end| end == "rs")).collect()
+    entries.map(|entry| entry.path()).map(|path| if path.is_dir() { path.join("main.rs") } else { path }).collect()
 }
 
 #[cfg(test)]
