@@ -74,4 +74,24 @@ mod tests {
             assert_eq!(row(limit).default.value(), default_limit(limit), "{}", limit.name());
         }
     }
+
+    #[test]
+    fn serials_are_read_as_tools_write_them() {
+        assert_eq!(from_hex("00AB:cd"), Some(vec![0xab, 0xcd]));
+        assert_eq!(from_hex("abc"), Some(vec![0x0a, 0xbc]));
+        assert_eq!(from_hex(&hex(&[1, 2, 255])), Some(vec![1, 2, 255]));
+        for bad in ["", "0", "xy", "é", "aé"] {
+            assert_eq!(from_hex(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn limits_are_what_is_set() {
+        let message = api::Limits { leases: Some(0), watchers: Some(7), ..api::Limits::default() };
+        let set: Vec<_> = limits_of(Some(message)).collect();
+        assert_eq!(set, [(Limit::Watchers, 7), (Limit::Leases, 0)]);
+        let of = |limit| set.iter().find(|(of, _)| *of == limit).map(|(_, value)| *value);
+        assert_eq!(to_limits(of), message);
+        assert_eq!(limits_of(None).count(), 0);
+    }
 }

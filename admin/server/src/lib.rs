@@ -6,7 +6,10 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `service.rs` | answers the calls |
+//! | `service.rs` | leads each call to the method that answers it |
+//! | `tenants.rs` | creates, lists, changes and deletes tenants |
+//! | `usage.rs` | tells what tenants store and ask for |
+//! | `cell_status.rs` | describes the cell and its members |
 //! | `credentials.rs` | issues, lists and revokes certificates |
 //! | `access.rs` | shared cells, stable addresses, read-only administrators |
 //! | `space.rs` | compacts a tenant and clears its alarms |
@@ -29,6 +32,7 @@ mod access;
 mod audit;
 mod backup_jobs;
 mod backups;
+mod cell_status;
 mod convert;
 mod credentials;
 mod evidence;
@@ -39,6 +43,8 @@ mod moves;
 mod restore;
 mod service;
 mod space;
+mod tenants;
+mod usage;
 
 pub use crate::access::{check_read_only, share};
 pub use crate::audit::{AUDIT, AuditedCall, AuditedCaller, Line};

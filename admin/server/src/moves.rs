@@ -13,7 +13,8 @@ use tenure_storage::{HistoryEnd, OtherCell, Profile, Revision, TenantId};
 use tonic::Status;
 
 use crate::issuer::{IssueError, TTL_MAX};
-use crate::service::{AdminCalls, no_tenant};
+use crate::service::AdminCalls;
+use crate::tenants::no_tenant;
 
 fn other_cell(request: api::LetTenantGoRequest) -> OtherCell {
     let api::LetTenantGoRequest { endpoints, ca_pem, certificate_pem, key_pem, .. } = request;

@@ -20,7 +20,8 @@ use tonic::{Status, Streaming};
 
 use crate::audit::HistoryWritten;
 use crate::convert::tenant_limits;
-use crate::service::{AdminCalls, check_labels};
+use crate::service::AdminCalls;
+use crate::tenants::check_labels;
 
 /// Upper limit on the bytes that recognize a source.
 const SOURCE_BYTES_MAX: usize = 256;

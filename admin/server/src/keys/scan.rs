@@ -17,7 +17,8 @@ use tonic::Status;
 use super::filter::{ChangeFilter, KeyParts};
 use super::history::{LivePast, PageSender, send_page};
 use crate::backups::{status_of, until_of};
-use crate::service::{AdminCalls, Messages, no_tenant};
+use crate::service::{AdminCalls, Messages};
+use crate::tenants::no_tenant;
 
 /// Longest wait for the backup to reach a recent moment, and the time between two listings.
 const BACKUP_WAIT: Duration = Duration::from_secs(20);

@@ -7,7 +7,8 @@ use tenure_storage::{
 };
 use tonic::Status;
 
-use crate::service::{AdminCalls, no_tenant};
+use crate::service::AdminCalls;
+use crate::tenants::no_tenant;
 
 /// Upper limits on the writes of a call, and on the guards of a write. More are refused.
 const WRITES_MAX: usize = 100;

@@ -1,0 +1,114 @@
+//! The calls that describe the cell and its members, and set the cell's default limits.
+
+use tenure_admin_api::v1::{self as api, get_cell_response};
+use tenure_cell::{MemberState, Stall, majority_lost, now_ms};
+use tenure_storage::limits::TENANTS_MAX;
+use tenure_storage::{Limit, TenantId};
+use tonic::Status;
+
+use crate::convert::{to_limits, to_timeline};
+use crate::service::AdminCalls;
+use crate::tenants::limit_changes;
+
+/// Error for administrators while the member has not found a majority since it started.
+const WAITS: &str = "the member waits for a majority of the cell: tenurectl cell status shows who is down";
+
+impl AdminCalls {
+    pub(super) async fn update_cell(&self, request: api::UpdateCellRequest) -> Result<api::GetCellResponse, Status> {
+        let limits = limit_changes(&request.reset_limits, request.default_limits)?;
+        if !limits.is_empty() {
+            self.cell.update_defaults(limits).await?;
+        }
+        Ok(self.cell())
+    }
+
+    pub(super) fn cell(&self) -> api::GetCellResponse {
+        let leader = self.cell.leader_id();
+        let membership = self.cell.membership();
+        let members = membership.members.iter().map(|member| get_cell_response::Member {
+            id: member.id,
+            name: member.name.clone(),
+            client_urls: member.client_urls.clone(),
+            is_leader: member.id == leader,
+            is_learner: member.is_learner,
+            peer_urls: member.peer_urls.clone(),
+            health: None,
+            differing_tenants: Vec::new(),
+        });
+        let names = self.cell.tenant_names();
+        let tenants = || names.iter().filter_map(|name| self.cell.tenant(name));
+        let (defaults, quota_bytes) = (self.cell.store().defaults(), self.cell.store().quota_bytes());
+        let quota_bytes = u64::try_from(quota_bytes).unwrap_or(0);
+        let quota = |limit| (limit == Limit::StoredBytes).then_some(quota_bytes);
+        let default = |limit| Some(self.in_force(limit, defaults.get(limit).or(quota(limit))));
+        api::GetCellResponse {
+            cluster_id: self.cell.cluster_id(),
+            members: members.collect(),
+            tenants: names.len() as u64,
+            tenants_max: TENANTS_MAX as u64,
+            forwarded_tenants: tenants().filter(|of| of.profile().has_left()).count() as u64,
+            stored_bytes: tenants().map(|of| of.reader().db_size_bytes()).sum(),
+            disk_free_bytes: self.cell.disk().free_bytes(),
+            version: env!("CARGO_PKG_VERSION").to_string(),
+            ca_pem: self.issuer.as_ref().and_then(|issuer| issuer.ca_pem().ok()).unwrap_or_default(),
+            issues_credentials: self.issuer.is_some(),
+            default_limits: Some(to_limits(default)),
+            now_ms: now_ms(),
+            problem: String::new(),
+            timeline: to_timeline(self.cell.store().timeline().id),
+            certificates_not_after_seconds: Default::default(),
+            compared_at_ms: 0,
+        }
+    }
+
+    /// Describes the cell as [`AdminCalls::cell`] does, with the health that its members report.
+    pub(super) async fn cell_status(&self) -> api::GetCellResponse {
+        let health = self.cell.health().await;
+        let (mut cell, agreement) = (self.cell(), self.cell.agreement());
+        cell.compared_at_ms = agreement.whole_at_ms;
+        for member in &mut cell.members {
+            let name = |id: TenantId| self.cell.store().reader(id).map_or(id.to_string(), |of| of.name().to_string());
+            let differing = agreement.differing.iter().filter(|(of, _)| *of == member.id);
+            member.differing_tenants = differing.map(|(_, id)| name(*id)).collect();
+            let of = health.iter().find(|of| of.member.id == member.id);
+            member.health = of.map(|of| health_of(&of.state));
+        }
+        cell.certificates_not_after_seconds.extend(self.host.certificates_not_after_seconds());
+        cell.problem = majority_lost(&health).or_else(|| self.awaits_backup()).unwrap_or_default();
+        cell
+    }
+
+    /// Refuses while this member has stalled, so that a client turns to the next one. A member that
+    /// only lacks a leader waits for one.
+    pub(super) fn check_progress(&self) -> Result<(), Status> {
+        let Some(stall) = self.cell.stall().filter(|stall| *stall != Stall::Confirm) else { return Ok(()) };
+        let name = self.cell.membership().member(self.cell.member_id()).map(|own| own.name.clone()).unwrap_or_default();
+        Err(Status::unavailable(format!("member {name:?} {stall}")))
+    }
+
+    /// Returns why a forced member does not serve yet, if that is so.
+    fn awaits_backup(&self) -> Option<String> {
+        let cause = self.host.archiving().filter(|_| !self.cell.is_set_up())?.progress().error;
+        Some(format!(
+            "{}, which may have revocations that the cell has lost ({}); to serve without them, start it without --backup",
+            tenure_admin_api::AWAITS_BACKUP,
+            cause.as_deref().unwrap_or("the store has not answered yet")
+        ))
+    }
+
+    /// Returns the error for a call before the member serves.
+    pub(super) fn waits(&self) -> Status {
+        Status::unavailable(self.awaits_backup().unwrap_or_else(|| WAITS.to_string()))
+    }
+}
+
+fn health_of(state: &MemberState) -> get_cell_response::Health {
+    match state {
+        MemberState::Up { entries_behind } => {
+            get_cell_response::Health { is_up: true, reason: String::new(), entries_behind: *entries_behind }
+        }
+        MemberState::Down { reason } => {
+            get_cell_response::Health { is_up: false, reason: reason.clone(), entries_behind: None }
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! The calls that create, list, change and delete tenants, and how a tenant is described.
+
+use tenure_admin_api::v1 as api;
+use tenure_cell::error::CellError;
+use tenure_cell::fairness::limits::default_limit;
+use tenure_cell::{Tenant, TenantUpdate, may_be_deleted};
+use tenure_storage::{Labels, Limit, Profile, TenantPhase, Transit};
+use tonic::Status;
+
+use crate::convert::{hex, limits_of, tenant_limits, to_limits, to_lineage};
+use crate::service::AdminCalls;
+
+/// Upper limit on the tenants in one page of a list.
+const PAGE_MAX: usize = 1_000;
+
+/// Upper limit on the bytes of a label's name, and on those of its value.
+const LABEL_BYTES_MAX: usize = 253;
+
+pub(super) fn no_tenant(name: &str) -> Status {
+    Status::not_found(format!("there is no tenant {name:?}: see the list of tenants"))
+}
+
+fn limit_named(name: &str) -> Result<Limit, Status> {
+    Limit::ALL.into_iter().find(|limit| limit.name() == name).ok_or_else(|| {
+        let names: Vec<&str> = Limit::ALL.into_iter().map(Limit::name).collect();
+        Status::invalid_argument(format!("reset_limits: {name:?}: want one of {}", names.join(", ")))
+    })
+}
+
+/// Returns the changes of limits in a message: those to reset, then those to set.
+pub(super) fn limit_changes(reset: &[String], set: Option<api::Limits>) -> Result<Vec<(Limit, Option<u64>)>, Status> {
+    let reset: Vec<Limit> = reset.iter().map(|name| limit_named(name)).collect::<Result<_, _>>()?;
+    let set = limits_of(set).map(|(limit, value)| (limit, Some(value)));
+    Ok(reset.into_iter().map(|limit| (limit, None)).chain(set).collect())
+}
+
+pub(super) fn check_labels<'a>(labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> Result<(), Status> {
+    let fits = |text: &String| text.len() <= LABEL_BYTES_MAX && !text.contains(char::is_control);
+    match labels.into_iter().find(|(name, value)| name.is_empty() || !fits(name) || !fits(value)) {
+        Some((name, _)) => Err(Status::invalid_argument(format!(
+            "labels: {name:?}: want names of 1 to {LABEL_BYTES_MAX} bytes and values of up to that, without control characters"
+        ))),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn state_of(phase: TenantPhase) -> api::State {
+    match phase {
+        TenantPhase::Active => api::State::Active,
+        TenantPhase::ReadOnly => api::State::ReadOnly,
+        TenantPhase::Suspended => api::State::Suspended,
+    }
+}
+
+impl AdminCalls {
+    /// Returns the tenant of that name, even if another member acknowledged its creation only just
+    /// now.
+    pub(super) async fn tenant(&self, name: &str) -> Result<Tenant, Status> {
+        self.cell.read_barrier().await?;
+        self.cell.tenant(name).ok_or_else(|| no_tenant(name))
+    }
+
+    /// Returns the tenant as [`AdminCalls::tenant`] does, or says where it is served instead.
+    pub(super) async fn served(&self, name: &str) -> Result<Tenant, Status> {
+        let tenant = self.tenant(name).await?;
+        let text = match &tenant.profile().transit {
+            None | Some(Transit::Paused { .. }) => return Ok(tenant),
+            Some(Transit::Moved { to }) => {
+                format!("tenant {name:?} has moved to the cell at {}: give the command there", to.endpoints.join(","))
+            }
+            Some(Transit::Awaited { .. }) => {
+                format!("the move of tenant {name:?} into this cell is unfinished: repeat that move first")
+            }
+        };
+        Err(Status::failed_precondition(text))
+    }
+
+    /// Checks that the tenant of this name is not protected, unless it has the id `own`. `apply`
+    /// checks that again.
+    pub(super) async fn check_unprotected(&self, name: &str, own: Option<u32>) -> Result<(), Status> {
+        self.cell.read_barrier().await?;
+        match self.cell.tenant(name).is_some_and(|of| of.profile().is_protected() && Some(of.id().0) != own) {
+            true => Err(Status::failed_precondition(tenure_admin_api::protected(name))),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the limit in force where this one is set. 0 stays: only the member's bound holds.
+    pub(super) fn in_force(&self, limit: Limit, set: Option<u64>) -> u64 {
+        set.unwrap_or_else(|| default_limit(limit)).min(self.highest.get(limit).unwrap_or(u64::MAX))
+    }
+
+    pub(super) fn describe(&self, tenant: &Tenant) -> api::Tenant {
+        let profile = tenant.profile();
+        let quota_bytes = u64::try_from(tenant.quota_bytes()).unwrap_or(0);
+        let effective = |limit| {
+            Some(if limit == Limit::StoredBytes { quota_bytes } else { self.in_force(limit, profile.limit(limit)) })
+        };
+        api::Tenant {
+            name: tenant.name().to_string(),
+            id: tenant.id().0,
+            cluster_id: tenant.cluster_id(),
+            state: state_of(profile.phase).into(),
+            limits: Some(to_limits(|limit| profile.limits.get(limit))),
+            effective_limits: Some(to_limits(effective)),
+            labels: profile.labels.clone().into_iter().collect(),
+            created_at_ms: profile.created_at_ms,
+            usage: Some(self.usage(tenant)),
+            credentials_valid_from_ms: profile.credentials_valid_from_ms,
+            revoked_serials: profile.revoked.keys().map(|serial| hex(serial)).collect(),
+            trusted_ca_pem: profile.trusted_ca.iter().map(|der| certificate_pem(der)).collect(),
+            served_by: profile.served_by().map_or_else(Vec::new, |to| to.endpoints.clone()),
+            is_elsewhere: tenant.reader().is_elsewhere(),
+            is_awaited: matches!(profile.transit, Some(Transit::Awaited { .. })),
+            lineage: Some(to_lineage(profile.lineage(tenant.name()))),
+        }
+    }
+
+    pub(super) async fn create(&self, request: api::CreateTenantRequest) -> Result<api::CreateTenantResponse, Status> {
+        check_labels(&request.labels)?;
+        let limits = tenant_limits(request.limits);
+        let labels: Labels = request.labels.into_iter().collect();
+        let (tenant, created) = self.cell.create_tenant_with(&request.name, limits, labels).await?;
+        Ok(api::CreateTenantResponse { tenant: Some(self.describe(&tenant)), created })
+    }
+
+    pub(super) async fn list(&self, request: api::ListTenantsRequest) -> Result<api::ListTenantsResponse, Status> {
+        self.cell.read_barrier().await?;
+        let page = match usize::try_from(request.page_size).unwrap_or(PAGE_MAX) {
+            0 => PAGE_MAX,
+            page => page.min(PAGE_MAX),
+        };
+        let mut names = self.cell.tenant_names();
+        names.sort_unstable();
+        let wanted = |profile: &Profile| {
+            request.labels.iter().all(|(name, value)| profile.labels.get(name).is_some_and(|of| of == value))
+        };
+        let mut tenants = Vec::new();
+        let mut next_page_token = String::new();
+        for name in names.into_iter().filter(|name| *name > request.page_token) {
+            let Some(tenant) = self.cell.tenant(&name).filter(|tenant| wanted(&tenant.profile())) else { continue };
+            if tenants.len() == page {
+                next_page_token = tenants.last().map_or_else(String::new, |last: &api::Tenant| last.name.clone());
+                break;
+            }
+            tenants.push(self.describe(&tenant));
+        }
+        if request.deleting && next_page_token.is_empty() && request.labels.is_empty() {
+            let deleted = self.cell.deleted_tenants().into_iter();
+            tenants.extend(deleted.map(|(id, name)| api::Tenant {
+                name,
+                id: id.0,
+                state: api::State::Deleting.into(),
+                ..api::Tenant::default()
+            }));
+        }
+        Ok(api::ListTenantsResponse { tenants, next_page_token })
+    }
+
+    pub(super) async fn update(&self, request: api::UpdateTenantRequest) -> Result<api::UpdateTenantResponse, Status> {
+        check_labels(&request.labels)?;
+        let limits = limit_changes(&request.reset_limits, request.limits)?;
+        let mut update = TenantUpdate { limits, ..TenantUpdate::default() };
+        update.labels.extend(request.remove_labels.into_iter().map(|name| (name, None)));
+        update.labels.extend(request.labels.into_iter().map(|(name, value)| (name, Some(value))));
+        // The same request must give the same order each time it is tried.
+        update.labels.sort();
+        let tenant = self.served(&request.name).await?;
+        self.cell.update_tenant(&tenant, update).await?;
+        Ok(api::UpdateTenantResponse { tenant: Some(self.describe(&tenant)) })
+    }
+
+    pub(super) async fn set_state(
+        &self,
+        request: api::SetTenantStateRequest,
+    ) -> Result<api::SetTenantStateResponse, Status> {
+        let phase = match request.state() {
+            api::State::Active => TenantPhase::Active,
+            api::State::ReadOnly => TenantPhase::ReadOnly,
+            api::State::Suspended => TenantPhase::Suspended,
+            api::State::Deleting | api::State::Unspecified => {
+                return Err(Status::invalid_argument("state: want ACTIVE, READ_ONLY or SUSPENDED"));
+            }
+        };
+        let tenant = self.served(&request.name).await?;
+        self.cell.set_tenant_phase(&tenant, phase).await?;
+        Ok(api::SetTenantStateResponse { tenant: Some(self.describe(&tenant)) })
+    }
+
+    pub(super) async fn delete(&self, request: api::DeleteTenantRequest) -> Result<api::DeleteTenantResponse, Status> {
+        if !may_be_deleted(&request.name) {
+            let text = format!("tenant {:?} belongs to the cell: suspend it instead", request.name);
+            return Err(Status::failed_precondition(text));
+        }
+        // Without this, a repeated call could find the tenant on a member that has not yet applied
+        // its deletion.
+        self.cell.read_barrier().await?;
+        let tenant = self.cell.tenant(&request.name);
+        let Some(tenant) = tenant.filter(|tenant| request.id.is_none_or(|id| id == tenant.id().0)) else {
+            return Ok(api::DeleteTenantResponse { deleted: false });
+        };
+        if tenant.profile().is_protected() {
+            return Err(Status::failed_precondition(tenure_admin_api::protected(&request.name)));
+        }
+        match self.cell.delete_tenant(&tenant).await {
+            Ok(()) => Ok(api::DeleteTenantResponse { deleted: true }),
+            Err(CellError::Refused(tenure_storage::Refusal::TenantNotFound)) => {
+                Ok(api::DeleteTenantResponse { deleted: false })
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn certificate_pem(der: &[u8]) -> String {
+    let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+    pem::encode_config(&pem::Pem::new("CERTIFICATE", der), lines)
+}
