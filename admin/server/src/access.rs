@@ -8,7 +8,7 @@ use tenure_cell::urls::{check_member_url, is_unspecified};
 use tenure_storage::AccessCommand;
 use tonic::Status;
 
-use crate::service::{AdminCalls, Sharing};
+use crate::service::{Access, AdminCalls, CALLS, Sharing};
 
 /// Most URLs of a stable address, and most bytes of one. More are refused.
 const URLS_MAX: usize = 16;
@@ -17,33 +17,19 @@ const URL_BYTES_MAX: usize = 300;
 /// Pause between two attempts to record that the cell is shared.
 const SHARE_AGAIN: Duration = Duration::from_secs(1);
 
-/// The calls that change nothing and return no values of keys.
-const READ_ONLY_CALLS: &[&str] = &[
-    "GetAccess",
-    "GetBackup",
-    "GetCell",
-    "GetCellStatus",
-    "GetMemberReport",
-    "GetSignedFrom",
-    "GetTenant",
-    "GetUsage",
-    "ListActivity",
-    "ListBackup",
-    "ListBackupKeys",
-    "ListChanges",
-    "ListCredentials",
-    "ListFolders",
-    "ListRestores",
-    "ListTenants",
-    "Top",
-];
-
 /// Checks that a read-only administrator may make the call with this path.
 pub fn check_read_only(path: &str) -> Result<(), Status> {
     match path.rsplit_once('/') {
-        Some((_, call)) if READ_ONLY_CALLS.contains(&call) => Ok(()),
+        Some((_, call)) if is_read_only(call) => Ok(()),
         Some(_) | None => Err(Status::permission_denied("the certificate is a read-only administrator's")),
     }
+}
+
+/// Looks a call up by its name in the `.proto`: `GetCell` has the row `get_cell`.
+fn is_read_only(call: &str) -> bool {
+    let capitalized = |word: &str| word[..1].to_uppercase() + &word[1..];
+    let mut rows = CALLS.iter().filter(|(_, access)| *access == Access::ReadOnly);
+    rows.any(|(row, _)| row.split('_').map(capitalized).collect::<String>() == call)
 }
 
 /// Records that the cell is shared, as soon as all members know what that means.

@@ -154,60 +154,83 @@ async fn audited<Q: AuditedRequest, A: AuditedResponse>(
     Ok(Response::new(answered))
 }
 
-/// Implements the API. A row names a call and the method of [`AdminCalls`] that answers it.
+/// The least access that an administrator needs for a call.
+#[derive(PartialEq)]
+pub(super) enum Access {
+    /// The call changes nothing and returns no value of a key.
+    ReadOnly,
+    Full,
+}
+
+/// Implements the API. A row has the [`Access`] that a call needs, the call, and the method of
+/// [`AdminCalls`] that answers it. A call without a method is written out below the rows.
 macro_rules! calls {
-    ($($call:ident($asked:ident) -> $answer:ty = $method:ident,)* { $($others:tt)* }) => {
+    ($($access:ident $call:ident $(($asked:ident) -> $answer:ty = $method:ident)?,)* { $($others:tt)* }) => {
+        pub(super) const CALLS: &[(&str, Access)] = &[$((stringify!($call), Access::$access)),*];
+
         #[tonic::async_trait]
         impl Admin for AdminService {
-            $(async fn $call(&self, request: Request<api::$asked>) -> Result<Response<$answer>, Status> {
+            $($(async fn $call(&self, request: Request<api::$asked>) -> Result<Response<$answer>, Status> {
                 self.respond(request, async |request| self.0.$method(request).await).await
-            })*
+            })?)*
             $($others)*
         }
     };
 }
 
 calls! {
-    create_tenant(CreateTenantRequest) -> api::CreateTenantResponse = create,
-    list_tenants(ListTenantsRequest) -> api::ListTenantsResponse = list,
-    update_tenant(UpdateTenantRequest) -> api::UpdateTenantResponse = update,
-    set_tenant_state(SetTenantStateRequest) -> api::SetTenantStateResponse = set_state,
-    delete_tenant(DeleteTenantRequest) -> api::DeleteTenantResponse = delete,
-    get_usage(GetUsageRequest) -> api::GetUsageResponse = prefixes,
-    revoke_credentials(RevokeCredentialsRequest) -> api::RevokeCredentialsResponse = revoke,
-    update_cell(UpdateCellRequest) -> api::GetCellResponse = update_cell,
-    update_access(UpdateAccessRequest) -> api::GetAccessResponse = update_access,
-    list_credentials(ListCredentialsRequest) -> api::ListCredentialsResponse = list_credentials,
-    compact_tenant(CompactTenantRequest) -> api::GetTenantResponse = compact,
-    disarm_tenant(DisarmTenantRequest) -> api::GetTenantResponse = disarm,
-    begin_restore(BeginRestoreRequest) -> api::BeginRestoreResponse = begin_restore,
-    finish_restore(FinishRestoreRequest) -> api::FinishRestoreResponse = finish_restore,
-    clone_tenant(CloneTenantRequest) -> api::CloneTenantResponse = clone_tenant,
-    get_backup(GetBackupRequest) -> api::GetBackupResponse = get_backup,
-    list_backup(GetBackupRequest) -> api::GetBackupResponse = list_backup,
-    list_backup_keys(ListBackupKeysRequest) -> api::ListBackupKeysResponse = list_backup_keys,
-    restore_from_backup(RestoreFromBackupRequest) -> api::RestoreFromBackupResponse = restore_from_backup,
-    finish_whole_restore(FinishWholeRestoreRequest) -> api::FinishWholeRestoreResponse = finish_whole_restore,
-    shred_tenant(ShredTenantRequest) -> api::ShredTenantResponse = shred_tenant,
-    restore_stay(RestoreStayRequest) -> api::RestoreFromBackupResponse = restore_stay,
-    shred_in_folders(ShredInFoldersRequest) -> api::ShredTenantResponse = shred_in_folders,
-    list_folders(ListFoldersRequest) -> Messages<api::ListFoldersResponse> = list_folders,
-    get_member_report(GetMemberReportRequest) -> api::GetMemberReportResponse = get_member_report,
-    get_signed_from(GetSignedFromRequest) -> api::GetSignedFromResponse = get_signed_from,
-    adopt_cell(AdoptCellRequest) -> api::AdoptCellResponse = adopt_cell,
-    hash_restore(HashRestoreRequest) -> api::HashTenantResponse = hash_restore,
-    hash_tenant(HashTenantRequest) -> api::HashTenantResponse = hash_tenant,
-    pause_tenant(PauseTenantRequest) -> api::PauseTenantResponse = pause_tenant,
-    let_tenant_go(LetTenantGoRequest) -> api::LetTenantGoResponse = let_tenant_go,
-    forward_tenant(ForwardTenantRequest) -> api::ForwardTenantResponse = forward_tenant,
-    prepare_move(PrepareMoveRequest) -> api::PrepareMoveResponse = prepare_move,
-    await_tenant(AwaitTenantRequest) -> api::AwaitTenantResponse = await_tenant,
-    serve_tenant(ServeTenantRequest) -> api::ServeTenantResponse = serve_tenant,
-    write_keys(WriteKeysRequest) -> api::WriteKeysResponse = write_keys,
-    read_history(ReadHistoryRequest) -> Self::ReadHistoryStream = read_history,
-    list_changes(ChangesRequest) -> Self::ListChangesStream = list_changes,
-    read_changes(ChangesRequest) -> Self::ReadChangesStream = read_changes,
-    list_activity(ListActivityRequest) -> Self::ListActivityStream = list_activity,
+    Full create_tenant(CreateTenantRequest) -> api::CreateTenantResponse = create,
+    ReadOnly list_tenants(ListTenantsRequest) -> api::ListTenantsResponse = list,
+    Full update_tenant(UpdateTenantRequest) -> api::UpdateTenantResponse = update,
+    Full set_tenant_state(SetTenantStateRequest) -> api::SetTenantStateResponse = set_state,
+    Full delete_tenant(DeleteTenantRequest) -> api::DeleteTenantResponse = delete,
+    ReadOnly get_usage(GetUsageRequest) -> api::GetUsageResponse = prefixes,
+    Full revoke_credentials(RevokeCredentialsRequest) -> api::RevokeCredentialsResponse = revoke,
+    Full update_cell(UpdateCellRequest) -> api::GetCellResponse = update_cell,
+    Full update_access(UpdateAccessRequest) -> api::GetAccessResponse = update_access,
+    ReadOnly list_credentials(ListCredentialsRequest) -> api::ListCredentialsResponse = list_credentials,
+    Full compact_tenant(CompactTenantRequest) -> api::GetTenantResponse = compact,
+    Full disarm_tenant(DisarmTenantRequest) -> api::GetTenantResponse = disarm,
+    Full begin_restore(BeginRestoreRequest) -> api::BeginRestoreResponse = begin_restore,
+    Full finish_restore(FinishRestoreRequest) -> api::FinishRestoreResponse = finish_restore,
+    Full clone_tenant(CloneTenantRequest) -> api::CloneTenantResponse = clone_tenant,
+    ReadOnly get_backup(GetBackupRequest) -> api::GetBackupResponse = get_backup,
+    ReadOnly list_backup(GetBackupRequest) -> api::GetBackupResponse = list_backup,
+    ReadOnly list_backup_keys(ListBackupKeysRequest) -> api::ListBackupKeysResponse = list_backup_keys,
+    Full restore_from_backup(RestoreFromBackupRequest) -> api::RestoreFromBackupResponse = restore_from_backup,
+    Full finish_whole_restore(FinishWholeRestoreRequest) -> api::FinishWholeRestoreResponse = finish_whole_restore,
+    Full shred_tenant(ShredTenantRequest) -> api::ShredTenantResponse = shred_tenant,
+    Full restore_stay(RestoreStayRequest) -> api::RestoreFromBackupResponse = restore_stay,
+    Full shred_in_folders(ShredInFoldersRequest) -> api::ShredTenantResponse = shred_in_folders,
+    ReadOnly list_folders(ListFoldersRequest) -> Messages<api::ListFoldersResponse> = list_folders,
+    ReadOnly get_member_report(GetMemberReportRequest) -> api::GetMemberReportResponse = get_member_report,
+    ReadOnly get_signed_from(GetSignedFromRequest) -> api::GetSignedFromResponse = get_signed_from,
+    Full adopt_cell(AdoptCellRequest) -> api::AdoptCellResponse = adopt_cell,
+    Full hash_restore(HashRestoreRequest) -> api::HashTenantResponse = hash_restore,
+    Full hash_tenant(HashTenantRequest) -> api::HashTenantResponse = hash_tenant,
+    Full pause_tenant(PauseTenantRequest) -> api::PauseTenantResponse = pause_tenant,
+    Full let_tenant_go(LetTenantGoRequest) -> api::LetTenantGoResponse = let_tenant_go,
+    Full forward_tenant(ForwardTenantRequest) -> api::ForwardTenantResponse = forward_tenant,
+    Full prepare_move(PrepareMoveRequest) -> api::PrepareMoveResponse = prepare_move,
+    Full await_tenant(AwaitTenantRequest) -> api::AwaitTenantResponse = await_tenant,
+    Full serve_tenant(ServeTenantRequest) -> api::ServeTenantResponse = serve_tenant,
+    Full write_keys(WriteKeysRequest) -> api::WriteKeysResponse = write_keys,
+    Full read_history(ReadHistoryRequest) -> Self::ReadHistoryStream = read_history,
+    ReadOnly list_changes(ChangesRequest) -> Self::ListChangesStream = list_changes,
+    Full read_changes(ChangesRequest) -> Self::ReadChangesStream = read_changes,
+    ReadOnly list_activity(ListActivityRequest) -> Self::ListActivityStream = list_activity,
+    ReadOnly get_tenant,
+    ReadOnly top,
+    Full issue_credentials,
+    Full set_trusted_ca,
+    ReadOnly get_access,
+    Full issue_read_only_credentials,
+    Full write_history,
+    Full cancel_restore,
+    ReadOnly list_restores,
+    Full read_backup,
+    ReadOnly get_cell,
+    ReadOnly get_cell_status,
     {
         type ReadHistoryStream = Messages<api::ReadHistoryResponse>;
         type ListChangesStream = Messages<api::ChangesResponse>;
