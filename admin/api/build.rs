@@ -5,8 +5,16 @@ use std::path::Path;
 
 /// The methods that version 0.2.0 lacks. Each gets a default that answers UNIMPLEMENTED, so that an
 /// implementation of the trait `Admin` which was written before still compiles.
-const LATER_METHODS: [&str; 5] =
-    ["restore_stay", "shred_in_folders", "list_folders", "get_member_report", "get_signed_from"];
+const LATER_METHODS: &[&str] = &[
+    "restore_stay",
+    "shred_in_folders",
+    "list_folders",
+    "get_member_report",
+    "get_signed_from",
+    "get_cluster_version",
+    "finalize_cell",
+    "downgrade_cell",
+];
 
 /// Those of them that return a stream. The stream is boxed, because an associated type has no
 /// default.

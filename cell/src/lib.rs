@@ -70,6 +70,7 @@ pub mod archive;
 pub mod background;
 mod cell;
 pub mod client;
+mod cluster_version;
 mod config;
 pub mod data_dir;
 pub mod error;
@@ -95,6 +96,8 @@ pub use tenure_storage::apply::QUOTA_BYTES_DEFAULT;
 pub use crate::administration::{TenantUpdate, now_ms};
 pub use crate::background::compare_data::DataChecks;
 pub use crate::cell::Cell;
+#[doc(hidden)]
+pub use crate::cluster_version::ClusterVersion;
 pub use crate::config::{AutoCompactionFlags, CellConfig, ClusterState, EngineFlags, InitialCluster, MemberNames};
 pub use crate::identity::{ids, urls};
 pub use crate::member::comparisons::Agreement;

@@ -51,6 +51,7 @@ use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
 use crate::member::failure::Failure;
 use crate::member::health::LastHealth;
+use crate::member::hold::Hold;
 use crate::member::inner::Inner;
 use crate::member::lessor::Lessor;
 use crate::member::logins::{self, Logins};
@@ -147,6 +148,12 @@ impl Cell {
     /// # Errors
     /// [`OpenError`].
     pub async fn begin(config: CellConfig) -> Result<Opening, OpenError> {
+        Cell::begin_holding(config, false).await
+    }
+
+    /// Internal. Does the same. With `holds` the cluster version does not rise by itself.
+    #[doc(hidden)]
+    pub async fn begin_holding(config: CellConfig, holds: bool) -> Result<Opening, OpenError> {
         for name in &config.tenants {
             check_tenant_name(name).map_err(CreateTenantError::from)?;
         }
@@ -155,8 +162,10 @@ impl Cell {
         let runtime = tokio::runtime::Handle::current();
         let (comparisons, to_hash) = Comparisons::new();
         // It reads the disk, which blocks.
-        let opened =
-            tokio::task::spawn_blocking(move || open_member(&for_open, beginning, comparisons, &runtime)).await;
+        let opened = tokio::task::spawn_blocking(move || {
+            open_member(&for_open, Hold::new(holds), beginning, comparisons, &runtime)
+        })
+        .await;
         let (cell, background, bootstrap) = opened.map_err(|error| OpenError::Panicked(error.to_string()))??;
         cell.start_tasks(&background);
         cell.0.tasks.lock().spawn(compare(Arc::downgrade(&cell.0), to_hash, config.data_checks.clone()));
@@ -398,6 +407,7 @@ impl CellConfig {
 #[expect(clippy::type_complexity, reason = "named where it is taken apart")]
 fn open_member(
     config: &CellConfig,
+    hold: Hold,
     beginning: Beginning,
     comparisons: Comparisons,
     runtime: &tokio::runtime::Handle,
@@ -473,6 +483,7 @@ fn open_member(
         promotions: Promotions::default(),
         comparisons,
         health: LastHealth::default(),
+        hold,
         stall: watch::Sender::new(None),
         opened_at: tokio::time::Instant::now(),
         is_set_up: AtomicBool::new(false),

@@ -11,12 +11,15 @@
 //! number, and asks a method of [`Rules`] at the place of the decision. When all members of a cell
 //! run that release, the leader raises the number with
 //! [`Command::RaiseRules`](crate::Command::RaiseRules), as etcd raises its cluster version. The new
-//! rules then hold, and cannot be taken back.
+//! rules then hold, unless an administrator takes them back with
+//! [`LifeCommand::LowerRules`](crate::LifeCommand::LowerRules).
 //!
 //! What must hold:
 //!
 //! - Only this module compares numbers.
 //! - The meaning of a number never changes.
+//! - Under a number, nothing is stored or proposed that the release of that number would refuse or
+//!   misread. What newer rules have stored either prevents lowering, or is harmless to that release.
 //! - A member that finds an unknown number stops with [`Fault::Rules`](crate::Fault::Rules): at
 //!   start, at the command that raises it, or when it is offered a copy of the state.
 
@@ -62,6 +65,10 @@ impl Rules {
 
     /// Newest rules that this release knows.
     pub const NEWEST: Rules = Rules::CONTAINED;
+
+    /// Internal. Oldest rules to which a cell can be lowered.
+    #[doc(hidden)]
+    pub const LOWEST: Rules = Rules::WITH_HEADROOM;
 
     /// Returns the rules with this number, or `None` if they belong to a later release.
     pub fn of_number(number: u32) -> Option<Rules> {

@@ -414,6 +414,9 @@ requests! {
     ListRestoresRequest,
     GetCellRequest,
     GetCellStatusRequest,
+    GetClusterVersionRequest,
+    FinalizeCellRequest,
+    DowngradeCellRequest => |request, words| request.version.iter().for_each(|version| words.add("version", version)),
     UpdateCellRequest => |request, words| words.add_limits(request.default_limits, &request.reset_limits),
 }
 
@@ -466,6 +469,7 @@ responses! {
     ShredTenantResponse => |response, words| words.add("uid", &response.uid),
     GetMemberReportResponse,
     GetSignedFromResponse,
+    ClusterVersionResponse,
     AdoptCellResponse,
     HashTenantResponse,
     WriteKeysResponse => |response, words| words.add("done", response.done.iter().filter(|done| **done).count()),

@@ -10,6 +10,7 @@
 //! | `tenants.rs` | creates, lists, changes and deletes tenants |
 //! | `usage.rs` | tells what tenants store and ask for |
 //! | `cell_status.rs` | describes the cell and its members |
+//! | `cluster_version.rs` | shows, raises and lowers the cluster version |
 //! | `credentials.rs` | issues, lists and revokes certificates |
 //! | `access.rs` | shared cells, stable addresses, read-only administrators |
 //! | `space.rs` | compacts a tenant and clears its alarms |
@@ -33,6 +34,7 @@ mod audit;
 mod backup_jobs;
 mod backups;
 mod cell_status;
+mod cluster_version;
 mod convert;
 mod credentials;
 mod evidence;

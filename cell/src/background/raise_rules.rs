@@ -8,22 +8,19 @@
 //! The command names the members that were asked, so that a member added in the meantime is asked
 //! first. It is proposed in the leader's own term or not at all.
 //!
-//! The leader then gives the cell its first timeline. Once it has one, and the newest rules of this
-//! release are in force, the task ends.
+//! The leader then gives the cell its first timeline. It leaves rules alone that are held
+//! (`cluster_version.rs`).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use prost::Message as _;
-use tenure_storage::{Command, Refusal, Rules, TenantId};
+use tenure_storage::{Refusal, Rules, TenantId};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::cell::Cell;
 use crate::error::CellError;
 use crate::member::inner::Inner;
-use crate::proto::peer_call::Call;
-use crate::proto::{PeerAnswer, PeerCall, RulesAsked};
 use crate::tenant_name::DEFAULT_TENANT;
 
 /// Time between two attempts.
@@ -44,8 +41,7 @@ impl Cell {
         }
         let ids: Vec<u64> = self.membership().members.iter().map(|member| member.id).collect();
         let knows = |id: u64| async move {
-            let newest = Rules::NEWEST.number();
-            let known = if id == self.member_id() { newest } else { ask(&self.0, id).await.min(newest) };
+            let known = self.0.ask_rules(id).await.rules_newest.min(Rules::NEWEST.number());
             Rules::of_number(known).is_some_and(Rules::have_timelines).then_some(()).ok_or(())
         };
         let all = try_join_all(ids.into_iter().map(knows));
@@ -68,8 +64,9 @@ pub(crate) async fn raise(cell: Weak<Inner>) {
     loop {
         attempts.tick().await;
         let Some(cell) = cell.upgrade() else { return };
+        cell.hold.follow(cell.store.rules(), cell.data_dir.path()).await;
         if cell.store.timeline().id != 0 && cell.store.rules() == Rules::NEWEST {
-            return;
+            continue;
         }
         let Some(term) = cell.lessor.led_term() else { continue };
         match attempt(&cell, term).await {
@@ -108,30 +105,15 @@ async fn attempt(cell: &Arc<Inner>, term: u64) -> Result<Option<u64>, CellError>
 }
 
 async fn raise_to_known(cell: &Arc<Inner>, term: u64) -> Result<Option<u64>, CellError> {
-    let members: Vec<u64> = cell.store.membership().members.iter().map(|member| member.id).collect();
-    let mut known = Rules::NEWEST.number();
-    for id in members.iter().copied().filter(|id| *id != cell.identity().member_id) {
-        let theirs = ask(cell, id).await;
-        known = known.min(theirs);
-        if known <= cell.store.rules().number() {
-            return Ok(Some(id));
-        }
+    let poll = cell.poll_rules().await?;
+    if poll.is_held() {
+        return Ok(None);
     }
-    let raise = Command::RaiseRules { number: known, members };
-    match cell.propose_in(Some(term), TenantId(0), raise).await?.result {
+    if let Some(member) = poll.lacking(poll.rules.number() + 1) {
+        return Ok(Some(member.id));
+    }
+    match cell.propose_in(Some(term), TenantId(0), poll.raise()).await?.result {
         Ok(_) | Err(Refusal::MembersChanged) => Ok(None),
         Err(refusal) => Err(refusal.into()),
     }
-}
-
-/// Returns the newest rules that a member knows; 0 if it does not answer.
-async fn ask(cell: &Inner, id: u64) -> u32 {
-    let question = PeerCall { call: Some(Call::Rules(RulesAsked {})) }.encode_to_vec().into();
-    let answer = cell.peers.call(id, question, cell.request_timeout).await.ok();
-    answer.and_then(|answer| PeerAnswer::decode(answer).ok()).map_or(0, |answer| answer.rules_newest)
-}
-
-/// Returns this member's answer to that question.
-pub(crate) fn answer() -> PeerAnswer {
-    PeerAnswer { rules_newest: Rules::NEWEST.number(), ..PeerAnswer::default() }
 }

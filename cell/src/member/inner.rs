@@ -40,6 +40,7 @@ use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
 use crate::member::failure::Failure;
 use crate::member::health::LastHealth;
+use crate::member::hold::Hold;
 use crate::member::lessor::Lessor;
 use crate::member::logins::Logins;
 use crate::member::promotions::Promotions;
@@ -76,6 +77,7 @@ pub(crate) struct Inner {
     pub(crate) promotions: Promotions,
     pub(crate) comparisons: Arc<Comparisons>,
     pub(crate) health: LastHealth,
+    pub(crate) hold: Hold,
     /// The work that this member fails at, as of the last look.
     pub(crate) stall: watch::Sender<Option<raft::Stall>>,
     pub(crate) is_set_up: AtomicBool,

@@ -25,6 +25,7 @@ pub(crate) mod defragment;
 pub mod disk;
 pub(crate) mod failure;
 pub(crate) mod health;
+pub(crate) mod hold;
 pub(crate) mod inner;
 pub mod lessor;
 pub mod logins;

@@ -12,7 +12,7 @@ use tenure_storage::{LeaseId, TenantId};
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::background::{compare_data, raise_rules};
+use crate::background::compare_data;
 use crate::member::inner::Inner;
 use crate::member::lessor::{Remaining, Renewed};
 use crate::proto::peer_call::Call;
@@ -48,7 +48,8 @@ impl Calls for Answers {
                 Some(Call::LeaseExtend(lease)) => extend(&cell, lease).await,
                 Some(Call::LeaseRemaining(lease)) => remaining(&cell, lease).await,
                 Some(Call::MemberChange(change)) => change_for(&cell, change).await,
-                Some(Call::Rules(_)) => raise_rules::answer(),
+                Some(Call::Rules(_)) => cell.rules_answer(),
+                Some(Call::Flush(_)) => cell.flush().await?,
                 Some(Call::State(_)) => cell.state_answer(),
                 Some(Call::Hash(told)) => compare_data::answer(&cell, from, told),
                 None => return Err(Status::unimplemented("a question of a newer release")),

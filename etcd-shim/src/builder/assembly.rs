@@ -122,7 +122,7 @@ impl Builder {
         if let Some(wal_dir) = &self.wal_dir {
             DataDir::link_log(&self.cell.data_dir, wal_dir).map_err(OpenError::from)?;
         }
-        let opening = Cell::begin(self.cell.clone()).await?;
+        let opening = Cell::begin_holding(self.cell.clone(), self.hold_cluster_version).await?;
         let followed = Arc::new(opening.cell().clone());
         separation.follow(&followed);
         let mut peer_serving = JoinSet::new();

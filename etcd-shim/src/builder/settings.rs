@@ -42,6 +42,11 @@ settings! {
         pub(crate) shared_cell: bool = false,
         #[flags(visit)]
         pub(crate) cell: CellConfig,
+        /// Keeps the cluster version after an upgrade until `tenurectl cell finalize`, so that the
+        /// older release can come back. Only as ETCD_HOLD_CLUSTER_VERSION or in --config-file,
+        /// because the older release would refuse the flag.
+        #[flag(Cluster, "hold-cluster-version", switch())]
+        pub(crate) hold_cluster_version: bool = false,
         /// Directory for the raft log, on a disk of its own. It needs 1 GiB. Default: in
         /// --data-dir.
         #[flag(Member, "wal-dir", file())]
@@ -104,6 +109,13 @@ impl Builder {
     /// Sets the name of the member in member lists: [`tenure_cell::MemberNames::name`].
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.cell.names.name = name.into();
+        self
+    }
+
+    /// Keeps the cluster version after an upgrade, so that the older release can still open the
+    /// data. `tenurectl cell finalize` raises it, and so does a start of all members without this.
+    pub fn hold_cluster_version(mut self) -> Self {
+        self.hold_cluster_version = true;
         self
     }
 

@@ -137,6 +137,10 @@ pub fn parse(
     if given.is_on("version")? {
         return Ok(Invocation::Version);
     }
+    if given.0.contains_key("hold-cluster-version") {
+        let instead = "set ETCD_HOLD_CLUSTER_VERSION=true, or hold-cluster-version in --config-file";
+        return Err(FlagError(format!("the older release would not start with --hold-cluster-version: {instead}")));
+    }
     let unknown_variables = given.read_environment(&known, environment);
     let command_line = match given.0.get("config-file").filter(|path| !path.is_empty()) {
         Some(path) => {

@@ -10,7 +10,7 @@ use super::registry::Registry;
 use crate::command::MembersCommand;
 use crate::command::reply::{Outcome, Reply};
 use crate::engine::{Family, Reader};
-use crate::error::{Fault, Refusal};
+use crate::error::{ArrivalRefusal, Fault, Refusal};
 use crate::key::meta;
 use crate::mvcc::write::Step;
 use crate::rules::Rules;
@@ -39,6 +39,18 @@ impl Registry {
         }
         self.cell.rules = Rules::of_number(number).ok_or(Fault::Rules { number })?;
         Ok(Ok(()))
+    }
+
+    /// Lowers the rules. The proposer has asked all members whether their release could take over.
+    pub(super) fn lower_rules<R: Reader>(&mut self, pending: &mut Pending<R>, number: u32) -> Result<(), Refusal> {
+        let Some(older) = Rules::of_number(number).filter(|older| *older >= Rules::LOWEST) else {
+            return Err(ArrivalRefusal::NotCapable.into());
+        };
+        if older < self.cell.rules {
+            self.cell.rules = older;
+            pending.overlay.put(Family::Meta, meta::lowered_key(older), Bytes::new());
+        }
+        Ok(())
     }
 
     pub(super) fn change_members<R: Reader>(&mut self, pending: &mut Pending<R>, command: MembersCommand) -> Outcome {

@@ -105,6 +105,9 @@ impl Registry {
             }
             LifeCommand::Compare if !self.tenants.contains_key(&id) => return Ok(Err(Refusal::TenantNotFound)),
             LifeCommand::Compare => pending.compared = Some(id),
+            LifeCommand::LowerRules { number } => {
+                return Ok(self.lower_rules(pending, number).map(|()| Reply::Configure));
+            }
             LifeCommand::Forward { to, drops_data } => {
                 return Ok(self.forward(pending, id, to, drops_data).map(|()| Reply::Configure));
             }

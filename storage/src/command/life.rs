@@ -48,6 +48,9 @@ pub enum LifeCommand {
     /// Changes nothing. It marks the point of the log at which all members hash the tenant
     /// ([`Observer::compare`](crate::Observer::compare)).
     Compare,
+    /// Takes the cell back to older rules, and records that they must not rise by themselves. Only
+    /// releases that know rules 9 can read it.
+    LowerRules { number: u32 },
 }
 
 /// A part of a cell's own state, as its backup has it.
@@ -88,6 +91,10 @@ impl LifeCommand {
             }
             LifeCommand::Release => w.u8(4),
             LifeCommand::Compare => w.u8(11),
+            LifeCommand::LowerRules { number } => {
+                w.u8(12);
+                w.varint(u64::from(*number));
+            }
             LifeCommand::Prune { compact_revision, rows_max } => {
                 w.u8(5);
                 w.i64(*compact_revision);
@@ -152,6 +159,7 @@ impl LifeCommand {
                 drops_data: r.bool()?,
             },
             11 => LifeCommand::Compare,
+            12 => LifeCommand::LowerRules { number: r.varint_u32()? },
             _ => return Err(r.corrupt("life command kind, or one of a later release")),
         })
     }

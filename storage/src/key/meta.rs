@@ -23,6 +23,7 @@ const TAG_ACCESS: u8 = 12;
 const TAG_ISSUED: u8 = 13;
 const TAG_TIMELINE: u8 = 14;
 const TAG_RETIRED: u8 = 15;
+const TAG_LOWERED: u8 = 16;
 const ROW_VERSION: u8 = 1;
 
 /// Value at a [`former_key`] if the tenant was one of another cell, whose backup this cell has
@@ -231,6 +232,12 @@ pub(crate) fn deleted_key(tenant: TenantId) -> Vec<u8> {
 /// Key of the [`TenantRow`] of a deleted tenant, while its other rows are kept for the backup.
 pub(crate) fn retired_key(tenant: TenantId) -> Vec<u8> {
     with_id(TAG_RETIRED, u64::from(tenant.0))
+}
+
+/// Key of an empty row which says that the cell was once lowered to these rules. Releases that do
+/// not know the row skip it and keep it.
+pub(crate) fn lowered_key(rules: Rules) -> Vec<u8> {
+    with_id(TAG_LOWERED, u64::from(rules.number()))
 }
 
 /// Key of the cell's [`CellTimeline`](crate::CellTimeline).

@@ -28,9 +28,10 @@ pub(crate) use self::tenant::StoredTenant;
 pub use self::tenant::{AppliedCounts, Arrival, SpaceCause, TenantState};
 use crate::engine::{Engine, Family, Pacing};
 use crate::error::Fault;
-use crate::headroom::Headroom;
+use crate::headroom::{Headroom, Rank};
 use crate::key;
 use crate::mvcc::read::{self, KeysAt, Sink};
+use crate::quota::db_size_bytes;
 use crate::rules::Rules;
 use crate::tenant::access::{Access, IssuedCertificate};
 use crate::tenant::lineage::CellTimeline;
@@ -65,6 +66,15 @@ impl<E: Engine> Store<E> {
     pub fn rules(&self) -> Rules {
         let number = self.shared.rules.load(Ordering::Acquire);
         Rules::of_number(number).expect("only rules that are known get here")
+    }
+
+    /// Internal. Returns true if the cell was ever lowered to these rules. Reads one row.
+    ///
+    /// # Errors
+    /// Any [`Fault`] stops this member.
+    #[doc(hidden)]
+    pub fn was_lowered_to(&self, rules: Rules) -> Result<bool, Fault> {
+        Ok(self.engine.latest(Family::Meta, &key::meta::lowered_key(rules))?.is_some())
     }
 
     /// Returns the counters of all tenants after the last published batch, in the order of their
@@ -212,6 +222,15 @@ impl<E: Engine> Store<E> {
     /// Returns true if such a tenant is near its quota, and has history to lose. Reads memory only.
     pub fn is_short_of_space(&self, tenant: &TenantReader<E>) -> bool {
         self.headroom(tenant).is_some_and(|headroom| headroom.is_short_of_space(&tenant.state().usage))
+    }
+
+    /// Internal. Returns true if the tenant is so full that lowering the rules would end its
+    /// heartbeats. Reads memory only.
+    #[doc(hidden)]
+    pub fn is_too_full_to_lower(&self, tenant: &TenantReader<E>) -> bool {
+        let older = Headroom::of(tenant.quota_bytes(), Rules::LOWEST, self.is_shared(), &tenant.profile());
+        self.rules() > Rules::LOWEST
+            && older.is_some_and(|older| db_size_bytes(&tenant.state().usage) >= older.ceiling_bytes(Rank::Heartbeat))
     }
 
     fn headroom(&self, tenant: &TenantReader<E>) -> Option<Headroom> {

@@ -68,8 +68,9 @@ impl StoreShared {
     pub(crate) fn show_cell(&self, cell: &CellRow) {
         self.quota_bytes.store(cell.quota_bytes, Ordering::Relaxed);
         let rules = cell.rules.number();
-        if self.rules.swap(rules, Ordering::AcqRel) != rules {
-            tracing::info!(rules, "the cell decides by newer rules");
+        let before = self.rules.swap(rules, Ordering::AcqRel);
+        if before != rules {
+            tracing::info!(rules, "the cell decides by {} rules", if before < rules { "newer" } else { "older" });
         }
     }
 

@@ -10,6 +10,7 @@ mod headroom;
 mod life;
 mod model;
 mod point_reads;
+mod rules;
 mod size;
 mod txn_bounds;
 mod visible;

@@ -264,6 +264,9 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("RestoreStay", &stay, "hooli", "at_seconds=7 id=9 stay_id=3", "InvalidArgument"),
         case("ListFolders", &api::ListFoldersRequest::default(), "", "", "FailedPrecondition"),
         case("GetSignedFrom", &api::GetSignedFromRequest { name: s("hooli") }, "hooli", "", "OK"),
+        case("GetClusterVersion", &api::GetClusterVersionRequest {}, "", "", "OK"),
+        case("FinalizeCell", &api::FinalizeCellRequest {}, "", "", "OK"),
+        case("DowngradeCell", &api::DowngradeCellRequest { version: Some(7) }, "", "version=7", "FailedPrecondition"),
         case("GetMemberReport", &api::GetMemberReportRequest::default(), "", "", "OK"),
         case("AdoptCell", &api::AdoptCellRequest::default(), "", "records=0", "OK"),
         case(

@@ -140,6 +140,9 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         case("HashRestore", &api::HashRestoreRequest { id: 7 }, Again::Same),
         case("FinishWholeRestore", &whole, Again::Same),
         case("AdoptCell", &adopt, Again::Same),
+        case("DowngradeCell", &api::DowngradeCellRequest::default(), Again::Same),
+        case("FinalizeCell", &api::FinalizeCellRequest {}, Again::Same),
+        case("GetClusterVersion", &api::GetClusterVersionRequest {}, Again::Same),
     ]
 }
 
@@ -168,6 +171,7 @@ fn read(method: &str, answer: &[u8]) -> (String, Option<bool>) {
             let created = api::CloneTenantResponse::decode(answer).unwrap().created;
             (text::<api::CloneTenantResponse>(answer, |of| of.created = false), Some(created))
         }
+        "DowngradeCell" => plain(text::<api::ClusterVersionResponse>(answer, |of| of.held_since_ms = 0)),
         "Top" => plain(text::<api::TopResponse>(answer, |of| of.now_ms = 0)),
         "UpdateCell" | "GetCell" | "GetCellStatus" => plain(text::<api::GetCellResponse>(answer, |of| {
             (of.now_ms, of.disk_free_bytes) = (0, 0);

@@ -1,0 +1,239 @@
+//! Holding, finalizing and lowering the cluster version ([`Rules`]), so that a release can be left.
+//!
+//! The version is held while any member has the setting, or if the cell was lowered to it. Only
+//! [`Cell::finalize`] raises a held version. `background/raise_rules.rs` raises any other.
+//!
+//! What must hold: once [`Cell::downgrade`] has returned, no member applies an entry of the newer
+//! rules again. Each member has made its state durable beyond them, so it neither replays them nor
+//! needs them from a leader. A member that is added later begins with a snapshot that knows it,
+//! which is later still. So the logs need no truncation.
+
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use prost::Message as _;
+use tenure_storage::limits::EMPTY_TENANT_BYTES;
+use tenure_storage::{Command, LifeCommand, Member, Rules, TenantId};
+use tonic::Status;
+
+use crate::cell::Cell;
+use crate::error::CellError;
+use crate::member::hold::can_be_held;
+use crate::member::inner::Inner;
+use crate::proto::peer_call::Call;
+use crate::proto::{FlushAsked, PeerAnswer, PeerCall, RulesAsked};
+
+/// Time that a member may take to make its state durable.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Obstacles that a member names. The next attempt names further ones.
+const OBSTACLES_MAX: usize = 10;
+
+/// Internal. The cluster version of a cell, as the admin API reports it.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ClusterVersion {
+    pub version: u32,
+    /// The newest version that all members know. 0: a member does not answer.
+    pub known_version: u32,
+    pub is_held: bool,
+    /// 0: it is not held, or that is not known.
+    pub held_since_ms: i64,
+}
+
+/// The rules in force, and what each member says of its own.
+pub(crate) struct RulesPoll {
+    pub(crate) rules: Rules,
+    is_lowered: bool,
+    answers: Vec<(Member, PeerAnswer)>,
+}
+
+impl RulesPoll {
+    pub(crate) fn is_held(&self) -> bool {
+        let is_wanted = self.is_lowered || self.answers.iter().any(|(_, answer)| answer.holds_rules);
+        is_wanted && self.rules < Rules::NEWEST && can_be_held(self.rules)
+    }
+
+    /// Returns a member that did not say that it knows these rules.
+    pub(crate) fn lacking(&self, number: u32) -> Option<&Member> {
+        self.answers.iter().find(|(_, answer)| answer.rules_newest < number).map(|(member, _)| member)
+    }
+
+    fn known(&self) -> u32 {
+        self.answers.iter().map(|(_, answer)| answer.rules_newest).fold(Rules::NEWEST.number(), u32::min)
+    }
+
+    /// Returns the command that raises the rules to the newest that all members know.
+    pub(crate) fn raise(&self) -> Command {
+        Command::RaiseRules {
+            number: self.known(),
+            members: self.answers.iter().map(|(member, _)| member.id).collect(),
+        }
+    }
+
+    fn version(&self) -> ClusterVersion {
+        let is_held = self.is_held();
+        let times = self.answers.iter().map(|(_, answer)| answer.ahead_since_ms);
+        let held_since_ms = times.filter(|ms| is_held && *ms > 0).min().unwrap_or(0);
+        ClusterVersion { version: self.rules.number(), known_version: self.known(), is_held, held_since_ms }
+    }
+
+    /// Refuses if the release of the cluster version `number` could not take over.
+    fn check_downgrade(&self, number: u32) -> Result<(), Status> {
+        let lowest = Rules::LOWEST.min(self.rules).number();
+        if number < lowest {
+            return Err(Status::failed_precondition(format!(
+                "the cluster version cannot go below {lowest}: to lose nothing, start a cell of the older release, \
+                 and move the tenants there with tenurectl cell drain"
+            )));
+        }
+        match self.answers.iter().find(|(_, answer)| !answer.obstacles.is_empty()) {
+            Some((member, answer)) => Err(Status::failed_precondition(format!(
+                "the older release could not take over from {}: {}",
+                named(member),
+                answer.obstacles.join("; ")
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Cell {
+    /// Internal. Returns the cluster version, and whether it is held.
+    #[doc(hidden)]
+    pub async fn cluster_version(&self) -> Result<ClusterVersion, Status> {
+        self.0.read_barrier().await?;
+        Ok(self.0.poll_rules().await?.version())
+    }
+
+    /// Internal. Raises the cluster version to the newest, even if it is held.
+    #[doc(hidden)]
+    pub async fn finalize(&self) -> Result<ClusterVersion, Status> {
+        let poll = self.poll_all().await?;
+        if let Some(member) = poll.lacking(Rules::NEWEST.number()).map(named) {
+            return Err(Status::failed_precondition(format!("{member} runs an older release: upgrade it first")));
+        }
+        self.0.propose(TenantId(0), poll.raise()).await?.result.map_err(|_| changed_meanwhile())?;
+        self.cluster_version().await
+    }
+
+    /// Internal. Lowers the cluster version, by default to that of the release before. Returns when
+    /// that release can start on each member's data. A repeated call completes an interrupted one.
+    #[doc(hidden)]
+    pub async fn downgrade(&self, number: Option<u32>) -> Result<ClusterVersion, Status> {
+        let (number, newest) = (number.unwrap_or(Rules::LOWEST.number()), Rules::NEWEST.number());
+        if number >= newest {
+            return Err(Status::invalid_argument(format!("version {number}: want a cluster version below {newest}")));
+        }
+        let poll = self.poll_all().await?;
+        poll.check_downgrade(number)?;
+        // Otherwise a member may run the older release, which cannot read the command.
+        if number < poll.rules.number() {
+            let lower = LifeCommand::LowerRules { number };
+            self.0.propose(TenantId(0), lower.into()).await?.result.map_err(|_| changed_meanwhile())?;
+        }
+        // The first round brings into the log what members had proposed under the newer rules. The
+        // second makes that durable on all of them.
+        for _ in 0..2 {
+            let poll = self.poll_all().await?;
+            let newer = poll.answers.iter().filter(|(_, answer)| answer.rules_newest >= newest);
+            try_join_all(newer.map(|(member, _)| self.0.ask_to_flush(member))).await?;
+        }
+        let poll = self.poll_all().await?;
+        poll.check_downgrade(number)?;
+        let is_rising = !poll.is_held() && poll.known() > number;
+        if is_rising || poll.rules.number() > number { Err(changed_meanwhile()) } else { Ok(poll.version()) }
+    }
+
+    /// Asks all members, and refuses unless all answer.
+    async fn poll_all(&self) -> Result<RulesPoll, Status> {
+        self.0.read_barrier().await?;
+        let poll = self.0.poll_rules().await?;
+        match poll.lacking(Rules::FIRST.number()) {
+            Some(member) => Err(Status::failed_precondition(format!(
+                "{} does not answer: start it with the newer release, or remove it as in members.md, and \
+                 repeat the command",
+                named(member)
+            ))),
+            None => Ok(poll),
+        }
+    }
+}
+
+impl Inner {
+    /// Asks all members, including learners and those that have not started yet.
+    pub(crate) async fn poll_rules(&self) -> Result<RulesPoll, CellError> {
+        let members = self.store.membership().members.clone();
+        let answers = join_all(members.iter().map(|member| self.ask_rules(member.id))).await;
+        let rules = self.store.rules();
+        let is_lowered = self.store.was_lowered_to(rules).map_err(|fault| self.report(fault))?;
+        Ok(RulesPoll { rules, is_lowered, answers: members.into_iter().zip(answers).collect() })
+    }
+
+    /// Returns a member's answer to [`RulesAsked`], which is empty if it gives none.
+    pub(crate) async fn ask_rules(&self, id: u64) -> PeerAnswer {
+        if id == self.identity().member_id {
+            return self.rules_answer();
+        }
+        self.ask_peer(id, Call::Rules(RulesAsked {}), self.request_timeout).await.unwrap_or_default()
+    }
+
+    /// Returns this member's answer to [`RulesAsked`].
+    pub(crate) fn rules_answer(&self) -> PeerAnswer {
+        PeerAnswer {
+            rules_newest: Rules::NEWEST.number(),
+            holds_rules: self.hold.is_set,
+            ahead_since_ms: self.hold.ahead_since_ms(),
+            obstacles: self.obstacles(),
+            ..PeerAnswer::default()
+        }
+    }
+
+    /// Returns what the release before could not serve, each with its remedy.
+    fn obstacles(&self) -> Vec<String> {
+        let of_tenant = |(id, name): (TenantId, String)| {
+            let tenant = self.store.reader(id)?;
+            (self.store.is_too_full_to_lower(&tenant) && !tenant.profile().has_left()).then(|| {
+                let bytes = (EMPTY_TENANT_BYTES + tenant.state().usage.total_bytes).saturating_mul(2);
+                format!(
+                    "{name:?} is too far above its limit: run tenurectl tenant limits {name} --stored-bytes {bytes}"
+                )
+            })
+        };
+        self.store.tenants().into_iter().filter_map(of_tenant).take(OBSTACLES_MAX).collect()
+    }
+
+    async fn ask_to_flush(&self, member: &Member) -> Result<PeerAnswer, Status> {
+        if member.id == self.identity().member_id {
+            return Ok(self.flush().await?);
+        }
+        self.ask_peer(member.id, Call::Flush(FlushAsked {}), FLUSH_TIMEOUT).await.ok_or_else(|| {
+            let member = named(member);
+            Status::unavailable(format!("{member} is not ready for the older release yet: repeat the command"))
+        })
+    }
+
+    /// Answers [`FlushAsked`].
+    pub(crate) async fn flush(&self) -> Result<PeerAnswer, CellError> {
+        // It changes nothing, every release reads it, and it follows this member's earlier commands.
+        let marker = Command::RaiseRules { number: Rules::FIRST.number(), members: Vec::new() };
+        self.propose(TenantId(0), marker).await?;
+        let store = self.store.clone();
+        let flushed = tokio::task::spawn_blocking(move || store.make_durable()).await;
+        flushed.map_err(|_| CellError::Stopped)?.map_err(|fault| self.report(fault))?;
+        Ok(PeerAnswer::default())
+    }
+
+    async fn ask_peer(&self, id: u64, call: Call, within: Duration) -> Option<PeerAnswer> {
+        let question = PeerCall { call: Some(call) }.encode_to_vec().into();
+        PeerAnswer::decode(self.peers.call(id, question, within).await.ok()?).ok()
+    }
+}
+
+fn named(member: &Member) -> String {
+    format!("member {:?} ({:x})", member.name, member.id)
+}
+
+fn changed_meanwhile() -> Status {
+    Status::aborted("the cell has changed meanwhile: repeat the command")
+}
