@@ -43,7 +43,7 @@ impl Text {
                 (&String::from_utf8(bytes).unwrap(), "")
             }
             () if self.has_extension(&["go", "proto", "c"]) => (&self.text, "//"),
-            () if self.has_extension(&["sh", "toml", "yaml", "yml", "service", "env"]) => (&self.text, "#"),
+            () if self.has_extension(&["sh", "mk", "toml", "yaml", "yml", "service", "env"]) => (&self.text, "#"),
             () if self.path.ends_with("Makefile") || self.path.ends_with("Dockerfile") => (&self.text, "#"),
             () => return Vec::new(),
         };

@@ -1,0 +1,182 @@
+# Single suites of tests, simulations and benchmarks. CONTRIBUTING.md says when to run which.
+
+.PHONY: test-rust test-go test-etcd test-apiserver test-operator release-suites release-builds \
+  test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
+  test-clients test-sources fuzz sim sim-backup sim-disasters sim-life sim-undo bench bench-smoke \
+  bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
+  bench-restores bench-large bench-inside
+
+test-rust: programs needs-nextest
+	$(CARGO) nextest run --locked --workspace
+	RUSTDOCFLAGS=$(RPATH) $(CARGO) test --locked --workspace --doc
+
+# Tests in Go, with etcd's own clients and with Kubernetes.
+test-go: programs tools
+	tests/go-test.sh etcd/... apiserver/...
+
+test-etcd: programs tools
+	tests/go-test.sh etcd/...
+
+test-apiserver: programs tools
+	tests/go-test.sh apiserver/. apiserver/kinds apiserver/undo
+
+# Runs the operator and the chart in a Kubernetes whose pods are processes. TENURE_HOSTED sets how
+# many of 50 Secrets start a kube-apiserver.
+test-operator: programs tools
+	tests/go-test.sh apiserver/platform
+
+release-suites:
+	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
+	  $(MAKE) -k -j1 -o programs TENURED=$(SHIPPED)/tenured test-upgrade test-rust test-go
+
+# These only compile, in the time that the suites spend waiting.
+release-builds:
+	chrt --idle 0 $(MAKE) -k -j1 test-semver $(if $(BUILDS_CROSS),dist)
+
+# Upgrades cells of three from the last release, member by member and under load: by hand, and with
+# the chart.
+test-upgrade: programs tools $(CACHE)/released/$(LAST_RELEASE)/tenured
+	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(LAST_RELEASE) \
+	  go test -C tests/etcd ./cluster ./restore -count=1 -p 1 -timeout 30m -run '^TestRoll$$|AnUpgrade$$'
+	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(LAST_RELEASE) \
+	  go test -C tests/apiserver ./platform -count=1 -timeout 30m -run '^TestUpgrade$$'
+
+# Runs the arm64 programs of `make dist` under qemu, on a data directory that amd64 wrote.
+test-arm64: needs-skopeo dist etcd-tools
+	PATH=$(abspath $(TENURE_TOOLS)):$$PATH tests/arm64.sh $(DIST)
+
+# Checks that the libraries break no Rust caller of the last release.
+RELEASED_LIBRARIES = tenure $(addprefix tenure-,admin admin-api archive cell etcd-client etcd-file etcd-shim kube-data \
+  provisioner raft-server storage x509)
+test-semver: rocksdb needs-semver-checks
+	CARGO_TARGET_DIR=$(abspath $(CACHE))/semver-target $(DEV_VARIABLES) tests/semver.sh $(LAST_RELEASE) $(RELEASED_LIBRARIES)
+
+# Runs cells of real processes under faults, records their histories and checks them. It takes
+# longer than the other tests. TENURE_FAULT_ROUNDS sets how often each fault is run.
+test-faults: programs tools
+	cd tests/etcd && TENURE_FULL=1 go test -count=1 -v -timeout 60m -parallel 1 -skip TestRoll ./cluster
+
+# Tests the unit of deploy/systemd in a container with its own systemd. It needs root, debootstrap
+# and systemd-nspawn, so `test` does not include it.
+test-systemd: needs-container build
+	./tests/systemd/run.sh $(RELEASE)/tenured $(RELEASE)/tenurectl
+
+# Installs the packages of the commit BEFORE in such a container, and upgrades them to this one's.
+BEFORE ?= HEAD~1
+test-packages: needs-container dist
+	@for tool in umoci skopeo docker-registry; do command -v $$tool >/dev/null || { echo "tenure: install $$tool first" >&2; exit 1; }; done
+	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $$(git rev-parse $(BEFORE))
+	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE)
+	tests/systemd/packages.sh $(DIST) $(CACHE)/before/dist
+
+# Installs the programs with `cargo install --git`, and builds a program with a git dependency.
+test-install:
+	CARGO_TARGET_DIR=$(abspath $(CACHE))/install-target tests/install.sh
+
+# Restores a tenant as it was at 50 random moments of an hour. TENURE_MOMENTS_SECONDS is that hour.
+test-moments: programs tools
+	cd tests/etcd && TENURE_FULL=1 TENURE_MOMENTS_SECONDS=$${TENURE_MOMENTS_SECONDS:-3600} \
+	  go test -count=1 -v -timeout 3h -run 'TestMoments$$' ./restore
+
+# Runs gRPC clients in five languages, and Patroni, against cells of three members. It installs
+# their packages.
+test-clients: programs tools
+	tests/clients/build.sh $(abspath $(TENURE_TOOLS))/clients
+	cd tests/etcd && go test -count=1 -v -timeout 30m ./libraries
+
+# Restores and imports from etcd 3.4, 3.5 and 3.6. `test` does so from 3.7.
+test-sources: programs tools
+	tests/etcd/restore/sources.sh
+
+# Runs each fuzz target for FUZZ_SECONDS, on nightly Rust, in a target directory of its own.
+FUZZ_SECONDS ?= 600
+fuzz: $(ROCKSDB) needs-fuzz
+	@for target in authority certificate etcd_file key_decoding kube_data requests units; do \
+	  mkdir -p $(CACHE)/fuzz-corpus/$$target; \
+	  PATH=$(CACHE)/cargo-fuzz/bin:$$PATH CARGO_TARGET_DIR=$(CACHE)/fuzz-target \
+	    cargo +nightly fuzz run --fuzz-dir fuzz $$target $(CACHE)/fuzz-corpus/$$target -- -max_total_time=$(FUZZ_SECONDS) -max_len=4096 \
+	    || exit 1; \
+	done
+
+# Runs the simulation with SEEDS seeds from FIRST on. SEEDS=0 has no end.
+FIRST ?= 1000
+SEEDS ?= 0
+sim: $(ROCKSDB)
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) cargo test --release --locked -p tenure-raft-server --lib sim::tests::no_seed
+
+sim-backup:
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=archive F=no_seed NEXTEST_PROFILE=full
+
+sim-disasters:
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=provisioner F=no_seed NEXTEST_PROFILE=full
+
+sim-life:
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=tests F=life::no_seed NEXTEST_PROFILE=full
+
+sim-undo: programs kubernetes-tools
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) TENURE_FULL=1 \
+	  go test -C tests/apiserver ./undo -count=1 -v -timeout 0 -run TestSeeds
+
+# Compares tenured with a real etcd on this machine. Prints a table, and writes
+# target/bench/report.json, a chart for each workload, and the tables of docs/benchmarks.md and of
+# its appendix.
+# ARGS=--all adds the sections that take minutes each, and ARGS="--only fleet" runs one of them.
+# Another server can be compared too: make bench ARGS="--endpoint kine=127.0.0.1:2399".
+# `tenure-bench compare --help` lists all options.
+bench: build etcd
+	$(COMPARE) $(ARGS)
+
+# Does the same with one short round, fewer keys and fewer tenants. Changes no page.
+bench-smoke: build etcd
+	$(COMPARE) --rounds 1 --duration 0.7 --warm-up 0.3 --tenants 50 --large-keys 50000 --tail-revisions 20000 \
+	  --idle-tenants 1000 $(ARGS)
+
+COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(TENURE_TOOLS)/etcd --dir target/bench \
+  --document docs/benchmarks.md
+
+# Measure recorded control planes with etcd's own client (tests/etcd/fleet), and write their tables
+# in docs/benchmarks.md. ARGS selects rows: make bench-fleet ARGS=small/Tenure. The soak draws its
+# figures in target/bench/soak.svg.
+bench-fleet: build etcd-tools
+	$(FLEET) 'TestCosts/$(ARGS)'
+
+bench-crowd: build etcd-tools
+	$(FLEET) 'TestCrowd/$(ARGS)'
+
+bench-progress: build etcd-tools
+	$(FLEET) TestProgress
+
+bench-age: build etcd-tools
+	$(FLEET) TestAge
+
+soak: build etcd-tools
+	mkdir -p target/bench
+	TENURE_FLEET_OUT=$(abspath target/bench) $(FLEET) TestSoak
+
+FLEET = TENURE_FLEET=1 TENURE_FULL=1 TENURED=$(abspath $(RELEASE))/tenured \
+  go test -C tests/etcd ./fleet -count=1 -v -timeout 0 -run
+
+# Counts the instructions of a put, a kube txn and a get. ARGS names other builds of tenured.
+bench-instructions: build
+	PATH=$(RELEASE):$$PATH benches/instructions.sh $(RELEASE)/tenured $(ARGS)
+
+# Measures a restore, clone, import and move of KEYS keys, and the other tenants' p99 meanwhile.
+KEYS ?= 1000000
+bench-transfers: build tools
+	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/transfers.sh $(KEYS)
+
+# Measures restores from a backup with a day of changes in a slow store, and from a snapshot beside
+# etcd. SCALE multiplies the changes and the snapshot. ARGS="--only backup" measures one source.
+SCALE ?= 1
+bench-restores: build etcd-tools
+	$(RELEASE)/tenure-bench restores --programs $(RELEASE) --tools $(TENURE_TOOLS) --scale $(SCALE) $(ARGS)
+
+# Measures one control plane of NODES nodes and OBJECTS objects beside etcd. It needs 20 GB of disk.
+OBJECTS ?= 10000000
+NODES ?= 100000
+bench-large: build etcd-tools
+	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/large.sh $(OBJECTS) $(NODES)
+
+# Measures inspect, diff and a snapshot of a tenant with KEYS keys.
+bench-inside: build etcd-tools
+	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/inside.sh $(KEYS)
