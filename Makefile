@@ -9,6 +9,7 @@ export TENURE_TOOLS = $(CACHE)/bin
 # The programs under test. tenurectl and tenure-operator lie beside tenured.
 export TENURED = $(CARGO_TARGET_DIR)/debug/tenured
 RELEASE = $(CARGO_TARGET_DIR)/release
+CELL_PATH = $(abspath $(dir $(TENURED))):$(abspath $(TENURE_TOOLS))
 # RocksDB is built once and by itself (storage/rocksdb.sh). Each version of it, and each change of
 # its settings, has a directory of its own.
 PRINT_ROCKSDB_CRATE = sed -n '/^name = "librocksdb-sys"/{n;s/version = "\(.*\)"/\1/p;}'
@@ -40,37 +41,41 @@ export NEXTEST_PROFILE = $(if $(TENURE_FULL),full,default)
 export PROPTEST_CASES = $(if $(TENURE_FULL),256,48)
 ARGS ?=
 
-.PHONY: run demo t test test-release lint build dist docs
+.DEFAULT_GOAL = run
+.PHONY: help run demo t test test-release lint build dist docs
 
-# Builds tenured and tenurectl, and serves the tenant `default` on 127.0.0.1:2379, with its data in
-# ./default.tenure. ARGS has flags: make run ARGS="--name m1". These are the unoptimized programs of
-# the tests.
+# Prints the comments that begin with two marks, each with the target below it.
+help:
+	@awk -F : 'text { printf "make %-13s %s\n", $$1, text; text = "" } /^## / { text = substr($$0, 4) }' Makefile
+	@echo; echo 'CONTRIBUTING.md has the other targets, and how to work with cargo alone.'
+
+# These are the unoptimized programs of the tests. The data is in ./default.tenure.
+## Builds a server, and serves on 127.0.0.1:2379. ARGS has flags: make run ARGS="--name m1".
 run: cell-programs
 	@$(MAKE) -s --no-print-directory next
 	exec $(TENURED) $(ARGS)
 
-# Starts a cell of three and two control planes, shows what Tenure does, and serves until Ctrl-C.
-CELL_PATH = $(abspath $(dir $(TENURED))):$(abspath $(TENURE_TOOLS))
+## Starts a cell of three and two control planes, shows what Tenure does, and serves until Ctrl-C.
 demo: needs-go cell-programs kubernetes
 	@PATH="$(CELL_PATH):$$PATH" exec demo/run.sh
 
-# Tests one crate: make t P=cell F=lease. F is a part of the tests' names. Only the crate `tests`
-# runs the programs of other crates.
+# Only the crate `tests` runs the programs of other crates.
+## Tests one crate: make t P=cell F=lease. F is a part of the tests' names.
 t: rocksdb needs-nextest $(if $(filter tests,$(P)),programs)
 	@[ -n "$(P)" ] || { echo "tenure: name a crate, as in make t P=cell" >&2; exit 1; }
 	$(CARGO) nextest run $(SHARED) -p $(patsubst tenure-tenure,tenure,tenure-$(P)) --tests $(F)
 
-# The tests of CI: every suite, at small counts.
+## Runs every suite at small counts, with real kube-apiservers.
 test: programs tools
 	$(MAKE) -o programs -o tools test-rust test-go
 
-# Every suite at full counts, beside a real etcd and with the faults, on the shipped programs.
 # RELEASED is 0.1.0, the oldest version that the tests of upgrades and mixed cells begin with.
 # LAST_RELEASE is 0.2.0, from which the upgrades under load run once more.
 RELEASED = 99702b7
 LAST_RELEASE = 40c782e
 SHIPPED = $(abspath $(CACHE))/shipped
 # The released programs come first, because their builds replace what `dist` has compiled.
+## Runs every suite at full counts, beside a real etcd and with faults, on the shipped programs.
 test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_RELEASE)/tenured programs
 	$(MAKE) dist ARCHITECTURES=$(NATIVE)
 	rm -rf $(SHIPPED) && mkdir $(SHIPPED)
@@ -84,8 +89,7 @@ test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_REL
 
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
-# Checks the format and the lints of all code in Rust and Go, tests included, the scripts for
-# packages, the dependencies' licences and the API documentation.
+## Checks formats and lints, the dependencies' licences and the API documentation.
 lint: rocksdb needs-go needs-linters needs-deny
 	@cargo clippy --version >/dev/null 2>&1 && cargo fmt --version >/dev/null 2>&1 || rustup component add clippy rustfmt
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
@@ -99,12 +103,11 @@ lint: rocksdb needs-go needs-linters needs-deny
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --lib --no-deps
 
-# Builds optimized programs into RELEASE.
+## Builds optimized programs.
 build: $(ROCKSDB)
 	cargo build --release --locked --workspace --exclude tenure-features
 
-# Makes a tarball, a Debian package and an OCI image for each of ARCHITECTURES, one image for all of
-# them, and the chart in DIST. An amd64 machine also builds for arm64.
+# An amd64 machine also builds for arm64.
 DIST ?= dist
 NATIVE := $(shell dpkg --print-architecture 2>/dev/null)
 CROSS = $(if $(filter amd64,$(NATIVE)),arm64)
@@ -112,14 +115,15 @@ ARCHITECTURES ?= $(NATIVE) $(CROSS)
 BUILDS_CROSS = $(filter $(CROSS),$(ARCHITECTURES))
 # Debian's glibc for arm64 is fetched again whenever the machine's glibc has been upgraded.
 export ARM64_GLIBC := $(abspath $(CACHE))/arm64-glibc/$(shell dpkg-query -W -f '$${Version}' libc6:amd64 2>/dev/null)
+## Makes the tarballs, the Debian packages, the images and the chart in dist/. Needs Debian.
 dist: $(if $(BUILDS_CROSS),needs-arm64 $(ARM64_GLIBC) $(ARM64_ROCKSDB_LIB_DIR)/librocksdb.a) \
   $(if $(filter $(NATIVE),$(ARCHITECTURES)),$(ROCKSDB))
 	CARGO_TARGET_DIR=$(abspath $(CACHE))/dist-target ARM64_ROCKSDB_LIB_DIR=$(ARM64_ROCKSDB_LIB_DIR) \
 	  deploy/packaging/dist.sh $(DIST) $(ARCHITECTURES)
 
-# Renders the manual into target/site, and checks its links.
 MDBOOK_PACKAGES = mdbook@0.5.2 mdbook-mermaid@0.17.0
 MDBOOK = $(abspath $(CACHE))/mdbook/$(shell echo $(MDBOOK_PACKAGES) | cksum | cut -d ' ' -f 1)
+## Renders the manual into target/site, and checks its links.
 docs: needs-mdbook
 	PATH="$(MDBOOK)/bin:$$PATH" docs/site/build.py target/site
 
