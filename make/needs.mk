@@ -6,36 +6,23 @@
 # Installs what the build needs beside Rust: a C++ compiler for RocksDB, libclang for its bindings,
 # the system's OpenSSL, and Perl to compile that of the optimized programs.
 needs:
+	@[ "$$(uname -s)" = Linux ] || { echo "tenure: the server needs Linux: use the development container (CONTRIBUTING.md)" >&2; exit 1; }
 	@command -v cargo >/dev/null || { echo "tenure: install Rust (rustup) first: cargo is not on the PATH" >&2; exit 1; }
-	@if ! command -v c++ >/dev/null || ! perl -MFindBin -e 1 2>/dev/null || ! pkg-config --atleast-version 3 openssl \
-	    || ! ls /usr/lib/llvm-*/lib/libclang*.so* 2>/dev/null | grep -qv 'libclang-cpp' \
-	    || ! ls -d /usr/lib/llvm-*/lib/clang/*/include >/dev/null 2>&1; then \
-	  command -v apt-get >/dev/null || { echo "tenure: install g++, make, perl, pkg-config, libssl-dev and libclang-dev" >&2; exit 1; }; \
-	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
-	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq g++ make perl pkg-config libssl-dev libclang-dev; \
-	fi
+	@command -v c++ >/dev/null && perl -MFindBin -MIPC::Cmd -e 1 2>/dev/null && pkg-config --atleast-version 3 openssl && make/has-libclang.sh \
+	  || make/install.sh 'g++ make perl pkg-config libssl-dev libclang-dev' 'gcc-c++ make perl pkgconf-pkg-config openssl-devel clang-devel'
 
 # Installs what an amd64 machine needs to build for arm64, and to run the result.
 needs-arm64: needs
 	@[ -d "$$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] || rustup target add aarch64-unknown-linux-gnu
-	@if ! command -v aarch64-linux-gnu-g++ >/dev/null || ! command -v qemu-aarch64 >/dev/null; then \
-	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
-	  $$SUDO apt-get update -qq \
-	    && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends g++-aarch64-linux-gnu qemu-user \
-	    || { echo "tenure: cannot install the tools for arm64. To build without them: make dist ARCHITECTURES=amd64" >&2; exit 1; }; \
-	fi
+	@command -v aarch64-linux-gnu-g++ >/dev/null && command -v qemu-aarch64 >/dev/null \
+	  || make/install.sh 'g++-aarch64-linux-gnu qemu-user' \
+	  || { echo "tenure: cannot install the tools for arm64. To build without them: make dist ARCHITECTURES=amd64" >&2; exit 1; }
 
 needs-skopeo:
-	@if ! command -v skopeo >/dev/null; then \
-	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
-	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends skopeo; \
-	fi
+	@command -v skopeo >/dev/null || make/install.sh skopeo
 
 needs-linters:
-	@if ! shellcheck --version >/dev/null 2>&1 || ! mypy --version >/dev/null 2>&1; then \
-	  SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
-	  $$SUDO apt-get update -qq && $$SUDO env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq shellcheck mypy; \
-	fi
+	@shellcheck --version >/dev/null 2>&1 && mypy --version >/dev/null 2>&1 || make/install.sh 'shellcheck mypy' 'ShellCheck python3-mypy'
 
 needs-nextest needs-deny needs-semver-checks: needs-%: prebuilt
 	@command -v cargo-$* >/dev/null || $(CARGO_INSTALL) --root $(CACHE)/cargo-tools cargo-$*
