@@ -95,19 +95,16 @@ image() {
   libraries "$root"/usr/local/bin/* | xargs -I {} install -D "$glibc_root{}" "$root{}"
   mkdir -p "$root"/{etc/ssl/certs,var/lib/dpkg/status.d}
   install -d -m 1777 "$root/tmp"
-  # The machine's own bundle may have CAs of its owner.
-  cat /usr/share/ca-certificates/mozilla/*.crt > "$root/etc/ssl/certs/ca-certificates.crt"
+  python3 -B deploy/packaging/ca_bundle.py > "$root/etc/ssl/certs/ca-certificates.crt"
   echo 'hosts: files dns' > "$root/etc/nsswitch.conf"
   echo 'tenure:x:65532:65532::/var/lib/tenure:/nonexistent' > "$root/etc/passwd"
   # Scanners find the versions of Debian's parts in these.
   cat /etc/os-release > "$root/etc/os-release"
-  dpkg-query --status ca-certificates > "$root/var/lib/dpkg/status.d/ca-certificates"
   if [ "$architecture" = "$native" ]; then
     dpkg-query --status "libc6:$native"
   else
     sed '1a Status: install ok installed' "$glibc_root/DEBIAN/control"
   fi > "$root/var/lib/dpkg/status.d/libc6"
-  install -D -m 0644 {,"$root"}/usr/share/doc/ca-certificates/copyright
   install -D -m 0644 {"$glibc_root","$root"}/usr/share/doc/libc6/copyright
   install -D -m 0644 -t "$root/usr/share/common-licenses" /usr/share/common-licenses/{LGPL-2.1,MPL-2.0}
   archive "$root" . > "$work/programs.tar"

@@ -20,6 +20,9 @@ BUNDLES = {
     "zstd-sys": "zstd",
 }
 
+# The crate with the root certificates of the image.
+ROOTS = "webpki-root-certs"
+
 LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)(?!.*\.(rs|pm|py|sh)$)", re.IGNORECASE)
 
 HEADER = """The programs of Tenure contain the crates below, Rust's standard library (MIT OR Apache-2.0),
@@ -45,8 +48,8 @@ def cargo(*arguments: str) -> str:
     return subprocess.check_output(["cargo", *arguments, "--locked"], encoding="utf-8")
 
 
-def linked_crates() -> list[Crate]:
-    """Returns the crates of others that the programs are made of, on either architecture."""
+def shipped_crates() -> list[Crate]:
+    """Returns the crates of others that the programs and the image are made of, on either architecture."""
     tree = cargo("tree", *PROGRAMS, *TARGETS, "--edges=normal", "--prefix=none")
     linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
     locked = tomllib.loads(Path("Cargo.lock").read_text())["package"]
@@ -54,7 +57,7 @@ def linked_crates() -> list[Crate]:
     crates = []
     for package in json.loads(cargo("metadata", "--format-version=1"))["packages"]:
         key = (package["name"], package["version"])
-        if package["source"] and (key in linked or package["name"] in BUNDLES):
+        if package["source"] and (key in linked or package["name"] in [*BUNDLES, ROOTS]):
             if not package["license"]:
                 sys.exit(f"tenure: the crate {package['name']} names no licence: replace it")
             licence, authors = re.sub(" */ *", " OR ", package["license"]), ", ".join(package["authors"])
@@ -93,7 +96,7 @@ def component(crate: Crate) -> dict[str, object]:
 
 
 def write_notices(directory: Path, version: str) -> None:
-    crates = linked_crates()
+    crates = shipped_crates()
     (directory / "THIRD-PARTY-LICENSES.txt").write_text(licences(crates), encoding="utf-8")
     sbom = {
         "bomFormat": "CycloneDX",
