@@ -42,7 +42,7 @@ export PROPTEST_CASES = $(if $(TENURE_FULL),256,48)
 ARGS ?=
 
 .DEFAULT_GOAL = run
-.PHONY: help run demo t test test-release lint build dist docs
+.PHONY: help run demo t test test-release lint audit build dist docs
 
 # Prints the comments that begin with two marks, each with the target below it.
 help:
@@ -102,6 +102,10 @@ lint: rocksdb needs-go needs-linters needs-deny
 	cargo deny --locked check licenses bans sources
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --lib --no-deps
+
+## Checks the dependencies for known vulnerabilities. Needs the internet.
+audit: needs-deny
+	make/audit.sh
 
 ## Builds optimized programs.
 build: $(ROCKSDB)
