@@ -6,6 +6,7 @@
 # dependencies. So this script builds each of the two workspaces once, and hands over the JSON.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+promised=$PWD/tests/semver_promised.py
 release=$1
 packages=("${@:2}")
 work=$(mktemp -d)
@@ -25,8 +26,7 @@ describe() (
   cargo clean --quiet --doc
   cargo doc --locked --lib --no-deps "${packages[@]/#/--package=}"
   for package in "${packages[@]}"; do
-    # The tool skips hidden items, but their released paths must keep working too.
-    sed 's/"#\[doc(hidden)\]"/"#[doc(inline)]"/g' "$CARGO_TARGET_DIR/doc/${package//-/_}.json" > "$2/$package.json"
+    python3 "$promised" < "$CARGO_TARGET_DIR/doc/${package//-/_}.json" > "$2/$package.json"
   done
 )
 
