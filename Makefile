@@ -70,9 +70,9 @@ test: programs tools
 	$(MAKE) -o programs -o tools test-rust test-go
 
 # RELEASED is 0.1.0, the oldest version that the tests of upgrades and mixed cells begin with.
-# LAST_RELEASE is 0.2.0, from which the upgrades under load run once more.
+# LAST_RELEASE is 0.3.0, from which the upgrades under load run once more.
 RELEASED = 99702b7
-LAST_RELEASE = 40c782e
+LAST_RELEASE = a7ff6df
 SHIPPED = $(abspath $(CACHE))/shipped
 # The released programs come first, because their builds replace what `dist` has compiled.
 ## Runs every suite at full counts, beside a real etcd and with faults, on the shipped programs.

@@ -46,8 +46,8 @@ test-arm64: needs-skopeo dist etcd-tools
 	PATH=$(abspath $(TENURE_TOOLS)):$$PATH tests/arm64.sh $(DIST)
 
 # Checks that the libraries break no Rust caller of the last release.
-RELEASED_LIBRARIES = tenure $(addprefix tenure-,admin admin-api archive cell etcd-client etcd-file etcd-shim kube-data \
-  provisioner raft-server storage x509)
+RELEASED_LIBRARIES = tenure $(addprefix tenure-,admin admin-api archive cell durable etcd-client etcd-file etcd-shim kube-data \
+  provisioner raft-server storage units x509)
 test-semver: rocksdb needs-semver-checks
 	CARGO_TARGET_DIR=$(abspath $(CACHE))/semver-target $(DEV_VARIABLES) tests/semver.sh $(LAST_RELEASE) $(RELEASED_LIBRARIES)
 

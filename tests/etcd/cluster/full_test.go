@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -47,8 +48,13 @@ func TestFullTenantInAnUpgrade(t *testing.T) {
 		harness.Must(t, err)
 		return refusal == nil
 	}
+	// Of the releases that the tests begin with, only 0.1.0 lacks the new rule.
+	hasRule := filepath.Base(filepath.Dir(harness.Released(t, "tenured"))) != "99702b7"
+	if hasRule {
+		harness.Await(t, "the release's own rule", fill)
+	}
 	for _, m := range c.Members {
-		harness.Equal(t, "a renewal before the upgrade of "+m.Name, fill(), false)
+		harness.Equal(t, "a renewal before the upgrade of "+m.Name, fill(), hasRule)
 		m.Stop()
 		m.Upgrade()
 		m.Start()
