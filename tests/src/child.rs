@@ -3,10 +3,10 @@
 use std::io::{self, BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, Command};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{LazyLock, Mutex};
+use std::sync::{LazyLock, Mutex, Once};
 
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, getrlimit, kill_process, set_parent_process_death_signal, setrlimit,
@@ -40,9 +40,32 @@ pub fn example(name: &str) -> PathBuf {
     existing(built("examples").join(name))
 }
 
-/// Cargo puts programs beside the directory of the tests.
+/// Cargo puts programs beside the directory of the tests. It does not build those of other packages
+/// for a test, so they are built here. Whoever sets TENURED has built them already.
 fn built(name: &str) -> PathBuf {
-    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join(name)
+    static BUILD: Once = Once::new();
+    let test = std::env::current_exe().unwrap();
+    let directory = test.ancestors().nth(2).unwrap();
+    if std::env::var_os("TENURED").is_none() {
+        BUILD.call_once(|| build_programs(directory));
+    }
+    directory.join(name)
+}
+
+/// Brings the programs in the directory of a profile up to date.
+fn build_programs(directory: &Path) {
+    let profile = if directory.ends_with("debug") { "dev".as_ref() } else { directory.file_name().unwrap() };
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--locked", "--workspace", "--bins", "--examples", "--profile"]).arg(profile);
+    cargo.arg("--target-dir").arg(directory.parent().unwrap());
+    // Cargo has set these for the test. The build script of ring watches them, so they would make
+    // cargo compile ring and all above it again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+            cargo.env_remove(name);
+        }
+    }
+    assert!(cargo.status().unwrap().success(), "the programs under test do not build: see cargo's errors above");
 }
 
 fn existing(program: PathBuf) -> PathBuf {
