@@ -1,7 +1,7 @@
 //! The limits of a tenant: a table that names each limit once.
 //!
-//! Programs make their flags, help texts, conversions and output from [`TENANT_LIMITS`]. A new
-//! field of [`Limits`] without an entry in the table does not compile.
+//! Programs make their flags, help texts, conversions and output from [`TENANT_LIMITS`]. The
+//! released [`Limits`] gets no further field: see CONTRIBUTING.md, "Add a tenant limit".
 
 use crate::v1::Limits;
 
