@@ -34,12 +34,12 @@ release-builds:
 	chrt --idle 0 $(MAKE) -k -j1 test-semver $(if $(BUILDS_CROSS),dist)
 
 # Upgrades cells of three from the last release, member by member and under load: by hand, and with
-# the chart.
+# the chart. Also rolls a cell forward and back.
 test-upgrade: programs tools $(CACHE)/released/$(LAST_RELEASE)/tenured
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(LAST_RELEASE) \
 	  go test -C tests/etcd ./cluster ./restore -count=1 -p 1 -timeout 30m -run '^TestRoll$$|AnUpgrade$$'
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(LAST_RELEASE) \
-	  go test -C tests/apiserver ./platform -count=1 -timeout 30m -run '^TestUpgrade$$'
+	  go test -C tests/apiserver . ./platform -count=1 -p 1 -timeout 60m -run '^Test(Upgrade|WayBack)$$'
 
 # Runs the arm64 programs of `make dist` under qemu, on a data directory that amd64 wrote.
 test-arm64: needs-skopeo dist etcd-tools
