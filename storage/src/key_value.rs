@@ -109,11 +109,11 @@ fn parse(mut rest: &[u8]) -> Option<KeyValue<'_>> {
     Some(kv)
 }
 
-fn take(rest: &[u8], length: u64) -> Option<(&[u8], &[u8])> {
+pub(crate) fn take(rest: &[u8], length: u64) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::try_from(length).ok()?)
 }
 
-fn take_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
+pub(crate) fn take_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let mut value = 0u64;
     for (position, byte) in bytes.iter().enumerate().take(10) {
         if position == 9 && *byte > 1 {

@@ -82,7 +82,19 @@ func TestFullTenant(t *testing.T) {
 		t.Errorf("check does not say what fills the tenant:\n%s", said)
 	}
 	p.awaitRenewal()
-	p.sh("kubectl delete pod victim --wait=false; kubectl delete namespace flood")
+
+	t.Log("far above the limit, only a Pod that is being deleted gets a status")
+	p.sh("tenurectl tenant limits acme --stored-bytes %d", limit*3/4)
+	takesStatus := func() bool {
+		patch := fmt.Appendf(nil, `{"status": {"message": %q}}`, large[:1000])
+		_, err := p.core.CoreV1().Pods("default").Patch(t.Context(), "victim", types.MergePatchType, patch, metav1.PatchOptions{}, "status")
+		return !p.isRefused(err)
+	}
+	harness.Equal(t, "a status before the deletion", takesStatus(), false)
+	p.sh("kubectl delete pod victim --wait=false")
+	harness.Equal(t, "a status after the deletion", takesStatus(), true)
+	p.sh("tenurectl tenant limits acme --stored-bytes %d", limit)
+	p.sh("kubectl delete namespace flood")
 	p.awaitSpace("after-the-flood")
 
 	stopNode()

@@ -44,18 +44,20 @@ impl<R: Reader> Space<'_, R> {
         if size_bytes < headroom.ceiling_bytes(Rank::Growth) {
             return Ok(None);
         }
-        let mut ranks = Vec::new();
-        for_each_put(command, &mut |put| ranks.push(self.rank(put)));
-        let rank = ranks.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().min().unwrap_or(Rank::Heartbeat);
+        let mut ceilings = Vec::new();
+        for_each_put(command, &mut |put| ceilings.push(self.ceiling_bytes(headroom, put)));
+        let lowest = ceilings.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().min();
+        let ceiling_bytes = lowest.unwrap_or(headroom.ceiling_bytes(Rank::Heartbeat));
         let is_history = self.usage.total_bytes / 2 > self.usage.live_bytes;
         let cause = if is_history { SpaceCause::History } else { SpaceCause::Objects };
-        Ok((size_bytes >= headroom.ceiling_bytes(rank)).then_some(cause))
+        Ok((size_bytes >= ceiling_bytes).then_some(cause))
     }
 
-    fn rank(&self, put: &PutRequest) -> Result<Rank, Fault> {
+    fn ceiling_bytes(&self, headroom: Headroom, put: &PutRequest) -> Result<u64, Fault> {
         let live = read::newest(self.reader, self.tenant, &put.key)?.filter(|newest| !newest.tombstone);
         let new_bytes = (2 * put.key.len() + put.value.len()) as u64 + VERSION_OVERHEAD_BYTES;
-        Ok(Rank::of_put(&put.key, live.map(|live| new_bytes.saturating_sub(live.size_bytes))))
+        let growth_bytes = live.map(|live| new_bytes.saturating_sub(live.size_bytes));
+        Ok(headroom.put_ceiling_bytes(put, growth_bytes, &self.usage))
     }
 
     fn event_bytes(&mut self) -> Result<u64, Fault> {

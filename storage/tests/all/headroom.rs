@@ -14,11 +14,19 @@ const LEASE: &str = "/registry/leases/kube-system/scheduler";
 const NAMESPACE: &str = "/registry/namespaces/shop";
 const SETTINGS: &str = "/registry/configmaps/shop/settings";
 
+/// How values begin.
+const PLAIN: &str = "{";
+const MARKED: &str = r#"{"metadata":{"deletionTimestamp":""#;
+const ENCRYPTED: &str = "k8s:enc:aescbc:v1:";
+
 fn put(key: &str, value_bytes: usize) -> Command {
-    Command::Txn(TxnRequest {
-        success: vec![TxnOp::Put(PutRequest::new(key, vec![b'x'; value_bytes]))],
-        ..TxnRequest::default()
-    })
+    put_as(PLAIN, key, value_bytes)
+}
+
+fn put_as(start: &str, key: &str, value_bytes: usize) -> Command {
+    let mut value = start.as_bytes().to_vec();
+    value.resize(value_bytes, b'x');
+    Command::Txn(TxnRequest { success: vec![TxnOp::Put(PutRequest::new(key, value))], ..TxnRequest::default() })
 }
 
 fn delete(prefix: &str) -> Command {
@@ -41,6 +49,26 @@ impl Plane {
 
     fn shared() -> Plane {
         Plane::in_cell(Cell::new(), &["acme", "globex"])
+    }
+
+    fn with_rules(rules: Rules) -> Plane {
+        let mut cell = Cell::with_first_rules();
+        cell.raise_rules(rules);
+        Plane::in_cell(cell, &["acme", "globex"])
+    }
+
+    /// Fills the tenant with objects of 1,000 bytes, and returns their keys.
+    fn fill(&mut self, folder: &str) -> Vec<String> {
+        (0..).map(|number| format!("{folder}{number:04}")).take_while(|key| self.takes(put(key, 1_000))).collect()
+    }
+
+    /// Compacts first if there is history, as the leader would.
+    fn takes_compacted(&mut self, command: Command) -> bool {
+        let usage = self.cell.reader(self.id).state().usage;
+        if usage.total_bytes - usage.live_bytes > LIMIT / 50 {
+            self.compact();
+        }
+        self.takes(command)
     }
 
     fn takes(&mut self, command: Command) -> bool {
@@ -72,15 +100,21 @@ impl Plane {
 
 #[test]
 fn each_flood_leaves_room_for_the_ranks_above_it() {
-    let mut plane = Plane::shared();
+    floods_end_at(Rules::of_number(8).unwrap(), [108, 112, 124]);
+    // The live objects have overdrawn just over 2 % by then, and sizes are rounded up.
+    floods_end_at(Rules::NEWEST, [110, 115, 199]);
+}
+
+fn floods_end_at(rules: Rules, [settings, namespace, lease]: [u64; 3]) {
+    let mut plane = Plane::with_rules(rules);
     assert_eq!(plane.flood(|number| format!("/registry/secrets/shop/{number}")), 100);
     assert!(!plane.takes(put(SETTINGS, 10_000)), "an object that grows is like a new one");
     let grown = (0..1_000).take_while(|number| plane.takes(put(&format!("/registry/secrets/shop/{number}"), 3_000)));
     assert!((1..10).contains(&grown.count()), "objects that grow a little stop at 104 %");
-    assert_eq!(plane.flood(|_| SETTINGS.to_string()), 108);
-    assert_eq!(plane.flood(|_| NAMESPACE.to_string()), 112);
+    assert_eq!(plane.flood(|_| SETTINGS.to_string()), settings);
+    assert_eq!(plane.flood(|_| NAMESPACE.to_string()), namespace);
     assert!(plane.takes(Command::LeaseGrant { id: LeaseId(1), ttl_seconds: 15 }));
-    assert_eq!(plane.flood(|_| LEASE.to_string()), 124);
+    assert_eq!(plane.flood(|_| LEASE.to_string()), lease);
     assert!(plane.takes(put("compact_rev_key", 4)));
     assert!(!plane.has_alarm());
     assert_eq!(plane.cell.reader(plane.id).applied_counts().refused_for_space, [0, 0, 6]);
@@ -88,6 +122,79 @@ fn each_flood_leaves_room_for_the_ranks_above_it() {
     assert!(plane.takes(delete("/registry/secrets/")));
     plane.compact();
     assert!(plane.takes(put("/registry/secrets/shop/new", 100_000)));
+}
+
+/// Each step is taken for all objects before the next: the mark, two statuses, and the removal of
+/// one of two finalizers.
+#[test]
+fn all_objects_of_a_full_tenant_are_finalized_together() {
+    for (folder, start) in [
+        ("/registry/example.com/widgets/shop/", MARKED),
+        ("/kubernetes.io/pods/shop/", ENCRYPTED),
+        ("/clusters/acme/example.com/widgets/shop/", ENCRYPTED),
+    ] {
+        let mut plane = Plane::shared();
+        let keys = plane.fill(folder);
+        for bytes in [1_110, 1_450, 1_700, 1_670] {
+            assert!(keys.iter().all(|key| plane.takes_compacted(put_as(start, key, bytes))), "{folder} {bytes}");
+        }
+        assert!(plane.takes(put(SETTINGS, 1_000)) && plane.takes(put_as(start, NAMESPACE, 2_000)));
+        assert!(!plane.takes(put(SETTINGS, 1_100)), "it is not being deleted");
+        assert!(!plane.takes(put_as(ENCRYPTED, SETTINGS, 1_500)), "it has no status");
+        assert!(!plane.takes(put_as(start, &format!("{folder}new"), 100)));
+        assert!(plane.takes(delete(folder)));
+        assert!(plane.takes(put(LEASE, 1_000)) && plane.takes(put("compact_rev_key", 4)), "before a compaction");
+    }
+}
+
+#[test]
+fn cluster_version_8_has_no_overdraft() {
+    const CRD: &str = "/registry/apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
+    for (rules, is_taken) in [(Rules::of_number(8).unwrap(), false), (Rules::NEWEST, true)] {
+        let mut plane = Plane::with_rules(rules);
+        assert!(plane.takes(put(CRD, 1_000)));
+        let keys = plane.fill("/registry/example.com/widgets/shop/");
+        assert!(keys.iter().all(|key| plane.takes_compacted(put_as(MARKED, key, 1_060))));
+        assert_eq!([plane.takes(put_as(MARKED, &keys[0], 1_400)), plane.takes(put(CRD, 1_400))], [is_taken; 2]);
+    }
+}
+
+/// The statuses would more than double the objects, and the first has taken all it could before
+/// the owner deletes them. The controller tries each step for all objects that are ready for it.
+#[test]
+fn deletions_finish_when_their_statuses_do_not_fit_together() {
+    for (unmarked, marked) in [(PLAIN, MARKED), (ENCRYPTED, ENCRYPTED)] {
+        let mut plane = Plane::shared();
+        let mut objects = Vec::new();
+        for key in plane.fill("/registry/example.com/widgets/shop/") {
+            let has_status = plane.takes_compacted(put_as(unmarked, &key, 2_000));
+            objects.push((key, vec![2_700, 2_400, if has_status { 2_080 } else { 1_080 }]));
+        }
+        while !objects.is_empty() {
+            let mut advances = false;
+            objects.retain_mut(|(key, sizes)| {
+                let step = sizes.last().map_or(delete(key), |bytes| put_as(marked, key, *bytes));
+                let is_taken = plane.takes_compacted(step);
+                advances |= is_taken;
+                !is_taken || sizes.pop().is_some()
+            });
+            assert!(advances, "{} objects are stuck: {marked}", objects.len());
+            assert!(plane.takes(put(LEASE, 1_000)));
+        }
+    }
+}
+
+#[test]
+fn no_write_takes_a_tenant_to_twice_its_limit() {
+    let mut plane = Plane::shared();
+    let keys = plane.fill("/registry/pods/shop/");
+    for bytes in (1_120..2_500).step_by(120) {
+        keys.iter().for_each(|key| _ = plane.takes_compacted(put_as(MARKED, key, bytes)));
+    }
+    assert_eq!(plane.flood(|_| SETTINGS.to_string()), 187);
+    assert_eq!(plane.flood(|_| LEASE.to_string()), 199);
+    assert!(plane.takes(put("compact_rev_key", 1_000)));
+    assert_eq!(plane.flood(|_| "compact_rev_key".to_string()), 200);
 }
 
 #[test]
@@ -156,12 +263,14 @@ proptest! {
                     [&mut steady, &mut restarted].into_iter().for_each(Plane::compact);
                     continue;
                 }
+                3..6 => put_as(MARKED, &key, value_bytes),
+6..9 => put_as(ENCRYPTED, &key, value_bytes),
                 _ => put(&key, value_bytes),
             };
             let is_taken = steady.takes(command.clone());
             prop_assert_eq!(restarted.takes(command), is_taken);
             may_exceed = kind == 0 || (may_exceed && !is_taken);
-            prop_assert!(may_exceed || steady.cell.reader(steady.id).db_size_bytes() < LIMIT / 4 * 5);
+            prop_assert!(may_exceed || steady.cell.reader(steady.id).db_size_bytes() < 2 * LIMIT);
         }
     }
 }
