@@ -7,6 +7,7 @@
 mod across;
 mod backups;
 mod finding;
+mod hold;
 mod report;
 
 use futures::future::join_all;

@@ -5,6 +5,8 @@
 pub(crate) mod cell;
 pub mod check;
 mod client;
+#[doc(hidden)]
+pub mod cluster_version;
 pub(crate) mod error;
 pub(crate) mod features;
 #[doc(hidden)]

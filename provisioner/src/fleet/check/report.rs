@@ -12,6 +12,7 @@ use tonic::Code;
 
 use super::backups;
 use super::finding::Finding;
+use super::hold;
 use crate::fleet::cell::{Cell, Reached};
 use crate::fleet::error::CellsError;
 use crate::fleet::features::{CellFeatures, empty_if_unknown};
@@ -171,6 +172,10 @@ impl CellReport {
         self.look_at_differences(&accused);
         self.ask_backup(&mut members).await;
         self.ask_for_reports(&members).await?;
+        // The question needs all members, and waits for one that hangs.
+        if self.status.members.iter().filter_map(|member| member.health.as_ref()).all(|health| health.is_up) {
+            self.findings.extend(hold::finding(&members, &self.name, self.status.now_ms).await?);
+        }
         let (tenants, member) = (members.tenants().await?, &mut members.reached[0]);
         self.placement = CellPlacement::of(tenants.iter().find(|tenant| tenant.name == "default").cloned());
         if self.placement.is_reached_by(&self.status) || self.status.tenants >= self.status.tenants_max {

@@ -77,6 +77,25 @@ pub(crate) enum CellCommands {
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
     },
+    /// Ends an upgrade by raising a cluster version that is held.
+    ///
+    /// All members must be up and run the new release. The older release then no longer starts,
+    /// unless `cell downgrade` lowers the cluster version again.
+    Finalize {
+        #[command(flatten)]
+        cell: CellName,
+    },
+    /// Lowers the cluster version, so that the members can go back to the older release.
+    ///
+    /// The cell serves meanwhile, and all members must be up. The cluster version is then held until
+    /// `cell finalize`. If the command is interrupted, run it again before you restart a member.
+    Downgrade {
+        #[command(flatten)]
+        cell: CellName,
+        /// The cluster version of the older release. Default: that of the release before.
+        #[arg(long, value_name = "NUMBER")]
+        to: Option<u32>,
+    },
     /// Cordons a cell, moves all its tenants away while they serve, and shows which clients still
     /// use the cell.
     ///

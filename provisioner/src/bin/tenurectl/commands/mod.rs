@@ -4,6 +4,7 @@ mod access;
 mod backup;
 mod cell;
 mod check;
+mod cluster_version;
 mod credentials;
 pub(crate) mod exit;
 mod moves;
@@ -67,6 +68,9 @@ fn left_by_interrupt(command: &Commands) -> Option<String> {
             "all tenants work, and cell {name:?} may be cordoned; the same command goes on from here, and tenurectl \
              check lists unfinished moves"
         ),
+        Commands::Cell(CellCommands::Downgrade { .. }) => {
+            "the cell works, but the older release may not start yet; the same command goes on from here".to_string()
+        }
         Commands::Cell(CellCommands::Restore(_)) => {
             "some tenants may be missing; the same command goes on from here".to_string()
         }
@@ -102,6 +106,8 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             CellCommands::Certificates { cell, tenant } => {
                 access::certificates(&cell.choose(target)?, format, tenant).await
             }
+            CellCommands::Finalize { cell } => cluster_version::finalize(&cell.choose(target)?, format).await,
+            CellCommands::Downgrade { cell, to } => cluster_version::downgrade(&cell.choose(target)?, format, to).await,
             CellCommands::Drain { name, to_cell, how } => {
                 moves::drain(target, format, &name, to_cell.as_deref(), how).await
             }

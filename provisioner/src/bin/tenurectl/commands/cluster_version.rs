@@ -1,0 +1,34 @@
+//! The commands that end an upgrade, and that take one back.
+
+use anyhow::Context as _;
+use serde_json::json;
+use tenure_provisioner::fleet::cluster_version::{VersionCall, ask};
+use tenure_provisioner::fleet::members::Members;
+use tenure_provisioner::output::{Format, table};
+
+use crate::commands::print::print_as;
+use crate::target::Target;
+
+pub(super) async fn finalize(target: &Target, format: Format) -> anyhow::Result<()> {
+    change(target, format, VersionCall::Finalize).await
+}
+
+pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) -> anyhow::Result<()> {
+    change(target, format, VersionCall::Downgrade(to)).await?;
+    eprintln!("tenurectl: now restart the members with the older release, one at a time");
+    Ok(())
+}
+
+async fn change(target: &Target, format: Format, wanted: VersionCall) -> anyhow::Result<()> {
+    let cell = target.only_chosen()?;
+    let now = ask(&Members::of(&cell).await?, wanted).await?.context(
+        "the members that answer run version 0.3.0 or older, which neither holds nor lowers its cluster version: see \
+         upgrade.md",
+    )?;
+    let row = vec![cell.name.clone(), now.version.to_string(), if now.is_held { "yes" } else { "no" }.to_string()];
+    print_as(
+        format,
+        || table(&["CELL", "CLUSTER VERSION", "HELD"], &[row]),
+        || json!({ "cell": cell.name, "cluster_version": now.version, "held": now.is_held }),
+    )
+}

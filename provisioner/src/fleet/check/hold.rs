@@ -1,0 +1,34 @@
+//! The reminder of a cluster version that is held.
+
+use tenure_admin_api::v1::ClusterVersionResponse;
+
+use super::finding::Finding;
+use crate::fleet::cluster_version::{VersionCall, ask};
+use crate::fleet::error::CellsError;
+use crate::fleet::members::Members;
+use crate::output::{moment, shell_word};
+
+/// Time after which a hold counts as forgotten.
+const WEEK_MS: i64 = 7 * 86_400_000;
+
+pub(super) async fn finding(members: &Members, cell: &str, now_ms: i64) -> Result<Option<Finding>, CellsError> {
+    let Some(ClusterVersionResponse { is_held: true, version, known_version, held_since_ms }) =
+        ask(members, VersionCall::Get).await?
+    else {
+        return Ok(None);
+    };
+    let since_ms = if held_since_ms == 0 { now_ms } else { held_since_ms };
+    let (step, command) = match known_version > version {
+        true => (format!("finalize the upgrade to get version {known_version}"), "finalize"),
+        false => ("upgrade the other members".to_string(), "status"),
+    };
+    Ok(Some(Finding {
+        kind: "held",
+        is_problem: now_ms - since_ms >= WEEK_MS,
+        what: format!(
+            "cluster version {version} is held since {}: {step}, or go back as in upgrade.md",
+            moment(since_ms)
+        ),
+        remedy: format!("tenurectl cell {command} --cell {}", shell_word(cell)),
+    }))
+}
