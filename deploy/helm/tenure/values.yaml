@@ -36,6 +36,8 @@ cell:
   managed:
     members: 3
     storage: {size: 100Gi}
+    # Set this with an upgrade, so that `helm rollback` can take the upgrade back.
+    # holdClusterVersion: true
 
 monitoring:
   # These two need the CRDs of the Prometheus operator.

@@ -26,6 +26,9 @@ pub(crate) struct ManagedCell {
     /// Tag of the image, or TAG@DIGEST.
     #[schemars(length(min = 1))]
     pub(crate) version: String,
+    /// Keeps the cluster version after an upgrade, so that the older version can be set again. A
+    /// change restarts the members.
+    pub(crate) hold_cluster_version: Option<bool>,
     /// Secrets in the operator's namespace for pulling the image.
     #[serde(default)]
     pub(crate) image_pull_secrets: Vec<String>,

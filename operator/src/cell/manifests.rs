@@ -123,6 +123,11 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
         let names = [FORCE_VARIABLE.to_string(), format!("{FORCE_VARIABLE}_BUMP_REVISION")];
         list(&mut container["env"]).extend(names.map(|name| json!({ "name": name, "value": "true" })));
     }
+    // Older images ignore the variable. It is in the template, so that a pod of the newer image
+    // keeps it while a rollback takes both away.
+    if spec.hold_cluster_version == Some(true) {
+        list(&mut container["env"]).push(json!({ "name": "ETCD_HOLD_CLUSTER_VERSION", "value": "true" }));
+    }
     let args = list(&mut container["args"]);
     args.retain(|arg| !arg.as_str().is_some_and(|arg| arg.starts_with("--initial-cluster=")));
     args.extend(spec.extra_args.iter().map(|arg| json!(arg)));
