@@ -74,7 +74,7 @@ page_limits() {
   next; acme_is_whole
 }
 page_tenants() { cell; next 4; as_acme put k kept; }
-page_upgrade() { cell; acme; ln -s "$(command -v tenured)" "$(command -v tenurectl)" .; next 3; acme_is_whole; }
+page_upgrade() { cell; acme; ln -s "$(command -v tenured)" "$(command -v tenurectl)" .; next 5; acme_is_whole; }
 
 page_status() {
   members
