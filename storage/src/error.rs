@@ -237,7 +237,13 @@ impl Fault {
         Fault::tells_of_damage(&self.to_string())
     }
 
-    /// Returns the same for a text that contains that of a fault, such as a panic's message.
+    /// Internal. Returns whether bytes have passed their checksum, and cannot be decoded.
+    #[doc(hidden)]
+    pub fn is_undecodable(&self) -> bool {
+        matches!(self, Fault::Corrupt { .. }) && !self.is_damage()
+    }
+
+    /// Returns [`Fault::is_damage`] for a text that contains that of a fault, such as a panic's.
     pub fn tells_of_damage(text: &str) -> bool {
         // The first is how RocksDB and raft-engine both begin the text of a failed check.
         ["Corruption: ", "corrupt raft log", "corrupt name of the active database"]

@@ -4,6 +4,7 @@ use super::pending::{Notice, Pending};
 use super::registry::Registry;
 use crate::command::access::AccessCommand;
 use crate::command::reply::Reply;
+use crate::command::stop::StopOrder;
 use crate::engine::{Family, Reader};
 use crate::error::Refusal;
 use crate::key::meta;
@@ -29,7 +30,9 @@ impl Registry {
             AccessCommand::Record(new) => {
                 let Some(tenant) = self.tenants.get(&id) else { return Ok(Err(Refusal::TenantNotFound)) };
                 let key = meta::issued_key(&tenant.row.name);
-                let mut all = IssuedCertificate::decode_all(pending.overlay.get(Family::Meta, &key)?)?;
+                // The list only informs, so one that cannot be decoded begins anew.
+                let mut all =
+                    IssuedCertificate::decode_all(pending.overlay.get(Family::Meta, &key)?).unwrap_or_default();
                 if all.len() >= ISSUED_CERTIFICATES_MAX {
                     let is_void = |old: &IssuedCertificate| {
                         old.not_after_ms < new.not_before_ms || tenant.profile.revoked.contains_key(&old.serial)
@@ -40,6 +43,7 @@ impl Registry {
                 pending.overlay.put(Family::Meta, key, IssuedCertificate::encode_all(&all));
                 pending.notices.push(Notice::Recorded);
             }
+            AccessCommand::Stop { index, skips } => self.obey(pending, StopOrder { tenant: id, index, skips })?,
             AccessCommand::Life(command) => return self.change_life(pending, id, *command),
         }
         Ok(Ok(Reply::Configure))

@@ -88,12 +88,7 @@ impl Registry {
             }
             LifeCommand::Raise { by } => {
                 for id in self.served() {
-                    let row = &mut self.tenants.get_mut(&id).expect("it is served").row;
-                    row.revision = row.revision.max(ARRIVING_REVISION_MAX.min(row.revision + i64::from(by)));
-                    row.compact_revision = row.revision;
-                    pending.dirty.insert(id);
-                    pending.notices.push(Notice::Raised { tenant: id, revision: row.revision });
-                    pending.notices.push(Notice::ReclaimPending(id));
+                    self.raise_revision(pending, id, by);
                 }
             }
             LifeCommand::Adopt { records, are_later } => {
@@ -119,6 +114,17 @@ impl Registry {
         Ok(Ok(Reply::Configure))
     }
 
+    /// Makes all clients of a tenant read everything again.
+    pub(super) fn raise_revision<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId, by: u32) {
+        let Some(tenant) = self.tenants.get_mut(&id).filter(|_| !self.undecodable.contains(&id)) else { return };
+        let row = &mut tenant.row;
+        row.revision = row.revision.max(ARRIVING_REVISION_MAX.min(row.revision.saturating_add(i64::from(by))));
+        row.compact_revision = row.revision;
+        pending.dirty.insert(id);
+        pending.notices.push(Notice::Raised { tenant: id, revision: row.revision });
+        pending.notices.push(Notice::ReclaimPending(id));
+    }
+
     /// Returns a number that no other tenant, command or timeline has.
     pub(super) fn seed(&self, id: TenantId) -> u128 {
         lineage::hash(&[&self.timeline.id.to_le_bytes(), &self.cell.applied_index.to_le_bytes(), &id.0.to_le_bytes()])
@@ -137,7 +143,9 @@ impl Registry {
 
     pub(super) fn set_profile<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId, profile: Profile) {
         let Some(tenant) = self.tenants.get_mut(&id).filter(|tenant| *tenant.profile != profile) else { return };
-        pending.overlay.put(Family::Meta, meta::profile_key(id), profile.encode());
+        if !tenant.is_profile_stand_in {
+            pending.overlay.put(Family::Meta, meta::profile_key(id), profile.encode());
+        }
         tenant.profile = Arc::new(profile);
         pending.notices.push(Notice::Tenant(id, TenantChange::Profile));
     }

@@ -17,7 +17,8 @@
 //! Parts: `registry` is the part of the state that is kept in memory. `cell`, `members`, `life`
 //! and `tenants` are the commands that change it. `command` runs all other commands, and
 //! `mvcc/write.rs` changes the keys for it. `space` decides whether a nearly full tenant takes a
-//! write. `pending` collects what a batch changes and publishes.
+//! write. `pending` collects what a batch changes and publishes. `stop` stops a tenant whose
+//! command ends members.
 
 mod access;
 mod arrivals;
@@ -29,6 +30,7 @@ mod observer;
 mod pending;
 mod registry;
 mod space;
+mod stop;
 mod tenants;
 
 use std::cell::OnceCell;
@@ -42,7 +44,10 @@ use self::command::{Execution, Quota};
 pub use self::observer::{NoObserver, Observer, TenantChange};
 use self::pending::{Notice, Pending};
 use self::registry::{Registered, Registry};
+#[doc(hidden)]
+pub use self::stop::SKIPPED_REVISIONS;
 pub use self::tenants::next_second_ms;
+use crate::command::access::AccessCommand;
 use crate::command::reply::{Outcome, Reply};
 use crate::command::{Command, Envelope};
 use crate::engine::{Engine, Family, Reader, Writers};
@@ -64,6 +69,8 @@ pub struct StateMachine<E: Engine> {
     store: Store<E>,
     observer: Arc<dyn Observer>,
     registry: Registry,
+    /// See [`StateMachine::skip_from_next_entry`].
+    to_skip: BTreeSet<TenantId>,
 }
 
 /// Writer of copies of the state, for members that lag too far behind for the log.
@@ -106,7 +113,7 @@ impl<E: Engine> StateMachine<E> {
     pub fn open(engine: Arc<E>, observer: Arc<dyn Observer>) -> Result<Self, Fault> {
         let registry = Registry::load(&engine.view())?;
         let shared = Arc::new(StoreShared::new(&registry.cell));
-        let machine = StateMachine { store: Store { engine, shared }, observer, registry };
+        let machine = StateMachine { store: Store { engine, shared }, observer, registry, to_skip: BTreeSet::new() };
         machine.show_registry();
         Ok(machine)
     }
@@ -121,16 +128,16 @@ impl<E: Engine> StateMachine<E> {
             self.end(dropped);
             shared.remove(dropped.id);
         }
-        for (id, Registered { row, profile, auth, .. }) in &self.registry.tenants {
+        for (id, Registered { row, auth, .. }) in &self.registry.tenants {
             match shared.tenant(*id) {
                 Some(known) => {
                     known.publish(row);
                     known.hub.skip_to(row.revision);
-                    known.show_profile(&profile.shown_with(&self.registry.defaults));
+                    known.show_profile(&self.registry.shown_profile(*id));
                     known.show_auth(auth.as_ref());
                 }
                 None => {
-                    let tenant = StoredTenant::new(*id, row, profile.shown_with(&self.registry.defaults));
+                    let tenant = StoredTenant::new(*id, row, self.registry.shown_profile(*id));
                     tenant.show_auth(auth.as_ref());
                     shared.add(tenant);
                 }
@@ -230,6 +237,13 @@ impl<E: Engine> StateMachine<E> {
         self.registry.cell.applied_index
     }
 
+    /// Internal. Skips the tenant's commands from the next entry on. The caller has found the
+    /// committed `StopOrder` for that entry further on in the log.
+    #[doc(hidden)]
+    pub fn skip_from_next_entry(&mut self, tenant: TenantId) {
+        self.to_skip.insert(tenant);
+    }
+
     /// Applies entries in order, each a raft index and its encoded [`Envelope`]s. `outcomes[i][j]`
     /// is the outcome of command j of entry i. On return the new state is visible to readers, but
     /// not durable.
@@ -281,6 +295,8 @@ impl<E: Engine> StateMachine<E> {
             compared: None,
         };
         let mut applied = 0;
+        // Writing the batch counts as the work of the command that has added most to it.
+        let (mut largest_bytes, mut largest_owner) = (0, None);
         for (place, (index, commands)) in entries.iter().enumerate() {
             if place > 0 && (pending.overlay.written_bytes() >= ROUND_BYTES || pending.compared.is_some()) {
                 break;
@@ -292,23 +308,55 @@ impl<E: Engine> StateMachine<E> {
                 self.registry.cell.applied_index
             );
             self.registry.cell.applied_index = index;
+            while let Some(tenant) = self.to_skip.pop_first() {
+                self.registry.begin_skipping(&mut pending, tenant);
+            }
             for (at, command) in commands.iter().enumerate() {
-                let envelope = Envelope::decode(command.clone())?;
-                let tenant = envelope.tenant;
-                tell(place, at, tenant, self.apply_one(&mut pending, envelope)?);
+                let (owner, bytes_before) = (Envelope::owner(command), pending.overlay.written_bytes());
+                let (tenant, outcome) = self.apply_encoded(&mut pending, owner, command)?;
+                tell(place, at, tenant, outcome);
+                let added_bytes = pending.overlay.written_bytes().saturating_sub(bytes_before);
+                if added_bytes > largest_bytes {
+                    (largest_bytes, largest_owner) = (added_bytes, owner);
+                }
             }
             applied += 1;
         }
-        self.write(pending)?;
+        self.write(pending, largest_owner)?;
         Ok(applied)
     }
 
-    fn write<R: Reader>(&mut self, pending: Pending<R>) -> Result<(), Fault> {
+    /// Runs or skips one command of the log. `owner` is its [`Envelope::owner`].
+    fn apply_encoded<R: Reader>(
+        &mut self,
+        pending: &mut Pending<R>,
+        owner: Option<TenantId>,
+        command: &Bytes,
+    ) -> Result<(TenantId, Outcome), Fault> {
+        if let Some(tenant) = owner.filter(|tenant| self.registry.is_skipping(*tenant)) {
+            return Ok((tenant, Outcome { revision: 0, result: Err(Refusal::Suspended) }));
+        }
+        self.observer.working_for(owner, command);
+        if let Some(tenant) = owner.filter(|tenant| self.registry.undecodable.contains(tenant)) {
+            return Err(Fault::Corrupt { what: "counters, settings or users", key: meta::tenant_key(tenant) });
+        }
+        let envelope = Envelope::decode(command.clone())?;
+        if matches!(envelope.command, Command::Access(AccessCommand::Stop { .. })) {
+            // A member that cannot obey needs a copy of the state, as for any fatal command.
+            self.observer.working_for(Some(envelope.tenant), command);
+        }
+        Ok((envelope.tenant, self.apply_one(pending, envelope)?))
+    }
+
+    fn write<R: Reader>(&mut self, pending: Pending<R>, owner: Option<TenantId>) -> Result<(), Fault> {
+        self.observer.working_for(owner, &[]);
         let Pending { overlay, dirty, notices, leases, compared } = pending;
         let mut batch = overlay.into_batch();
         for tenant in &dirty {
+            self.observer.working_for(Some(*tenant), &[]);
             batch.put(Family::Meta, meta::tenant_key(*tenant), self.registry.tenants[tenant].row.encode());
         }
+        self.observer.working_for(owner, &[]);
         // Published before the engine has the batch. So no reader takes a missing row for
         // corruption, or shows a user data that the user may no longer read.
         for notice in &notices {
@@ -383,6 +431,7 @@ impl<E: Engine> StateMachine<E> {
             )
         });
         for notice in notices {
+            self.observer.working_for(notice.tenant(), &[]);
             match notice {
                 Notice::Created { tenant, revision } => {
                     self.show_created(tenant, revision);
@@ -433,19 +482,19 @@ impl<E: Engine> StateMachine<E> {
 
     /// Publishes the default limits, which may change every tenant's limits.
     fn show_defaults(&self) {
-        for (id, Registered { profile, .. }) in &self.registry.tenants {
+        for id in self.registry.tenants.keys() {
             if let Some(known) = self.store.shared.tenant(*id) {
-                known.show_profile(&profile.shown_with(&self.registry.defaults));
+                known.show_profile(&self.registry.shown_profile(*id));
             }
         }
         *self.store.shared.defaults.write() = Arc::clone(&self.registry.defaults);
     }
 
     fn show_created(&self, tenant: TenantId, revision: i64) {
-        let Registered { row, profile, auth, .. } = &self.registry.tenants[&tenant];
+        let Registered { row, auth, .. } = &self.registry.tenants[&tenant];
         // The hub counts up from here with the events of the same batch.
         let created = TenantRow { revision, ..TenantRow::new(row.name.clone()) };
-        let known = StoredTenant::new(tenant, &created, profile.shown_with(&self.registry.defaults));
+        let known = StoredTenant::new(tenant, &created, self.registry.shown_profile(tenant));
         known.show_auth(auth.as_ref());
         known.publish(row);
         self.store.shared.add(known);
@@ -454,9 +503,9 @@ impl<E: Engine> StateMachine<E> {
     fn show_tenant(&self, tenant: TenantId, change: TenantChange) {
         let shared = &self.store.shared;
         match (change, self.registry.tenants.get(&tenant)) {
-            (TenantChange::Profile, Some(Registered { profile, .. })) => {
+            (TenantChange::Profile, Some(_)) => {
                 if let Some(known) = shared.tenant(tenant) {
-                    known.show_profile(&profile.shown_with(&self.registry.defaults));
+                    known.show_profile(&self.registry.shown_profile(tenant));
                 }
             }
             (TenantChange::Deleted, None) => {
@@ -509,7 +558,7 @@ impl<E: Engine> StateMachine<E> {
             | Command::LeaseRevoke { .. }
             | Command::Alarm { .. } => {
                 let quota = self.registry.tenants.get(&tenant).map(|known| self.registry.quota_of(&known.profile));
-                let (Some((limit_bytes, headroom)), Some(Registered { row, profile, auth, event_bytes })) =
+                let (Some((limit_bytes, headroom)), Some(Registered { row, profile, auth, event_bytes, .. })) =
                     (quota, self.registry.tenants.get_mut(&tenant))
                 else {
                     return Ok(Outcome { revision: 0, result: Err(Refusal::TenantNotFound) });

@@ -36,6 +36,10 @@ pub trait Observer: Send + Sync {
     /// Members hash this tenant as it is at this index, which [`Store::view`](crate::Store::view)
     /// shows during the call.
     fn compare(&self, _index: u64, _: TenantId) {}
+    /// Internal. What `apply` does from now on is the work of this tenant, or of none. `command` is
+    /// empty while a batch is written and published.
+    #[doc(hidden)]
+    fn working_for(&self, _: Option<TenantId>, _command: &[u8]) {}
     /// The whole state was replaced by a later one. Leases and members are to be read again from
     /// the store.
     fn state_replaced(&self);

@@ -9,12 +9,14 @@ use crate::engine::{Cursor, Family, Reader};
 use crate::error::Fault;
 use crate::headroom::Headroom;
 use crate::key::meta::{self, ArrivalRow, CellKey, CellRow, TenantRow};
+use crate::key::skip::{self, SkipRow};
+use crate::key::stand_in::{arrival_stand_in, tenant_stand_in};
 use crate::quota::{QUOTA_BYTES_DEFAULT, quota_bytes};
 use crate::rules::Rules;
 use crate::tenant::access::Access;
 use crate::tenant::auth::Auth;
 use crate::tenant::lineage::CellTimeline;
-use crate::tenant::profile::{Limit, Profile, TenantLimits};
+use crate::tenant::profile::{Limit, Profile, TenantLimits, UNDECODABLE};
 use crate::types::{Membership, TenantId};
 
 /// The rows of the family meta, decoded, as the engine has them.
@@ -33,12 +35,16 @@ pub(super) struct Registry {
     pub(super) defaults: Arc<TenantLimits>,
     pub(super) access: Access,
     pub(super) timeline: CellTimeline,
+    pub(super) skips: BTreeMap<TenantId, SkipRow>,
+    /// Tenants and arrivals that have a stand-in for one of their rows (`key/stand_in.rs`).
+    pub(super) undecodable: BTreeSet<TenantId>,
 }
 
 /// One tenant's rows.
 pub(super) struct Registered {
     pub(super) row: TenantRow,
     pub(super) profile: Arc<Profile>,
+    pub(super) is_profile_stand_in: bool,
     /// `None` if the tenant never had users or roles.
     pub(super) auth: Option<Arc<Auth>>,
     /// See [`Space::event_bytes`](super::space::Space::event_bytes).
@@ -53,7 +59,7 @@ impl Default for CellRow {
 
 impl Registered {
     pub(super) fn new(row: TenantRow) -> Self {
-        Registered { row, profile: Arc::default(), auth: None, event_bytes: None }
+        Registered { row, profile: Arc::default(), is_profile_stand_in: false, auth: None, event_bytes: None }
     }
 
     /// Returns true if no key was ever written, so that clients have read nothing.
@@ -70,6 +76,17 @@ impl Registry {
         let limit_bytes = quota_bytes(limit, self.cell.quota_bytes);
         let is_shared = self.tenants.len() > 1 || self.access.stays_shared;
         (limit_bytes, Headroom::of(limit_bytes, self.cell.rules, is_shared, profile))
+    }
+
+    /// Returns a tenant's profile as readers get it.
+    pub(super) fn shown_profile(&self, id: TenantId) -> Arc<Profile> {
+        let profile = self.tenants[&id].profile.shown_with(&self.defaults);
+        if self.undecodable.contains(&id) { Arc::new(profile.stopped(UNDECODABLE.to_string())) } else { profile }
+    }
+
+    /// Returns a row of a tenant, or notes that the tenant is undecodable.
+    fn decoded<T>(&mut self, id: TenantId, row: Result<T, Fault>) -> Option<T> {
+        row.inspect_err(|_| _ = self.undecodable.insert(id)).ok()
     }
 
     /// Reads the registry from the engine. An empty engine is an empty cell.
@@ -90,26 +107,34 @@ impl Registry {
         let bounds = meta::all_bounds();
         let mut cursor = view.cursor(Family::Meta, &bounds.lower, &bounds.upper)?;
         while let Some((key, value)) = cursor.entry() {
+            let stored = || Bytes::copy_from_slice(value);
             if let Some(id) = meta::decode_tenant_key(key) {
-                let row = TenantRow::decode(Bytes::copy_from_slice(value))?;
+                let row = registry.decoded(id, TenantRow::decode(stored()));
+                let row = row.map_or_else(|| tenant_stand_in(stored()), Ok)?;
                 registry.names.insert(row.name.clone(), id);
                 registry.tenants.insert(id, Registered::new(row));
             }
             // This row follows the tenant's own row, and those of the cell.
             if let Some(id) = meta::decode_profile_key(key).filter(|id| !registry.retired.contains(id)) {
-                let profile = Profile::decode(Bytes::copy_from_slice(value))?;
+                let profile = registry.decoded(id, Profile::decode(stored()));
                 let tenant = registry.tenants.get_mut(&id);
                 let damaged = || Fault::Corrupt { what: "profile of no tenant", key: key.to_vec() };
-                tenant.ok_or_else(damaged)?.profile = Arc::new(profile);
+                let tenant = tenant.ok_or_else(damaged)?;
+                tenant.is_profile_stand_in = profile.is_none();
+                tenant.profile = Arc::new(profile.unwrap_or_default());
             }
             if let Some(id) = meta::decode_auth_key(key).filter(|id| !registry.retired.contains(id)) {
-                let auth = Auth::decode(Bytes::copy_from_slice(value))?;
+                let auth = registry.decoded(id, Auth::decode(stored()));
                 let tenant = registry.tenants.get_mut(&id);
                 let damaged = || Fault::Corrupt { what: "users of no tenant", key: key.to_vec() };
-                tenant.ok_or_else(damaged)?.auth = Some(Arc::new(auth));
+                tenant.ok_or_else(damaged)?.auth = auth.map(Arc::new);
             }
             if let Some(id) = meta::decode_arrival_key(key) {
-                registry.arrivals.insert(id, ArrivalRow::decode(Bytes::copy_from_slice(value))?);
+                let row = registry.decoded(id, ArrivalRow::decode(stored()));
+                registry.arrivals.insert(id, row.map_or_else(|| arrival_stand_in(stored()), Ok)?);
+            }
+            if let Some(id) = skip::decode_key(key) {
+                registry.skips.insert(id, SkipRow::decode(stored())?);
             }
             match meta::decode_cell_key(key) {
                 Some(CellKey::Member(id)) => {

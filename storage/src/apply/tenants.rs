@@ -183,7 +183,9 @@ impl Registry {
             }
         }
         pending.overlay.put(Family::Meta, meta::former_key(&row.name), Bytes::from(mark));
-        if self.timeline.is_backed_up() {
+        // The backup cannot read a tenant that is undecodable, so waiting for it is of no use.
+        let is_undecodable = self.undecodable.remove(&id);
+        if self.timeline.is_backed_up() && !is_undecodable {
             // Readers find no row. The others stay until `LifeCommand::Release`.
             pending.overlay.delete(Family::Meta, meta::tenant_key(id));
             pending.overlay.put(Family::Meta, meta::retired_key(id), row.encode());

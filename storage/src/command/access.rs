@@ -16,6 +16,12 @@ pub enum AccessCommand {
     /// It stands here because [`Command`](crate::Command) cannot grow without breaking programs
     /// that match on it.
     Life(Box<LifeCommand>),
+    /// Internal. A `StopOrder` for the envelope's tenant.
+    #[doc(hidden)]
+    Stop {
+        index: u64,
+        skips: bool,
+    },
 }
 
 impl AccessCommand {
@@ -37,6 +43,11 @@ impl AccessCommand {
                 w.u8(4);
                 command.encode(w);
             }
+            AccessCommand::Stop { index, skips } => {
+                w.u8(5);
+                w.varint(*index);
+                w.u8(u8::from(*skips));
+            }
         }
     }
 
@@ -46,6 +57,7 @@ impl AccessCommand {
             2 => AccessCommand::SetClientUrls(r.list(Decoder::string)?),
             3 => AccessCommand::Record(IssuedCertificate::decode(r)?),
             4 => AccessCommand::Life(Box::new(LifeCommand::decode(r)?)),
+            5 => AccessCommand::Stop { index: r.varint()?, skips: r.bool()? },
             _ => return Err(r.corrupt("access command kind, or one of a later release")),
         })
     }

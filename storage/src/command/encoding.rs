@@ -53,17 +53,37 @@ impl Envelope {
     /// cannot continue.
     pub fn decode(bytes: Bytes) -> Result<Envelope, Fault> {
         let mut r = Decoder::new(bytes, "command");
-        let version = r.u8()?;
-        if !COMMAND_VERSIONS.contains(&version) {
-            return Err(r.corrupt("command version"));
-        }
-        let tenant = TenantId(r.varint_u32()?);
-        let member_id = r.varint()?;
-        let caller = if version == COMMAND_VERSIONS[1] { decode_caller(&mut r)? } else { Caller::Nobody };
+        let (tenant, member_id, caller) = decode_header(&mut r)?;
         let command = decode_command(&mut r)?;
         r.end()?;
         Ok(Envelope { tenant, member_id, caller, command })
     }
+
+    /// Returns the tenant of an encoded command that changes nothing but this tenant's data. Only
+    /// such a command can be skipped without an effect on other tenants. Reads only the first bytes.
+    pub(crate) fn owner(bytes: &Bytes) -> Option<TenantId> {
+        let mut r = Decoder::new(bytes.clone(), "command");
+        let (tenant, ..) = decode_header(&mut r).ok()?;
+        match r.tail()[..] {
+            // Keys, compactions, leases and alarms. Users and roles.
+            [3..=10 | 15, ..] => Some(tenant),
+            // `ArrivalCommand::Write`. `LifeCommand::Reclaim` and `LifeCommand::Prune`.
+            [16, 2, ..] | [17, 4, 3 | 5, ..] => Some(tenant),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the tenant, the member and the caller of an envelope.
+fn decode_header(r: &mut Decoder) -> Result<(TenantId, u64, Caller), Fault> {
+    let version = r.u8()?;
+    if !COMMAND_VERSIONS.contains(&version) {
+        return Err(r.corrupt("command version"));
+    }
+    let tenant = TenantId(r.varint_u32()?);
+    let member_id = r.varint()?;
+    let caller = if version == COMMAND_VERSIONS[1] { decode_caller(r)? } else { Caller::Nobody };
+    Ok((tenant, member_id, caller))
 }
 
 fn decode_caller(r: &mut Decoder) -> Result<Caller, Fault> {

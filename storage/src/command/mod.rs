@@ -11,6 +11,9 @@ mod encoding;
 mod envelope;
 pub(crate) mod life;
 pub mod reply;
+pub(crate) mod stop;
 
 pub use self::cost::cost_bytes;
 pub use self::envelope::{ArrivalCommand, Command, Envelope, MembersCommand, TenantCommand};
+#[doc(hidden)]
+pub use self::stop::StopOrder;

@@ -62,6 +62,8 @@ pub(crate) mod head;
 pub(crate) mod lease;
 pub(crate) mod meta;
 pub(crate) mod rev;
+pub(crate) mod skip;
+pub(crate) mod stand_in;
 pub(crate) mod version;
 
 use crate::types::{KeyRange, TenantId};

@@ -13,6 +13,7 @@ use crate::command::life::CellRecord;
 use crate::engine::{Cursor, Family, Reader};
 use crate::error::Fault;
 use crate::key::meta::{self, CellKey, CellRow, TenantRow};
+use crate::key::stand_in::tenant_stand_in;
 use crate::key::tenant_bounds;
 use crate::mvcc::history::{self, History};
 use crate::mvcc::pieces::Pieces;
@@ -56,8 +57,7 @@ impl Journal {
 }
 
 /// A view of all tenants, also of deleted ones whose rows are kept for the backup. The engine keeps
-/// its data until the last clone is dropped. Every method may read the disk, and any [`Fault`]
-/// stops this member.
+/// its data until the last clone is dropped. Every method may read the disk.
 pub struct Capture<V>(pub(super) Arc<V>);
 
 impl<V> Clone for Capture<V> {
@@ -126,8 +126,10 @@ impl<V: Reader> Capture<V> {
             }
         }
         // These are encoded anew, because the release that wrote a row has chosen its version.
-        take(&self.row(id)?.map(|(row, _)| row.encode()).unwrap_or_default());
-        take(&self.profile(id)?.encode());
+        // A member that alone cannot decode them differs from the others.
+        let or_empty = |fault: Fault| if fault.is_undecodable() { Ok(Bytes::new()) } else { Err(fault) };
+        take(&self.row(id).map(|row| row.map(|(row, _)| row.encode()).unwrap_or_default()).or_else(or_empty)?);
+        take(&self.profile(id).map(|profile| profile.encode()).or_else(or_empty)?);
         take(&self.auth(id)?);
         Ok(None)
     }
@@ -209,6 +211,7 @@ impl<V: Reader> Capture<V> {
     }
 
     /// Returns the cell's own state. Of its tenants it has only those that have moved away.
+    /// A tenant's row that cannot be decoded is left out, so that the others keep their backup.
     pub fn records(&self) -> Result<Vec<CellRecord>, Fault> {
         let (mut records, mut access) = (Vec::new(), Access::default());
         let (mut names, mut former) = (BTreeMap::new(), BTreeSet::new());
@@ -221,11 +224,12 @@ impl<V: Reader> Capture<V> {
             } else if let Some(name) = meta::decode_former_key(key) {
                 former.insert(name);
             } else if let Some(name) = meta::decode_issued_key(key) {
-                records.push(CellRecord::Issued(name, IssuedCertificate::decode_all(Some(value()))?));
+                let issued = IssuedCertificate::decode_all(Some(value()));
+                records.extend(issued.map(|issued| CellRecord::Issued(name, issued)));
             } else if let Some(id) = meta::decode_tenant_key(key) {
-                names.insert(id, TenantRow::decode(value())?.name);
+                names.insert(id, tenant_stand_in(value())?.name);
             } else if let Some(name) = meta::decode_profile_key(key).and_then(|id| names.get(&id))
-                && let profile = Profile::decode(value())?
+                && let Ok(profile) = Profile::decode(value())
                 && profile.has_left()
             {
                 records.push(CellRecord::Tenant(name.clone(), Box::new(profile)));

@@ -35,6 +35,14 @@ pub const HISTORY_LABEL: &str = "tenure.dev/history-seconds";
 /// alive. Without the label the tenants of a shared cell heal.
 pub const WHEN_FULL_LABEL: &str = "tenure.dev/when-full";
 
+/// Internal. A suspended tenant with this label was stopped by its cell. The value is the cause.
+#[doc(hidden)]
+pub const STOPPED_LABEL: &str = "tenure.dev/stopped";
+
+/// Internal. The cause for a tenant that cannot be resumed. Only readers see it.
+#[doc(hidden)]
+pub const UNDECODABLE: &str = "a stored row cannot be decoded";
+
 /// Operating phase of a tenant. The numbers are persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TenantPhase {
@@ -321,6 +329,19 @@ impl Profile {
     #[must_use]
     pub fn without_lineage(self) -> Self {
         Profile { lineage: None, former_cas: Vec::new(), ..self }
+    }
+
+    /// Returns the profile of the tenant once it is stopped for this cause.
+    pub(crate) fn stopped(&self, cause: String) -> Profile {
+        let mut stopped = Profile { phase: TenantPhase::Suspended, ..self.clone() };
+        stopped.labels.insert(STOPPED_LABEL.to_string(), cause);
+        stopped
+    }
+
+    /// Internal. Returns why the cell has stopped the tenant, if it has.
+    #[doc(hidden)]
+    pub fn stopped_because(&self) -> Option<&str> {
+        self.labels.get(STOPPED_LABEL).filter(|_| self.phase == TenantPhase::Suspended).map(String::as_str)
     }
 
     /// Returns true if the tenant has moved to another cell.
