@@ -177,6 +177,12 @@ impl Cell {
         }
     }
 
+    /// Internal. Returns the supervisor for work whose panic must end this member.
+    #[doc(hidden)]
+    pub fn supervisor(&self) -> &tenure_tasks::Supervisor {
+        &self.0.supervisor
+    }
+
     /// Returns how many learners this member has promoted as the leader.
     pub fn learners_promoted(&self) -> u64 {
         self.0.promotions.made.load(Ordering::Relaxed)
@@ -226,11 +232,7 @@ impl Cell {
         let server = self.0.server.lock().take();
         if let Some(server) = server {
             // Stopping joins threads. It is cancelled only if the program ends meanwhile.
-            if let Err(error) = tokio::task::spawn_blocking(move || server.stop()).await
-                && error.is_panic()
-            {
-                tracing::error!(%error, "stop the raft server");
-            }
+            let _ = tenure_tasks::spawn_blocking("stop", move || server.stop()).await;
         }
         self.0.peers.stop();
         // Compactions of the engine use the state on threads of their own, and one may have begun

@@ -219,7 +219,7 @@ impl Inner {
         let marker = Command::RaiseRules { number: Rules::FIRST.number(), members: Vec::new() };
         self.propose(TenantId(0), marker).await?;
         let store = self.store.clone();
-        let flushed = tokio::task::spawn_blocking(move || store.make_durable()).await;
+        let flushed = tenure_tasks::spawn_blocking("flush", move || store.make_durable()).await;
         flushed.map_err(|_| CellError::Stopped)?.map_err(|fault| self.report(fault))?;
         Ok(PeerAnswer::default())
     }

@@ -25,6 +25,7 @@ use tenure_storage::{
     Command, Fault, LifeCommand, MembersCommand, Observer, Outcome, Refusal, RocksEngine, RocksOptions, StateMachine,
     TenantId,
 };
+use tenure_tasks::restarting;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
@@ -36,6 +37,7 @@ use crate::background::expired_leases::revoke_expired;
 use crate::background::labelled_compaction::compact_labelled;
 use crate::background::leadership::follow_leadership;
 use crate::background::stalls::announce_stalls;
+use crate::background::supervision::end_on_failure;
 use crate::background::verify_data::verify_regularly;
 use crate::background::{deleted_tenants, raise_rules, reclaim};
 use crate::cell::Cell;
@@ -162,48 +164,52 @@ impl Cell {
         let runtime = tokio::runtime::Handle::current();
         let (comparisons, to_hash) = Comparisons::new();
         // It reads the disk, which blocks.
-        let opened = tokio::task::spawn_blocking(move || {
+        let opened = tenure_tasks::spawn_blocking("open", move || {
             open_member(&for_open, Hold::new(holds), beginning, comparisons, &runtime)
         })
         .await;
         let (cell, background, bootstrap) = opened.map_err(|error| OpenError::Panicked(error.to_string()))??;
-        cell.start_tasks(&background);
-        cell.0.tasks.lock().spawn(compare(Arc::downgrade(&cell.0), to_hash, config.data_checks.clone()));
-        if !config.data_checks.period.is_zero() {
-            cell.0.tasks.lock().spawn(verify_regularly(Arc::downgrade(&cell.0), config.data_checks.period));
-        }
-        cell.0.tasks.lock().spawn(compact_early(Arc::downgrade(&cell.0), background, config.auto_compaction.is_some()));
-        if let Some(kept) = config.auto_compaction {
-            cell.0.tasks.lock().spawn(compact_old(Arc::downgrade(&cell.0), kept));
-        }
+        cell.start_tasks(&config, &background);
+        cell.0.start_task("compare", compare(Arc::downgrade(&cell.0), to_hash, config.data_checks.clone()));
         Ok(Opening { cell, config, bootstrap })
     }
 
-    fn start_tasks(&self, background: &Arc<Background>) {
-        let mut tasks = self.0.tasks.lock();
-        tasks.spawn(follow_leadership(Arc::downgrade(&self.0), self.0.leadership.clone()));
-        tasks.spawn(revoke_expired(Arc::downgrade(&self.0)));
-        tasks.spawn(raise_rules::raise(Arc::downgrade(&self.0)));
-        tasks.spawn(announce_stalls(Arc::downgrade(&self.0), self.0.election_timeout));
-        tasks.spawn(watch_disk(Arc::downgrade(&self.0)));
-        tasks.spawn(compact_labelled(Arc::downgrade(&self.0)));
-        tasks.spawn(resume_stuck(Arc::downgrade(&self.0)));
+    fn start_tasks(&self, config: &CellConfig, background: &Arc<Background>) {
+        let (member, weak) = (&self.0, || Arc::downgrade(&self.0));
+        member.start_task("supervision", end_on_failure(weak()));
+        member.start_task("leadership", follow_leadership(weak(), member.leadership.clone()));
+        member.start_task("expired-leases", revoke_expired(weak()));
+        member.start_task("cluster-version", raise_rules::raise(weak()));
+        member.start_task("stalls", announce_stalls(weak(), member.election_timeout));
+        member.start_task("disk-watch", watch_disk(weak()));
+        member.start_task("stuck-moves", resume_stuck(weak()));
+        member.start_task("labelled-compaction", compact_labelled(weak()));
+        let compacts_all = config.auto_compaction.is_some();
+        member.start_task("early-compaction", compact_early(weak(), Arc::clone(background), compacts_all));
+        if let Some(kept) = config.auto_compaction {
+            // It calculates with the revisions of all tenants at once, and on every member.
+            let (name, cell) = ("auto-compaction", weak());
+            member.start_task(name, restarting(name, move || compact_old(cell.clone(), kept)));
+        }
+        if !config.data_checks.period.is_zero() {
+            member.start_task("verify", verify_regularly(weak(), config.data_checks.period));
+        }
         let logins = Arc::clone(&self.0.logins);
-        tasks.spawn(async move {
+        member.start_task("logins", async move {
             loop {
                 tokio::time::sleep(logins::SWEEP_PERIOD).await;
                 logins.sweep(std::time::Instant::now());
             }
         });
-        tasks.spawn(deleted_tenants::clear(Arc::downgrade(&self.0), Arc::clone(&self.0.changes)));
-        let (cell, of_cell) = (Arc::downgrade(&self.0), Arc::clone(background));
-        tasks.spawn(async move {
+        member.start_task("deleted-tenants", deleted_tenants::clear(weak(), Arc::clone(&self.0.changes)));
+        let (cell, of_cell) = (weak(), Arc::clone(background));
+        member.start_task("watch-delivery", async move {
             let deliver =
                 |tenant, watchers_max| cell.upgrade().is_some_and(|cell| cell.store.deliver(tenant, watchers_max));
             of_cell.deliveries.run(deliver).await;
         });
-        let (cell, of_cell) = (Arc::downgrade(&self.0), Arc::clone(background));
-        tasks.spawn(async move {
+        let (cell, of_cell) = (weak(), Arc::clone(background));
+        member.start_task("reclaim", async move {
             of_cell
                 .reclaimer
                 .run(async move |tenant, command| match cell.upgrade() {
@@ -428,6 +434,8 @@ fn open_member(
         RocksEngine::verify_closed(&data_dir.state())?;
     }
     let engine = Arc::new(RocksEngine::open(&data_dir.state(), &config.engine)?);
+    // The member's own tasks share the supervisor of the engine's threads.
+    let supervisor = engine.supervisor().clone();
     engine.keep_free(disk.room_bytes());
     let Identity { member_id, cluster_id } = identity;
     let peers = Peers::new(config.peers(PeerIdentity { member_id, cluster_id }), runtime.clone());
@@ -491,10 +499,11 @@ fn open_member(
         leadership: raft.leadership(),
         open_requests,
         raft,
-        read_pool: ReadPool::for_this_machine(Arc::clone(&turns)).map_err(OpenError::Threads)?,
+        read_pool: ReadPool::for_this_machine(Arc::clone(&turns), &supervisor).map_err(OpenError::Threads)?,
         backups: Arc::new(Semaphore::new(memory.backups_max())),
         turns,
         tasks: Mutex::new(JoinSet::new()),
+        supervisor,
         store,
         lessor,
         logins,

@@ -132,11 +132,11 @@ impl TenantJobs {
         let turn = Arc::clone(if matches!(work, TenantWork::Move(_)) { &self.moves } else { &self.others });
         let (run, own, changed, own_key) =
             (start(progress.clone()), progress.clone(), self.changed.clone(), key.clone());
-        let task = tokio::spawn(async move {
+        let task = tenure_tasks::spawn("job", async move {
             let _turn = turn.acquire().await;
             own.0.lock().operation.phase = format!("{:?}", Step::Check);
             let _ = changed.try_send(own_key.clone());
-            let result = run.await;
+            let result = Problem::catching("job", run).await;
             let mut state = own.0.lock();
             let warning = state.warning.take().map(|text| Problem::new(Reason::Forwarding, text));
             state.failure = result.err().or(warning);

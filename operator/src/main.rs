@@ -93,9 +93,10 @@ async fn run(args: OperatorArgs) -> anyhow::Result<()> {
     let namespace = args.namespace.unwrap_or_else(|| config.default_namespace.clone());
     let operator = Arc::new(Operator::new(config.try_into()?, namespace, Duration::from_secs(args.resync_seconds)));
     let metrics = Arc::new(OperatorMetrics::default());
+    let (supervisor, mut tasks) = (tenure_tasks::Supervisor::default(), tokio::task::JoinSet::new());
     if let Some(address) = args.listen {
         let listener = listen(address).await.with_context(|| format!("listen on {address}"))?;
-        tokio::spawn(Arc::clone(&metrics).serve(listener));
+        supervisor.needed(&mut tasks, "metrics", Arc::clone(&metrics).serve(listener));
     }
 
     let mut terminated = signal(SignalKind::terminate())?;
@@ -104,6 +105,7 @@ async fn run(args: OperatorArgs) -> anyhow::Result<()> {
         () = candidate.lead(process::controllers::run(operator, metrics)) => {
             anyhow::bail!("the Lease was not renewed in time, so another operator may lead: start this one again")
         }
+        panicked = supervisor.failed() => return Err(panicked.into()),
         _ = terminated.recv() => {}
         _ = tokio::signal::ctrl_c() => {}
     }

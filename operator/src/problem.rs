@@ -15,6 +15,15 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
+    /// Runs work for one object. A panic is that object's problem, so that the others are served.
+    pub(crate) async fn catching<T>(
+        task: &'static str,
+        work: impl Future<Output = Result<T, Self>>,
+    ) -> Result<T, Self> {
+        let ended = tenure_tasks::caught(task, work).await;
+        ended.unwrap_or_else(|panicked| Err(Problem::new(Reason::Panicked, panicked.to_string())))
+    }
+
     pub(crate) fn new(reason: Reason, message: impl Into<String>) -> Self {
         Problem { reason, message: message.into() }
     }

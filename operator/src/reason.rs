@@ -56,6 +56,7 @@ reasons! {
     BackupFailing: PASSING => "Run `tenurectl backup status`. Only the condition `BackupCurrent` has this reason.";
     MembersDiffer: PASSING =>
         "See [members that differ](../operations/members-differ.md). Only the condition `MembersAgree` has this reason.";
+    Panicked: PASSING => "Report this bug with the operator's log. The operator tries again.";
     Outdated: PASSING => "Nothing. The object changed while the operator worked on it. Only the metric has this reason.";
 
     CellNotShared, NotAllowed: STALLED => "Share the Cell or let the Tenant in, or choose another Cell.";

@@ -337,6 +337,12 @@ impl<R: Send + 'static> Handle<R> {
         self.shared.removed.send_replace(true);
     }
 
+    /// Internal. Returns the supervisor of the member's tasks. Its threads call the fault handler.
+    #[doc(hidden)]
+    pub fn supervisor(&self) -> &tenure_tasks::Supervisor {
+        &self.shared.reads.supervisor
+    }
+
     /// Asks the member to stop; its [`JoinGuard`](crate::JoinGuard) waits for the end. Commands on
     /// their way are answered with `Dropped`, waiting ones with `Stopped`.
     pub fn request_stop(&self) {

@@ -103,7 +103,7 @@ pub(crate) fn remove(path: &Path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
         Err(error) => return tracing::warn!(path = %path.display(), %error, "remove a snapshot"),
     }
-    let started = std::thread::Builder::new().name("raft-remove".to_owned()).spawn(move || {
+    let started = tenure_tasks::spawn_thread("raft-remove", move || {
         if let Err(error) = std::fs::remove_dir_all(&gone) {
             tracing::warn!(path = %gone.display(), %error, "remove a snapshot");
         }

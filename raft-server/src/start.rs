@@ -1,7 +1,6 @@
 //! The start of a member, and its end when one of its threads cannot go on.
 
 use std::hash::{BuildHasher, Hasher};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -71,32 +70,32 @@ pub fn start_on<S: StateMachine>(
     node.applier = Some(Arc::clone(&applier) as Arc<dyn ApplyHere>);
     let (shared, writes, apply) = (Arc::clone(&node.shared), Arc::clone(&node.writes), Arc::clone(&node.apply));
     let (log, handler) = (Arc::clone(&node.log), node.config.fault_handler.clone());
-    let supervisor = Supervisor {
+    let threads = RaftThreads {
         shared: Arc::clone(&shared),
         writes: Arc::clone(&writes),
         apply: Arc::clone(&apply),
         handler: handler.unwrap_or_else(|| Arc::new(abort)),
     };
     let mut guard = JoinGuard { stop: None, threads: Vec::new() };
-    let stop = Arc::clone(&supervisor.shared);
+    let stop = Arc::clone(&threads.shared);
     guard.stop = Some(Box::new(move || stop.request_stop()));
     let events = shared.events.clone();
-    guard.threads.push(supervisor.spawn("raft-apply", move || {
+    guard.threads.push(threads.start("raft-apply", move || {
         apply_thread::run(&applier, |progress| {
             // Raft's thread never waits for this one. It has ended only if the member stops.
             let _ = events.send(progress.into());
         })
     })?);
     let events = shared.events.clone();
-    guard.threads.push(supervisor.spawn("raft-log", move || {
+    guard.threads.push(threads.start("raft-log", move || {
         log_thread::run(&writes, &log, &shared.metrics, |written| match written {
             Written::Ready(number) => drop(events.send(NodeEvent::Persisted(number))),
             Written::Install(install) => apply.install(install),
         })
     })?);
     // Last, because it ends the others.
-    let end = supervisor.clone();
-    guard.threads.push(supervisor.spawn("raft", move || {
+    let end = threads.clone();
+    guard.threads.push(threads.start("raft", move || {
         let result = node.run();
         end.stop_others();
         result
@@ -162,6 +161,7 @@ pub(crate) fn assemble<S: StateMachine>(
             status: Arc::clone(&status),
             sender,
             runtime: replies.runtime().cloned(),
+            supervisor: tenure_tasks::Supervisor::default(),
             events: event_sender.clone(),
         }),
         status,
@@ -342,16 +342,16 @@ fn random_u64() -> u64 {
 }
 
 /// Starts the threads, and ends all of them when one fails.
-struct Supervisor<R> {
+struct RaftThreads<R> {
     shared: Arc<Shared<R>>,
     writes: Arc<WriteQueue>,
     apply: Arc<ApplySignal>,
     handler: FaultHandler,
 }
 
-impl<R> Clone for Supervisor<R> {
+impl<R> Clone for RaftThreads<R> {
     fn clone(&self) -> Self {
-        Supervisor {
+        RaftThreads {
             shared: Arc::clone(&self.shared),
             writes: Arc::clone(&self.writes),
             apply: Arc::clone(&self.apply),
@@ -360,23 +360,23 @@ impl<R> Clone for Supervisor<R> {
     }
 }
 
-impl<R: Send + 'static> Supervisor<R> {
-    fn spawn(
+impl<R: Send + 'static> RaftThreads<R> {
+    fn start(
         &self,
         name: &'static str,
         run: impl FnOnce() -> Result<(), Fault> + Send + 'static,
     ) -> Result<JoinHandle<()>, StartError> {
-        let supervisor = self.clone();
+        let threads = self.clone();
         let body = move || {
             ask_for_slices(SHORTEST_SLICE);
-            let cause = match catch_unwind(AssertUnwindSafe(run)) {
+            let cause = match tenure_tasks::catch(name, run) {
                 Ok(Ok(())) => return,
                 Ok(Err(fault)) => fault.to_string(),
-                Err(panic) => panic_message(&*panic),
+                Err(panicked) => panicked.message,
             };
-            supervisor.fail(&MemberFault { thread: name, cause });
+            threads.fail(&MemberFault { thread: name, cause });
         };
-        std::thread::Builder::new().name(name.to_owned()).spawn(body).map_err(|error| {
+        tenure_tasks::spawn_thread(name, body).map_err(|error| {
             self.stop_others();
             StartError::Thread(error)
         })
@@ -404,11 +404,6 @@ impl<R: Send + 'static> Supervisor<R> {
 fn abort(fault: &MemberFault) {
     tracing::error!(thread = fault.thread, cause = fault.cause, "stop the member: it cannot keep its promises");
     std::process::abort();
-}
-
-fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "panic without a message".to_owned())
 }
 
 /// Ends the member when dropped, and waits for its threads. After that the log and the state are

@@ -87,7 +87,7 @@ impl AdminCalls {
                 (Some(tenant), format!("{TENANT_URI_PREFIX}{name}"), or(user, name), self.stable_endpoints(name))
             }
         };
-        let signed = tokio::task::spawn_blocking(move || {
+        let signed = tenure_tasks::spawn_blocking("sign", move || {
             Ok::<_, IssueError>((issuer.sign(&csr_der, uri, user, ttl)?, issuer.ca_pem()?))
         });
         let ((certificate_pem, issued), ca_pem) = signed.await.map_err(|_| Status::internal("signing failed"))??;

@@ -60,8 +60,10 @@ impl<Q: PartialEq + Send + 'static, T: Clone + Send + Sync + 'static> Jobs<Q, T>
                 None => {
                     let ((ended, outcome), all) = (watch::channel(None), Arc::clone(&self.0));
                     running.push((request, outcome.clone()));
-                    tokio::spawn(async move {
-                        ended.send_replace(Some(job.await));
+                    tenure_tasks::spawn("job", async move {
+                        let result = tenure_tasks::caught("job", job).await;
+                        let result = result.unwrap_or_else(|panicked| Err(Status::internal(panicked.to_string())));
+                        ended.send_replace(Some(result));
                         sleep(KEEP).await;
                         all.lock().retain(|(_, of)| !of.same_channel(&ended.subscribe()));
                     });
@@ -75,5 +77,18 @@ impl<Q: PartialEq + Send + 'static, T: Clone + Send + Sync + 'static> Jobs<Q, T>
             Ok(Err(_)) => Err(Status::unavailable("etcdserver: server stopped")),
             Err(_) => Ok(None),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_job_that_has_panicked_fails_and_can_begin_again() {
+        let jobs = Jobs::default();
+        let failure = jobs.run("copy", |_| true, async { panic!("planted") }).await.unwrap_err();
+        assert_eq!(failure.message(), "the task job panicked: planted");
+        assert_eq!(jobs.run("copy", |_| true, async { Ok(7) }).await.unwrap(), Some(7));
     }
 }

@@ -113,7 +113,7 @@ impl AdminCalls {
         let id = arrival.or_else(|| self.cell.tenant(&name).filter(|of| !of.profile().has_left()).map(|of| of.id()));
         let uri = format!("{PASSES_ON_URI_PREFIX}{name}");
         let holder = id.map_or(name, |id| format!("{MOVE_NAME_PREFIX}{}", id.0));
-        let signed = tokio::task::spawn_blocking(move || {
+        let signed = tenure_tasks::spawn_blocking("sign", move || {
             Ok::<_, IssueError>((issuer.sign(&csr_der, uri, holder, TTL_MAX)?.0, issuer.ca_pem()?))
         });
         let (certificate_pem, ca_pem) = signed.await.map_err(|_| Status::internal("signing failed"))??;

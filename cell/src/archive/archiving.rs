@@ -35,6 +35,10 @@ pub struct Archiving {
     outside: OnceLock<Box<dyn Fn() -> CellDescription + Send + Sync>>,
     /// Since when this member leads, and the upkeep of its writer once that has begun.
     pub(super) leading: Mutex<Option<(Instant, Option<Upkeep<CellLeader>>)>>,
+    /// Why the last sample has failed. The writer has nothing new to write meanwhile.
+    pub(super) sample_error: Mutex<Option<String>>,
+    /// The panic of the last upkeep.
+    pub(super) upkeep_error: Mutex<Option<String>>,
 }
 
 /// How far this member has come with the archive.
@@ -69,6 +73,8 @@ impl Archiving {
             keeper,
             outside: OnceLock::new(),
             leading: Mutex::default(),
+            sample_error: Mutex::default(),
+            upkeep_error: Mutex::default(),
         }
     }
 
@@ -135,17 +141,20 @@ impl Archiving {
     /// listings are known to take long, the progress tells what the last one has found.
     ///
     /// # Errors
-    /// Says that the store has not answered in time.
+    /// Says that the store has not answered in time, or that the check has panicked.
     pub async fn check(&self) -> Result<(), String> {
         let upkeep = self.leading.lock().as_ref().and_then(|(_, upkeep)| upkeep.clone());
         let Some(upkeep) = upkeep else { return Ok(()) };
         // It goes on without this caller, and a store that hangs fails it.
         let checking = upkeep.clone();
-        let checked = timeout(CHECK_WAIT, tokio::spawn(async move { checking.check(CHECK_FRESH).await })).await;
-        if checked.is_err() && upkeep.is_check_overdue(CHECK_WAIT / 2) {
-            return Err(format!("the store has not listed the backup within {} s", CHECK_WAIT.as_secs()));
+        let check = tenure_tasks::spawn("backup-check", async move { checking.check(CHECK_FRESH).await });
+        match timeout(CHECK_WAIT, check).await {
+            Ok(checked) => checked.map_err(|error| format!("check the backup: {error}")),
+            Err(_) if upkeep.is_check_overdue(CHECK_WAIT / 2) => {
+                Err(format!("the store has not listed the backup within {} s", CHECK_WAIT.as_secs()))
+            }
+            Err(_) => Ok(()),
         }
-        Ok(())
     }
 
     pub fn progress(&self) -> ArchiveProgress {
@@ -158,7 +167,7 @@ impl Archiving {
             uncopied_tenants,
             objects,
             bytes,
-            error: problem.filter(|_| is_writing),
+            error: problem.or_else(|| self.upkeep_error.lock().clone()).filter(|_| is_writing),
             failures,
         }
     }

@@ -30,9 +30,8 @@ impl Cell {
         }
         let archiving = Arc::new(Archiving::new(self, archive, keep));
         self.0.retention.keep_for(Arc::clone(&archiving.keeper));
-        let mut tasks = self.0.tasks.lock();
-        tasks.spawn(tasks::sample(Arc::downgrade(&self.0), Arc::clone(&archiving)));
-        tasks.spawn(tasks::write(Arc::downgrade(&self.0), Arc::clone(&archiving)));
+        self.0.start_task("backup-samples", tasks::sample(Arc::downgrade(&self.0), Arc::clone(&archiving)));
+        self.0.start_task("backup", tasks::write(Arc::downgrade(&self.0), Arc::clone(&archiving)));
         archiving
     }
 }

@@ -1,9 +1,13 @@
 //! The tasks of the archive: samples on every member, and on the leader the writer and its upkeep.
+//!
+//! A panic fails one attempt, as an error of the store does, because the next leader would meet the
+//! same panic. So the status shows the panic, compactions free space, and attempts go on.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tenure_archive::writer::{BackupWriter, Upkeep, WriteError};
+use tenure_tasks::caught;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::archiving::Archiving;
@@ -49,9 +53,11 @@ pub(super) async fn sample(cell: Weak<Inner>, archiving: Arc<Archiving>) {
             let sample = move || {
                 keeper.sample(second.cast_signed(), leads, || cell.store.capture()).map_err(|fault| cell.report(fault))
             };
-            if !matches!(tokio::task::spawn_blocking(sample).await, Ok(Ok(()))) {
-                return;
-            }
+            let error = match tenure_tasks::spawn_blocking("backup-sample", sample).await {
+                Ok(sampled) => sampled.err().map(|error| error.to_string()),
+                Err(panicked) => Some(panicked.to_string()),
+            };
+            *archiving.sample_error.lock() = error.map(|error| format!("read the tenants' changes: {error}"));
         }
     }
 }
@@ -86,7 +92,7 @@ async fn write_term(cell: &Weak<Inner>, archiving: &Archiving, term: u64) -> Opt
     let set_upkeep = |upkeep| archiving.leading.lock().iter_mut().for_each(|(_, of)| *of = Option::clone(&upkeep));
     loop {
         let leader = CellLeader::new(&cell.upgrade()?, term);
-        let mut writer = match BackupWriter::begin(Arc::clone(keeper), leader, has_fled).await {
+        let mut writer = match attempt(BackupWriter::begin(Arc::clone(keeper), leader, has_fled)).await {
             Ok(writer) => writer,
             Err(error) => {
                 keeper.note(Some(error.to_string()));
@@ -99,10 +105,15 @@ async fn write_term(cell: &Weak<Inner>, archiving: &Archiving, term: u64) -> Opt
         let rounds = async {
             loop {
                 let began = Instant::now();
-                archiving.describe_cell();
-                match writer.write().await {
+                let round = async {
+                    archiving.describe_cell();
+                    writer.write().await
+                };
+                // The same writer goes on after a panic, because a folder has one for each term.
+                match attempt(round).await {
                     Err(WriteError::Forked) => return,
-                    written => keeper.note(written.err().map(|error| error.to_string())),
+                    Err(error) => keeper.note(Some(error.to_string())),
+                    Ok(()) => keeper.note(archiving.sample_error.lock().clone()),
                 }
                 sleep(SECOND.saturating_sub(began.elapsed())).await;
                 // The first object of a member does not wait for the interval.
@@ -112,17 +123,59 @@ async fn write_term(cell: &Weak<Inner>, archiving: &Archiving, term: u64) -> Opt
         };
         tokio::select! {
             () = rounds => has_fled = true,
-            () = keep_up(&upkeep) => {}
+            () = keep_up(archiving, &upkeep) => {}
         }
         set_upkeep(None);
     }
 }
 
-async fn keep_up(upkeep: &Upkeep<CellLeader>) {
+async fn attempt<T>(work: impl Future<Output = Result<T, WriteError>>) -> Result<T, WriteError> {
+    caught("backup", work).await.unwrap_or_else(|panicked| Err(WriteError::Cell(panicked.to_string())))
+}
+
+async fn keep_up(archiving: &Archiving, upkeep: &Upkeep<CellLeader>) {
     let mut pause = UPKEEP_PAUSE_MIN;
     loop {
         sleep(pause).await;
-        let pages = u32::try_from(upkeep.run().await.div_ceil(1_000)).unwrap_or(u32::MAX);
+        let listed = caught("backup-upkeep", upkeep.run()).await;
+        *archiving.upkeep_error.lock() = listed.as_ref().err().map(ToString::to_string);
+        let pages = u32::try_from(listed.unwrap_or(0).div_ceil(1_000)).unwrap_or(u32::MAX);
         pause = UPKEEP_PAUSE_MIN.max(UPKEEP_PAUSE * pages);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use futures::FutureExt as _;
+    use tenure_archive::{Archive, Keep, OperatorKeys};
+
+    use super::*;
+    use crate::testing::TestCell;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_backup_that_panics_is_shown_and_goes_on() {
+        static PANICS: AtomicBool = AtomicBool::new(true);
+        let (test, store) = (TestCell::open().await, tempfile::tempdir().unwrap());
+        let keys = OperatorKeys::parse(&[b'a'; 64]).unwrap();
+        let archive = Archive::open(&format!("file://{}", store.path().display()), keys).unwrap();
+        let archiving = test.cell().keep_archive(&archive, Keep { seconds: 86_400, copies: 1 });
+        archiving.record_identity(String::new(), || {
+            assert!(!PANICS.load(Ordering::Relaxed), "planted");
+            String::new()
+        });
+        let recovered = async {
+            while archiving.progress().error.is_none_or(|error| !error.contains("backup panicked: planted")) {
+                sleep(LOOK_PERIOD).await;
+            }
+            PANICS.store(false, Ordering::Relaxed);
+            while archiving.progress().error.is_some() || archiving.progress().until_seconds == 0 {
+                sleep(LOOK_PERIOD).await;
+            }
+        };
+        timeout(Duration::from_secs(60), recovered).await.unwrap();
+        assert!(test.cell().failed().now_or_never().is_none());
+        test.cell().stop().await;
     }
 }

@@ -25,6 +25,7 @@ use crate::administration::now_ms;
 use crate::cell::Cell;
 use crate::error::CellError;
 use crate::member::comparisons::{Agreement, DataHash, HashRound, ToHash};
+use crate::member::failure::for_tenant;
 use crate::member::inner::Inner;
 use crate::proto::peer_call::Call;
 use crate::proto::{HashTold, PeerAnswer, PeerCall};
@@ -140,7 +141,7 @@ pub(crate) async fn compare(cell: Weak<Inner>, mut to_hash: mpsc::Receiver<ToHas
     loop {
         tokio::select! {
             biased;
-            Some(view) = to_hash.recv() => drop(take_part(&cell, view).await),
+            Some(view) = to_hash.recv() => drop(for_tenant("compare", view.1, take_part(&cell, view)).await),
             () = async {}, if !schedule.due.is_empty() || !schedule.at_start.is_empty() => {
                 let Some(cell) = cell.upgrade() else { return };
                 if cell.lessor.led_term().is_none() {
@@ -200,7 +201,7 @@ fn judge(cell: &Arc<Inner>, index: u64, has_asked: bool) {
         cell.failure.report(&marked.map_or_else(|error| format!("{cause}; {error}"), |()| cause.clone()));
         // A program that embeds the member may go on, and it must not lead or send snapshots then.
         let cell = Cell(Arc::clone(cell));
-        tokio::spawn(async move { cell.stop().await });
+        tenure_tasks::spawn("stop", async move { cell.stop().await });
     }
 }
 

@@ -27,20 +27,20 @@ pub(crate) async fn clear(cell: Weak<Inner>, changes: Arc<TenantChanges>) {
         for_disk.tenants.write().retain(|_, parts| !parts.reader.is_deleted());
         if for_disk.store.is_retired(tenant).map_err(|fault| for_disk.report(fault)).unwrap_or(false) {
             // The tenant joins the queue again when its rows are dropped.
-            tokio::spawn(release(cell.clone(), tenant));
+            tenure_tasks::spawn("release-tenant", release(cell.clone(), tenant));
             continue;
         }
         let compacting = Arc::clone(&for_disk.compacting).read_owned().await;
-        let cleared = tokio::task::spawn_blocking(move || {
+        let cleared = tenure_tasks::spawn_blocking("clear-tenant", move || {
             let cleared = for_disk.store.compact_tenant(tenant).map_err(|fault| for_disk.report(fault)).is_ok();
             drop(for_disk);
             drop(compacting);
             cleared
         });
-        if !matches!(cleared.await, Ok(true)) {
-            return;
+        // A tenant that is not forgotten is cleared again at the next start.
+        if matches!(cleared.await, Ok(true)) {
+            tenure_tasks::spawn("forget-tenant", forget(cell.clone(), tenant));
         }
-        tokio::spawn(forget(cell.clone(), tenant));
     }
 }
 

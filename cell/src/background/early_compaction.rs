@@ -15,6 +15,7 @@ use tenure_storage::{Command, TenantId};
 
 use super::labelled_compaction::seconds_of;
 use crate::error::CellError;
+use crate::member::failure::for_tenant;
 use crate::member::inner::Inner;
 use crate::member::state_machine::Background;
 
@@ -33,7 +34,8 @@ pub(crate) async fn compact_early(cell: Weak<Inner>, background: Arc<Background>
             continue;
         };
         let Some(cell) = cell.upgrade() else { return };
-        match halve_history(&cell, tenant, compacts_all).await {
+        let halved = for_tenant("early-compaction", tenant, halve_history(&cell, tenant, compacts_all)).await;
+        match halved.unwrap_or(Ok(None)) {
             Ok(Some((name, revision))) if said.is_none_or(|said| said.elapsed() >= SAY_PERIOD) => {
                 said = Some(Instant::now());
                 tracing::info!(tenant = name, revision, "compacted a tenant early, because it is near its limit");

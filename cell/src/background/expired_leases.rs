@@ -7,8 +7,9 @@ use std::sync::Weak;
 use std::sync::atomic::Ordering;
 
 use futures::StreamExt;
-use tenure_storage::{Command, Outcome, Refusal};
+use tenure_storage::{Command, LeaseId, Outcome, Refusal, TenantId};
 
+use crate::member::failure::for_tenant;
 use crate::member::inner::Inner;
 use crate::member::lessor;
 
@@ -31,20 +32,24 @@ pub(crate) async fn revoke_expired(cell: Weak<Inner>) {
         let cell = &cell;
         futures::stream::iter(cell.lessor.take_expired())
             .for_each_concurrent(REVOKES_IN_FLIGHT_MAX, |(tenant, id)| async move {
-                // Earlier revokes of this poll may have taken long. The lease may have been revoked
-                // and granted anew in the meantime.
-                if !cell.lessor.is_expired(tenant, id) {
-                    return;
-                }
-                match cell.propose_in(Some(term), tenant, Command::LeaseRevoke { id }).await {
-                    // A client may have revoked it first.
-                    Ok(Outcome { result: Ok(_) | Err(Refusal::LeaseNotFound(_)), .. }) => {}
-                    Ok(Outcome { result: Err(refusal), .. }) => {
-                        tracing::warn!(%tenant, lease = %id, %refusal, "revoke an expired lease");
-                    }
-                    Err(error) => tracing::debug!(%tenant, lease = %id, %error, "revoke an expired lease"),
-                }
+                for_tenant("revoke-lease", tenant, revoke(cell, term, tenant, id)).await;
             })
             .await;
+    }
+}
+
+async fn revoke(cell: &Inner, term: u64, tenant: TenantId, id: LeaseId) {
+    // Earlier revokes of this poll may have taken long. The lease may have been revoked
+    // and granted anew in the meantime.
+    if !cell.lessor.is_expired(tenant, id) {
+        return;
+    }
+    match cell.propose_in(Some(term), tenant, Command::LeaseRevoke { id }).await {
+        // A client may have revoked it first.
+        Ok(Outcome { result: Ok(_) | Err(Refusal::LeaseNotFound(_)), .. }) => {}
+        Ok(Outcome { result: Err(refusal), .. }) => {
+            tracing::warn!(%tenant, lease = %id, %refusal, "revoke an expired lease");
+        }
+        Err(error) => tracing::debug!(%tenant, lease = %id, %error, "revoke an expired lease"),
     }
 }

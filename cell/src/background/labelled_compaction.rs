@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use tenure_storage::profile::HISTORY_LABEL;
 use tenure_storage::{Command, TenantId, TenantPhase, Transit};
 
+use crate::member::failure::for_tenant;
 use crate::member::inner::Inner;
 
 /// Time between two readings of the labels.
@@ -32,30 +33,44 @@ pub(crate) async fn compact_labelled(cell: Weak<Inner>) {
         let Some(cell) = cell.upgrade() else { return };
         let before = std::mem::take(&mut noted);
         for (tenant, revision) in cell.store.revisions() {
-            let Some(reader) = cell.store.reader(tenant) else { continue };
-            let profile = reader.profile();
-            let Some(label) = profile.labels.get(HISTORY_LABEL).filter(|label| !label.is_empty()) else { continue };
-            let seconds = seconds_of(label);
-            if seconds.is_none() && unreadable.insert(tenant) {
-                tracing::warn!(%tenant, label, "the tenant is not compacted: set {HISTORY_LABEL} to seconds, such as 300");
+            let look = look_at(&cell, tenant, revision, before.get(&tenant).copied(), &mut unreadable);
+            if let Some(note) = for_tenant("labelled-compaction", tenant, look).await.flatten() {
+                noted.insert(tenant, note);
             }
-            let Some(seconds @ 1..) = seconds else { continue };
-            let compacted = reader.state().compact_revision.max(1);
-            if revision <= compacted || profile.transit.as_ref().is_some_and(Transit::is_elsewhere) {
-                continue;
-            }
-            let now = (Instant::now(), revision);
-            let (since, old) = before.get(&tenant).copied().filter(|(_, old)| *old > compacted).unwrap_or(now);
-            let is_due = since.elapsed() >= Duration::from_secs(seconds) && profile.phase != TenantPhase::Suspended;
-            let mut is_done = false;
-            if is_due && cell.raft.status().is_leader {
-                // A refusal means that the tenant has changed meanwhile. The next reading sees how.
-                match cell.propose(tenant, Command::Compact { revision: old }).await {
-                    Ok(outcome) => is_done = outcome.result.is_ok(),
-                    Err(error) => tracing::warn!(%tenant, revision = old, %error, "failed auto compaction"),
-                }
-            }
-            noted.insert(tenant, if is_done { now } else { (since, old) });
         }
     }
+}
+
+/// Compacts a tenant to the revision noted `before`, if that is due. Returns what to note now.
+async fn look_at(
+    cell: &Inner,
+    tenant: TenantId,
+    revision: i64,
+    before: Option<(Instant, i64)>,
+    unreadable: &mut BTreeSet<TenantId>,
+) -> Option<(Instant, i64)> {
+    let reader = cell.store.reader(tenant)?;
+    let profile = reader.profile();
+    let label = profile.labels.get(HISTORY_LABEL).filter(|label| !label.is_empty())?;
+    let seconds = seconds_of(label);
+    if seconds.is_none() && unreadable.insert(tenant) {
+        tracing::warn!(%tenant, label, "the tenant is not compacted: set {HISTORY_LABEL} to seconds, such as 300");
+    }
+    let Some(seconds @ 1..) = seconds else { return None };
+    let compacted = reader.state().compact_revision.max(1);
+    if revision <= compacted || profile.transit.as_ref().is_some_and(Transit::is_elsewhere) {
+        return None;
+    }
+    let now = (Instant::now(), revision);
+    let (since, old) = before.filter(|(_, old)| *old > compacted).unwrap_or(now);
+    let is_due = since.elapsed() >= Duration::from_secs(seconds) && profile.phase != TenantPhase::Suspended;
+    let mut is_done = false;
+    if is_due && cell.raft.status().is_leader {
+        // A refusal means that the tenant has changed meanwhile. The next reading sees how.
+        match cell.propose(tenant, Command::Compact { revision: old }).await {
+            Ok(outcome) => is_done = outcome.result.is_ok(),
+            Err(error) => tracing::warn!(%tenant, revision = old, %error, "failed auto compaction"),
+        }
+    }
+    Some(if is_done { now } else { (since, old) })
 }

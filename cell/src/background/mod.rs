@@ -14,12 +14,14 @@
 //! - `disk_watch.rs` moves leadership away while the disk is full;
 //! - `deleted_tenants.rs` releases the space of deleted tenants;
 //! - `stalls.rs` announces that the member makes no progress;
+//! - `supervision.rs` ends the member when one of these tasks has panicked;
 //! - `verify_data.rs` looks for rot.
 //!
 //! What must hold: a task does one bounded step at a time, so that no tenant waits long for
 //! another. A task holds the cell only while it acts (`Weak`), so it does not keep a dropped cell
 //! alive. A task that needs the leader proposes through the log like everybody else; its clock
-//! decides what is proposed, never what is applied.
+//! decides what is proposed, never what is applied. A task runs a step that depends on one tenant's
+//! data in `for_tenant`, because a panic there would end one leader after the other.
 //!
 //! Left out: the removal of compacted rows and the delivery of events to very many watchers, which
 //! begin with an applied command, and the removal of logins that have ended. They are in `member`.
@@ -36,4 +38,5 @@ pub(crate) mod leadership;
 pub(crate) mod raise_rules;
 pub(crate) mod reclaim;
 pub(crate) mod stalls;
+pub(crate) mod supervision;
 pub(crate) mod verify_data;

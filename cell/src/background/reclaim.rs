@@ -4,10 +4,16 @@ use tenure_storage::limits::RECLAIM_ROWS_MAX;
 use tenure_storage::{Command, LifeCommand, Refusal, Reply, TenantId};
 
 use crate::error::CellError;
+use crate::member::failure::for_tenant;
 use crate::member::inner::Inner;
 
 /// Proposes `command`, or a step that stops at the backup's end.
 pub(crate) async fn step(cell: &Inner, tenant: TenantId, command: Command) -> Result<Reply, CellError> {
+    // After a panic the tenant waits for its next compaction, because a failure pauses all tenants.
+    for_tenant("reclaim", tenant, propose(cell, tenant, command)).await.unwrap_or(Ok(Reply::Reclaim { more: false }))
+}
+
+async fn propose(cell: &Inner, tenant: TenantId, command: Command) -> Result<Reply, CellError> {
     let retention = &cell.retention;
     let reached = retention.reached.lock().remove(&tenant);
     let reader = cell.store.reader(tenant).ok_or(Refusal::TenantNotFound)?;

@@ -21,7 +21,7 @@ pub(crate) async fn announce_stalls(cell: Weak<Inner>, election_timeout: Duratio
             continue;
         }
         // The log's file may be on the disk that hangs, and would hold a serving thread up.
-        drop(tokio::task::spawn_blocking(move || match stall {
+        drop(tenure_tasks::spawn_blocking("log-stall", move || match stall {
             Some(stall) => tracing::warn!(%stall, "this member makes no progress, and sends its clients to others"),
             None => tracing::info!("this member makes progress again"),
         }));

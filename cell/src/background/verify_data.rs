@@ -73,7 +73,7 @@ async fn verify(cell: &Weak<Inner>) -> Option<Result<(), Fault>> {
     drop(member);
     let (sender, verified) = oneshot::channel();
     // Not a blocking task, for which the runtime would wait when the program ends.
-    let started = std::thread::Builder::new().name("verify".to_owned()).spawn(move || {
+    let started = tenure_tasks::spawn_thread("verify", move || {
         let copied = raft.verify_log().and_then(|()| store.copier().write_to(&path));
         drop((store, raft, compacting));
         if !sender.is_closed() {
@@ -98,6 +98,6 @@ async fn disk_is_full(cell: &Weak<Inner>) {
 async fn record(member: std::sync::Arc<Inner>, began: SystemTime) -> Result<(), String> {
     let took_ms = began.elapsed().unwrap_or_default().as_millis();
     tracing::info!(took_ms, "verified this member's data");
-    let recorded = tokio::task::spawn_blocking(move || member.data_dir.mark_verified(began)).await;
+    let recorded = tenure_tasks::spawn_blocking("verify", move || member.data_dir.mark_verified(began)).await;
     recorded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }

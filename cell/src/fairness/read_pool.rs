@@ -20,13 +20,13 @@
 //! A read whose caller has gone is dropped if it has not begun. Once it runs, it runs to its end.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex};
 use tenure_storage::TenantId;
+use tenure_tasks::Supervisor;
 use tokio::sync::oneshot;
 
 use crate::error::CellError;
@@ -111,12 +111,12 @@ impl ReadPool {
     ///
     /// # Errors
     /// If the system does not provide the threads.
-    pub(crate) fn for_this_machine(turns: Arc<Turns>) -> std::io::Result<Self> {
+    pub(crate) fn for_this_machine(turns: Arc<Turns>, supervisor: &Supervisor) -> std::io::Result<Self> {
         let processors = std::thread::available_parallelism().map_or(2, usize::from);
-        ReadPool::new((2 * processors).clamp(4, 64), processors / 2, turns)
+        ReadPool::new((2 * processors).clamp(4, 64), processors / 2, turns, supervisor)
     }
 
-    fn new(threads: usize, beside_quiet: usize, turns: Arc<Turns>) -> std::io::Result<Self> {
+    fn new(threads: usize, beside_quiet: usize, turns: Arc<Turns>, supervisor: &Supervisor) -> std::io::Result<Self> {
         let tenant_running_max = (threads / 2).max(1);
         let shared = Arc::new(Shared {
             queue: Mutex::default(),
@@ -128,12 +128,11 @@ impl ReadPool {
         let mut pool = ReadPool { shared, threads: Vec::with_capacity(threads) };
         for number in 0..threads {
             let shared = Arc::clone(&pool.shared);
-            let thread = std::thread::Builder::new().name(format!("read-{number}"));
             let run = move || {
                 step_back(READING);
                 shared.run();
             };
-            pool.threads.push(thread.spawn(run)?);
+            pool.threads.push(supervisor.needed_thread(&format!("read-{number}"), run)?);
         }
         Ok(pool)
     }
@@ -173,8 +172,8 @@ impl Drop for ReadPool {
         let own = std::thread::current().id();
         for thread in self.threads.drain(..) {
             // The last owner of the pool may be one of its own reads.
-            if thread.thread().id() != own && thread.join().is_err() {
-                tracing::error!("a read thread panicked");
+            if thread.thread().id() != own {
+                let _ = thread.join();
             }
         }
     }
@@ -202,7 +201,7 @@ impl Shared {
 
     fn run(&self) {
         while let Some((tenant, job)) = self.next() {
-            let cost_ns = catch_unwind(AssertUnwindSafe(job)).unwrap_or_else(|_| {
+            let cost_ns = tenure_tasks::catch("read", job).unwrap_or_else(|_| {
                 tracing::error!(%tenant, "a read panicked");
                 0
             });
@@ -341,7 +340,7 @@ mod tests {
     }
 
     fn pool_of(threads: usize) -> ReadPool {
-        ReadPool::new(threads, 1, Arc::default()).unwrap()
+        ReadPool::new(threads, 1, Arc::default(), &Supervisor::default()).unwrap()
     }
 
     // While other tenants are at work, a tenant reads on fewer threads. Its waiting reads must not

@@ -49,7 +49,7 @@ impl Defragmenter {
         // No await comes between here and the start of the thread, so a run that was counted always
         // ends.
         self.0.begun.fetch_add(1, Ordering::AcqRel);
-        let run = tokio::task::spawn_blocking(move || {
+        let run = tenure_tasks::spawn_blocking("defragment", move || {
             *ended = Err(CellError::Stopped);
             *ended = rewrite();
             ended.clone()

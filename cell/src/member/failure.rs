@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use tenure_storage::Fault;
+use tenure_storage::{Fault, TenantId};
 use tokio::sync::watch;
 
 use crate::data_dir::DataDir;
@@ -41,4 +41,10 @@ impl Failure {
             is_first
         });
     }
+}
+
+/// Runs a task's step for one tenant, whose panic is no failure of the member. `None`: it panicked.
+pub(crate) async fn for_tenant<T>(task: &'static str, tenant: TenantId, step: impl Future<Output = T>) -> Option<T> {
+    let ended = tenure_tasks::caught(task, step).await;
+    ended.inspect_err(|_| tracing::error!(task, %tenant, "skip a step for this tenant, because it panicked")).ok()
 }

@@ -40,7 +40,7 @@ impl Hold {
             return;
         }
         let path = data_dir.join(AHEAD);
-        if let Ok(Ok(since_ms)) = tokio::task::spawn_blocking(move || record(&path, is_ahead)).await {
+        if let Ok(Ok(since_ms)) = tenure_tasks::spawn_blocking("hold", move || record(&path, is_ahead)).await {
             self.ahead_since_ms.store(since_ms, Ordering::Relaxed);
         }
     }

@@ -25,6 +25,7 @@ use tenure_storage::{
     AccessCommand, ArrivalCommand, Caller, Command, Envelope, Fault, Outcome, Refusal, RocksEngine, Store, TenantId,
     TenantReader, Transit,
 };
+use tenure_tasks::Supervisor;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -91,6 +92,7 @@ pub(crate) struct Inner {
     pub(crate) backups: Arc<Semaphore>,
     pub(crate) turns: Arc<Turns>,
     pub(crate) tasks: Mutex<JoinSet<()>>,
+    pub(crate) supervisor: Supervisor,
     pub(crate) store: Store<RocksEngine>,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) logins: Arc<Logins>,
@@ -125,6 +127,11 @@ pub(crate) struct TenantParts {
 }
 
 impl Inner {
+    /// Starts a task that ends with the member, and whose panic ends the member.
+    pub(crate) fn start_task(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.supervisor.needed(&mut self.tasks.lock(), name, task);
+    }
+
     pub(crate) fn identity(&self) -> Identity {
         self.data_dir.identity()
     }
@@ -302,10 +309,6 @@ impl Inner {
     /// Records a fault, after which this member stops, and returns it as an error.
     pub(crate) fn report(&self, fault: Fault) -> CellError {
         self.failure.report(&fault.to_string());
-        if fault.is_damage() {
-            // A program that embeds the member may go on, and the member must not lead then.
-            self.raft.request_stop();
-        }
         fault.into()
     }
 

@@ -106,7 +106,7 @@ impl Cell {
         let command = Command::Members(MembersCommand::SetPeerUrls { id, peer_urls });
         self.0.propose(TenantId(0), command).await?.result?;
         let store = self.0.store.clone();
-        match tokio::task::spawn_blocking(move || store.make_durable()).await {
+        match tenure_tasks::spawn_blocking("flush", move || store.make_durable()).await {
             Ok(durable) => durable.map_err(|fault| self.0.report(fault)),
             Err(_) => Err(CellError::Stopped),
         }

@@ -133,7 +133,7 @@ impl Tenant {
         else {
             return;
         };
-        runtime.spawn(async move {
+        tenure_tasks::spawn_on(&runtime, "leave-queue", async move {
             // `what` and its references to the cell are dropped before the cell may stop.
             what.await;
             drop(leaving);

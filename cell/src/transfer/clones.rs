@@ -104,7 +104,8 @@ impl Cell {
         self.write_history(arrival.id, named.ends(after)).await?;
         // Off the async threads: this may be the last view of a replaced state, and remove its
         // files.
-        let end = tokio::task::spawn_blocking(move || pieces.lock().end()).await.map_err(|_| CellError::Stopped)?;
+        let end =
+            tenure_tasks::spawn_blocking("clone", move || pieces.lock().end()).await.map_err(|_| CellError::Stopped)?;
         end.map_err(|fault| from.report(fault))
     }
 }

@@ -129,7 +129,8 @@ impl Builder {
         if !peer_listeners.is_empty() {
             let server_tls = peer_tls.filter(|_| peer_secure);
             let peers = opening.peers().clone();
-            peer_serving.spawn(peers::serve_on(peer_listeners, server_tls, peers, std::future::pending()));
+            let served = peers::serve_on(peer_listeners, server_tls, peers, std::future::pending());
+            opening.cell().supervisor().needed(&mut peer_serving, "peer-listener", served);
         }
         let cell = opening.cell().clone();
         if let Some(jwt) = self.jwt.clone() {
@@ -168,7 +169,7 @@ impl Builder {
         let mut serving = JoinSet::new();
         // Operators see this member while it waits for the others. Clients wait until it serves.
         for listener in for_operators {
-            serving.spawn(serve(listener, services.clone(), stopping.clone()));
+            cell.supervisor().needed(&mut serving, "listener", serve(listener, services.clone(), stopping.clone()));
         }
         let (domain, issuer) = (self.cell_domain.clone().unwrap_or_default(), self.issuer.clone());
         let ca_pem = move || issuer.as_ref().and_then(|issuer| issuer.ca_pem().ok()).unwrap_or_default();
@@ -183,7 +184,7 @@ impl Builder {
         separation.warn_of_tenants(&cell);
         if self.shared_cell {
             let (cell, mut stopping) = (cell.clone(), stopping.clone());
-            serving.spawn(async move {
+            followed.supervisor().needed(&mut serving, "share-cell", async move {
                 tokio::select! {
                     () = share(&cell) => {}
                     _ = stopping.changed() => {}
@@ -191,7 +192,7 @@ impl Builder {
             });
         }
         for listener in for_clients {
-            serving.spawn(serve(listener, services.clone(), stopping.clone()));
+            cell.supervisor().needed(&mut serving, "listener", serve(listener, services.clone(), stopping.clone()));
         }
         Ok(Tenure { cell: followed, addresses, serving, stop, peer_serving })
     }

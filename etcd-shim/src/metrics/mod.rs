@@ -87,6 +87,8 @@ fn of_soundness(out: &mut String, cell: &Cell) {
         out,
         gauge "tenure_member_stalled" = u8::from(cell.stall().is_some()),
             "1 if this member makes no progress and sends its clients to others, else 0";
+        counter "tenure_task_panics_total" = tenure_tasks::panics(),
+            "Panics in the threads and tasks of this process. Each is a bug, and the log names its task";
         gauge "tenure_data_verified_timestamp_seconds" = verified.as_secs(),
             "When the last whole check of this member's data for rot began, or else when its data directory was made";
     }

@@ -127,13 +127,13 @@ where
         let alive = self.clone();
         match alive.share.clone() {
             Some((turns, used)) => {
-                tokio::spawn(async move {
+                tenure_tasks::spawn("request", async move {
                     fairly(turns, used, None, request).await;
                     drop(alive);
                 });
             }
             None => {
-                tokio::spawn(async move {
+                tenure_tasks::spawn("request", async move {
                     request.await;
                     drop(alive);
                 });

@@ -35,7 +35,6 @@
 //! answered. The connection has been woken anyway. Other requests may have come by the time it is
 //! polled, and that is worth more than saving the way through the runtime's queue (decision 0003).
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -125,7 +124,7 @@ impl OwnRequests {
             return Some(request);
         }
         let mut task = Context::from_waker(Waker::noop());
-        let polled = catch_unwind(AssertUnwindSafe(|| request.as_mut().poll(&mut task)));
+        let polled = tenure_tasks::catch("request", || request.as_mut().poll(&mut task));
         if !matches!(polled, Ok(Poll::Pending)) {
             return None;
         }
@@ -133,7 +132,7 @@ impl OwnRequests {
             return Some(request);
         }
         self.kept.fetch_add(1, Ordering::Relaxed);
-        self.begun.lock().push(Box::pin(AssertUnwindSafe(request).catch_unwind().map(drop)));
+        self.begun.lock().push(Box::pin(tenure_tasks::caught("request", request).map(drop)));
         None
     }
 

@@ -251,7 +251,7 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
             Ok((stream, slot)) => {
                 let (shared, alive) = (Arc::clone(&shared), alive.clone());
                 let (draining, mut cutting) = departures.join();
-                tokio::spawn(async move {
+                tenure_tasks::spawn("connection", async move {
                     let _slot = slot;
                     let cut = pin!(cutting.wait_for(|cut| *cut));
                     tokio::select! {

@@ -277,7 +277,7 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> WatchResponses<R> {
             // A task of its own, because this stream is not polled while its client takes nothing,
             // and a step holds what others wait for.
             let wanted = self.wanted.filter(|wanted| wanted.at == plan.position());
-            self.replay = Some(AbortOnDrop(tokio::spawn(step.run(plan, wanted))));
+            self.replay = Some(AbortOnDrop(tenure_tasks::spawn("watch-replay", step.run(plan, wanted))));
         }
         let Some(replay) = &mut self.replay else { return Ok(Advance::Waits) };
         match Pin::new(replay).poll(task) {
@@ -404,7 +404,7 @@ impl<R> Drop for WatchResponses<R> {
         if closing.step()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(async move {
+            tenure_tasks::spawn_on(&runtime, "close-watch", async move {
                 while closing.step() {
                     tokio::task::yield_now().await;
                 }

@@ -79,7 +79,7 @@ impl DirectoryStore {
                 synced => synced.map_err(|error| format!("sync the name of {}: {error}", name.display())),
             })
         };
-        let synced = tokio::task::spawn_blocking(sync).await?;
+        let synced = tenure_tasks::spawn_blocking("backup-sync", sync).await?;
         synced.map_err(|why| object_store::Error::Generic { store: "LocalFileSystem", source: why.into() })
     }
 }

@@ -102,7 +102,8 @@ async fn drive<K, F>(
         let (backoffs, metrics) = (Arc::clone(&backoffs), Arc::clone(metrics));
         async move {
             let began = Instant::now();
-            let outcome = tokio::time::timeout(LOOK_TIMEOUT, Box::pin(reconcile(operator, Arc::clone(&object)))).await;
+            let reconciled = Problem::catching("reconcile", Box::pin(reconcile(operator, Arc::clone(&object))));
+            let outcome = tokio::time::timeout(LOOK_TIMEOUT, reconciled).await;
             let outcome = outcome.unwrap_or_else(|_| Err(Problem::new(Reason::TimedOut, "the next attempt goes on")));
             let (kind, name) = (K::kind(&()).to_string(), object.name_any());
             let reason = outcome.as_ref().map_or_else(|problem| problem.reason.as_str(), |_| "OK");

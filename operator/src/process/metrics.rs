@@ -80,7 +80,7 @@ impl OperatorMetrics {
             let metrics = Arc::clone(&self);
             let service = service_fn(move |request| std::future::ready(metrics.respond(request.uri().path())));
             let served = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
-            connections.spawn(timeout(CONNECTION_TIMEOUT, served));
+            tenure_tasks::spawn_in(&mut connections, "metrics-request", timeout(CONNECTION_TIMEOUT, served));
         }
     }
 

@@ -69,7 +69,7 @@ impl FilledFiles {
         }
         let spare = filler.spare.clone();
         let (wanted, asked) = sync_channel(1);
-        let thread = std::thread::Builder::new().name("log-spare".to_owned()).spawn(move || filler.run(&asked))?;
+        let thread = tenure_tasks::spawn_thread("log-spare", move || filler.run(&asked))?;
         let files = FilledFiles { spare, wanted: Some(wanted), thread: Some(thread) };
         files.want();
         Ok(files)
@@ -86,8 +86,8 @@ impl FilledFiles {
 impl Drop for FilledFiles {
     fn drop(&mut self) {
         drop(self.wanted.take());
-        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the thread that fills files of the log panicked");
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
         }
     }
 }

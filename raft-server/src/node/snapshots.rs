@@ -1,7 +1,6 @@
 //! The part of raft's thread in snapshots: offering, fetching and making them. See the essay of
 //! [`snapshot`].
 
-use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -108,8 +107,8 @@ impl<R: Send + 'static> Node<R> {
         let write = move || {
             // Whatever happens to the writer, raft's thread must hear that it has ended.
             let write = || snapshotter.write_to(&path).and_then(|index| snapshotter.verify(&path).map(|()| index));
-            let written = std::panic::catch_unwind(AssertUnwindSafe(write));
-            let written = written.unwrap_or_else(|_| Err(Fault::Engine("writing a snapshot panicked".to_owned())));
+            let written = tenure_tasks::catch("raft-snapshot", write);
+            let written = written.unwrap_or_else(|panicked| Err(Fault::Engine(panicked.to_string())));
             let written = written.map(|index| (index, path.clone(), snapshot::bytes_in(&path)));
             if written.is_err() {
                 snapshot::remove(&path);
@@ -119,7 +118,7 @@ impl<R: Send + 'static> Node<R> {
         if self.config.snapshots_on_raft_thread {
             return write();
         }
-        if let Err(error) = std::thread::Builder::new().name("raft-snapshot".to_owned()).spawn(write) {
+        if let Err(error) = tenure_tasks::spawn_thread("raft-snapshot", write) {
             tracing::warn!(%error, "start a thread for a snapshot");
             self.snapshots.making = false;
         }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use raft::eraftpb::MessageType;
+use tenure_tasks::Supervisor;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -30,6 +31,7 @@ pub(crate) struct Reads<R> {
     pub(crate) sender: Option<Arc<dyn SendFromAnywhere>>,
     /// Runs the tasks that begin rounds. `None`: readers begin them.
     pub(crate) runtime: Option<Handle>,
+    pub(crate) supervisor: Supervisor,
     /// Queue of raft's thread.
     pub(crate) events: EventSender<NodeEvent<R>>,
 }
@@ -99,7 +101,7 @@ impl<R: Send + 'static> Reads<R> {
         match action {
             RoundAction::Wait => {}
             RoundAction::StartTask => match &self.runtime {
-                Some(runtime) => drop(runtime.spawn(begin_later(Arc::clone(self)))),
+                Some(runtime) => drop(self.supervisor.needed_on(runtime, "read-round", begin_later(Arc::clone(self)))),
                 None => {
                     // Not on this thread: an answer that a transport delivers here would begin the
                     // next round, and so on.

@@ -49,7 +49,7 @@ impl Replies {
         };
         let waiting = Arc::new(ReplyList { list: Mutex::new(Some(Vec::new())), bell: Arc::new(bell) });
         let taker = Taker(Arc::downgrade(&waiting));
-        runtime.spawn(async move {
+        tenure_tasks::spawn_on(runtime, "replies", async move {
             let mut rings = [0; 16];
             while let Ok(1..) = heard.read(&mut rings).await {
                 let Some(waiting) = taker.0.upgrade() else { break };
@@ -69,7 +69,9 @@ impl Replies {
         match &self.0 {
             // If the runtime drops the task, the senders are dropped too, and the waiting tasks
             // notice.
-            Some((runtime, _)) if replies > 1 => drop(runtime.spawn(async move { send() })),
+            Some((runtime, _)) if replies > 1 => {
+                drop(tenure_tasks::spawn_on(runtime, "replies", async move { send() }))
+            }
             Some((_, waiting)) if replies == 1 => waiting.give(send),
             _ => send(),
         }

@@ -75,12 +75,13 @@ impl Transport for Endpoint {
         let (peer, at) = (self.network.reach(self.id, offer.from), offer.at);
         let source = peer.as_ref().and_then(|peer| peer.outgoing_snapshot(at));
         let Some(own) = self.network.connections.lock().members.get(&self.id).cloned() else { return };
-        std::thread::spawn(move || {
+        let started = tenure_tasks::spawn_thread("fetch-snapshot", move || {
             let copied = source.is_some_and(|source| copy(&source.path, &offer.path).is_ok());
             if let (FetchEnd::Refused, Some(peer)) = (own.snapshot_fetched(offer, copied), peer) {
                 peer.snapshot_refused(at);
             }
         });
+        started.expect("a network in memory is for tests, which get their threads");
     }
 }
 

@@ -37,6 +37,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use tenure_tasks::Supervisor;
+
 use super::worker::Worker;
 
 /// Directory of the second names, inside the engine's directory.
@@ -68,9 +70,14 @@ const BUSY: Duration = Duration::from_secs(1);
 /// with `prefix`. A caller that is about to create files asks the worker for an immediate round.
 /// The thread ends with the worker, even in the middle of a file. No file waits while the free disk
 /// space is at most `kept_free_bytes`.
-pub(super) fn start(base: &Path, prefix: &'static str, kept_free_bytes: Arc<AtomicU64>) -> io::Result<Worker> {
+pub(super) fn start(
+    supervisor: &Supervisor,
+    base: &Path,
+    prefix: &'static str,
+    kept_free_bytes: Arc<AtomicU64>,
+) -> io::Result<Worker> {
     let rounds = Rounds { base: base.to_path_buf(), prefix, kept_free_bytes };
-    Worker::start("removal", move |asked| rounds.run(asked))
+    Worker::start(supervisor, "removal", move |asked| rounds.run(asked))
 }
 
 /// Speed of the release: a piece, then a pause.
@@ -399,7 +406,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let table = dir.path().join("1.sst");
         fs::write(&table, vec![7; 5 << 20]).unwrap();
-        let remover = start(dir.path(), "db-", Arc::default()).unwrap();
+        let remover = start(&Supervisor::default(), dir.path(), "db-", Arc::default()).unwrap();
         let second = dir.path().join(REMOVED).join("1.sst");
         while !second.exists() {
             std::thread::yield_now();

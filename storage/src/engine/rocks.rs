@@ -31,6 +31,7 @@ use rocksdb::{
     LruCacheOptions, Options, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
 };
 use self_cell::self_cell;
+use tenure_tasks::Supervisor;
 
 use self::cursor::RocksCursor;
 pub use self::options::RocksOptions;
@@ -70,6 +71,7 @@ pub struct RocksEngine {
     /// Worker that is asked for a round before files are created.
     remover: Arc<Worker>,
     kept_free_bytes: Arc<AtomicU64>,
+    supervisor: Supervisor,
 }
 
 /// An open database. Views keep it when another database replaces it. Its files are removed when
@@ -147,7 +149,8 @@ impl RocksEngine {
         let database = Database::new(db, name);
         let current = Arc::new(ArcSwap::from_pointee(database));
         let kept_free_bytes = Arc::<AtomicU64>::default();
-        let remover = Arc::new(removal::start(dir, NAME_PREFIX, Arc::clone(&kept_free_bytes))?);
+        let supervisor = Supervisor::default();
+        let remover = Arc::new(removal::start(&supervisor, dir, NAME_PREFIX, Arc::clone(&kept_free_bytes))?);
         let paced = Arc::clone(&current);
         let swept = SweptDatabase {
             current: Arc::clone(&current),
@@ -157,9 +160,9 @@ impl RocksEngine {
             memtable_bytes: memtable_bytes(options.write_buffer_bytes) as u64,
         };
         Ok(RocksEngine {
-            pacer: Pacer::start(move || paced.load().level0_files())?,
-            sweeper: Sweeper::start(swept)?,
-            flusher: start_flusher(Arc::clone(&current), Arc::clone(&remover))?,
+            pacer: Pacer::start(&supervisor, move || paced.load().level0_files())?,
+            sweeper: Sweeper::start(&supervisor, swept)?,
+            flusher: start_flusher(&supervisor, Arc::clone(&current), Arc::clone(&remover))?,
             current,
             base: dir.to_path_buf(),
             options: options.clone(),
@@ -170,7 +173,14 @@ impl RocksEngine {
             throttle: Throttle::default(),
             remover,
             kept_free_bytes,
+            supervisor,
         })
+    }
+
+    /// Internal. Returns the supervisor of the engine's threads.
+    #[doc(hidden)]
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.supervisor
     }
 
     /// Checks every block of the database in `dir`, which no engine has open.
@@ -272,8 +282,12 @@ impl RocksEngine {
 /// Starts the thread that flushes on request. Its callers must not wait. But RocksDB delays the
 /// caller of a flush while the flush would stop writes, and refuses the flush while writes are
 /// stopped.
-fn start_flusher(current: Arc<ArcSwap<Database>>, remover: Arc<Worker>) -> Result<Worker, Fault> {
-    let worker = Worker::start("flush", move |asked| {
+fn start_flusher(
+    supervisor: &Supervisor,
+    current: Arc<ArcSwap<Database>>,
+    remover: Arc<Worker>,
+) -> Result<Worker, Fault> {
+    let worker = Worker::start(supervisor, "flush", move |asked| {
         while asked.recv().is_ok() {
             match current.load_full().flush(&remover) {
                 Err(Fault::Engine(error)) if error.starts_with(STOPPED) => {}

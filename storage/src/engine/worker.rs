@@ -4,6 +4,8 @@ use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
+use tenure_tasks::Supervisor;
+
 /// The thread. Dropping it disconnects the thread's receiver, and waits until the thread has ended.
 pub(super) struct Worker {
     /// Holds one message, which covers all requests until it is received.
@@ -13,9 +15,13 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Runs `work` on a thread with this name.
-    pub(super) fn start(name: &str, work: impl FnOnce(&Receiver<()>) + Send + 'static) -> io::Result<Self> {
+    pub(super) fn start(
+        supervisor: &Supervisor,
+        name: &str,
+        work: impl FnOnce(&Receiver<()>) + Send + 'static,
+    ) -> io::Result<Self> {
         let (asks, asked) = sync_channel(1);
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&asked))?;
+        let thread = supervisor.needed_thread(name, move || work(&asked))?;
         Ok(Worker { asks: Some(asks), thread: Some(thread) })
     }
 
@@ -32,10 +38,8 @@ impl Drop for Worker {
     fn drop(&mut self) {
         drop(self.asks.take());
         if let Some(thread) = self.thread.take() {
-            let name = thread.thread().name().unwrap_or_default().to_owned();
-            if thread.join().is_err() {
-                tracing::error!(name, "a thread of the storage engine panicked");
-            }
+            // The supervisor has the panic, if there was one.
+            let _ = thread.join();
         }
     }
 }

@@ -172,7 +172,10 @@ impl Hub {
     /// Delivers waiting revisions to at most `watchers_max` watchers. Returns true if more wait.
     pub(crate) fn deliver(&self, watchers_max: usize) -> bool {
         let mut state = self.state.lock();
-        state.deliver(watchers_max);
+        if tenure_tasks::catch("watch-delivery", || state.deliver(watchers_max)).is_err() {
+            // One task delivers for all tenants. These watchers read their events from the engine.
+            state.unsync_lagging();
+        }
         !state.backlog.is_empty()
     }
 

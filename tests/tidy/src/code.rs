@@ -28,6 +28,8 @@ pub(crate) struct Code {
     pub(crate) paths: Vec<Named>,
     /// First words of paths outside `use` items. They tell whether the module uses what it exports.
     pub(crate) words: BTreeSet<String>,
+    /// Methods that are called, each with its line. Within a macro, fields are among them.
+    pub(crate) methods: Vec<(String, usize)>,
     in_test: bool,
 }
 
@@ -58,6 +60,12 @@ impl Code {
         if words.len() > 1 {
             let path = words.iter().map(ToString::to_string).collect();
             self.paths.push(Named { path, line: line(first), kind: Kind::Inline });
+        }
+    }
+
+    fn note_method(&mut self, method: &Ident) {
+        if !self.in_test {
+            self.methods.push((method.to_string(), line(method)));
         }
     }
 
@@ -104,6 +112,11 @@ impl Visit<'_> for Code {
         visit::visit_path(self, path);
     }
 
+    fn visit_expr_method_call(&mut self, call: &syn::ExprMethodCall) {
+        visit::visit_expr_method_call(self, call);
+        self.note_method(&call.method);
+    }
+
     /// A word in a pattern may be a constant.
     fn visit_pat_ident(&mut self, pattern: &syn::PatIdent) {
         self.note(&[&pattern.ident]);
@@ -124,7 +137,8 @@ impl Visit<'_> for Code {
                         self.note(&std::mem::take(&mut path));
                     }
                 }
-                TokenTree::Ident(_) | TokenTree::Punct(_) | TokenTree::Literal(_) => {}
+                TokenTree::Ident(method) => self.note_method(method),
+                TokenTree::Punct(_) | TokenTree::Literal(_) => {}
             }
         }
     }
@@ -141,4 +155,13 @@ fn a_use_tree_and_a_macro_give_every_path_with_its_name_and_line() {
     };
     let paths: Vec<String> = code.paths.iter().map(show).collect();
     assert_eq!(paths, ["2 crate::a a", "2 crate::a::c d", "3 crate::e", "5 f::g", "5 h::I"]);
+}
+
+#[test]
+fn methods_count_in_macros_and_not_in_tests() {
+    let mut code = Code::default();
+    for item in syn::parse_file("fn f() { a.b();\n m!(c.d()) }\n#[test] fn t() { e.g() }").unwrap().items {
+        code.add(&item);
+    }
+    assert_eq!(code.methods, [("b".to_string(), 1), ("d".to_string(), 2)]);
 }

@@ -23,21 +23,23 @@ use crate::modules::Sources;
 /// them; no crate of the product imports tests or benches.
 const CRATES: &[(&str, &[&str])] = &[
     ("libs/durable", &[]),
+    ("libs/tasks", &[]),
     ("libs/units", &[]),
     ("libs/x509", &[]),
     ("libs/etcd-file", &[]),
     ("libs/kube-data", &[]),
     ("libs/etcd-client", &["libs/x509"]),
-    ("storage", &["libs/durable"]),
-    ("raft-server", &["libs/durable", "storage"]),
-    ("libs/archive", &["libs/durable", "libs/units", "storage"]),
-    ("cell", &["libs/durable", "libs/units", "storage", "libs/archive", "raft-server"]),
+    ("storage", &["libs/durable", "libs/tasks"]),
+    ("raft-server", &["libs/durable", "libs/tasks", "storage"]),
+    ("libs/archive", &["libs/durable", "libs/tasks", "libs/units", "storage"]),
+    ("cell", &["libs/durable", "libs/tasks", "libs/units", "storage", "libs/archive", "raft-server"]),
     ("admin/api", &[]),
-    ("admin/server", &["libs/x509", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
+    ("admin/server", &["libs/tasks", "libs/x509", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
     (
         "etcd-shim",
         &[
             "libs/durable",
+            "libs/tasks",
             "libs/units",
             "libs/x509",
             "libs/etcd-file",
@@ -64,7 +66,10 @@ const CRATES: &[(&str, &[&str])] = &[
             "libs/kube-data",
         ],
     ),
-    ("operator", &["libs/units", "libs/x509", "admin/api", "libs/archive", "libs/etcd-client", "provisioner"]),
+    (
+        "operator",
+        &["libs/tasks", "libs/units", "libs/x509", "admin/api", "libs/archive", "libs/etcd-client", "provisioner"],
+    ),
 ];
 
 /// The order of folders and files in a crate's `src`. Each may import those further right. Those in
@@ -84,6 +89,18 @@ const NAMES: [(&[&str], &[&str]); 4] = [
         &["etcdserverpb", "mvccpb", "authpb", "leasepb", "v3lockpb", "v3electionpb"],
         &["etcd-shim/", "libs/etcd-client/"],
     ),
+];
+
+/// Ways to start a thread or a task, and to hide its panic.
+const UNSUPERVISED: [&str; 8] = [
+    "spawn",
+    "spawn_on",
+    "spawn_blocking",
+    "spawn_blocking_on",
+    "spawn_local",
+    "spawn_scoped",
+    "TokioExecutor",
+    "catch_unwind",
 ];
 
 /// Sources of time and of randomness.
@@ -229,6 +246,27 @@ fn apply_sees_no_clock_and_no_randomness() {
         }
     }
     none("storage names no clock and no randomness outside its engine", &violations);
+}
+
+/// A task that nobody joins would die unseen. The procedures of `provisioner` await all of theirs.
+#[test]
+fn threads_and_tasks_are_supervised() {
+    let sources = Sources::read(&root());
+    let mut violations = Vec::new();
+    for module in &sources.modules {
+        let file = &sources.files[module.file];
+        if !is_product(&file.package) || ["libs/tasks", "provisioner"].contains(&file.package.as_str()) {
+            continue;
+        }
+        let paths = module.code.paths.iter().filter(|named| named.path[0] != "tenure_tasks");
+        let in_paths = paths.flat_map(|named| named.path.iter().map(|word| (word.clone(), named.line)));
+        for (word, line) in in_paths.chain(module.code.methods.clone()) {
+            if UNSUPERVISED.contains(&word.as_str()) {
+                violations.push(format!("{}:{line} names {word}", file.path));
+            }
+        }
+    }
+    none("only tenure_tasks starts threads and tasks, and catches panics", &violations);
 }
 
 /// Where each command combines raw fields for itself, each fix adds a branch to one of them only.

@@ -72,9 +72,11 @@ impl AdminCalls {
             None => Some(in_backup().await?),
         };
         let (pages, mut received) = mpsc::channel(2);
-        tokio::spawn(async move {
+        tenure_tasks::spawn("scan-changes", async move {
             let end = tokio::select! {
-                end = scan.send(backup, &pages) => end,
+                end = tenure_tasks::caught("scan-changes", scan.send(backup, &pages)) => {
+                    end.unwrap_or_else(|panicked| Err(Status::internal(panicked.to_string())))
+                }
                 () = pages.closed() => Err(Status::cancelled("the client has left")),
             };
             // The last view of a replaced state removes files, so a reading thread drops it.

@@ -63,7 +63,7 @@ pub(in crate::service) async fn open(tenant: Tenant) -> Result<SnapshotStream, C
     }
     let backup = Arc::new(Mutex::new(tenant.answered(Backup::begin(tenant.reader()))?));
     let (messages, receiver) = mpsc::channel(BLOBS_AHEAD_MAX);
-    tokio::spawn(make(tenant, turn, backup, messages));
+    tenure_tasks::spawn("snapshot", make(tenant, turn, backup, messages));
     let stream = futures::stream::unfold(Some(receiver), |receiver| async {
         let mut receiver = receiver?;
         match receiver.recv().await {
@@ -86,7 +86,7 @@ async fn make(tenant: Tenant, turn: BackupTurn, backup: Arc<Mutex<Backup>>, mess
     }
     // Off the async threads: a snapshot may have replaced the member's state meanwhile. Then this
     // backup may be the last to use the old state, and removes its files.
-    let closed = tokio::task::spawn_blocking(move || drop(backup)).await;
+    let closed = tenure_tasks::spawn_blocking("snapshot", move || drop(backup)).await;
     drop((closed, turn));
 }
 

@@ -178,9 +178,11 @@ impl Chunks {
 
     fn read_ahead(mut self) -> mpsc::Receiver<Result<Chunk, Status>> {
         let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD_MAX);
-        tokio::spawn(async move {
+        tenure_tasks::spawn("range-stream", async move {
             while self.is_unfinished() {
-                let chunk = self.next().await;
+                // Without an error the client would take the keys so far for the whole range.
+                let chunk = tenure_tasks::caught("range-stream", self.next()).await;
+                let chunk = chunk.unwrap_or_else(|_| Err(Status::internal("tenure: the read has met a bug")));
                 let failed = chunk.is_err();
                 // The client has left, or the stream has failed.
                 if sender.send(chunk).await.is_err() || failed {

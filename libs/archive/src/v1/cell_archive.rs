@@ -224,7 +224,7 @@ impl CellArchive {
     async fn seal(&self, place: &str, tenant: u32, section: Section) -> Result<Vec<u8>, ArchiveError> {
         let key = self.data_key(tenant, true).await?.expect("made if there is none");
         let place = section_place(place, tenant);
-        let sealed = tokio::task::spawn_blocking(move || key.seal(&place, &pack(&section)));
+        let sealed = tenure_tasks::spawn_blocking("backup-seal", move || key.seal(&place, &pack(&section)));
         Ok(sealed.await.expect("packing does not panic"))
     }
 

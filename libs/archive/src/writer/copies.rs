@@ -146,7 +146,7 @@ impl<L: Leader> Copies<L> {
         let (key, seconds, revision) = (self.session.folder.keys.first(), state.seconds, state.sample.revision);
         let name = CopyName { tenant, number, era, seconds, key, revision };
         let (session, turns) = (Arc::clone(&self.session), Arc::clone(&self.turns));
-        self.running.spawn(async move {
+        tenure_tasks::spawn_in(&mut self.running, "backup-copy", async move {
             let _turn = turns.acquire().await;
             let written = write(&session, state, name, salt).await;
             if let Some(tracked) = session.known.lock().tenants.get_mut(&tenant) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -179,6 +180,8 @@ pub struct Keeper<V> {
     /// The counters, and why the last attempt to write failed.
     pub(super) done: Mutex<KeeperStatus>,
     pub(super) description: Mutex<Option<CellDescription>>,
+    /// A sample has taken the journal of changes and failed, so the next one reads all tenants.
+    is_journal_lost: AtomicBool,
     sampled_at: Mutex<Instant>,
     written_at: Mutex<Instant>,
 }
@@ -203,6 +206,7 @@ impl<V: Reader> Keeper<V> {
             known,
             done,
             description: Mutex::default(),
+            is_journal_lost: AtomicBool::new(false),
             sampled_at: Instant::now().into(),
             written_at: Instant::now().into(),
         }
@@ -212,7 +216,7 @@ impl<V: Reader> Keeper<V> {
     /// disk.
     ///
     /// # Errors
-    /// Any [`Fault`] stops this member.
+    /// A [`Fault`] of that read. After a fault or a panic the next call begins afresh.
     ///
     /// [`Store::capture`]: tenure_storage::Store::capture
     pub fn sample(
@@ -225,12 +229,15 @@ impl<V: Reader> Keeper<V> {
         if self.samples.lock().last_seconds.is_some_and(|last| (0..STEP_SECONDS_MAX).contains(&(last - seconds))) {
             return Ok(());
         }
+        let is_journal_lost = self.is_journal_lost.swap(true, Ordering::Relaxed);
         let (capture, journal) = capture();
+        let journal = journal.filter(|_| !is_journal_lost);
         let continues = journal.is_some();
         let second = read_second(seconds, (&capture, journal), |id| self.samples.lock().now.get(&id).cloned())?;
         *self.sampled_at.lock() = second.taken_at;
         let mut samples = self.samples.lock();
         samples.add(second, continues, leads);
+        self.is_journal_lost.store(false, Ordering::Relaxed);
         let replaced = std::mem::replace(&mut *self.capture.lock(), leads.then_some(capture));
         drop(samples);
         drop(replaced);
@@ -328,10 +335,24 @@ impl<V: Reader> Keeper<V> {
 
 #[cfg(test)]
 mod tests {
-    use tenure_storage::{Engine, MemoryEngine};
+    use tenure_storage::{Engine, MemoryEngine, NoObserver, StateMachine};
 
     use super::*;
     use crate::{Archive, OperatorKeys};
+
+    #[test]
+    fn a_sample_after_a_failed_one_does_not_continue_the_earlier_ones() {
+        let archive = Archive::open("file:///unused", OperatorKeys::parse(&[b'a'; 64]).unwrap()).unwrap();
+        let keeper = Keeper::new(&archive, Keep { seconds: 60, copies: 1 }, Sizes::default());
+        let state = StateMachine::open(Arc::new(MemoryEngine::default()), Arc::new(NoObserver)).unwrap();
+        let seconds_after = |second| {
+            keeper.sample(second, true, || state.store().capture()).unwrap();
+            keeper.samples.lock().seconds.len()
+        };
+        assert_eq!([1, 2].map(seconds_after), [1, 2]);
+        assert!(tenure_tasks::catch("sample", || keeper.sample(3, true, || panic!("planted"))).is_err());
+        assert_eq!([4, 5].map(seconds_after), [1, 2]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn compacted_changes_wait_until_the_store_has_failed_for_a_while() {

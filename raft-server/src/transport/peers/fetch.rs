@@ -239,7 +239,7 @@ pub(super) async fn run(registry: Weak<PeerRegistry>, offer: SnapshotOffer, urls
     let Some(registry) = registry.upgrade() else { return };
     let Some(local) = registry.local().cloned() else { return };
     let fetched = offer.clone();
-    let end = tokio::task::spawn_blocking(move || local.snapshot_fetched(fetched, complete)).await;
+    let end = tenure_tasks::spawn_blocking("fetch-snapshot", move || local.snapshot_fetched(fetched, complete)).await;
     let end = end.unwrap_or(FetchEnd::GivenUp);
     stats.received_snapshots.end(end == FetchEnd::Complete);
     let url = urls.get(attempts as usize % urls.len().max(1)).cloned().unwrap_or_default();
@@ -299,7 +299,7 @@ async fn attempt(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str) -> R
     }
     // One sync of the directory covers the names of all its files.
     let Some(file) = files.first().map(|(name, _)| offer.path.join(name)) else { return Ok(()) };
-    let synced = tokio::task::spawn_blocking(move || tenure_durable::sync_name(&file)).await;
+    let synced = tenure_tasks::spawn_blocking("fetch-snapshot", move || tenure_durable::sync_name(&file)).await;
     synced.unwrap_or_else(|error| Err(error.into())).map_err(own)
 }
 
@@ -318,7 +318,7 @@ async fn copy_rest(
         file.write_all(&bytes).await.map_err(AttemptError::write)?;
         *have += bytes.len() as u64;
         let file = Arc::clone(&written);
-        let _ = tokio::task::spawn_blocking(move || begin_writeback(&file)).await;
+        let _ = tenure_tasks::spawn_blocking("fetch-snapshot", move || begin_writeback(&file)).await;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use tenure_tasks::Supervisor;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
@@ -29,6 +30,7 @@ impl Peers {
         Peers(Arc::new(PeerRegistry {
             config,
             runtime,
+            supervisor: Supervisor::default(),
             directory: Mutex::default(),
             members: RwLock::default(),
             announced: watch::Sender::default(),
@@ -37,6 +39,12 @@ impl Peers {
             fetching: Mutex::new(None),
             queue_bytes_max: AtomicUsize::new(super::registry::QUEUE_BYTES_MAX),
         }))
+    }
+
+    /// Internal. Returns the supervisor of the tasks that reach and accept other members.
+    #[doc(hidden)]
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.0.supervisor
     }
 
     /// Returns the transport for raft's thread.
@@ -126,10 +134,10 @@ impl Peers {
         let mut tasks: Vec<AbortHandle> = Vec::new();
         for (receiver, bytes) in receivers {
             let stream = PeerStream::new(Arc::downgrade(&self.0), id, urls.subscribe(), receiver, bytes, &stats);
-            tasks.push(self.0.runtime.spawn(stream.run()).abort_handle());
+            tasks.push(self.0.supervisor.needed_on(&self.0.runtime, "peer-stream", stream.run()).abort_handle());
         }
         let probe = probe(Arc::downgrade(&self.0), id, urls.subscribe(), Arc::clone(&stats));
-        tasks.push(self.0.runtime.spawn(probe).abort_handle());
+        tasks.push(self.0.supervisor.needed_on(&self.0.runtime, "peer-probe", probe).abort_handle());
         Arc::new(Peer {
             id,
             name: Mutex::default(),
@@ -208,7 +216,8 @@ impl Transport for PeerTransport {
     fn fetch(&mut self, offer: SnapshotOffer) {
         let registry = Arc::clone(&self.0.0);
         let urls = registry.members.read().get(&offer.from).map(|peer| peer.urls.borrow().clone()).unwrap_or_default();
-        let task = registry.runtime.spawn(fetch::run(Arc::downgrade(&registry), offer, urls));
+        let fetch = fetch::run(Arc::downgrade(&registry), offer, urls);
+        let task = registry.supervisor.needed_on(&registry.runtime, "fetch-snapshot", fetch);
         if let Some(before) = registry.fetching.lock().replace(task.abort_handle()) {
             before.abort();
         }

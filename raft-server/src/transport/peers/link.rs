@@ -16,7 +16,7 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
@@ -31,6 +31,16 @@ use super::reason::{CLOSED, CertificateNotes, SPEAKS_TLS, TIMED_OUT, in_words};
 
 /// Bytes on their way on one stream, enough for a link with some delay.
 pub(super) const WINDOW_BYTES: u32 = 8 << 20;
+
+/// Starts the tasks of HTTP/2. A panic breaks one stream or connection, which is opened again.
+#[derive(Clone)]
+pub(super) struct PeerExecutor;
+
+impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for PeerExecutor {
+    fn execute(&self, work: F) {
+        tenure_tasks::spawn("peer-request", work);
+    }
+}
 
 /// Largest frame of an answer. With HTTP/2's default a chunk of a snapshot takes 17 writes.
 const HTTP2_FRAME_BYTES_MAX: u32 = 512 << 10;
@@ -95,7 +105,7 @@ impl Link {
             end: Arc::clone(&end),
             _open: open,
         };
-        let (requests, connection) = http2::Builder::new(TokioExecutor::new())
+        let (requests, connection) = http2::Builder::new(PeerExecutor)
             .timer(TokioTimer::new())
             .keep_alive_interval(config.timeout / 2)
             .keep_alive_timeout(config.timeout)
@@ -106,7 +116,7 @@ impl Link {
             .handshake(TokioIo::new(socket))
             .await
             .map_err(|error| end.get().cloned().unwrap_or_else(|| with_sources(&error)))?;
-        tokio::spawn(async move {
+        tenure_tasks::spawn("peer-connection", async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "a connection to a peer ended");
             }

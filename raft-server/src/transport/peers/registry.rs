@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use raft::eraftpb::MessageType;
+use tenure_tasks::Supervisor;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
@@ -30,6 +31,7 @@ pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 pub(super) struct PeerRegistry {
     pub(super) config: PeersConfig,
     pub(super) runtime: tokio::runtime::Handle,
+    pub(super) supervisor: Supervisor,
     /// Always locked before `members`.
     pub(super) directory: Mutex<Directory>,
     pub(super) members: RwLock<HashMap<u64, Arc<Peer>>>,

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http::{Request as HttpRequest, Response as HttpResponse};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
@@ -28,7 +28,7 @@ use super::codec::RawCodec;
 use super::config::PeerTls;
 use super::fetch;
 use super::group::Peers;
-use super::link::{Io, WINDOW_BYTES};
+use super::link::{Io, PeerExecutor, WINDOW_BYTES};
 use super::log_once::LoggedLines;
 use super::reason::{CLOSED, CertificateNotes};
 use super::registry::PeerRegistry;
@@ -85,7 +85,7 @@ pub async fn serve_on(
     let (sender, mut accepted) = tokio::sync::mpsc::channel(1);
     for listener in listeners {
         let sender = sender.clone();
-        accepting.spawn(async move {
+        peers.supervisor().needed(&mut accepting, "accept-peers", async move {
             loop {
                 match listener.accept().await {
                     Ok(accepted) => {
@@ -115,7 +115,7 @@ pub async fn serve_on(
         }
         let tls = tls.clone();
         let service = PeerService { registry: Arc::clone(&peers.0), address, logged: Arc::clone(&logged) };
-        connections.spawn(async move {
+        tenure_tasks::spawn_in(&mut connections, "peer-connection", async move {
             if let Err(error) = connection(stream, tls, service).await {
                 tracing::debug!(%error, "a connection of a peer ended");
             }
@@ -176,7 +176,7 @@ where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
 {
     let service = hyper::service::service_fn(move |request: HttpRequest<hyper::body::Incoming>| service.call(request));
-    hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+    hyper::server::conn::http2::Builder::new(PeerExecutor)
         .timer(TokioTimer::new())
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(2 * WINDOW_BYTES)

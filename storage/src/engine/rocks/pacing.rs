@@ -10,6 +10,7 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_tasks::Supervisor;
 
 use crate::engine::interface::{Pacing, Writers};
 use crate::engine::worker::Worker;
@@ -60,11 +61,11 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    pub(super) fn start(level0_files: impl Fn() -> u64 + Send + 'static) -> io::Result<Self> {
+    pub(super) fn start(supervisor: &Supervisor, level0_files: impl Fn() -> u64 + Send + 'static) -> io::Result<Self> {
         let (arrival, clients) = Default::default();
         let signals = Arc::new(Signals { arrival, clients, pacing: Pacing::Free.into() });
         let of_thread = Arc::clone(&signals);
-        let worker = Worker::start("pacing", move |asked| {
+        let worker = Worker::start(supervisor, "pacing", move |asked| {
             while asked.recv().is_ok() {
                 of_thread.pace(asked, &level0_files);
             }
@@ -122,7 +123,8 @@ mod tests {
 
     #[test]
     fn an_arrival_learns_that_the_engine_is_behind() {
-        let (pacer, began) = (Pacer::start(|| FILES_BEHIND).unwrap(), std::time::Instant::now());
+        let (pacer, began) =
+            (Pacer::start(&Supervisor::default(), || FILES_BEHIND).unwrap(), std::time::Instant::now());
         assert_eq!(pacer.pacing(), Pacing::Free);
         while pacer.pacing() != Pacing::Behind {
             assert!(began.elapsed() < Duration::from_secs(180));

@@ -16,6 +16,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tenure_tasks::Supervisor;
 
 use super::rewrite::PieceSize;
 use crate::engine::batch::{Batch, Removed};
@@ -109,11 +110,11 @@ struct Folder {
 }
 
 impl Sweeper {
-    pub(super) fn start(database: impl Swept + Send + 'static) -> Result<Self, Fault> {
+    pub(super) fn start(supervisor: &Supervisor, database: impl Swept + Send + 'static) -> Result<Self, Fault> {
         let credit = Credit { rewrite_bytes: REWRITE_BYTES_FIRST, unused_bytes: UNUSED_BYTES_MAX };
         let litter = Arc::new(Mutex::new(Litter { credit, folders: BTreeMap::new() }));
         let shared = Arc::clone(&litter);
-        Ok(Sweeper { litter, worker: Worker::start("sweep", move |asked| run(&shared, &database, asked))? })
+        Ok(Sweeper { litter, worker: Worker::start(supervisor, "sweep", move |asked| run(&shared, &database, asked))? })
     }
 
     /// Counts a batch that was written.
@@ -225,7 +226,8 @@ fn run(litter: &Mutex<Litter>, database: &impl Swept, asked: &Receiver<()>) {
                 flush_early(litter, database);
             }
             for (lower, removed) in due {
-                sweep(litter, database, lower, removed, &goes_on);
+                // Every member sweeps the same rows, and a folder that is not swept is only slower.
+                let _ = tenure_tasks::catch("sweep", || sweep(litter, database, lower, removed, &goes_on));
             }
         }
     }
