@@ -59,6 +59,12 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} lags; it has not applied what is committed.
           description: Its linearizable reads are late. Check its disk and CPU.
+      - alert: TenureTaskPanicked
+        expr: increase(tenure_task_panics_total{job=~".*tenure.*"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Member {{ $labels.instance }} has met a bug, and has failed a request or skipped some work.
+          description: Its log names the task after "a task panicked". Report the bug with those lines.
       - alert: TenureDataNotVerified
         expr: time() - tenure_data_verified_timestamp_seconds{job=~".*tenure.*"} > 2 * 86400
         for: 6h
