@@ -14,6 +14,7 @@
 //! | `rollout.rs` | gives the ReplicaSets of a paused or stuck rollout their former sizes |
 //! | `remains.rs` | names the volumes and pods that no write brings back |
 //! | `order.rs` | puts the writes into stages, with the conditions of each |
+//! | `room.rs` | counts the bytes of the writes against the tenant's quota |
 //! | `write.rs` | writes the stages, and checks that controllers have left the objects |
 //! | `actions.rs` | names what a plan does, also in the terms of 0.2.0 |
 //!
@@ -33,6 +34,7 @@ mod planner;
 mod release;
 mod remains;
 mod rollout;
+mod room;
 mod stored;
 mod survey;
 #[cfg(test)]

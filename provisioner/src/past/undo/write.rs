@@ -17,6 +17,7 @@ use super::order::{UndoOrder, UndoStage, order};
 use super::plan::plan;
 use super::planner::Decisions;
 use super::release::before_uninstall;
+use super::room::{check_room, needed_bytes};
 use super::stored::{StoredObject, StoredObjects};
 use super::survey::{UndoSurvey, deleted_since, outbid, read_keys};
 use crate::cells::CellsError;
@@ -62,6 +63,8 @@ pub struct UndoPlan {
     /// The objects that are written over, as they were when the plan was made.
     surveyed: StoredObjects,
     id: u32,
+    /// What the writes add to the tenant's size.
+    needed_bytes: u64,
     /// How long the written objects have to stay.
     watch: Duration,
 }
@@ -120,10 +123,23 @@ impl UndoPlan {
         } else {
             SETTLE
         };
+        let needed_bytes = needed_bytes(&order, &decisions, &survey.now);
         let mut surveyed = survey.now;
         surveyed.retain(|key, _| decisions.written.contains_key(key));
         let summaries = decisions.objects.values().filter_map(summary).collect();
-        Ok(UndoPlan { revision: survey.revision, earlier_revision, decisions, summaries, order, surveyed, id, watch })
+        let revision = survey.revision;
+        Ok(UndoPlan { revision, earlier_revision, decisions, summaries, order, surveyed, id, needed_bytes, watch })
+    }
+
+    /// Internal. Checks that the writes fit into the tenant's quota now.
+    ///
+    /// # Errors
+    /// [`PastError::Unwritable`] names a limit that is enough.
+    #[doc(hidden)]
+    pub async fn check_room(&self, reader: &PastReader<'_>) -> Result<(), PastError> {
+        let mut cell = reader.cells[0].clone();
+        let tenant = retry!(cell, cell.tenant(&reader.name).await)?;
+        check_room(&tenant.ok_or_else(|| CellsError::NoTenant(reader.name.clone()))?, self.needed_bytes)
     }
 
     /// Returns the selected objects that differ between then and now.
@@ -158,6 +174,7 @@ impl UndoPlan {
     /// # Errors
     /// [`PastError`]. Some objects may be written then.
     pub async fn carry_out(self, reader: &mut PastReader<'_>) -> Result<UndoOutcome, PastError> {
+        self.check_room(reader).await?;
         let (mut outcome, mut revived, mut is_stopped) = (UndoOutcome::default(), BTreeMap::new(), false);
         let total: usize = self.order.stages.range(UndoStage::Objects(0)..).map(|(_, writes)| writes.len()).sum();
         let has_controllers = |revived: &BTreeMap<_, ObjectName>| revived.values().any(|name| name.prefix.is_some());

@@ -55,3 +55,25 @@ async fn nothing_is_written_over_a_change_after_the_plan() {
     assert_eq!(values().await, ["then", "then", "-", "then"]);
     assert_eq!(plan(&mut reader).await.objects().count(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_that_does_not_fit_writes_nothing() {
+    let cell = TestCell::start("--quota-backend-bytes 1000000").await;
+    let client = cell.filled("acme").await;
+    for number in 0..20 {
+        client.put(format!("p/{number}"), vec![0; 10_000]).await.unwrap();
+    }
+    let now = async || cell.tenant("acme").await.unwrap().usage.unwrap().revision;
+    let then = PastMoment { seconds: 0, revision: now().await };
+    client.delete(KeyRange::prefix("p/").into()).await.unwrap();
+    let mut reader = PastReader::open(vec![(*cell.admin("west").await).clone()], "acme", &Silent).await.unwrap();
+    let mut selection = ObjectSelection::default();
+    selection.prefixes.push("p/".into());
+    let plan = UndoPlan::make(&mut reader, selection, then, UndoOptions::default()).await.unwrap();
+
+    client.put("filler", vec![0; 700_000]).await.unwrap();
+    let before = now().await;
+    let refusal = plan.carry_out(&mut reader).await.unwrap_err().to_string();
+    assert!(refusal.ends_with("tenurectl tenant limits acme --stored-bytes 2MiB"), "{refusal}");
+    assert_eq!(now().await, before);
+}

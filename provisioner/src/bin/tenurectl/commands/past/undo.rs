@@ -79,7 +79,11 @@ pub(super) async fn run(reading: Reading<'_>, args: UndoArgs) -> anyhow::Result<
     } else if args.dry_run {
         let urge = if cancelled > 0 { ": carry it out soon, because their finalizers go on" } else { "" };
         eprintln!("tenurectl: the plan {summary}{urge}");
+        if let Err(error) = plan.check_room(&reader).await {
+            eprintln!("tenurectl: warning: {error}");
+        }
     } else {
+        plan.check_room(&reader).await?;
         if !args.yes {
             confirm(&summary).await?;
         }
