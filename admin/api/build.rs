@@ -11,6 +11,7 @@ const LATER_METHODS: &[&str] = &[
     "list_folders",
     "get_member_report",
     "get_signed_from",
+    "compact_restore",
     "get_cluster_version",
     "finalize_cell",
     "downgrade_cell",

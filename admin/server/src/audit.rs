@@ -356,6 +356,10 @@ requests! {
         words.add_if_set("replace_data", request.replace_data);
         words.add_if_set("undelete", request.undelete);
     },
+    CompactRestoreRequest => |request, words| {
+        words.add("id", request.id);
+        words.add("revision", request.revision);
+    },
     HashRestoreRequest => |request, words| words.add("id", request.id),
     GetBackupRequest(tenant),
     ListBackupKeysRequest,
@@ -469,6 +473,7 @@ responses! {
     ShredTenantResponse => |response, words| words.add("uid", &response.uid),
     GetMemberReportResponse,
     GetSignedFromResponse,
+    CompactRestoreResponse,
     ClusterVersionResponse,
     AdoptCellResponse,
     HashTenantResponse,

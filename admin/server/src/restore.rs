@@ -123,6 +123,14 @@ impl AdminCalls {
         Ok(api::AdoptCellResponse {})
     }
 
+    pub(super) async fn compact_restore(
+        &self,
+        request: api::CompactRestoreRequest,
+    ) -> Result<api::CompactRestoreResponse, Status> {
+        self.cell.compact_arrival(TenantId(request.id), request.revision).await?;
+        Ok(api::CompactRestoreResponse {})
+    }
+
     pub(super) async fn cancel_restore(
         &self,
         request: api::CancelRestoreRequest,

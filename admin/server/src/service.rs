@@ -209,6 +209,7 @@ calls! {
     ReadOnly get_member_report(GetMemberReportRequest) -> api::GetMemberReportResponse = get_member_report,
     ReadOnly get_signed_from(GetSignedFromRequest) -> api::GetSignedFromResponse = get_signed_from,
     Full adopt_cell(AdoptCellRequest) -> api::AdoptCellResponse = adopt_cell,
+    Full compact_restore(CompactRestoreRequest) -> api::CompactRestoreResponse = compact_restore,
     Full hash_restore(HashRestoreRequest) -> api::HashTenantResponse = hash_restore,
     Full hash_tenant(HashTenantRequest) -> api::HashTenantResponse = hash_tenant,
     Full pause_tenant(PauseTenantRequest) -> api::PauseTenantResponse = pause_tenant,

@@ -218,6 +218,15 @@ impl Cell {
         self.open_with(name, id, LifeCommand::Undelete { end, profile: profile.into() }.into()).await
     }
 
+    /// Internal. Compacts a history that is still arriving, and has all changes up to `revision`.
+    ///
+    /// # Errors
+    /// [`CellError`]. A repeated call continues the work.
+    #[doc(hidden)]
+    pub async fn compact_arrival(&self, id: TenantId, revision: i64) -> Result<(), CellError> {
+        self.prune(id, revision, i64::MAX).await
+    }
+
     /// Reclaims the changes that the source had compacted. Otherwise they would count against the
     /// tenant's quota when it opens, and raise an alarm that it did not have.
     async fn prune(&self, id: TenantId, compact_revision: i64, revision: i64) -> Result<(), CellError> {

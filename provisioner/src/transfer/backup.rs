@@ -413,7 +413,7 @@ impl HistorySource for PastHistory {
                 }
                 let messages = cell.client.read_backup(request).await.map_err(TransferError::Backup)?.into_inner();
                 let messages = messages.map_ok(|of| [of.piece, of.end, of.profile]);
-                self.end = Some(relay(messages, &pieces, |_| {}).await.map_err(TransferError::Backup)?);
+                self.end = Some(relay(messages, &pieces).await.map_err(TransferError::Backup)?);
             }
             (Reading::ByCell | Reading::Relayed, Via::Store(_)) => unreachable!("a store is read by this program"),
         }

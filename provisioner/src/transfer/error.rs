@@ -42,7 +42,7 @@ pub enum TransferError {
     Snapshot(#[source] Box<TransferError>),
     #[error("make a key: {0}")]
     Key(#[from] rcgen::Error),
-    #[error("read the file: {0}")]
+    #[error("read the history: {0}")]
     Task(#[from] tokio::task::JoinError),
     /// The source is away, and the cell keeps what it has.
     #[error("the same command goes on from here: {0}")]
@@ -68,6 +68,9 @@ pub enum TransferError {
     /// The old cell did not let the tenant go, because its writes had waited too long.
     #[error(transparent)]
     GivenUp(CellsError),
+    /// Each attempt of a move lost changes to a compaction.
+    #[error("the tenant stays in its cell, because its history is compacted faster than it is copied: {0}")]
+    Outrun(String),
     #[error("cell {0:?} has a member of version 0.1.0")]
     OldRelease(String),
     #[error("the backup of cell {0:?} does not have the tenant yet")]

@@ -1,19 +1,29 @@
 //! Histories that can be read from any of their changes on: in a file, in memory, or in a cell.
 
+mod backlog;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 use tenure_admin_api::v1 as api;
 use tenure_archive::PastEnd;
 use tenure_storage::{HistoryEnd, LeaseId, Piece, Profile, Revision};
 use tokio::sync::mpsc::Sender;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
+use self::backlog::Backlog;
 use super::error::TransferError;
-use crate::fleet::{AdminRefusal, CellClient};
+use crate::fleet::{AdminRefusal, CellClient, is_retryable};
 use crate::import::pieces_of;
 use crate::restore::FileHistory;
+
+/// Least time between two reads into a backlog.
+const FOLLOW_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) trait HistorySource: Send {
     /// Sends the leases, and the changes after this one. Nobody takes the pieces only if this is
@@ -65,6 +75,9 @@ pub(super) struct LiveHistory {
     pub(super) end: Option<PastEnd>,
     /// The last change of that history, and the revision at which it ended.
     reached: Option<(Revision, i64)>,
+    backlog: Arc<Mutex<Backlog>>,
+    /// The task that fills the backlog. It ends when this is dropped.
+    follower: JoinSet<()>,
 }
 
 impl LiveHistory {
@@ -75,34 +88,46 @@ impl LiveHistory {
             leases: BTreeSet::new(),
             end: None,
             reached: None,
+            backlog: Arc::default(),
+            follower: JoinSet::new(),
         }
+    }
+
+    /// Keeps the changes after this revision until they are sent, because the cell may drop them.
+    pub(super) fn keep_after(&mut self, revision: i64) {
+        self.backlog.lock().continue_after(end_of(revision));
+        self.follower.spawn(follow(self.cell.clone(), self.tenant.clone(), Arc::clone(&self.backlog)));
     }
 
     async fn read(&mut self, mut after: Revision, pieces: &Sender<Piece>) -> Result<(), Status> {
         // A restore raises revisions without changes, and counts those as compacted. A cell refuses
         // to read from before them.
         let known = self.reached.filter(|(last, _)| *last == after && after != Revision::default());
-        let from = known.map_or(after, |(_, main)| Revision { main, sub: u32::MAX });
-        let request = api::ReadHistoryRequest { name: self.tenant.clone(), after: Some(wire_position(from)) };
-        let messages = self.cell.client.read_history(request).await?.into_inner();
+        let from = known.map_or(after, |(_, revision)| end_of(revision));
+        let (mut kept, from) = self.backlog.lock().continue_after(from);
+        let mut messages = read_history(&mut self.cell, &self.tenant, from).await?;
         let mut present = BTreeSet::new();
-        let note = |piece: &mut Piece| {
+        let past = loop {
+            let part = next_part(&mut messages).await?;
+            // The backlog follows the leases, because its versions name them.
+            if !matches!(&part, Part::Piece(piece) if piece.changes.is_empty()) {
+                let kept = Piece { after, leases: Vec::new(), changes: std::mem::take(&mut kept) };
+                for piece in pieces_of(&kept, after) {
+                    let _ = pieces.send(piece).await;
+                }
+                after = kept.last();
+            }
+            let piece = match part {
+                Part::Piece(piece) => Piece { after, ..piece },
+                Part::End(past) => break *past,
+            };
             present.extend(piece.leases.iter().map(|(id, _)| *id));
             self.leases.extend(piece.leases.iter().map(|(id, _)| *id));
-            piece.after = after;
             after = piece.last();
+            let _ = pieces.send(piece).await;
         };
-        self.end = Some(
-            relay(
-                messages.map_ok(|of| {
-                    [of.piece, of.end, if of.whole_profile.is_empty() { of.profile } else { of.whole_profile }]
-                }),
-                pieces,
-                note,
-            )
-            .await?,
-        );
-        self.reached = self.end.as_ref().map(|past| (after, past.end.revision));
+        self.reached = Some((after, past.end.revision));
+        self.end = Some(past);
         let ended =
             Piece { after, leases: self.leases.difference(&present).map(|id| (*id, 0)).collect(), changes: Vec::new() };
         for piece in pieces_of(&ended, after) {
@@ -114,6 +139,8 @@ impl LiveHistory {
 
 impl HistorySource for LiveHistory {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
+        // Only a panic ends the follower.
+        self.follower.try_join_next().transpose()?;
         match self.read(after, &pieces).await {
             // Its code tells a client to try again.
             Err(status) if AdminRefusal::of(&status) == AdminRefusal::TenantMoved => Err(TransferError::MovedMeanwhile),
@@ -126,26 +153,84 @@ impl HistorySource for LiveHistory {
     }
 }
 
+/// Reads a tenant's new changes into a backlog, for ever. It reports no error, because the read
+/// that needs the changes meets the same one.
+async fn follow(mut cell: CellClient, tenant: String, backlog: Arc<Mutex<Backlog>>) {
+    loop {
+        let began = Instant::now();
+        if fill(&mut cell, &tenant, &backlog).await.is_err_and(|status| is_retryable(&status)) {
+            cell.reconnect().await;
+        }
+        sleep_until(began + FOLLOW_PAUSE).await;
+    }
+}
+
+async fn fill(cell: &mut CellClient, tenant: &str, backlog: &Mutex<Backlog>) -> Result<(), Status> {
+    let Some(after) = backlog.lock().wanted() else { return Ok(()) };
+    let mut messages = read_history(cell, tenant, after).await?;
+    while backlog.lock().wanted().is_some() {
+        match next_part(&mut messages).await? {
+            Part::Piece(piece) => {
+                let until = piece.last();
+                backlog.lock().extend(piece.changes, until);
+            }
+            Part::End(past) => {
+                backlog.lock().extend(Vec::new(), end_of(past.end.revision));
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn read_history(
+    cell: &mut CellClient,
+    tenant: &str,
+    after: Revision,
+) -> Result<impl Stream<Item = Result<[Vec<u8>; 3], Status>> + use<>, Status> {
+    let request = api::ReadHistoryRequest { name: tenant.to_string(), after: Some(wire_position(after)) };
+    let messages = cell.client.read_history(request).await?.into_inner();
+    Ok(messages
+        .map_ok(|of| [of.piece, of.end, if of.whole_profile.is_empty() { of.profile } else { of.whole_profile }]))
+}
+
+/// Returns the position after all changes of a revision.
+fn end_of(revision: i64) -> Revision {
+    Revision { main: revision, sub: u32::MAX }
+}
+
 pub(super) fn wire_position(at: Revision) -> api::Position {
     api::Position { revision: at.main, sub: at.sub }
 }
 
-/// Sends on the pieces that a cell sends, and returns their end. A message is a piece, an end and a
-/// profile, of which the last two or the first are empty.
+/// Sends on the pieces that a cell sends, and returns their end.
 pub(super) async fn relay(
     mut messages: impl Stream<Item = Result<[Vec<u8>; 3], Status>> + Unpin,
     pieces: &Sender<Piece>,
-    mut note: impl FnMut(&mut Piece),
 ) -> Result<PastEnd, Status> {
-    let damaged = || Status::data_loss("the history is damaged, or of a newer version than this program");
-    while let Some([piece, end, profile]) = messages.next().await.transpose()? {
-        if !end.is_empty() {
-            let end = HistoryEnd::decode(&end.into()).map_err(|_| damaged())?;
-            return Ok(PastEnd { end, profile: Profile::decode(profile.into()).map_err(|_| damaged())? });
+    loop {
+        match next_part(&mut messages).await? {
+            Part::Piece(piece) => _ = pieces.send(piece).await,
+            Part::End(past) => return Ok(*past),
         }
-        let mut piece = Piece::decode(&piece.into()).map_err(|_| damaged())?;
-        note(&mut piece);
-        let _ = pieces.send(piece).await;
     }
-    Err(Status::unavailable("the connection to the cell was lost"))
+}
+
+enum Part {
+    Piece(Piece),
+    End(Box<PastEnd>),
+}
+
+/// Decodes a cell's next message. A message is a piece, an end and a profile, of which the last two
+/// or the first are empty.
+async fn next_part(messages: &mut (impl Stream<Item = Result<[Vec<u8>; 3], Status>> + Unpin)) -> Result<Part, Status> {
+    let damaged = || Status::data_loss("the history is damaged, or of a newer version than this program");
+    let lost = || Status::unavailable("the connection to the cell was lost");
+    let [piece, end, profile] = messages.next().await.ok_or_else(lost)??;
+    if end.is_empty() {
+        return Ok(Part::Piece(Piece::decode(&piece.into()).map_err(|_| damaged())?));
+    }
+    let end = HistoryEnd::decode(&end.into()).map_err(|_| damaged())?;
+    let profile = Profile::decode(profile.into()).map_err(|_| damaged())?;
+    Ok(Part::End(Box::new(PastEnd { end, profile })))
 }

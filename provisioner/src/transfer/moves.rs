@@ -83,7 +83,29 @@ pub async fn move_tenant(
             moved => return moved,
         }
     }
-    attempt(from, to, tenant, report).await
+    match attempt(from, to, tenant, report).await {
+        Err(error) if error.refusal() == Some(AdminRefusal::Compacted) => Err(outrun(tenant)),
+        moved => moved,
+    }
+}
+
+/// Says how a tenant gets a history that lasts for its move.
+fn outrun(tenant: &api::Tenant) -> TransferError {
+    let keep = "lengthen --etcd-compaction-interval of its kube-apiservers, or its label tenure.dev/history-seconds";
+    TransferError::Outrun(match limit_of(tenant) {
+        Some(limit) => {
+            let (name, raised) = (&tenant.name, limit.saturating_mul(2));
+            format!(
+                "make room for history with tenurectl tenant limits {name} --stored-bytes {raised}, and move it again; \
+                 if it is far below its limit, {keep}"
+            )
+        }
+        None => format!("{keep}, and move it again"),
+    })
+}
+
+fn limit_of(tenant: &api::Tenant) -> Option<u64> {
+    tenant.effective_limits?.stored_bytes.filter(|limit| *limit > 0)
 }
 
 async fn attempt(
@@ -104,14 +126,7 @@ async fn attempt(
 
     report.step(Step::Write).await;
     report.bytes(0, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
-    let mut history = LiveHistory::new(from, name);
-    for _ in 0..ROUNDS_MAX {
-        let began = Instant::now();
-        writer.write(&mut history).await?;
-        if began.elapsed() <= SHORT {
-            break;
-        }
-    }
+    let mut history = catch_up(from, &mut writer, name).await?;
 
     report.step(Step::Prepare).await;
     let mut go = prepare(writer.cell, name).await?;
@@ -155,6 +170,35 @@ async fn attempt(
     )?;
     let pause = began.elapsed();
     Ok(Moved { tenant: serve(to, report).await?, pause })
+}
+
+/// Writes the history of a tenant that serves, until little is missing.
+async fn catch_up(
+    from: &mut CellClient,
+    writer: &mut HistoryWriter<'_>,
+    name: &str,
+) -> Result<LiveHistory, TransferError> {
+    let tenant = retry!(from, from.tenant(name).await)?.unwrap_or_default();
+    let usage = tenant.usage.clone().unwrap_or_default();
+    let has_little_room = limit_of(&tenant).is_some_and(|limit| usage.stored_bytes > limit / 2);
+    let mut history = LiveHistory::new(from, name);
+    if has_little_room {
+        history.keep_after(usage.revision);
+    }
+    for _ in 0..ROUNDS_MAX {
+        let began = Instant::now();
+        writer.write(&mut history).await?;
+        // With all that was written during the move, the tenant would arrive above its limit.
+        if let Some(past) = history.end.as_ref().filter(|_| has_little_room) {
+            let request = api::CompactRestoreRequest { id: writer.id, revision: past.end.compact_revision };
+            let to = &mut *writer.cell;
+            empty_if_unknown(retry!(to.compact_restore(request)))?;
+        }
+        if began.elapsed() <= SHORT {
+            break;
+        }
+    }
+    Ok(history)
 }
 
 /// Writes the rest of a paused tenant, which the new cell then has whole. That cell refuses what

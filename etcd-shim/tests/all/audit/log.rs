@@ -257,6 +257,7 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("ListBackup", &api::GetBackupRequest::default(), "", "", "FailedPrecondition"),
         case("ListBackupKeys", &api::ListBackupKeysRequest {}, "", "", "FailedPrecondition"),
         case("RestoreFromBackup", &back, "hooli", "at_seconds=7 id=9", "FailedPrecondition"),
+        case("CompactRestore", &api::CompactRestoreRequest { id: 9, revision: 2 }, "", "id=9 revision=2", "OK"),
         case("HashRestore", &api::HashRestoreRequest { id: 9 }, "", "id=9", "NotFound"),
         case("FinishWholeRestore", &whole, "hooli", "id=9 replace_data=true", "InvalidArgument"),
         case("ShredTenant", &shred, "hooli", r#"uid="4a""#, "FailedPrecondition"),

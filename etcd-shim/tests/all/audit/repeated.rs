@@ -137,6 +137,7 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         case("AwaitTenant", &arrive, Again::Same),
         case("ServeTenant", &api::ServeTenantRequest { name: "umbrella".to_string() }, Again::Same),
         case("BeginRestore", &begin("stark"), Again::NotThisCall),
+        case("CompactRestore", &api::CompactRestoreRequest { id: 7, revision: 1 }, Again::Same),
         case("HashRestore", &api::HashRestoreRequest { id: 7 }, Again::Same),
         case("FinishWholeRestore", &whole, Again::Same),
         case("AdoptCell", &adopt, Again::Same),

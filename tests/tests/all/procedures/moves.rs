@@ -1,20 +1,26 @@
 //! Moves, drains and placement.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_admin_api::v1 as api;
 use tenure_cell::client::WatchOptions;
 use tenure_etcd_client::Etcd;
+use tenure_etcd_shim::client::Client;
 use tenure_provisioner::fleet::placement::{Order, PlaceError, UNSCHEDULABLE_LABEL, choose};
+use tenure_provisioner::fleet::{CellClient, RetryPolicy};
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::drain::{self, drain};
 use tenure_provisioner::transfer::moves::forwarding::delete_everywhere;
 use tenure_provisioner::transfer::moves::{self, Moved, complete, move_tenant};
 use tenure_provisioner::transfer::preflight::MoveOptions;
 use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step, TransferError};
-use tenure_storage::{DeleteRangeRequest, KeyRange, RangeRequest};
+use tenure_storage::{DeleteRangeRequest, KeyRange, PutRequest, RangeRequest};
 use tenure_x509::sign::PrivateKey;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Notify;
 
 use super::fleet::{Steps, TestCell, new_tenant, stop_before};
 
@@ -339,4 +345,97 @@ async fn a_repeated_drain_completes_its_moves_and_names_newcomers() {
     }
     let drained = run(&Steps::before(Step::Count, async { drop(west.filled("late").await) })).await.unwrap();
     assert!(matches!(&drained.staying[..], [(name, TransferError::Newcomer)] if name == "late"), "{drained:?}");
+}
+
+/// Returns an administrator of a cell, and a signal for when the cell has sent it `text`.
+async fn overheard(cell: &TestCell, text: &'static str) -> (CellClient, Arc<Notify>) {
+    let [socket, target] = ["overheard.sock", "data/admin.sock"].map(|name| cell.dir.path().join(name));
+    let (listener, heard) = (UnixListener::bind(&socket).unwrap(), Arc::new(Notify::new()));
+    let signal = Arc::clone(&heard);
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (mut requests, mut to_client) = client.into_split();
+            let (mut responses, mut to_cell) = UnixStream::connect(&target).await.unwrap().into_split();
+            let (signal, mut sent) = (Arc::clone(&signal), Vec::with_capacity(1 << 20));
+            tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to_cell).await });
+            tokio::spawn(async move {
+                while matches!(responses.read_buf(&mut sent).await, Ok(1..)) && to_client.write_all(&sent).await.is_ok()
+                {
+                    if String::from_utf8_lossy(&sent).contains(text) {
+                        signal.notify_one();
+                    }
+                    sent.clear();
+                }
+            });
+        }
+    });
+    let mut listed = cell.named("overheard");
+    listed.endpoints = vec![format!("unix:{}", socket.display())];
+    (CellClient::connect(&listed, None, RetryPolicy::default()).await.unwrap(), heard)
+}
+
+/// Returns two cells, and the client of a tenant `acme` that fills 92 % of its limit in the first.
+async fn nearly_full() -> (TestCell, TestCell, Client) {
+    let (west, east) = tokio::join!(TestCell::start("--quota-backend-bytes 1000000"), TestCell::start(""));
+    let client = west.filled("acme").await;
+    client.put("large", vec![0; 900_000]).await.unwrap();
+    (west, east, client)
+}
+
+#[tokio::test]
+async fn a_nearly_full_tenant_moves_although_its_history_is_compacted() {
+    let (west, east, client) = nearly_full().await;
+    let (mut from, heard) = overheard(&west, "the last write").await;
+    let lease = client.grant_lease(Duration::from_secs(600)).await.unwrap().id;
+    let mut content = Vec::new();
+    let steps = Steps::before(Step::Prepare, async {
+        client.revoke_lease(lease).await.unwrap();
+        let lease = client.grant_lease(Duration::from_secs(600)).await.unwrap().id;
+        client.put_with(PutRequest { lease, ..PutRequest::new("leased", "") }).await.unwrap();
+        client.delete(KeyRange::key("a").into()).await.unwrap();
+        let revision = client.put("b", "the last write").await.unwrap().revision;
+        tokio::time::timeout(Duration::from_secs(60), heard.notified()).await.expect("the move reads ahead");
+        client.compact(revision).await.unwrap();
+        client.put("c", "").await.unwrap();
+        content = west.content("acme").await;
+    });
+    let tenant = west.tenant("acme").await.unwrap();
+    move_tenant(&mut from, &mut east.admin("to").await, &tenant, MoveOptions::default(), &steps).await.unwrap();
+    assert_eq!(steps.taken(), moves::STEPS, "one attempt");
+    drop(steps);
+    assert_eq!(east.content("acme").await, content);
+    let arrived = east.member.cell().tenant("acme").unwrap();
+    let [(lease, _)] = arrived.reader().leases().unwrap()[..] else { panic!("want one lease") };
+    assert_eq!(arrived.reader().lease_keys(lease).unwrap(), ["leased"]);
+}
+
+#[tokio::test]
+async fn the_copy_of_a_nearly_full_tenant_is_compacted_before_it_serves() {
+    let (west, east, client) = nearly_full().await;
+    let copied_versions = async || {
+        stop_before(Step::Pause, async |progress| moved(&west, "west", &east, "acme", progress).await).await;
+        east.member.cell().arrivals()[0].usage.versions
+    };
+    assert_eq!(copied_versions().await, 4);
+    client.compact(5).await.unwrap();
+    assert_eq!(copied_versions().await, 3);
+}
+
+#[tokio::test]
+async fn a_move_that_compactions_outrun_names_the_remedy() {
+    struct Compacts(Client);
+    #[tonic::async_trait]
+    impl Progress for Compacts {
+        async fn step(&self, _: &str, step: Step) {
+            if step == Step::Prepare {
+                self.0.compact(self.0.put("a", "").await.unwrap().revision).await.unwrap();
+            }
+        }
+    }
+    let (west, east) = &two_cells().await;
+    let compacts = Compacts(west.filled("acme").await);
+    let error = moved(west, "west", east, "acme", &compacts).await.unwrap_err().to_string();
+    assert!(error.contains("tenurectl tenant limits acme --stored-bytes 4294967296"), "{error}");
+    compacts.0.put("still", "served").await.unwrap();
+    assert_eq!(east.unfinished().await.first(), None);
 }
