@@ -10,7 +10,7 @@
 //! Left out: what a tenant's limits bound (watchers, leases, logins), and the largest commands that
 //! `apply` allows. `docs/start/sizing.md` lists them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
 use tenure_raft_server as raft;
@@ -24,7 +24,7 @@ const MEMORY_BYTES_MIN: usize = 256 * MIB;
 /// With less the engine would write files of a few KiB, or could not cache their indexes.
 pub(crate) const ENGINE_BYTES_MIN: usize = 16 * MIB;
 
-/// The program and one apply batch get a quarter of the memory, up to this. The largest delete that
+/// The program and one apply batch get a quarter of the memory, up to this. The largest command that
 /// `apply` allows takes 250 MiB.
 const PROGRAM_BYTES_MAX: usize = 320 * MIB;
 
@@ -170,19 +170,54 @@ pub fn usable_memory_bytes() -> Option<usize> {
 }
 
 fn least_limit(read: impl Fn(&Path) -> Option<String>) -> Option<usize> {
-    let machine = read("/proc/meminfo".as_ref())?;
-    let total = machine.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let machine_kib: usize = total.split_whitespace().next()?.parse().ok()?;
-    let own = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
-    // Version 2 of control groups, and version 1. A container sees its own group at the root.
-    let versions =
-        [("::/", "/sys/fs/cgroup", "memory.max"), (":memory:/", "/sys/fs/cgroup/memory", "memory.limit_in_bytes")];
-    let files = versions.into_iter().flat_map(|(mark, root, file)| {
-        let group = own.lines().find_map(|line| line.split_once(mark)).map_or("", |(_, group)| group);
-        Path::new(group).ancestors().map(move |group| Path::new(root).join(group).join(file))
-    });
-    let limits = files.filter_map(|file| read(&file)?.trim().parse().ok());
-    limits.chain([machine_kib.saturating_mul(1024)]).min()
+    let text = |path: &Path| read(path).unwrap_or_default();
+    let machine = number_after("MemTotal:", &text("/proc/meminfo".as_ref())).map(|kib| kib.saturating_mul(1024));
+    let groups = control_groups(&text("/proc/self/cgroup".as_ref()), &text("/proc/self/mountinfo".as_ref()));
+    let limits_of = |group: &PathBuf| GROUP_LIMITS.map(|(file, name)| number_after(name, &text(&group.join(file))));
+    groups.iter().flat_map(limits_of).flatten().chain(machine).min()
+}
+
+/// The files of a control group that have a limit, each with the text before the number.
+const GROUP_LIMITS: [(&str, &str); 4] = [
+    ("memory.max", ""),
+    // Above this limit the kernel all but stops a process that cannot give memory back.
+    ("memory.high", ""),
+    // Version 1. The second includes the parents that a container does not see.
+    ("memory.limit_in_bytes", ""),
+    ("memory.stat", "hierarchical_memory_limit "),
+];
+
+fn number_after(name: &str, text: &str) -> Option<usize> {
+    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
+}
+
+/// Returns the directories of a process's control groups for memory, and those of their parents.
+fn control_groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
+    let mut directories = Vec::new();
+    // Version 2 names no controller.
+    for (controller, usual) in [("", "/sys/fs/cgroup"), ("memory", "/sys/fs/cgroup/memory")] {
+        let mut groups = cgroup.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+        let own = groups.find(|(controllers, _)| controllers.split(',').any(|name| name == controller));
+        let own = Path::new(own.map_or("/", |(_, group)| group));
+        let mounts = mountinfo.lines().filter_map(|line| mount_of(controller, line));
+        for (root, mount_point) in mounts.chain([("/", usual)]) {
+            let visible = own.strip_prefix(root).into_iter().flat_map(Path::ancestors);
+            directories.extend(visible.map(|group| Path::new(mount_point).join(group)));
+        }
+    }
+    directories
+}
+
+/// Returns the group that a line of `mountinfo` mounts for this controller, and the mount point.
+fn mount_of<'a>(controller: &str, line: &'a str) -> Option<(&'a str, &'a str)> {
+    let (mount, file_system) = line.split_once(" - ")?;
+    let has_controller = match file_system.split_once(' ')? {
+        ("cgroup2", _) => controller.is_empty(),
+        ("cgroup", options) => options.split([' ', ',']).any(|option| option == controller),
+        _ => false,
+    };
+    let mut fields = mount.split(' ').skip(3);
+    fields.next().zip(fields.next()).filter(|_| has_controller)
 }
 
 #[cfg(test)]
@@ -302,5 +337,24 @@ mod tests {
             [None, Some(16_384), Some(8_192), Some(4_096), Some(2_048), Some(1_024)]
         );
         assert!(usable_memory_bytes() > Some(1 << 20));
+    }
+
+    #[test]
+    fn every_limit_of_a_control_group_is_found() {
+        let mounts = "40 36 0:36 /docker/a /v1 rw shared:9 - cgroup cgroup rw,cpu,memory\n\
+                      46 36 0:42 / /v2 rw - cgroup2 cgroup2 rw\n";
+        let own = "4:cpu,memory:/docker/a/b\n0::/system.slice/tenured.service\n";
+        for limit in [
+            ("/sys/fs/cgroup/system.slice/tenured.service/memory.high", "512\n"),
+            ("/sys/fs/cgroup/system.slice/memory.high", "512\n"),
+            ("/v2/system.slice/memory.max", "512\n"),
+            ("/v1/b/memory.limit_in_bytes", "512\n"),
+            ("/v1/memory.stat", "cache 0\nhierarchical_memory_limit 512\n"),
+        ] {
+            // systemd's ProcSubset= hides the machine's memory.
+            let files = [("/proc/self/cgroup", own), ("/proc/self/mountinfo", mounts), limit];
+            let read = |path: &Path| Some(files.iter().find(|file| path == Path::new(file.0))?.1.to_owned());
+            assert_eq!(least_limit(read), Some(512), "{limit:?}");
+        }
     }
 }
