@@ -99,8 +99,9 @@ pub fn plan_undelete(evidence: &Evidence, name: &str, wish: &UndeleteWish) -> Re
     let later =
         others.flat_map(|other| other.stays).filter(|other| other.stay.since_seconds >= state.stay.until_seconds);
     // A folder notes a deletion only at the next second.
-    let created_ms = |other: KnownState| other.profile().map_or(i64::MAX, |profile| profile.created_at_ms + 1);
-    let own_created_ms = state.profile().map_or(0, |profile| profile.created_at_ms + 1);
+    let created_ms =
+        |other: KnownState| other.profile().map_or(i64::MAX, |profile| profile.created_at_ms.saturating_add(1));
+    let own_created_ms = state.profile().map_or(0, |profile| profile.created_at_ms.saturating_add(1));
     let reused_ms = later.map(created_ms).map(|ms| if ms > own_created_ms { ms } else { i64::MAX }).min();
     Ok(Undeletion {
         name_reused_ms: reused_ms.map(|ms| ms.min(state.stay.until_seconds * 1_000)),
