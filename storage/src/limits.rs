@@ -18,14 +18,44 @@ pub const TXN_REPLY_KEY_BYTES: usize = 64;
 /// refused, because all tenants would wait for it.
 pub const TXN_ROWS_MAX: u64 = 2_000_000;
 
-/// Bytes of a row that count as the work of one further row. Without this, a tenant could have few
-/// rows with very large values, and a txn could read them again and again.
+/// Bytes of a value or a key that count as the work of one further row. Without this, a tenant
+/// could have few very large rows, and a txn could read them again and again.
 pub const ROW_WORK_BYTES: u64 = 1_024;
 
-/// Keys that one command may delete. Each takes a kibibyte of memory while the revision is written.
+/// Keys that one command may delete. Long keys reach the bound on its memory first.
 /// A larger delete is refused and deletes nothing. It could otherwise cover all keys that fit in a
 /// tenant's quota: gigabytes on every member, and again at every replay.
 pub const DELETED_KEYS_MAX: usize = 250_000;
+
+/// Memory that the changes and the reply of one command may take, by the two estimates below. The
+/// manual promises 250 MiB, and the rest is for one step of a delete.
+pub(crate) const COMMAND_MEMORY_BYTES_MAX: usize = 232 << 20;
+
+/// Estimates the memory of one deleted key. Its rows are in memory twice: in the engine's write,
+/// and in its write buffer.
+pub(crate) fn delete_memory_bytes(key: &[u8], has_lease: bool) -> usize {
+    // Three families have the key, and one of them doubles each zero.
+    let zeros = if key.contains(&0) { key.iter().filter(|byte| **byte == 0).count() } else { 0 };
+    let of_version = 3 * key.len() + zeros + 100;
+    let of_lease = if has_lease { key.len() + 28 } else { 0 };
+    // The engine also holds long keys in the blocks that it reads and flushes.
+    let of_blocks = key.len().saturating_sub(128);
+    2 * (of_version + of_lease + of_blocks)
+}
+
+/// Estimates the memory of one put in a txn. Its rows are also in the batch, and their keys in the
+/// journal.
+pub(crate) fn put_memory_bytes(key: &[u8], stored: &[u8]) -> usize {
+    3 * stored.len() + 12 * key.len() + 2_000
+}
+
+/// Memory of the keys that a delete takes at a time. After each step it packs its rows. It makes
+/// events only in its first step, and watchers read a larger revision from the engine.
+pub(crate) const DELETE_STEP_BYTES: usize = 4 << 20;
+
+/// Memory of a revoke that shares its entry, with up to 14 other revokes. A larger one is repeated
+/// in an entry of its own.
+pub(crate) const SHARED_REVOKE_BYTES_MAX: usize = 8 << 20;
 
 /// Keys attached to one lease. They are deleted in one revision when the lease ends, and at that
 /// time no client is left to be refused. So the put that would attach one more key is refused. A
@@ -53,6 +83,10 @@ pub const ALARMS_MAX: usize = 1_000;
 /// everything that a tenant has.
 pub const EVENT_PREV_BYTES_MAX: usize = 4 << 20;
 
+/// Bytes of an apply batch from which further commands keep no replaced values at all. One entry
+/// has thousands of small commands, and each may replace a large value.
+pub(crate) const BATCH_PREV_BYTES_MAX: usize = 16 << 20;
+
 /// Watchers that are handled under one hold of the hub's lock, when their stream is closed or
 /// progress is due to them.
 pub const WATCH_CLOSE_STEP: usize = 256;
@@ -65,6 +99,9 @@ pub const WATCH_MATCHES_MAX: usize = 65_536;
 /// and a write may have to wait that long. The price of small steps is one log entry for each
 /// (decision 0003).
 pub const RECLAIM_ROWS_MAX: u32 = 200;
+
+/// A reclaim step also ends with the row that brings its keys to this many bytes.
+pub(crate) const RECLAIM_KEY_BYTES_MAX: usize = 256 << 10;
 
 /// Responses that wait in one watch stream. At the limit its watchers become unsynced and later
 /// replay from the engine. So a slow client costs this much memory, whatever its lag. The number is

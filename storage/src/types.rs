@@ -503,4 +503,32 @@ pub(crate) struct Changes {
     /// reads the revision from the engine in two cases: it was created after the command had run,
     /// or the values were too large to keep.
     pub(crate) with_prev: bool,
+    pub(crate) untold: Option<Box<Untold>>,
+}
+
+/// The keys of a large delete that have no event. Their watchers read the revision from the engine.
+pub(crate) struct Untold {
+    pub(crate) deletes: u64,
+    lowest: Bytes,
+    highest: Bytes,
+}
+
+impl Untold {
+    pub(crate) fn of(key: &Bytes) -> Untold {
+        Untold { deletes: 1, lowest: key.clone(), highest: key.clone() }
+    }
+
+    pub(crate) fn add(&mut self, key: &Bytes) {
+        self.deletes += 1;
+        if *key < self.lowest {
+            self.lowest = key.clone();
+        } else if *key > self.highest {
+            self.highest = key.clone();
+        }
+    }
+
+    /// Returns false if none of the keys is in the range.
+    pub(crate) fn may_touch(&self, range: &KeyRange) -> bool {
+        range.contains(&self.lowest) || (self.lowest <= *range.start() && *range.start() <= self.highest)
+    }
 }

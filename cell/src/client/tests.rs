@@ -111,6 +111,24 @@ async fn leases_carry_keys_away() {
     assert!(client.revoke_lease(lease.id).await.is_err());
 }
 
+/// The revoke is too large to share an entry, and the watcher reads its revision from the engine.
+#[tokio::test]
+async fn a_large_lease_ends_in_one_revision() {
+    let cell = TestCell::open().await;
+    let client = Client::new(cell.tenant("default"));
+    let lease = client.grant_lease(Duration::from_secs(600)).await.unwrap();
+    for number in 0..20 {
+        let key = format!("a/{number}{}", "x".repeat(100_000));
+        client.put_with(PutRequest::new(key, "v").with_lease(lease.id)).await.unwrap();
+    }
+    let mut watcher = client.watch(WatchOptions { prev_kv: true, ..WatchOptions::new(prefix()) }).unwrap();
+    client.revoke_lease(lease.id).await.unwrap();
+    assert_eq!(client.range(RangeRequest::new(prefix())).await.unwrap().count, 0);
+    let events = watcher.next().await.unwrap();
+    assert_eq!(events.len(), 20);
+    assert!(events.iter().all(|event| event.kv.mod_revision == 22 && event.prev_kv.is_some()));
+}
+
 #[tokio::test]
 async fn a_watch_ends_with_its_tenant() {
     let cell = TestCell::open().await;

@@ -22,8 +22,8 @@ use parking_lot::{Mutex, RwLock};
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::Peers;
 use tenure_storage::{
-    AccessCommand, ArrivalCommand, Caller, Command, Envelope, Fault, Outcome, Refusal, RocksEngine, Store, TenantId,
-    TenantReader, Transit,
+    AccessCommand, ArrivalCommand, Caller, Command, Envelope, Fault, Outcome, Refusal, Reply, RocksEngine, Store,
+    TenantId, TenantReader, Transit,
 };
 use tenure_tasks::Supervisor;
 use tokio::sync::{Semaphore, watch};
@@ -221,7 +221,29 @@ impl Inner {
         Ok((envelope, lane, cost_bytes))
     }
 
+    /// Proposes a command, and repeats the revoke of a large lease until the lease is gone.
     async fn propose_envelope(
+        &self,
+        term: Option<u64>,
+        lane: u32,
+        mut envelope: Bytes,
+        mut cost_bytes: usize,
+        deadline: Instant,
+    ) -> Result<Outcome, CellError> {
+        let mut is_repeated = false;
+        loop {
+            let outcome = self.propose_once(term, lane, envelope.clone(), cost_bytes, deadline).await?;
+            // The leader also revokes a lease that is partly gone, and may have been faster.
+            if is_repeated && matches!(outcome.result, Err(Refusal::LeaseNotFound(_))) {
+                return Ok(Outcome { result: Ok(Reply::LeaseRevoke), ..outcome });
+            }
+            let Some(rest) = Envelope::rest_of_revoke(&envelope, &outcome) else { return Ok(outcome) };
+            cost_bytes = tenure_storage::command::cost_bytes(&rest);
+            (envelope, is_repeated) = (rest, true);
+        }
+    }
+
+    async fn propose_once(
         &self,
         term: Option<u64>,
         lane: u32,

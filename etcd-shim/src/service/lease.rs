@@ -48,13 +48,22 @@ impl LeaseService {
     async fn attached_keys(&self, tenant: &Tenant, id: LeaseId) -> Result<(Vec<Bytes>, Reservation), Status> {
         let mut reservation = tenant.reservation(&self.context.in_flight);
         loop {
-            let keys = tenant.read(move |reader| reader.lease_keys(id)).await?;
-            let keys = keys.map_err(|fault| tenant.report(fault))?;
-            let bytes = keys.iter().map(|key| key.len() + size_of::<Bytes>()).sum();
-            if reservation.try_reach(bytes) {
+            let read = tenant.read(move |reader| {
+                let (mut keys, mut bytes) = (Some(Vec::new()), 0);
+                let read = reader.for_each_lease_key(id, |key| {
+                    bytes += key.len() + size_of::<Bytes>();
+                    match &mut keys {
+                        Some(keys) if reservation.try_reach(bytes) => keys.push(Bytes::copy_from_slice(key)),
+                        Some(_) | None => keys = None,
+                    }
+                });
+                read.map(|()| (keys, bytes, reservation))
+            });
+            let (keys, bytes);
+            (keys, bytes, reservation) = read.await?.map_err(|fault| tenant.report(fault))?;
+            if let Some(keys) = keys {
                 return Ok((keys, reservation));
             }
-            drop(keys);
             reservation.wait_for_room(bytes).await?;
         }
     }
@@ -75,8 +84,19 @@ async fn check_lease(tenant: &Tenant, id: LeaseId, need: fn(&KeyRange) -> Need<'
     if tenant.enabled_auth().is_none() || tenant.permit(Need::Root).await.is_ok() {
         return Ok(());
     }
-    let keys = tenant.read(move |reader| reader.lease_keys(id)).await?.map_err(|fault| tenant.report(fault))?;
-    check_keys(tenant, &keys, need).await
+    let permit = tenant.permit(Need::User).await?;
+    let caller = tenant.caller().await?;
+    let Some(auth) = tenant.enabled_auth() else { return Ok(()) };
+    // The keys may not fit into memory. So each is checked as it is read.
+    let allowed = tenant.read(move |reader| {
+        let (rights, mut allowed) = (auth.rights(&caller), Ok(()));
+        let read = reader
+            .for_each_lease_key(id, |key| allowed = allowed.and_then(|()| rights.check(need(&KeyRange::key(key)))));
+        read.map(|()| allowed)
+    });
+    let allowed = allowed.await?.map_err(|fault| tenant.report(fault))?;
+    allowed.map_err(|refusal| CellError::Refused(refusal.into()))?;
+    Ok(tenant.confirm(permit).await?)
 }
 
 /// Renews one lease. As in etcd, the header is made before that, so its revision may be older than

@@ -1,18 +1,20 @@
 //! Execution of one command on a tenant's keys, leases or alarms: the checks, and then the change.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 use super::pending::{Notice, Pending};
 use super::space::Space;
 use super::tenants::check_transit;
-use crate::command::Command;
 use crate::command::reply::Reply;
+use crate::command::{ALONE, Command};
 use crate::engine::Reader;
 use crate::error::Refusal;
 use crate::headroom::Headroom;
 use crate::key::meta::TenantRow;
-use crate::limits::{ALARMS_MAX, DELETED_KEYS_MAX};
-use crate::mvcc::write::{Step, Writer, accept, attached_keys};
+use crate::limits::{ALARMS_MAX, DELETED_KEYS_MAX, ROW_WORK_BYTES};
+use crate::mvcc::delete::Revoked;
+use crate::mvcc::write::{Step, Writer, accept, visit_attached};
 use crate::mvcc::{compact, txn};
 use crate::quota::{db_size_bytes, exceeds_quota};
 use crate::rules::Rules;
@@ -87,15 +89,11 @@ impl<R: Reader> Execution<'_, R> {
                 self.pending.notices.push(Notice::LeaseGranted { tenant: self.tenant, id, ttl_seconds });
                 Ok(Ok(Reply::LeaseGrant { id, ttl_seconds }))
             }
-            Command::LeaseRevoke { id } => {
-                let ttl_seconds = accept!(self.change(|writer| writer.revoke(id)));
-                self.note_lease(id, ttl_seconds, false);
-                self.pending.notices.push(Notice::LeaseRevoked { tenant: self.tenant, id });
-                Ok(Ok(Reply::LeaseRevoke))
-            }
+            Command::LeaseRevoke { id } => self.revoke(id),
             Command::Compact { revision } => Ok(self.compact(revision)),
             Command::Reclaim { rows_max } => {
-                let more = compact::reclaim(&mut self.pending.overlay, self.tenant, self.row, i64::MAX, rows_max)?;
+                let more =
+                    compact::reclaim(&mut self.pending.overlay, self.tenant, self.row, i64::MAX, rows_max, self.rules)?;
                 if !more {
                     self.pending.notices.push(Notice::Reclaimed(self.tenant));
                 }
@@ -117,6 +115,22 @@ impl<R: Reader> Execution<'_, R> {
             | Command::Auth(_)
             | Command::Arrival(_) => unreachable!("these change the registry"),
         }
+    }
+
+    /// Revokes a lease. If the lease is still there afterwards, the reply is that of a step which
+    /// has more to do. See [`Envelope::rest_of_revoke`](crate::Envelope::rest_of_revoke).
+    fn revoke(&mut self, id: LeaseId) -> Step<Reply> {
+        let is_alone = self.quota.member_id == ALONE;
+        match accept!(self.change(|writer| writer.revoke(id, is_alone))) {
+            Revoked::Wholly { ttl_seconds } => {
+                self.note_lease(id, ttl_seconds, false);
+                self.pending.notices.push(Notice::LeaseRevoked { tenant: self.tenant, id });
+                return Ok(Ok(Reply::LeaseRevoke));
+            }
+            Revoked::Partly => self.pending.notices.push(Notice::LeaseExpired { tenant: self.tenant, id }),
+            Revoked::NotYet => {}
+        }
+        Ok(Ok(Reply::Reclaim { more: true }))
     }
 
     fn note_lease(&mut self, id: LeaseId, ttl_seconds: i64, is_grant: bool) {
@@ -163,12 +177,16 @@ impl<R: Reader> Execution<'_, R> {
         if rights.are_all() {
             return Ok(Ok(()));
         }
-        let mut keys_left = DELETED_KEYS_MAX;
+        let (mut rows, rows_max, mut allowed) = (0, DELETED_KEYS_MAX as u64, Ok(()));
         for lease in leases {
-            let keys = attached_keys(&self.pending.overlay, self.tenant, lease)?;
-            let Some(left) = keys_left.checked_sub(keys.len()) else { return Ok(Err(Refusal::TxnTooLarge)) };
-            keys_left = left;
-            let allowed = keys.into_iter().try_for_each(|key| rights.check(Need::Write(&KeyRange::Single(key))));
+            visit_attached(&self.pending.overlay, self.tenant, lease, b"", &mut |key| {
+                rows += 1 + if self.rules.are_contained() { key.len() as u64 / ROW_WORK_BYTES } else { 0 };
+                allowed = allowed.and_then(|()| rights.check(Need::Write(&KeyRange::key(key))));
+                Ok(if rows > rows_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            })?;
+            if rows > rows_max {
+                return Ok(Err(Refusal::TxnTooLarge));
+            }
             if let Err(refusal) = allowed {
                 return Ok(Err(refusal.into()));
             }

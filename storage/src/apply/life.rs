@@ -56,7 +56,8 @@ impl Registry {
             LifeCommand::Announce { first, last } => self.timeline.announce(first, last),
             LifeCommand::Reclaim { until, rows_max } => {
                 let Some(tenant) = self.tenants.get_mut(&id) else { return Ok(Err(Refusal::TenantNotFound)) };
-                let more = compact::reclaim(&mut pending.overlay, id, &mut tenant.row, until, rows_max)?;
+                let more =
+                    compact::reclaim(&mut pending.overlay, id, &mut tenant.row, until, rows_max, self.cell.rules)?;
                 pending.dirty.insert(id);
                 if tenant.row.reclaimed_revision == tenant.row.compact_revision {
                     pending.notices.push(Notice::Reclaimed(id));
@@ -73,7 +74,7 @@ impl Registry {
                 let Some(arrival) = self.arrivals.get_mut(&id) else { return Ok(Err(ArrivalRefusal::NotFound.into())) };
                 let row = &mut arrival.tenant;
                 row.compact_revision = row.compact_revision.max(compact_revision.min(row.revision));
-                let more = compact::reclaim(&mut pending.overlay, id, row, i64::MAX, rows_max)?;
+                let more = compact::reclaim(&mut pending.overlay, id, row, i64::MAX, rows_max, self.cell.rules)?;
                 pending.overlay.put(Family::Meta, meta::arrival_key(id), arrival.encode());
                 pending.notices.push(Notice::Arrivals);
                 return Ok(Ok(Reply::Reclaim { more }));

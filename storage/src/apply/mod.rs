@@ -377,11 +377,12 @@ impl<E: Engine> StateMachine<E> {
             counts.forget_live();
         }
         counts.announce(notices.iter().filter_map(|notice| match notice {
-            Notice::Revision { tenant, revision, changes } => Some((*tenant, *revision, &changes.events[..])),
+            Notice::Revision { tenant, revision, changes } => Some((*tenant, *revision, changes)),
             Notice::Tenant(..)
             | Notice::Created { .. }
             | Notice::Forgotten(_)
             | Notice::LeaseGranted { .. }
+            | Notice::LeaseExpired { .. }
             | Notice::LeaseRevoked { .. }
             | Notice::LoggedIn { .. }
             | Notice::Auth(_)
@@ -396,7 +397,7 @@ impl<E: Engine> StateMachine<E> {
             | Notice::Defaults => None,
         }))?;
         let mut journal = self.store.shared.journal.lock();
-        self.store.engine.write(&batch)?;
+        self.store.engine.write_draining(&mut batch)?;
         if let Some(journal) = journal.as_mut() {
             note(journal, &dirty, &notices, leases);
         }
@@ -447,7 +448,7 @@ impl<E: Engine> StateMachine<E> {
                 }
                 Notice::Revision { tenant, revision, changes } => {
                     let Some(known) = shared.tenant(tenant) else { continue };
-                    known.count_events(&changes.events);
+                    known.count_events(&changes);
                     if known.hub.publish(revision, changes) {
                         self.observer.delivery_pending(tenant);
                     }
@@ -459,6 +460,7 @@ impl<E: Engine> StateMachine<E> {
                     shared.tenant(tenant).inspect(|known| known.applied.lock().leases_granted += 1);
                     self.observer.lease_granted(tenant, id, ttl_seconds);
                 }
+                Notice::LeaseExpired { tenant, id } => self.observer.lease_granted(tenant, id, 0),
                 Notice::LeaseRevoked { tenant, id } => {
                     shared.tenant(tenant).inspect(|known| known.applied.lock().leases_revoked += 1);
                     self.observer.lease_revoked(tenant, id);

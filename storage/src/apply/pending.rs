@@ -48,6 +48,12 @@ pub(super) enum Notice {
         id: LeaseId,
         ttl_seconds: i64,
     },
+    /// A revoke has deleted a part of the lease's keys. The lease has no time left, so nobody
+    /// renews it, and the leader deletes the rest.
+    LeaseExpired {
+        tenant: TenantId,
+        id: LeaseId,
+    },
     LeaseRevoked {
         tenant: TenantId,
         id: LeaseId,
@@ -84,6 +90,7 @@ impl Notice {
             | Notice::Revision { tenant, .. }
             | Notice::Raised { tenant, .. }
             | Notice::LeaseGranted { tenant, .. }
+            | Notice::LeaseExpired { tenant, .. }
             | Notice::LeaseRevoked { tenant, .. }
             | Notice::LoggedIn { tenant, .. }
             | Notice::Auth(tenant)

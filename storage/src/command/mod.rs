@@ -13,6 +13,7 @@ pub(crate) mod life;
 pub mod reply;
 pub(crate) mod stop;
 
+pub(crate) use self::cost::ALONE;
 pub use self::cost::cost_bytes;
 pub use self::envelope::{ArrivalCommand, Command, Envelope, MembersCommand, TenantCommand};
 #[doc(hidden)]

@@ -1,8 +1,11 @@
 //! Column families, and batches of changes that reach all of them atomically.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use bytes::Bytes;
+
+use super::packed::{PackedRows, RowChange};
 
 /// A column family. The names are persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +40,9 @@ impl Family {
 #[derive(Debug, Default)]
 pub struct Batch {
     families: [BTreeMap<Vec<u8>, Option<Bytes>>; Family::ALL.len()],
+    /// Changes that precede those in `families`. Only `apply` packs a batch, and writes it with
+    /// [`Engine::write_draining`](super::Engine::write_draining).
+    packed: Option<Box<[PackedRows; Family::ALL.len()]>>,
     cleared: Vec<(Vec<u8>, Vec<u8>)>,
     removed: BTreeMap<Vec<u8>, Removed>,
 }
@@ -79,6 +85,9 @@ impl Batch {
             let mut inside = changes.split_off(&lower);
             changes.append(&mut inside.split_off(&upper));
         }
+        for rows in self.packed.iter_mut().flat_map(|packed| packed.iter_mut()) {
+            rows.remove(&(&lower[..]..&upper[..]));
+        }
         self.cleared.push((lower, upper));
     }
 
@@ -100,11 +109,12 @@ impl Batch {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.families.iter().all(BTreeMap::is_empty) && self.cleared.is_empty()
+        self.families.iter().all(BTreeMap::is_empty) && self.packed.is_none() && self.cleared.is_empty()
     }
 
     pub fn clear(&mut self) {
         self.families.iter_mut().for_each(BTreeMap::clear);
+        self.packed = None;
         self.cleared.clear();
         self.removed.clear();
     }
@@ -113,4 +123,72 @@ impl Batch {
     pub fn changes(&self, family: Family) -> &BTreeMap<Vec<u8>, Option<Bytes>> {
         &self.families[family.index()]
     }
+
+    /// Returns the last change of a key, if it has one.
+    pub(crate) fn change_of(&self, family: Family, key: &[u8]) -> Option<Option<Bytes>> {
+        self.changes(family).get(key).cloned().or_else(|| {
+            let (found, value) = self.packed(family)?.first_from(Bound::Included(key))?;
+            (found == key).then(|| value.map(Bytes::copy_from_slice))
+        })
+    }
+
+    /// Returns the first changed key from this one on, with its last change.
+    pub(crate) fn first_from(&self, family: Family, from: Bound<&[u8]>) -> Option<RowChange<'_>> {
+        let later = self.changes(family).range::<[u8], _>((from, Bound::Unbounded)).next().map(borrowed);
+        let earlier = self.packed(family).and_then(|rows| rows.first_from(from));
+        later.into_iter().chain(earlier).min_by_key(|(key, _)| *key)
+    }
+
+    /// Visits all changes of a family. If a key comes twice, its second change wins.
+    #[cfg(feature = "rocksdb")]
+    pub(super) fn for_each(&self, family: Family, mut visit: impl FnMut(RowChange<'_>)) {
+        if let Some(rows) = self.packed(family) {
+            rows.iter().for_each(&mut visit);
+        }
+        self.changes(family).iter().map(borrowed).for_each(visit);
+    }
+
+    fn packed(&self, family: Family) -> Option<&PackedRows> {
+        self.packed.as_ref().map(|packed| &packed[family.index()])
+    }
+
+    /// Returns the same batch in less memory.
+    pub(crate) fn to_packed(&self) -> Batch {
+        let none = PackedRows::default();
+        let pack = |family| self.packed(family).unwrap_or(&none).with(self.changes(family).iter().map(borrowed));
+        Batch {
+            families: Default::default(),
+            packed: Some(Box::new(Family::ALL.map(pack))),
+            cleared: self.cleared.clone(),
+            removed: self.removed.clone(),
+        }
+    }
+
+    /// Lets [`Batch::changes`] return all changes again.
+    pub(super) fn unpack(&mut self) {
+        let Some(packed) = self.packed.take() else { return };
+        for (changes, rows) in self.families.iter_mut().zip(*packed) {
+            for (key, value) in rows.iter() {
+                changes.entry(key.to_vec()).or_insert_with(|| value.map(Bytes::copy_from_slice));
+            }
+        }
+    }
+
+    /// Frees the packed changes. The batch still counts as packed.
+    #[cfg(feature = "rocksdb")]
+    pub(super) fn free_packed(&mut self) {
+        if let Some(packed) = &mut self.packed {
+            packed.fill(PackedRows::default());
+        }
+    }
+
+    /// Returns true if [`Batch::changes`] lacks some changes.
+    #[cfg(feature = "rocksdb")]
+    pub(super) fn is_packed(&self) -> bool {
+        self.packed.is_some()
+    }
+}
+
+fn borrowed<'a>((key, value): (&'a Vec<u8>, &'a Option<Bytes>)) -> RowChange<'a> {
+    (key, value.as_deref())
 }

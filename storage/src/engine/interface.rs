@@ -92,6 +92,16 @@ pub trait Engine: Send + Sync + 'static {
     /// written.
     fn write(&self, batch: &Batch) -> Result<(), Fault>;
 
+    /// Internal. Does the same, and may free the rows of a large batch on the way.
+    ///
+    /// # Errors
+    /// Same as [`Engine::write`].
+    #[doc(hidden)]
+    fn write_draining(&self, batch: &mut Batch) -> Result<(), Fault> {
+        batch.unpack();
+        self.write(batch)
+    }
+
     /// Makes all earlier writes durable.
     ///
     /// # Errors

@@ -15,6 +15,7 @@ mod batch;
 mod interface;
 mod memory;
 pub mod mirror;
+mod packed;
 #[cfg(feature = "rocksdb")]
 mod removal;
 #[cfg(feature = "rocksdb")]

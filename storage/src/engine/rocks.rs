@@ -209,6 +209,15 @@ impl RocksEngine {
         self.current.load_full()
     }
 
+    fn commit(&self, current: &Database, batch: &Batch, writes: WriteBatch) -> Result<(), Fault> {
+        let written_bytes = writes.size_in_bytes() as u64;
+        let pauses = self.throttle.pauses(written_bytes, || current.level0_files());
+        pauses.take_while(|_| !self.is_stopped.load(Ordering::Acquire)).for_each(std::thread::sleep);
+        current.gate.pass(batch, || current.db.write_opt(writes, &self.no_wal)).map_err(fault)?;
+        self.sweeper.note(batch, written_bytes);
+        Ok(())
+    }
+
     fn rewrite(&self, range: Option<(&[u8], &[u8])>) -> Result<(), Fault> {
         self.flush()?;
         let mut whole = CompactOptions::default();
@@ -383,6 +392,26 @@ impl Database {
         Database { db, gate: WriteGate::default(), files: Files { name, superseded_in: OnceLock::new() } }
     }
 
+    /// Returns the batch in RocksDB's form.
+    fn writes_of(&self, batch: &Batch) -> WriteBatch {
+        let mut bytes = ROW_FRAME_BYTES;
+        for family in Family::ALL {
+            batch.for_each(family, |(key, value)| bytes += ROW_FRAME_BYTES + key.len() + value.map_or(0, <[u8]>::len));
+        }
+        let mut writes = WriteBatch::with_capacity_bytes(bytes);
+        for family in Family::ALL {
+            let handle = self.handle(family);
+            for (lower, upper) in batch.cleared() {
+                writes.delete_range_cf(handle, lower, upper);
+            }
+            batch.for_each(family, |(key, value)| match value {
+                Some(value) => writes.put_cf(handle, key, value),
+                None => writes.delete_cf(handle, key),
+            });
+        }
+        writes
+    }
+
     /// Makes all families durable together, and waits for it.
     fn flush(&self, remover: &Worker) -> Result<(), Fault> {
         remover.ask();
@@ -500,27 +529,15 @@ impl Engine for RocksEngine {
 
     fn write(&self, batch: &Batch) -> Result<(), Fault> {
         let current = self.current();
-        let rows = Family::ALL.into_iter().flat_map(|family| batch.changes(family));
-        let bytes = rows.map(|(key, value)| ROW_FRAME_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len));
-        let mut writes = WriteBatch::with_capacity_bytes(ROW_FRAME_BYTES + bytes.sum::<usize>());
-        for family in Family::ALL {
-            let handle = current.handle(family);
-            for (lower, upper) in batch.cleared() {
-                writes.delete_range_cf(handle, lower, upper);
-            }
-            for (key, value) in batch.changes(family) {
-                match value {
-                    Some(value) => writes.put_cf(handle, key, value),
-                    None => writes.delete_cf(handle, key),
-                }
-            }
-        }
-        let written_bytes = writes.size_in_bytes() as u64;
-        let pauses = self.throttle.pauses(written_bytes, || current.level0_files());
-        pauses.take_while(|_| !self.is_stopped.load(Ordering::Acquire)).for_each(std::thread::sleep);
-        current.gate.pass(batch, || current.db.write_opt(writes, &self.no_wal)).map_err(fault)?;
-        self.sweeper.note(batch, written_bytes);
-        Ok(())
+        self.commit(&current, batch, current.writes_of(batch))
+    }
+
+    fn write_draining(&self, batch: &mut Batch) -> Result<(), Fault> {
+        let current = self.current();
+        let writes = current.writes_of(batch);
+        // The write buffers are about to take as much again.
+        batch.free_packed();
+        self.commit(&current, batch, writes)
     }
 
     fn flush(&self) -> Result<(), Fault> {

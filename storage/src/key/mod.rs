@@ -124,11 +124,15 @@ fn raw_bounds(tenant: TenantId, tag: u8, range: &KeyRange) -> Bounds {
 /// becomes `00 FF`, and `00 01` ends the key. `00 01` sorts before every continuation of the same
 /// key, as the end of a prefix must.
 pub(crate) fn escape_to(out: &mut Vec<u8>, user_key: &[u8]) {
-    for byte in user_key {
-        out.push(*byte);
-        if *byte == 0 {
-            out.push(0xff);
+    if user_key.contains(&0) {
+        for byte in user_key {
+            out.push(*byte);
+            if *byte == 0 {
+                out.push(0xff);
+            }
         }
+    } else {
+        out.extend_from_slice(user_key);
     }
     out.extend_from_slice(&[0, 1]);
 }

@@ -7,8 +7,8 @@
 use bytes::Bytes;
 
 use super::read;
-use super::write::{Step, Writer, accept, attached_keys};
-use crate::engine::{Family, Reader};
+use super::write::{Step, Writer, accept};
+use crate::engine::{Cursor, Family, Reader};
 use crate::error::{ArrivalRefusal, Fault};
 use crate::key::head::Head;
 use crate::key::lease;
@@ -77,7 +77,8 @@ impl<R: Reader> Writer<'_, R> {
     /// Removes a lease that has ended at the source. A lease that still has keys stays, and ends by
     /// its TTL.
     pub(crate) fn end_lease(&mut self, id: LeaseId) -> Result<(), Fault> {
-        if self.lease_exists(id)? && attached_keys(self.overlay, self.tenant, id)?.is_empty() {
+        let keys = lease::attached_bounds(self.tenant, id);
+        if self.lease_exists(id)? && self.overlay.cursor(Family::Lease, &keys.lower, &keys.upper)?.entry().is_none() {
             self.overlay.delete(Family::Lease, lease::grant_key(self.tenant, id));
             self.row.usage.leases -= 1;
         }

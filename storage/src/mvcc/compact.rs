@@ -18,7 +18,9 @@ use crate::error::Fault;
 use crate::key::head::Head;
 use crate::key::meta::TenantRow;
 use crate::key::{head, rev, version};
+use crate::limits::RECLAIM_KEY_BYTES_MAX;
 use crate::mvcc::overlay::Overlay;
+use crate::rules::Rules;
 use crate::types::{Revision, TenantId};
 
 /// Runs one step, which leaves the changes after `until` alone. Returns true if another step has
@@ -29,12 +31,15 @@ pub(crate) fn reclaim<R: Reader>(
     row: &mut TenantRow,
     until: i64,
     rows_max: u32,
+    rules: Rules,
 ) -> Result<bool, Fault> {
     if row.reclaimed_revision == row.compact_revision {
         return Ok(false);
     }
-    let rows = read_rows(overlay, tenant, row, until, rows_max as usize)?;
-    let more = rows.len() == rows_max as usize && rows_max > 0;
+    let key_bytes_max = if rules.are_contained() { RECLAIM_KEY_BYTES_MAX } else { usize::MAX };
+    let is_full = |rows, key_bytes| rows == rows_max as usize || key_bytes >= key_bytes_max;
+    let rows = read_rows(overlay, tenant, row, until, is_full)?;
+    let more = rows_max > 0 && is_full(rows.len(), rows.iter().map(|(_, change)| change.user_key.len()).sum());
     for (at, change) in &rows {
         if let Some(previous) = change.previous {
             remove_version(overlay, tenant, row, previous)?;
@@ -56,17 +61,19 @@ fn read_rows<R: Reader>(
     tenant: TenantId,
     row: &TenantRow,
     until: i64,
-    rows_max: usize,
+    is_full: impl Fn(usize, usize) -> bool,
 ) -> Result<Vec<(Revision, rev::Row)>, Fault> {
     let bounds = rev::bounds_from(tenant, row.reclaim_cursor);
     let mut cursor = overlay.cursor(Family::Rev, &bounds.lower, &bounds.upper)?;
-    let mut rows = Vec::new();
+    let (mut rows, mut key_bytes) = (Vec::new(), 0);
     while let Some((key, value)) = cursor.entry() {
         let at = rev::decode_key(key)?;
-        if at.main > row.compact_revision.min(until) || rows.len() == rows_max {
+        if at.main > row.compact_revision.min(until) || is_full(rows.len(), key_bytes) {
             break;
         }
-        rows.push((at, rev::Row::decode(bytes::Bytes::copy_from_slice(value))?));
+        let change = rev::Row::decode(bytes::Bytes::copy_from_slice(value))?;
+        key_bytes += change.user_key.len();
+        rows.push((at, change));
         cursor.advance()?;
     }
     Ok(rows)

@@ -18,6 +18,7 @@
 
 pub(crate) mod arrive;
 pub(crate) mod compact;
+pub(crate) mod delete;
 pub(crate) mod hash;
 pub(crate) mod history;
 pub(crate) mod overlay;

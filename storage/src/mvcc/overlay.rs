@@ -4,7 +4,6 @@
 //! changes sorted. This is also the order in which the engine writes them fastest.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -12,20 +11,55 @@ use bytes::Bytes;
 use crate::engine::{Batch, Cursor, Family, Reader};
 use crate::error::Fault;
 use crate::limits::ROW_WORK_BYTES;
+use crate::rules::Rules;
 
 /// A reader with changes on top of it.
 pub(crate) struct Overlay<R> {
     base: R,
     batch: Batch,
-    /// Previous state of each changed key, while a txn runs that may have to be rolled back.
-    journal: Option<Vec<Undo>>,
-    /// Number of rows visited so far. Large rows count several times ([`ROW_WORK_BYTES`]). This is
-    /// a measure of work that is equal on all members, unlike time. Reads that only some members
-    /// make go through [`Overlay::uncounted`].
-    visited: Cell<u64>,
-    /// Bytes of keys and values that were put, including those that were overwritten or rolled
-    /// back.
+    /// Set while a txn runs that may have to be rolled back.
+    journal: Option<Journal>,
+    work: Work,
+    /// Bytes of keys and values that were changed, including those that were overwritten or rolled
+    /// back, and those of [`Overlay::hold`].
     written_bytes: usize,
+}
+
+/// A measure of work that is equal on all members, unlike time. Reads that only some members make
+/// go through [`Overlay::uncounted`].
+#[derive(Default)]
+struct Work {
+    /// Rows visited so far. Large rows count several times ([`ROW_WORK_BYTES`]).
+    rows: Cell<u64>,
+    counts_keys: bool,
+}
+
+impl Work {
+    /// Counts one row, or the look-up of a missing one.
+    fn visit(&self, row: Option<(&[u8], &[u8])>) {
+        let (key, value) = row.unwrap_or_default();
+        let of_key = if self.counts_keys { key.len() as u64 / ROW_WORK_BYTES } else { 0 };
+        self.rows.update(|rows| rows + 1 + of_key + value.len() as u64 / ROW_WORK_BYTES);
+    }
+}
+
+/// The way back to the batch at the start of a txn.
+enum Journal {
+    Undos(Vec<Undo>),
+    /// That batch itself, once the txn has packed it.
+    Before(Box<Batch>),
+}
+
+impl Journal {
+    fn undo(self, mut batch: Batch) -> Batch {
+        match self {
+            Journal::Undos(undos) => {
+                undos.into_iter().rev().for_each(|undo| batch.restore(undo.family, undo.key, undo.before));
+                batch
+            }
+            Journal::Before(before) => *before,
+        }
+    }
 }
 
 /// Previous state of one changed key.
@@ -38,7 +72,12 @@ struct Undo {
 
 impl<R: Reader> Overlay<R> {
     pub(crate) fn new(base: R) -> Self {
-        Overlay { base, batch: Batch::default(), journal: None, visited: Cell::new(0), written_bytes: 0 }
+        Overlay { base, batch: Batch::default(), journal: None, work: Work::default(), written_bytes: 0 }
+    }
+
+    /// Sets the rules by which work is counted from now on.
+    pub(crate) fn count_by(&mut self, rules: Rules) {
+        self.work.counts_keys = rules.are_contained();
     }
 
     pub(crate) fn put(&mut self, family: Family, key: Vec<u8>, value: Bytes) {
@@ -49,7 +88,20 @@ impl<R: Reader> Overlay<R> {
 
     pub(crate) fn delete(&mut self, family: Family, key: Vec<u8>) {
         self.remember(family, &key);
+        self.written_bytes += key.len();
         self.batch.delete(family, key);
+    }
+
+    /// Counts other bytes that stay in memory until the batch is written.
+    pub(crate) fn hold(&mut self, bytes: usize) {
+        self.written_bytes += bytes;
+    }
+
+    /// Keeps the changes so far in less memory. No read sees a difference.
+    pub(crate) fn pack(&mut self) {
+        let packed = self.batch.to_packed();
+        let unpacked = std::mem::replace(&mut self.batch, packed);
+        self.journal = self.journal.take().map(|journal| Journal::Before(Box::new(journal.undo(unpacked))));
     }
 
     /// Deletes every row in `[lower, upper)` of every family. The overlay must not be read there
@@ -65,7 +117,7 @@ impl<R: Reader> Overlay<R> {
     }
 
     fn remember(&mut self, family: Family, key: &[u8]) {
-        if let Some(journal) = &mut self.journal {
+        if let Some(Journal::Undos(journal)) = &mut self.journal {
             let before = self.batch.changes(family).get(key).cloned();
             journal.push(Undo { family, key: key.to_vec(), before });
         }
@@ -74,7 +126,7 @@ impl<R: Reader> Overlay<R> {
     /// Starts to record changes, so that [`Overlay::roll_back`] can undo them.
     pub(crate) fn begin(&mut self) {
         assert!(self.journal.is_none(), "one undo journal at a time");
-        self.journal = Some(Vec::new());
+        self.journal = Some(Journal::Undos(Vec::new()));
     }
 
     /// Keeps the changes since [`Overlay::begin`].
@@ -84,26 +136,26 @@ impl<R: Reader> Overlay<R> {
 
     /// Undoes the changes since [`Overlay::begin`].
     pub(crate) fn roll_back(&mut self) {
-        for undo in self.journal.take().into_iter().flatten().rev() {
-            self.batch.restore(undo.family, undo.key, undo.before);
+        if let Some(journal) = self.journal.take() {
+            self.batch = journal.undo(std::mem::take(&mut self.batch));
         }
     }
 
     /// Returns the number of rows that reads have visited. A large row counts as several.
     pub(crate) fn visited_rows(&self) -> u64 {
-        self.visited.get()
+        self.work.rows.get()
     }
 
-    /// Returns the number of bytes put so far.
+    /// Returns the number of bytes changed or held so far.
     pub(crate) fn written_bytes(&self) -> usize {
         self.written_bytes
     }
 
     /// Reads without counting the rows, for reads that a member makes because of its own watchers.
     pub(crate) fn uncounted<T>(&self, read: impl FnOnce(&Self) -> T) -> T {
-        let visited = self.visited.get();
+        let visited = self.work.rows.get();
         let found = read(self);
-        self.visited.set(visited);
+        self.work.rows.set(visited);
         found
     }
 
@@ -119,50 +171,44 @@ impl<R: Reader> Reader for Overlay<R> {
         Self: 'a;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let found = match self.batch.changes(family).get(key) {
-            Some(change) => change.clone(),
+        let found = match self.batch.change_of(family, key) {
+            Some(change) => change,
             None => self.base.get(family, key)?,
         };
-        visit(&self.visited, found.as_deref());
+        self.work.visit(found.as_deref().map(|value| (key, value)));
         Ok(found)
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: &[u8]) -> Result<Self::Cursor<'_>, Fault> {
         let mut cursor = OverlayCursor {
             base: self.base.cursor(family, lower, upper)?,
-            changes: self.batch.changes(family),
+            batch: &self.batch,
+            family,
             change: None,
             upper: upper.to_vec(),
-            visited: &self.visited,
+            work: &self.work,
         };
         cursor.stand_on_change(Bound::Included(lower));
         cursor.skip_hidden()?;
-        visit(&self.visited, cursor.entry().map(|(_, value)| value));
+        self.work.visit(cursor.entry());
         Ok(cursor)
     }
-}
-
-/// Counts one row, or the look-up of a missing one.
-fn visit(visited: &Cell<u64>, value: Option<&[u8]>) {
-    let bytes = value.map_or(0, <[u8]>::len) as u64;
-    visited.update(|rows| rows + 1 + bytes / ROW_WORK_BYTES);
 }
 
 /// Cursor over the changes and the base together. It stands on the smaller of two positions. A
 /// change hides the base's entry with the same key.
 pub(crate) struct OverlayCursor<'a, C> {
     base: C,
-    changes: &'a BTreeMap<Vec<u8>, Option<Bytes>>,
+    batch: &'a Batch,
+    family: Family,
     change: Option<(&'a [u8], Option<&'a [u8]>)>,
     upper: Vec<u8>,
-    visited: &'a Cell<u64>,
+    work: &'a Work,
 }
 
 impl<C: Cursor> OverlayCursor<'_, C> {
     fn stand_on_change(&mut self, from: Bound<&[u8]>) {
-        let mut rest = self.changes.range::<[u8], _>((from, Bound::Unbounded));
-        let next = rest.next().filter(|(key, _)| **key < self.upper);
-        self.change = next.map(|(key, value)| (&key[..], value.as_deref()));
+        self.change = self.batch.first_from(self.family, from).filter(|(key, _)| **key < *self.upper);
     }
 
     /// Moves to the next visible entry. Deleted keys are not visible, nor are entries of the base
@@ -204,7 +250,7 @@ impl<C: Cursor> Cursor for OverlayCursor<'_, C> {
             self.base.advance()?;
         }
         self.skip_hidden()?;
-        visit(self.visited, self.entry().map(|(_, value)| value));
+        self.work.visit(self.entry());
         Ok(())
     }
 
@@ -216,13 +262,15 @@ impl<C: Cursor> Cursor for OverlayCursor<'_, C> {
             self.stand_on_change(Bound::Included(to));
         }
         self.skip_hidden()?;
-        visit(self.visited, self.entry().map(|(_, value)| value));
+        self.work.visit(self.entry());
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -246,6 +294,9 @@ mod tests {
             let mut overlay = Overlay::new(layered.view());
             let mut batch = Batch::default();
             for (key, value) in &changes {
+                if key % 5 == 0 {
+                    overlay.pack();
+                }
                 match value {
                     Some(value) => {
                         overlay.put(Family::Kv, vec![*key], Bytes::copy_from_slice(&[*value]));
@@ -277,27 +328,55 @@ mod tests {
             }
         }
 
+        /// Packing may come at any place, also inside a txn that is rolled back.
         #[test]
-        fn roll_back_restores_the_batch(
-            before in prop::collection::vec((0u8..6, prop::option::of(any::<u8>())), 0..8),
-            after in prop::collection::vec((0u8..6, prop::option::of(any::<u8>())), 0..8),
+        fn the_batch_has_the_txns_that_were_kept(
+            txns in prop::collection::vec(
+                (prop::collection::vec((0u8..30, any::<Option<u8>>(), prop::bool::weighted(0.15)), 0..20), any::<bool>()),
+                0..8,
+            ),
+            cleared in 0u8..30,
         ) {
-            let engine = MemoryEngine::new();
+            let (engine, mut expected) = (MemoryEngine::new(), BTreeMap::new());
             let mut overlay = Overlay::new(engine.view());
-            let run = |overlay: &mut Overlay<_>, changes: &[(u8, Option<u8>)]| {
-                for (key, value) in changes {
+            for (changes, is_kept) in txns {
+                let before = expected.clone();
+                overlay.begin();
+                for (key, value, packs) in changes {
                     match value {
-                        Some(value) => overlay.put(Family::Rev, vec![*key], Bytes::copy_from_slice(&[*value])),
-                        None => overlay.delete(Family::Rev, vec![*key]),
+                        Some(value) => overlay.put(Family::Rev, vec![key], vec![value].into()),
+                        None => overlay.delete(Family::Rev, vec![key]),
+                    }
+                    expected.insert(key, value);
+                    if packs {
+                        overlay.pack();
                     }
                 }
-            };
-            run(&mut overlay, &before);
-            let expected = overlay.batch.changes(Family::Rev).clone();
-            overlay.begin();
-            run(&mut overlay, &after);
-            overlay.roll_back();
-            prop_assert_eq!(overlay.batch.changes(Family::Rev), &expected);
+                if is_kept {
+                    overlay.keep();
+                } else {
+                    overlay.roll_back();
+                    expected = before;
+                }
+                assert_reads(&overlay, &expected);
+            }
+            overlay.clear_range(vec![cleared], vec![cleared + 5]);
+            expected.retain(|key, _| !(cleared..cleared + 5).contains(key));
+            engine.write_draining(&mut overlay.into_batch()).unwrap();
+            assert_reads(&engine.view(), &expected);
         }
+    }
+
+    fn assert_reads(reader: &impl Reader, expected: &BTreeMap<u8, Option<u8>>) {
+        let mut cursor = reader.cursor(Family::Rev, &[], &[30]).unwrap();
+        for key in 0..30 {
+            let value = expected.get(&key).copied().flatten();
+            assert_eq!(reader.get(Family::Rev, &[key]).unwrap().map(|value| value[0]), value);
+            if let Some(value) = value {
+                assert_eq!(cursor.entry(), Some((&[key][..], &[value][..])));
+                cursor.advance().unwrap();
+            }
+        }
+        assert_eq!(cursor.entry(), None);
     }
 }

@@ -211,6 +211,9 @@ fn run<R: Reader>(writer: &mut Writer<'_, R>, txn: &TxnRequest, plan: &Plan, bou
                 TxnOpReply::Txn(accept!(run(writer, inner, plan, bounds)))
             }
         });
+        if !writer.has_memory(TXN_REPLY_BYTES_MAX - bounds.reply_bytes_left) {
+            return Ok(Err(Refusal::TxnTooLarge));
+        }
     }
     Ok(Ok(TxnReply { succeeded: plan.succeeded, responses }))
 }

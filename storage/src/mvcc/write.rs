@@ -15,9 +15,12 @@ use crate::key::lease::Grant;
 use crate::key::meta::TenantRow;
 use crate::key::{head, lease, rev, version};
 use crate::key_value::{self, KeyValue};
-use crate::limits::{EVENT_PREV_BYTES_MAX, TXN_REPLY_BYTES_MAX, VERSION_OVERHEAD_BYTES};
+use crate::limits::{
+    BATCH_PREV_BYTES_MAX, COMMAND_MEMORY_BYTES_MAX, DELETE_STEP_BYTES, EVENT_PREV_BYTES_MAX, VERSION_OVERHEAD_BYTES,
+    delete_memory_bytes, put_memory_bytes,
+};
 use crate::rules::Rules;
-use crate::types::{Changes, DeleteRangeRequest, Event, EventKind, LeaseId, PutRequest, Revision, TenantId};
+use crate::types::{Changes, Event, EventKind, LeaseId, PutRequest, Revision, TenantId, Untold};
 
 /// Result of a step that may be refused or fail. A refusal is the command's result. A fault stops
 /// the member.
@@ -47,10 +50,15 @@ pub(crate) struct Writer<'a, R> {
     prev_bytes: usize,
     /// Bytes that puts have stored so far.
     pub(crate) stored_bytes: usize,
+    /// Estimated memory of the changes so far. It is equal on all members.
+    memory_bytes: usize,
+    /// The part of that which deletes take.
+    deleted_bytes: usize,
     /// Change of the bytes that the live Events of Kubernetes take.
     pub(crate) added_event_bytes: i64,
-    /// Changes so far, in order of their sub-revisions.
+    /// Changes so far, in order of their sub-revisions. A large delete leaves most keys out.
     pub(crate) events: Vec<Event>,
+    untold: Option<Box<Untold>>,
     next_sub: u32,
 }
 
@@ -62,6 +70,8 @@ impl<'a, R: Reader> Writer<'a, R> {
         rules: Rules,
         capture_prev: bool,
     ) -> Self {
+        overlay.count_by(rules);
+        let capture_prev = capture_prev && overlay.written_bytes() < BATCH_PREV_BYTES_MAX;
         Writer {
             overlay,
             tenant,
@@ -70,8 +80,11 @@ impl<'a, R: Reader> Writer<'a, R> {
             capture_prev,
             prev_bytes: 0,
             stored_bytes: 0,
+            memory_bytes: 0,
+            deleted_bytes: 0,
             added_event_bytes: 0,
             events: Vec::new(),
+            untold: None,
             next_sub: 0,
         }
     }
@@ -88,16 +101,26 @@ impl<'a, R: Reader> Writer<'a, R> {
 
     /// Ends the command. Takes the revision if anything changed.
     pub(crate) fn finish(self) -> Changes {
-        assert_eq!(self.events.len(), self.next_sub as usize, "every change is an event");
         if self.next_sub > 0 {
             self.row.revision += 1;
         }
-        Changes { events: self.events, with_prev: self.capture_prev }
+        Changes { events: self.events, with_prev: self.capture_prev, untold: self.untold }
+    }
+
+    /// Returns true if the command may take so much more memory.
+    pub(super) fn has_memory(&self, bytes: usize) -> bool {
+        self.memory_bytes + bytes <= COMMAND_MEMORY_BYTES_MAX || !self.rules.are_contained()
+    }
+
+    /// Returns true if the command may delete so many more keys, which take this memory.
+    pub(super) fn may_delete(&self, keys: usize, memory_bytes: usize) -> bool {
+        self.next_sub as usize + keys <= self.rules.deleted_keys_max() && self.has_memory(memory_bytes)
     }
 
     /// Forgets the changes that the overlay has rolled back.
     pub(crate) fn forget(&mut self) {
         self.events.clear();
+        self.untold = None;
         self.next_sub = 0;
     }
 
@@ -124,7 +147,7 @@ impl<'a, R: Reader> Writer<'a, R> {
         Ok(Ok(()))
     }
 
-    fn live(&self, key: &[u8]) -> Result<Option<Head>, Fault> {
+    pub(super) fn live(&self, key: &[u8]) -> Result<Option<Head>, Fault> {
         Ok(read::newest(self.overlay, self.tenant, key)?.filter(|newest| !newest.tombstone))
     }
 
@@ -163,6 +186,7 @@ impl<'a, R: Reader> Writer<'a, R> {
         };
         let stored = kv.encode();
         self.stored_bytes += stored.len();
+        self.memory_bytes += put_memory_bytes(&put.key, &stored);
         let head = Head {
             at,
             tombstone: false,
@@ -188,7 +212,10 @@ impl<'a, R: Reader> Writer<'a, R> {
     }
 
     fn tell(&mut self, event: Event) {
-        self.prev_bytes += event.prev_kv.as_ref().map_or(0, Bytes::len);
+        if let Some(prev_kv) = &event.prev_kv {
+            self.prev_bytes += prev_kv.len();
+            self.overlay.hold(prev_kv.len());
+        }
         self.events.push(event);
         if self.capture_prev && self.prev_bytes > EVENT_PREV_BYTES_MAX {
             self.capture_prev = false;
@@ -196,39 +223,12 @@ impl<'a, R: Reader> Writer<'a, R> {
         }
     }
 
-    /// Deletes every key in the range. Returns their number, and their last versions if requested.
-    /// If the delete is refused, nothing has changed.
-    pub(crate) fn delete_range(&mut self, delete: &DeleteRangeRequest) -> Step<(u64, Vec<Bytes>)> {
-        let mut doomed = Vec::new();
-        let left = self.rules.deleted_keys_max().saturating_sub(self.events.len());
-        let mut is_too_large = false;
-        read::live_heads(self.overlay, self.tenant, &delete.range, &mut |key, newest| {
-            is_too_large = doomed.len() == left;
-            if is_too_large {
-                return Ok(ControlFlow::Break(()));
-            }
-            doomed.push((Bytes::copy_from_slice(key), newest));
-            Ok(ControlFlow::Continue(()))
-        })?;
-        if is_too_large {
-            return Ok(Err(Refusal::TxnTooLarge));
-        }
-        let stored_bytes = doomed.iter().map(|(_, newest)| newest.size_bytes).sum::<u64>();
-        if delete.prev_kv && stored_bytes > TXN_REPLY_BYTES_MAX as u64 {
-            return Ok(Err(Refusal::TxnTooLarge));
-        }
-        let mut prev_kvs = Vec::new();
-        for (key, newest) in &doomed {
-            let old = self.delete(key, *newest, delete.prev_kv)?;
-            prev_kvs.extend(old.filter(|_| delete.prev_kv));
-        }
-        Ok(Ok((doomed.len() as u64, prev_kvs)))
-    }
-
     /// Deletes one existing key. Returns its last version if `want_old` is set or a watcher needs
     /// it.
-    fn delete(&mut self, key: &Bytes, live: Head, want_old: bool) -> Result<Option<Bytes>, Fault> {
+    pub(super) fn delete(&mut self, key: &Bytes, live: Head, want_old: bool) -> Result<Option<Bytes>, Fault> {
         assert!(!live.tombstone, "only what exists is deleted");
+        let is_told = self.deleted_bytes < DELETE_STEP_BYTES;
+        self.capture_prev &= is_told;
         let old = match want_old || self.capture_prev {
             true => Some(self.replaced(key, live.at)?),
             false => None,
@@ -246,10 +246,27 @@ impl<'a, R: Reader> Writer<'a, R> {
         if let Err(refusal) = self.move_lease(key, live.lease, LeaseId::NONE)? {
             unreachable!("a key may always be detached: {refusal}");
         }
-        let prev_kv = self.event_prev(key, Some(live), old.as_ref(), at)?;
-        let kv = key_value::encode_tombstone_event(key, at.main);
-        self.tell(Event { kind: EventKind::Delete, key: key.clone(), kv, prev_kv });
+        if is_told {
+            let prev_kv = self.event_prev(key, Some(live), old.as_ref(), at)?;
+            let kv = key_value::encode_tombstone_event(key, at.main);
+            self.tell(Event { kind: EventKind::Delete, key: key.clone(), kv, prev_kv });
+        } else if let Some(untold) = &mut self.untold {
+            untold.add(key);
+        } else {
+            self.untold = Some(Box::new(Untold::of(key)));
+        }
+        self.count_deleted(delete_memory_bytes(key, live.lease != LeaseId::NONE));
         Ok(old)
+    }
+
+    /// Counts the memory of a deleted key, and packs the batch after each step.
+    fn count_deleted(&mut self, bytes: usize) {
+        let steps_before = self.deleted_bytes / DELETE_STEP_BYTES;
+        self.memory_bytes += bytes;
+        self.deleted_bytes += bytes;
+        if self.deleted_bytes / DELETE_STEP_BYTES > steps_before {
+            self.overlay.pack();
+        }
     }
 
     /// Writes the three rows of a version, and updates the counters.
@@ -309,7 +326,11 @@ impl<'a, R: Reader> Writer<'a, R> {
         let keys = match grant.keys {
             Some(keys) => keys,
             // The lease was granted under rules that did not count its keys.
-            None => attached_keys(self.overlay, self.tenant, id)?.len() as u64,
+            None => {
+                let mut keys = 0;
+                for_each_attached(self.overlay, self.tenant, id, |_| keys += 1)?;
+                keys
+            }
         };
         if change > 0 && keys >= keys_max {
             return Ok(Err(Refusal::TooManyLeaseKeys));
@@ -349,31 +370,38 @@ impl<'a, R: Reader> Writer<'a, R> {
         self.row.usage.leases += 1;
         Ok(Ok(()))
     }
-
-    /// Removes a lease, and its keys in ascending order in the same revision.
-    /// Returns the TTL that the lease had.
-    pub(crate) fn revoke(&mut self, id: LeaseId) -> Step<i64> {
-        let Some(stored) = self.overlay.get(Family::Lease, &lease::grant_key(self.tenant, id))? else {
-            return Ok(Err(Refusal::LeaseNotFound(id)));
-        };
-        self.overlay.delete(Family::Lease, lease::grant_key(self.tenant, id));
-        self.row.usage.leases -= 1;
-        for key in attached_keys(self.overlay, self.tenant, id)? {
-            let live = self.live(&key)?.expect("an attached key exists");
-            self.delete(&key, live, false)?;
-        }
-        Ok(Ok(Grant::decode(stored)?.ttl_seconds))
-    }
 }
 
-/// Returns the keys attached to a lease, in key order.
-pub(crate) fn attached_keys<R: Reader>(reader: &R, tenant: TenantId, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
-    let bounds = lease::attached_bounds(tenant, id);
-    let mut cursor = reader.cursor(Family::Lease, &bounds.lower, &bounds.upper)?;
-    let mut keys = Vec::new();
-    while let Some((row, _)) = cursor.entry() {
-        keys.push(Bytes::copy_from_slice(lease::attached_user_key(row)));
+/// Called with a user key. `Break` ends the scan.
+type VisitKey<'a> = dyn FnMut(&[u8]) -> Result<ControlFlow<()>, Fault> + 'a;
+
+/// Visits the keys attached to a lease from `from` on, in key order.
+pub(crate) fn visit_attached<R: Reader>(
+    reader: &R,
+    tenant: TenantId,
+    id: LeaseId,
+    from: &[u8],
+    visit: &mut VisitKey<'_>,
+) -> Result<(), Fault> {
+    let (lower, upper) = (lease::attached_key(tenant, id, from), lease::attached_bounds(tenant, id).upper);
+    let mut cursor = reader.cursor(Family::Lease, &lower, &upper)?;
+    while let Some((row, _)) = cursor.entry()
+        && visit(lease::attached_user_key(row))?.is_continue()
+    {
         cursor.advance()?;
     }
-    Ok(keys)
+    Ok(())
+}
+
+/// Visits all keys attached to a lease, in key order. They may be most of the tenant's bytes.
+pub(crate) fn for_each_attached<R: Reader>(
+    reader: &R,
+    tenant: TenantId,
+    id: LeaseId,
+    mut visit: impl FnMut(&[u8]),
+) -> Result<(), Fault> {
+    visit_attached(reader, tenant, id, b"", &mut |key| {
+        visit(key);
+        Ok(ControlFlow::Continue(()))
+    })
 }

@@ -40,7 +40,7 @@ use crate::limits::{
     COUNTED_ROWS_MIN, COUNTER_CHANGES_MAX, COUNTER_MATCHES_MAX, COUNTERS_MAX, COUNTERS_PER_TENANT_MAX,
     COUNTING_RANGES_MAX, PAGE_COUNTS_MAX, REMEMBERED_RANGE_BYTES_MAX,
 };
-use crate::types::{Event, EventKind, KeyRange, TenantId};
+use crate::types::{Changes, Event, EventKind, KeyRange, TenantId};
 use crate::watch::RangeIndex;
 
 /// Counts of pages, and live counters. See the module's essay.
@@ -126,12 +126,15 @@ impl Counts {
     /// A [`Fault`], if an event cannot be decoded.
     pub(crate) fn announce<'a>(
         &self,
-        revisions: impl Iterator<Item = (TenantId, i64, &'a [Event])>,
+        revisions: impl Iterator<Item = (TenantId, i64, &'a Changes)>,
     ) -> Result<(), Fault> {
         let mut live = self.live.lock();
         live.writing = true;
-        for (tenant, revision, events) in revisions {
-            live.announce(tenant, revision, events)?;
+        for (tenant, revision, changes) in revisions {
+            match changes.untold {
+                None => live.announce(tenant, revision, &changes.events)?,
+                Some(_) => live.forget(tenant),
+            }
         }
         Ok(())
     }
@@ -450,9 +453,13 @@ mod tests {
         Event { kind: EventKind::Put, kv: kv.encode(), key, prev_kv: None }
     }
 
+    fn told(events: &[Event]) -> Changes {
+        Changes { events: events.to_vec(), with_prev: false, untold: None }
+    }
+
     fn write(counts: &Counts, revision: i64) {
         let events = [created("00001/a", revision)];
-        counts.announce([(TENANT, revision, &events[..])].into_iter()).unwrap();
+        counts.announce([(TENANT, revision, &told(&events))].into_iter()).unwrap();
         counts.written();
     }
 
@@ -480,7 +487,7 @@ mod tests {
         let key = Bytes::from_static(b"b");
         let deletion = [Event { kind: EventKind::Delete, key, kv: Bytes::new(), prev_kv: None }];
         for revision in 11..=1_011 {
-            counts.announce([(TENANT, revision, &deletion[..])].into_iter()).unwrap();
+            counts.announce([(TENANT, revision, &told(&deletion))].into_iter()).unwrap();
             counts.written();
             armed.iter().filter(|_| revision == 12).for_each(|armed| armed.counts_at(11));
         }
@@ -511,7 +518,7 @@ mod tests {
             .collect();
         ranges.iter().for_each(|range| count_twice(&counts, TENANT, range, 1, 50));
         let events = vec![created("00001/a", 2); COUNTER_MATCHES_MAX / ranges.len() + 2];
-        counts.announce([(TENANT, 2, &events[..])].into_iter()).unwrap();
+        counts.announce([(TENANT, 2, &told(&events))].into_iter()).unwrap();
         counts.written();
         assert!(ranges.iter().all(|range| counts.get(TENANT, 2, range).is_none()));
         assert!(counts.live.lock().tenants.is_empty());

@@ -341,7 +341,18 @@ impl<E: Engine> TenantReader<E> {
     /// # Errors
     /// Same as [`TenantReader::leases`].
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
-        write::attached_keys(&self.engine.view(), self.tenant.id, id)
+        let mut keys = Vec::new();
+        self.for_each_lease_key(id, |key| keys.push(Bytes::copy_from_slice(key)))?;
+        Ok(keys)
+    }
+
+    /// Internal. Visits the same keys, for a caller that may have no memory for all of them.
+    ///
+    /// # Errors
+    /// Same as [`TenantReader::leases`].
+    #[doc(hidden)]
+    pub fn for_each_lease_key(&self, id: LeaseId, visit: impl FnMut(&[u8])) -> Result<(), Fault> {
+        write::for_each_attached(&self.engine.view(), self.tenant.id, id, visit)
     }
 
     /// Opens one client's watch stream. `waker` is called, from any thread, when

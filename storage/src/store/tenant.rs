@@ -13,7 +13,7 @@ use crate::quota::db_size_bytes;
 use crate::tenant::auth::Auth;
 use crate::tenant::profile::{Limit, Profile};
 use crate::tenant::transit::Transit;
-use crate::types::{Alarm, Event, EventKind, Revision, TenantId, Usage};
+use crate::types::{Alarm, Changes, EventKind, Revision, TenantId, Usage};
 use crate::watch::Hub;
 
 /// One tenant, as `apply` has published it to all threads.
@@ -159,9 +159,10 @@ impl StoredTenant {
         self.hub.limit_watchers(watchers_max(profile));
     }
 
-    pub(crate) fn count_events(&self, events: &[Event]) {
+    pub(crate) fn count_events(&self, changes: &Changes) {
         let mut applied = self.applied.lock();
-        for event in events {
+        applied.deletes += changes.untold.as_ref().map_or(0, |untold| untold.deletes);
+        for event in &changes.events {
             match event.kind {
                 EventKind::Put => applied.puts += 1,
                 EventKind::Delete => applied.deletes += 1,

@@ -55,6 +55,9 @@ impl Backlog {
     }
 }
 
+/// Stands for the position of an event that a large delete has left out.
+pub(super) const UNTOLD: usize = usize::MAX;
+
 /// Delivery of one revision to its watchers. The id of a group may be reused while the revision
 /// waits. The members of the new group were created later, and are not sent the revision.
 pub(super) struct Delivery {
@@ -96,10 +99,10 @@ impl Delivery {
     /// Returns the batch for the members of the next group, or `None` if they have to read the
     /// revision from the engine.
     fn batch_for(&mut self, key: &GroupKey, matches: usize) -> Option<Arc<EventBatch>> {
-        if key.prev_kv && !self.changes.with_prev {
+        let matches = &self.matches[self.done..self.done + matches];
+        if (key.prev_kv && !self.changes.with_prev) || matches!(matches, [.., (_, UNTOLD)]) {
             return None;
         }
-        let matches = &self.matches[self.done..self.done + matches];
         let make = || {
             let chosen = matches.iter().map(|(_, position)| key.view_of(&self.changes.events[*position]));
             Arc::new(EventBatch::live(chosen.collect()))

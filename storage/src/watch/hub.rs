@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-use super::backlog::{Backlog, Delivery};
+use super::backlog::{Backlog, Delivery, UNTOLD};
 use super::group::{Group, GroupKey, StreamId};
 use super::index::{GroupId, RangeIndex};
 use super::message::{CreateRefusal, EventBatch, WatchMessage, WatchSpec};
@@ -160,7 +160,7 @@ impl Hub {
         let mut state = self.state.lock();
         assert_eq!(revision, state.revision + 1, "revisions are published in order");
         state.revision = revision;
-        match state.matches(&changes.events) {
+        match state.matches(&changes) {
             Some(matches) => state.take(Delivery::new(revision, changes, matches)),
             None => {
                 state.unsync_lagging();
@@ -485,13 +485,13 @@ impl State {
     }
 
     /// Returns the pairs of a group and an event that it wants, or `None` if there are too many.
-    fn matches(&self, events: &[Event]) -> Option<Vec<(GroupId, usize)>> {
+    fn matches(&self, changes: &Changes) -> Option<Vec<(GroupId, usize)>> {
         let mut matches: Vec<(GroupId, usize)> = Vec::new();
         if self.synced.load(Ordering::Relaxed) == 0 {
             // Unsynced watchers read the revision from the engine.
             return Some(matches);
         }
-        for (position, event) in events.iter().enumerate() {
+        for (position, event) in changes.events.iter().enumerate() {
             self.index.covering(&event.key, |group_id| {
                 if self.groups[group_id].as_ref().is_some_and(|group| group.key.wants(event.kind)) {
                     matches.push((group_id, position));
@@ -500,6 +500,10 @@ impl State {
             if matches.len() > WATCH_MATCHES_MAX && position > 0 {
                 return None;
             }
+        }
+        if let Some(untold) = &changes.untold {
+            let touched = self.by_key.iter().filter(|(key, _)| !key.no_delete && untold.may_touch(&key.range));
+            matches.extend(touched.map(|(_, group_id)| (*group_id, UNTOLD)));
         }
         matches.sort_unstable();
         Some(matches)

@@ -5,6 +5,9 @@
 //! kilobytes that names a large key space often enough would take gigabytes there, and again at
 //! every replay.
 
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tenure_storage::apply::ROUND_BYTES;
 use tenure_storage::command::cost_bytes;
@@ -14,7 +17,7 @@ use tenure_storage::limits::{
 };
 use tenure_storage::{
     AlarmKind, Caller, Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Envelope, KeyRange, LeaseId,
-    PutRequest, RangeRequest, Refusal, Reply, Rules, SortOrder, TenantId, TxnOp, TxnRequest,
+    PutRequest, RangeRequest, Refusal, Reply, Rules, SortOrder, TenantId, TxnOp, TxnRequest, WatchSpec,
 };
 
 use crate::cell::Cell;
@@ -286,4 +289,104 @@ fn commands_count_for_what_they_do() {
     let user = Caller::User { name: "alice".to_string(), auth_revision: 1 };
     assert_eq!((with_lease(Caller::Cell), with_lease(Caller::Nobody)), (0, 0));
     assert!(with_lease(user) > 20_000);
+}
+
+const LEASE: LeaseId = LeaseId(7);
+
+/// Returns a cell at cluster version 8, whose bounds ignore the bytes of keys. The keys have a lease.
+fn with_long_keys(keys: usize, key_bytes: usize) -> (Cell, TenantId) {
+    let mut cell = Cell::with_first_rules();
+    cell.raise_rules(Rules::of_number(8).unwrap());
+    let tenant = cell.create("t");
+    let put = |n| Command::Put(put_request(&format!("k{n:08}{}", "x".repeat(key_bytes)), 0).with_lease(LEASE));
+    cell.apply(tenant, Command::LeaseGrant { id: LEASE, ttl_seconds: 60 });
+    assert!(cell.apply_all(tenant, (0..keys).map(put)).iter().all(|outcome| outcome.result.is_ok()));
+    (cell, tenant)
+}
+
+fn delete_between(start: usize, end: usize) -> DeleteRangeRequest {
+    let [start, end] = [start, end].map(|n| Bytes::from(format!("k{n:08}")));
+    DeleteRangeRequest { range: KeyRange::HalfOpen { start, end }, prev_kv: false }
+}
+
+fn count_all() -> RangeRequest {
+    RangeRequest { count_only: true, ..RangeRequest::new(everything()) }
+}
+
+#[test]
+fn long_keys_count_from_cluster_version_9_on() {
+    let (mut cell, tenant) = with_long_keys(64, 1 << 20);
+    let counts = txn(vec![TxnOp::Range(count_all()); 40]);
+    assert!(cell.apply(tenant, counts.clone()).result.is_ok());
+    assert!(cell.apply(tenant, Command::DeleteRange(delete_between(32, 64))).result.is_ok());
+    cell.raise_rules(Rules::NEWEST);
+    cell.refuses(tenant, counts);
+    cell.refuses(tenant, Command::DeleteRange(delete_between(0, 32)));
+    cell.refuses(tenant, txn([delete_between(0, 16), delete_between(16, 32)].map(TxnOp::DeleteRange).into()));
+    assert!(cell.apply(tenant, Command::DeleteRange(delete_between(0, 16))).result.is_ok());
+    assert_eq!(cell.reader(tenant).lease_keys(LEASE).unwrap().len(), 16);
+}
+
+#[test]
+fn a_delete_of_several_steps_is_seen_whole() {
+    let (mut cell, tenant) = with_long_keys(2_000, 1_000);
+    let reader = cell.reader(tenant);
+    let count = || reader.range(&count_all(), &mut |_: &[u8]| ControlFlow::Continue(())).unwrap().count;
+    assert_eq!([count(), count(), count()], [2_000; 3], "the range has a counter now");
+    let streams = ["a", "k", "k00001800", "k00001999"].map(|prefix| {
+        let stream = reader.watch_stream(Arc::new(|| {}));
+        stream.create(WatchSpec::new(KeyRange::prefix(prefix), 0));
+        stream.pop();
+        stream
+    });
+    let deletes = [delete_between(1, 1_900), delete_between(0, 1_990)].map(Command::DeleteRange);
+    let deleted = [1_899, 91].map(|deleted| Ok(Reply::DeleteRange { deleted, prev_kvs: Vec::new() }));
+    assert!(cell.apply_all(tenant, deletes).into_iter().map(|outcome| outcome.result).eq(deleted));
+    assert_eq!((count(), reader.lease_keys(LEASE).unwrap().len(), reader.applied_counts().deletes), (10, 10, 1_990));
+    assert_eq!(streams.map(|stream| stream.needs_replay()), [false, true, true, false], "other watchers stay synced");
+}
+
+#[test]
+fn a_lease_too_large_for_one_revision_ends_in_several() {
+    let (mut cell, tenant) = with_long_keys(32, 1 << 20);
+    cell.raise_rules(Rules::NEWEST);
+    let mut next = Some(Envelope::new(tenant, 1, Command::LeaseRevoke { id: LEASE }).encode());
+    let mut steps = Vec::new();
+    while let Some(revoke) = next {
+        cell.index += 1;
+        let outcome = cell.machine.apply(vec![(cell.index, vec![revoke.clone()])]).unwrap().remove(0).remove(0);
+        let (usage, is_alone) = (cell.reader(tenant).state().usage, cost_bytes(&revoke) > 1 << 20);
+        steps.push((is_alone, usage.live_keys, usage.leases));
+        next = Envelope::rest_of_revoke(&revoke, &outcome);
+        cell.restart();
+    }
+    assert_eq!(steps, [(false, 32, 1), (true, 9, 1), (true, 0, 0)]);
+}
+
+#[test]
+fn a_reclaim_step_ends_after_few_long_keys() {
+    for (rules, expected_steps) in [(8, 1), (9, 8)] {
+        let (mut cell, tenant) = with_long_keys(10, 100_000);
+        assert_eq!(cell.apply(tenant, Command::LeaseRevoke { id: LEASE }).result, Ok(Reply::LeaseRevoke));
+        cell.raise_rules(Rules::of_number(rules).unwrap());
+        let revision = cell.apply(tenant, txn(vec![put(&"k".repeat(100_000), 0)])).revision;
+        cell.apply(tenant, Command::Compact { revision });
+        let mut steps = 1;
+        while cell.apply(tenant, Command::Reclaim { rows_max: 200 }).result == Ok(Reply::Reclaim { more: true }) {
+            steps += 1;
+        }
+        assert_eq!((steps, cell.reader(tenant).state().usage.versions), (expected_steps, 1));
+    }
+}
+
+/// Each of these deletes has a few bytes, and keeps a large value for the watcher.
+#[test]
+fn replaced_values_count_for_their_round() {
+    let (mut cell, tenant) = Cell::with_tenant();
+    cell.fill(tenant, 20, 1 << 20);
+    let stream = cell.reader(tenant).watch_stream(Arc::new(|| {}));
+    stream.create(WatchSpec { prev_kv: true, ..WatchSpec::new(everything(), 0) });
+    let delete = |n| vec![Envelope::new(tenant, 1, Command::DeleteRange(delete_between(n, n + 1))).encode()];
+    let entries: Vec<_> = (cell.index + 1..).zip((0..20).map(delete)).collect();
+    assert_eq!(cell.machine.apply_round(&entries, |_, _, _, _| {}).unwrap(), ROUND_BYTES >> 20);
 }

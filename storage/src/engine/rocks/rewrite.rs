@@ -58,7 +58,7 @@ impl Record {
             self.changes.insert(key.clone(), value.clone());
         }
         let is_cleared = batch.cleared().iter().any(|(lower, upper)| *lower < self.upper && *upper > self.lower);
-        !is_cleared && self.bytes <= RECORDED_BYTES_MAX
+        !is_cleared && !batch.is_packed() && self.bytes <= RECORDED_BYTES_MAX
     }
 }
 

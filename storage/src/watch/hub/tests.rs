@@ -13,7 +13,7 @@ fn event(revision: i64) -> Event {
 }
 
 fn changes(revision: i64) -> Changes {
-    Changes { events: vec![event(revision)], with_prev: true }
+    Changes { events: vec![event(revision)], with_prev: true, untold: None }
 }
 
 fn spec(start_revision: i64) -> WatchSpec {
@@ -149,7 +149,7 @@ fn who_wants_to_see_what_was_replaced_reads_it_if_nobody_kept_it() {
     hub.create(id, spec(0), WATCHERS_PER_TENANT_MAX);
     while queue.pop().is_some() {}
     let woken_before = woken.load(Ordering::Relaxed);
-    assert!(!hub.publish(2, Changes { events: vec![event(2)], with_prev: false }));
+    assert!(!hub.publish(2, Changes { events: vec![event(2)], with_prev: false, untold: None }));
     assert!(woken.load(Ordering::Relaxed) > woken_before);
     let sent = std::iter::from_fn(|| queue.pop()).collect::<Vec<_>>();
     assert!(matches!(sent[..], [WatchMessage::Events { watch_id: 1, .. }]), "{sent:?}");
@@ -172,7 +172,7 @@ fn what_very_many_want_is_read_by_them() {
         hub.create(id, WatchSpec { range, ..spec(0) }, WATCHERS_PER_TENANT_MAX);
         queue.pop();
     }
-    let many = |events: usize| Changes { events: vec![event(2); events], with_prev: true };
+    let many = |events: usize| Changes { events: vec![event(2); events], with_prev: true, untold: None };
     let _ = hub.publish(2, many(WATCH_MATCHES_MAX / groups + 2));
     assert!(queue.pop().is_none());
     assert_eq!(queue.unsynced.load(Ordering::Relaxed), groups);
@@ -345,7 +345,7 @@ fn nothing_is_matched_while_nobody_is_synced() {
     let (id, queue) = hub.open_stream(Arc::new(|| {}));
     hub.create(id, spec(0), WATCHERS_PER_TENANT_MAX);
     hub.create(id, spec(3), WATCHERS_PER_TENANT_MAX);
-    let matches = || hub.state.lock().matches(&[event(6)]).unwrap().len();
+    let matches = || hub.state.lock().matches(&changes(6)).unwrap().len();
     assert_eq!(matches(), 1);
     hub.skip_to(6);
     assert_eq!(matches(), 0);

@@ -6,6 +6,7 @@
 //! of its requests may fail.
 
 mod connections;
+mod large_deletes;
 mod little_memory;
 mod memory_budget;
 mod requests;
