@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, FuturesOrdered};
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use tenure_archive::{PastEnd, batches};
 use tenure_storage::engine::Pacing;
 use tenure_storage::piece::PIECE_BYTES;
@@ -103,6 +103,7 @@ impl Cell {
         id: TenantId,
         pieces: impl Stream<Item = Result<Piece, E>>,
     ) -> Result<Revision, E> {
+        let pieces = pieces.map_ok(|piece| stream::iter(piece.admitted()).map(Ok::<_, E>)).try_flatten();
         let (mut pieces, mut flying) = (pin!(pieces.fuse()), FuturesOrdered::new());
         let (mut after, mut flying_bytes, mut failure) = (Revision::default(), 0, None);
         let mut stretch = (Instant::now(), 0);
@@ -306,7 +307,7 @@ impl Cell {
     }
 
     pub(super) async fn arrive(&self, id: TenantId, command: Command) -> Result<BegunArrival, CellError> {
-        let Outcome { result, .. } = self.0.propose(id, command).await?;
+        let Outcome { result, .. } = self.0.propose(id, command.admitted()).await?;
         let Reply::Arrival { id, after, began } = result? else { unreachable!("the reply to a step of an arrival") };
         Ok(BegunArrival { id, after, began })
     }

@@ -7,6 +7,7 @@
 
 pub(crate) mod access;
 mod cost;
+mod door;
 mod encoding;
 mod envelope;
 pub(crate) mod life;

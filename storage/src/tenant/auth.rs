@@ -27,7 +27,7 @@ use bytes::Bytes;
 use crate::codec::{Decoder, Encoder};
 pub use crate::error::AuthRefusal;
 use crate::error::Fault;
-use crate::limits::{AUTH_BYTES_MAX, AUTH_NAME_BYTES_MAX, USER_PERMISSIONS_MAX};
+use crate::limits::{ARRIVING_REVISION_MAX, AUTH_BYTES_MAX, AUTH_NAME_BYTES_MAX, USER_PERMISSIONS_MAX};
 use crate::types::{KeyRange, PutRequest, TxnOp, TxnRequest};
 
 /// Name of the user that must exist before users are enabled, and of the role that may do
@@ -271,7 +271,8 @@ impl Auth {
             (name, User { password, roles: of, password_since: revision })
         };
         let users = users.into_iter().map(user).collect();
-        let auth = Auth { enabled, revision, logins_since: revision, users, roles };
+        let mut auth = Auth { enabled, revision, logins_since: revision, users, roles };
+        auth.leave_room();
         if !auth.is_sound() {
             return Err(AuthRefusal::InvalidManagement);
         }
@@ -279,6 +280,21 @@ impl Auth {
             return Err(AuthRefusal::TooMany);
         }
         Ok(auth)
+    }
+
+    /// Counts from 1 again if users arrive at an auth revision that no store reaches by counting.
+    /// That is safe, because only logins have such a revision, and logins do not arrive.
+    pub(crate) fn leave_room(&mut self) {
+        if self.revision > ARRIVING_REVISION_MAX.cast_unsigned() {
+            (self.revision, self.logins_since) = (1, 1);
+            self.users.values_mut().for_each(|user| user.password_since = 1);
+        }
+    }
+
+    /// Refuses under every cluster version, because no release has applied a change beyond the
+    /// highest revision. So a cell whose log has such a change starts again.
+    fn next_revision(&self) -> Result<u64, AuthRefusal> {
+        self.revision.checked_add(1).ok_or(AuthRefusal::TooMany)
     }
 
     /// Returns the caller's current permissions.
@@ -348,7 +364,7 @@ impl Auth {
             AuthCommand::Disable if !self.enabled => return Ok(()),
             AuthCommand::Disable => {
                 self.enabled = false;
-                self.logins_since = self.revision + 1;
+                self.logins_since = self.next_revision()?;
             }
             AuthCommand::LogIn { name, auth_revision, token: _ } => return self.check_login(&name, auth_revision),
             AuthCommand::AddUser { name, .. } | AuthCommand::AddRole { name } if name.len() > AUTH_NAME_BYTES_MAX => {
@@ -357,7 +373,7 @@ impl Auth {
             AuthCommand::AddUser { name, .. } if name.is_empty() => return Err(AuthRefusal::UserEmpty),
             AuthCommand::AddUser { name, .. } if self.users.contains_key(&name) => return Err(AuthRefusal::UserExists),
             AuthCommand::AddUser { name, password } => {
-                let user = User { password, roles: BTreeSet::new(), password_since: self.revision + 1 };
+                let user = User { password, roles: BTreeSet::new(), password_since: self.next_revision()? };
                 self.users.insert(name, user);
             }
             AuthCommand::DeleteUser { name } if self.enabled && is_root(&name) => {
@@ -367,7 +383,7 @@ impl Auth {
                 self.users.remove(&name).ok_or(AuthRefusal::UserNotFound)?;
             }
             AuthCommand::SetPassword { name, password } => {
-                let since = self.revision + 1;
+                let since = self.next_revision()?;
                 let user = self.user(&name)?;
                 user.password = user.password.take().map(|_| password);
                 user.password_since = since;
@@ -421,7 +437,7 @@ impl Auth {
         if grants && self.has_too_many_permissions() {
             return Err(AuthRefusal::TooMany);
         }
-        self.revision += 1;
+        self.revision = self.next_revision()?;
         Ok(())
     }
 
@@ -733,6 +749,18 @@ mod tests {
         assert_eq!(auth.apply(add(long.clone(), None)), Err(AuthRefusal::TooMany));
         auth.apply(add("alice".to_string(), Some(long.into()))).unwrap();
         assert_eq!(auth.encode(), None);
+    }
+
+    /// Earlier releases have let such users in.
+    #[test]
+    fn the_highest_revision_refuses_changes_until_the_users_arrive_again() {
+        let mut auth = Auth { revision: u64::MAX, ..with_roles(&[]) };
+        let add = AuthCommand::AddRole { name: "more".to_string() };
+        for command in [add.clone(), AuthCommand::Disable] {
+            assert_eq!(auth.clone().apply(command), Err(AuthRefusal::TooMany));
+        }
+        auth.leave_room();
+        assert_eq!((auth.apply(add), auth.revision, auth.is_sound()), (Ok(()), 2, true));
     }
 
     /// Every write of a user checks its permissions, on the apply thread of every member.

@@ -334,3 +334,19 @@ fn a_tenant_is_served_by_one_cell_while_it_moves() {
     west.arrive(id, ArrivalCommand::Cancel).unwrap();
     moved(&mut east, in_east, &mut west, Some(acme), "west");
 }
+
+/// A client of the admin API may send a piece of any size.
+#[test]
+fn a_piece_of_very_many_rows_arrives_in_parts() {
+    let mut cell = Cell::new();
+    let (id, after) = cell.arrive(TenantId(0), begin("acme", None)).unwrap();
+    let changes = (2..10_003).map(|main| change(main, b"k", 0)).collect();
+    let parts = Piece { after, leases: vec![(LeaseId(1), 60)], changes }.admitted();
+    assert_eq!(parts.len(), 3);
+    for part in parts {
+        cell.arrive(id, ArrivalCommand::Write(part)).unwrap();
+    }
+    cell.arrive(id, ArrivalCommand::Open { end: end(10_002), relist: false }).unwrap();
+    let usage = cell.reader(id).state().usage;
+    assert_eq!((usage.versions, usage.leases), (10_001, 1));
+}
