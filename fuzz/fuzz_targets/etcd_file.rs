@@ -1,7 +1,9 @@
 //! Reading of damaged database files of an etcd. It never panics and always ends. Without damage,
-//! what was written is read.
+//! what was written is read. A file with crafted records is also restored, and gets requests.
 
 #![no_main]
+
+mod restored;
 
 use std::fs;
 use std::path::Path;
@@ -9,11 +11,15 @@ use std::path::Path;
 use libfuzzer_sys::fuzz_target;
 use tenure_etcd_file::{ChangePosition, Element, EtcdFile, FileError, PAGE_BYTES, Pages, Tree};
 
+use crate::restored::{Choices, crafted_file, restore_and_use};
+
 /// Some values take several pages.
 const VALUE_BYTES_MAX: usize = 3 * PAGE_BYTES;
 
 #[derive(Debug, arbitrary::Arbitrary)]
 struct Input<'a> {
+    /// Choose the records of the crafted file, and then the requests.
+    choices: &'a [u8],
     /// Lengths of the changes, one a revision.
     lengths: Vec<u16>,
     /// Values of the other buckets.
@@ -60,14 +66,21 @@ fn read(path: &Path) -> Result<Vec<ChangePosition>, FileError> {
     Ok(changes)
 }
 
+fn damaged(mut image: Vec<u8>, damage: &[(u32, u8)]) -> Vec<u8> {
+    let pages = &mut image[2 * PAGE_BYTES..];
+    for (at, byte) in damage {
+        pages[*at as usize % pages.len()] = *byte;
+    }
+    image
+}
+
 fuzz_target!(|input: Input<'_>| {
     let path = std::env::temp_dir().join(format!("tenure-fuzz-{}.db", std::process::id()));
-    let mut image = image(&input);
-    for (at, byte) in &input.damage {
-        let damaged = &mut image[2 * PAGE_BYTES..];
-        let at = *at as usize % damaged.len();
-        damaged[at] = *byte;
-    }
+    let mut choices = Choices(input.choices);
+    let crafted = damaged(crafted_file(&mut choices), &input.damage);
+    fs::write(&path, crafted).expect("the directory of temporary files takes one");
+    restore_and_use(&path, &mut choices);
+    let image = damaged(image(&input), &input.damage);
     fs::write(&path, &image).expect("the directory of temporary files takes one");
     let changes = read(&path);
     if input.damage.is_empty() {

@@ -2,8 +2,13 @@
 
 #![allow(clippy::unwrap_used)]
 
+#[path = "../../fuzz/fuzz_targets/restored.rs"]
+mod restored;
+
 use std::process::{Command, Output};
 
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 use saphyr::{LoadableYamlNode as _, Yaml};
 use serde_json::{Value, json};
 use tenure_provisioner::output::{self, Format};
@@ -219,4 +224,19 @@ fn only_the_database_of_an_archive_has_to_be_sound() {
         assert_eq!(output.status.success(), refusal.is_none(), "{refusal:?}: {output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains(refusal.unwrap_or_default()), "{output:?}");
     }
+}
+
+#[test]
+fn no_crafted_snapshot_makes_a_member_fail() {
+    let seeds = if std::env::var_os("TENURE_FULL").is_some() { 20_000 } else { 400 };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut restored = 0;
+    for seed in 0..seeds {
+        eprintln!("seed {seed}");
+        let bytes: [u8; 320] = StdRng::seed_from_u64(seed).random();
+        let mut choices = restored::Choices(&bytes);
+        std::fs::write(file.path(), restored::crafted_file(&mut choices)).unwrap();
+        restored += u64::from(restored::restore_and_use(file.path(), &mut choices));
+    }
+    assert!((seeds / 5..seeds).contains(&restored), "{restored} files were restored");
 }
