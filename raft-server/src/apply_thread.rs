@@ -26,6 +26,12 @@
 //! that everything still waiting from earlier terms is lost; it goes back to the lanes
 //! ([`waiting`](crate::proposals::waiting)).
 //!
+//! # Fatal commands
+//!
+//! This thread stops before an entry that has ended the member twice ([`fatal`](crate::fatal)). It
+//! then only searches the later entries for an order to skip, until it finds one or gets a copy of
+//! another member's state.
+//!
 //! # Snapshots and flushes
 //!
 //! A snapshot from the leader replaces entries. Raft's thread announces it, which cancels
@@ -37,6 +43,8 @@
 //! checks what is durable by now. At `log_bytes_flush` it starts a flush in the background. Only at
 //! twice that, when the disk cannot keep up, does it wait for the flush.
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -44,17 +52,20 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType};
-use tenure_storage::Fault;
+use tenure_storage::command::StopOrder;
+use tenure_storage::{Fault, TenantId};
 
 use crate::error::ProposeError;
 use crate::event::ApplyNotice;
+use crate::fatal::FatalCommand;
+use crate::fatal::gate::Gate;
 use crate::log::Log;
 use crate::position::Position;
 use crate::proposals::frame;
 use crate::proposals::frame::{Frame, Origin};
 use crate::proposals::waiting::{Proposal, Waiter};
 use crate::shared::{Answered, Shared};
-use crate::snapshot::Install;
+use crate::snapshot::{self, Install, SnapshotOffer};
 use crate::state_machine::{CommittedEntry, StateMachine};
 
 /// The index up to which the apply thread may go. A level, not a queue.
@@ -70,7 +81,32 @@ struct Level {
     /// True while an announced snapshot replaces the entries that are not applied yet.
     replaced: bool,
     install: Option<Install>,
+    blocked: Option<Blocked>,
     stopping: bool,
+}
+
+/// The apply thread waits before a fatal command.
+struct Blocked {
+    at: FatalCommand,
+    /// The entries up to this one have no order that lets it go on.
+    searched_index: u64,
+    /// A fetched copy of the state. It stays here until it is installed.
+    copy: Option<SnapshotOffer>,
+}
+
+impl Level {
+    fn has_entries_beyond(&self, applied: u64) -> bool {
+        !self.replaced && self.commit_index > self.blocked.as_ref().map_or(applied, |blocked| blocked.searched_index)
+    }
+
+    fn copy(&self) -> Option<&SnapshotOffer> {
+        self.blocked.as_ref()?.copy.as_ref().filter(|_| !self.replaced)
+    }
+
+    fn wants_state(&self, index: u64) -> bool {
+        let waiting = self.blocked.as_ref().filter(|blocked| blocked.copy.is_none() && !self.replaced);
+        waiting.is_some_and(|blocked| (blocked.at.index..=self.commit_index).contains(&index))
+    }
 }
 
 /// Work for the apply thread.
@@ -78,6 +114,7 @@ enum Work {
     /// Apply entries up to this index.
     Apply(u64),
     Install(Install),
+    ReplaceState(SnapshotOffer),
 }
 
 impl ApplySignal {
@@ -115,6 +152,48 @@ impl ApplySignal {
         is_idle
     }
 
+    pub(crate) fn commit_index(&self) -> u64 {
+        self.state.lock().commit_index
+    }
+
+    /// Returns the command before which the apply thread waits.
+    pub(crate) fn blocked_at(&self) -> Option<FatalCommand> {
+        self.state.lock().blocked.as_ref().map(|blocked| blocked.at)
+    }
+
+    /// Returns whether a copy of the state with this applied index would end that wait. The log must
+    /// reach as far as the copy, because the log stays.
+    pub(crate) fn wants_state(&self, index: u64) -> bool {
+        self.state.lock().wants_state(index)
+    }
+
+    /// Has such a copy installed, or removes it if it is no longer wanted.
+    pub(crate) fn replace_state(&self, copy: SnapshotOffer) {
+        let mut level = self.state.lock();
+        let is_wanted = level.wants_state(copy.at.index);
+        match level.blocked.as_mut().filter(|_| is_wanted) {
+            Some(blocked) => blocked.copy = Some(copy),
+            None => snapshot::remove(&copy.path),
+        }
+        self.bell.notify_one();
+    }
+
+    fn searched_index(&self) -> Option<u64> {
+        self.state.lock().blocked.as_ref().map(|blocked| blocked.searched_index)
+    }
+
+    fn block(&self, at: FatalCommand, searched_index: u64) {
+        let mut level = self.state.lock();
+        let copy = level.blocked.take().and_then(|blocked| blocked.copy);
+        level.blocked = Some(Blocked { at, searched_index, copy });
+    }
+
+    fn unblock(&self) {
+        if let Some(copy) = self.state.lock().blocked.take().and_then(|blocked| blocked.copy) {
+            snapshot::remove(&copy.path);
+        }
+    }
+
     pub(crate) fn stop(&self) {
         self.state.lock().stopping = true;
         self.bell.notify_one();
@@ -132,7 +211,10 @@ impl ApplySignal {
                 level.commit_index = level.commit_index.max(install.at.index);
                 return Some(Work::Install(install));
             }
-            if level.commit_index > applied && !level.replaced {
+            if let Some(copy) = level.copy() {
+                return Some(Work::ReplaceState(copy.clone()));
+            }
+            if level.has_entries_beyond(applied) {
                 return Some(Work::Apply(level.commit_index));
             }
             self.bell.wait(&mut level);
@@ -144,13 +226,16 @@ impl ApplySignal {
     #[cfg(test)]
     pub(crate) fn is_idle(&self, applied: u64) -> bool {
         let level = self.state.lock();
-        level.install.is_none() && (level.replaced || level.commit_index <= applied)
+        level.install.is_none() && level.copy().is_none() && !level.has_entries_beyond(applied)
     }
 }
 
 /// State of the apply thread.
 pub(crate) struct Applier<S: StateMachine> {
     pub(crate) state_machine: S,
+    pub(crate) gate: Gate,
+    /// The tenants whose orders were found for the entry at which this thread is blocked.
+    pub(crate) to_skip: BTreeSet<TenantId>,
     pub(crate) log: Arc<Log>,
     pub(crate) shared: Arc<Shared<S::Reply>>,
     pub(crate) signal: Arc<ApplySignal>,
@@ -202,7 +287,7 @@ impl<S: StateMachine> ApplyHere for Mutex<Applier<S>> {
             return Ok(None);
         }
         let mut progress = ApplyNotice::Applied;
-        while applier.applied() < commit_index {
+        while applier.applied() < commit_index && applier.signal.blocked_at().is_none() {
             applier.work(Work::Apply(commit_index), &mut |made| {
                 if matches!(made, ApplyNotice::Durable) {
                     progress = made;
@@ -225,15 +310,24 @@ impl<S: StateMachine> Applier<S> {
                 self.install(install)?;
                 notify(ApplyNotice::Installed);
             }
+            Work::ReplaceState(copy) => {
+                self.switch_state(&copy.path, copy.at)?;
+                self.publish_switch(copy.at);
+                notify(ApplyNotice::Durable);
+            }
             Work::Apply(commit_index) => {
                 let applied = self.applied();
                 if commit_index <= applied {
                     // Raft's thread has applied them meanwhile.
                     return Ok(());
                 }
+                if self.gate.fatal_at(applied + 1).next().is_some() {
+                    return self.pass_fatal_entry(commit_index, notify);
+                }
+                let end = self.gate.end_of_batch(applied + 1).min(commit_index + 1);
                 // `None` if a snapshot was announced meanwhile and has replaced the entries in the
                 // log.
-                if let Some(entries) = self.log.entries_between(applied + 1, commit_index + 1, self.apply_bytes_max)? {
+                if let Some(entries) = self.log.entries_between(applied + 1, end, self.apply_bytes_max)? {
                     let mut rest = entries;
                     while !rest.is_empty() {
                         let applied = self.apply(&rest)?;
@@ -246,6 +340,38 @@ impl<S: StateMachine> Applier<S> {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Applies the next entry if the log has orders to skip its fatal commands, and blocks otherwise.
+    fn pass_fatal_entry(&mut self, commit_index: u64, notify: &mut impl FnMut(ApplyNotice)) -> Result<(), Fault> {
+        let index = self.applied() + 1;
+        let mut searched = self.signal.searched_index().unwrap_or_else(|| {
+            self.gate.announce(index);
+            self.to_skip.clear();
+            index
+        });
+        while searched < commit_index {
+            let later = self.log.entries_between(searched + 1, commit_index + 1, self.apply_bytes_max)?;
+            let Some(later) = later else { return Ok(()) };
+            for entry in later {
+                let order = decode(&entry)?.commands.first().and_then(StopOrder::decode);
+                self.to_skip.extend(order.filter(|of| of.skips && of.index == index).map(|order| order.tenant));
+                searched = entry.index;
+            }
+        }
+        if let Some(fatal) = self.gate.fatal_at(index).find(|fatal| !self.to_skip.contains(&fatal.tenant)) {
+            self.signal.block(fatal, searched);
+            return Ok(());
+        }
+        let Some(entry) = self.log.entries_between(index, index + 1, self.apply_bytes_max)? else { return Ok(()) };
+        self.signal.unblock();
+        self.to_skip.iter().for_each(|tenant| self.state_machine.skip_from_next_entry(*tenant));
+        self.apply(&entry)?;
+        // So the next start does not depend on the record of deaths.
+        let durable = self.state_machine.flush()?;
+        self.publish_durable(durable);
+        notify(ApplyNotice::Durable);
         Ok(())
     }
 
@@ -284,7 +410,8 @@ impl<S: StateMachine> Applier<S> {
             committed.push(CommittedEntry { index: at.index, commands, wanted });
         }
         let began = Instant::now();
-        let replies = self.state_machine.apply(committed)?;
+        let first = self.applied() + 1;
+        let replies = self.gate.watch(first..first + entries.len() as u64, || self.state_machine.apply(committed))?;
         places.truncate(replies.len());
         let last = places.last().expect("one entry at least is applied").0.index;
         let took = began.elapsed();
@@ -361,19 +488,28 @@ impl<S: StateMachine> Applier<S> {
 
     /// Replaces the state by the snapshot, and lets the log begin after it.
     fn install(&mut self, Install { at, conf, path }: Install) -> Result<(), Fault> {
-        let applied = at.index;
-        self.state_machine.install(&path, applied)?;
-        assert_eq!(self.state_machine.applied_index(), applied, "a snapshot is what it was offered as");
-        assert_eq!(self.state_machine.durable_index()?, applied, "a snapshot is durable");
+        self.switch_state(&path, at)?;
         self.log.store().finish_install(at, &conf)?;
-        self.shared.status.applied_index.store(applied, Ordering::Release);
-        self.shared.status.durable_index.store(applied, Ordering::Release);
+        self.publish_switch(at);
+        Ok(())
+    }
+
+    fn switch_state(&mut self, copy: &Path, at: Position) -> Result<(), Fault> {
+        self.state_machine.install(copy, at.index)?;
+        assert_eq!(self.state_machine.applied_index(), at.index, "a snapshot is what it was offered as");
+        assert_eq!(self.state_machine.durable_index()?, at.index, "a snapshot is durable");
+        Ok(())
+    }
+
+    fn publish_switch(&mut self, at: Position) {
+        self.shared.status.applied_index.store(at.index, Ordering::Release);
+        self.shared.status.durable_index.store(at.index, Ordering::Release);
+        self.signal.unblock();
         self.probed_bytes = 0;
         self.term = self.term.max(at.term);
         // Nobody can tell which of these commands the snapshot contains.
         self.shared.refuse(self.shared.waiting.take_all(), ProposeError::Dropped);
         tracing::info!(index = at.index, term = at.term, "installed a snapshot");
-        Ok(())
     }
 
     /// Returns whether the durable index has grown, so that the log can be truncated.

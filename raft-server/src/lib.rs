@@ -62,6 +62,7 @@
 //! | `log` | entries on disk and in memory |
 //! | `proposals` | commands on their way |
 //! | `state_machine`, `snapshot`, `position` | the replicated state, its copies, log positions |
+//! | `fatal` | commands that end members |
 //! | `config`, `error`, `metrics` | settings, errors, counters |
 //! | `threads` | tools with which threads and tasks wake each other |
 //!
@@ -75,6 +76,7 @@ mod apply_thread;
 mod config;
 mod error;
 mod event;
+mod fatal;
 mod handle;
 mod health;
 mod log;
@@ -99,6 +101,8 @@ pub mod transport;
 pub use crate::config::{Config, FaultHandler};
 pub use crate::error::{ChangeError, MemberFault, ProposeError, ReadError, StartError};
 pub use crate::event::MembersChange;
+#[doc(hidden)]
+pub use crate::fatal::{DeathRecord, Tenants, Working};
 pub use crate::handle::{Handle, Status};
 pub use crate::log::{Appended, BOOTSTRAP_INDEX, EngineLog, LogStore, LogWrite, MemoryLog, Recovered};
 pub use crate::metrics::{

@@ -45,6 +45,9 @@ pub(crate) const IDLE_TICKS: usize = 600;
 /// member may have restarted. A member that is fetching it ignores the repeated offer.
 pub(crate) const OFFER_TICKS: usize = 20;
 
+/// Context of an offer to a blocked member, which replaces its state and keeps its log.
+pub(crate) const STATE_ONLY: &[u8] = b"s";
+
 /// Factor for the bytes that the log keeps while a snapshot is offered. See the module's essay.
 pub(crate) const KEPT_FOR_SNAPSHOT: u64 = 8;
 

@@ -17,6 +17,7 @@ use crate::apply_thread::{Applier, ApplyHere, ApplySignal};
 use crate::config::{Config, FaultHandler};
 use crate::error::{MemberFault, StartError};
 use crate::event::NodeEvent;
+use crate::fatal::gate::Gate;
 use crate::handle::{Handle, HandleLimits};
 use crate::health::Health;
 use crate::log::{BOOTSTRAP_INDEX, EngineLog, Log, LogStore, LogWrite, RaftStorage, Recovered};
@@ -208,6 +209,8 @@ pub(crate) fn assemble<S: StateMachine>(
         leads_term: None,
         commits: Default::default(),
         health: Health::new(config.election_timeout_ticks),
+        tenants: state_machine.tenants(),
+        inquiry: Default::default(),
         probe: None,
         snapshots: Snapshots {
             snapshotter,
@@ -225,6 +228,8 @@ pub(crate) fn assemble<S: StateMachine>(
     };
     node.set_conf(conf);
     let applier = Applier {
+        gate: Gate(state_machine.tenants()),
+        to_skip: Default::default(),
         state_machine,
         log: Arc::clone(&log),
         shared: Arc::clone(&shared),

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tenure_storage::Fault;
+use tenure_storage::{Fault, TenantId};
 
+use crate::fatal::Tenants;
 use crate::snapshot::Snapshotter;
 
 /// One committed raft entry as the state machine sees it: its index, and the commands batched in
@@ -74,4 +75,14 @@ pub trait StateMachine: Send + 'static {
     /// Same as [`StateMachine::apply`]. A directory that does not contain what was offered is
     /// refused before anything is replaced.
     fn install(&mut self, dir: &Path, index: u64) -> Result<(), Fault>;
+
+    /// Internal. With `None`, a command that ends the member does so at every start.
+    #[doc(hidden)]
+    fn tenants(&self) -> Option<Arc<dyn Tenants>> {
+        None
+    }
+
+    /// Internal. Skips the tenant's commands from the next entry on, up to the order that says so.
+    #[doc(hidden)]
+    fn skip_from_next_entry(&mut self, _: TenantId) {}
 }

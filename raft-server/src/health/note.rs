@@ -9,6 +9,8 @@ pub(crate) struct Note {
     pub(crate) is_forwarding: bool,
     /// From the leader: it writes or verifies the snapshot that this follower needs.
     pub(crate) is_making_snapshot: bool,
+    /// See [`Report`](crate::fatal::verdict::Report).
+    pub(crate) is_applied_elsewhere: bool,
 }
 
 impl Note {
@@ -16,6 +18,7 @@ impl Note {
     const SLOW: u64 = 2;
     const FORWARDING: u64 = 4;
     const MAKING_SNAPSHOT: u64 = 8;
+    const APPLIED_ELSEWHERE: u64 = 16;
 
     pub(crate) fn encode(self) -> u64 {
         let bit = |is_set: bool, bit: u64| if is_set { bit } else { 0 };
@@ -23,6 +26,7 @@ impl Note {
             | bit(self.is_slow, Note::SLOW)
             | bit(self.is_forwarding, Note::FORWARDING)
             | bit(self.is_making_snapshot, Note::MAKING_SNAPSHOT)
+            | bit(self.is_applied_elsewhere, Note::APPLIED_ELSEWHERE)
     }
 
     /// `None`: the message has no note, as those of read rounds and of version 0.2.0.
@@ -31,6 +35,7 @@ impl Note {
             is_slow: bits & Note::SLOW != 0,
             is_forwarding: bits & Note::FORWARDING != 0,
             is_making_snapshot: bits & Note::MAKING_SNAPSHOT != 0,
+            is_applied_elsewhere: bits & Note::APPLIED_ELSEWHERE != 0,
         };
         (bits & Note::PRESENT != 0).then_some(note)
     }

@@ -125,6 +125,7 @@ impl<R: Send + 'static> Node<R> {
             self.send_again();
         }
         self.watch_health();
+        self.help_blocked_members();
         self.offer_snapshots();
         self.publish_progress();
         // A leader keeps what a member still lacks, up to the size of the cache.

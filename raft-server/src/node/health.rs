@@ -123,10 +123,9 @@ impl<R: Send + 'static> Node<R> {
             let is_making_snapshot = self.snapshots.making
                 && !self.snapshots.has_failed
                 && self.raw.raft.prs().get(message.to).is_some_and(is_late);
-            message.reject_hint =
-                Note { is_making_snapshot, ..self.health.leader_note(&self.conf.state.voters) }.encode();
+            self.add_report(message, Note { is_making_snapshot, ..self.health.leader_note(&self.conf.state.voters) });
         } else if message.msg_type == MessageType::MsgHeartbeatResponse {
-            message.reject_hint = self.health.follower_note(self.raw.raft.term).encode();
+            self.add_report(message, self.health.follower_note(self.raw.raft.term));
         }
     }
 
@@ -135,10 +134,14 @@ impl<R: Send + 'static> Node<R> {
         let (note, is_current) = (Note::decode(message.reject_hint), message.term >= self.raw.raft.term);
         if let Some(note) = note.filter(|_| is_current && message.msg_type == MessageType::MsgHeartbeat) {
             self.health.on_leader_note(note);
+            self.read_report(message, note);
         }
         let is_member = || self.raw.raft.prs().get(message.from).is_some();
         if message.msg_type == MessageType::MsgHeartbeatResponse && is_current && self.is_leader() && is_member() {
             self.health.on_follower_note(message.from, note);
+            if let Some(note) = note {
+                self.read_report(message, note);
+            }
         }
     }
 }

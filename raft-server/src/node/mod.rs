@@ -53,6 +53,7 @@
 
 mod commit;
 mod event_loop;
+mod fatal;
 mod health;
 mod members;
 mod messages;

@@ -21,7 +21,11 @@ impl<R: Send + 'static> Node<R> {
         if self.snapshots.installing.is_some() || self.snapshots.fetched.is_some() || self.append_paused() {
             return;
         }
-        if at.index <= self.raw.raft.raft_log.committed {
+        if message.context == snapshot::STATE_ONLY {
+            if !self.apply.wants_state(at.index) {
+                return;
+            }
+        } else if at.index <= self.raw.raft.raft_log.committed {
             // There is nothing to fetch. Raft tells the sender so.
             return self.step(*message);
         }
@@ -53,6 +57,9 @@ impl<R: Send + 'static> Node<R> {
             return;
         }
         self.snapshots.part = None;
+        if message.context == snapshot::STATE_ONLY {
+            return self.apply.replace_state(offer);
+        }
         self.snapshots.fetched = Some(offer);
         self.step(*message);
         if self.raw.raft.raft_log.unstable_snapshot().is_none()
@@ -66,8 +73,8 @@ impl<R: Send + 'static> Node<R> {
     /// Offers the snapshot again to members that have not answered, and removes it once nobody
     /// needs it.
     pub(super) fn offer_snapshots(&mut self) {
-        let committed = self.raw.raft.raft_log.committed;
-        if let Some((_, part)) = self.snapshots.part.take_if(|(index, _)| *index <= committed) {
+        let reached = self.apply.blocked_at().map_or(self.raw.raft.raft_log.committed, |fatal| fatal.index - 1);
+        if let Some((_, part)) = self.snapshots.part.take_if(|(index, _)| *index <= reached) {
             // The member caught up without it.
             snapshot::remove(&part);
         }

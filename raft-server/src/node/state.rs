@@ -14,6 +14,8 @@ use crate::apply_thread::{ApplyHere, ApplySignal};
 use crate::config::Config;
 use crate::error::ReadError;
 use crate::event::NodeEvent;
+use crate::fatal::Tenants;
+use crate::fatal::verdict::Inquiry;
 use crate::health::Health;
 use crate::log::{Log, LogWrite, RaftStorage};
 use crate::log_thread::WriteQueue;
@@ -66,6 +68,8 @@ pub(crate) struct Node<R> {
     pub(crate) leads_term: Option<u64>,
     pub(crate) commits: Commits,
     pub(crate) health: Health,
+    pub(crate) tenants: Option<Arc<dyn Tenants>>,
+    pub(crate) inquiry: Inquiry,
     /// This member's own read, which waits for as long as it has a receiver.
     pub(crate) probe: Option<oneshot::Receiver<Result<u64, ReadError>>>,
     pub(crate) snapshots: Snapshots,

@@ -23,6 +23,7 @@ use raft::eraftpb::Entry;
 use tenure_storage::{Engine as _, Fault, MemoryEngine};
 
 use super::bug::Bug;
+use super::planted::Weakness;
 use crate::MemoryLog;
 use crate::log::{Appended, LogStore, LogWrite, Recovered};
 use crate::position::{Conf, Position};
@@ -34,6 +35,8 @@ pub(super) struct Disk {
     pub(super) snapshots: PathBuf,
     /// True if the state's files have a flipped bit, which only copies of them show.
     pub(super) is_rotten: Arc<AtomicBool>,
+    pub(super) death_record: PathBuf,
+    pub(super) weakness: Arc<Mutex<Weakness>>,
 }
 
 impl Disk {
@@ -44,6 +47,8 @@ impl Disk {
             engine: Arc::new(MemoryEngine::new()),
             snapshots: dir.join(format!("m{id}")),
             is_rotten: Arc::default(),
+            death_record: dir.join(format!("deaths-of-m{id}")),
+            weakness: Arc::default(),
         }
     }
 

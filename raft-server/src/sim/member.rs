@@ -10,10 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_storage::{Fault, MemoryEngine, NoObserver, Outcome, StateMachine as Storage, Store, TenantId};
+use tenure_storage::{Fault, MemoryEngine, Outcome, StateMachine as Storage, Store, TenantId};
 
 use super::bug::Bug;
 use super::disk::{Disk, rot};
+use super::planted::Planted;
 use crate::health::Note;
 use crate::log_thread::{self, QueuedWrites, Written};
 use crate::position::Conf;
@@ -22,7 +23,7 @@ use crate::snapshot::SnapshotOffer;
 use crate::start::{Assembled, assemble};
 use crate::transport::directory::{Directory, MemberList};
 use crate::transport::{PeerMessage, SendFromAnywhere, Transport};
-use crate::{CommittedEntry, Config, Handle, LogStore, Snapshotter, StateMachine};
+use crate::{CommittedEntry, Config, Handle, LogStore, Snapshotter, StateMachine, Tenants};
 
 /// Everything that a member sent, until the world takes it.
 #[derive(Default)]
@@ -64,6 +65,7 @@ impl SendFromAnywhere for SimTransport {
 /// The state machine: storage, as raft-server drives it.
 pub(super) struct SimMachine {
     storage: Storage<MemoryEngine>,
+    planted: Arc<Planted>,
     tenant: TenantId,
     bug: Bug,
     rounds: u64,
@@ -115,12 +117,20 @@ impl StateMachine for SimMachine {
         }
         let (entries, wanted): (Vec<_>, Vec<_>) =
             entries.into_iter().map(|entry| ((entry.index, entry.commands), entry.wanted)).unzip();
-        let outcomes = self.storage.apply(entries)?;
+        let outcomes = self.planted.unless_aborted(|| self.storage.apply(entries))?;
         self.publish();
         let replies = outcomes.into_iter().zip(wanted).map(|(of_entry, wanted)| {
             of_entry.into_iter().zip(wanted).map(|(outcome, is_wanted)| is_wanted.then_some(outcome)).collect()
         });
         Ok(replies.collect())
+    }
+
+    fn tenants(&self) -> Option<Arc<dyn Tenants>> {
+        Some(self.planted.clone())
+    }
+
+    fn skip_from_next_entry(&mut self, tenant: TenantId) {
+        self.storage.skip_from_next_entry(tenant);
     }
 
     fn durable_index(&self) -> Result<u64, Fault> {
@@ -201,7 +211,8 @@ impl Life {
         round_trip: Option<Duration>,
     ) -> Self {
         let sent = Arc::new(Mutex::new(Sent::default()));
-        let storage = Storage::open(Arc::clone(&disk.engine), Arc::new(NoObserver)).expect("memory opens");
+        let planted = Arc::new(Planted::new(&disk.death_record, Arc::clone(&disk.weakness)));
+        let storage = Storage::open(Arc::clone(&disk.engine), planted.clone()).expect("memory opens");
         let store = storage.store();
         let revisions = Revisions::default();
         let mut directory = Directory::default();
@@ -209,6 +220,7 @@ impl Life {
         let directory = Arc::new(Mutex::new(directory));
         let machine = SimMachine {
             storage,
+            planted,
             tenant,
             bug,
             rounds: 0,

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use super::disk::Cut;
 use super::member::Life;
 use super::world::FAR_ROUND_TRIP;
-use super::{Bug, Run, Violation, World, run, sickness};
+use super::{Bug, Run, Violation, World, fatal, run, sickness};
 use crate::event::MembersChange;
 use crate::transport::PeerMessage;
 
@@ -71,7 +71,8 @@ fn no_seed_breaks_a_promise() {
                     if seed >= last {
                         return;
                     }
-                    match run_sick(seed, Bug::None).and_then(|_| run_in_scratch(seed, Bug::None)) {
+                    let ran = run_sick(seed, Bug::None).and_then(|_| in_scratch(|dir| fatal::run(seed, dir)));
+                    match ran.and_then(|_| run_in_scratch(seed, Bug::None)) {
                         Ok(run) => acknowledged.fetch_add(run.acknowledged as u64, Ordering::Relaxed),
                         Err(violation) => panic!("{violation:?}: make sim FIRST={seed} SEEDS=1"),
                     };

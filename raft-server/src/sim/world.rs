@@ -18,6 +18,7 @@ use super::bug::Bug;
 use super::check::{Survivor, Write, check};
 use super::disk::{Cut, Disk, rot};
 use super::member::Life;
+use super::planted::is_death;
 use super::violation::Violation;
 use super::watcher::Watcher;
 use crate::event::{MembersChange, NodeEvent};
@@ -130,7 +131,7 @@ pub(super) struct World {
     writes: Vec<Write>,
     writing: Vec<Writing>,
     pub(super) reading: Vec<Reading>,
-    unheard: Vec<PendingProposal<Outcome>>,
+    pub(super) unheard: Vec<PendingProposal<Outcome>>,
     watchers: Vec<Watcher>,
     /// True if members and messages are fast in comparison with the clocks in this run. Then an
     /// exchange of many messages fits between two ticks. For example, one side of a partition
@@ -150,7 +151,7 @@ pub(super) struct World {
 }
 
 impl World {
-    fn drawn(seed: u64, bug: Bug, dir: &Path) -> Self {
+    pub(super) fn drawn(seed: u64, bug: Bug, dir: &Path) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let quick = rng.random_bool(0.5);
         let all = rng.random_bool(0.25);
@@ -269,7 +270,7 @@ impl World {
     }
 
     /// Draws one thing that could happen, and does it.
-    fn step(&mut self) -> Result<(), Violation> {
+    pub(super) fn step(&mut self) -> Result<(), Violation> {
         let alive = self.alive();
         let Some(id) = self.pick(&alive) else {
             self.restart_one();
@@ -410,7 +411,7 @@ impl World {
     /// Ends the life of a member after a fault, which is a loss of power or a panic.
     fn unless_lost(&mut self, id: u64, done: Result<(), Fault>) {
         if let Err(fault) = done {
-            assert!(self.disks[&id].log.is_cut(), "memory has no faults: {fault}");
+            assert!(self.disks[&id].log.is_cut() || is_death(&fault), "memory has no faults: {fault}");
             self.lose(id);
         }
     }
@@ -593,7 +594,7 @@ impl World {
     }
 
     /// Checks the answers that clients got.
-    fn collect(&mut self) -> Result<(), Violation> {
+    pub(super) fn collect(&mut self) -> Result<(), Violation> {
         let mut still = Vec::new();
         let mut writing = std::mem::take(&mut self.writing);
         // Reads come first: one that is answered in this step must not be compared with a write of
@@ -822,6 +823,11 @@ impl World {
             let ticked = if ticking.contains(&id) { life.tick() } else { Ok(()) };
             match ticked.and_then(|()| life.work_off()) {
                 Ok(()) => self.announce(id),
+                Err(fault) if is_death(&fault) => {
+                    self.collect()?;
+                    self.lose(id);
+                    self.begin(id);
+                }
                 Err(fault) => {
                     assert!(fault.is_damage(), "memory has no other faults: {fault}");
                     self.damaged.insert(id);
@@ -853,7 +859,7 @@ impl World {
 
     /// Returns the members of the leader's group, learners too, if all have applied everything in
     /// the leader's log.
-    fn agreeing(&self) -> Option<Vec<Survivor>> {
+    pub(super) fn agreeing(&self) -> Option<Vec<Survivor>> {
         let leaders = self.lives.values().filter(|life| life.handle().status().is_leader);
         // A leader of an earlier term has not heard yet that it was removed.
         let leader = leaders.max_by_key(|life| life.handle().status().term)?;
