@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tenure_storage::engine::Reader;
 use tenure_storage::{Capture, Fault, LeaseChange, Pieces, Revision, TenantId};
@@ -28,6 +29,9 @@ const WAITING_MAX: usize = 32;
 /// What reading one pack costs a restore, in bytes of changes. A small tenant is copied after 170
 /// packs at the latest, so that its restore makes fewer than 500 requests.
 const PACK_COST_BYTES: u64 = 192 << 10;
+
+/// Pause before a tenant with an undecodable row is copied again. A compaction may remove the row.
+const UNDECODABLE_PAUSE: Duration = Duration::from_secs(600);
 
 /// A tenant as it was in a second, and a later capture that has its keys.
 pub(super) struct PastState<V> {
@@ -123,7 +127,8 @@ impl<L: Leader> Copies<L> {
                 || (now_seconds - copy.seconds).abs() >= seconds_max
                 || (has_changed && is_far)
         };
-        let idle = || known.tenants.values().filter(|tracked| tracked.copying.is_none());
+        let rests = |id: u32| known.undecodable.get(&TenantId(id)).is_some_and(|at| at.elapsed() < UNDECODABLE_PAUSE);
+        let idle = || known.tenants.values().filter(|tracked| tracked.copying.is_none() && !rests(tracked.listed.id));
         let optional = idle().filter(is_worth_it).take(WAITING_MAX.saturating_sub(self.running.len()));
         idle()
             .filter(|tracked| tracked.copy.is_err())
@@ -148,7 +153,13 @@ impl<L: Leader> Copies<L> {
         let (session, turns) = (Arc::clone(&self.session), Arc::clone(&self.turns));
         tenure_tasks::spawn_in(&mut self.running, "backup-copy", async move {
             let _turn = turns.acquire().await;
-            let written = write(&session, state, name, salt).await;
+            let written = match write(&session, state, name, salt).await {
+                Err(WriteError::Undecodable(_)) => Ok(None),
+                written => written,
+            };
+            if matches!(written, Ok(Some(_))) {
+                session.known.lock().undecodable.remove(&TenantId(tenant));
+            }
             if let Some(tracked) = session.known.lock().tenants.get_mut(&tenant) {
                 tracked.copying.take_if(|copying| *copying == number);
                 let needed = tracked.copy.map_or_else(|uncopied| uncopied.number, |(copy, _)| copy.number);
@@ -184,7 +195,7 @@ async fn write<L: Leader>(
     salt: Salt,
 ) -> Result<Option<u64>, WriteError> {
     let (folder, id) = (&session.folder, state.id);
-    let opened = session.leader.read(id, move || {
+    let opened = session.read(id, move || {
         let Some(now) = state.capture.tenant(id)?.filter(|now| now.reclaimed_revision <= copy.revision) else {
             return Ok(None);
         };
@@ -194,7 +205,7 @@ async fn write<L: Leader>(
         }
         Ok(Some((state.capture.changes(id, (Revision::default(), copy.revision), mark.compact_revision)?, mark)))
     });
-    let Some((mut pieces, mark)) = opened.await.map_err(WriteError::Cell)? else { return Ok(None) };
+    let Some((mut pieces, mark)) = opened.await? else { return Ok(None) };
     if !session.confirm_salt(copy.tenant, Some(salt)).await? {
         return Ok(None);
     }
@@ -206,13 +217,13 @@ async fn write<L: Leader>(
     let (mut marks, mut bytes) = (vec![mark], 0);
     for number in 0.. {
         let (key, mut segment) = (Arc::clone(&key), Segment { marks: std::mem::take(&mut marks), pieces: Vec::new() });
-        let read = session.leader.read(id, move || {
+        let read = session.read(id, move || {
             next_segment(&mut pieces, &mut segment, bytes_max)?;
             let part = CopyPart { copy, number, is_last: pieces.is_none(), ..CopyPart::default() };
             let content = [&[VERSION][..], &seal(&key, &part.label(), &segment)].concat();
             Ok((CopyPart { bytes: content.len() as u64, checksum: crc32fast::hash(&content), ..part }, content, pieces))
         });
-        let (part, content, rest) = read.await.map_err(WriteError::Cell)?;
+        let (part, content, rest) = read.await?;
         folder.put(&part.place(), content.into()).await?;
         session.keeper.count(part.bytes);
         (bytes, pieces) = (bytes + part.bytes, rest);

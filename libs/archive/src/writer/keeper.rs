@@ -109,6 +109,8 @@ pub(super) struct Known {
     /// The objects that the store has failed to return, each with the error. One leaves this list
     /// only when it is read as a whole, or is gone.
     pub(super) unreadable: Vec<(Needed, String)>,
+    /// The tenants with a row that cannot be decoded, each with the time of the last attempt.
+    pub(super) undecodable: BTreeMap<TenantId, Instant>,
     /// The last of the packed hours that was searched for objects to delete.
     pub(super) swept_hour: String,
     /// When the last attempt to delete objects has ended, if the store has refused some.
@@ -116,6 +118,21 @@ pub(super) struct Known {
 }
 
 impl Known {
+    /// Returns the problem of the tenants that exist, and have a row that cannot be decoded.
+    fn undecodable_problem(&self) -> Option<String> {
+        let listed = self.undecodable.keys().filter_map(|id| Some(&self.tenants.get(&id.0)?.listed));
+        let names: Vec<&str> = listed.filter(|listed| !listed.is_gone()).map(|listed| &*listed.name).collect();
+        let problem = format!("{names:?} cannot be copied, because a row cannot be decoded: see stopped-tenant.md");
+        (!names.is_empty()).then_some(problem)
+    }
+
+    /// Returns whether a tenant that has ended is copied, or never can be. `None`: it is not listed.
+    fn is_done_with(&self, tenant: TenantId) -> Option<bool> {
+        let tracked = self.tenants.get(&tenant.0)?;
+        let needs_no_copy = tracked.copy.is_ok() || self.undecodable.contains_key(&tenant);
+        Some(tracked.listed.is_gone() && needs_no_copy && tracked.copying.is_none())
+    }
+
     /// Returns whether a listing might leave out the next object, if that ends at this second and
     /// is no pack. That is so when the clock has gone back into an earlier hour.
     pub(super) fn would_hide(&self, until: i64) -> bool {
@@ -296,6 +313,7 @@ impl<V: Reader> Keeper<V> {
             let lost = (lost > 0).then(|| format!("the store has lost or damaged objects, so {lost} tenants cannot be restored until those are written again"));
             let unreadable = known.unreadable.first().map(|(_, error)| format!("read the backup: {error}"));
             status.problem = status.problem.or(known.check_error.clone()).or(unreadable).or(lost);
+            status.problem = status.problem.or_else(|| known.undecodable_problem());
         }
         let samples = self.samples.lock();
         let unwritten = samples.seconds.iter().find(|second| !second.is_before(end) && second.has_changes());
@@ -327,9 +345,8 @@ impl<V: Reader> Keeper<V> {
     /// Returns whether a tenant has ended in this cell, and the backup needs nothing more of it.
     pub fn has_all_of(&self, tenant: TenantId) -> bool {
         let is_left_out = self.samples.lock().now.get(&tenant).is_some_and(|sample| sample.is_left_out());
-        let is_done = |tracked: &Tracked| tracked.listed.is_gone() && tracked.copy.is_ok() && tracked.copying.is_none();
         PlantedBug::DropFirst.is_planted()
-            || self.known().is_some_and(|known| known.lock().tenants.get(&tenant.0).map_or(is_left_out, is_done))
+            || self.known().is_some_and(|known| known.lock().is_done_with(tenant).unwrap_or(is_left_out))
     }
 }
 

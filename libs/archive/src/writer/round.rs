@@ -11,12 +11,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tenure_storage::apply::SKIPPED_REVISIONS;
 use tenure_storage::{Capture, CellRecord, LeaseChange, LifeCommand, Revision, TenantId};
 use tokio::time::Instant;
 
 use super::copies::{Copies, PastState, next_segment};
 use super::keeper::{Tracked, Uncopied};
-use super::samples::{STEP_SECONDS_MAX, Samples, Second, TenantSample, TenantSamples};
+use super::samples::{STEP_SECONDS_MAX, Samples, Second, TenantSample, TenantSamples, unless_undecodable};
 use super::session::{Leader, Session, Upkeep, WriteError};
 use crate::bug::PlantedBug;
 use crate::keys::random;
@@ -33,6 +34,8 @@ pub struct BackupWriter<L: Leader> {
     /// The backup's last object is known to be this cell's past.
     is_proven: bool,
     since_catalog: usize,
+    /// The tenants whose changes since the last object cannot be decoded.
+    undecodable: BTreeSet<TenantId>,
 }
 
 /// A tenant's state from one second of the round on.
@@ -206,6 +209,13 @@ impl<V> Round<V> {
     }
 }
 
+/// Returns whether the cell has skipped commands whose changes the backup has. The tenant's revision
+/// was raised from a lower one than the backup's then, so it is ahead by less than the raise.
+fn has_gone_back(known: &Listed, sample: &TenantSample) -> bool {
+    let raise = i64::from(SKIPPED_REVISIONS);
+    (raise / 2..raise).contains(&(sample.revision - known.revision))
+}
+
 impl<L: Leader> Drop for BackupWriter<L> {
     fn drop(&mut self) {
         self.session.keeper.known.lock().take_if(|known| Arc::ptr_eq(known, &self.session.known));
@@ -216,7 +226,14 @@ impl<L: Leader> BackupWriter<L> {
     pub(super) fn new(session: Session<L>, is_proven: bool) -> Self {
         *session.keeper.known.lock() = Some(Arc::clone(&session.known));
         let (number, session) = (session.first, Arc::new(session));
-        BackupWriter { copies: Copies::new(Arc::clone(&session)), session, number, is_proven, since_catalog: 0 }
+        BackupWriter {
+            copies: Copies::new(Arc::clone(&session)),
+            session,
+            number,
+            is_proven,
+            since_catalog: 0,
+            undecodable: BTreeSet::new(),
+        }
     }
 
     pub fn upkeep(&self) -> Upkeep<L> {
@@ -245,8 +262,12 @@ impl<L: Leader> BackupWriter<L> {
         let copied = self.copies.reap();
         // Each era has a round of its own.
         while let Some(round) = self.next_round() {
-            if !self.write_round(round).await? {
-                break;
+            match self.write_round(round).await {
+                Ok(true) => {}
+                Ok(false) => break,
+                // The round is repeated, and the tenant begins anew after the changes in it.
+                Err(WriteError::Undecodable(tenant)) if self.undecodable.insert(tenant) => {}
+                Err(error) => return Err(error),
             }
         }
         copied
@@ -343,6 +364,7 @@ impl<L: Leader> BackupWriter<L> {
             }
         }
         drop(known);
+        self.undecodable.clear();
         keeper.samples.lock().drop_through(round.taken_at);
         Ok(round.is_cut)
     }
@@ -394,12 +416,14 @@ impl<L: Leader> BackupWriter<L> {
             return Ok(None);
         }
         let capture = round.capture.clone();
-        let now = self.session.leader.read(id, move || capture.tenant(id)).await.map_err(WriteError::Cell)?;
-        let Some(now) = now else { return Ok(None) };
+        let now = self.session.read(id, move || unless_undecodable(capture.tenant(id))).await?;
+        let Some(now) = now.flatten() else { return Ok(None) };
+        let readable_after = if self.undecodable.contains(&id) { i64::MAX } else { now.reclaimed_revision };
         let profile = last.sample.profile.encode();
         draft.wants_catalog |= known.as_ref().is_none_or(|known| known.profile != profile) || last.sample.has_ended();
-        let has_all_changes =
-            |known: &Listed| (now.reclaimed_revision..=first.sample.revision).contains(&known.revision);
+        let has_all_changes = |known: &Listed| {
+            (readable_after..=first.sample.revision).contains(&known.revision) && !has_gone_back(known, &last.sample)
+        };
         let continues = self.is_proven && known.as_ref().is_some_and(has_all_changes);
         let mut listed = known.unwrap_or(Listed { id: id.0, since_seconds: first.seconds, ..Listed::default() });
         if !listed.name.is_empty() && *listed.name != *first.sample.name {
@@ -413,7 +437,7 @@ impl<L: Leader> BackupWriter<L> {
         let (recorded, begun) = if continues {
             (self.continue_tenant(round, id).await?, None)
         } else {
-            let (copy, recorded) = round.begin_anew(id, now.reclaimed_revision);
+            let (copy, recorded) = round.begin_anew(id, readable_after);
             listed.last = self.number - 1;
             listed.revision = copy.sample.revision;
             (recorded, Some((copy, listed.last)))
@@ -451,7 +475,7 @@ impl<L: Leader> BackupWriter<L> {
         // The samples lack what led to the first step, so its mark needs no earlier one.
         let first = &steps[0];
         let state = round.state(id, first.seconds, first.index, &first.sample);
-        let whole = self.session.leader.read(id, move || state.whole_mark()).await.map_err(WriteError::Cell)?;
+        let whole = self.session.read(id, move || state.whole_mark()).await?;
         let marks = [whole].into_iter().chain(round.marks(id, &steps[1..], first.index));
         Ok(RecordedSeconds::new(marks.collect(), steps))
     }
@@ -478,12 +502,12 @@ impl<L: Leader> BackupWriter<L> {
             let capture = round.capture.clone();
             let key = Arc::clone(&key);
             let number = self.number;
-            let read = session.leader.read(id, move || {
+            let read = session.read(id, move || {
                 let mut pieces = if pieces.is_some() { pieces } else { capture.changes(id, range, -1)? };
                 let changed_bytes = next_segment(&mut pieces, &mut segment, bytes_max)?;
                 Ok((frame(&key, id.0, number, &segment), changed_bytes, pieces))
             });
-            let (section, changed_bytes, rest) = read.await.map_err(WriteError::Cell)?;
+            let (section, changed_bytes, rest) = read.await?;
             let row = SectionRow {
                 tenant: id.0,
                 follows: listed.last,

@@ -103,6 +103,12 @@ pub(super) struct Samples {
     bytes: usize,
 }
 
+/// Returns `None` for a row that cannot be decoded. Such a row must not cost other tenants their
+/// backup.
+pub(super) fn unless_undecodable<T>(read: Result<T, Fault>) -> Result<Option<T>, Fault> {
+    read.map(Some).or_else(|fault| if fault.is_undecodable() { Ok(None) } else { Err(fault) })
+}
+
 /// Reads what a capture shows of the tenants that have changed, or without a journal of all.
 /// `known` returns the sample of the second before.
 pub(super) fn read_second<V: Reader>(
@@ -118,13 +124,17 @@ pub(super) fn read_second<V: Reader>(
     let mut tenants = Vec::new();
     for (id, is_set) in changed {
         let known = known(id);
-        let Some(tenant) = capture.tenant(id)? else {
+        let Some(tenant) = unless_undecodable(capture.tenant(id))? else { continue };
+        let Some(tenant) = tenant else {
             tenants.extend(known.map(|_| (id, None, true)));
             continue;
         };
         let (name, profile, auth) = match known.as_ref().filter(|_| !is_set) {
             Some(known) => (Arc::clone(&known.name), Arc::clone(&known.profile), known.auth.clone()),
-            None => (tenant.name.into(), Arc::new(capture.profile(id)?), capture.auth(id)?),
+            None => {
+                let Some(profile) = unless_undecodable(capture.profile(id))? else { continue };
+                (tenant.name.into(), Arc::new(profile), capture.auth(id)?)
+            }
         };
         let (revision, compact_revision) = (tenant.revision, tenant.compact_revision);
         let sample = TenantSample {

@@ -9,6 +9,7 @@ use tenure_storage::{CellTimeline, Fault, LifeCommand, Profile, TenantId};
 use tokio::time::Instant;
 
 use super::keeper::{Keeper, Known, Uncopied};
+use super::samples::unless_undecodable;
 use crate::error::ArchiveError;
 use crate::v2::folder::{Folder, Salt};
 
@@ -58,6 +59,10 @@ pub enum WriteError {
          and repeat the latest revocations"
     )]
     Incomplete,
+    /// Internal. The next attempt goes on without what this tenant has changed.
+    #[doc(hidden)]
+    #[error("a row of the tenant with the id {0} cannot be decoded")]
+    Undecodable(TenantId),
     /// The caller begins another writer.
     #[error("the cell has begun another timeline")]
     Forked,
@@ -81,6 +86,19 @@ pub(super) struct Session<L: Leader> {
 }
 
 impl<L: Leader> Session<L> {
+    /// Reads a tenant's rows. A row that cannot be decoded is noted as this tenant's problem.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        tenant: TenantId,
+        read: impl FnOnce() -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, WriteError> {
+        let decoded = self.leader.read(tenant, || unless_undecodable(read())).await.map_err(WriteError::Cell)?;
+        decoded.ok_or_else(|| {
+            self.known.lock().undecodable.insert(tenant, Instant::now());
+            WriteError::Undecodable(tenant)
+        })
+    }
+
     /// Compares a tenant's salt in the store with the one in use, and writes that one if the store
     /// has none. Returns false if they differ. The store's salt stays then, because it opens
     /// earlier moments, and the tenant is copied again.
