@@ -80,6 +80,7 @@ test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_REL
 	$(MAKE) dist ARCHITECTURES=$(NATIVE)
 	rm -rf $(SHIPPED) && mkdir $(SHIPPED)
 	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(SHIPPED) --strip-components 1
+	! grep -q TENURE_PLANTED_BUG $(SHIPPED)/tenured
 	$(MAKE) -k -j2 release-suites release-builds
 	for program in tenured tenurectl tenure-operator; do \
 	  tar -x -O -f $(DIST)/tenure-*-linux-*.tar.gz --wildcards --no-wildcards-match-slash "*/$$program" | cmp - $(SHIPPED)/$$program \

@@ -28,6 +28,7 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use tenure_storage::profile::STOPPED_LABEL;
 use tenure_storage::{
     AccessCommand, Command, Labels, Limit, Outcome, Refusal, Reply, Rules, TenantCommand, TenantId, TenantLimits,
     TenantPhase, next_second_ms,
@@ -134,6 +135,12 @@ impl Cell {
     /// # Errors
     /// `Refusal::TenantNotFound`.
     pub async fn set_tenant_phase(&self, tenant: &Tenant, phase: TenantPhase) -> Result<(), CellError> {
+        if phase != TenantPhase::Suspended && tenant.profile().labels.contains_key(STOPPED_LABEL) {
+            tenant.check_decodable()?;
+            // First, because a label that stayed would make a later suspension look like a stop.
+            let labels = vec![(STOPPED_LABEL.to_string(), None)];
+            self.update_tenant(tenant, TenantUpdate { labels, ..TenantUpdate::default() }).await?;
+        }
         self.0.change_tenant(tenant.id(), TenantCommand::SetPhase(phase)).await.map(drop)
     }
 

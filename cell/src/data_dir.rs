@@ -7,6 +7,7 @@
 //! | `IDENTITY` | the ids of this member and cell, which never change; written after `MEMBERS` |
 //! | `DIFFERS` | why the data must not be served: it differs from that of the other members |
 //! | `DAMAGED` | the same for data that has failed a checksum while the member ran |
+//! | `DEATHS` | the commands of the log that have ended this member, in raft-server's format |
 //! | `VERIFIED` | when the last whole check of the data began, in seconds since 1970 |
 //! | `log/` | the raft log, in raft-server's format; with `--wal-dir` a link to it |
 //! | `state/` | the replicated state of all tenants, in storage's format |
@@ -287,6 +288,10 @@ impl DataDir {
     /// Returns the path of the raft log.
     pub fn log(&self) -> PathBuf {
         self.path.join(LOG)
+    }
+
+    pub(crate) fn deaths(&self) -> PathBuf {
+        self.path.join("DEATHS")
     }
 
     /// Returns the path for snapshots that are sent or received.

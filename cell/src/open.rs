@@ -52,6 +52,7 @@ use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
 use crate::member::failure::Failure;
+use crate::member::fatal_commands::watch_memory;
 use crate::member::health::LastHealth;
 use crate::member::hold::Hold;
 use crate::member::inner::Inner;
@@ -448,7 +449,9 @@ fn open_member(
     let changes = Arc::new(TenantChanges::default());
     let logins = Arc::new(Logins::new(config.users.token_ttl));
     let comparisons = Arc::new(comparisons);
+    let deaths = Arc::new(raft::DeathRecord::open(&data_dir.deaths()).map_err(Fault::from)?);
     let observer = Arc::new(CellObserver {
+        deaths: Arc::clone(&deaths),
         comparisons: Arc::clone(&comparisons),
         lessor: Arc::clone(&lessor),
         logins: Arc::clone(&logins),
@@ -471,7 +474,12 @@ fn open_member(
     };
     let open_requests = OpenRequests::default();
     let undelivered = InFlight::within(memory.results, open_requests.clone());
-    let applier = CellStateMachine { state_machine: state, undelivered };
+    let applier = CellStateMachine { state_machine: state, undelivered, deaths: Arc::clone(&deaths) };
+    let is_set_up = Arc::new(AtomicBool::new(false));
+    let (of_member, limit_bytes) = (Arc::downgrade(&is_set_up), memory.memory as u64);
+    let is_replaying = move || of_member.upgrade().is_some_and(|is_set_up| !is_set_up.load(Ordering::Acquire));
+    tenure_tasks::spawn_thread("replay-memory", move || watch_memory(&deaths, limit_bytes, is_replaying))
+        .map_err(OpenError::Threads)?;
     data_dir.adopt_layout()?;
     let (raft, server) = raft::start(memory.size_raft(raft_config), applier, peers.transport())?;
     peers.attach(&raft);
@@ -494,7 +502,7 @@ fn open_member(
         hold,
         stall: watch::Sender::new(None),
         opened_at: tokio::time::Instant::now(),
-        is_set_up: AtomicBool::new(false),
+        is_set_up,
         was_forced: config.force_new_cluster,
         leadership: raft.leadership(),
         open_requests,

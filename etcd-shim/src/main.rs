@@ -1,6 +1,10 @@
 //! The program `tenured`: reads its command line and runs a member until a signal stops it. The
 //! library does the work.
 
+mod fatal_signals;
+#[cfg(debug_assertions)]
+mod planted_bug;
+
 use std::ffi::{CStr, OsString, c_uint};
 use std::process::ExitCode;
 use std::ptr::null_mut;
@@ -101,6 +105,9 @@ fn version() -> String {
 }
 
 fn start(command_line: CommandLine) -> ExitCode {
+    fatal_signals::record_them();
+    #[cfg(debug_assertions)]
+    planted_bug::plant_if_asked();
     if let Err(error) = logging::start(&command_line.log) {
         return fail(&format!("open the log: {error}"));
     }

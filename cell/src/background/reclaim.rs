@@ -1,5 +1,7 @@
 //! One step of a reclaim on the leader, which leaves alone what the backup does not have yet.
 
+use std::sync::atomic::Ordering;
+
 use tenure_storage::limits::RECLAIM_ROWS_MAX;
 use tenure_storage::{Command, LifeCommand, Refusal, Reply, TenantId};
 
@@ -17,6 +19,13 @@ async fn propose(cell: &Inner, tenant: TenantId, command: Command) -> Result<Rep
     let retention = &cell.retention;
     let reached = retention.reached.lock().remove(&tenant);
     let reader = cell.store.reader(tenant).ok_or(Refusal::TenantNotFound)?;
+    // A step may be the command that ends members, and the replay may be about to stop the tenant.
+    if !cell.is_set_up.load(Ordering::Acquire) {
+        return Err(CellError::NoLeader);
+    }
+    if reader.profile().stopped_because().is_some() {
+        return Ok(Reply::Reclaim { more: false });
+    }
     let until = if cell.store.timeline().is_backed_up() { retention.reclaimable(tenant) } else { i64::MAX };
     let command =
         if until == i64::MAX { command } else { LifeCommand::Reclaim { until, rows_max: RECLAIM_ROWS_MAX }.into() };

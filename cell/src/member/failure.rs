@@ -13,6 +13,11 @@ use tokio::sync::watch;
 
 use crate::data_dir::DataDir;
 
+/// Logs a row that fails its tenant's reads. The member goes on, because all may have that row.
+pub(crate) fn log_undecodable(tenant: &str, fault: &Fault) {
+    tracing::error!(tenant, %fault, "a row of this tenant cannot be decoded: see docs/operations/stopped-tenant.md");
+}
+
 /// Why this member cannot go on.
 #[derive(Clone)]
 pub(crate) struct Failure {

@@ -81,7 +81,7 @@ pub(crate) struct Inner {
     pub(crate) hold: Hold,
     /// The work that this member fails at, as of the last look.
     pub(crate) stall: watch::Sender<Option<raft::Stall>>,
-    pub(crate) is_set_up: AtomicBool,
+    pub(crate) is_set_up: Arc<AtomicBool>,
     pub(crate) opened_at: Instant,
     /// This member was started with `--force-new-cluster`.
     pub(crate) was_forced: bool,
@@ -328,8 +328,11 @@ impl Inner {
         }
     }
 
-    /// Records a fault, after which this member stops, and returns it as an error.
+    /// Returns the fault of a read as an error. This member stops, unless a row is undecodable.
     pub(crate) fn report(&self, fault: Fault) -> CellError {
+        if fault.is_undecodable() {
+            return fault.into();
+        }
         self.failure.report(&fault.to_string());
         fault.into()
     }

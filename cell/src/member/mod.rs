@@ -24,6 +24,9 @@ pub(crate) mod comparisons;
 pub(crate) mod defragment;
 pub mod disk;
 pub(crate) mod failure;
+/// Internal.
+#[doc(hidden)]
+pub mod fatal_commands;
 pub(crate) mod health;
 pub(crate) mod hold;
 pub(crate) mod inner;

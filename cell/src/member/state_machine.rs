@@ -18,13 +18,14 @@ use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::Peers;
 use tenure_storage::{
     Copier, Fault, LeaseId, Membership, Observer, Outcome, Profile, RocksEngine, StateMachine, Store, TenantChange,
-    TenantId, TenantPhase,
+    TenantId, TenantPhase, TenantReader,
 };
 
 use crate::fairness::answer_bytes::{InFlight, Reservation};
 use crate::fairness::round_robin::Rotation;
 use crate::member::comparisons::Comparisons;
-use crate::member::failure::Failure;
+use crate::member::failure::{Failure, log_undecodable};
+use crate::member::fatal_commands::CellTenants;
 use crate::member::lessor::Lessor;
 use crate::member::logins::Logins;
 use crate::member::reclaim::Reclaimer;
@@ -44,6 +45,7 @@ pub(crate) struct CellStateMachine {
     pub(crate) state_machine: StateMachine<RocksEngine>,
     /// Counts the bytes of outcomes that no request has fetched yet.
     pub(crate) undelivered: InFlight,
+    pub(crate) deaths: Arc<raft::DeathRecord>,
 }
 
 /// An outcome on its way to the request that waits for it.
@@ -64,6 +66,7 @@ pub(crate) struct CellObserver {
     /// Set when the state is open. Earlier changes are then read from the state itself.
     pub(crate) store: std::sync::OnceLock<Store<RocksEngine>>,
     pub(crate) failure: Failure,
+    pub(crate) deaths: Arc<raft::DeathRecord>,
 }
 
 impl Observer for CellObserver {
@@ -102,7 +105,10 @@ impl Observer for CellObserver {
                 return self.changes.count_made();
             }
             TenantChange::Forgotten => {}
-            TenantChange::Profile => self.follow_phase(tenant),
+            TenantChange::Profile => {
+                self.follow_phase(tenant);
+                self.follow_stop(tenant);
+            }
             TenantChange::Deleted => {
                 self.lessor.forget(tenant);
                 self.changes.deleted(tenant);
@@ -128,6 +134,12 @@ impl Observer for CellObserver {
         if let Some(store) = self.store.get() {
             self.comparisons.begin((index, tenant, store.view()));
         }
+    }
+
+    fn working_for(&self, tenant: Option<TenantId>, _command: &[u8]) {
+        self.deaths.working_for(tenant);
+        #[cfg(debug_assertions)]
+        super::fatal_commands::PLANTED_BUG.get().inspect(|strike| strike(_command));
     }
 
     fn state_replaced(&self) {
@@ -185,6 +197,14 @@ impl raft::StateMachine for CellStateMachine {
     fn install(&mut self, dir: &Path, index: u64) -> Result<(), Fault> {
         self.state_machine.install(dir, index)
     }
+
+    fn tenants(&self) -> Option<Arc<dyn raft::Tenants>> {
+        Some(Arc::new(CellTenants { record: Arc::clone(&self.deaths), store: self.state_machine.store() }))
+    }
+
+    fn skip_from_next_entry(&mut self, tenant: TenantId) {
+        self.state_machine.skip_from_next_entry(tenant);
+    }
 }
 
 struct StateCopier(Copier<RocksEngine>);
@@ -206,12 +226,22 @@ impl CellObserver {
         if reader.state().usage.leases == 0 {
             return;
         }
-        match reader.leases() {
+        match leases_of(&reader) {
             Ok(leases) => {
                 leases.into_iter().for_each(|(id, ttl_seconds)| self.lessor.granted(tenant, id, ttl_seconds));
                 self.follow_phase(tenant);
             }
             Err(error) => self.failure.report(&error.to_string()),
+        }
+    }
+
+    /// Logs a stop. The reclaimer drops a stopped tenant, so any other one is given to it again.
+    fn follow_stop(&self, tenant: TenantId) {
+        let Some(reader) = self.store.get().and_then(|store| store.reader(tenant)) else { return };
+        log_if_stopped(&reader);
+        let state = reader.state();
+        if state.reclaimed_revision < state.compact_revision {
+            self.background.reclaimer.add(tenant);
         }
     }
 
@@ -222,6 +252,23 @@ impl CellObserver {
             true => self.lessor.resume(tenant),
             false => self.lessor.suspend(tenant),
         }
+    }
+}
+
+fn log_if_stopped(tenant: &TenantReader<RocksEngine>) {
+    if let Some(cause) = tenant.profile().stopped_because() {
+        tracing::error!(tenant = tenant.name(), cause, "this tenant is stopped: see docs/operations/stopped-tenant.md");
+    }
+}
+
+/// Returns a tenant's leases. If one cannot be decoded there are none, and none expires.
+fn leases_of(tenant: &TenantReader<RocksEngine>) -> Result<Vec<(LeaseId, i64)>, Fault> {
+    match tenant.leases() {
+        Err(fault) if fault.is_undecodable() => {
+            log_undecodable(tenant.name(), &fault);
+            Ok(Vec::new())
+        }
+        read => read,
     }
 }
 
@@ -237,8 +284,9 @@ pub(crate) fn load_leases(store: &Store<RocksEngine>, lessor: &Lessor) -> Result
     for (tenant, _) in store.tenants() {
         let Some(reader) = store.reader(tenant) else { continue };
         if reader.state().usage.leases > 0 {
-            leases.extend(reader.leases()?.into_iter().map(|(id, ttl_seconds)| (tenant, id, ttl_seconds)));
+            leases.extend(leases_of(&reader)?.into_iter().map(|(id, ttl_seconds)| (tenant, id, ttl_seconds)));
         }
+        log_if_stopped(&reader);
         if !do_leases_end(&reader.profile()) {
             suspended.push(tenant);
         }

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tenure_storage::limits::RECLAIM_ROWS_MAX;
+use tenure_storage::profile::UNDECODABLE;
 use tenure_storage::{
     Command, Fault, LifeCommand, Limit, Outcome, Profile, ReadError, Reply, RocksEngine, TenantId, TenantReader,
 };
@@ -20,6 +21,7 @@ use crate::error::CellError;
 use crate::fairness::answer_bytes::{InFlight, Reservation};
 use crate::fairness::limits::in_force;
 use crate::fairness::usage::TenantUse;
+use crate::member::failure::log_undecodable;
 use crate::member::inner::{Inner, TenantParts};
 
 /// Time between two looks at a reclaim that the leader does.
@@ -177,11 +179,21 @@ impl Tenant {
     /// Only if it is not known whether the command was applied, or if the caller's login is not
     /// valid. A refusal is part of the [`Outcome`].
     pub async fn propose(&self, command: Command) -> Result<Outcome, CellError> {
+        self.check_decodable()?;
         let caller = self.caller().await?;
         if let Some((per_second, used)) = self.0.cell.store.tenant_write_rate().zip(self.0.used.as_ref()) {
             used.write_within(command.quota_cost_bytes(), per_second).await?;
         }
         self.0.cell.propose_as(self.id(), caller, command).await
+    }
+
+    /// Refuses a tenant whose counters, settings or users this member cannot decode. Any command on
+    /// the data of such a tenant would end the member.
+    pub(crate) fn check_decodable(&self) -> Result<(), CellError> {
+        match self.profile().stopped_because() {
+            Some(UNDECODABLE) => Err(Fault::Corrupt { what: "row of a stopped tenant", key: Vec::new() }.into()),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Waits until another cell serves the tenant.
@@ -301,8 +313,12 @@ impl Tenant {
     }
 
     /// Records that this member cannot read its own state, and returns the fault as an error.
-    /// [`Cell::failed`](crate::Cell::failed) returns then.
+    /// [`Cell::failed`](crate::Cell::failed) returns then. A row that cannot be decoded fails only
+    /// the read, because all members may have that row.
     pub fn report(&self, fault: Fault) -> CellError {
+        if fault.is_undecodable() {
+            log_undecodable(self.name(), &fault);
+        }
         self.0.cell.report(fault)
     }
 

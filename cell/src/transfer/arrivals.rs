@@ -10,6 +10,7 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use tenure_archive::{PastEnd, batches};
 use tenure_storage::engine::Pacing;
 use tenure_storage::piece::PIECE_BYTES;
+use tenure_storage::profile::STOPPED_LABEL;
 use tenure_storage::{
     Arrival, ArrivalCommand, ArrivalRefusal, CellRecord, Command, HistoryEnd, Labels, LifeCommand, Outcome, Piece,
     Refusal, Reply, Revision, Rules, TenantId, TenantLimits, next_second_ms,
@@ -171,6 +172,8 @@ impl Cell {
         end: HistoryEnd,
         relist: bool,
     ) -> Result<Tenant, CellError> {
+        // The new tenant would take over settings that may lack its revocations.
+        self.tenant(name).as_ref().map_or(Ok(()), Tenant::check_decodable)?;
         let is_relisted = relist && self.tenant(name).is_some_and(|replaced| replaced.reader().revision() > 1);
         self.prune(id, if is_relisted { end.revision } else { end.compact_revision }, end.revision).await?;
         self.open_with(name, id, ArrivalCommand::Open { end, relist }.into()).await
@@ -238,6 +241,7 @@ impl Cell {
             && self.0.store.rules().have_timelines()
             && self.arrivals().iter().any(has_old);
         while more {
+            self.check_not_stopped(id)?;
             let step = LifeCommand::Prune { compact_revision, rows_max: PRUNE_ROWS };
             more = self.0.propose(id, step.into()).await?.result == Ok(Reply::Reclaim { more: true });
         }
@@ -306,7 +310,16 @@ impl Cell {
         self.0.store.arrivals()
     }
 
+    /// Refuses an arrival whose command has ended members. Its transfer would repeat that command.
+    fn check_not_stopped(&self, id: TenantId) -> Result<(), CellError> {
+        let is_stopped = self.arrivals().iter().any(|of| of.id == id && of.source == STOPPED_LABEL);
+        if is_stopped { Err(Refusal::from(ArrivalRefusal::OtherSource).into()) } else { Ok(()) }
+    }
+
     pub(super) async fn arrive(&self, id: TenantId, command: Command) -> Result<BegunArrival, CellError> {
+        if !matches!(command, Command::Arrival(ArrivalCommand::Cancel)) {
+            self.check_not_stopped(id)?;
+        }
         let Outcome { result, .. } = self.0.propose(id, command.admitted()).await?;
         let Reply::Arrival { id, after, began } = result? else { unreachable!("the reply to a step of an arrival") };
         Ok(BegunArrival { id, after, began })

@@ -14,6 +14,7 @@ use std::fmt::Write as _;
 
 use parking_lot::Mutex;
 use tenure_raft_server::HistogramSnapshot;
+use tenure_storage::profile::STOPPED_LABEL;
 use tenure_storage::{AlarmKind, SpaceCause, TenantId, TenantPhase};
 
 use super::text::{buckets, family};
@@ -159,6 +160,8 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
     let mut phases = [("active", 0_u64), ("read-only", 0), ("suspended", 0), ("deleting", 0)];
     let mut shown: Vec<(String, Shown)> = Vec::new();
     let mut other: Option<Shown> = None;
+    let stopped_arrivals = cell.arrivals().into_iter().filter(|arrival| arrival.source == STOPPED_LABEL);
+    let mut stopped: std::collections::BTreeSet<String> = stopped_arrivals.map(|arrival| arrival.name).collect();
     let mut others_almost_full = 0;
     let mut known = std::collections::BTreeSet::new();
     let mut counted_by_others = BTreeMap::new();
@@ -171,6 +174,7 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
             TenantPhase::Suspended => 2,
         };
         phases[phase].1 += 1;
+        stopped.extend(tenant.profile().stopped_because().map(|_| name.clone()));
         if shown.len() < shown_max && name != OTHER {
             let mut of_tenant = Shown::default();
             of_tenant.counters = of_tenant.add(&tenant, rpc_metrics, true);
@@ -191,6 +195,15 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
     family(out, "tenure_tenants", "gauge", "Tenants of the cell, by state");
     for (phase, tenants) in phases {
         let _ = writeln!(out, "tenure_tenants{{state=\"{phase}\"}} {tenants}");
+    }
+    family(
+        out,
+        "tenure_tenant_stopped",
+        "gauge",
+        "1 for each tenant that the cell has stopped, because it has met a bug",
+    );
+    for name in stopped {
+        let _ = writeln!(out, "tenure_tenant_stopped{{tenant=\"{name}\"}} 1");
     }
     let help = "Tenants without values of their own that hold more than four fifths of their quota";
     family(out, "tenure_other_tenants_almost_full", "gauge", help);

@@ -77,7 +77,7 @@ const CRATES: &[(&str, &[&str])] = &[
 const FOLDERS: [(&str, &str); 1] = [(
     "etcd-shim",
     "{main, lib} > config > builder > net > {http, admin} > metrics > service > {wire, tls, identity} \
-     > {process, proto}",
+     > {process, proto, fatal_signals, planted_bug}",
 )];
 
 /// Names that only some files of the product may use.

@@ -1,0 +1,121 @@
+//! What a member adds to raft-server's handling of commands that end members (decision 0031): the
+//! tenants' names, and the evidence for a kill for memory.
+//!
+//! The kernel's kill for memory looks like `kill -9`, and no handler runs. So a thread watches the
+//! memory while the member replays its log. No client is served then, so growth is that of `apply`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_raft_server::{DeathRecord, Tenants, Working};
+use tenure_storage::{RocksEngine, Store, TenantId};
+
+const SAMPLE_PERIOD: Duration = Duration::from_millis(5);
+
+/// A command that takes less is not to blame, however little memory is left.
+const BLAMED_BYTES_MIN: u64 = 32 << 20;
+
+/// A command that takes more is to blame, however much seems left. That is twice a command's bound.
+const BLAMED_BYTES_MAX: u64 = 512 << 20;
+
+/// Internal. Gets each command before it is applied, so that a test can plant a bug.
+#[cfg(debug_assertions)]
+pub static PLANTED_BUG: std::sync::OnceLock<fn(&[u8])> = std::sync::OnceLock::new();
+
+/// Internal. Records that the calling thread's command ends the process. For the handler of a fatal
+/// signal, which only a program may install.
+pub fn blame_this_thread() {
+    DeathRecord::blame_this_thread();
+}
+
+pub(crate) struct CellTenants {
+    pub(crate) record: Arc<DeathRecord>,
+    pub(crate) store: Store<RocksEngine>,
+}
+
+impl Tenants for CellTenants {
+    fn death_record(&self) -> &DeathRecord {
+        &self.record
+    }
+
+    fn name(&self, tenant: TenantId) -> String {
+        let arriving = || self.store.arrivals().into_iter().find(|of| of.id == tenant).map(|of| of.name);
+        let name = self.store.reader(tenant).map(|reader| reader.name().to_string()).or_else(arriving);
+        name.unwrap_or_else(|| tenant.to_string())
+    }
+
+    fn are_orders_known(&self) -> bool {
+        self.store.rules().are_contained()
+    }
+}
+
+/// Keeps the record told which command is about to exhaust `limit_bytes`, while `is_replaying`.
+pub(crate) fn watch_memory(record: &DeathRecord, limit_bytes: u64, is_replaying: impl Fn() -> bool) {
+    let (mut growth, mut blamed) = (Growth::default(), None);
+    while is_replaying() || blamed.is_some() {
+        std::thread::sleep(SAMPLE_PERIOD);
+        let now = record.working().and_then(|working| growth.sample(working, private_bytes()?, limit_bytes));
+        if now != blamed {
+            record.expect_death(now.as_ref());
+            blamed = now;
+        }
+    }
+}
+
+/// Returns the resident memory of this process that no file backs.
+fn private_bytes() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let mut pages = text.split_whitespace().skip(1).map_while(|field| field.parse::<u64>().ok());
+    let (resident, shared) = (pages.next()?, pages.next()?);
+    Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
+}
+
+/// How the memory has grown during one batch.
+#[derive(Default)]
+struct Growth {
+    first_index: u64,
+    first_bytes: u64,
+    last_bytes: u64,
+    bytes_by_tenant: BTreeMap<Option<TenantId>, u64>,
+}
+
+impl Growth {
+    /// Returns the work that has taken most of the memory that was left when its batch began.
+    fn sample(&mut self, Working { entries, tenant }: Working, bytes: u64, limit_bytes: u64) -> Option<Working> {
+        if entries.start != self.first_index {
+            *self = Growth { first_index: entries.start, first_bytes: bytes, last_bytes: bytes, ..Growth::default() };
+        }
+        let own = self.bytes_by_tenant.entry(tenant).or_default();
+        *own = (*own + bytes).saturating_sub(self.last_bytes);
+        self.last_bytes = bytes;
+        let room_bytes = limit_bytes.saturating_sub(self.first_bytes);
+        let blamed_bytes = (room_bytes / 3 * 2).clamp(BLAMED_BYTES_MIN, BLAMED_BYTES_MAX);
+        let (tenant, taken_bytes) = self.bytes_by_tenant.iter().max_by_key(|(_, bytes)| **bytes)?;
+        (*taken_bytes >= blamed_bytes).then_some(Working { entries, tenant: *tenant })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each sample has an index, a tenant and the MiB in use. Returns who is blamed at the last.
+    fn blamed(limit_mib: u64, samples: &[(u64, u32, u64)]) -> Option<u32> {
+        let (mut growth, mut blamed) = (Growth::default(), None);
+        for &(index, tenant, mib) in samples {
+            let working = Working { entries: index..index + 1, tenant: Some(TenantId(tenant)) };
+            blamed = growth.sample(working, mib << 20, limit_mib << 20);
+        }
+        Some(blamed?.tenant?.0)
+    }
+
+    #[test]
+    fn only_a_command_that_takes_the_memory_is_blamed() {
+        assert_eq!(blamed(512, &[(1, 2, 100), (1, 2, 480), (1, 3, 500)]), Some(2));
+        assert_eq!(blamed(64_000, &[(1, 2, 100), (1, 2, 700)]), Some(2));
+        assert_eq!(blamed(1_024, &[(1, 2, 100), (1, 2, 350)]), None, "a command within its bound");
+        assert_eq!(blamed(512, &[(1, 2, 505), (1, 2, 512)]), None, "a member that was full before");
+        assert_eq!(blamed(512, &[(1, 2, 100), (1, 2, 480), (2, 2, 500)]), None, "a command that has ended");
+    }
+}

@@ -1,0 +1,41 @@
+package harness
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// PlantBug restarts the member with the bug of etcd-shim/src/planted_bug.rs. Only the development
+// build has that bug, so the member runs that build even where the shipped programs are tested.
+func (m *Member) PlantBug() {
+	m.t.Helper()
+	m.Kill()
+	if target := os.Getenv("CARGO_TARGET_DIR"); target != "" {
+		m.path = existing(m.t, filepath.Join(target, "debug", "tenured"))
+	}
+	m.AddVariables("TENURE_PLANTED_BUG=1")
+	m.Start()
+}
+
+// RestartIfEnded does what systemd or a kubelet does, and does not wait for the member.
+func (m *Member) RestartIfEnded() {
+	m.t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Pid()))
+	Must(m.t, err)
+	if strings.Contains(string(status), "(zombie)") {
+		m.AwaitEnd()
+		m.Launch()
+	}
+}
+
+// IsReady tells whether the member's present process has logged its ready line.
+func (m *Member) IsReady() bool {
+	select {
+	case <-m.ready:
+		return m.log.sawReady()
+	default:
+		return false
+	}
+}
