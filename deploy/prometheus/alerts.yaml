@@ -185,6 +185,12 @@ groups:
         annotations:
           summary: "{{ $value }} tenants without metrics of their own are close to their limit on stored bytes."
           description: tenurectl top --sort stored shows the largest. Operations, "Tenants".
+      - alert: TenureTenantStopped
+        expr: max without (instance, pod) (tenure_tenant_stopped{job=~".*tenure.*"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The cell has stopped tenant {{ $labels.tenant }}, because the tenant has met a bug of Tenure.
+          description: Its data is kept, and the other tenants are served. tenurectl check names the cause. Operations, "A tenant is stopped".
       - alert: TenureTenantAlarm
         expr: max without (instance, pod) (tenure_tenant_alarms{job=~".*tenure.*"}) > 0
         labels: {severity: critical}

@@ -69,6 +69,7 @@ reasons! {
         "A control plane of Kamaji has another prefix or user than the tenant's data. \
          [Bring it back](../start/kamaji.md#bring-a-control-plane-back).";
     Suspended: STALLED => "Only the platform can end [this suspension](#suspend-a-tenant).";
+    Stopped: STALLED => "The tenant has met a bug of Tenure. [Bring it back](../operations/stopped-tenant.md).";
     ForeignMember: STALLED =>
         "The cell has a member that is none of its pods. Remove that member with the command in the message.";
     Full, FullOfHistory: STALLED =>

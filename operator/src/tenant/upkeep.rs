@@ -2,6 +2,7 @@
 
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::Residence;
+use tenure_provisioner::fleet::hosted::stopped_because;
 use tenure_provisioner::fleet::space::{filler, is_full, is_mostly_history};
 
 use super::credentials::{self, CellReach};
@@ -49,6 +50,14 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
             same.cloned().unwrap_or(TrustedCell { cell, ca_hash, time: now.clone() })
         });
         scope.status.trusted = Some(trusted.collect());
+    }
+    if let Some(cause) = stopped_because(&tenant) {
+        let message = format!(
+            "the cell has stopped tenant {}, because {cause}: its data is kept, and the platform's administrator brings \
+             it back as in docs/operations/stopped-tenant.md",
+            tenant.name
+        );
+        return Err(Problem::new(Reason::Stopped, message));
     }
     if let Some(suspended) = suspension::overruled(&scope.object, suspender)
         && (is_fenced || tenant.state() == api::State::Suspended || settled.is_ok())

@@ -13,9 +13,20 @@ pub const OBJECT_NAME_LABEL: &str = "tenure.dev/name";
 /// The label of a tenant that the operator has suspended. The operator ends no other suspension.
 pub const OPERATOR_SUSPENSION_LABEL: &str = "tenure.dev/suspended-by-operator";
 
+/// Internal. The label of a tenant that its cell has stopped.
+#[doc(hidden)]
+pub const STOPPED_LABEL: &str = tenure_storage::profile::STOPPED_LABEL;
+
+/// Internal. Returns why the cell has stopped a tenant, if it has.
+#[doc(hidden)]
+pub fn stopped_because(tenant: &api::Tenant) -> Option<&str> {
+    tenant.labels.get(STOPPED_LABEL).filter(|_| tenant.state() == api::State::Suspended).map(String::as_str)
+}
+
 /// Returns whether a tenant is suspended, and not by the operator.
 pub fn is_suspended_by_hand(tenant: &api::Tenant) -> bool {
-    tenant.state() == api::State::Suspended && !tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL)
+    let is_by_operator = tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL) && stopped_because(tenant).is_none();
+    tenant.state() == api::State::Suspended && !is_by_operator
 }
 
 /// Returns the same for the settings in a backup.

@@ -30,6 +30,14 @@ func suspensions(c *cluster) {
 	c.awaitProblem("tenant/debtor", "Suspended", "erases its data after")
 	c.sh("tenurectl tenant resume %s; kubectl wait --for=delete tenant/debtor --timeout=5m", name)
 
+	// The commands do what the cell does to a tenant whose command ends members.
+	c.tenant("unlucky", "", "Active")
+	name = c.field("tenant/unlucky", ".status.nameInCell")
+	c.sh("tenurectl tenant labels %[1]s tenure.dev/stopped=of-a-bug; tenurectl tenant suspend %[1]s", name)
+	c.awaitProblem("tenant/unlucky", "Stopped", "because of-a-bug")
+	c.sh("tenurectl tenant resume %s", name)
+	c.awaitReason("tenant/unlucky", "Ready", "Active")
+
 	// The deletion comes before the operator has seen the suspension.
 	c.tenant("hasty", "deletionPolicy: Delete", "Active")
 	name = c.field("tenant/hasty", ".status.nameInCell")

@@ -16,6 +16,7 @@ use super::hold;
 use crate::fleet::cell::{Cell, Reached};
 use crate::fleet::error::CellsError;
 use crate::fleet::features::{CellFeatures, empty_if_unknown};
+use crate::fleet::hosted::{STOPPED_LABEL, stopped_because};
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::{CellPlacement, has_left};
 use crate::fleet::residence::Residence;
@@ -184,6 +185,15 @@ impl CellReport {
             self.note("capacity", what.to_string(), remedy);
         }
         for restore in member.restores().await? {
+            if restore.source == STOPPED_LABEL.as_bytes() {
+                let what = format!(
+                    "the import, move or restore of {:?} is stopped, because its data ends members: cancel it as in \
+                     stopped-tenant.md",
+                    restore.name
+                );
+                self.add("stopped", what, "cell status");
+                continue;
+            }
             let what = format!(
                 "{:?} is being written, {} keys so far, or that was abandoned: to go on, repeat the import, move or \
                  restore, because --cancel deletes what has arrived",
@@ -302,6 +312,10 @@ impl CellReport {
         if !Residence::of(tenant).is_served() {
             let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(&self.name));
             self.problem("transfer", format!("the move of {name:?} into this cell is unfinished"), remedy);
+        }
+        if let Some(cause) = stopped_because(tenant) {
+            let what = format!("{name:?} is stopped, because {cause}: bring it back as in stopped-tenant.md");
+            self.add("stopped", what, &format!("tenant get {name}"));
         }
         if !usage.alarms.is_empty() {
             self.add(
