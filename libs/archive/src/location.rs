@@ -1,5 +1,8 @@
 //! The store that a URL names.
 
+mod trust;
+mod variables;
+
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -12,11 +15,13 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
-    BackoffConfig, Certificate, ClientConfigKey, ClientOptions, CopyOptions, GetOptions, GetResult, ListResult,
-    MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, RetryConfig,
+    BackoffConfig, CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    PutMultipartOptions, PutOptions, PutPayload, PutResult, RetryConfig,
 };
 use url::Url;
 
+use self::trust::StoreTrust;
+use self::variables::StoreVariables;
 use crate::error::ArchiveError;
 use crate::keys::OperatorKeys;
 use crate::v2::folder::{Damages, Folder};
@@ -135,31 +140,29 @@ impl ObjectStore for DirectoryStore {
 
 /// Returns the settings of S3 in the environment, with those that `object_store` does not read.
 fn s3() -> Result<AmazonS3Builder, object_store::Error> {
-    let mut builder = AmazonS3Builder::from_env();
+    let variables = StoreVariables::read(&["AWS_"])?;
+    let trust = StoreTrust::new(&variables.endpoints).with_bundle("AWS_CA_BUNDLE")?;
+    let mut builder =
+        variables.configure(AmazonS3Builder::new().with_http_connector(trust), AmazonS3Builder::with_config);
     // A bucket with Object Lock refuses an object that comes without a checksum.
     match std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION") {
-        Ok(when) if when.eq_ignore_ascii_case("when_required") => {}
+        Ok(when) if when.trim().eq_ignore_ascii_case("when_required") => {}
         _ if builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_some() => {}
         _ => builder = builder.with_checksum_algorithm(Checksum::SHA256),
     }
-    let Some(path) = std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty()) else { return Ok(builder) };
-    let wrong = |why: String| object_store::Error::Generic {
-        store: "S3",
-        source: format!("AWS_CA_BUNDLE={}: {why}", path.display()).into(),
-    };
-    let certificates = Certificate::from_pem_bundle(&std::fs::read(&path).map_err(|error| wrong(error.to_string()))?)?;
-    if certificates.is_empty() {
-        return Err(wrong("it has no certificate in PEM".to_string()));
-    }
-    // These options replace those that the builder has read.
-    let variables = std::env::vars_os().filter_map(|(name, value)| {
-        Some((
-            name.to_str()?.strip_prefix("AWS_")?.to_ascii_lowercase().parse::<ClientConfigKey>().ok()?,
-            value.into_string().ok()?,
-        ))
-    });
-    let options = variables.fold(ClientOptions::new(), |options, (name, value)| options.with_config(name, value));
-    Ok(builder.with_client_options(certificates.into_iter().fold(options, ClientOptions::with_root_certificate)))
+    Ok(builder)
+}
+
+fn google() -> Result<GoogleCloudStorageBuilder, object_store::Error> {
+    let variables = StoreVariables::read(&["SERVICE_ACCOUNT", "GOOGLE_"])?;
+    let builder = GoogleCloudStorageBuilder::new().with_http_connector(StoreTrust::new(&variables.endpoints));
+    Ok(variables.configure(builder, GoogleCloudStorageBuilder::with_config))
+}
+
+fn azure() -> Result<MicrosoftAzureBuilder, object_store::Error> {
+    let variables = StoreVariables::read(&["AZURE_", "IDENTITY_ENDPOINT"])?;
+    let builder = MicrosoftAzureBuilder::new().with_http_connector(StoreTrust::new(&variables.endpoints));
+    Ok(variables.configure(builder, MicrosoftAzureBuilder::with_config))
 }
 
 /// Opens the store, and returns it with the path in it. Credentials come from the environment, by
@@ -177,12 +180,8 @@ pub(crate) fn open(text: &str) -> Result<(Arc<dyn ObjectStore>, Path), ArchiveEr
     let retry = RetryConfig { backoff, max_retries: 1_000, retry_timeout: RETRY_TIMEOUT };
     let store: Arc<dyn ObjectStore> = match url.scheme() {
         "s3" if has_bucket => Arc::new(s3()?.with_url(url.as_str()).with_retry(retry).build()?),
-        "gs" if has_bucket => {
-            Arc::new(GoogleCloudStorageBuilder::from_env().with_url(url.as_str()).with_retry(retry).build()?)
-        }
-        "az" if has_bucket => {
-            Arc::new(MicrosoftAzureBuilder::from_env().with_url(url.as_str()).with_retry(retry).build()?)
-        }
+        "gs" if has_bucket => Arc::new(google()?.with_url(url.as_str()).with_retry(retry).build()?),
+        "az" if has_bucket => Arc::new(azure()?.with_url(url.as_str()).with_retry(retry).build()?),
         "file" if !has_bucket && url.path() != "/" => {
             let files = LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true);
             Arc::new(DirectoryStore { files, root: path.clone() })

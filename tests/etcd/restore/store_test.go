@@ -7,6 +7,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -106,6 +107,34 @@ func comesBack(t *testing.T, variables, backup []string) {
 	c.variables = variables
 	c.run(append([]string{"cell", "restore"}, backup...)...)
 	harness.Equal(t, "the restored value", get(t, c.account("acme"), "key"), "value")
+}
+
+// TestSelfSignedStore reaches a store whose certificate is its own CA. Each variable ends with a
+// newline, as in a Secret that was made with echo.
+func TestSelfSignedStore(t *testing.T) {
+	t.Parallel()
+	selfSigned := func() string {
+		name := filepath.Join(t.TempDir(), "store")
+		harness.Output(t, exec.Command("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=store",
+			"-addext", "subjectAltName=IP:127.0.0.1", "-keyout", name+".key", "-out", name+".crt"))
+		return name
+	}
+	own := selfSigned()
+	store, backup := harness.StartS3(t, own), backupFlags(t, harness.S3Place)
+	trusting := func(certificate string) (variables []string) {
+		for _, variable := range append(store.Variables(), "AWS_CA_BUNDLE="+certificate+".crt") {
+			variables = append(variables, variable+"\n")
+		}
+		return variables
+	}
+	distrustful := harness.StartWithVariables(t, trusting(selfSigned()), 1, nil, backup...).Members[0]
+
+	startOn(t, trusting(own), backup)
+	comesBack(t, append(store.Variables(), "SSL_CERT_FILE="+own+".crt"), backup)
+	harness.Await(t, "the refusal of another certificate", func() bool {
+		said, _ := newOperator(t, distrustful.Server).command("backup", "status").CombinedOutput()
+		return strings.Contains(string(said), "invalid peer certificate")
+	})
 }
 
 // TestStoreWithAPrivateCA reaches a store without its CA, and with each variable that names one.

@@ -31,7 +31,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("libs/etcd-client", &["libs/x509"]),
     ("storage", &["libs/durable", "libs/tasks"]),
     ("raft-server", &["libs/durable", "libs/tasks", "storage"]),
-    ("libs/archive", &["libs/durable", "libs/tasks", "libs/units", "storage"]),
+    ("libs/archive", &["libs/durable", "libs/tasks", "libs/units", "libs/x509", "storage"]),
     ("cell", &["libs/durable", "libs/tasks", "libs/units", "storage", "libs/archive", "raft-server"]),
     ("admin/api", &[]),
     ("admin/server", &["libs/tasks", "libs/x509", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
