@@ -29,6 +29,8 @@ const (
 	stopLater
 	stopIsAfter
 	held
+	passingReads
+	failingReads
 	numbers
 )
 
@@ -38,6 +40,7 @@ const (
 	stoppedAt
 	heldThread
 	skippedPattern
+	failedPattern
 	texts
 )
 
@@ -92,6 +95,22 @@ func (f *Faults) AllBytes() { f.set(freeBytesPlus1, 0) }
 // NoRoom makes every write to a file fail, as on a full disk.
 func (f *Faults) NoRoom(none bool) { f.setIf(noRoom, none) }
 
+// TryStart runs a member whose faults may end it. It returns 0 once the member is ready, or else
+// its exit code.
+func (m *Member) TryStart() int {
+	m.t.Helper()
+	m.Launch()
+	select {
+	case <-m.ready:
+	case <-time.After(startTimeout):
+	}
+	if m.log.sawReady() {
+		return 0
+	}
+	m.AwaitEnd()
+	return m.cmd.ProcessState.ExitCode()
+}
+
 // SyncStop names one sync of a file or directory.
 type SyncStop struct {
 	// Path is a pattern of fnmatch(3), whose * also matches a slash. The first sync of such a path
@@ -137,6 +156,17 @@ func (f *Faults) HasHeld() bool { return f.get(held) > 0 }
 // SkipSyncs makes the syncs of these paths do nothing, which plants a bug. The pattern is as in
 // SyncStop.
 func (f *Faults) SkipSyncs(pattern string) { f.setText(skippedPattern, pattern) }
+
+// FailReads lets some reads of these paths pass, and fails the next ones with EIO. The pattern is
+// as in SyncStop.
+func (f *Faults) FailReads(pattern string, passing, failing int64) {
+	f.setText(failedPattern, pattern)
+	f.set(passingReads, passing)
+	f.set(failingReads, failing)
+}
+
+// HaveReadsFailed tells whether all reads have failed that FailReads asked for.
+func (f *Faults) HaveReadsFailed() bool { return f.get(failingReads) <= 0 }
 
 func (f *Faults) setIf(place int64, is bool) {
 	f.t.Helper()

@@ -16,7 +16,8 @@
 //! batch anywhere else is a [`Fault`]. raft-engine cannot tell a torn tail from bit rot in the
 //! newest file. The mark beside the log can ([`synced_mark`](super::synced_mark)), because it says
 //! how much was synced; a log with less is a [`Fault`] too. The file is copied before it is cut,
-//! and the copy is kept in that case.
+//! and the copy is put back in that case. Without a mark nothing tells what the cut has removed, so
+//! the copy is kept. A failed read cuts nothing ([`guarded_file`](super::guarded_file)).
 //!
 //! Records beside the entries. Their names and layouts are persisted:
 //!
@@ -136,14 +137,27 @@ impl EngineLog {
         verify_entries(&log, || truncated.index + 1, last_index)
     }
 
+    /// Internal. Returns whether the log in `dir` records how far it was synced. Otherwise
+    /// [`EngineLog::verify_closed`] cannot tell that its end is missing.
+    ///
+    /// # Errors
+    /// [`Fault::Io`].
+    #[doc(hidden)]
+    pub fn knows_its_end(dir: &Path) -> Result<bool, Fault> {
+        Ok(MarkFile::open(dir)?.said() != Mark::default())
+    }
+
     fn record(&self, key: &[u8]) -> Option<Vec<u8>> {
         self.engine.get(GROUP, key)
     }
 
-    /// Returns the fault of a log that ends at `last_index` and was synced further.
+    /// Undoes the cut of a log that ends at `last_index` and was synced further, because the disk
+    /// may return the right bytes next time. Returns the fault.
     fn lost(&self, last_index: u64) -> Fault {
-        if let Some(kept) = &self.kept {
-            tracing::error!(file = %kept.display(), "kept a copy of the newest file of the raft log, as it was before its end was cut off");
+        if let Some(kept) = &self.kept
+            && let Err(error) = tenure_durable::rename(kept, &kept.with_extension("raftlog"))
+        {
+            tracing::error!(copy = %kept.display(), %error, "put the uncut file of the raft log back");
         }
         let what = "raft log: what was on the disk is lost after entry";
         Fault::Corrupt { what, key: last_index.to_be_bytes().to_vec() }
@@ -249,7 +263,12 @@ impl LogStore for EngineLog {
             self.truncate(truncated)?;
         }
         if let Some(kept) = &self.kept {
-            let _ = std::fs::remove_file(kept);
+            let rotten = kept.with_extension("rotten");
+            if marked != Mark::default() {
+                let _ = std::fs::remove_file(kept);
+            } else if tenure_durable::rename(kept, &rotten).is_ok() {
+                tracing::warn!(copy = %rotten.display(), last_index, "cut off the end of the raft log");
+            }
         }
         Ok(Recovered { member_id, hard_state, conf, truncated, last_index, installing })
     }
@@ -389,7 +408,7 @@ fn keep_newest_file(dir: &Path) -> Result<Option<PathBuf>, Fault> {
         std::fs::read_dir(dir)?.map(|file| Ok(file?.path())).collect::<std::io::Result<_>>()?;
     files.retain(|path| path.extension().is_some_and(|kind| kind == "raftlog"));
     let Some(newest) = files.into_iter().max() else { return Ok(None) };
-    let kept = newest.with_extension("rotten");
+    let kept = newest.with_extension("uncut");
     std::fs::copy(&newest, &kept)?;
     std::fs::File::open(&kept)?.sync_all()?;
     tenure_durable::sync_name(&kept)?;

@@ -28,6 +28,7 @@
 //!   contains the members of the group, and not entries alone.
 
 mod engine;
+mod guarded_file;
 mod memory;
 mod prefilled_files;
 mod store;

@@ -29,6 +29,8 @@ use std::thread::JoinHandle;
 
 use raft_engine::env::{DefaultFileSystem, FileSystem, Permission};
 
+use super::guarded_file::{GuardedFile, GuardedReader};
+
 /// Name of the filled file in the log's directory. raft-engine ignores names that are not its own.
 const SPARE: &str = "spare";
 const SPARE_NEW: &str = "spare.new";
@@ -150,8 +152,8 @@ impl Filler {
 }
 
 impl FileSystem for FilledFiles {
-    type Handle = <DefaultFileSystem as FileSystem>::Handle;
-    type Reader = <DefaultFileSystem as FileSystem>::Reader;
+    type Handle = GuardedFile;
+    type Reader = GuardedReader;
     type Writer = <DefaultFileSystem as FileSystem>::Writer;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Self::Handle> {
@@ -167,11 +169,11 @@ impl FileSystem for FilledFiles {
         }?;
         // raft-engine syncs the directory for later files, but not for its first.
         tenure_durable::sync_name(path)?;
-        Ok(file)
+        Ok(GuardedFile::new(file, path))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {
-        DefaultFileSystem.open(path, permission)
+        Ok(GuardedFile::new(DefaultFileSystem.open(&path, permission)?, path.as_ref()))
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
@@ -183,11 +185,11 @@ impl FileSystem for FilledFiles {
     }
 
     fn new_reader(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Reader> {
-        DefaultFileSystem.new_reader(handle)
+        GuardedReader::new(handle)
     }
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Writer> {
-        DefaultFileSystem.new_writer(handle)
+        DefaultFileSystem.new_writer(Arc::clone(&handle.plain))
     }
 }
 

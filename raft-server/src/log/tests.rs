@@ -215,13 +215,14 @@ fn rot_is_not_taken_for_a_torn_tail() {
             let fault = open().recover().unwrap_err().to_string();
             assert!(fault.contains("what was on the disk is lost after entry"), "{at}: {fault}");
         }
-        let kept = fs::read(file.with_extension("rotten")).unwrap();
-        assert!(
-            kept == damaged || kept.len() < damaged.len(),
-            "as it was found, or, the second time, what was left of it"
-        );
-        fs::remove_file(file.with_extension("rotten")).unwrap();
+        assert!(fs::read(&file).unwrap() == damaged, "a start that fails cuts nothing");
     }
+    // Without the mark the file is cut, and a copy stays.
+    let damaged = fs::read(&file).unwrap();
+    fs::rename(dir.path().join("synced"), dir.path().join("aside")).unwrap();
+    assert_eq!(open().recover().unwrap().last_index, 8);
+    assert!(fs::read(file.with_extension("rotten")).unwrap() == damaged);
+    fs::rename(dir.path().join("aside"), dir.path().join("synced")).unwrap();
     fs::write(&file, &content).unwrap();
     assert_eq!(all_entries(&open()), unhurt);
     // A write that the mark does not contain yet is right, and so is one that shortens the log.

@@ -1,6 +1,6 @@
 // Faults of the system that a member runs on, brought in with LD_PRELOAD: a disk that takes long to
-// sync, a wall clock that jumps, a full disk, a stop at one sync. The member is the program that is
-// shipped. The monotonic clock stays as it is, because no operator can set it.
+// sync, a wall clock that jumps, a full disk, failed reads, a stop at one sync. The member is the
+// program that is shipped. The monotonic clock stays as it is, because no operator can set it.
 //
 // The file that TENURE_FAULTS names holds the faults, in the order of struct faults. The test
 // writes it at any time. It is mapped, so that reading it costs nothing.
@@ -47,6 +47,9 @@ struct faults {
     volatile int64_t stop_is_after;
     // Number of syncs that were held.
     _Atomic int64_t held;
+    // Of the reads that fit failed_pattern, so many pass, and then so many fail.
+    _Atomic int64_t passing_reads;
+    _Atomic int64_t failing_reads;
     char stop_written[TEXT_BYTES];
     char stop_pattern[TEXT_BYTES];
     // The path at whose sync the process has stopped.
@@ -55,6 +58,7 @@ struct faults {
     char held_thread[TEXT_BYTES];
     // Pattern of the paths whose syncs do nothing.
     char skipped_pattern[TEXT_BYTES];
+    char failed_pattern[TEXT_BYTES];
 };
 
 static struct faults none;
@@ -274,4 +278,25 @@ int fallocate64(int file, int mode, off64_t at, off64_t count) {
     if (is_full(file, 0))
         return -1;
     NEXT(fallocate64, file, mode, at, count);
+}
+
+static int is_unreadable(int file) {
+    char path[TEXT_BYTES];
+    if (faults->failing_reads <= 0 || !fits(file, faults->failed_pattern, path) || faults->passing_reads-- > 0)
+        return 0;
+    faults->failing_reads--;
+    errno = EIO;
+    return 1;
+}
+
+ssize_t pread(int file, void *bytes, size_t count, off_t at) {
+    if (is_unreadable(file))
+        return -1;
+    NEXT(pread, file, bytes, count, at);
+}
+
+ssize_t pread64(int file, void *bytes, size_t count, off64_t at) {
+    if (is_unreadable(file))
+        return -1;
+    NEXT(pread64, file, bytes, count, at);
 }
