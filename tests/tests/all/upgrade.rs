@@ -21,7 +21,7 @@ use tenure_tests::server::Server;
 use tonic::Code;
 
 /// Unpacks a fixture below `dir`. Returns the data directory, if it is that of a single member.
-fn unpack(name: &str, dir: &Path) -> PathBuf {
+pub(crate) fn unpack(name: &str, dir: &Path) -> PathBuf {
     let archive = std::env::current_dir().unwrap().join("fixtures").join(name);
     let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir).status().unwrap();
     assert!(unpacked.success(), "unpack {}", archive.display());
@@ -111,6 +111,12 @@ async fn a_directory_with_tenants_of_rules_that_know_no_sharing_is_shared() {
 async fn a_directory_of_a_member_of_three() {
     let dir = tempfile::tempdir().unwrap();
     has_everything(&unpack("member-of-three.tar.gz", dir.path()), &["--force-new-cluster"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_rules_that_stop_no_tenant() {
+    let dir = tempfile::tempdir().unwrap();
+    has_everything(&unpack("with-headroom.tar.gz", dir.path()), &[]).await;
 }
 
 /// Checks that a member reports what `make-operated.sh` did as an operator.

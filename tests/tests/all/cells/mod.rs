@@ -7,6 +7,7 @@
 mod damaged;
 mod differing;
 mod flags;
+mod held;
 mod peer_tls;
 mod recovery;
 mod refusals;

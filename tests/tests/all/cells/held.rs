@@ -1,0 +1,103 @@
+//! A cluster version that is held, finalized and lowered. `TestWayBack` in `tests/apiserver` also
+//! runs the older release.
+
+use std::fs::File;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use serde_json::Value;
+use tenure_etcd_shim::storage::Rules;
+use tenure_tests::child::program;
+use tenure_tests::cluster::{Cluster, Member, Told};
+use tenure_tests::wait::until;
+
+use crate::upgrade::unpack;
+
+const HOLD: &str = "--hold-cluster-version=true";
+
+/// Returns what the command prints, and its messages.
+fn tenurectl(member: &Member, command: &str) -> (Value, String) {
+    let output = Command::new(program("tenurectl"))
+        .env("HOME", &member.data_dir)
+        .arg(format!("--endpoint=unix:{}", member.data_dir.join("admin.sock").display()))
+        .args(command.split(' ').chain(["-o", "json"]))
+        .output()
+        .unwrap();
+    (serde_json::from_slice(&output.stdout).unwrap_or_default(), String::from_utf8(output.stderr).unwrap())
+}
+
+fn change(member: &Member, command: &str, wanted: Rules) {
+    let (printed, said) = tenurectl(member, command);
+    assert_eq!(printed["cluster_version"], wanted.number(), "{said}");
+    assert_eq!(printed["held"], wanted < Rules::NEWEST);
+}
+
+fn refused(member: &Member, command: &str, why: &str) {
+    let (printed, said) = tenurectl(member, command);
+    assert!(printed.is_null() && said.contains(why), "{printed} {said}");
+}
+
+/// Returns whether `check` takes the hold for a problem. `None`: it finds no hold.
+fn reminder(member: &Member) -> Option<bool> {
+    let (reports, _) = tenurectl(member, "check");
+    reports[0]["findings"].as_array()?.iter().find(|finding| finding["kind"] == "held")?["is_problem"].as_bool()
+}
+
+async fn reaches(member: &Member, rules: Rules) {
+    until("the rules", async || (member.metric("tenure_cell_rules") == f64::from(rules.number())).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_is_held_until_it_is_finalized() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new("http", 1, dir.path(), &[HOLD]);
+    let member = &mut cluster.members[0];
+    std::fs::rename(unpack("with-headroom.tar.gz", dir.path()), &member.data_dir).unwrap();
+    assert!(member.refusal(&[]).contains("set ETCD_HOLD_CLUSTER_VERSION=true"));
+    member.tell(Told::InVariables);
+    member.start();
+    let ahead = member.data_dir.join("AHEAD");
+    let file = until("the time of the hold", async || File::open(&ahead).ok()).await;
+    assert_eq!(reminder(member), Some(false));
+
+    assert!(member.stop());
+    file.set_modified(SystemTime::now() - Duration::from_secs(7 * 86_400)).unwrap();
+    member.tell(Told::InAFile);
+    member.start();
+    until("the reminder", async || reminder(member).unwrap().then_some(())).await;
+
+    change(member, "cell finalize", Rules::NEWEST);
+    assert_eq!(reminder(member), None);
+    until("the next hold counts anew", async || (!ahead.exists()).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lowered_version_needs_all_members_and_outlasts_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new("http", 3, dir.path(), &[HOLD]);
+    cluster.members.iter_mut().for_each(|member| member.tell(Told::InVariables));
+    cluster.start_all();
+    cluster.members.iter_mut().for_each(|member| member.forget_flags(&["hold-cluster-version"]));
+    let [first, second, third] = &mut cluster.members[..] else { unreachable!() };
+    // A new cell has nothing to go back to.
+    reaches(first, Rules::NEWEST).await;
+    refused(first, "cell downgrade --to 7", "tenurectl cell drain");
+    refused(first, "cell downgrade --to 1000", "want a cluster version below");
+    tenurectl(first, "tenant create full --stored-bytes 1000");
+    let (_, said) = tenurectl(first, "cell downgrade");
+    tenurectl(first, said.split_once("above its limit: run tenurectl ").expect(&said).1.trim());
+    assert!(third.stop());
+    refused(first, "cell downgrade", "member \"m2\"");
+    reaches(first, Rules::NEWEST).await;
+    third.start();
+    for member in [third, second] {
+        change(member, "cell downgrade", Rules::LOWEST);
+    }
+
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.start_all();
+    for member in &cluster.members {
+        until("the hold", async || reminder(member)).await;
+    }
+    change(&cluster.members[0], "cell finalize", Rules::NEWEST);
+}
