@@ -306,6 +306,9 @@ func (m *Member) Launch() {
 // Upgrade makes the member run the tenured under test from its next start on.
 func (m *Member) Upgrade() { m.path = tenuredPath(m.t) }
 
+// Downgrade makes the member run the released tenured from its next start on.
+func (m *Member) Downgrade() { m.path = Released(m.t, "tenured") }
+
 // Running tells whether the member's process runs.
 func (m *Member) Running() bool { return m.pid.Load() != 0 }
 
