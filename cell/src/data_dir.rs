@@ -6,7 +6,7 @@
 //! | `MEMBERS` | the cell's members when this one began, and how it began; written first, once |
 //! | `IDENTITY` | the ids of this member and cell, which never change; written after `MEMBERS` |
 //! | `DIFFERS` | why the data must not be served: it differs from that of the other members |
-//! | `DAMAGED` | the same for data that has failed a checksum while the member ran |
+//! | `DAMAGED` | the same for data that has failed a checksum while the member ran; see `recheck.rs` |
 //! | `DEATHS` | the commands of the log that have ended this member, in raft-server's format |
 //! | `VERIFIED` | when the last whole check of the data began, in seconds since 1970 |
 //! | `log/` | the raft log, in raft-server's format; with `--wal-dir` a link to it |
@@ -58,6 +58,7 @@
 //! So a mistyped `--data-dir` is not filled with files, and a directory of etcd's is not
 //! taken for one of Tenure's.
 
+mod recheck;
 pub mod verify;
 
 use std::ffi::OsString;
@@ -81,6 +82,9 @@ const LOG: &str = "log";
 const STATE: &str = "state";
 const IDENTITY: &str = "IDENTITY";
 const MEMBERS: &str = "MEMBERS";
+
+/// The beginning of the error of a directory with `DAMAGED` or `DIFFERS`.
+const REFUSE: &str = "refuse to start because of";
 
 /// Half-written files that a crash of version 0.2.0 may have left.
 const DRAFTS: [&str; 2] = ["IDENTITY.new", "MEMBERS.new"];
@@ -111,7 +115,7 @@ impl DataDirError {
     /// Returns whether the directory has lost data, so that another start is of no use.
     pub(crate) fn is_damage(&self) -> bool {
         matches!(self, DataDirError::Damaged(_))
-            || matches!(self, DataDirError::Io { path, .. } if path.ends_with(DAMAGED))
+            || matches!(self, DataDirError::Io { what: REFUSE, path, .. } if path.ends_with(DAMAGED))
     }
 }
 
@@ -145,7 +149,7 @@ pub struct DataDir {
 
 impl DataDir {
     /// Locks the directory. If it has no identity yet, it is created with `identity`, `token` and
-    /// `first`.
+    /// `first`. A directory that is marked as damaged is verified, and opens if it is sound.
     ///
     /// # Errors
     /// [`DataDirError`]; nothing was changed, except that the directory and its lock file may exist
@@ -157,8 +161,12 @@ impl DataDir {
             check_unused(path)?;
         }
         let lock = take_lock(path)?;
+        let found = read_identity(path)?;
+        if !path.join(DIFFERS).exists() {
+            recheck::clear_if_disproved(&path.join(DAMAGED), &path.join(LOG), &path.join(STATE));
+        }
         refuse_marked(path)?;
-        let (identity, earlier) = match read_identity(path)? {
+        let (identity, earlier) = match found {
             Some(found) => (found.identity, Some(found).filter(|found| found.version < LAYOUT_VERSION)),
             None => {
                 check_unused(path)?;
@@ -315,11 +323,8 @@ fn refuse_marked(directory: &Path) -> Result<(), DataDirError> {
     for mark in [DAMAGED, DIFFERS].map(|name| directory.join(name)) {
         match fs::read(&mark) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            read => {
-                let cause =
-                    read.map_or_else(|error| error, |cause| io::Error::other(String::from_utf8_lossy(&cause).trim()));
-                return Err(io("refuse to start because of", &mark)(cause));
-            }
+            Err(error) => return Err(io("read", &mark)(error)),
+            Ok(cause) => return Err(io(REFUSE, &mark)(io::Error::other(String::from_utf8_lossy(&cause).trim()))),
         }
     }
     Ok(())

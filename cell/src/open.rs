@@ -499,6 +499,7 @@ fn open_member(
         promotions: Promotions::default(),
         comparisons,
         health: LastHealth::default(),
+        is_verifying: false.into(),
         hold,
         stall: watch::Sender::new(None),
         opened_at: tokio::time::Instant::now(),

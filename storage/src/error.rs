@@ -250,6 +250,13 @@ impl Fault {
             .iter()
             .any(|sign| text.contains(sign))
     }
+
+    /// Internal. Returns whether a text has the system's error for a bad sector. A disk that is
+    /// away for a moment gives the same error.
+    #[doc(hidden)]
+    pub fn tells_of_failed_read(text: &str) -> bool {
+        text.contains("Input/output error")
+    }
 }
 
 /// Returns where corrupt bytes are. The key of an entry of the log is its index.

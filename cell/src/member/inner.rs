@@ -83,6 +83,8 @@ pub(crate) struct Inner {
     pub(crate) stall: watch::Sender<Option<raft::Stall>>,
     pub(crate) is_set_up: Arc<AtomicBool>,
     pub(crate) opened_at: Instant,
+    /// This member has its turn to verify its files, or asks for it.
+    pub(crate) is_verifying: AtomicBool,
     /// This member was started with `--force-new-cluster`.
     pub(crate) was_forced: bool,
     pub(crate) raft: raft::Handle<Answer>,

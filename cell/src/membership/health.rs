@@ -6,6 +6,7 @@
 //! answer is less than a client needs.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -125,6 +126,7 @@ impl Inner {
             applied_index: status.applied_index,
             commit_index: status.commit_index,
             stall: stall.map(|stall| stall.to_string()).unwrap_or_default(),
+            is_verifying: self.is_verifying.load(Ordering::SeqCst),
             is_unconfirmed: stall == Some(Stall::Confirm),
             ..PeerAnswer::default()
         }

@@ -85,7 +85,8 @@ spec:
           startupProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 5
-            failureThreshold: 60
+            # Half an hour, because a member that is marked as damaged first verifies its data.
+            failureThreshold: 360
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10

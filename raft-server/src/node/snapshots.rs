@@ -133,10 +133,13 @@ impl<R: Send + 'static> Node<R> {
 
     pub(super) fn on_snapshot_made(&mut self, made: Result<(u64, PathBuf, u64), Fault>) -> Result<(), Fault> {
         self.snapshots.making = false;
-        self.snapshots.has_failed = made.is_err();
+        let had_failed = std::mem::replace(&mut self.snapshots.has_failed, made.is_err());
         let (index, path, bytes) = match made {
             Ok(made) => made,
             Err(fault) if fault.is_damage() => return Err(fault),
+            // A bad sector would fail every snapshot. The member ends without a mark of damage, and
+            // the next leader sends its own.
+            Err(fault) if had_failed && Fault::tells_of_failed_read(&fault.to_string()) => return Err(fault),
             Err(fault) => {
                 // Raft asks again.
                 tracing::warn!(%fault, "write a snapshot");

@@ -27,9 +27,6 @@ const FAIRNESS: i32 = 10;
 pub(super) const QUICKLY: i64 = 512 << 20;
 pub(super) const SLOWLY: i64 = 16 << 20;
 
-/// The system's text for a bad sector, and for a block that fails the file system's own checksum.
-const UNREADABLE: &str = "Input/output error";
-
 /// Opens a database for reading only, which changes none of its files.
 pub(super) fn open_copy(dir: &Path, database: &Options) -> Result<DB, Fault> {
     let families = families_of_copy(&Cache::new_lru_cache(CACHE_BYTES));
@@ -37,18 +34,8 @@ pub(super) fn open_copy(dir: &Path, database: &Options) -> Result<DB, Fault> {
     copy.map_err(|error| Fault::Engine(error.into_string()))
 }
 
-/// Checks all blocks of the database in `dir`. A block that cannot be read twice in a row is as
-/// lost as one with a wrong checksum.
+/// Checks all blocks of the database in `dir`.
 pub(super) fn verify(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
-    let is_unreadable = |fault: &Fault| matches!(fault, Fault::Engine(text) if text.contains(UNREADABLE));
-    match verify_once(dir, bytes_per_second) {
-        Err(fault) if is_unreadable(&fault) => verify_once(dir, bytes_per_second)
-            .map_err(|again| if is_unreadable(&again) { Fault::Engine(format!("Corruption: {again}")) } else { again }),
-        verified => verified,
-    }
-}
-
-fn verify_once(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
     // The rocksdb crate would create a missing directory.
     std::fs::metadata(dir)?;
     let mut options = database_options(&RocksOptions::default());
@@ -56,8 +43,11 @@ fn verify_once(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
     // The system's cache would hide what the disk has lost.
     let mut direct = options.clone();
     direct.set_use_direct_reads(true);
-    // Some file systems have no direct reads. Any other error comes again.
-    verify_blocks(&open_copy(dir, &direct).or_else(|_| open_copy(dir, &options))?)
+    match open_copy(dir, &direct) {
+        // Some file systems have no direct reads. Any other error comes again.
+        Err(fault) if !Fault::tells_of_failed_read(&fault.to_string()) => verify_blocks(&open_copy(dir, &options)?),
+        copy => verify_blocks(&copy?),
+    }
 }
 
 fn limit_reads(options: &mut Options, bytes_per_second: i64) {

@@ -1,5 +1,5 @@
-//! A bit flips in a table file of the state. The member that has it stops for good, and no other
-//! member or copy takes the damage over.
+//! A bit flips in a table file of the state. The member that has it stops, and no other member
+//! or copy takes the damage over.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -87,6 +87,10 @@ async fn a_cell_of_one_finds_rot_that_nobody_reads() {
         assert!(failure.starts_with(DAMAGED) && failure.contains("damaged-data.md"), "{failure}");
         let (code, said) = tenured(&["--listen-client-urls=http://127.0.0.1:0", "--data-dir"], &member.data_dir);
         assert_eq!(code, Some(4), "{said}");
+        // The disk returns the right bytes again.
+        rot(&member.data_dir);
+        member.start();
+        assert!(!member.data_dir.join("DAMAGED").exists());
     }
 }
 
