@@ -13,3 +13,4 @@ mod recovery;
 mod refusals;
 mod removal;
 pub(crate) mod requests;
+mod undecodable;
