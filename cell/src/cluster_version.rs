@@ -13,7 +13,6 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use prost::Message as _;
 use tenure_storage::limits::EMPTY_TENANT_BYTES;
-use tenure_storage::profile::UNDECODABLE;
 use tenure_storage::{Command, LifeCommand, Member, Rules, TenantId};
 use tonic::Status;
 
@@ -194,10 +193,6 @@ impl Inner {
     fn obstacles(&self) -> Vec<String> {
         let of_tenant = |(id, name): (TenantId, String)| {
             let tenant = self.store.reader(id)?;
-            // That release would not start.
-            if tenant.profile().stopped_because() == Some(UNDECODABLE) {
-                return Some(format!("{name:?} has a row that cannot be decoded: follow stopped-tenant.md"));
-            }
             (self.store.is_too_full_to_lower(&tenant) && !tenant.profile().has_left()).then(|| {
                 let bytes = (EMPTY_TENANT_BYTES + tenant.state().usage.total_bytes).saturating_mul(2);
                 format!(
