@@ -78,6 +78,17 @@ impl RulesPoll {
         ClusterVersion { version: self.rules.number(), known_version: self.known(), is_held, held_since_ms }
     }
 
+    fn check_all_answer(&self) -> Result<(), Status> {
+        match self.lacking(Rules::FIRST.number()) {
+            Some(member) => Err(Status::failed_precondition(format!(
+                "{} does not answer: start it with the newer release, or remove it as in members.md, and \
+                 repeat the command",
+                named(member)
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Refuses if the release of the cluster version `number` could not take over.
     fn check_downgrade(&self, number: u32) -> Result<(), Status> {
         let lowest = Rules::LOWEST.min(self.rules).number();
@@ -125,8 +136,14 @@ impl Cell {
         if number >= newest {
             return Err(Status::invalid_argument(format!("version {number}: want a cluster version below {newest}")));
         }
-        let poll = self.poll_all().await?;
+        self.0.read_barrier().await?;
+        let poll = self.0.poll_rules().await?;
         poll.check_downgrade(number)?;
+        // The version has never risen, so even a member that is down has nothing of the newer rules.
+        if poll.is_held() && !poll.is_lowered && poll.rules.number() <= number {
+            return Ok(poll.version());
+        }
+        poll.check_all_answer()?;
         // Otherwise a member may run the older release, which cannot read the command.
         if number < poll.rules.number() {
             let lower = LifeCommand::LowerRules { number };
@@ -149,14 +166,8 @@ impl Cell {
     async fn poll_all(&self) -> Result<RulesPoll, Status> {
         self.0.read_barrier().await?;
         let poll = self.0.poll_rules().await?;
-        match poll.lacking(Rules::FIRST.number()) {
-            Some(member) => Err(Status::failed_precondition(format!(
-                "{} does not answer: start it with the newer release, or remove it as in members.md, and \
-                 repeat the command",
-                named(member)
-            ))),
-            None => Ok(poll),
-        }
+        poll.check_all_answer()?;
+        Ok(poll)
     }
 }
 

@@ -66,6 +66,7 @@ async fn an_upgrade_is_held_until_it_is_finalized() {
     member.start();
     until("the reminder", async || reminder(member).unwrap().then_some(())).await;
 
+    change(member, "cell downgrade", Rules::LOWEST);
     change(member, "cell finalize", Rules::NEWEST);
     assert_eq!(reminder(member), None);
     until("the next hold counts anew", async || (!ahead.exists()).then_some(())).await;

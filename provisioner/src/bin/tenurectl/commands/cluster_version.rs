@@ -22,8 +22,8 @@ pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) 
 async fn change(target: &Target, format: Format, wanted: VersionCall) -> anyhow::Result<()> {
     let cell = target.only_chosen()?;
     let now = ask(&Members::of(&cell).await?, wanted).await?.context(
-        "the members that answer run version 0.3.0 or older, which neither holds nor lowers its cluster version: see \
-         upgrade.md",
+        "the members that answer run version 0.3.0 or older, which lacks this command: the cell has the cluster \
+         version of that release, so any newer member can go back by a restart",
     )?;
     let row = vec![cell.name.clone(), now.version.to_string(), if now.is_held { "yes" } else { "no" }.to_string()];
     print_as(
