@@ -44,7 +44,6 @@ pub(super) async fn settle(
     present.remove(OPERATOR_SUSPENSION_LABEL);
     // Only the cell sets this label, and only a resume removes it.
     present.remove(STOPPED_LABEL);
-    labels.remove(STOPPED_LABEL);
     // Limits that are not allowed must not keep the labels back, because the cell compacts by one.
     let highest = &link.object.spec.max_limits;
     let allowed =
