@@ -1,6 +1,6 @@
 //! What a member knows of the backup, whether it leads or not.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -119,8 +119,8 @@ pub(super) struct Known {
 
 impl Known {
     /// Returns the problem of the tenants that exist, and have a row that cannot be decoded.
-    fn undecodable_problem(&self) -> Option<String> {
-        let listed = self.undecodable.keys().filter_map(|id| Some(&self.tenants.get(&id.0)?.listed));
+    fn undecodable_problem(&self, unsampled: &BTreeSet<TenantId>) -> Option<String> {
+        let listed = self.undecodable.keys().chain(unsampled).filter_map(|id| Some(&self.tenants.get(&id.0)?.listed));
         let names: Vec<&str> = listed.filter(|listed| !listed.is_gone()).map(|listed| &*listed.name).collect();
         let problem = format!("{names:?} cannot be copied, because a row cannot be decoded: see stopped-tenant.md");
         (!names.is_empty()).then_some(problem)
@@ -199,6 +199,8 @@ pub struct Keeper<V> {
     pub(super) description: Mutex<Option<CellDescription>>,
     /// A sample has taken the journal of changes and failed, so the next one reads all tenants.
     is_journal_lost: AtomicBool,
+    /// The tenants whose counters or settings cannot be decoded.
+    unsampled: Mutex<BTreeSet<TenantId>>,
     sampled_at: Mutex<Instant>,
     written_at: Mutex<Instant>,
 }
@@ -224,6 +226,7 @@ impl<V: Reader> Keeper<V> {
             done,
             description: Mutex::default(),
             is_journal_lost: AtomicBool::new(false),
+            unsampled: Mutex::default(),
             sampled_at: Instant::now().into(),
             written_at: Instant::now().into(),
         }
@@ -250,7 +253,10 @@ impl<V: Reader> Keeper<V> {
         let (capture, journal) = capture();
         let journal = journal.filter(|_| !is_journal_lost);
         let continues = journal.is_some();
-        let second = read_second(seconds, (&capture, journal), |id| self.samples.lock().now.get(&id).cloned())?;
+        let mut unsampled = self.unsampled.lock().clone();
+        let second =
+            read_second(seconds, (&capture, journal), |id| self.samples.lock().now.get(&id).cloned(), &mut unsampled)?;
+        *self.unsampled.lock() = unsampled;
         *self.sampled_at.lock() = second.taken_at;
         let mut samples = self.samples.lock();
         samples.add(second, continues, leads);
@@ -313,7 +319,7 @@ impl<V: Reader> Keeper<V> {
             let lost = (lost > 0).then(|| format!("the store has lost or damaged objects, so {lost} tenants cannot be restored until those are written again"));
             let unreadable = known.unreadable.first().map(|(_, error)| format!("read the backup: {error}"));
             status.problem = status.problem.or(known.check_error.clone()).or(unreadable).or(lost);
-            status.problem = status.problem.or_else(|| known.undecodable_problem());
+            status.problem = status.problem.or_else(|| known.undecodable_problem(&self.unsampled.lock()));
         }
         let samples = self.samples.lock();
         let unwritten = samples.seconds.iter().find(|second| !second.is_before(end) && second.has_changes());

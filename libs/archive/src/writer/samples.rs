@@ -4,7 +4,7 @@
 //! captures its tenants once a second. Every member does, because the next leader needs the seconds
 //! that the last one could not write any more.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -110,21 +110,28 @@ pub(super) fn unless_undecodable<T>(read: Result<T, Fault>) -> Result<Option<T>,
 }
 
 /// Reads what a capture shows of the tenants that have changed, or without a journal of all.
-/// `known` returns the sample of the second before.
+/// `known` returns the sample of the second before. `undecodable` has the tenants that are left out.
 pub(super) fn read_second<V: Reader>(
     seconds: i64,
     (capture, journal): (&Capture<V>, Option<Journal>),
     known: impl Fn(TenantId) -> Option<Arc<TenantSample>>,
+    undecodable: &mut BTreeSet<TenantId>,
 ) -> Result<Second, Fault> {
+    if journal.is_none() {
+        undecodable.clear();
+    }
     let (changed, leases, is_cell_changed) = match journal {
         Some(journal) => (journal.tenants, journal.leases, journal.is_cell_changed),
         None => (capture.tenant_ids()?.into_iter().map(|id| (id, true)).collect(), Vec::new(), true),
     };
-    let with_leases: std::collections::BTreeSet<TenantId> = leases.iter().map(|change| change.tenant).collect();
+    let with_leases: BTreeSet<TenantId> = leases.iter().map(|change| change.tenant).collect();
     let mut tenants = Vec::new();
     for (id, is_set) in changed {
-        let known = known(id);
-        let Some(tenant) = unless_undecodable(capture.tenant(id))? else { continue };
+        let (known, is_set) = (known(id), undecodable.remove(&id) || is_set);
+        let Some(tenant) = unless_undecodable(capture.tenant(id))? else {
+            undecodable.insert(id);
+            continue;
+        };
         let Some(tenant) = tenant else {
             tenants.extend(known.map(|_| (id, None, true)));
             continue;
@@ -132,7 +139,10 @@ pub(super) fn read_second<V: Reader>(
         let (name, profile, auth) = match known.as_ref().filter(|_| !is_set) {
             Some(known) => (Arc::clone(&known.name), Arc::clone(&known.profile), known.auth.clone()),
             None => {
-                let Some(profile) = unless_undecodable(capture.profile(id))? else { continue };
+                let Some(profile) = unless_undecodable(capture.profile(id))? else {
+                    undecodable.insert(id);
+                    continue;
+                };
                 (tenant.name.into(), Arc::new(profile), capture.auth(id)?)
             }
         };
