@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use tenure_storage::profile::STOPPED_LABEL;
+use tenure_storage::profile::{PROTECTED_LABEL, STOPPED_LABEL};
 use tenure_storage::{
     AccessCommand, Command, Labels, Limit, Outcome, Refusal, Reply, Rules, TenantCommand, TenantId, TenantLimits,
     TenantPhase, next_second_ms,
@@ -208,6 +208,15 @@ impl Inner {
         tenant: TenantId,
         command: TenantCommand,
     ) -> Result<(TenantId, bool), CellError> {
+        if self.store.reader(tenant).is_some_and(|reader| reader.profile().is_stand_in()) {
+            // This member would not store a change of the settings.
+            if command != TenantCommand::Delete {
+                return Err(CellError::undecodable());
+            }
+            // A member that still knows of a protection must decide as this member does.
+            let labels = vec![(PROTECTED_LABEL.to_string(), None)];
+            self.propose(tenant, Command::Tenant(TenantCommand::Update { limits: Vec::new(), labels })).await?;
+        }
         let deadline = tokio::time::Instant::now() + self.request_timeout;
         loop {
             match self.propose(tenant, Command::Tenant(command.clone())).await?.result {

@@ -107,6 +107,13 @@ pub enum CheckError {
     StreamRevisionFilter,
 }
 
+impl CellError {
+    /// Returns the error of a request that needs a row which this member cannot decode.
+    pub(crate) fn undecodable() -> Self {
+        Fault::Corrupt { what: "row of a stopped tenant", key: Vec::new() }.into()
+    }
+}
+
 impl From<ProposeError> for CellError {
     fn from(error: ProposeError) -> Self {
         match error {

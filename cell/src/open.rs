@@ -52,7 +52,7 @@ use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
 use crate::member::failure::Failure;
-use crate::member::fatal_commands::watch_memory;
+use crate::member::fatal_commands::{circumstances, watch_memory};
 use crate::member::health::LastHealth;
 use crate::member::hold::Hold;
 use crate::member::inner::Inner;
@@ -449,7 +449,8 @@ fn open_member(
     let changes = Arc::new(TenantChanges::default());
     let logins = Arc::new(Logins::new(config.users.token_ttl));
     let comparisons = Arc::new(comparisons);
-    let deaths = Arc::new(raft::DeathRecord::open(&data_dir.deaths()).map_err(Fault::from)?);
+    let deaths =
+        Arc::new(raft::DeathRecord::open(&data_dir.deaths(), circumstances(memory.memory)).map_err(Fault::from)?);
     let observer = Arc::new(CellObserver {
         deaths: Arc::clone(&deaths),
         comparisons: Arc::clone(&comparisons),

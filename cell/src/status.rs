@@ -159,8 +159,8 @@ impl From<CellError> for Status {
             CellError::Membership(error) => return membership(error),
             CellError::Fault(fault) if fault.is_undecodable() => (
                 Code::DataLoss,
-                "etcdserver: a stored row of this tenant cannot be decoded: its administrator must restore it from the \
-                 backup (docs/operations/stopped-tenant.md)",
+                "etcdserver: a stored row of this tenant cannot be decoded: its administrator brings the tenant \
+                 back as in docs/operations/stopped-tenant.md",
             ),
             CellError::Fault(fault) => {
                 // The client is not told about this member's disk, only that the member is about to

@@ -5,6 +5,7 @@
 //! memory while the member replays its log. No client is served then, so growth is that of `apply`.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,12 @@ pub static PLANTED_BUG: std::sync::OnceLock<fn(&[u8])> = std::sync::OnceLock::ne
 /// signal, which only a program may install.
 pub fn blame_this_thread() {
     DeathRecord::blame_this_thread();
+}
+
+/// Returns a number that changes with what may mend a fatal command: the program, or its memory.
+pub(crate) fn circumstances(memory_bytes: usize) -> u64 {
+    let program_bytes = std::fs::metadata("/proc/self/exe").map_or(0, |program| program.len());
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((env!("CARGO_PKG_VERSION"), program_bytes, memory_bytes))
 }
 
 pub(crate) struct CellTenants {

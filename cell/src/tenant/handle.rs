@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tenure_storage::limits::RECLAIM_ROWS_MAX;
-use tenure_storage::profile::UNDECODABLE;
 use tenure_storage::{
     Command, Fault, LifeCommand, Limit, Outcome, Profile, ReadError, Reply, RocksEngine, TenantId, TenantReader,
 };
@@ -190,10 +189,7 @@ impl Tenant {
     /// Refuses a tenant whose counters, settings or users this member cannot decode. Any command on
     /// the data of such a tenant would end the member.
     pub(crate) fn check_decodable(&self) -> Result<(), CellError> {
-        match self.profile().stopped_because() {
-            Some(UNDECODABLE) => Err(Fault::Corrupt { what: "row of a stopped tenant", key: Vec::new() }.into()),
-            Some(_) | None => Ok(()),
-        }
+        if self.profile().is_undecodable() { Err(CellError::undecodable()) } else { Ok(()) }
     }
 
     /// Waits until another cell serves the tenant.

@@ -172,8 +172,6 @@ impl Cell {
         end: HistoryEnd,
         relist: bool,
     ) -> Result<Tenant, CellError> {
-        // The new tenant would take over settings that may lack its revocations.
-        self.tenant(name).as_ref().map_or(Ok(()), Tenant::check_decodable)?;
         let is_relisted = relist && self.tenant(name).is_some_and(|replaced| replaced.reader().revision() > 1);
         self.prune(id, if is_relisted { end.revision } else { end.compact_revision }, end.revision).await?;
         self.open_with(name, id, ArrivalCommand::Open { end, relist }.into()).await
@@ -288,6 +286,10 @@ impl Cell {
 
     /// Makes a tenant of what has arrived, by this command.
     pub(super) async fn open_with(&self, name: &str, id: TenantId, open: Command) -> Result<Tenant, CellError> {
+        // The new tenant would take over settings that lack its revocations.
+        if self.tenant(name).is_some_and(|replaced| replaced.profile().is_stand_in()) {
+            return Err(CellError::undecodable());
+        }
         match self.arrive(id, open).await {
             // The reply to an earlier call may have been lost.
             Err(CellError::Refused(Refusal::Arrival(ArrivalRefusal::NotFound))) => {}

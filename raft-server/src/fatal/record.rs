@@ -23,7 +23,7 @@ const DEATH_OFFSET: u64 = 0;
 const FINDINGS_OFFSET: u64 = SECTOR_BYTES as u64;
 
 /// Fatal commands that fit into the sector. A further one replaces the oldest.
-const FATAL_COMMANDS_MAX: usize = 30;
+const FATAL_COMMANDS_MAX: usize = 29;
 
 thread_local! {
     /// The record of the member for which this thread applies a batch, or null.
@@ -49,6 +49,7 @@ pub struct Working {
 #[doc(hidden)]
 pub struct DeathRecord {
     file: File,
+    circumstances: u64,
     /// The entries at which this member has died last.
     pub(super) suspected: Range<u64>,
     pub(super) fatal: Vec<FatalCommand>,
@@ -72,19 +73,21 @@ impl Drop for Batch<'_> {
 }
 
 impl DeathRecord {
-    /// Opens or creates the file, and draws the conclusion from the last death.
+    /// Opens or creates the file, and draws the conclusion from the last death. In other
+    /// `circumstances` than at the last start, fatal commands get another try.
     ///
     /// # Errors
     /// The file cannot be read or written.
-    pub fn open(path: &Path) -> io::Result<Self> {
+    pub fn open(path: &Path, circumstances: u64) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
         let (death, findings) = (read_sector(&file, DEATH_OFFSET)?, read_sector(&file, FINDINGS_OFFSET)?);
         let fatal_command = |pair: &[u64]| Some(FatalCommand { index: pair[0], tenant: tenant_of(pair[1])? });
         let mut record = DeathRecord {
             file,
+            circumstances,
             suspected: findings[0]..findings[1],
             applied_elsewhere: Mutex::new(findings[2]),
-            fatal: findings[3..].chunks_exact(2).filter_map(fatal_command).collect(),
+            fatal: findings[4..].chunks_exact(2).filter_map(fatal_command).collect(),
             first: AtomicU64::new(0),
             end: AtomicU64::new(0),
             tenant: AtomicU32::new(0),
@@ -95,6 +98,11 @@ impl DeathRecord {
             // First, so that one death never counts twice.
             record.write_sector(DEATH_OFFSET, &[])?;
             record.conclude(death);
+        }
+        if findings[3] != circumstances {
+            record.fatal.clear();
+        }
+        if !record.suspected.is_empty() {
             record.save(findings[2])?;
             tenure_durable::sync_name(path)?;
         }
@@ -116,7 +124,7 @@ impl DeathRecord {
     }
 
     fn save(&self, applied_elsewhere: u64) -> io::Result<()> {
-        let mut numbers = vec![self.suspected.start, self.suspected.end, applied_elsewhere];
+        let mut numbers = vec![self.suspected.start, self.suspected.end, applied_elsewhere, self.circumstances];
         numbers.extend(self.fatal.iter().flat_map(|fatal| [fatal.index, u64::from(fatal.tenant.0)]));
         self.write_sector(FINDINGS_OFFSET, &numbers)
     }
@@ -218,13 +226,14 @@ mod tests {
     fn concluded(batches: [Range<u64>; 2], tenant: Option<TenantId>, end: fn(&DeathRecord)) -> Vec<FatalCommand> {
         let file = tempfile::NamedTempFile::new().unwrap();
         for entries in batches {
-            let record = DeathRecord::open(file.path()).unwrap();
+            let record = DeathRecord::open(file.path(), 1).unwrap();
             let _batch = record.begin(entries);
             record.working_for(tenant);
             end(&record);
         }
-        let fatal = DeathRecord::open(file.path()).unwrap().fatal;
-        assert_eq!(DeathRecord::open(file.path()).unwrap().fatal, fatal, "a start alone changes nothing");
+        let fatal = DeathRecord::open(file.path(), 1).unwrap().fatal;
+        assert_eq!(DeathRecord::open(file.path(), 1).unwrap().fatal, fatal, "a start alone changes nothing");
+        assert_eq!(DeathRecord::open(file.path(), 2).unwrap().fatal, [], "another program tries again");
         fatal
     }
 

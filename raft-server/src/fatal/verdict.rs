@@ -8,6 +8,10 @@ use tenure_storage::command::StopOrder;
 
 use super::record::FatalCommand;
 
+/// Election timeouts for which a death counts towards a majority. A kubelet restarts members up to
+/// five minutes apart.
+const LATELY_TIMEOUTS: usize = 600;
+
 /// What a heartbeat, or the answer to one, says about its sender's state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
@@ -25,8 +29,10 @@ pub(crate) struct Inquiry {
     pub(crate) members: BTreeMap<u64, Heard>,
     /// Ticks for which the leader itself has been blocked.
     pub(crate) blocked_ticks: usize,
-    /// The entry for which each tenant was stopped.
-    pub(crate) ordered: BTreeMap<TenantId, u64>,
+    /// The last order to skip.
+    pub(crate) skipped: Option<StopOrder>,
+    /// The entry that has stopped each tenant whose command the leader has survived.
+    pub(crate) stopped: BTreeMap<TenantId, u64>,
 }
 
 /// Another member, as the leader knows it.
@@ -34,8 +40,9 @@ pub(crate) struct Inquiry {
 pub(crate) struct Heard {
     pub(crate) report: Report,
     pub(crate) silent_ticks: usize,
-    /// The command at which the member is blocked, or was blocked last.
+    /// The command at which the member is blocked, or was blocked lately.
     pub(crate) last_fatal: Option<FatalCommand>,
+    unblocked_ticks: usize,
     /// A copy with this index also has the repetitions of that command, as far as they are known.
     pub(crate) copy_index_min: u64,
     /// Ticks until the copy is offered again.
@@ -45,7 +52,13 @@ pub(crate) struct Heard {
 impl Inquiry {
     /// Counts a tick. Returns the reports of the members that have answered within the timeout.
     pub(crate) fn on_tick(&mut self, timeout_ticks: usize) -> BTreeMap<u64, Report> {
-        self.members.values_mut().for_each(|member| member.silent_ticks += 1);
+        for member in self.members.values_mut() {
+            member.silent_ticks += 1;
+            member.unblocked_ticks = if member.report.blocked_at.is_some() { 0 } else { member.unblocked_ticks + 1 };
+            if member.unblocked_ticks > LATELY_TIMEOUTS * timeout_ticks {
+                member.last_fatal = None;
+            }
+        }
         let answering = self.members.iter().filter(|(_, member)| member.silent_ticks <= timeout_ticks);
         answering.map(|(id, member)| (*id, member.report)).collect()
     }

@@ -59,7 +59,7 @@ impl<R: Send + 'static> Node<R> {
         let member = self.inquiry.members.entry(from).or_default();
         if blocked_at.is_some() && blocked_at != member.last_fatal {
             member.last_fatal = blocked_at;
-            member.copy_index_min = own.applied_index;
+            member.copy_index_min = member.copy_index_min.max(own.applied_index);
         }
         member.report = Report { applied_index, blocked_at, is_applied_elsewhere: note.is_applied_elsewhere };
         member.silent_ticks = 0;
@@ -81,7 +81,7 @@ impl<R: Send + 'static> Node<R> {
         for (id, report) in &reports {
             if let Some(fatal) = report.blocked_at.filter(|fatal| fatal.index <= own.applied_index) {
                 self.stop_if_majority_died(fatal);
-                self.offer_state(*id, fatal);
+                self.offer_state(*id, fatal, own.applied_index);
             }
         }
         match own.blocked_at {
@@ -115,7 +115,8 @@ impl<R: Send + 'static> Node<R> {
         match verdict::of_blocked_leader(fatal, &self.conf.state, reports, is_majority_enough) {
             Verdict::HandOver(_) if self.raw.raft.lead_transferee.is_some() => {}
             Verdict::HandOver(to) => self.raw.transfer_leader(to),
-            Verdict::Order(order) => self.give(order),
+            Verdict::Order(order) if self.inquiry.skipped == Some(order) => {}
+            Verdict::Order(order) => self.inquiry.skipped = self.append(&[order.encode(self.config.id)]).map(|_| order),
             Verdict::Wait if ticks.is_multiple_of(patience) => {
                 let is_awaited = |id: &&u64| reports.get(id).is_none_or(|report| report.blocked_at.is_none());
                 let awaited = self.conf.state.voters.iter().chain(&self.conf.state.learners).filter(is_awaited);
@@ -132,28 +133,33 @@ impl<R: Send + 'static> Node<R> {
     /// Stops the tenant of a command that this leader has survived, if another command of that kind
     /// would cost the cell its quorum again.
     fn stop_if_majority_died(&mut self, fatal: FatalCommand) {
-        let has_died = |id: &u64| self.inquiry.members.get(id).is_some_and(|of| of.last_fatal == Some(fatal));
-        if self.are_orders_known() && verdict::is_majority(&self.conf.state, has_died) {
-            self.give(StopOrder { tenant: fatal.tenant, index: fatal.index, skips: false });
-        }
-    }
-
-    /// Appends an order, once in a term. It passes the lanes, which are full if nothing is applied.
-    fn give(&mut self, order: StopOrder) {
-        if self.inquiry.ordered.get(&order.tenant).is_some_and(|index| *index >= order.index) {
+        let FatalCommand { index, tenant } = fatal;
+        let stopped_at = self.inquiry.stopped.get(&tenant).copied().unwrap_or(0);
+        let last_fatal = |id: &u64| self.inquiry.members.get(id)?.last_fatal;
+        let has_died = |id: &u64| last_fatal(id).is_some_and(|of| of.tenant == tenant && of.index > stopped_at);
+        if !verdict::is_majority(&self.conf.state, has_died) {
             return;
         }
-        let entry = frame::encode([(&order.encode(self.config.id), None)].into_iter());
-        if self.raw.propose(Vec::new(), entry).is_ok() {
-            self.inquiry.ordered.insert(order.tenant, order.index);
+        let (order, own) = (StopOrder { tenant, index, skips: false }, self.config.id);
+        let commands = if self.are_orders_known() { vec![order.encode(own)] } else { order.encode_as_suspension(own) };
+        if let Some(index) = self.append(&commands) {
+            self.inquiry.stopped.insert(tenant, index);
+            self.inquiry.members.values_mut().for_each(|member| member.copy_index_min = index);
         }
     }
 
-    fn offer_state(&mut self, to: u64, fatal: FatalCommand) {
+    /// Appends an entry, and returns its index. It passes the lanes, which fill while nothing is
+    /// applied.
+    fn append(&mut self, commands: &[Bytes]) -> Option<u64> {
+        let entry = frame::encode(commands.iter().map(|command| (command, None)));
+        self.raw.propose(Vec::new(), entry).ok().map(|()| self.raw.raft.raft_log.last_index())
+    }
+
+    fn offer_state(&mut self, to: u64, fatal: FatalCommand, applied_index: u64) {
         self.snapshots.idle_ticks = 0;
         let Some(member) = self.inquiry.members.get_mut(&to) else { return };
         member.offer_ticks = member.offer_ticks.saturating_sub(1);
-        if member.offer_ticks > 0 || self.snapshots.making {
+        if member.offer_ticks > 0 || self.snapshots.making || applied_index < member.copy_index_min {
             return;
         }
         let Some(snapshot) = self.log.outgoing.get(member.copy_index_min.max(fatal.index), to) else { return };

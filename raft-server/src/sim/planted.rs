@@ -42,7 +42,7 @@ pub(super) struct Planted {
 
 impl Planted {
     pub(super) fn new(record: &Path, weakness: Arc<Mutex<Weakness>>) -> Self {
-        Planted { record: DeathRecord::open(record).expect("the directory exists"), weakness }
+        Planted { record: DeathRecord::open(record, 0).expect("the directory exists"), weakness }
     }
 
     /// Turns the end of the process into a fault that nobody records.

@@ -149,6 +149,10 @@ impl Registry {
         {
             return Ok(Err(refusal));
         }
+        let profile = match self.is_skipping(id) {
+            true => profile.stopped("only a part of its data has arrived, so it needs a restore".to_string()),
+            false => profile,
+        };
         let tenant = Registered { profile: Arc::new(profile), auth: end.auth.map(Arc::new), ..Registered::new(row) };
         self.publish_arrival(pending, id, tenant, auth_row);
         Ok(Ok(Reply::Arrival { id, after, began: false }))

@@ -293,6 +293,7 @@ impl<E: Engine> StateMachine<E> {
             notices: Vec::new(),
             leases: Vec::new(),
             compared: None,
+            needs_flush: false,
         };
         let mut applied = 0;
         // Writing the batch counts as the work of the command that has added most to it.
@@ -350,7 +351,7 @@ impl<E: Engine> StateMachine<E> {
 
     fn write<R: Reader>(&mut self, pending: Pending<R>, owner: Option<TenantId>) -> Result<(), Fault> {
         self.observer.working_for(owner, &[]);
-        let Pending { overlay, dirty, notices, leases, compared } = pending;
+        let Pending { overlay, dirty, notices, leases, compared, needs_flush } = pending;
         let mut batch = overlay.into_batch();
         for tenant in &dirty {
             self.observer.working_for(Some(*tenant), &[]);
@@ -406,6 +407,9 @@ impl<E: Engine> StateMachine<E> {
         let arrival = notices.iter().any(|notice| matches!(notice, Notice::Arrivals));
         self.store.engine.note_writers(Writers { arrival, clients: !dirty.is_empty() });
         counts.written();
+        if needs_flush {
+            self.store.engine.flush()?;
+        }
         self.publish(&dirty, notices);
         if let Some(tenant) = compared {
             self.observer.compare(self.registry.cell.applied_index, tenant);

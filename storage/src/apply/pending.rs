@@ -19,6 +19,8 @@ pub(super) struct Pending<R> {
     pub(super) leases: Vec<LeaseChange>,
     /// The tenant that members hash. The batch then ends with the entry, on all of them.
     pub(super) compared: Option<TenantId>,
+    /// The batch has a command that version 0.3.0 must never replay.
+    pub(super) needs_flush: bool,
 }
 
 /// A fact that is published when the engine has the batch.

@@ -16,7 +16,7 @@ use crate::rules::Rules;
 use crate::tenant::access::Access;
 use crate::tenant::auth::Auth;
 use crate::tenant::lineage::CellTimeline;
-use crate::tenant::profile::{Limit, Profile, TenantLimits, UNDECODABLE};
+use crate::tenant::profile::{Limit, Profile, TenantLimits, UNDECODABLE, UNDECODABLE_SETTINGS};
 use crate::types::{Membership, TenantId};
 
 /// The rows of the family meta, decoded, as the engine has them.
@@ -80,8 +80,10 @@ impl Registry {
 
     /// Returns a tenant's profile as readers get it.
     pub(super) fn shown_profile(&self, id: TenantId) -> Arc<Profile> {
-        let profile = self.tenants[&id].profile.shown_with(&self.defaults);
-        if self.undecodable.contains(&id) { Arc::new(profile.stopped(UNDECODABLE.to_string())) } else { profile }
+        let tenant = &self.tenants[&id];
+        let profile = tenant.profile.shown_with(&self.defaults);
+        let cause = if tenant.is_profile_stand_in { UNDECODABLE_SETTINGS } else { UNDECODABLE };
+        if self.undecodable.contains(&id) { Arc::new(profile.stopped(cause.to_string())) } else { profile }
     }
 
     /// Returns a row of a tenant, or notes that the tenant is undecodable.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::pending::{Notice, Pending};
 use super::registry::Registry;
-use crate::command::stop::StopOrder;
+use crate::command::stop::{StopOrder, cause_at};
 use crate::engine::{Family, Reader};
 use crate::error::Fault;
 use crate::key::meta;
@@ -42,6 +42,7 @@ impl Registry {
     /// [`Fault::Corrupt`] if this member has applied the commands that the others have skipped.
     pub(super) fn obey<R: Reader>(&mut self, pending: &mut Pending<R>, order: StopOrder) -> Result<(), Fault> {
         let StopOrder { tenant: id, index, skips } = order;
+        pending.needs_flush = true;
         if skips {
             let Some(skip) = self.skips.get(&id).copied().filter(|skip| skip.index >= index) else {
                 let what = "data of the tenant: the other members have skipped its command in entry";
@@ -62,8 +63,8 @@ impl Registry {
     }
 
     fn stop<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId, index: u64) {
-        if let Some(tenant) = self.tenants.get(&id) {
-            let profile = tenant.profile.stopped(format!("its command in entry {index} of the log ends members"));
+        if let Some(tenant) = self.tenants.get(&id).filter(|tenant| tenant.profile.stopped_because().is_none()) {
+            let profile = tenant.profile.stopped(cause_at(index));
             self.set_profile(pending, id, profile);
         }
         // No transfer has this source, so none goes on with the arrival until it is cancelled.

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::access::AccessCommand;
-use super::envelope::{Command, Envelope};
+use super::envelope::{Command, Envelope, TenantCommand};
+use crate::tenant::profile::{STOPPED_LABEL, TenantPhase};
 use crate::types::TenantId;
 
 /// Internal. A leader's order to stop a tenant.
@@ -18,11 +19,25 @@ pub struct StopOrder {
     pub skips: bool,
 }
 
+/// Returns the value of the [`STOPPED_LABEL`] for a command in this entry.
+pub(crate) fn cause_at(index: u64) -> String {
+    format!("its command in entry {index} of the log ends members")
+}
+
 impl StopOrder {
     /// Returns the order as a command of the log.
     pub fn encode(self, member_id: u64) -> Bytes {
         let StopOrder { tenant, index, skips } = self;
         Envelope::new(tenant, member_id, Command::Access(AccessCommand::Stop { index, skips })).encode()
+    }
+
+    /// Returns commands that every release knows, and that stop a tenant without skipping. They do
+    /// not reach a tenant that arrives or moves.
+    pub fn encode_as_suspension(self, member_id: u64) -> Vec<Bytes> {
+        let labels = vec![(STOPPED_LABEL.to_string(), Some(cause_at(self.index)))];
+        [TenantCommand::Update { limits: Vec::new(), labels }, TenantCommand::SetPhase(TenantPhase::Suspended)]
+            .map(|command| Envelope::new(self.tenant, member_id, Command::Tenant(command)).encode())
+            .into()
     }
 
     /// Returns `None` for any other command of the log. A tenant's own command is not decoded,

@@ -39,9 +39,9 @@ pub const WHEN_FULL_LABEL: &str = "tenure.dev/when-full";
 #[doc(hidden)]
 pub const STOPPED_LABEL: &str = "tenure.dev/stopped";
 
-/// Internal. The cause for a tenant that cannot be resumed. Only readers see it.
-#[doc(hidden)]
-pub const UNDECODABLE: &str = "a stored row cannot be decoded";
+/// The causes for a tenant that cannot be resumed. Only readers see them.
+pub(crate) const UNDECODABLE: &str = "a stored row cannot be decoded";
+pub(crate) const UNDECODABLE_SETTINGS: &str = "its settings cannot be decoded";
 
 /// Operating phase of a tenant. The numbers are persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -342,6 +342,18 @@ impl Profile {
     #[doc(hidden)]
     pub fn stopped_because(&self) -> Option<&str> {
         self.labels.get(STOPPED_LABEL).filter(|_| self.phase == TenantPhase::Suspended).map(String::as_str)
+    }
+
+    /// Internal. Returns true if this member cannot decode the tenant's counters, settings or users.
+    #[doc(hidden)]
+    pub fn is_undecodable(&self) -> bool {
+        matches!(self.stopped_because(), Some(UNDECODABLE | UNDECODABLE_SETTINGS))
+    }
+
+    /// Internal. Returns true if this profile only stands in for one that cannot be decoded.
+    #[doc(hidden)]
+    pub fn is_stand_in(&self) -> bool {
+        self.stopped_because() == Some(UNDECODABLE_SETTINGS)
     }
 
     /// Returns true if the tenant has moved to another cell.

@@ -18,6 +18,10 @@ use tenure_tests::wait::until;
 /// The tenant `acme` is created after `default`.
 const ACME: u32 = 2;
 
+/// The manual's ways back. Revision 2 is the first write.
+const RESTORE: [&str; 2] = ["tenant restore acme --at-revision 2", "tenant resume acme"];
+const UNDELETE: [&str; 2] = ["tenant delete acme --yes", "tenant undelete acme"];
+
 /// Changes or deletes the rows of `acme` in a family, or only those with this tag, as a bug could.
 fn spoil(data: &Path, family: Family, tag: &[u8], change: fn(&[u8]) -> Option<Bytes>) {
     let (engine, mut batch) =
@@ -63,7 +67,7 @@ async fn succeed(data: &Path, line: &str) {
     until(line, async || tenurectl(data, line).ok()).await;
 }
 
-async fn fails_alone_and_is_restored(spoil: fn(&Path), finding: &str) {
+async fn fails_alone_and_is_restored(spoil: fn(&Path), finding: &str, remedy: [&str; 2]) {
     let dir = tempfile::tempdir().unwrap();
     let (data, base) = (dir.path().join("data"), dir.path().display());
     std::fs::write(dir.path().join("key"), [b'a'; 64]).unwrap();
@@ -92,23 +96,29 @@ async fn fails_alone_and_is_restored(spoil: fn(&Path), finding: &str) {
     succeed(&data, &format!("tenant restore globex --at-revision {of_neighbour} --as copy")).await;
     until("a finding", async || tenurectl(&data, "check").err().filter(|said| said.contains(finding))).await;
 
-    tenurectl(&data, &format!("tenant restore acme --at-revision {revision}")).unwrap();
-    tenurectl(&data, "tenant resume acme").unwrap();
+    let names_acme = |said: &String| said.contains("[\"acme\"] cannot be copied");
+    until("a red backup", async || tenurectl(&data, "backup status").err().filter(names_acme)).await;
+
+    for line in remedy {
+        tenurectl(&data, line).unwrap();
+    }
     assert_eq!(keys_of_acme(&server).await, Some(1));
     succeed(&data, "check").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn undecodable_counters_stop_their_tenant() {
-    fails_alone_and_is_restored(|data| spoil(data, Family::Meta, &[1], lengthen), "\"acme\" is stopped").await;
+    fails_alone_and_is_restored(|data| spoil(data, Family::Meta, &[1], lengthen), "\"acme\" is stopped", RESTORE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn undecodable_settings_stop_their_tenant() {
-    fails_alone_and_is_restored(|data| spoil(data, Family::Meta, &[5], lengthen), "\"acme\" is stopped").await;
+    fails_alone_and_is_restored(|data| spoil(data, Family::Meta, &[5], lengthen), "\"acme\" is stopped", UNDELETE)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_versions_fail_reads_and_leave_the_others_their_backup() {
-    fails_alone_and_is_restored(|data| spoil(data, Family::Kv, &[], |_| None), "[\"acme\"] cannot be copied").await;
+    fails_alone_and_is_restored(|data| spoil(data, Family::Kv, &[], |_| None), "[\"acme\"] cannot be copied", RESTORE)
+        .await;
 }
