@@ -227,6 +227,12 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     nullable: true
                     type: array
+                  holdClusterVersion:
+                    description: |-
+                      Keeps the cluster version after an upgrade, so that the older version can be set again. A
+                      change restarts the members.
+                    nullable: true
+                    type: boolean
                   image:
                     description: Repository of the image, without a tag.
                     minLength: 1
