@@ -139,7 +139,8 @@ impl Cell {
         self.0.read_barrier().await?;
         let poll = self.0.poll_rules().await?;
         poll.check_downgrade(number)?;
-        // The version has never risen, so even a member that is down has nothing of the newer rules.
+        // The version has never risen, so even a member that is down has nothing of the newer
+        // rules.
         if poll.is_held() && !poll.is_lowered && poll.rules.number() <= number {
             return Ok(poll.version());
         }
@@ -226,7 +227,8 @@ impl Inner {
 
     /// Answers [`FlushAsked`].
     pub(crate) async fn flush(&self) -> Result<PeerAnswer, CellError> {
-        // It changes nothing, every release reads it, and it follows this member's earlier commands.
+        // It changes nothing, every release reads it, and it follows this member's earlier
+        // commands.
         let marker = Command::RaiseRules { number: Rules::FIRST.number(), members: Vec::new() };
         self.propose(TenantId(0), marker).await?;
         let store = self.store.clone();

@@ -35,7 +35,8 @@ extern "C" fn on_signal(signal: c_int) {
     // SAFETY: both calls are allowed in a handler, and the action is one that the system returned.
     unsafe {
         match previous.filter(|(previous, _)| previous.sa_sigaction != libc::SIG_DFL) {
-            // The instruction fails again, and Rust's handler then reports an overflow of the stack.
+            // The instruction fails again, and Rust's handler then reports an overflow of the
+            // stack.
             Some((previous, _)) => libc::sigaction(signal, previous, null_mut()),
             None => libc::raise(signal),
         };

@@ -7,7 +7,8 @@ use std::hint::black_box;
 
 use tenure_cell::member::fatal_commands::PLANTED_BUG;
 
-/// The memory at which the bug stands in for the kernel, unless a control group's limit comes first.
+/// The memory at which the bug stands in for the kernel, unless a control group's limit comes
+/// first.
 const KILLED_AT_MIB: usize = 1_024;
 
 pub(crate) fn plant_if_asked() {

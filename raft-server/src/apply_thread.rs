@@ -161,8 +161,8 @@ impl ApplySignal {
         self.state.lock().blocked.as_ref().map(|blocked| blocked.at)
     }
 
-    /// Returns whether a copy of the state with this applied index would end that wait. The log must
-    /// reach as far as the copy, because the log stays.
+    /// Returns whether a copy of the state with this applied index would end that wait. The log
+    /// must reach as far as the copy, because the log stays.
     pub(crate) fn wants_state(&self, index: u64) -> bool {
         self.state.lock().wants_state(index)
     }
@@ -343,7 +343,8 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
-    /// Applies the next entry if the log has orders to skip its fatal commands, and blocks otherwise.
+    /// Applies the next entry if the log has orders to skip its fatal commands, and blocks
+    /// otherwise.
     fn pass_fatal_entry(&mut self, commit_index: u64, notify: &mut impl FnMut(ApplyNotice)) -> Result<(), Fault> {
         let index = self.applied() + 1;
         let mut searched = self.signal.searched_index().unwrap_or_else(|| {

@@ -122,7 +122,8 @@ impl Headroom {
         self.limit_bytes + self.percent(if has_overdraft { percent + OVERDRAFT_PERCENT } else { percent })
     }
 
-    /// Returns the size that a put may not reach. `growth_bytes` is `None` if the key does not exist.
+    /// Returns the size that a put may not reach. `growth_bytes` is `None` if the key does not
+    /// exist.
     pub(crate) fn put_ceiling_bytes(self, put: &PutRequest, growth_bytes: Option<u64>, usage: &Usage) -> u64 {
         let rank = Rank::of_put(&put.key, growth_bytes, self.rules);
         let ceiling = self.ceiling_bytes(rank);

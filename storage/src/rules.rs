@@ -19,7 +19,8 @@
 //! - Only this module compares numbers.
 //! - The meaning of a number never changes.
 //! - Under a number, nothing is stored or proposed that the release of that number would refuse or
-//!   misread. What newer rules have stored either prevents lowering, or is harmless to that release.
+//!   misread. What newer rules have stored either prevents lowering, or is harmless to that
+//!   release.
 //! - A member that finds an unknown number stops with [`Fault::Rules`](crate::Fault::Rules): at
 //!   start, at the command that raises it, or when it is offered a copy of the state.
 

@@ -18,7 +18,8 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// TestWayBack rolls a cell of the last release forward and back, as docs/operations/upgrade.md says.
+// TestWayBack rolls a cell of the last release forward and back, as docs/operations/upgrade.md
+// says.
 func TestWayBack(t *testing.T) {
 	harness.FullOnly(t, "it needs the released programs")
 	t.Run("Held", func(t *testing.T) {

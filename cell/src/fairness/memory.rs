@@ -24,8 +24,8 @@ const MEMORY_BYTES_MIN: usize = 256 * MIB;
 /// With less the engine would write files of a few KiB, or could not cache their indexes.
 pub(crate) const ENGINE_BYTES_MIN: usize = 16 * MIB;
 
-/// The program and one apply batch get a quarter of the memory, up to this. The largest command that
-/// `apply` allows takes 250 MiB.
+/// The program and one apply batch get a quarter of the memory, up to this. The largest command
+/// that `apply` allows takes 250 MiB.
 const PROGRAM_BYTES_MAX: usize = 320 * MIB;
 
 /// What the program and the engine leave of [`MEMORY_BYTES_MIN`].

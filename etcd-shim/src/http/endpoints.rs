@@ -80,7 +80,8 @@ fn local_read(tenant: Option<&Tenant>) -> Result<(), String> {
     let request = RangeRequest::new(tenure_storage::KeyRange::Single("health".into()));
     let read = tenant.reader().range(&request, &mut |_: &[u8]| std::ops::ControlFlow::Break(()));
     match read {
-        // The engine has returned the row. A probe that failed would end the member for all tenants.
+        // The engine has returned the row. A probe that failed would end the member for all
+        // tenants.
         Err(tenure_storage::ReadError::Fault(fault)) if fault.is_undecodable() => Ok(()),
         read => read.map(drop).map_err(|error| error.to_string()),
     }

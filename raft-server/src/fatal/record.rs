@@ -222,7 +222,8 @@ mod tests {
 
     const ACME: TenantId = TenantId(7);
 
-    /// Starts a member once for each batch, which `end` ends. Returns what the next start concludes.
+    /// Starts a member once for each batch, which `end` ends. Returns what the next start
+    /// concludes.
     fn concluded(batches: [Range<u64>; 2], tenant: Option<TenantId>, end: fn(&DeathRecord)) -> Vec<FatalCommand> {
         let file = tempfile::NamedTempFile::new().unwrap();
         for entries in batches {

@@ -1,7 +1,8 @@
 //! The part of raft's thread in fatal commands. The essay of [`fatal`](crate::fatal) has the rules.
 //!
 //! A blocked member gets a copy of the state beside raft, and keeps its log. Raft's own request for
-//! a snapshot would have the member refuse entries meanwhile, and the cell may need it for a quorum.
+//! a snapshot would have the member refuse entries meanwhile, and the cell may need it for a
+//! quorum.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -93,8 +94,8 @@ impl<R: Send + 'static> Node<R> {
         }
     }
 
-    /// Raft lets no member stand for election that has a change of members to apply. This thread has
-    /// made all committed changes, and a cell of blocked members needs a leader.
+    /// Raft lets no member stand for election that has a change of members to apply. This thread
+    /// has made all committed changes, and a cell of blocked members needs a leader.
     fn allow_candidacy(&mut self) {
         let log = &self.raw.raft.raft_log;
         let committed = self.apply.commit_index().min(log.persisted);

@@ -1,10 +1,10 @@
 //! What a history passes before it is proposed, whichever way it comes: from a file, an import, a
 //! move, a clone or a backup.
 //!
-//! `apply` itself refuses changes, leases and revisions that no etcd has (`apply/arrivals.rs`). Here
-//! is what `apply` would take and fail on later. It is settled before the log, so that it holds
-//! under every cluster version. It is mended and not refused, because a tenant that exists may
-//! have it, and must stay restorable.
+//! `apply` itself refuses changes, leases and revisions that no etcd has (`apply/arrivals.rs`).
+//! Here is what `apply` would take and fail on later. It is settled before the log, so that it
+//! holds under every cluster version. It is mended and not refused, because a tenant that exists
+//! may have it, and must stay restorable.
 
 use super::access::AccessCommand;
 use super::envelope::{ArrivalCommand, Command};

@@ -60,7 +60,8 @@ impl Envelope {
     }
 
     /// Returns the tenant of an encoded command that changes nothing but this tenant's data. Only
-    /// such a command can be skipped without an effect on other tenants. Reads only the first bytes.
+    /// such a command can be skipped without an effect on other tenants. Reads only the first
+    /// bytes.
     pub(crate) fn owner(bytes: &Bytes) -> Option<TenantId> {
         let mut r = Decoder::new(bytes.clone(), "command");
         let (tenant, ..) = decode_header(&mut r).ok()?;

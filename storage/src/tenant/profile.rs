@@ -344,7 +344,8 @@ impl Profile {
         self.labels.get(STOPPED_LABEL).filter(|_| self.phase == TenantPhase::Suspended).map(String::as_str)
     }
 
-    /// Internal. Returns true if this member cannot decode the tenant's counters, settings or users.
+    /// Internal. Returns true if this member cannot decode the tenant's counters, settings or
+    /// users.
     #[doc(hidden)]
     pub fn is_undecodable(&self) -> bool {
         matches!(self.stopped_because(), Some(UNDECODABLE | UNDECODABLE_SETTINGS))

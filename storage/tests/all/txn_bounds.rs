@@ -293,7 +293,8 @@ fn commands_count_for_what_they_do() {
 
 const LEASE: LeaseId = LeaseId(7);
 
-/// Returns a cell at cluster version 8, whose bounds ignore the bytes of keys. The keys have a lease.
+/// Returns a cell at cluster version 8, whose bounds ignore the bytes of keys. The keys have a
+/// lease.
 fn with_long_keys(keys: usize, key_bytes: usize) -> (Cell, TenantId) {
     let mut cell = Cell::with_first_rules();
     cell.raise_rules(Rules::of_number(8).unwrap());

@@ -126,7 +126,8 @@ impl Known {
         (!names.is_empty()).then_some(problem)
     }
 
-    /// Returns whether a tenant that has ended is copied, or never can be. `None`: it is not listed.
+    /// Returns whether a tenant that has ended is copied, or never can be. `None`: it is not
+    /// listed.
     fn is_done_with(&self, tenant: TenantId) -> Option<bool> {
         let tracked = self.tenants.get(&tenant.0)?;
         let needs_no_copy = tracked.copy.is_ok() || self.undecodable.contains_key(&tenant);

@@ -209,8 +209,9 @@ impl<V> Round<V> {
     }
 }
 
-/// Returns whether the cell has skipped commands whose changes the backup has. The tenant's revision
-/// was raised from a lower one than the backup's then, so it is ahead by less than the raise.
+/// Returns whether the cell has skipped commands whose changes the backup has. The tenant's
+/// revision was raised from a lower one than the backup's then, so it is ahead by less than the
+/// raise.
 fn has_gone_back(known: &Listed, sample: &TenantSample) -> bool {
     let raise = i64::from(SKIPPED_REVISIONS);
     (raise / 2..raise).contains(&(sample.revision - known.revision))

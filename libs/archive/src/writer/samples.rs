@@ -110,7 +110,8 @@ pub(super) fn unless_undecodable<T>(read: Result<T, Fault>) -> Result<Option<T>,
 }
 
 /// Reads what a capture shows of the tenants that have changed, or without a journal of all.
-/// `known` returns the sample of the second before. `undecodable` has the tenants that are left out.
+/// `known` returns the sample of the second before. `undecodable` has the tenants that are left
+/// out.
 pub(super) fn read_second<V: Reader>(
     seconds: i64,
     (capture, journal): (&Capture<V>, Option<Journal>),

@@ -87,8 +87,9 @@ pub(crate) enum CellCommands {
     },
     /// Lowers the cluster version, so that the members can go back to the older release.
     ///
-    /// The cell serves meanwhile, and all members must be up. The cluster version is then held until
-    /// `cell finalize`. If the command is interrupted, run it again before you restart a member.
+    /// The cell serves meanwhile, and all members must be up. The cluster version is then held
+    /// until `cell finalize`. If the command is interrupted, run it again before you restart a
+    /// member.
     Downgrade {
         #[command(flatten)]
         cell: CellName,
