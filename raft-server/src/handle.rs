@@ -226,9 +226,13 @@ impl<R: Send + 'static> Handle<R> {
         }
         let has_ended = match verdict.stall? {
             Stall::Confirm => self.shared.reads.rounds.lock().confirmations().0 > verdict.confirmed_rounds,
-            Stall::Log | Stall::Apply | Stall::Receive | Stall::Commit | Stall::Space | Stall::Snapshot => {
-                status.applied_index.load(Ordering::Acquire) > verdict.applied_index
-            }
+            Stall::Log
+            | Stall::Apply
+            | Stall::Receive
+            | Stall::Commit
+            | Stall::Space
+            | Stall::Snapshot
+            | Stall::FatalCommand => status.applied_index.load(Ordering::Acquire) > verdict.applied_index,
             Stall::Forward | Stall::Thread => false,
         };
         verdict.stall.filter(|_| !has_ended)

@@ -45,11 +45,15 @@ pub enum Stall {
     Commit,
     #[error("cannot accept entries: free space on its disk")]
     Space,
-    /// The only kind that ends without help.
+    /// It always ends without help.
     #[error("cannot serve until it has fetched a snapshot")]
     Snapshot,
     #[error("cannot run its replication: check its disks, and whatever takes its log lines")]
     Thread,
+    #[error(
+        "cannot pass a tenant's command that has ended it twice: see its log, and docs/operations/stopped-tenant.md"
+    )]
+    FatalCommand,
 }
 
 /// The health of this member at the last tick.

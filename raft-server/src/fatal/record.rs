@@ -117,7 +117,11 @@ impl DeathRecord {
                 self.fatal.truncate(FATAL_COMMANDS_MAX);
             }
             None => {
-                tracing::warn!(?entries, "this member has died while it applied these entries: apply them one by one");
+                tracing::warn!(
+                    ?entries,
+                    "tenant-id" = tenant.map(|id| id.0),
+                    "this member has died while it applied these entries: apply them one by one"
+                );
                 self.suspected = entries;
             }
         }

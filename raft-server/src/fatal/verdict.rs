@@ -31,7 +31,7 @@ pub(crate) struct Inquiry {
     pub(crate) blocked_ticks: usize,
     /// The last order to skip.
     pub(crate) skipped: Option<StopOrder>,
-    /// The entry that has stopped each tenant whose command the leader has survived.
+    /// The entry that has stopped each tenant. Deaths up to there stop the tenant no second time.
     pub(crate) stopped: BTreeMap<TenantId, u64>,
 }
 

@@ -117,7 +117,11 @@ impl<R: Send + 'static> Node<R> {
             Verdict::HandOver(_) if self.raw.raft.lead_transferee.is_some() => {}
             Verdict::HandOver(to) => self.raw.transfer_leader(to),
             Verdict::Order(order) if self.inquiry.skipped == Some(order) => {}
-            Verdict::Order(order) => self.inquiry.skipped = self.append(&[order.encode(self.config.id)]).map(|_| order),
+            Verdict::Order(order) => {
+                if self.stop(order.tenant, &[order.encode(self.config.id)]) {
+                    self.inquiry.skipped = Some(order);
+                }
+            }
             Verdict::Wait if ticks.is_multiple_of(patience) => {
                 let is_awaited = |id: &&u64| reports.get(id).is_none_or(|report| report.blocked_at.is_none());
                 let awaited = self.conf.state.voters.iter().chain(&self.conf.state.learners).filter(is_awaited);
@@ -143,17 +147,20 @@ impl<R: Send + 'static> Node<R> {
         }
         let (order, own) = (StopOrder { tenant, index, skips: false }, self.config.id);
         let commands = if self.are_orders_known() { vec![order.encode(own)] } else { order.encode_as_suspension(own) };
-        if let Some(index) = self.append(&commands) {
-            self.inquiry.stopped.insert(tenant, index);
-            self.inquiry.members.values_mut().for_each(|member| member.copy_index_min = index);
-        }
+        self.stop(tenant, &commands);
     }
 
-    /// Appends an entry, and returns its index. It passes the lanes, which fill while nothing is
-    /// applied.
-    fn append(&mut self, commands: &[Bytes]) -> Option<u64> {
+    /// Appends the commands that stop a tenant. They pass the lanes, which fill while nothing is
+    /// applied. Returns false if raft takes no entry now.
+    fn stop(&mut self, tenant: TenantId, commands: &[Bytes]) -> bool {
         let entry = frame::encode(commands.iter().map(|command| (command, None)));
-        self.raw.propose(Vec::new(), entry).ok().map(|()| self.raw.raft.raft_log.last_index())
+        if self.raw.propose(Vec::new(), entry).is_err() {
+            return false;
+        }
+        let index = self.raw.raft.raft_log.last_index();
+        self.inquiry.stopped.insert(tenant, index);
+        self.inquiry.members.values_mut().for_each(|member| member.copy_index_min = index);
+        true
     }
 
     fn offer_state(&mut self, to: u64, fatal: FatalCommand, applied_index: u64) {

@@ -62,6 +62,9 @@ impl<R: Send + 'static> Node<R> {
 
     /// Returns the stall under the name of its cause, where this member knows more about that.
     fn stall(&self) -> Option<Stall> {
+        if self.apply.blocked_at().is_some() {
+            return Some(Stall::FatalCommand);
+        }
         let snapshots = &self.snapshots;
         let awaits_snapshot = snapshots.fetching.is_some() || self.health.leader_note_heard().is_making_snapshot;
         Some(match self.health.stall()? {
@@ -76,6 +79,7 @@ impl<R: Send + 'static> Node<R> {
             | Stall::Commit
             | Stall::Space
             | Stall::Snapshot
+            | Stall::FatalCommand
             | Stall::Thread) => stall,
         })
     }

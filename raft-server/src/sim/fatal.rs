@@ -9,7 +9,9 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
-use tenure_storage::{Command, Envelope, MemoryEngine, PutRequest, RowsFrom, Store, TenantCommand, TenantId};
+use tenure_storage::{
+    Command, Envelope, MemoryEngine, PutRequest, RowsFrom, Store, TenantCommand, TenantId, TenantPhase,
+};
 
 use super::bug::Bug;
 use super::planted::{Death, FATAL_TEXT};
@@ -49,6 +51,11 @@ pub(super) fn run(seed: u64, dir: &Path) -> Result<Run, Violation> {
     if death == Death::Kill {
         weak.iter().for_each(|id| world.disks[id].weakness.lock().death = None);
     }
+    // The member that returns may apply the skipped command, and then dies at the order.
+    let resumes = away.is_some() && death != Death::Kill && weak.len() + 1 == members.len();
+    if resumes {
+        ask(&mut world, members[0], Command::Tenant(TenantCommand::SetPhase(TenantPhase::Active)));
+    }
     world.settle()?;
 
     let survivors = world.agreeing().expect("it has settled");
@@ -64,7 +71,7 @@ pub(super) fn run(seed: u64, dir: &Path) -> Result<Run, Violation> {
         assert!(weak.iter().all(|id| world.disks[id].weakness.lock().deaths <= 2), "the third start stays");
         let has_survivor = members.iter().any(|id| !weak.contains(id) && Some(*id) != away);
         assert_eq!(has(store, FATAL_TEXT), has_survivor, "a command counts if a member has applied it");
-        assert!(has_survivor || is_stopped(CULPRIT), "a command is skipped only for a stopped tenant");
+        assert!(has_survivor || is_stopped(CULPRIT) != resumes, "a skip stops its tenant once");
     }
     world.verdict()
 }
