@@ -16,10 +16,11 @@ use tenure_storage::{
     Refusal, Reply, Revision, Rules, TenantId, TenantLimits, next_second_ms,
 };
 use tokio::time::{Instant, sleep, sleep_until};
+use tonic::Code;
 
 use crate::administration::now_ms;
 use crate::cell::Cell;
-use crate::error::CellError;
+use crate::error::{CellError, MembershipError};
 use crate::tenant::handle::Tenant;
 use crate::tenant_name::{CreateTenantError, check_tenant_name};
 
@@ -76,6 +77,7 @@ impl Cell {
         check_tenant_name(&name)?;
         self.know_rules(Rules::have_arrivals, ArrivalRefusal::NotCapable.into()).await?;
         self.read_barrier().await?;
+        self.check_not_stopped(|of| of.name == name)?;
         let replaces = match (replace, self.tenant(&name)) {
             (false, _) => None,
             (true, Some(tenant)) => Some(tenant.id()),
@@ -239,7 +241,7 @@ impl Cell {
             && self.0.store.rules().have_timelines()
             && self.arrivals().iter().any(has_old);
         while more {
-            self.check_not_stopped(id)?;
+            self.check_not_stopped(|of| of.id == id)?;
             let step = LifeCommand::Prune { compact_revision, rows_max: PRUNE_ROWS };
             more = self.0.propose(id, step.into()).await?.result == Ok(Reply::Reclaim { more: true });
         }
@@ -313,14 +315,19 @@ impl Cell {
     }
 
     /// Refuses an arrival whose command has ended members. Its transfer would repeat that command.
-    fn check_not_stopped(&self, id: TenantId) -> Result<(), CellError> {
-        let is_stopped = self.arrivals().iter().any(|of| of.id == id && of.source == STOPPED_LABEL);
-        if is_stopped { Err(Refusal::from(ArrivalRefusal::OtherSource).into()) } else { Ok(()) }
+    fn check_not_stopped(&self, is_meant: impl Fn(&Arrival) -> bool) -> Result<(), CellError> {
+        let stopped = self.arrivals().into_iter().find(|of| of.source == STOPPED_LABEL && is_meant(of));
+        let Some(Arrival { name, .. }) = stopped else { return Ok(()) };
+        let text = format!(
+            "the cell has stopped writing {name:?}, because that data ends members: do not repeat this command \
+             before the bug is mended (docs/operations/stopped-tenant.md)"
+        );
+        Err(MembershipError::AtLeader { code: Code::FailedPrecondition.into(), text }.into())
     }
 
     pub(super) async fn arrive(&self, id: TenantId, command: Command) -> Result<BegunArrival, CellError> {
         if !matches!(command, Command::Arrival(ArrivalCommand::Cancel)) {
-            self.check_not_stopped(id)?;
+            self.check_not_stopped(|of| of.id == id)?;
         }
         let Outcome { result, .. } = self.0.propose(id, command.admitted()).await?;
         let Reply::Arrival { id, after, began } = result? else { unreachable!("the reply to a step of an arrival") };

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use futures::stream::poll_fn;
 use tenure_admin_api::v1 as api;
 use tenure_archive::PastEnd;
+use tenure_storage::profile::STOPPED_LABEL;
 use tenure_storage::{HistoryEnd, Piece, Revision};
 use tokio::sync::mpsc;
 
@@ -241,9 +242,11 @@ impl<'a> HistoryWriter<'a> {
 }
 
 /// Deletes the history with this id, if it is still under way. The id is looked up first, because a
-/// member of version 0.1.0 cancels by the name alone.
+/// member of version 0.1.0 cancels by the name alone. A history that the cell has stopped stays for
+/// an administrator, so that no repeated transfer ends the members again.
 pub(super) async fn cancel(cell: &mut Reached, id: u32) -> Result<(), CellsError> {
-    if let Some(own) = cell.restores().await?.into_iter().find(|restore| restore.id == id) {
+    let own = cell.restores().await?.into_iter().find(|restore| restore.id == id);
+    if let Some(own) = own.filter(|own| own.source != STOPPED_LABEL.as_bytes()) {
         let mut request = tonic::Request::new(api::CancelRestoreRequest { name: own.name });
         request.metadata_mut().insert(tenure_admin_api::RESTORE_ID_METADATA, id.into());
         call!(cell.cancel_restore(request))?;

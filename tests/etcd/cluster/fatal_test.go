@@ -81,6 +81,30 @@ func survivesFatalCommand(t *testing.T, key string, weak, members int) {
 	}
 }
 
+// A transfer whose data ends members must not be repeated by tenurectl, or by whoever runs it.
+func TestFatalTransferStaysStopped(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.Tenured, 1, tenants)
+	m := c.Members[0]
+	put(t, newClient(t, m.Endpoints["acme"]), "planted-panic", "")
+	m.Stop()
+	m.PlantBug()
+	firstRun := m.Run()
+	for range 2 {
+		said := make(chan string, 1)
+		go func() { said <- tenurectlAt(t, c.Members, "tenant", "clone", "acme", "copy") }()
+		harness.Await(t, "the end of the clone", func() bool {
+			m.RestartIfEnded()
+			return len(said) == 1 && m.IsReady()
+		})
+		text := <-said
+		harness.Equal(t, "the cause in: "+text, strings.Contains(text, "that data ends members"), true)
+		harness.Equal(t, "deaths", m.Run()-firstRun, 2)
+	}
+	said := tenurectlAt(t, c.Members, "check")
+	harness.Equal(t, "a finding in: "+said, strings.Contains(said, `"copy" is stopped`), true)
+}
+
 // awaitOrders waits for the cluster version that lets a majority stop a tenant.
 func awaitOrders(t *testing.T, c *harness.Cluster) {
 	harness.Await(t, "cluster version 9", func() bool { return scrape(t, c.Members[0]).sum("tenure_cell_rules") >= 9 })

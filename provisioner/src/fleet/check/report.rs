@@ -187,7 +187,7 @@ impl CellReport {
         for restore in member.restores().await? {
             if restore.source == STOPPED_LABEL.as_bytes() {
                 let what = format!(
-                    "the import, move or restore of {:?} is stopped, because its data ends members: cancel it as in \
+                    "the import, move or restore of {:?} is stopped, because its data ends members: see \
                      stopped-tenant.md",
                     restore.name
                 );
