@@ -135,7 +135,9 @@ impl Cell {
     /// # Errors
     /// `Refusal::TenantNotFound`.
     pub async fn set_tenant_phase(&self, tenant: &Tenant, phase: TenantPhase) -> Result<(), CellError> {
-        if phase != TenantPhase::Suspended && tenant.profile().labels.contains_key(STOPPED_LABEL) {
+        let profile = tenant.profile();
+        let stays_suspended = [profile.phase, phase] == [TenantPhase::Suspended; 2];
+        if !stays_suspended && profile.labels.contains_key(STOPPED_LABEL) {
             tenant.check_decodable()?;
             // First, because a label that stayed would make a later suspension look like a stop.
             let labels = vec![(STOPPED_LABEL.to_string(), None)];

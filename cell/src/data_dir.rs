@@ -7,6 +7,7 @@
 //! | `IDENTITY` | the ids of this member and cell, which never change; written after `MEMBERS` |
 //! | `DIFFERS` | why the data must not be served: it differs from that of the other members |
 //! | `DAMAGED` | the same for data that has failed a checksum; see `recheck.rs` |
+//! | `AHEAD` | since when this program has known a newer cluster version than the cell has |
 //! | `DEATHS` | the commands of the log that have ended this member, in raft-server's format |
 //! | `VERIFIED` | when the last whole check of the data began, in seconds since 1970 |
 //! | `log/` | the raft log, in raft-server's format; with `--wal-dir` a link to it |

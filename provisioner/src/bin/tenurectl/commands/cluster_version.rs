@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use serde_json::json;
 use tenure_provisioner::fleet::cluster_version::{VersionCall, ask};
+use tenure_provisioner::fleet::hosted::stopped_because;
 use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::output::{Format, table};
 
@@ -15,6 +16,15 @@ pub(super) async fn finalize(target: &Target, format: Format) -> anyhow::Result<
 
 pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) -> anyhow::Result<()> {
     change(target, format, VersionCall::Downgrade(to)).await?;
+    for tenant in Members::of(&target.only_chosen()?).await?.tenants().await? {
+        if let Some(cause) = stopped_because(&tenant) {
+            eprintln!(
+                "tenurectl: {:?} is stopped, because {cause}. Version 0.3.0 shows it only as suspended: bring it back \
+                 as in stopped-tenant.md",
+                tenant.name
+            );
+        }
+    }
     eprintln!("tenurectl: now restart the members with the older release, one at a time");
     Ok(())
 }
