@@ -90,7 +90,7 @@ impl RulesPoll {
     }
 
     /// Refuses if the release of the cluster version `number` could not take over.
-    fn check_downgrade(&self, number: u32) -> Result<(), Status> {
+    fn check_downgrade(&self, number: u32, obstacles: &[String]) -> Result<(), Status> {
         let lowest = Rules::LOWEST.min(self.rules).number();
         if number < lowest {
             return Err(Status::failed_precondition(format!(
@@ -98,14 +98,10 @@ impl RulesPoll {
                  and move the tenants there with tenurectl cell drain"
             )));
         }
-        match self.answers.iter().find(|(_, answer)| !answer.obstacles.is_empty()) {
-            Some((member, answer)) => Err(Status::failed_precondition(format!(
-                "the older release could not take over from {}: {}",
-                named(member),
-                answer.obstacles.join("; ")
-            ))),
-            None => Ok(()),
+        if obstacles.is_empty() {
+            return Ok(());
         }
+        Err(Status::failed_precondition(format!("the older release could not take over: {}", obstacles.join("; "))))
     }
 }
 
@@ -138,7 +134,7 @@ impl Cell {
         }
         self.0.read_barrier().await?;
         let poll = self.0.poll_rules().await?;
-        poll.check_downgrade(number)?;
+        poll.check_downgrade(number, &self.0.obstacles())?;
         // The version has never risen, so even a member that is down has nothing of the newer
         // rules.
         if poll.is_held() && !poll.is_lowered && poll.rules.number() <= number {
@@ -158,7 +154,7 @@ impl Cell {
             try_join_all(newer.map(|(member, _)| self.0.ask_to_flush(member))).await?;
         }
         let poll = self.poll_all().await?;
-        poll.check_downgrade(number)?;
+        poll.check_downgrade(number, &self.0.obstacles())?;
         let is_rising = !poll.is_held() && poll.known() > number;
         if is_rising || poll.rules.number() > number { Err(changed_meanwhile()) } else { Ok(poll.version()) }
     }
@@ -196,7 +192,6 @@ impl Inner {
             rules_newest: Rules::NEWEST.number(),
             holds_rules: self.hold.is_set,
             ahead_since_ms: self.hold.ahead_since_ms(),
-            obstacles: self.obstacles(),
             ..PeerAnswer::default()
         }
     }

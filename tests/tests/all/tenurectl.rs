@@ -217,6 +217,8 @@ const COMMANDS: &[&str] = &[
     "cell certificates",
     "cell cordon east",
     "cell uncordon east",
+    "cell downgrade east",
+    "cell finalize east",
     "cell capacity east --tenants 50 --stored-bytes 1GiB",
     "tenant list",
     "tenant list --deleting",

@@ -86,7 +86,8 @@ async fn a_lowered_version_needs_all_members_and_outlasts_them() {
     refused(first, "cell downgrade --to 1000", "want a cluster version below");
     tenurectl(first, "tenant create full --stored-bytes 1000");
     let (_, said) = tenurectl(first, "cell downgrade");
-    tenurectl(first, said.split_once("above its limit: run tenurectl ").expect(&said).1.trim());
+    let (_, remedy) = said.trim().split_once("above its limit: run tenurectl ").expect(&said);
+    tenurectl(first, remedy.trim_end_matches(" (FailedPrecondition)"));
     assert!(third.stop());
     refused(first, "cell downgrade", "member \"m2\"");
     reaches(first, Rules::NEWEST).await;
