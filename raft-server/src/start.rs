@@ -20,7 +20,7 @@ use crate::event::NodeEvent;
 use crate::fatal::gate::Gate;
 use crate::handle::{Handle, HandleLimits};
 use crate::health::Health;
-use crate::log::{BOOTSTRAP_INDEX, EngineLog, Log, LogStore, LogWrite, RaftStorage, Recovered};
+use crate::log::{BOOTSTRAP_INDEX, EngineLog, Log, LogStore, LogWrite, RaftStorage, Recovered, unless_given_up};
 use crate::log_thread::{WriteQueue, Written};
 use crate::node::raft_logger;
 use crate::node::state::{Node, ReadRoleSource, Snapshots};
@@ -133,7 +133,7 @@ pub(crate) fn assemble<S: StateMachine>(
     let last_term = log.term_at(last_index)?;
     // After the loss of a majority, the survivor with the highest of these has to go on.
     tracing::info!(last_term, last_index, applied_index = applied, voters = ?conf.state.voters, "what the log holds");
-    let raw = RawNode::new(&raft_config(&config, applied), storage, &raft_logger::to_tracing())
+    let raw = unless_given_up(|| RawNode::new(&raft_config(&config, applied), storage, &raft_logger::to_tracing()))?
         .map_err(|error| StartError::Raft(error.to_string()))?;
 
     let (event_sender, events) = event_queue::queue(config.event_queue_max);
@@ -374,7 +374,7 @@ impl<R: Send + 'static> RaftThreads<R> {
         let threads = self.clone();
         let body = move || {
             ask_for_slices(SHORTEST_SLICE);
-            let cause = match tenure_tasks::catch(name, run) {
+            let cause = match tenure_tasks::catch(name, || unless_given_up(run)?) {
                 Ok(Ok(())) => return,
                 Ok(Err(fault)) => fault.to_string(),
                 Err(panicked) => panicked.message,

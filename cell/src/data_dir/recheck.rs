@@ -29,7 +29,7 @@ pub(super) fn clear_if_disproved(mark: &Path, log: &Path, state: &Path) {
     if is_of_a_read {
         match disprove(mark, cause, log, state) {
             Ok(()) => tracing::warn!(cause, "the data is sound, so the member starts: have its disk checked"),
-            Err(error) => tracing::error!(%error, "the mark of damage stays"),
+            Err(error) => tracing::warn!(%error, "the mark of damage stays"),
         }
     }
 }

@@ -41,4 +41,4 @@ pub use self::engine::EngineLog;
 pub use self::memory::MemoryLog;
 pub(crate) use self::store::entry_bytes;
 pub use self::store::{Appended, BOOTSTRAP_INDEX, LogStore, LogWrite, Recovered};
-pub(crate) use self::tail::{Log, RaftStorage};
+pub(crate) use self::tail::{Log, RaftStorage, unless_given_up};

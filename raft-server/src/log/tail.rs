@@ -1,6 +1,7 @@
 //! [`Log`]: a store with its newest entries in memory, as raft and the apply thread read it.
 
 use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -356,8 +357,17 @@ impl raft::Storage for RaftStorage {
     }
 }
 
-/// Reports a fault. Raft cannot go on after it, and would panic with a text of its own. The
-/// member's supervisor gets the text of the fault instead, and nothing else is logged.
+/// Reports a fault. Raft cannot go on after it, and would panic with a text of its own. So
+/// the fault unwinds through raft, up to [`unless_given_up`].
 fn give_up(fault: Fault) -> raft::Error {
-    std::panic::resume_unwind(Box::new(fault.to_string()))
+    resume_unwind(Box::new(fault))
+}
+
+/// Runs work that calls raft.
+///
+/// # Errors
+/// A fault of the log that raft has met. That is no panic, because it is no bug.
+pub(crate) fn unless_given_up<T>(work: impl FnOnce() -> T) -> Result<T, Fault> {
+    catch_unwind(AssertUnwindSafe(work))
+        .map_err(|thrown| *thrown.downcast::<Fault>().unwrap_or_else(|panic| resume_unwind(panic)))
 }

@@ -261,7 +261,9 @@ fn threads_and_tasks_are_supervised() {
         let paths = module.code.paths.iter().filter(|named| named.path[0] != "tenure_tasks");
         let in_paths = paths.flat_map(|named| named.path.iter().map(|word| (word.clone(), named.line)));
         for (word, line) in in_paths.chain(module.code.methods.clone()) {
-            if UNSUPERVISED.contains(&word.as_str()) {
+            // That file catches only the faults that it has thrown through raft.
+            let is_own_fault = word == "catch_unwind" && file.path == "raft-server/src/log/tail.rs";
+            if UNSUPERVISED.contains(&word.as_str()) && !is_own_fault {
                 violations.push(format!("{}:{line} names {word}", file.path));
             }
         }
