@@ -102,6 +102,7 @@ fn of_text(text: &str) -> Option<&'static str> {
             "tenurectl tenant revoke NAME --all, then tenant credentials",
         ),
         ("another history is arriving", "tenurectl tenant restore NAME --cancel deletes it"),
+        ("etcdserver: a stored row", "tenurectl tenant restore NAME --at TIME reads only the backup"),
         ("the store of backups", "docs/operations/backup-store.md says what the members need"),
         ("the backup has a damaged", "tenurectl backup list shows which moments can be restored"),
         ("there is no tenant", "tenurectl tenant list shows those there are"),

@@ -143,6 +143,9 @@ async fn every_metric_that_operators_are_given_exists() {
     .await;
     let expressions: Vec<String> = alert_expressions().into_iter().chain(dashboard_expressions()).collect();
     assert!(expressions.len() > 30, "{expressions:?}");
+    // This one has a value only for a stopped tenant.
+    let declared = cluster.members[0].metrics().contains("# TYPE tenure_tenant_stopped ");
+    known.extend(declared.then(|| "tenure_tenant_stopped".to_string()));
     let is_known = |name: &String| name == "up" || known.contains(name);
     for expression in &expressions {
         let missing: Vec<String> = metrics_of(expression).into_iter().filter(|name| !is_known(name)).collect();

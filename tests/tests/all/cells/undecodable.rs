@@ -5,21 +5,23 @@ use std::process::Command;
 
 use bytes::Bytes;
 use rustix::process::Signal;
+use tenure_etcd_shim::cell::now_ms;
 use tenure_etcd_shim::proto::etcdserverpb as pb;
 use tenure_etcd_shim::wire::RangeResponse;
+use tenure_provisioner::output::moment;
 use tenure_storage::engine::{Batch, Cursor as _, Engine as _, Family, Reader as _};
 use tenure_storage::{RocksEngine, RocksOptions};
 use tenure_tests::child::program;
 use tenure_tests::load::{Client, answer};
-use tenure_tests::requests::{everything, put};
+use tenure_tests::requests::{put, range};
 use tenure_tests::server::Server;
 use tenure_tests::wait::until;
 
 /// The tenant `acme` is created after `default`.
 const ACME: u32 = 2;
 
-/// The manual's ways back. Revision 2 is the first write.
-const RESTORE: [&str; 2] = ["tenant restore acme --at-revision 2", "tenant resume acme"];
+/// The manual's ways back.
+const RESTORE: [&str; 2] = ["tenant restore acme --at BEFORE", "tenant resume acme"];
 const UNDELETE: [&str; 2] = ["tenant delete acme --yes", "tenant undelete acme"];
 
 /// Changes or deletes the rows of `acme` in a family, or only those with this tag, as a bug could.
@@ -59,7 +61,7 @@ async fn write(server: &Server, tenant: usize) -> i64 {
 }
 
 async fn keys_of_acme(server: &Server) -> Option<usize> {
-    let read = Client::new(server.address(0)).ask::<_, RangeResponse>("/etcdserverpb.KV/Range", &everything()).await;
+    let read = Client::new(server.address(0)).ask::<_, RangeResponse>("/etcdserverpb.KV/Range", &range("key")).await;
     read.ok().map(|range| range.kvs.iter().count())
 }
 
@@ -80,9 +82,11 @@ async fn fails_alone_and_is_restored(spoil: fn(&Path), finding: &str, remedy: [&
     };
     let with_backup = [&flags[0], &flags[1], "--backup-interval=1s"];
     let server = start(&with_backup);
-    let revision = write(&server, 0).await;
+    write(&server, 0).await;
     succeed(&data, "tenant labels acme has=profile").await;
-    succeed(&data, &format!("tenant restore acme --at-revision {revision} --as proof")).await;
+    succeed(&data, "backup status").await;
+    let before = moment(now_ms() + 2_000);
+    succeed(&data, &format!("tenant restore acme --at {before} --as proof")).await;
     stop(server);
     // The backup lacks this change, and meets the spoiled row when it catches up.
     let server = start(&[]);
@@ -100,7 +104,7 @@ async fn fails_alone_and_is_restored(spoil: fn(&Path), finding: &str, remedy: [&
     until("a red backup", async || tenurectl(&data, "backup status").err().filter(names_acme)).await;
 
     for line in remedy {
-        tenurectl(&data, line).unwrap();
+        tenurectl(&data, &line.replace("BEFORE", &before)).unwrap();
     }
     assert_eq!(keys_of_acme(&server).await, Some(1));
     succeed(&data, "check").await;
