@@ -33,7 +33,7 @@ func suspensions(c *cluster) {
 	// The commands do what the cell does to a tenant whose command ends members.
 	c.tenant("unlucky", "", "Active")
 	name = c.field("tenant/unlucky", ".status.nameInCell")
-	c.sh("tenurectl tenant labels %[1]s tenure.dev/stopped=of-a-bug; tenurectl tenant suspend %[1]s", name)
+	c.sh("tenurectl tenant suspend %[1]s; tenurectl tenant labels %[1]s tenure.dev/stopped=of-a-bug", name)
 	c.awaitProblem("tenant/unlucky", "Stopped", "because of-a-bug")
 	c.sh("tenurectl tenant resume %s", name)
 	c.awaitReason("tenant/unlucky", "Ready", "Active")

@@ -160,6 +160,16 @@ page_continuous-backup() {
   tenurectl tenant create acme-tenure-verify-1; next; acme_is_whole
 }
 
+# Does to acme what the cell does to a tenant whose command ends members.
+stop_acme() { tenurectl tenant suspend acme; tenurectl tenant labels acme tenure.dev/stopped=of-a-bug; }
+
+page_stopped-tenant() {
+  openssl rand -hex 32 > backup.key
+  cell "${BACKUP[@]}"; acme; backed_up
+  stop_acme; next; await acme_is_whole
+  stop_acme; next; await acme_is_whole
+}
+
 page_backup-store() {
   openssl rand -hex 32 > backup.key
   cell "${BACKUP[@]}"; acme; backed_up
