@@ -330,6 +330,13 @@ impl Cell {
             self.check_not_stopped(|of| of.id == id)?;
         }
         let Outcome { result, .. } = self.0.propose(id, command.admitted()).await?;
+        if result == Err(Refusal::TooManyLeases) {
+            // The text that etcd's clients get would ask for another attempt.
+            let text = "the history has more leases than a tenant may have. Every member keeps them in memory. \
+                        If the members have that memory, raise the limit with `tenurectl cell limits --leases N`, \
+                        and repeat this command";
+            return Err(MembershipError::AtLeader { code: Code::FailedPrecondition.into(), text: text.into() }.into());
+        }
         let Reply::Arrival { id, after, began } = result? else { unreachable!("the reply to a step of an arrival") };
         Ok(BegunArrival { id, after, began })
     }

@@ -25,12 +25,12 @@ use crate::command::reply::Reply;
 use crate::engine::{Family, Reader};
 use crate::error::{ArrivalRefusal, AuthRefusal, Fault, MoveRefusal, Refusal};
 use crate::key::meta::{self, ArrivalRow, TenantRow};
-use crate::limits::{ARRIVING_REVISION_MAX, TENANTS_MAX};
+use crate::limits::{ARRIVING_REVISION_MAX, LEASES_MAX, TENANTS_MAX};
 use crate::mvcc::write::{Step, Writer, accept};
 use crate::piece::{HistoryEnd, Piece};
 use crate::tenant::auth::Auth;
 use crate::tenant::lineage::Lineage;
-use crate::tenant::profile::Profile;
+use crate::tenant::profile::{Limit, Profile};
 use crate::tenant::transit::Transit;
 use crate::types::{LeaseId, Revision, TenantId};
 
@@ -144,6 +144,9 @@ impl Registry {
             ArrivalOpening::Whole { profile, way } => self.open_whole(pending, place, *profile, way),
             ArrivalOpening::Moved { profile } => self.open_moved(pending, place, *profile),
         });
+        if self.has_too_many_leases(&row, &profile) {
+            return Ok(Err(Refusal::TooManyLeases));
+        }
         if let Some(replaced) = replaces
             && let Err(refusal) = self.check_unprotected(replaced).and_then(|()| self.delete_tenant(pending, replaced))
         {
@@ -171,6 +174,13 @@ impl Registry {
         let auth_row = end.auth.as_ref().map(|auth| row_of(auth).ok_or(AuthRefusal::TooMany)).transpose()?;
         self.check_replaces(&row.name, arrival.replaces)?;
         Ok((row, auth_row))
+    }
+
+    /// Every member keeps the leases of an open tenant in memory. The highest limit counts, because
+    /// a tenant whose own limit was lowered must stay restorable.
+    fn has_too_many_leases(&self, row: &TenantRow, profile: &Profile) -> bool {
+        let limits = [profile.limits.get(Limit::Leases), self.defaults.get(Limit::Leases)];
+        self.cell.rules.are_contained() && row.usage.leases > limits.into_iter().flatten().fold(LEASES_MAX, u64::max)
     }
 
     /// Checks that the name belongs to the tenant that an arrival replaces, or else to none.

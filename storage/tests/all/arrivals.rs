@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use tenure_storage::limits::USER_PERMISSIONS_MAX;
+use tenure_storage::limits::{LEASES_MAX, USER_PERMISSIONS_MAX};
 use tenure_storage::{
     ArrivalCommand, ArrivalRefusal, Auth, AuthCommand, AuthRefusal, Command, DeleteRangeRequest, HistoryEnd, KeyRange,
-    Labels, LeaseId, MemoryEngine, MoveRefusal, OtherCell, PastChange, PermissionKind, Piece, Pieces, Profile,
+    Labels, LeaseId, Limit, MemoryEngine, MoveRefusal, OtherCell, PastChange, PermissionKind, Piece, Pieces, Profile,
     PutRequest, RangeRequest, Refusal, Reply, Revision, TenantCommand, TenantId, TenantLimits, TenantReader, Transit,
     TxnOp, TxnRequest, WatchMessage, WatchSpec,
 };
@@ -349,4 +349,17 @@ fn a_piece_of_very_many_rows_arrives_in_parts() {
     cell.arrive(id, ArrivalCommand::Open { end: end(10_002), relist: false }).unwrap();
     let usage = cell.reader(id).state().usage;
     assert_eq!((usage.versions, usage.leases), (10_001, 1));
+}
+
+#[test]
+fn a_history_opens_only_with_as_many_leases_as_a_limit_allows() {
+    let mut cell = Cell::new();
+    let (id, after) = cell.arrive(TenantId(0), begin("acme", None)).unwrap();
+    let leases = (0..=LEASES_MAX.cast_signed()).map(|id| (LeaseId(id + 1), 60)).collect();
+    cell.arrive(id, ArrivalCommand::Write(Piece { after, leases, changes: Vec::new() })).unwrap();
+    let open = || ArrivalCommand::Open { end: end(1), relist: false };
+    assert_eq!(cell.arrive(id, open()), Err(Refusal::TooManyLeases));
+    let limits = vec![(Limit::Leases, Some(LEASES_MAX + 1))];
+    cell.apply(TenantId(0), Command::SetDefaults { limits }).result.unwrap();
+    cell.arrive(id, open()).unwrap();
 }
