@@ -455,14 +455,17 @@ fn handle_in(db: &DB, family: Family) -> &ColumnFamily {
     db.cf_handle(family.name()).expect("every family was created at open")
 }
 
-/// The cache has 2 to the power of this many shards. Files of earlier releases have their index in
-/// one piece, which must fit into a shard.
-const CACHE_SHARD_BITS: i32 = 3;
+/// A block that does not fit into a shard of the cache is decompressed at every read, also for the
+/// other tenants that have rows in it. One value may have 16 MiB, and files of earlier releases
+/// have their index in one block.
+const CACHE_SHARD_BYTES_MIN: usize = 32 << 20;
+const CACHE_SHARDS_MAX: usize = 8;
 
 fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fault> {
     let mut of_cache = LruCacheOptions::default();
     of_cache.set_capacity(options.block_cache_bytes);
-    of_cache.set_num_shard_bits(CACHE_SHARD_BITS);
+    let shards = (options.block_cache_bytes / CACHE_SHARD_BYTES_MIN).clamp(1, CACHE_SHARDS_MAX);
+    of_cache.set_num_shard_bits(shards.ilog2().cast_signed());
     let cache = Cache::new_lru_cache_opts(&of_cache);
     // The engine's threads keep the priority of the process. With a lower one they would wait for
     // every busy program of the machine, and writes stop when flushes or compactions fall behind.

@@ -25,6 +25,22 @@ fn flushed_files_count_as_arrears() {
 }
 
 #[test]
+fn a_row_beside_the_largest_value_is_read_from_its_file_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    let mut batch = Batch::default();
+    batch.put(Family::Kv, vec![1], Bytes::new());
+    batch.put(Family::Kv, vec![2], vec![7; 16 << 20].into());
+    engine.write(&batch).and_then(|()| engine.flush()).unwrap();
+    let blocks_read = [(); 2].map(|()| {
+        engine.latest(Family::Kv, &[1]).unwrap().unwrap();
+        rocksdb::PerfContext::default().metric(rocksdb::PerfMetric::BlockReadCount)
+    });
+    assert!(blocks_read[0] > 0);
+    assert_eq!(blocks_read[0], blocks_read[1]);
+}
+
+#[test]
 fn the_blocks_of_removed_files_leave_the_cache() {
     let dir = tempfile::tempdir().unwrap();
     let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
