@@ -43,7 +43,8 @@ pub enum Refusal {
     /// - [`TXN_ROWS_MAX`](crate::limits::TXN_ROWS_MAX), for the rows that a txn visits;
     /// - [`TXN_STORED_BYTES_MAX`](crate::limits::TXN_STORED_BYTES_MAX), for the values that a txn
     ///   stores;
-    /// - [`DELETED_KEYS_MAX`](crate::limits::DELETED_KEYS_MAX), for the keys that are deleted.
+    /// - [`DELETED_KEYS_MAX`](crate::limits::DELETED_KEYS_MAX), for the keys that are deleted;
+    /// - the memory of one command, and the sum of a tenant's long keys.
     #[error("txn reads or changes too much")]
     TxnTooLarge,
     /// The tenant has [`ALARMS_MAX`](crate::limits::ALARMS_MAX) alarms.

@@ -29,7 +29,18 @@ pub const DELETED_KEYS_MAX: usize = 250_000;
 
 /// Memory that the changes and the reply of one command may take, by the two estimates below. The
 /// manual promises 250 MiB, and the rest is for one step of a delete.
-pub(crate) const COMMAND_MEMORY_BYTES_MAX: usize = 232 << 20;
+pub(crate) const COMMAND_MEMORY_BYTES_MAX: usize = 226 << 20;
+
+/// Length up to which a key takes little memory in the engine's indexes.
+pub(crate) const USUAL_KEY_BYTES_MAX: usize = 1 << 10;
+
+/// Bytes by which a tenant's keys may exceed that length, over all versions that are not reclaimed.
+/// At the limit the put of a long key is refused. The engine takes about ten times as much while it
+/// writes these keys to its files.
+pub(crate) const LONG_KEYS_BYTES_MAX: u64 = 16 << 20;
+
+/// The same for one key, of which the engine holds about thirty copies then.
+pub(crate) const LONG_KEY_BYTES_MAX: u64 = 4 << 20;
 
 /// Estimates the memory of one deleted key. Its rows are in memory twice: in the engine's write,
 /// and in its write buffer.

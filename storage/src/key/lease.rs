@@ -12,6 +12,13 @@ use crate::types::{LeaseId, TenantId};
 
 const TAG_GRANT: u8 = 1;
 const TAG_KEY: u8 = 2;
+const TAG_LONG_KEYS: u8 = 3;
+
+/// Returns the key of a tenant's count of long keys. The row is in this family because version
+/// 0.3.0 passes over other tags here, so a cell can still go back.
+pub(crate) fn long_keys_key(tenant: TenantId) -> Vec<u8> {
+    prefix(tenant, TAG_LONG_KEYS, 0)
+}
 
 pub(crate) fn grant_key(tenant: TenantId, id: LeaseId) -> Vec<u8> {
     let mut key = prefix(tenant, TAG_GRANT, 8);

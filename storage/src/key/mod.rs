@@ -14,6 +14,7 @@
 //! | rev | 1 | revision ascending | put, delete |
 //! | lease | 1 | lease id | grant, revoke |
 //! | lease | 2 | lease id, user key (raw) | put, delete, revoke |
+//! | lease | 3 | nothing | put and reclaim of a long key |
 //! | meta | 1 | nothing | every command |
 //! | meta | 2 | nothing, tenant 0 only | every batch |
 //! | meta | 3 | member id (u64), tenant 0 only | changes of members |
@@ -39,6 +40,7 @@
 //! | rev | 1 | [`rev::Row`]: user key, kind, size, previous revision |
 //! | lease | 1 | [`lease::Grant`]: granted TTL in seconds, number of attached keys |
 //! | lease | 2 | nothing |
+//! | lease | 3 | the bytes by which the keys of stored values exceed the usual length |
 //! | meta | 1 | [`meta::TenantRow`]: name, revisions, usage, alarms |
 //! | meta | 2 | [`meta::CellRow`]: applied index, next tenant id, quota, rules |
 //! | meta | 3 | a member of the cell: name, URLs, whether it is a learner |

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 
+use super::long_keys::LongKey;
 use super::read;
 use super::write::{Step, Writer, accept};
 use crate::engine::{Cursor, Family, Reader};
@@ -54,6 +55,12 @@ impl<R: Reader> Writer<'_, R> {
             head.lease = LeaseId::NONE;
         }
         accept!(self.move_lease(&key, had, head.lease));
+        // Never refused: a backup has versions that its tenant had reclaimed, and must restore.
+        if !head.tombstone
+            && let Some(long_key) = LongKey::of(self.overlay, self.tenant, &key, self.rules)?
+        {
+            long_key.add(self.overlay);
+        }
         self.write_version(&key, newest, head, stored);
         self.row.revision = change.at.main;
         Ok(Ok(()))

@@ -19,6 +19,7 @@ use crate::key::head::Head;
 use crate::key::meta::TenantRow;
 use crate::key::{head, rev, version};
 use crate::limits::RECLAIM_KEY_BYTES_MAX;
+use crate::mvcc::long_keys::LongKey;
 use crate::mvcc::overlay::Overlay;
 use crate::rules::Rules;
 use crate::types::{Revision, TenantId};
@@ -42,10 +43,10 @@ pub(crate) fn reclaim<R: Reader>(
     let more = rows_max > 0 && is_full(rows.len(), rows.iter().map(|(_, change)| change.user_key.len()).sum());
     for (at, change) in &rows {
         if let Some(previous) = change.previous {
-            remove_version(overlay, tenant, row, previous)?;
+            remove_version(overlay, tenant, row, previous, rules)?;
         }
         if change.tombstone && at.main < row.compact_revision {
-            remove_version(overlay, tenant, row, *at)?;
+            remove_version(overlay, tenant, row, *at, rules)?;
         }
         row.reclaim_cursor = Revision { main: at.main, sub: at.sub + 1 };
     }
@@ -85,6 +86,7 @@ fn remove_version<R: Reader>(
     tenant: TenantId,
     row: &mut TenantRow,
     at: Revision,
+    rules: Rules,
 ) -> Result<(), Fault> {
     assert!(at.main <= row.compact_revision, "only compacted history is reclaimed");
     let rev_key = rev::encode_key(tenant, at);
@@ -95,6 +97,11 @@ fn remove_version<R: Reader>(
     overlay.note_removed(version::folder(tenant, &change.user_key), change.size_bytes);
     row.usage.versions -= 1;
     row.usage.total_bytes -= change.size_bytes;
+    if !change.tombstone
+        && let Some(long_key) = LongKey::of(overlay, tenant, &change.user_key, rules)?
+    {
+        long_key.remove(overlay);
+    }
 
     let head_key = head::encode_key(tenant, &change.user_key);
     if change.tombstone

@@ -21,6 +21,7 @@ pub(crate) mod compact;
 pub(crate) mod delete;
 pub(crate) mod hash;
 pub(crate) mod history;
+mod long_keys;
 pub(crate) mod overlay;
 pub(crate) mod pieces;
 pub(crate) mod read;

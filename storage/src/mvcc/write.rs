@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use super::long_keys::LongKey;
 use super::overlay::Overlay;
 use super::read::{self, KeysAt};
 use crate::engine::{Cursor, Family, Reader};
@@ -173,7 +174,14 @@ impl<'a, R: Reader> Writer<'a, R> {
         };
         let (had, lease) = (live.map_or(LeaseId::NONE, |live| live.lease), put.lease);
         let lease = if put.ignore_lease { had } else { lease };
+        let long_key = LongKey::of(self.overlay, self.tenant, &put.key, self.rules)?;
+        if long_key.as_ref().is_some_and(LongKey::is_too_much) {
+            return Ok(Err(Refusal::TxnTooLarge));
+        }
         accept!(self.move_lease(&put.key, had, lease));
+        if let Some(long_key) = long_key {
+            long_key.add(self.overlay);
+        }
 
         let at = self.take_sub();
         let kv = KeyValue {

@@ -329,6 +329,29 @@ fn long_keys_count_from_cluster_version_9_on() {
 }
 
 #[test]
+fn the_sum_of_long_keys_is_bounded_until_they_are_reclaimed() {
+    let (mut cell, tenant) = Cell::with_tenant();
+    let long = |n: usize| put(&format!("k{n:08}{}", "x".repeat(1 << 20)), 0);
+    cell.refuses(tenant, txn(vec![put(&"k".repeat(5 << 20), 0)]));
+    for n in 0..15 {
+        cell.apply(tenant, txn(vec![long(n)])).result.unwrap();
+    }
+    cell.refuses(tenant, txn(vec![long(15), long(16)]));
+    cell.apply(tenant, txn(vec![long(0)])).result.expect("a refused txn has not counted");
+    cell.restart();
+    cell.refuses(tenant, txn(vec![long(0)]));
+    let neighbour = cell.create("neighbour");
+    cell.apply(neighbour, txn(vec![long(0)])).result.unwrap();
+
+    let usual = cell.apply(tenant, txn(vec![put(&"k".repeat(1_024), 0)]));
+    usual.result.unwrap();
+    cell.apply(tenant, Command::Compact { revision: usual.revision });
+    while cell.apply(tenant, Command::Reclaim { rows_max: 200 }).result == Ok(Reply::Reclaim { more: true }) {}
+    cell.apply(tenant, txn(vec![long(15)])).result.unwrap();
+    cell.refuses(tenant, txn(vec![long(16)]));
+}
+
+#[test]
 fn a_delete_of_several_steps_is_seen_whole() {
     let (mut cell, tenant) = with_long_keys(2_000, 1_000);
     let reader = cell.reader(tenant);
@@ -361,7 +384,7 @@ fn a_lease_too_large_for_one_revision_ends_in_several() {
         next = Envelope::rest_of_revoke(&revoke, &outcome);
         cell.restart();
     }
-    assert_eq!(steps, [(false, 32, 1), (true, 9, 1), (true, 0, 0)]);
+    assert_eq!(steps, [(false, 32, 1), (true, 10, 1), (true, 0, 0)]);
 }
 
 #[test]
