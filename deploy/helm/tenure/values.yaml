@@ -17,9 +17,16 @@ operator:
   nodeSelector: {}
   tolerations: []
   affinity: {}
+  # Empty: the class of `priorityClass` below.
   priorityClassName: ""
+  # Replaces the pods' securityContext, which has the user 65532.
+  podSecurityContext: {}
   podLabels: {}
   podAnnotations: {}
+
+# Creates the PriorityClass tenure-critical, so that no control plane preempts its own store. The
+# operator and the members of all Cells use it by default. Helm never deletes it.
+priorityClass: true
 
 # A namespace's `admin` may write its Tenants, and its `view` may read them.
 aggregatedRoles: true

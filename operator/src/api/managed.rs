@@ -34,7 +34,8 @@ pub(crate) struct ManagedCell {
     pub(crate) image_pull_secrets: Vec<String>,
     /// Each member's volume.
     pub(crate) storage: CellStorage,
-    /// Resources of each member. Default: requests of 1 CPU and 2Gi, and a limit of 8Gi.
+    /// Resources of each member. A member plans with its limits, so make the requests equal to
+    /// them. Default: 1 CPU and 4Gi. A cell of 0.3.0 keeps its request of 2Gi and limit of 8Gi.
     pub(crate) resources: Option<ResourceRequirements>,
     /// Labels of the nodes that may run members.
     pub(crate) node_selector: Option<BTreeMap<String, String>>,
@@ -48,8 +49,11 @@ pub(crate) struct ManagedCell {
     pub(crate) pod_labels: Option<BTreeMap<String, String>>,
     /// Annotations of the pods.
     pub(crate) pod_annotations: Option<BTreeMap<String, String>>,
-    /// PriorityClass of the pods.
+    /// PriorityClass of the pods, or "" for none. Default: tenure-critical, if that class exists.
     pub(crate) priority_class_name: Option<String>,
+    /// Replaces the pods' securityContext, which has the user and fsGroup 65532. Members need an
+    /// fsGroup, from here or from the cluster, to read their Secrets.
+    pub(crate) pod_security_context: Option<PodField>,
     /// An existing ServiceAccount for the pods, such as one that may use the backup's store.
     pub(crate) service_account_name: Option<String>,
     /// Further volumes of the pods, as in a pod's spec.

@@ -18,6 +18,7 @@ use tenure_provisioner::transfer::TransferError;
 use tenure_x509::sign::{Certified, DAY_SECONDS, PrivateKey};
 
 use super::manifests::{self, CELLS_PATH};
+use super::rank;
 use super::scope::ManagedScope;
 use super::survey::{Survey, last_words};
 use crate::api::cell::{CellObject, CellObjectStatus, INCOMPLETE_ANNOTATION};
@@ -55,7 +56,8 @@ pub(super) async fn complete(
             if begun != Some(&moment) {
                 begin(cell, survey, link, folder.is_none() && from.backup.is_none(), &moment).await?;
             }
-            match restore(cell, manifests::restore_pod(cell, from, folder), survey, link).await {
+            let pod = manifests::restore_pod(cell, from, folder, rank::priority_class(cell).await?.as_deref());
+            match restore(cell, pod, survey, link).await {
                 Err(failed) if failed.reason == Reason::RestoreFailed && is_empty && from.backup.is_none() => {
                     let (folders, _) = other_folders(cell, link).await.unwrap_or_default();
                     Err(Problem::new(

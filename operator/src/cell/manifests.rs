@@ -88,6 +88,8 @@ pub(super) struct SetShape<'a> {
     pub(super) size: &'a str,
     pub(super) class: Option<&'a String>,
     pub(super) backup_hash: Option<String>,
+    pub(super) priority_class: Option<String>,
+    pub(super) resources: Value,
 }
 
 pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Value {
@@ -105,6 +107,7 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
     let template = &mut set["template"];
     template["metadata"]["labels"][CELL_LABEL] = json!(cell.object.name_any());
     let pod = &mut template["spec"];
+    pod["priorityClassName"] = json!(shape.priority_class);
     for (field, value) in spec.affinity.iter().flat_map(|affinity| &affinity.0) {
         pod["affinity"][field] = value.clone();
     }
@@ -116,9 +119,7 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
     }
     let container = &mut pod["containers"][0];
     container["envFrom"] = json!([{ "configMapRef": { "name": names.of("bootstrap") } }]);
-    if let Some(resources) = &spec.resources {
-        container["resources"] = json!(resources);
-    }
+    container["resources"] = shape.resources.clone();
     if shape.survivor.is_some() {
         let names = [FORCE_VARIABLE.to_string(), format!("{FORCE_VARIABLE}_BUMP_REVISION")];
         list(&mut container["env"]).extend(names.map(|name| json!({ "name": name, "value": "true" })));
@@ -139,7 +140,12 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
 }
 
 /// Returns the pod that restores a backup into the cell, from this folder if there is one.
-pub(super) fn restore_pod(cell: ManagedScope<'_>, from: &CellBootstrap, folder: Option<&String>) -> Value {
+pub(super) fn restore_pod(
+    cell: ManagedScope<'_>,
+    from: &CellBootstrap,
+    folder: Option<&String>,
+    priority_class: Option<&str>,
+) -> Value {
     let (name, member) = (cell.names.of("restore"), &read(STATEFUL_SET, cell.names)["spec"]["template"]["spec"]);
     let mut args = vec![format!("--config={CELLS_PATH}/cells.json"), format!("--cell={}", cell.object.name_any())];
     args.extend(folder.map(|folder| format!("--backup-cell={folder}")));
@@ -151,6 +157,7 @@ pub(super) fn restore_pod(cell: ManagedScope<'_>, from: &CellBootstrap, folder: 
         "metadata": { "name": name, "labels": { "tenure.dev/admin": "true" } },
         "spec": {
             "restartPolicy": "OnFailure",
+            "priorityClassName": priority_class,
             "serviceAccountName": member["serviceAccountName"],
             "automountServiceAccountToken": false,
             "securityContext": member["securityContext"],
@@ -182,7 +189,9 @@ fn adjust(template: &mut Value, ManagedScope { spec, .. }: ManagedScope<'_>, bac
     let pod = &mut template["spec"];
     pod["nodeSelector"] = json!(spec.node_selector);
     pod["tolerations"] = json!(spec.tolerations);
-    pod["priorityClassName"] = json!(spec.priority_class_name);
+    if let Some(context) = &spec.pod_security_context {
+        pod["securityContext"] = json!(context);
+    }
     pod["imagePullSecrets"] = spec.image_pull_secrets.iter().map(|name| json!({ "name": name })).collect();
     if let Some(account) = &spec.service_account_name {
         pod["serviceAccountName"] = json!(account);

@@ -20,6 +20,7 @@ mod founding;
 mod managed;
 mod manifests;
 mod plan;
+mod rank;
 mod report;
 mod scope;
 mod steps;

@@ -11,6 +11,7 @@ use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::manifests::{self, BACKUP_ANNOTATION, CLUSTER_STATE, SetShape};
+use super::rank;
 use super::scope::ManagedScope;
 use super::survey::Survey;
 use crate::api::amount;
@@ -109,8 +110,12 @@ pub(super) async fn apply_set(
         }
         hash => hash?,
     };
+    let pod = old.template.spec.as_ref().or_else(|| survey.pods.values().find_map(|pod| pod.spec.as_ref()));
+    let resources = spec.resources.as_ref().map_or_else(|| rank::default_resources(pod), |own| json!(own));
+    let priority_class = rank::priority_class(cell).await?;
+    let shape = SetShape { replicas, survivor, size, class, backup_hash, priority_class, resources };
     // This also shows that Kubernetes will accept a successor.
-    let wanted = manifests::stateful_set(cell, &SetShape { replicas, survivor, size, class, backup_hash });
+    let wanted = manifests::stateful_set(cell, &shape);
     let set = apply(&sets, found, wanted, cell.object).await?;
     if !is_changed || survivor.is_some() {
         return Ok(Some(set));

@@ -30,7 +30,7 @@ func TestChart(t *testing.T) {
 	const template = "helm template tenure deploy/helm/tenure -n tenure --kube-version 1.33.0 "
 	const everything = template + "--include-crds --set=monitoring.{serviceMonitor,prometheusRule,dashboard}=true "
 	rendered := c.sh("%s", everything+"--set 'image.pullSecrets={pull}' | tee ~/rendered")
-	harness.Equal(t, "accepted objects", c.sh("%s < ~/rendered | wc -l", dryRun), "20")
+	harness.Equal(t, "accepted objects", c.sh("%s < ~/rendered | wc -l", dryRun), "21")
 	for document := range strings.SplitSeq(rendered, "\n---") {
 		for kind, into := range foreign {
 			if strings.Contains(document, "\nkind: "+kind) {
@@ -41,6 +41,9 @@ func TestChart(t *testing.T) {
 	}
 	harness.Equal(t, "missing kinds", len(foreign), 0)
 	harness.Equal(t, "first alert", rules.Spec.Groups[0].Rules[0].Alert, "TenureMemberDown")
+	c.sh("kubectl kustomize deploy/kubernetes/guaranteed | %s", dryRun)
+	const plain = template + "--set priorityClass=false --set={operator,cell.managed}.podSecurityContext.runAsNonRoot=true"
+	harness.Equal(t, "fixed users and priorities", c.sh("%s | sed -n '/65532/p; /priorityClassName/p'", plain), "")
 	c.refused("members", template+"--set cell.managed.members=2")
 	c.refused("replica", template+"--set operator.replica=1")
 	for _, page := range []string{"reference/operator.md", "start/hosts.md", "start/kamaji.md"} {

@@ -21,6 +21,8 @@ func TestTenants(t *testing.T) {
 	c.sh("%s", secrets)
 	c.awaitReason("cell/main", "Ready", "Serving")
 	c.addMain("tenants")
+	harness.Equal(t, "priorities", c.field("-n tenants pods", "..priority"), "1000000000 1000000000 1000000000")
+	harness.Equal(t, "the member's class", c.field("-n tenants pod/tenure-main-0", ".status.qosClass"), "Guaranteed")
 
 	t.Run("Renewal", func(t *testing.T) { renewal(c.on(t)) })
 	t.Run("Sources", func(t *testing.T) { sources(c.on(t)) })

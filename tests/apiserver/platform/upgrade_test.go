@@ -51,6 +51,7 @@ func TestUpgrade(t *testing.T) {
 		m.awaitLooks("upgraded", "Tenant", 20)
 	})
 	harness.Equal(t, "new members", strings.Count(m.field("-n upgraded pods -l tenure.dev/cell=main", "..containers[0].image"), ":next"), 3)
+	harness.Equal(t, "their requests", m.field("-n upgraded pods -l tenure.dev/cell=main", "..requests.memory"), "2Gi 2Gi 2Gi")
 	harness.Equal(t, "tenants", m.field("tenants", meaning), before)
 	harness.Equal(t, "their Secrets", m.field("secrets", "..data"), secrets)
 	harness.Equal(t, "volumes", m.field("-n upgraded pvc", "..uid"), volumes)

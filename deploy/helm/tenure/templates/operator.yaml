@@ -17,7 +17,8 @@ spec:
       annotations: {{ toJson . }}
       {{- end }}
     spec:
-      {{- with .Values.operator.priorityClassName }}
+      {{- $class := ternary "" "tenure-critical" (eq (toString .Values.priorityClass) "false") }}
+      {{- with .Values.operator.priorityClassName | default $class }}
       priorityClassName: {{ quote . }}
       {{- end }}
       {{- with .Values.operator.affinity }}
@@ -38,11 +39,15 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: tenure-operator}
+      {{- with .Values.operator.podSecurityContext }}
+      securityContext: {{ toJson . }}
+      {{- else }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
+      {{- end }}
       containers:
         - name: operator
           image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}

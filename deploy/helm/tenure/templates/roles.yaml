@@ -21,6 +21,8 @@ rules:
   - {apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [get]}
   # The volume of a damaged member is labelled and retained before its claim is deleted.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [list, patch]}
+  # Members get this class only if it exists.
+  - {apiGroups: [scheduling.k8s.io], resources: [priorityclasses], resourceNames: [tenure-critical], verbs: [get]}
   # A new CA signs only once the pods of all clients have restarted.
   - {apiGroups: [""], resources: [pods], verbs: [list]}
 ---
