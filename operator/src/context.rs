@@ -20,6 +20,7 @@ use crate::objects::{ApiObject, MANAGER, merge, remove_nulls};
 use crate::problem::Problem;
 use crate::reason::Reason;
 use crate::reservations::Reservations;
+use crate::returns::ClientReturns;
 use crate::unserved::Unserved;
 
 const FINALIZER: &str = "tenure.dev/cleanup";
@@ -37,6 +38,7 @@ pub(crate) struct Operator {
     pub(crate) links: SharedLinks,
     pub(crate) jobs: TenantJobs,
     pub(crate) reservations: Reservations,
+    pub(crate) returns: ClientReturns,
     pub(crate) listings: Listings,
     pub(crate) unserved: Unserved,
     /// Is held while a tenant is placed in a cell with a capacity.
@@ -65,6 +67,7 @@ impl Operator {
             links,
             jobs: TenantJobs::new(resync),
             reservations: Reservations::new(resync * 10),
+            returns: ClientReturns::default(),
             listings,
             unserved,
             placing,

@@ -82,8 +82,13 @@ impl CellLink {
         let config = admin_config(&secret)?;
         let unreachable = |why: String| Problem::new(Reason::CellUnreachable, format!("Cell {name}: {why}"));
         let cell = Cell { name: name.clone(), endpoints, ..Cell::default() };
-        let mut cell =
-            CellClient::connect(&cell, Some(config), ONCE).await.map_err(|why| unreachable(why.to_string()))?;
+        let mut connected = CellClient::connect(&cell, Some(config.clone()), ONCE).await;
+        // One lost answer of the cluster's DNS outlasts an attempt, and says nothing of the cell.
+        let has_served = object.status.as_ref().is_some_and(|status| status.voters_up.is_some());
+        if connected.is_err() && has_served {
+            connected = CellClient::connect(&cell, Some(config), ONCE).await;
+        }
+        let mut cell = connected.map_err(|why| unreachable(why.to_string()))?;
         let access = timeout(ONCE.answer_timeout, cell.client.get_access(api::GetAccessRequest {})).await;
         let access = access.map_err(|_| unreachable("a member stopped answering".to_string()))?;
         let access = access.map_err(|status| unreachable(status.message().to_string()))?.into_inner();

@@ -29,6 +29,7 @@ mod problem;
 mod process;
 mod reason;
 mod reservations;
+mod returns;
 mod tenant;
 mod unserved;
 

@@ -37,7 +37,7 @@ reasons! {
     Creating, Deleting, Moving, Cancelling, Restoring, Recovering, TimedOut, KubernetesFailed: PASSING => "Wait.";
     AddingMember, PromotingMember, RestartingMember, StoppingMember, RemovingMember, WaitingForMember, MarkingVolume,
     KeepingVolume, ExpandingVolume, ReplacingVolume, DeletingVolume, DeletingClaim, UpdatingCertificates,
-    WaitingForStatefulSet: PASSING =>
+    WaitingForStatefulSet, WaitingForClients: PASSING =>
         "Wait for this [step](#what-the-operator-does). If the step lasts, the message says what holds it up.";
     ReplacingCa: PASSING => "See [the CA](../operations/operator-certificates.md#replace-the-ca).";
     Draining, ClientsRemain, Forwarding: PASSING => "Wait, or move or restart what the message names. See [Moves](#moves).";
@@ -62,6 +62,9 @@ reasons! {
     CellNotShared, NotAllowed: STALLED => "Share the Cell or let the Tenant in, or choose another Cell.";
     InvalidLimits, InvalidSpec, CellRefused, KubernetesRefused, CellUnfit, VolumeUnfit: STALLED =>
         "Correct what the message names.";
+    MemberStuck: STALLED =>
+        "A member's pod has not run for five minutes. Correct the cause that the message names, or see \
+         [a lost node](../operations/operator-recovery.md#a-node-is-lost).";
     NameTaken: STALLED => "A Secret or another object of that name is somebody else's. Choose another name.";
     InvalidSecret, ForeignCa: STALLED => "Certificates are not renewed meanwhile. Follow the message.";
     DataStoreShared, DataStoreOverridden: STALLED => "Give each control plane one Tenant.";

@@ -14,6 +14,9 @@ use super::managed::ManagedCell;
 /// The condition that is false while a managed cell may lack its data. No Tenant uses it then.
 pub(crate) const FOUNDED: &str = "Founded";
 
+/// The condition that is true while a managed cell differs from its spec.
+pub(crate) const PROGRESSING: &str = "Progressing";
+
 /// Annotation of a `Cell` whose restore was given up. A `Tenant` without data may be one that it
 /// has left out.
 pub(crate) const INCOMPLETE_ANNOTATION: &str = "tenure.dev/restore-incomplete";
@@ -100,7 +103,7 @@ pub(crate) struct CellObjectStatus {
     pub(crate) conditions: Vec<Condition>,
     /// Name of the leading member.
     pub(crate) leader: Option<String>,
-    /// Voters that answer and all voters, such as 2/3.
+    /// Voters that answer and all voters, such as 2/3. Those that a managed cell lacks count too.
     pub(crate) voters_up: Option<String>,
     /// Release of the member that answered.
     pub(crate) version: Option<String>,

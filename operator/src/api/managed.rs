@@ -72,7 +72,8 @@ pub(crate) struct ManagedCell {
     /// Further flags of tenured.
     #[serde(default)]
     pub(crate) extra_args: Vec<String>,
-    /// How long all members must be ready before one is stopped. Clients find a new pod meanwhile.
+    /// How long all members must be ready before one is stopped. The operator also waits
+    /// while clients are returning to a restarted member.
     #[serde(default = "number::<30>")]
     #[schemars(range(min = 0, max = i32::MAX))]
     pub(crate) min_ready_seconds: i32,

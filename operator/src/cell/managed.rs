@@ -1,9 +1,8 @@
 //! One look at a cell that the operator runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::storage::v1::StorageClass;
 use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
 use tenure_x509::sign::Certified;
@@ -13,7 +12,7 @@ use super::scope::ManagedScope;
 use super::steps::SurveyedCell;
 use super::survey::{CLAIM_ANNOTATION, MEMBER_ANNOTATION, Survey, members_of, revision_of};
 use super::survivor::{self, SURVIVOR_ANNOTATION};
-use super::{certificates, clients, founding, report, workload};
+use super::{certificates, clients, founding, hindrance, report, successor, workload};
 use crate::api::amount;
 use crate::api::cell::{CLIENT_PORT, CellObjectStatus, ClientSettings, FOUNDED, ListedMember};
 use crate::context::{is_false, set_condition};
@@ -84,7 +83,9 @@ async fn advance_surveyed(
     if !is_marked {
         let completed = match answer.clone() {
             Ok((mut link, _)) => founding::complete(cell, survey, status, &mut link).await,
-            Err(unreachable) if may_found || cell.spec.bootstrap.is_some() => Err(unreachable),
+            Err(unreachable) if may_found || cell.spec.bootstrap.is_some() => {
+                Err(with_hindrances(cell, survey, unreachable).await)
+            }
             Err(_) => {
                 let message = "no volume has the cell's data: set spec.managed.bootstrap.source to Backup or Empty";
                 Err(Problem::new(Reason::VolumesLost, message))
@@ -102,7 +103,11 @@ async fn advance_surveyed(
 
     // This needs no answer: a full disk may be why there is none.
     let step = step(cell, survey, (ca, set.as_ref()), &members, answer.as_ref().ok().map(|(_, health)| health)).await;
-    let (link, _) = answer.map_err(|unreachable| lost_majority(survey, status).unwrap_or(unreachable))?;
+    let (link, _) = match (answer, lost_majority(survey, status)) {
+        (Ok(answer), _) => answer,
+        (Err(_), Some(lost)) => return Err(lost),
+        (Err(unreachable), None) => return Err(with_hindrances(cell, survey, unreachable).await),
+    };
     let is_published =
         address == status.address && clients::publish(&link, status, settings(cell, ca, address), Some(&server)).await;
     if !is_marked {
@@ -110,6 +115,17 @@ async fn advance_surveyed(
     }
     let unpublished = Problem::new(Reason::UpdatingCertificates, "the members are getting their certificates");
     Ok((link, step.or((!is_published).then_some(unpublished))))
+}
+
+/// Puts what Kubernetes knows of the pods before the errors of the network.
+async fn with_hindrances(cell: ManagedScope<'_>, survey: &Survey, unreachable: Problem) -> Problem {
+    let ordinals = Vec::from_iter(0..cell.spec.voters().max(survey.pods.len()));
+    match hindrance::explain(cell, survey, &ordinals, unreachable.reason).await {
+        Some(Problem { reason, message }) => {
+            Problem::new(reason, format!("no majority answers: {message}; {}", unreachable.message))
+        }
+        None => unreachable,
+    }
 }
 
 /// Returns a problem if half of the last known voters have no volume any more, or a damaged one.
@@ -167,13 +183,13 @@ async fn step(
         refusal = Some(Problem::new(Reason::VolumeUnfit, message));
         unfit.clear();
     }
-    // A claim of such a class would never get a volume.
-    if let Some(class) = cell.spec.storage.storage_class_name.as_ref().filter(|of| !of.is_empty() && !unfit.is_empty())
-        && let Err(error) = cell.operator.cluster_api::<StorageClass>().get_metadata(class).await
-    {
-        let Problem { message, .. } = error.into();
-        refusal = Some(Problem::new(Reason::VolumeUnfit, format!("no volume is replaced: {message}")));
-        unfit.clear();
+    if !unfit.is_empty() {
+        let pod = set.spec.clone().and_then(|spec| spec.template.spec).unwrap_or_default();
+        unfit =
+            successor::replaceable(cell, survey, &pod, unfit).await.unwrap_or_else(|Problem { message, .. }| {
+                refusal = Some(Problem::new(Reason::VolumeUnfit, format!("no volume is replaced: {message}")));
+                BTreeSet::new()
+            });
     }
     let seats = &survey.seats(members, &revision, cell.spec.min_ready_seconds, &unfit);
     match next_step(seats, cell.spec.voters()) {

@@ -8,7 +8,7 @@
 //! 3. A cell without data is founded (`founding`), and one without a majority goes on with the
 //!    member that a person names (`survivor`).
 //! 4. Otherwise one step is chosen (`plan`) and taken (`steps`). The next look sees what became of
-//!    it.
+//!    it. A volume is given up only for a `successor`, and a wait names its `hindrance`.
 //!
 //! The volumes and the CA outlive the object. A new object of its name serves their data again.
 //! The volume of a damaged member outlives its claim too, until a person deletes it.
@@ -17,6 +17,7 @@ mod authority;
 mod certificates;
 mod clients;
 mod founding;
+mod hindrance;
 mod managed;
 mod manifests;
 mod plan;
@@ -24,6 +25,7 @@ mod rank;
 mod report;
 mod scope;
 mod steps;
+mod successor;
 mod survey;
 mod survivor;
 mod workload;
@@ -41,15 +43,13 @@ use tenure_x509::files::only_certificates;
 use self::certificates::REPLACING_CA;
 pub(crate) use self::manifests::CELL_LABEL;
 use self::scope::ManagedScope;
-use crate::api::cell::{CellNames, CellObject, CellObjectStatus, ClientSettings, FOUNDED};
+use crate::api::cell::{CellNames, CellObject, CellObjectStatus, ClientSettings, FOUNDED, PROGRESSING};
 use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL, TenantObject};
 use crate::context::{Operator, READY, is_false, set_condition, set_finalizer, write_status};
 use crate::kept;
 use crate::link::CellLink;
 use crate::problem::Problem;
 use crate::reason::Reason;
-
-const PROGRESSING: &str = "Progressing";
 
 /// Time between two looks at a cell that changes.
 const STEP_PERIOD: Duration = Duration::from_secs(2);

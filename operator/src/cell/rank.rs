@@ -4,9 +4,11 @@
 
 use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::scope::ManagedScope;
+use super::survey::{QOS_ANNOTATION, Survey};
 use crate::problem::Problem;
 
 /// The chart's PriorityClass.
@@ -25,20 +27,25 @@ pub(super) async fn priority_class(cell: ManagedScope<'_>) -> Result<Option<Stri
     }
 }
 
-/// Returns the default resources. `present` is the cell's pod template, or else one of its pods.
+/// Returns the default resources. `template` is that of the cell's StatefulSet.
 ///
 /// A member plans with its limits, so those equal its requests. A cell with the default of 0.3.0
 /// keeps that default, because its nodes may have no room for a higher request.
-pub(super) fn default_resources(present: Option<&PodSpec>) -> Value {
+pub(super) fn default_resources(template: Option<&PodSpec>, survey: &Survey) -> Value {
     let earlier = json!({ "requests": { "cpu": "1", "memory": "2Gi" }, "limits": { "memory": "8Gi" } });
-    let mut containers = present.iter().flat_map(|pod| &pod.containers);
-    let present = json!(containers.find(|container| container.name == "tenured").map(|member| &member.resources));
-    // A LimitRange may have added a limit of CPU to a pod.
-    if ["requests", "limits"].iter().all(|side| present[side]["memory"] == earlier[side]["memory"]) {
-        return earlier;
-    }
+    let is_earlier = match template.or_else(|| survey.pods.values().find_map(|pod| pod.spec.as_ref())) {
+        Some(pod) => {
+            let member = json!(pod.containers.iter().find(|container| container.name == "tenured"));
+            // A LimitRange may have added a limit of CPU to a pod.
+            ["requests", "limits"].iter().all(|side| member["resources"][side]["memory"] == earlier[side]["memory"])
+        }
+        None => {
+            let mut classes = survey.claims.values().filter_map(|claim| claim.annotations().get(QOS_ANNOTATION));
+            !survey.used().is_empty() && !classes.any(|class| class == "Guaranteed")
+        }
+    };
     let guaranteed = json!({ "cpu": "1", "memory": "4Gi" });
-    json!({ "requests": guaranteed, "limits": guaranteed })
+    if is_earlier { earlier } else { json!({ "requests": guaranteed, "limits": guaranteed }) }
 }
 
 #[cfg(test)]
@@ -47,12 +54,17 @@ mod tests {
 
     #[test]
     fn a_new_cell_is_guaranteed_and_a_running_one_asks_for_no_more() {
-        let new = default_resources(None);
+        let mut survey = Survey { pods: [].into(), claims: [].into(), kept: Vec::new() };
+        let new = default_resources(None, &survey);
         assert_eq!(new["requests"], new["limits"]);
         let released = json!({ "requests": { "cpu": "1", "memory": "2Gi" }, "limits": { "memory": "8Gi" } });
-        for resources in [new, released] {
+        for (resources, class) in [(new, "Guaranteed"), (released, "Burstable")] {
             let pod = json!({ "containers": [{ "name": "sidecar" }, { "name": "tenured", "resources": resources }] });
-            assert_eq!(default_resources(Some(&serde_json::from_value(pod).unwrap())), resources);
+            assert_eq!(default_resources(Some(&serde_json::from_value(pod).unwrap()), &survey), resources);
+            // Only the claims outlive a Cell.
+            let claim = json!({ "metadata": { "annotations": { "tenure.dev/member": "1", QOS_ANNOTATION: class } } });
+            survey.claims.insert(0, serde_json::from_value(claim).unwrap());
+            assert_eq!(default_resources(None, &survey), resources);
         }
     }
 }

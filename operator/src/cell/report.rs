@@ -6,10 +6,11 @@ use std::time::Duration;
 use kube::runtime::events::EventType;
 use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::admin_client::AdminClient;
+use tenure_provisioner::cells::Cell;
 use tenure_provisioner::connect::tls_channel;
-use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::fleet::placement::{PlacementChange, change, has_left};
+use tenure_provisioner::fleet::{CellClient, Residence};
 use tokio::time::timeout;
 
 use super::scope::ManagedScope;
@@ -54,7 +55,8 @@ pub(super) async fn ask(
     status.members = cell.members.iter().map(listed).collect();
     status.members.sort_by(|a, b| a.name.cmp(&b.name));
     let voters = status.members.iter().filter(|member| !member.learner);
-    status.voters_up = Some(format!("{}/{}", voters.clone().filter(|member| member.up).count(), voters.count()));
+    let wanted = object.spec.managed.as_ref().map_or(0, |spec| spec.voters()).max(voters.clone().count());
+    status.voters_up = Some(format!("{}/{wanted}", voters.filter(|member| member.up).count()));
     status.leader = cell.members.iter().find(|member| member.is_leader).map(|member| member.name.clone());
     status.version = Some(cell.version.clone());
     status.cluster_id = Some(format!("{:016x}", cell.cluster_id));
@@ -75,6 +77,15 @@ pub(super) async fn status_at(cell: ManagedScope<'_>, at: usize) -> Option<api::
     let mut client = AdminClient::new(tls_channel(&cell.names.url(at, ADMIN_PORT), || Ok(config)).await.ok()?);
     let answer = timeout(ONCE.answer_timeout, client.get_cell_status(api::GetCellStatusRequest {})).await;
     Some(answer.ok()?.ok()?.into_inner())
+}
+
+/// Returns how many connections of clients the member at an ordinal has.
+pub(super) async fn connections_at(cell: ManagedScope<'_>, at: usize) -> Option<u64> {
+    let config = admin_config(&address_of(&cell.operator.own_api(), cell.object).await.ok()?.1).ok()?;
+    let member = Cell { endpoints: vec![cell.names.url(at, ADMIN_PORT)], ..Cell::default() };
+    let mut member = CellClient::connect(&member, Some(config), ONCE).await.ok()?;
+    let tenants = member.tenants(api::ListTenantsRequest::default()).await.ok()?;
+    Some(tenants.iter().flat_map(|tenant| &tenant.usage).map(|usage| usage.connections).sum())
 }
 
 /// Sets the conditions for damaged members and for their volumes. Each is absent without those.

@@ -11,15 +11,20 @@ use tenure_etcd_client::EtcdMemberChange;
 use tenure_provisioner::connect::tls_channel;
 use tenure_x509::sign::{Bearer, Certified};
 
+use super::hindrance;
 use super::plan::{Seat, SeatStep};
-use super::report::status_at;
+use super::report::{connections_at, status_at};
 use super::scope::ManagedScope;
-use super::survey::{CLAIM_ANNOTATION, DAMAGED_LABEL, MEMBER_ANNOTATION, Survey, UNUSED, own_mark};
+use super::survey::{
+    CLAIM_ANNOTATION, DAMAGED_LABEL, MEMBER_ANNOTATION, QOS_ANNOTATION, Survey, UNUSED, own_mark, ready_seconds,
+};
 use crate::api::cell::{CLIENT_PORT, PEER_PORT};
+use crate::context::now_seconds;
 use crate::objects::{MANAGER, delete, merge, only};
 use crate::pki::client_config;
 use crate::problem::Problem;
 use crate::reason::Reason;
+use crate::returns::RETURN_SECONDS_MAX;
 
 /// Life of the certificate for one change of members.
 const CHANGE_SECONDS: i64 = 300;
@@ -46,6 +51,11 @@ impl SurveyedCell<'_> {
     /// Takes a step, and returns it for the condition `Progressing`. A refusal is part of that
     /// message: the cell and the disruption budget refuse steps that come too early.
     pub(super) async fn take(&self, step: SeatStep, at: usize) -> Problem {
+        if matches!(step, SeatStep::Restart | SeatStep::Stop)
+            && let Some(message) = self.returning_clients(at).await
+        {
+            return Problem::new(Reason::WaitingForClients, message);
+        }
         let pod = self.cell.names.of(at);
         let (reason, message) = match step {
             SeatStep::MarkVolume => (Reason::MarkingVolume, format!("note the member on the volume of {pod}")),
@@ -70,13 +80,13 @@ impl SurveyedCell<'_> {
             SeatStep::Promote => (Reason::PromotingMember, format!("give {pod} its vote")),
             SeatStep::Recreate | SeatStep::Restart => (Reason::RestartingMember, format!("restart {pod}")),
             SeatStep::Stop => (Reason::StoppingMember, format!("stop {pod}")),
-            SeatStep::Wait => (Reason::WaitingForMember, format!("{pod} {}", self.awaited(&self.seats[at]))),
+            SeatStep::Wait => return self.wait_for(at).await,
         };
         if let Err(refusal) = self.carry_out(step, at).await {
             let reason = if refusal.reason == Reason::MemberDamaged { Reason::MemberDamaged } else { reason };
             return Problem::new(reason, format!("{message}: {}", refusal.message));
         }
-        if !matches!(step, SeatStep::MarkVolume | SeatStep::Wait) {
+        if step != SeatStep::MarkVolume {
             self.cell.operator.event(self.cell.object, EventType::Normal, reason.as_str(), &message).await;
         }
         Problem::new(reason, message)
@@ -93,6 +103,8 @@ impl SurveyedCell<'_> {
                     patch["metadata"]["annotations"][CLAIM_ANNOTATION] = json!(UNUSED);
                 }
                 patch["metadata"]["annotations"][MEMBER_ANNOTATION] = json!(format!("{id:x}"));
+                let class = pods.get(&at).and_then(|pod| pod.status.as_ref()?.qos_class.as_ref());
+                patch["metadata"]["annotations"][QOS_ANNOTATION] = json!(class);
                 merge(&operator.own_api(), &claims[&at], patch).await?;
             }
             SeatStep::KeepVolume => self.keep(at).await?,
@@ -173,11 +185,43 @@ impl SurveyedCell<'_> {
         Ok(change.send(channel.map_err(|error| Problem::new(Reason::CellUnreachable, error.to_string()))?).await?)
     }
 
+    /// Returns why the member at `next` must not stop yet: its clients may have no other
+    /// connection, because they are still returning to the member that has started last.
+    async fn returning_clients(&self, next: usize) -> Option<String> {
+        let others = self.survey.pods.iter().filter(|(at, _)| **at != next);
+        let ages = others.filter_map(|(at, pod)| Some((ready_seconds(pod)?, *at)));
+        let (_, last) = ages.min().filter(|(seconds, _)| *seconds < RETURN_SECONDS_MAX)?;
+        let [last_name, next_name] = [last, next].map(|at| self.cell.names.of(at));
+        let counts = tokio::join!(connections_at(self.cell, last), connections_at(self.cell, next));
+        let (Some(returned), Some(expected)) = counts else {
+            return Some(format!("{last_name} or {next_name} does not tell its connections"));
+        };
+        let uid = self.survey.pods[&last].uid()?;
+        let steady_seconds = self.cell.operator.returns.steady_seconds(uid, returned, now_seconds());
+        let are_back = returned >= expected || steady_seconds >= self.cell.spec.min_ready_seconds.into();
+        (!are_back).then(|| {
+            format!(
+                "clients may be returning to {last_name}: it has {returned} connections, and {next_name} has {expected}"
+            )
+        })
+    }
+
+    async fn wait_for(&self, at: usize) -> Problem {
+        let seat = &self.seats[at];
+        if seat.member.is_some_and(|member| !member.is_up)
+            && !seat.is_damaged()
+            && let Some(problem) = hindrance::explain(self.cell, self.survey, &[at], Reason::WaitingForMember).await
+        {
+            return problem;
+        }
+        Problem::new(Reason::WaitingForMember, format!("{} {}", self.cell.names.of(at), self.awaited(seat)))
+    }
+
     fn awaited(&self, seat: &Seat) -> String {
         let what = match seat.member {
             None => "is being deleted with its volume; if its node is gone, delete the pod with --force",
             Some(_) if seat.is_damaged() => "is damaged, and is replaced once all other members are ready",
-            Some(member) if !member.is_up => "is down: look at the pod; if its data is lost, delete its volume claim",
+            Some(member) if !member.is_up => "is down",
             Some(member) if !member.is_caught_up => "is catching up",
             Some(_) if seat.volume.is_some_and(|volume| volume.is_ending || volume.is_lost) => {
                 "is losing its volume, and is replaced once three members are ready"

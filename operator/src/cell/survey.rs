@@ -26,6 +26,10 @@ pub(super) const CLAIM_ANNOTATION: &str = "tenure.dev/claim";
 /// Its value until the member has run on the volume.
 pub(super) const UNUSED: &str = "unused";
 
+/// Annotation of a volume claim: the QoS class of its member's first pod. A `Cell` that is made
+/// again finds its default resources by that.
+pub(super) const QOS_ANNOTATION: &str = "tenure.dev/qos-class";
+
 /// Label of a volume that is kept because its data is damaged: the name of its `Cell`.
 pub(super) const DAMAGED_LABEL: &str = "tenure.dev/damaged";
 
@@ -148,7 +152,7 @@ fn damage_of(pod: &Pod) -> Option<String> {
     Some(line.split_once("The cause: ").map_or(line, |(_, cause)| cause).to_string())
 }
 
-fn last_end(pod: &Pod) -> Option<ContainerStateTerminated> {
+pub(super) fn last_end(pod: &Pod) -> Option<ContainerStateTerminated> {
     let name = &pod.spec.as_ref()?.containers.first()?.name;
     let container = pod.status.as_ref()?.container_statuses.iter().flatten().find(|of| of.name == *name)?;
     if container.state.as_ref().is_some_and(|state| state.running.is_some()) {
@@ -184,16 +188,20 @@ pub(super) fn members_of(
     cell.members.iter().map(seated).collect()
 }
 
+/// Returns for how long a pod has been ready.
+pub(super) fn ready_seconds(pod: &Pod) -> Option<i64> {
+    let ready =
+        pod.status.as_ref()?.conditions.iter().flatten().find(|of| of.type_ == "Ready" && of.status == "True")?;
+    Some(now_seconds() - ready.last_transition_time.as_ref()?.0.as_second())
+}
+
 fn pod_of(pod: &Pod, revision: &str, min_ready_seconds: i32) -> SeatPod {
     let status = pod.status.clone().unwrap_or_default();
-    let ready = status.conditions.into_iter().flatten().find(|of| of.type_ == "Ready" && of.status == "True");
-    let ready_seconds =
-        ready.and_then(|ready| ready.last_transition_time).map(|since| now_seconds() - since.0.as_second());
     let container = status.container_statuses.into_iter().flatten().find(|of| of.name == "tenured").unwrap_or_default();
     let state = container.state.unwrap_or_default();
     SeatPod {
         is_running: state.running.is_some(),
-        is_steady: ready_seconds.is_some_and(|seconds| seconds >= min_ready_seconds.into()),
+        is_steady: ready_seconds(pod).is_some_and(|seconds| seconds >= min_ready_seconds.into()),
         is_outdated: pod.labels().get("controller-revision-hash").is_some_and(|own| own != revision),
         is_ending: pod.metadata.deletion_timestamp.is_some(),
         has_no_data: last_words(pod).as_deref().is_some_and(is_start_without_data),

@@ -110,8 +110,10 @@ pub(super) async fn apply_set(
         }
         hash => hash?,
     };
-    let pod = old.template.spec.as_ref().or_else(|| survey.pods.values().find_map(|pod| pod.spec.as_ref()));
-    let resources = spec.resources.as_ref().map_or_else(|| rank::default_resources(pod), |own| json!(own));
+    let resources = match &spec.resources {
+        Some(own) => json!(own),
+        None => rank::default_resources(old.template.spec.as_ref(), survey),
+    };
     let priority_class = rank::priority_class(cell).await?;
     let shape = SetShape { replicas, survivor, size, class, backup_hash, priority_class, resources };
     // This also shows that Kubernetes will accept a successor.
@@ -134,7 +136,7 @@ pub(super) async fn stop(cell: ManagedScope<'_>, survey: &Survey) -> Result<(), 
 }
 
 /// Reads a size. Kubernetes stores one such as 1.1Gi in thousandths of a byte.
-fn bytes_of(size: &str) -> Option<u64> {
+pub(super) fn bytes_of(size: &str) -> Option<u64> {
     size.strip_suffix('m')
         .map_or_else(|| amount::parse(size), |thousandths| Some(amount::parse(thousandths)?.div_ceil(1_000)))
 }
@@ -199,14 +201,16 @@ pub(super) async fn fit_volumes(cell: ManagedScope<'_>, survey: &Survey) -> (BTr
     };
     for (at, claim) in survey.claims.iter().filter(|(_, claim)| claim.metadata.deletion_timestamp.is_none()) {
         let status = claim.status.clone().unwrap_or_default();
-        let is_short = is_small(status.capacity.as_ref().and_then(|of| of.get("storage")).map(|size| &size.0));
+        let capacity = status.capacity.as_ref().and_then(|of| of.get("storage")).map(|size| &size.0);
+        // A volume may be larger than its claim has asked for.
+        let is_short = is_small(capacity.or(size_of(claim)));
         let is_infeasible =
             status.allocated_resource_statuses.iter().flatten().any(|(_, state)| state.ends_with("Infeasible"));
         if (storage.storage_class_name.is_some() && *class_of(claim) != storage.storage_class_name)
             || (is_short && is_infeasible)
         {
             unfit.insert(*at);
-        } else if is_small(size_of(claim)) {
+        } else if is_short && is_small(size_of(claim)) {
             let patch = json!({ "spec": { "resources": { "requests": { "storage": storage.size } } } });
             let asked = Problem::new(Reason::ExpandingVolume, format!("expand {}", claim.name_any()));
             match merge(&cell.operator.own_api(), claim, patch).await {

@@ -139,6 +139,7 @@ func TestCellUnderLoad(t *testing.T) {
 		m.set(`"version": "missing"`)
 		m.awaitField("cell/main", ".status.votersUp", "^2/3$")
 		m.awaitField("-n loaded pods", "..containers[0].image", ":missing")
+		m.awaitField("cell/main", "..message", "waits with ImagePullBackOff")
 		m.awaitLooks("loaded", "Cell", 5)
 		harness.Equal(t, "wrong images", strings.Count(m.field("-n loaded pods", "..containers[0].image"), ":missing"), 1)
 		m.set(`"version": "next"`)
@@ -163,6 +164,11 @@ func TestCellUnderLoad(t *testing.T) {
 		m.awaitReason("cell/main", "Stalled", "VolumeUnfit")
 		harness.Equal(t, "classes", m.field("-n loaded pvc", "..storageClassName"), "fast fast fast")
 		m.apply(`{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "local"}, "provisioner": "test"}`)
+		m.awaitField("cell/main", "..message", "has made no volume yet")
+		m.sh("%s", applying(`kind: PersistentVolume
+apiVersion: v1
+metadata: {name: proof}
+spec: {storageClassName: local, capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], csi: {driver: test, volumeHandle: proof}}`))
 		for _, classes := range []string{"^local", "^local local", "^local local local$"} {
 			m.awaitField("-n loaded pvc", "..storageClassName", classes)
 		}

@@ -17,8 +17,9 @@ rules:
   - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [list]}
   # For a Cell's namespaceSelector, and for the label that suspends a namespace.
   - {apiGroups: [""], resources: [namespaces], verbs: [get, list, watch]}
-  # No volume is given up for one of a class that does not exist.
-  - {apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [get]}
+  # No volume is given up unless its class, or a free volume on a fit node, gives it a successor.
+  - {apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [get, list]}
+  - {apiGroups: [""], resources: [nodes], verbs: [list]}
   # The volume of a damaged member is labelled and retained before its claim is deleted.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [list, patch]}
   # Members get this class only if it exists.
@@ -43,6 +44,7 @@ rules:
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, patch, delete]}
   - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [get, create, patch, delete]}
   - {apiGroups: [""], resources: [pods], verbs: [get, list, watch, create, patch, delete]}
+  - {apiGroups: [""], resources: [events], verbs: [list]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch, delete]}
 ---
