@@ -42,8 +42,9 @@ pub(crate) enum TenantWork {
     Move(String),
     /// Gives up the move that has begun, and deletes what moves have written into these cells.
     Cancel(Vec<String>),
-    /// Points the records of former cells at the present one, and deletes their old data.
-    Forward,
+    /// Points the records of former cells at the present one, and deletes their old data. Has a
+    /// hash of the tenant's revocations, so that a further one starts the work again.
+    Forward(String),
 }
 
 /// How far a job is. It is told by the procedure.

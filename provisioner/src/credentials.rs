@@ -222,7 +222,8 @@ impl Credentials {
         let mut patch: Vec<Value> = flags.map(|flag| add("containers/0/args", json!(flag))).collect();
         let mount = json!({ "name": "tenure", "mountPath": MOUNT_PATH, "readOnly": true });
         patch.push(add("containers/0/volumeMounts", mount));
-        let volume = json!({ "name": "tenure", "secret": { "secretName": secret, "defaultMode": 0o400 } });
+        // The files belong to root, and the kube-apiserver may run as another user.
+        let volume = json!({ "name": "tenure", "secret": { "secretName": secret, "defaultMode": 0o444 } });
         patch.push(add("volumes", volume));
         [secret_object, Value::Array(patch)]
     }

@@ -145,7 +145,7 @@ pub(crate) struct WantedCredentials {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
     /// Life of a certificate. It is renewed after two thirds of that. Default: 90 days. A cell
-    /// signs for ten years at most.
+    /// signs for ten years at most. Give at least 600, because a kubelet is slow to update a pod.
     #[schemars(range(min = 15, max = i32::MAX))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expiration_seconds: Option<i32>,
@@ -210,7 +210,8 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) operation: Option<TenantOperation>,
     /// Cells that the tenant has left, and that still proxy its clients.
     pub(crate) former_cells: Option<Vec<String>>,
-    /// A hash of the address and the CAs that those were given last.
+    /// A hash of the address and the CAs that those were given last, and one of the revocations
+    /// until then.
     pub(crate) forwarding_hash: Option<String>,
     /// The CAs that the Secret has, of its Cell and the former ones.
     pub(crate) trusted: Option<Vec<TrustedCell>>,
@@ -286,14 +287,17 @@ pub(crate) struct SeenRevision {
 }
 
 impl TenantObjectStatus {
-    /// Returns what `forwardingHash` is once the former cells know these CAs of the present one.
-    pub(crate) fn wanted_forwarding(&self, ca_bundle: &str) -> Option<String> {
+    /// Returns what `forwardingHash` is once the former cells know these CAs of the present one,
+    /// and have certificates from after these revocations.
+    pub(crate) fn wanted_forwarding(&self, ca_bundle: &str, revocations: &str) -> Option<String> {
         let formers = self.former_cells.as_ref()?;
-        Some(short_hash(serde_json::json!([self.cell, formers, ca_bundle]).to_string()))
+        Some(short_hash(serde_json::json!([self.cell, formers, ca_bundle]).to_string()) + revocations)
     }
 
-    pub(crate) fn is_forwarded(&self, ca_bundle: &str) -> bool {
-        self.wanted_forwarding(ca_bundle).is_none_or(|wanted| Some(wanted) == self.forwarding_hash)
+    /// Returns whether the former cells have all that. With empty `revocations` only the CAs count.
+    pub(crate) fn is_forwarded(&self, ca_bundle: &str, revocations: &str) -> bool {
+        let present = self.forwarding_hash.as_deref().unwrap_or_default();
+        self.wanted_forwarding(ca_bundle, revocations).is_none_or(|wanted| present.starts_with(&wanted))
     }
 }
 

@@ -105,11 +105,12 @@ fn check_signs(ca: &Certified) -> Result<(), String> {
 /// the one that they show to clients.
 pub(super) async fn renew(cell: ManagedScope<'_>, ca: &Certified, address: &[String]) -> Result<Certified, Problem> {
     let (secrets, names) = (cell.operator.own_api::<Secret>(), cell.names);
-    // `localhost` is for `kubectl port-forward`.
+    // `localhost` and its address are for `kubectl port-forward`.
     let mut hosts = vec![format!("*.{}", names.service_host("members")), "localhost".to_string()];
     hosts.extend(["admin", "client"].map(|service| names.service_host(service)));
     let of_address = address.iter().filter_map(|url| url.strip_prefix("https://")?.rsplit_once(':'));
     let further = of_address.map(|(host, _)| host.trim_matches(['[', ']']).to_string());
+    let further = further.chain(["127.0.0.1".to_string()]);
     hosts.extend(further.chain(cell.spec.server_names.iter().flatten().cloned()).collect::<BTreeSet<_>>());
     let bearers = [
         Bearer::Server { name: "member", hosts: &hosts },

@@ -100,7 +100,7 @@ pub(super) async fn awaited(
         unknown.remove(&own.name_in_cell.clone().unwrap_or_default());
         let title = format!("Tenant {namespace}/{}", tenant.name_any());
         // Former cells are clients of the tenant's own.
-        let is_forwarded = own.cell.as_ref() != Some(&name) || own.is_forwarded(bundle);
+        let is_forwarded = own.cell.as_ref() != Some(&name) || own.is_forwarded(bundle, "");
         let Some(trusted) =
             own.trusted.iter().flatten().find(|of| of.cell == name && of.ca_hash == hash && is_forwarded)
         else {
@@ -130,9 +130,12 @@ pub(super) async fn awaited(
             !pod.status.iter().flat_map(|of| &of.phase).any(|phase| phase == "Succeeded" || phase == "Failed")
         });
         let is_older = |pod: &&Pod| pod.creation_timestamp().is_none_or(|made| made.0.as_second() < since);
+        // vCluster's syncer reads its certificate only when it starts, too.
+        let mut further = tenant.spec["credentials"]["secrets"].as_array().into_iter().flatten();
+        let needs_restart = stage == CaStage::Trusting || further.any(|secret| secret["form"] == "vCluster");
         if clients.is_empty() {
             lagging.push(format!("no pod mounts the Secret of {title}"));
-        } else if let Some(pod) = clients.iter().find(is_older).filter(|_| stage == CaStage::Trusting) {
+        } else if let Some(pod) = clients.iter().find(is_older).filter(|_| needs_restart) {
             lagging.push(format!("pod {}/{} has to restart", pod.namespace().unwrap_or_default(), pod.name_any()));
         }
     }

@@ -26,7 +26,7 @@ use crate::api::managed::BootstrapSource;
 use crate::api::schema::short_hash;
 use crate::context::now_seconds;
 use crate::link::{CellLink, address_of};
-use crate::objects::{OPAQUE, apply, delete, delete_own, get_own, merge, secret_of};
+use crate::objects::{OPAQUE, apply, delete, delete_own, get_own, is_owned, merge, secret_of};
 use crate::pki::{certified_in, pem_in};
 use crate::problem::Problem;
 use crate::reason::Reason;
@@ -182,12 +182,8 @@ async fn write_known_cells(cell: ManagedScope<'_>, name: &str) -> Result<(), Pro
     for other in cell.operator.cluster_api::<CellObject>().list(&ListParams::default()).await? {
         let ((endpoints, admin), name) = (address_of(&secrets, &other).await?, other.name_any());
         let [cacert, cert, key] = ["ca.crt", "tls.crt", "tls.key"].map(|file| format!("{name}.{file}"));
-        let earlier = found.as_ref().and_then(|found| {
-            Certified::new(&pem_in(found, &cert).ok()?, PrivateKey::from_pem(&pem_in(found, &key).ok()?).ok()?).ok()
-        });
-        let is_good = |earlier: &Certified| {
-            !earlier.has_uri(ADMIN_URI) && now_seconds() < earlier.renewal_seconds(READER_SECONDS)
-        };
+        let earlier = found.as_ref().and_then(|found| reader_in(found, &name));
+        let is_good = |earlier: &Certified| now_seconds() < earlier.renewal_seconds(READER_SECONDS);
         let certified = match earlier.filter(is_good) {
             _ if other.metadata.name == cell.object.metadata.name => certified_in(&admin)?,
             Some(earlier) => earlier,
@@ -225,8 +221,36 @@ async fn reader_of(secrets: &Api<Secret>, cell: &CellObject) -> Result<Certified
     Ok(Certified::new(&issued.into_inner().certificate_pem, key)?)
 }
 
-/// Deletes the restore's pod and Secret.
+/// Revokes the certificate that a cell has signed for the restore with this Secret.
+async fn revoke_reader(secrets: &Api<Secret>, cell: &CellObject, of_restore: &Secret) -> Result<(), Problem> {
+    let Some(reader) = reader_in(of_restore, &cell.name_any()) else { return Ok(()) };
+    let (mut link, tenant) = (CellLink::open(secrets, cell).await?, "default".to_string());
+    let issued = link.client.list_credentials(api::ListCredentialsRequest { tenant: tenant.clone() }).await?;
+    if let Some(listed) = issued.into_inner().certificates.into_iter().find(|of| reader.has_serial(&of.serial)) {
+        let request = api::RevokeCredentialsRequest { tenant, serial: listed.serial, ..Default::default() };
+        link.client.revoke_credentials(request).await?;
+    }
+    Ok(())
+}
+
+/// Returns the read-only certificate that the restore's Secret has for a cell.
+fn reader_in(secret: &Secret, cell: &str) -> Option<Certified> {
+    let key = PrivateKey::from_pem(&pem_in(secret, &format!("{cell}.tls.key")).ok()?).ok()?;
+    let certified = Certified::new(&pem_in(secret, &format!("{cell}.tls.crt")).ok()?, key).ok()?;
+    (!certified.has_uri(ADMIN_URI)).then_some(certified)
+}
+
+/// Deletes the restore's pod and Secret, and ends its access to other cells.
 pub(super) async fn clean_up(cell: ManagedScope<'_>) -> Result<(), Problem> {
     delete_own(&cell.operator.own_api::<Pod>(), &cell.names.of("restore"), cell.object).await?;
-    delete_own(&cell.operator.own_api::<Secret>(), &cell.names.of("restore"), cell.object).await
+    let secrets = cell.operator.own_api::<Secret>();
+    let found = secrets.get_opt(&cell.names.of("restore")).await?;
+    let Some(secret) = found.filter(|secret| is_owned(secret, cell.object)) else { return Ok(()) };
+    for other in cell.operator.cluster_api::<CellObject>().list(&ListParams::default()).await? {
+        // A cell that is down must not hold this one up. The certificate ends within a day.
+        if let Err(Problem { message, .. }) = revoke_reader(&secrets, &other, &secret).await {
+            tracing::warn!(name = other.name_any(), message, "revoke the certificate of a restore");
+        }
+    }
+    delete(&secrets, &secret).await
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
+use kube::runtime::events::EventType;
 use serde_json::Value;
 use tenure_admin_api::{CERTIFICATE_SECONDS_MAX, TENANT_URI_PREFIX, v1 as api};
 use tenure_x509::files::{certificates_of, explain, only_certificates};
@@ -22,6 +23,9 @@ use crate::objects::{apply, delete, get_own, tls_secret};
 use crate::pki::{certified_in, pem_in};
 use crate::problem::Problem;
 use crate::reason::Reason;
+
+/// A kubelet must update a pod's Secret within the last third of a certificate's life.
+const MOUNTED_LIFE_SECONDS_MIN: i64 = 600;
 
 /// How a tenant's clients reach its cell.
 pub(super) struct CellReach {
@@ -218,6 +222,13 @@ impl Destination<'_> {
         put(&self.secrets, found, tls_secret(&self.name, &entries), object).await?;
         if is_new {
             scope.event("Issued", &format!("Secret {} has a new certificate", self.name)).await;
+        }
+        if is_new && self.life_seconds() < MOUNTED_LIFE_SECONDS_MIN {
+            let message = format!(
+                "the certificate may expire before a kubelet brings the next: set credentials.expirationSeconds to \
+                 {MOUNTED_LIFE_SECONDS_MIN} or more"
+            );
+            scope.operator.event(object, EventType::Warning, "ShortLife", &message).await;
         }
         Ok((credentials, renewal_seconds))
     }

@@ -47,8 +47,10 @@ pub(super) struct TenantFacts {
     pub(super) source_hash: Option<String>,
     /// The object is being deleted.
     pub(super) deletion: Option<DeletionPolicy>,
-    /// Former cells may have old data, or an old address or CA of the present one.
+    /// Former cells may have old data, an old address or CA, or a revoked certificate.
     pub(super) is_unsettled: bool,
+    /// A hash of the tenant's revocations.
+    pub(super) revocations: String,
     /// A cell that the status does not name has listed the tenant.
     pub(super) is_elsewhere_too: bool,
     /// Otherwise `cells` has only the one in the status.
@@ -331,7 +333,7 @@ fn serve(facts: &TenantFacts, home: &CellFacts) -> TenantStep {
         (Some(_), _) => TenantStep::Serve(Ok(Some(TenantWork::Cancel(cancelled)))),
         (None, _) if !cancelled.is_empty() => TenantStep::Serve(Ok(Some(TenantWork::Cancel(cancelled)))),
         (None, Some(Ok(goal))) => TenantStep::Announce(goal),
-        (None, _) if facts.is_unsettled => TenantStep::Serve(Ok(Some(TenantWork::Forward))),
+        (None, _) if facts.is_unsettled => TenantStep::Serve(Ok(Some(TenantWork::Forward(facts.revocations.clone())))),
         (None, Some(Err(problem))) => TenantStep::Serve(Err(problem)),
         (None, None) => TenantStep::Serve(Ok(None)),
     }

@@ -208,7 +208,7 @@ impl TenantScope<'_> {
                 self.save().await?;
                 Err(Problem::new(Reason::Outdated, "the move is cancelled"))
             }
-            TenantWork::Forward | TenantWork::Copy(_) => {
+            TenantWork::Forward(_) | TenantWork::Copy(_) => {
                 let (fleet, mut formers) = (survey.fleet(), self.status.former_cells.iter().flatten());
                 let are_up = formers.try_for_each(|former| survey.answer(former).map(drop));
                 let job = jobs.ensure(&self.object, work, |progress| async move {
@@ -216,7 +216,9 @@ impl TenantScope<'_> {
                     are_up
                 });
                 self.report(job, Problem::new(Reason::Forwarding, "former cells are being pointed at this one"))?;
-                self.status.forwarding_hash = self.status.wanted_forwarding(survey.answer(&self.home())?.0.ca_bundle());
+                let (link, _) = survey.answer(&self.home())?;
+                self.status.forwarding_hash =
+                    self.status.wanted_forwarding(link.ca_bundle(), &survey.facts.revocations);
                 Ok(())
             }
         }

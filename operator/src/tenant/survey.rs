@@ -18,6 +18,7 @@ use super::source::source_object;
 use crate::api::amount::{check_within, limits_of};
 use crate::api::cell::{CellObject, FOUNDED, INCOMPLETE_ANNOTATION, WantedCapacity};
 use crate::api::managed::BootstrapSource;
+use crate::api::schema::short_hash;
 use crate::api::tenant::{
     NAME_ANNOTATION, NAMESPACE_LABEL, NEW_ANNOTATION, SOURCE_LABEL, TenantObject, TenantObjectStatus, uid_in,
 };
@@ -56,7 +57,10 @@ impl TenantSurvey {
         let mut survey = TenantSurvey { facts, answers: BTreeMap::new() };
         if let Some(name) = &status.cell {
             let answer = ask(operator, object, name).await;
-            survey.facts.is_unsettled = answer.as_ref().is_ok_and(|(link, _)| !status.is_forwarded(link.ca_bundle()));
+            if let Ok((link, tenants)) = &answer {
+                survey.facts.revocations = tenants.first().map(revocations_of).unwrap_or_default();
+                survey.facts.is_unsettled = !status.is_forwarded(link.ca_bundle(), &survey.facts.revocations);
+            }
             let is_known = |cell: &String| cell == name || status.former_cells.iter().flatten().any(|of| of == cell);
             let mut listed = operator.listings.namesakes(object).into_iter();
             // A record that version 0.1.0 has left stays, because Kamaji would restart for its CA.
@@ -209,6 +213,11 @@ async fn ask_member(object: &TenantObject, mut link: CellLink) -> Result<(CellLi
     tenants
         .retain(|tenant| is_hosted(tenant) && (uid_in(&tenant.name).is_some() || object.is_named_in(&tenant.labels)));
     Ok((link, tenants))
+}
+
+/// Any revocation may have hit the certificate with which a former cell proxies the clients.
+fn revocations_of(tenant: &api::Tenant) -> String {
+    short_hash(format!("{} {}", tenant.credentials_valid_from_ms, tenant.revoked_serials.join(" ")))
 }
 
 fn held(tenant: &api::Tenant) -> HeldTenant {

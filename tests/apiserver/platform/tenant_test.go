@@ -255,6 +255,20 @@ func otherCell(c *cluster) {
 	c.put(old, "b")
 	harness.Equal(c.t, "keys", c.keys(c.etcd("leaver"), ""), "a b")
 	c.await("1", `tenurectl tenant get %s --cell far -o json | grep -c '"keys": 0'`, name)
+
+	// This tenurectl knows only the new cell, as in a pod. So the operator must renew the record.
+	const certificate = `.data.tls\.crt`
+	revoked := c.field("secret/leaver-etcd", certificate)
+	c.sh(`cd; tenurectl tenant revoke %s --all --config none.json --cacert ca.crt --cert tls.crt --key tls.key \
+		--endpoint https://tenure-main-0.tenure-main-members.tenants.svc:2382`, name)
+	harness.Await(c.t, "a new certificate", func() bool { return c.field("secret/leaver-etcd", certificate) != revoked })
+	files := must(c.secret("default", "leaver-etcd"))
+	old = c.dial(old.Endpoints(), files["ca.crt"], files["tls.crt"], files["tls.key"])
+	c.eventually(func() error {
+		_, err := old.Get(harness.Context(c.t), "a")
+		return err
+	})
+
 	c.sh("tenurectl tenant protect %s; kubectl delete tenant leaver --wait=false", name)
 	c.awaitProblem("tenant/leaver", "CellRefused", "unprotect")
 	c.put(old, "c")
