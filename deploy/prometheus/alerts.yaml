@@ -92,6 +92,16 @@ groups:
         annotations:
           summary: The backup cannot be written or checked, or it lacks what a restore needs.
           description: tenurectl backup status says why. Operations, "Continuous backup".
+      - alert: TenureBackupSwitchedOff
+        expr: >-
+          count without (instance, pod) (last_over_time(tenure_backup_objects_total{job=~".*tenure.*"}[1d]))
+          and count without (instance, pod) (etcd_server_has_leader{job=~".*tenure.*"})
+          unless count without (instance, pod) (tenure_backup_objects_total{job=~".*tenure.*"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The cell had a backup within the last day, and now runs without one.
+          description: Give the members --backup again, or the Cell its spec.managed.backup. Operations, "Continuous backup".
       - alert: TenureBackupLosesObjects
         expr: sum without (instance, pod) (increase(tenure_backup_losses_total{job=~".*tenure.*"}[1h])) > 0
         labels: {severity: warning}

@@ -2,6 +2,10 @@
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+    kustomize.toolkit.fluxcd.io/prune: disabled
   name: cells.tenure.dev
 spec:
   group: tenure.dev
@@ -254,9 +258,9 @@ spec:
                     type: integer
                   minReadySeconds:
                     default: 30
-                    description: >-
-                      How long all members must be ready before one is stopped. Clients find a new
-                      pod meanwhile.
+                    description: |-
+                      How long all members must be ready before one is stopped. The operator also waits
+                      while clients are returning to a restarted member.
                     format: int32
                     maximum: 2147483647.0
                     minimum: 0.0
@@ -283,12 +287,21 @@ spec:
                     description: Further labels of the pods.
                     nullable: true
                     type: object
+                  podSecurityContext:
+                    description: |-
+                      Replaces the pods' securityContext, which has the user and fsGroup 65532. Members need an
+                      fsGroup, from here or from the cluster, to read their Secrets.
+                    nullable: true
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   priorityClassName:
-                    description: PriorityClass of the pods.
+                    description: "PriorityClass of the pods, or \"\" for none. Default: tenure-critical, if that class exists."
                     nullable: true
                     type: string
                   resources:
-                    description: "Resources of each member. Default: requests of 1 CPU and 2Gi, and a limit of 8Gi."
+                    description: |-
+                      Resources of each member. A member plans with its limits, so make the requests equal to
+                      them. Default: 1 CPU and 4Gi. A cell of 0.3.0 keeps its request of 2Gi and limit of 8Gi.
                     nullable: true
                     properties:
                       claims:
@@ -861,7 +874,9 @@ spec:
                 nullable: true
                 type: string
               votersUp:
-                description: Voters that answer and all voters, such as 2/3.
+                description: >-
+                  Voters that answer and all voters, such as 2/3. Those that a managed cell lacks
+                  count too.
                 nullable: true
                 type: string
             type: object
@@ -882,6 +897,10 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+    kustomize.toolkit.fluxcd.io/prune: disabled
   name: tenants.tenure.dev
 spec:
   group: tenure.dev
@@ -991,7 +1010,7 @@ spec:
                   expirationSeconds:
                     description: |-
                       Life of a certificate. It is renewed after two thirds of that. Default: 90 days. A cell
-                      signs for ten years at most.
+                      signs for ten years at most. Give at least 600, because a kubelet is slow to update a pod.
                     format: int32
                     maximum: 2147483647.0
                     minimum: 15.0
@@ -1329,7 +1348,9 @@ spec:
                 nullable: true
                 type: array
               forwardingHash:
-                description: A hash of the address and the CAs that those were given last.
+                description: |-
+                  A hash of the address and the CAs that those were given last, and one of the revocations
+                  until then.
                 nullable: true
                 type: string
               furtherSecretNames:

@@ -1,5 +1,19 @@
 # Generated from deploy/helm/tenure by `make manifests`.
 ---
+# Source: tenure/templates/priority.yaml
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata:
+  name: tenure-critical
+  # Cells outlive the operator, and Kubernetes refuses a pod whose class is gone.
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+# The highest value outside Kubernetes' own classes.
+value: 1000000000
+description: Tenure's members and operator, so that no control plane preempts its own store.
+---
 # Source: tenure/templates/roles.yaml
 apiVersion: v1
 kind: ServiceAccount
@@ -21,10 +35,15 @@ rules:
   - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [list]}
   # For a Cell's namespaceSelector, and for the label that suspends a namespace.
   - {apiGroups: [""], resources: [namespaces], verbs: [get, list, watch]}
-  # No volume is given up for one of a class that does not exist.
-  - {apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [get]}
+  # No volume is given up unless its class, or a free volume on a fit node, gives it a successor.
+  - {apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [get, list]}
+  - {apiGroups: [""], resources: [nodes], verbs: [list]}
   # The volume of a damaged member is labelled and retained before its claim is deleted.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [list, patch]}
+  # Members get this class only if it exists.
+  - {apiGroups: [scheduling.k8s.io], resources: [priorityclasses], resourceNames: [tenure-critical], verbs: [get]}
+  # Tenants that go with their definition keep their data.
+  - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], resourceNames: [tenants.tenure.dev], verbs: [get]}
   # A new CA signs only once the pods of all clients have restarted.
   - {apiGroups: [""], resources: [pods], verbs: [list]}
 ---
@@ -65,6 +84,7 @@ rules:
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, patch, delete]}
   - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [get, create, patch, delete]}
   - {apiGroups: [""], resources: [pods], verbs: [get, list, watch, create, patch, delete]}
+  - {apiGroups: [""], resources: [events], verbs: [list]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch, delete]}
 ---
@@ -92,6 +112,7 @@ spec:
       # The second label opens the cells' admin port.
       labels: {"app.kubernetes.io/name":"tenure-operator","tenure.dev/admin":"true"}
     spec:
+      priorityClassName: "tenure-critical"
       serviceAccountName: tenure-operator
       nodeSelector: {}
       tolerations: []

@@ -13,10 +13,19 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSON;
 use kube::CustomResourceExt as _;
 use serde_json::json;
 
+/// Annotations that keep Helm, Argo CD and Flux from deleting a definition with all its objects.
+const GUARDS: [(&str, &str); 3] = [
+    ("helm.sh/resource-policy", "keep"),
+    ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+    ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
+];
+
 /// Returns the CustomResourceDefinitions in YAML.
 pub(crate) fn definitions() -> String {
     let both = [cell::CellObject::crd(), tenant::TenantObject::crd()];
     let both = both.map(|mut definition| {
+        definition.metadata.annotations =
+            Some(GUARDS.map(|(name, value)| (name.to_string(), value.to_string())).into());
         // Helm and Flux take an object without a status for ready.
         let schema = definition.spec.versions[0].schema.as_mut().and_then(|of| of.open_api_v3_schema.as_mut());
         let status = schema.and_then(|of| of.properties.as_mut()?.get_mut("status")).expect("both have a status");

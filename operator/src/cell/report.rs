@@ -192,15 +192,7 @@ async fn report_backup(operator: &Operator, object: &CellObject, status: &mut Ce
     let failing = |why: String| Problem::new(Reason::BackupFailing, format!("the backup is not up to date: {why}"));
     let problem = match timeout(BACKUP_TIMEOUT, members.backup()).await {
         Err(_) => Some(failing("its store does not answer".to_string())),
-        Ok(Err(error)) if is_without_backup(&error) => {
-            return set_condition(
-                object,
-                &mut status.conditions,
-                (BACKUP_CURRENT, false),
-                "NoBackup",
-                "the cell keeps none",
-            );
-        }
+        Ok(Err(error)) if is_without_backup(&error) => return report_no_backup(operator, object, status).await,
         Ok(Err(error)) => Some(failing(error.to_string())),
         Ok(Ok(backup)) => {
             // A folder that has nothing yet is of no use for a restore.
@@ -212,6 +204,18 @@ async fn report_backup(operator: &Operator, object: &CellObject, status: &mut Ce
     };
     let outcome = problem.as_ref().map_or(Ok(("Restorable", "every tenant can be restored from the backup")), Err);
     operator.announce(object, &mut status.conditions, BACKUP_CURRENT, outcome).await;
+}
+
+async fn report_no_backup(operator: &Operator, object: &CellObject, status: &mut CellObjectStatus) {
+    const REASON: &str = "NoBackup";
+    let mut message = "the cell keeps none".to_string();
+    if let Some(folder) = &status.backup_folder {
+        message += &format!(": its backup into the folder {folder} was switched off, so new writes cannot be restored");
+        if !status.conditions.iter().any(|condition| condition.reason == REASON) {
+            operator.event(object, EventType::Warning, "BackupSwitchedOff", &message).await;
+        }
+    }
+    set_condition(object, &mut status.conditions, (BACKUP_CURRENT, false), REASON, &message);
 }
 
 async fn report_agreement(operator: &Operator, object: &CellObject, status: &mut CellObjectStatus, members: &Members) {

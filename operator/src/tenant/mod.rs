@@ -33,9 +33,10 @@ mod upkeep;
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{ApiResource, Object, Patch, PatchParams};
 use kube::core::PartialObjectMeta;
-use kube::{Api, ResourceExt as _};
+use kube::{Api, CustomResourceExt as _, ResourceExt as _};
 use serde_json::{Value, json};
 
 use self::plan::{TenantStep, next_step};
@@ -139,8 +140,9 @@ pub(crate) async fn reconcile(
 
 /// Ends the life of a deleted object. While that waits, the platform's suspensions still apply.
 async fn end(scope: &mut TenantScope<'_>) -> Result<Reconciled, Problem> {
+    let policy = deletion_policy(scope.operator, &scope.object).await?;
     let ended = match kamaji::withdraw(scope).await {
-        Ok(()) => advance(scope, Some(scope.object.spec.deletion_policy)).await,
+        Ok(()) => advance(scope, Some(policy)).await,
         Err(problem) => Err(problem),
     };
     let kept_up = match &ended {
@@ -154,6 +156,21 @@ async fn end(scope: &mut TenantScope<'_>) -> Result<Reconciled, Problem> {
         tracing::warn!(name = scope.object.name_any(), message, "keep up a tenant whose deletion waits");
     }
     ended
+}
+
+/// Returns what happens to the data. The deletion of the definition deletes every `Tenant`, which
+/// is nobody's decision about a tenant's data.
+async fn deletion_policy(operator: &Operator, object: &TenantObject) -> Result<DeletionPolicy, Problem> {
+    let is_uninstalled =
+        match operator.cluster_api::<CustomResourceDefinition>().get_metadata(TenantObject::crd_name()).await {
+            // The role is that of an earlier chart, unless it has just been deleted too.
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                operator.api_beside::<TenantObject>(object).get_metadata(&object.name_any()).await?;
+                false
+            }
+            definition => definition?.metadata.deletion_timestamp.is_some(),
+        };
+    Ok(if is_uninstalled { DeletionPolicy::Keep } else { object.spec.deletion_policy })
 }
 
 /// Takes the plan's steps, until one of them leaves nothing to do for now.

@@ -43,7 +43,7 @@ func TestChart(t *testing.T) {
 	harness.Equal(t, "first alert", rules.Spec.Groups[0].Rules[0].Alert, "TenureMemberDown")
 	c.sh("kubectl kustomize deploy/kubernetes/guaranteed | %s", dryRun)
 	const plain = template + "--set priorityClass=false --set={operator,cell.managed}.podSecurityContext.runAsNonRoot=true"
-	harness.Equal(t, "fixed users and priorities", c.sh("%s | sed -n '/65532/p; /priorityClassName/p'", plain), "")
+	harness.Equal(t, "fixed users and priorities", c.sh("%s | sed -n '/65532/p; /priorityClassName.*tenure/p'", plain), "")
 	c.refused("members", template+"--set cell.managed.members=2")
 	c.refused("replica", template+"--set operator.replica=1")
 	for _, page := range []string{"reference/operator.md", "start/hosts.md", "start/kamaji.md"} {

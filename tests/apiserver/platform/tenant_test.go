@@ -39,6 +39,28 @@ func TestTenants(t *testing.T) {
 	harness.Equal(t, "restarts of the operators", c.field("-n tenants pods -l tenure.dev/admin", "..restartCount"), "0 0")
 }
 
+// TestUninstall makes the mistakes that would cost a cell its backup, and a tenant its data.
+func TestUninstall(t *testing.T) {
+	harness.FullOnly(t, "TestTenants installs the chart too")
+	c := startCluster(t).startKubelet()
+	backup, secrets := c.startStore("gone")
+	const values = "operator.replicas=1,operator.resyncSeconds=2,cell.managed.members=1,cell.managed.minReadySeconds=1"
+	c.install("gone", values+backup)
+	c.sh("%s", secrets)
+	c.tenant("acme", "deletionPolicy: Delete", "Active")
+	client := c.etcd("acme")
+	c.put(client, "a")
+	c.awaitReason("cell/main", "BackupCurrent", "Restorable")
+
+	const release = " tenure deploy/helm/tenure -n gone --set " + values
+	c.refused("would switch off the backup", "helm uninstall tenure -n gone; helm install"+release)
+	c.sh("kubectl get priorityclass tenure-critical; helm install%s; helm upgrade%s", release+backup, release)
+	c.awaitField("events -A --field-selector type=Warning", ".items[*].reason", "BackupSwitchedOff")
+
+	c.sh("kubectl delete crd tenants.tenure.dev")
+	harness.Equal(t, "keys", c.keys(client, ""), "a")
+}
+
 // renewal makes a kube-apiserver connect again when only a renewed certificate lets it in.
 func renewal(c *cluster) {
 	spec := "credentials: {mountPath: " + c.dir + "/brief"

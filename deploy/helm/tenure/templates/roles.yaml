@@ -24,6 +24,8 @@ rules:
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [list, patch]}
   # Members get this class only if it exists.
   - {apiGroups: [scheduling.k8s.io], resources: [priorityclasses], resourceNames: [tenure-critical], verbs: [get]}
+  # Tenants that go with their definition keep their data.
+  - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], resourceNames: [tenants.tenure.dev], verbs: [get]}
   # A new CA signs only once the pods of all clients have restarted.
   - {apiGroups: [""], resources: [pods], verbs: [list]}
 ---
