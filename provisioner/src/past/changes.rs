@@ -211,7 +211,7 @@ pub async fn log(
         };
         (before, from) = (Some((end.cut_seconds, end.revision)), second(at));
     }
-    if has_plain_keys {
+    if has_plain_keys || reader.present.is_some() {
         reader.find_layout(selection, from).await?;
     }
     Ok(ChangeLog { spool, layout: reader.layout.clone(), begins_seconds, gaps })
@@ -314,7 +314,7 @@ pub async fn diff(
         let deletion = KeyChange { is_deletion: true, ..KeyChange::default() };
         all.keys = old.keys.into_keys().map(|key| (key, (true, false, deletion.clone()))).chain(new.keys).collect();
     }
-    if all.keys.keys().any(|key| is_plain(key)) {
+    if all.keys.keys().any(|key| is_plain(key)) || reader.present.is_some() {
         reader.find_layout(selection, from).await?;
     }
     let describe = |(key, (existed, is_new, change)): (Vec<u8>, (bool, bool, KeyChange))| {

@@ -19,6 +19,11 @@ pub enum PastError {
     Absent(String),
     #[error("{0}")]
     Unwritable(String),
+    #[error(
+        "the tenant's keys have workspaces, as those of kcp do, and Tenure cannot find namespaces or resources in \
+         them: select by key or with --prefix, or restore the whole tenant"
+    )]
+    UnknownLayout,
     #[error("there are several: {0}: choose one with --namespace, with the resource's group, or by its key")]
     Ambiguous(String),
     #[error("{object} was already being deleted at that moment, since {since}: take --to {before}, or an earlier one")]

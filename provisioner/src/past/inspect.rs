@@ -235,6 +235,7 @@ pub async fn details_of_tenant(
 ) -> Result<DetailedInspection, PastError> {
     let mut tally = Tally::new();
     let end = reader.scan(request_for(selection, None, at), Values::None, &mut |change| tally.add(&change)).await?;
+    reader.check_layout(selection)?;
     let mut all = DetailedInspection::at(end.revision, end.compact_revision);
     tally.sum(&mut all, &reader.layout, selection, ranks)?;
     let mut managers = Managers::of(&mut all);

@@ -21,6 +21,9 @@ const ATTEMPTS: u32 = 5;
 const TURN_WAIT: Duration = Duration::from_secs(300);
 const TURN_PAUSE: Duration = Duration::from_millis(250);
 
+/// kcp's keys are `/registry/GROUP/RESOURCE/WORKSPACE/NAMESPACE/NAME`. These are its Namespaces.
+const WORKSPACE_MARKER: &str = "/registry/core/namespaces/";
+
 /// What a read returns of values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Values {
@@ -38,6 +41,7 @@ pub(super) fn request_for(
 ) -> api::ChangesRequest {
     let (value_key_parts, mut key_parts) = (selection.key_parts(), selection.key_parts());
     if !key_parts.is_empty() {
+        key_parts.extend(selection.needs_layout().then(|| WORKSPACE_MARKER.into()));
         key_parts
             .extend(PREFIX_MARKERS.iter().take(if from.is_some() { usize::MAX } else { 1 }).map(|of| (*of).into()));
     }
@@ -53,6 +57,7 @@ pub struct PastReader<'a> {
     pub present: Option<api::Tenant>,
     /// What the keys have shown that were read so far.
     pub(super) layout: KeyLayout,
+    has_workspaces: bool,
     pub(crate) progress: &'a dyn Progress,
     spans: Option<Vec<(i64, i64)>>,
 }
@@ -70,7 +75,15 @@ impl<'a> PastReader<'a> {
             Err(error) => return Err(error),
         };
         let cells = cells.into_iter().map(CellClient::from).collect();
-        Ok(PastReader { name: name.to_string(), cells, present, layout: KeyLayout::default(), progress, spans: None })
+        Ok(PastReader {
+            name: name.to_string(),
+            cells,
+            present,
+            layout: KeyLayout::default(),
+            has_workspaces: false,
+            progress,
+            spans: None,
+        })
     }
 
     pub fn name(&self) -> &str {
@@ -106,6 +119,7 @@ impl<'a> PastReader<'a> {
             self.progress.event(&self.name, ProgressEvent::Written(message.read_bytes));
             for change in message.changes {
                 self.layout.learn(&change.key);
+                self.has_workspaces |= change.key.starts_with(WORKSPACE_MARKER.as_bytes());
                 take(change)?;
             }
             if let Some(end) = message.end {
@@ -192,8 +206,17 @@ impl<'a> PastReader<'a> {
     pub(super) async fn find_layout(&mut self, selection: &ObjectSelection, at: PastMoment) -> Result<(), PastError> {
         if self.layout.is_empty() && selection.needs_layout() {
             let to = Some(if self.present.is_some() { PastMoment::default() } else { at });
-            let request = api::ChangesRequest { to, key_parts: vec![PREFIX_MARKERS[0].into()], ..Default::default() };
+            let key_parts = vec![PREFIX_MARKERS[0].into(), WORKSPACE_MARKER.into()];
+            let request = api::ChangesRequest { to, key_parts, ..Default::default() };
             self.scan(request, Values::None, &mut |_| Ok(())).await?;
+        }
+        self.check_layout(selection)
+    }
+
+    /// Refuses a selection that would find nothing in the keys that were read, whatever they hold.
+    pub(super) fn check_layout(&self, selection: &ObjectSelection) -> Result<(), PastError> {
+        if self.has_workspaces && self.layout.is_empty() && selection.needs_layout() {
+            return Err(PastError::UnknownLayout);
         }
         Ok(())
     }

@@ -241,3 +241,23 @@ func TestUndoBesideOtherAPIServers(t *testing.T) {
 	c.run("tenant", "undo", "acme", "--namespace", "shop", "--to", before.time, "--yes")
 	harness.Equal(t, "the Route", string(c.past(client).keys[route].Value), string(before.keys[route].Value))
 }
+
+// TestKeysWithWorkspaces has kcp's keys, in which no command may claim that it has found nothing.
+func TestKeysWithWorkspaces(t *testing.T) {
+	t.Parallel()
+	c := startCell(t, backupFlags(t, directory(t.TempDir()))...)
+	c.run("tenant", "create", "acme")
+	acme := c.account("acme")
+	const folder = "/registry/core/configmaps/team/shop/"
+	put(t, acme, "/registry/core/namespaces/team/shop", "{}")
+	put(t, acme, folder+"settings", "kept")
+	client := acme.client(t)
+	before := c.past(client)
+	_, err := client.Delete(harness.Context(t), folder+"settings")
+	harness.Must(t, err)
+	for command, flag := range map[string]string{"log": "--from", "diff": "--from", "undo": "--to", "inspect": "--at", "show": "--at"} {
+		c.refusedWith("keys have workspaces", "tenant", command, "acme", "cm/settings", "--namespace", "shop", flag, before.time)
+	}
+	c.run("tenant", "undo", "acme", "--prefix", folder, "--to", before.time, "--yes")
+	harness.Equal(t, "the ConfigMap", string(c.past(client).keys[folder+"settings"].Value), "kept")
+}

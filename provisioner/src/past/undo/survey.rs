@@ -84,6 +84,7 @@ impl UndoSurvey {
     ) -> Result<Self, PastError> {
         let present = PastMoment::default();
         let (mut selected, revision_then) = versions(reader, request_for(selection, None, at), &|_| true).await?;
+        reader.check_layout(selection)?;
         selected.retain(|key, _| selection.has(key, &reader.layout.name(key)));
         let mut then = described(selected, &reader.layout)?;
 

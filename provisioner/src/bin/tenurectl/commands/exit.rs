@@ -38,7 +38,10 @@ fn kind_of(cause: &(dyn Error + 'static)) -> FailureKind {
         error.kind()
     } else if matches!(cause.downcast_ref(), Some(PastError::Absent(_))) {
         FailureKind::NotFound
-    } else if cause.is::<Mistake>() || matches!(cause.downcast_ref(), Some(InitError::Member(_))) {
+    } else if cause.is::<Mistake>()
+        || matches!(cause.downcast_ref(), Some(PastError::UnknownLayout))
+        || matches!(cause.downcast_ref(), Some(InitError::Member(_)))
+    {
         FailureKind::Invalid
     } else if matches!(cause.downcast_ref(), Some(InitError::Exists(_)))
         || matches!(cause.downcast_ref(), Some(CredentialsError::Exists(..)))
