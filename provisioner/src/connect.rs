@@ -1,11 +1,12 @@
 //! Connections to the admin API of a member: over a Unix socket on its own machine, or TLS with an
-//! administrator's certificate.
+//! administrator's certificate. `kubectl.rs` reaches the socket of a pod.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use tenure_admin_api::v1::admin_client::AdminClient;
@@ -16,9 +17,13 @@ use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::advice;
+use crate::kubectl::{self, PodEndpoint};
 
 /// Longest time to connect to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The same through `kubectl`, which may have to renew its login first.
+const KUBECTL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Longest wait for a member to accept or refuse the certificate. The call is sent then.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,8 +56,12 @@ pub enum ConnectError {
     File { file: String, error: rustls::pki_types::pem::Error },
     #[error("use {file}: {error}")]
     Tls { file: String, error: rustls::Error },
-    #[error("reach {endpoint}: {error}: {}", advice::of_connecting(*.kind))]
+    #[error("reach {endpoint}: {error}: {}", advice_for(.endpoint, *.kind))]
     Transport { endpoint: String, error: String, kind: Option<ErrorKind> },
+}
+
+fn advice_for(endpoint: &str, kind: Option<ErrorKind>) -> &'static str {
+    if endpoint.starts_with(kubectl::SCHEME) { kubectl::advice(kind) } else { advice::of_connecting(kind) }
 }
 
 /// Connects to one member. `endpoint` is `unix:PATH` or `https://HOST:PORT`.
@@ -77,6 +86,11 @@ pub(crate) async fn connect_with(
             async move { Ok::<_, std::io::Error>(TokioIo::new(UnixStream::connect(path).await?)) }
         });
         let to = with_timeouts(Endpoint::from_static("http://admin"));
+        return Ok(client(to.connect_with_connector(connector).await.map_err(failed)?));
+    }
+    if let Some(pod) = PodEndpoint::parse(endpoint) {
+        let connector = tower::service_fn(move |_: Uri| pod.clone().dial().map_ok(TokioIo::new));
+        let to = with_timeouts(Endpoint::from_static("http://admin")).connect_timeout(KUBECTL_TIMEOUT);
         return Ok(client(to.connect_with_connector(connector).await.map_err(failed)?));
     }
     Ok(client(tls_channel(endpoint, config).await?))

@@ -7,7 +7,7 @@
 //! | `past`, `report` | for `tenurectl` alone: look into a tenant, undo changes, a page of HTML |
 //! | [`fleet`] | reaches a cell, repeats calls, places tenants |
 //! | [`restore`], [`import`], [`selection`] | read the history of an etcd |
-//! | [`cells`], [`connect`] | the address book; connections to one member |
+//! | [`cells`], [`connect`], `kubectl` | the address book; connections to one member |
 //! | [`cell_init`], [`credentials`] | certificates of a new cell, and of its clients |
 //! | [`output`], [`advice`], [`limits`], [`files`] | texts and files for people |
 //!
@@ -27,6 +27,8 @@ pub mod credentials;
 pub mod files;
 pub mod fleet;
 pub mod import;
+#[doc(hidden)]
+pub mod kubectl;
 pub mod limits;
 pub mod output;
 #[doc(hidden)]

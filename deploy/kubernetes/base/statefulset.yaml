@@ -76,6 +76,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # For `kubectl exec … tenurectl`. With an emptyDir, `kubectl drain` refuses the pod.
+            - {name: TMPDIR, value: /var/lib/tenure}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}

@@ -14,7 +14,7 @@ use super::schema::{OBJECT_NAME, immutable, number, short_hash};
 use super::secrets::WantedSecret;
 
 /// Label in the cell: the namespace whose objects may copy the tenant.
-pub(crate) const NAMESPACE_LABEL: &str = "tenure.dev/namespace";
+pub(crate) const NAMESPACE_LABEL: &str = tenure_provisioner::fleet::hosted::OBJECT_NAMESPACE_LABEL;
 
 /// Label in the cell: the name of the object that may adopt the tenant.
 pub(crate) const NAME_LABEL: &str = tenure_provisioner::fleet::hosted::OBJECT_NAME_LABEL;

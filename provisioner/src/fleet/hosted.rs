@@ -10,6 +10,10 @@ use super::cell::Reached;
 /// The label of a tenant that the operator looks after. Its value is the name of the `Tenant`.
 pub const OBJECT_NAME_LABEL: &str = "tenure.dev/name";
 
+/// Internal. The label with the namespace of that `Tenant`.
+#[doc(hidden)]
+pub const OBJECT_NAMESPACE_LABEL: &str = "tenure.dev/namespace";
+
 /// The label of a tenant that the operator has suspended. The operator ends no other suspension.
 pub const OPERATOR_SUSPENSION_LABEL: &str = "tenure.dev/suspended-by-operator";
 

@@ -259,6 +259,8 @@ const COMMANDS: &[&str] = &[
 const WITHOUT_DATA: &[&str] = &[
     "cell init",
     "cell add",
+    "cell discover",
+    "cell relay",
     "cell remove",
     "cell restore",
     "cell drain",

@@ -28,7 +28,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use tenure_provisioner::output::Format;
 
 pub(crate) use self::backup::{BackupArgs, BackupCommands, StoreArgs};
-pub(crate) use self::cell::{AccessArgs, CellCommands, CellRestoreArgs, InitArgs};
+pub(crate) use self::cell::{AccessArgs, CellCommands, CellRestoreArgs, DiscoverArgs, InitArgs};
 pub(crate) use self::credentials::{AdminCredentialsArgs, CredentialsArgs};
 pub(crate) use self::limits::LimitArgs;
 use self::past::ReportArgs;
@@ -78,6 +78,8 @@ pub(crate) enum Commands {
     Cell(CellCommands),
     /// Creates, lists, limits, suspends, moves and deletes tenants, and issues their credentials.
     /// Also migrates an etcd, inspects data, restores a tenant and undoes deletions.
+    ///
+    /// A tenant of the operator can also be named as NAMESPACE/NAME of its Tenant.
     #[command(subcommand)]
     Tenant(TenantCommands),
     /// Shows and verifies the continuous backup that a cell keeps in an object store, and shreds

@@ -9,6 +9,7 @@ use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{Cell, Cells, CellsError, ENDPOINT_DEFAULT, Reached, find};
 use tenure_provisioner::connect::TlsFiles;
 use tenure_provisioner::fleet::life::Witnesses;
+use tenure_provisioner::kubectl;
 use tenure_units::without_passwords;
 
 /// Name of this machine's member while no cell is known.
@@ -93,7 +94,7 @@ impl Target {
     pub(crate) fn named(&self, known: &Cells, name: &str) -> Result<Cell, CellsError> {
         let (endpoints, tls) = match known.named(name) {
             Err(_) if name == LOCAL && known.cells.is_empty() => (vec![local_endpoint()], TlsFiles::default()),
-            Err(_) if name.starts_with("unix:") || name.starts_with("https://") => {
+            Err(_) if ["unix:", "https://", kubectl::SCHEME].iter().any(|scheme| name.starts_with(scheme)) => {
                 (name.split(',').map(str::to_string).collect(), self.tls())
             }
             found => return found.cloned(),

@@ -27,6 +27,15 @@ pub(crate) enum CellCommands {
         /// Name for the cell.
         name: String,
     },
+    /// Adds the managed cells of a Kubernetes cluster to the known cells.
+    ///
+    /// Later commands reach those cells through `kubectl exec`, with your rights in that cluster.
+    /// Run the command again after you add a Cell or change its members.
+    Discover(DiscoverArgs),
+    /// Joins standard input and output to a member's admin socket.
+    ///
+    /// tenurectl runs this command in the pods that `cell discover` has found.
+    Relay,
     /// Removes a cell from the known cells. The cell keeps running.
     Remove {
         /// Name of the cell.
@@ -227,6 +236,22 @@ pub(crate) struct CellRestoreArgs {
     /// Checks everything and prints what would become of each tenant, but changes nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct DiscoverArgs {
+    /// The operator's namespace.
+    #[arg(short, long, value_name = "NAME", default_value = "tenure", value_parser = word)]
+    pub(crate) namespace: String,
+    /// The cluster's context in the kubeconfig. Default: the current one.
+    #[arg(long, value_name = "NAME", value_parser = word)]
+    pub(crate) context: Option<String>,
+    /// The kubeconfig. Default: KUBECONFIG, or ~/.kube/config.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// Text before each cell's name, such as eu-, to tell the Cells of two clusters apart.
+    #[arg(long, value_name = "TEXT", value_parser = word)]
+    pub(crate) prefix: Option<String>,
 }
 
 #[derive(Args)]

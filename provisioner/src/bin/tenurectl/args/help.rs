@@ -33,6 +33,7 @@ pub(super) const TASKS: &[(&str, &[&str])] = &[
         "Fill and empty cells",
         &["cell capacity", "cell cordon", "cell uncordon", "cell drain", "cell retire", "cell remove"],
     ),
+    ("Reach cells in Kubernetes", &["cell discover", "cell relay"]),
     ("Upgrade cells", &["cell finalize", "cell downgrade"]),
     ("Set up your shell", &["completion"]),
 ];

@@ -171,7 +171,7 @@ impl ShowArgs {
 pub(crate) struct ReportArgs {
     /// Name of a tenant. Default: all tenants of all known cells.
     pub(crate) tenant: Option<String>,
-    /// The file that is written.
+    /// The file that is written, or - for standard output.
     #[arg(long, value_name = "FILE")]
     pub(crate) out: PathBuf,
     /// Draws writes and deletions from this moment on. Default: -24h for a tenant, and -1h for all.

@@ -11,6 +11,7 @@ use tenure_provisioner::advice;
 use tenure_provisioner::cell_init::{self, Member, Start};
 use tenure_provisioner::cells::{Cell, Reached};
 use tenure_provisioner::connect::TlsFiles;
+use tenure_provisioner::kubectl::PodEndpoint;
 use tenure_provisioner::output::{self, Format, limit_text};
 use tenure_provisioner::transfer::SHUT_OUT;
 
@@ -74,6 +75,12 @@ pub(crate) async fn add(target: &Target, name: String) -> anyhow::Result<()> {
     let (new, mut known) = (cell.reach().await?, target.known_cells()?);
     // A name that is listed adds nothing: the command is repeated, or refused below.
     let others = if known.named(&cell.name).is_ok() { &[][..] } else { &known.cells };
+    check_unknown(&new, others).await?;
+    Ok(known.add(cell)?)
+}
+
+/// Refuses a cell that is among the others under another name.
+pub(super) async fn check_unknown(new: &Reached, others: &[Cell]) -> anyhow::Result<()> {
     for other in join_all(others.iter().map(Cell::reach)).await.into_iter().flatten() {
         if new.is_same_cell(&other).await {
             let name = other.cell.name;
@@ -82,7 +89,7 @@ pub(crate) async fn add(target: &Target, name: String) -> anyhow::Result<()> {
             )));
         }
     }
-    Ok(known.add(cell)?)
+    Ok(())
 }
 
 pub(crate) fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
@@ -109,7 +116,7 @@ pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> 
                 (Default::default(), error)
             }
         };
-        let mut row = vec![cell.name.clone(), cell.endpoints.join(",")];
+        let mut row = vec![cell.name.clone(), endpoints_text(cell)];
         row.extend(figures);
         row.push(problem);
         rows.push(row);
@@ -117,6 +124,14 @@ pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> 
     let head = ["NAME", "ENDPOINTS", "MEMBERS", "TENANTS", "STORED", "DISK FREE", "PROBLEM"];
     print_as(format, || output::table(&head, &rows), || Value::Array(all))?;
     complete(missing)
+}
+
+/// Returns the endpoints for a table. Those of pods are too long for that.
+fn endpoints_text(cell: &Cell) -> String {
+    match cell.endpoints.first().and_then(|endpoint| PodEndpoint::parse(endpoint)) {
+        Some(PodEndpoint { kubectl, .. }) => format!("pods in {} of {}", kubectl.namespace, kubectl.context),
+        None => cell.endpoints.join(","),
+    }
 }
 
 pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()> {

@@ -6,11 +6,14 @@ mod cell;
 mod check;
 mod cluster_version;
 mod credentials;
+mod discover;
 pub(crate) mod exit;
 mod moves;
+mod object_names;
 mod past;
 mod placement;
 mod print;
+mod relay;
 mod restore;
 mod tenant;
 mod terminal;
@@ -27,7 +30,8 @@ use crate::args::past::PastCommands;
 use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
 
 /// Runs the command that the command line names.
-pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
+pub(crate) async fn run(mut cli: Cli) -> anyhow::Result<()> {
+    object_names::resolve(&cli.target, &mut cli.command).await?;
     run_until_interrupt(cli).await.inspect_err(|error| {
         let causes = error.chain().find_map(|cause| cause.downcast_ref::<TransferError>());
         print::print_candidates(causes.map(TransferError::candidates).unwrap_or_default());
@@ -95,6 +99,8 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
         Commands::Cell(command) => match command {
             CellCommands::Init(args) => cell::init(&args),
             CellCommands::Add { name } => cell::add(target, name).await,
+            CellCommands::Discover(args) => discover::run(target, format, &args).await,
+            CellCommands::Relay => relay::run(target).await,
             CellCommands::Remove { name } => cell::remove(target, &name),
             CellCommands::List => cell::list(target, format).await,
             CellCommands::Status { cell } => cell::status(&cell.choose(target)?, format).await,

@@ -15,6 +15,7 @@ use tenure_provisioner::report::FleetReport;
 
 use self::reading::Reading;
 use crate::args::past::{PastCommands, ReportArgs};
+use crate::commands::print::print;
 use crate::commands::terminal::Terminal;
 use crate::target::{Target, complete};
 
@@ -61,9 +62,13 @@ pub(super) async fn report(target: &Target, args: ReportArgs) -> anyhow::Result<
         never = terminal.write_lines() => never,
     };
     drop(terminal);
-    let path = std::path::absolute(&args.out).with_context(|| format!("write {}", args.out.display()))?;
-    files::write(&path, report.html().as_bytes(), Mode::Private)
-        .with_context(|| format!("write {}", path.display()))?;
+    if matches!(args.out.to_str(), Some("-" | "/dev/stdout")) {
+        print(&report.html())?;
+    } else {
+        let path = std::path::absolute(&args.out).with_context(|| format!("write {}", args.out.display()))?;
+        files::write(&path, report.html().as_bytes(), Mode::Private)
+            .with_context(|| format!("write {}", path.display()))?;
+    }
     report.missing.iter().for_each(|error| eprintln!("tenurectl: warning: {error}"));
     complete(report.missing.len())
 }
