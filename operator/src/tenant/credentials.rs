@@ -13,7 +13,7 @@ use tenure_x509::sign::{Bearer, Certified, DAY_SECONDS, PrivateKey};
 
 use super::forms::{TenantAccess, check_names};
 use super::steps::TenantScope;
-use crate::api::cell::CellObject;
+use crate::api::cell::{CLIENT_PORT, CellNames, CellObject};
 use crate::api::schema::short_hash;
 use crate::api::secrets::WantedSecret;
 use crate::api::tenant::{TenantObject, TenantObjectStatus, WantedCredentials};
@@ -31,6 +31,8 @@ const MOUNTED_LIFE_SECONDS_MIN: i64 = 600;
 pub(super) struct CellReach {
     endpoints: Vec<String>,
     pub(super) stable_endpoints: Vec<String>,
+    /// `HOST:PORT` of a managed cell's Service.
+    pub(super) service: Option<String>,
     /// The CAs by cell: first the tenant's own, and then those that still proxy its clients. A
     /// running kube-apiserver keeps their addresses, and reads its CAs again for each new resource.
     pub(super) bundles: Vec<(String, String)>,
@@ -39,6 +41,8 @@ pub(super) struct CellReach {
 impl CellReach {
     pub(super) async fn of(scope: &TenantScope<'_>, link: &CellLink) -> Result<Self, Problem> {
         let published = link.object.status.as_ref().and_then(|status| status.clients.clone()).unwrap_or_default();
+        // The members' certificate names the Service once these are published.
+        let has_service = published.stable_endpoints.is_some();
         let [endpoints, stable_endpoints] =
             [published.endpoints, published.stable_endpoints].map(|urls| urls.unwrap_or_else(|| link.client_urls()));
         if link.status.ca_pem.is_empty() || endpoints.is_empty() {
@@ -51,7 +55,9 @@ impl CellReach {
             let former = scope.operator.cluster_api::<CellObject>().get_opt(name).await?;
             bundles.extend(former.and_then(|cell| Some((name.clone(), cell.status?.clients?.ca_bundle))));
         }
-        Ok(CellReach { endpoints, stable_endpoints, bundles })
+        let host = CellNames::new(&link.name, &scope.operator.namespace).service_host("client");
+        let service = has_service.then(|| format!("{host}:{CLIENT_PORT}"));
+        Ok(CellReach { endpoints, stable_endpoints, service, bundles })
     }
 
     /// Returns whether a file of CAs differs from the wanted one only by those of cells that the

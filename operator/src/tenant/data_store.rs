@@ -55,7 +55,13 @@ impl DataStore {
     ) -> Result<(), Problem> {
         let (object, [ca_name, root_name, _]) = (&scope.object, secret_names(&scope.object));
         let urls = reach.stable_endpoints.iter();
-        let endpoints: Vec<_> = urls.map(|url| url.trim_start_matches("https://").trim_end_matches('/')).collect();
+        let mut endpoints: Vec<_> = urls.map(|url| url.trim_start_matches("https://").trim_end_matches('/')).collect();
+        // Kamaji's planes run in this cluster, so an address for outside machines is not for them.
+        // Planes that have that address already are not restarted to take it away.
+        let is_in_use = self.own.as_ref().is_some_and(|own| own.data["spec"]["endpoints"] == json!(endpoints));
+        if let Some(service) = reach.service.as_deref().filter(|_| !is_in_use) {
+            endpoints = vec![service];
+        }
         let tenant = format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any());
         let wanted = json!({
             "apiVersion": API_VERSION,

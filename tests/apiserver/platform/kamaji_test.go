@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"strings"
 	"time"
 
@@ -248,4 +249,17 @@ func kamaji(c *cluster) {
 	harness.Equal(c.t, "Secrets for Kamaji", strings.Count(c.field("-n tenants secrets", ".items[*].metadata.name"), "kamaji-"), 2)
 	harness.Must(c.t, errorOf(globex.root.UserGet(ctx, schema)))
 	c.sh("%s delete configmap of-globex", ofGlobex.kubectl())
+}
+
+// outsideAddress gives the cell an address, which must not restart Kamaji's planes.
+func outsideAddress(c *cluster) {
+	c.apply(standIn("kamaji.clastix.io", "v1alpha1", "DataStore", "Cluster"))
+	c.awaitDefinitions()
+	c.tenant("inside", "cell: main, kamaji: {}", "Active")
+	const address = "outside.tenure-main-members.tenants.svc"
+	c.sh("echo %s %s >> %s", addressOf("tenure-main-client.tenants.svc"), address, os.Getenv("TENURE_HOSTS"))
+	c.sh("tenurectl cell access main --address %s", address)
+	c.await("https://"+address+":2379", "kubectl get secret inside-etcd -o jsonpath={.data.endpoints} | base64 -d")
+	c.tenant("inside", "cell: main, kamaji: {}, labels: {looked: again}", "Active")
+	harness.Equal(c.t, "endpoints", c.field("datastore/default-inside", ".spec.endpoints[*]"), "tenure-main-client.tenants.svc:2379")
 }

@@ -35,6 +35,7 @@ func TestTenants(t *testing.T) {
 	t.Run("ChangesByHand", func(t *testing.T) { changesByHand(c.on(t)) })
 	t.Run("Adoption", func(t *testing.T) { adoption(c.on(t)) })
 	t.Run("OtherCell", func(t *testing.T) { otherCell(c.on(t)) })
+	t.Run("Address", func(t *testing.T) { outsideAddress(c.on(t)) })
 	c.awaitReason("cell/main", "BackupCurrent", "Restorable")
 	harness.Equal(t, "restarts of the operators", c.field("-n tenants pods -l tenure.dev/admin", "..restartCount"), "0 0")
 }
