@@ -87,6 +87,8 @@ test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_REL
 	    || { echo "tenure: the source has changed during the tests, so run them again" >&2; exit 1; }; \
 	done
 	$(if $(BUILDS_CROSS),$(MAKE) -o dist test-arm64)
+	if [ -n "$(TENURE_CONTEXT)" ] || tests/cluster/rig/rig.sh check; then TENURE_FULL=1 $(MAKE) -o dist test-cluster; \
+	else echo "SKIPPED: no test ran on real kubelets"; fi
 
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
@@ -95,8 +97,8 @@ lint: rocksdb needs-go needs-linters needs-deny
 	@cargo clippy --version >/dev/null 2>&1 && cargo fmt --version >/dev/null 2>&1 || rustup component add clippy rustfmt
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
-	for module in harness etcd apiserver; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
-	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* make/*.sh tests/arm64.sh tests/go-test.sh tests/install.sh tests/semver.sh tests/systemd/packages*.sh
+	for module in harness etcd apiserver cluster; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
+	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* make/*.sh tests/arm64.sh tests/cluster/run.sh tests/cluster/rig/*.sh tests/go-test.sh tests/install.sh tests/semver.sh tests/systemd/packages*.sh
 	mypy --strict --cache-dir=/dev/null deploy/packaging tests/semver_promised.py
 	shellcheck -x -P SCRIPTDIR -S warning demo/*.sh && mypy --strict --cache-dir=/dev/null demo docs/site
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null

@@ -1,6 +1,6 @@
 # Single suites of tests, simulations and benchmarks. CONTRIBUTING.md says when to run which.
 
-.PHONY: test-rust test-go test-etcd test-apiserver test-operator release-suites release-builds \
+.PHONY: test-rust test-go test-etcd test-apiserver test-operator test-cluster release-suites release-builds \
   test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
   test-clients test-sources fuzz sim sim-backup sim-disasters sim-life sim-undo bench bench-smoke \
   bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
@@ -24,6 +24,12 @@ test-apiserver: programs tools
 # many of 50 Secrets start a kube-apiserver.
 test-operator: programs tools
 	tests/go-test.sh apiserver/platform
+
+# Runs the image and the chart on real kubelets. tests/cluster/README.md has the variables.
+TENURE_PACKAGES ?= $(DIST)
+test-cluster: needs-skopeo tools $(if $(TENURE_PACKAGES),dist,programs)
+	PATH=$(dir $(TENURED)):$(abspath $(TENURE_TOOLS)):$$PATH RIG_TOOLS=$(abspath $(CACHE))/rig TENURE_PACKAGES=$(TENURE_PACKAGES) \
+	  tests/cluster/run.sh $(ARGS)
 
 release-suites:
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
