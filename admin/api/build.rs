@@ -10,6 +10,8 @@ const LATER_METHODS: &[&str] = &[
     "shred_in_folders",
     "list_folders",
     "get_member_report",
+    "get_member",
+    "list_clients",
     "get_signed_from",
     "compact_restore",
     "get_cluster_version",

@@ -102,6 +102,8 @@ pub use crate::config::{AutoCompactionFlags, CellConfig, ClusterState, EngineFla
 pub use crate::identity::{ids, urls};
 pub use crate::member::comparisons::Agreement;
 pub use crate::member::health::{MemberHealth, MemberState, majority_lost, problems};
+#[doc(hidden)]
+pub use crate::member::inner::AdminAnswers;
 pub use crate::member::inner::MOVE_KNOWN;
 pub use crate::membership::bootstrap::BootstrapError;
 pub use crate::open::{OpenError, Opening};

@@ -62,6 +62,7 @@ use crate::member::promotions::Promotions;
 use crate::member::retention::Retention;
 use crate::member::state_machine::{Background, CellObserver, CellStateMachine, load_leases};
 use crate::member::tenant_changes::TenantChanges;
+use crate::membership::addresses::warn_of_peer_urls;
 use crate::membership::bootstrap::{self, Beginning, BootstrapError};
 use crate::membership::peer_calls::Answers;
 use crate::tenant_name::{CreateTenantError, DEFAULT_TENANT, check_tenant_name};
@@ -182,6 +183,7 @@ impl Cell {
         member.start_task("expired-leases", revoke_expired(weak()));
         member.start_task("cluster-version", raise_rules::raise(weak()));
         member.start_task("stalls", announce_stalls(weak(), member.election_timeout));
+        member.start_task("peer-urls", warn_of_peer_urls(weak(), config.clone()));
         member.start_task("disk-watch", watch_disk(weak()));
         member.start_task("stuck-moves", resume_stuck(weak()));
         member.start_task("labelled-compaction", compact_labelled(weak()));
@@ -236,6 +238,7 @@ impl Cell {
         if self.membership().members.is_empty() {
             self.settle(MembersCommand::Bootstrap { members: bootstrap }).await?;
         }
+        self.note_own_addresses(config).await;
         if config.force_new_cluster {
             self.forget_others().await?;
         }
@@ -475,7 +478,8 @@ fn open_member(
     };
     let open_requests = OpenRequests::default();
     let undelivered = InFlight::within(memory.results, open_requests.clone());
-    let applier = CellStateMachine { state_machine: state, undelivered, deaths: Arc::clone(&deaths) };
+    let applier =
+        CellStateMachine { state_machine: state, undelivered, deaths: Arc::clone(&deaths), times: Vec::new() };
     let is_set_up = Arc::new(AtomicBool::new(false));
     let (of_member, limit_bytes) = (Arc::downgrade(&is_set_up), memory.memory as u64);
     let is_replaying = move || of_member.upgrade().is_some_and(|is_set_up| !is_set_up.load(Ordering::Acquire));
@@ -501,6 +505,7 @@ fn open_member(
         comparisons,
         health: LastHealth::default(),
         is_verifying: false.into(),
+        admin: std::sync::OnceLock::new(),
         hold,
         stall: watch::Sender::new(None),
         opened_at: tokio::time::Instant::now(),

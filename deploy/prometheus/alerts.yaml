@@ -167,6 +167,37 @@ groups:
         annotations:
           summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} expires within 7 days, or cannot be read.
           description: After that, clients or members can no longer connect. Operations, "Certificates".
+  - name: tenure-clients
+    rules:
+      - alert: TenureClientCertificateEnds
+        expr: min without (instance, pod) (tenure_client_certificate_not_after_seconds{job=~".*tenure.*"}) - time() < 30 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: A client of tenant {{ $labels.tenant }} is connected with a certificate that expires within 30 days.
+          description: Run tenurectl tenant clients, and renew the credentials. Operations, "Certificates".
+      - alert: TenureClientCertificateEndsSoon
+        expr: min without (instance, pod) (tenure_client_certificate_not_after_seconds{job=~".*tenure.*"}) - time() < 7 * 86400
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: A client of tenant {{ $labels.tenant }} is connected with a certificate that expires within 7 days, or has expired.
+          description: After that, the next restart of the members shuts the client out. Operations, "Certificates".
+      - alert: TenureClientsRefused
+        expr: max without (instance, pod) (tenure_clients_refused{job=~".*tenure.*"}) > 0
+        # A single refusal counts for five minutes, so only a client that keeps trying fires this.
+        for: 6m
+        labels: {severity: critical}
+        annotations:
+          summary: Clients of tenant {{ $labels.tenant }} are refused ({{ $labels.cause }}).
+          description: tenurectl tenant clients names them. Operations, "Certificates".
+      - alert: TenureConnectionsAlmostUsedUp
+        expr: tenure_client_connections{job=~".*tenure.*"} > 0.8 * tenure_client_connections_max{job=~".*tenure.*"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has more than 80 % of the connections that it can take."
+          description: At the limit new clients of all tenants wait. tenurectl check says what sets the limit.
   - name: tenure-tenants
     # Values of a tenant that are the same on all members fire once. Values that each member counts
     # by itself are summed.

@@ -1,6 +1,6 @@
 //! What joins the admin API (`tenure_admin`) to this member.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tenure_admin::issuer::IssuerFiles;
 use tenure_admin::{AuditedCaller, ClientTraffic, Host};
+use tenure_admin_api::v1 as api;
 use tenure_cell::archive::Archiving;
 use tenure_cell::settings::file;
 use tenure_cell::{Cell, Tenant, settings};
@@ -50,6 +51,9 @@ const REACH_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) struct AdminHost {
     pub(crate) metrics: Sources,
     pub(crate) separation: Arc<Separation>,
+    pub(crate) admin_urls: Vec<String>,
+    /// As this member's flags have them.
+    pub(crate) peer_urls: Vec<String>,
 }
 
 impl Host for AdminHost {
@@ -78,6 +82,30 @@ impl Host for AdminHost {
 
     fn reach(&self, to: OtherCell) -> BoxFuture<'static, std::io::Result<()>> {
         Box::pin(async move { check_accepted(&to, REACH_TIMEOUT).await })
+    }
+
+    fn member(&self, cell: &Cell) -> api::GetMemberResponse {
+        let connections = self.metrics.clients.connection_use();
+        api::GetMemberResponse {
+            admin_urls: self.admin_urls.clone(),
+            connections: connections.open as u64,
+            connections_max: connections.most as u64,
+            connections_bound: connections.bound.to_string(),
+            peer_url_mismatch: cell.peer_url_mismatch(&self.peer_urls).unwrap_or_default(),
+            ..Default::default()
+        }
+    }
+
+    fn clients(&self, tenant: &Tenant) -> api::TenantClients {
+        self.metrics.clients.now(tenant).describe()
+    }
+
+    fn distrusting_hosts(&self) -> Vec<IpAddr> {
+        self.metrics.clients.distrusting_hosts()
+    }
+
+    fn refusals(&self) -> Vec<(&'static str, u64)> {
+        self.metrics.clients.refusals()
     }
 }
 

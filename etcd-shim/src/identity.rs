@@ -20,6 +20,8 @@ use tenure_admin_api::{MOVE_NAME_PREFIX, PASSES_ON_URI_PREFIX, READ_ONLY_ADMIN_U
 
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 
+use crate::known_client::KnownClient;
+
 /// Beginning of every URI that has a meaning here.
 const OUR_URIS: &str = "tenure:";
 
@@ -31,6 +33,8 @@ pub(crate) struct ConnectionIdentity {
     /// The common name of the client's certificate. It names a user of the tenant, if the tenant
     /// has users.
     pub common_name: Option<Arc<str>>,
+    /// Set once a tenant has admitted the connection.
+    pub(crate) client: Option<Arc<KnownClient>>,
 }
 
 /// The tenant that has admitted a connection. Another tenant may get the same name later, and does
@@ -50,6 +54,7 @@ impl ConnectionIdentity {
             tenant: tenant.into(),
             admitted: Admitted::NotAsked,
             common_name: common_name.map(Into::into),
+            client: None,
         }
     }
 

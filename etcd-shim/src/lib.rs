@@ -31,8 +31,9 @@
 //! | `net/` | connections: accept, TLS, admission, limits of one connection |
 //! | `http/`, `admin.rs` | requests of clients; what the admin API needs of the member |
 //! | `metrics/` | what a member reports about itself and its tenants |
-//! | [`service`] | the gRPC services of etcd |
+//! | [`service`], `clients/` | the gRPC services of etcd; who is connected or refused |
 //! | [`wire`], [`tls`], `identity.rs` | messages; certificates; the tenant of a connection |
+//! | `known_client.rs` | what the connections of one client share |
 //! | [`tenure_cell`] | the crate below: the store of one member |
 //!
 //! `process/` (log, memory, service manager) and [`proto`] (generated messages) serve all modules.
@@ -50,9 +51,11 @@
 
 mod admin;
 pub mod builder;
+mod clients;
 mod config;
 mod http;
 mod identity;
+mod known_client;
 mod metrics;
 mod net;
 mod process;

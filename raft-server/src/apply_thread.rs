@@ -420,7 +420,9 @@ impl<S: StateMachine> Applier<S> {
         if took > self.slow_apply {
             self.shared.metrics.slow_applies.fetch_add(1, Ordering::Relaxed);
             let (took_ms, expected_ms) = (took.as_millis(), self.slow_apply.as_millis());
-            tracing::warn!(took_ms, expected_ms, through = last, entries = places.len(), "apply took too long");
+            let (tenant, tenant_time) = self.state_machine.slowest_tenant().unzip();
+            let (tenant_ms, entries) = (tenant_time.map(|time| time.as_millis()), places.len());
+            tracing::warn!(took_ms, expected_ms, tenant, tenant_ms, through = last, entries, "apply took too long");
         }
         assert!(
             replies.iter().map(Vec::len).eq(places.iter().map(|(_, count, _)| *count)),

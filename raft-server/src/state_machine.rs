@@ -85,4 +85,11 @@ pub trait StateMachine: Send + 'static {
     /// Internal. Skips the tenant's commands from the next entry on, up to the order that says so.
     #[doc(hidden)]
     fn skip_from_next_entry(&mut self, _: TenantId) {}
+
+    /// Internal. Returns the name of the tenant whose commands took longest in the last
+    /// [`StateMachine::apply`], and how long they took.
+    #[doc(hidden)]
+    fn slowest_tenant(&self) -> Option<(String, std::time::Duration)> {
+        None
+    }
 }

@@ -54,6 +54,18 @@ pub const RESTORE_ID_METADATA: &str = "tenure-restore-id";
 /// unless it reads exactly that history, and its profile has the tenant's lineage.
 pub const SOURCE_METADATA: &str = "tenure-source";
 
+/// Internal. With this and a member's hexadecimal id before its path, a call is for that member.
+#[doc(hidden)]
+pub const MEMBER_PATH_PREFIX: &str = "/members/";
+
+/// Internal. The label of a tenant that the operator looks after, with the name of its `Tenant`.
+#[doc(hidden)]
+pub const OBJECT_NAME_LABEL: &str = "tenure.dev/name";
+
+/// Internal. A certificate ends soon if it ends within this time. The alerts have the same.
+#[doc(hidden)]
+pub const ENDS_SOON_MS: i64 = 30 * 86_400_000;
+
 /// The beginning of a cell's `problem` while its forced member waits for the backup's store.
 pub const AWAITS_BACKUP: &str = "the member serves once it has read its backup";
 

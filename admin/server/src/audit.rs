@@ -376,6 +376,8 @@ requests! {
     },
     ListFoldersRequest(tenant),
     GetMemberReportRequest,
+    GetMemberRequest,
+    ListClientsRequest(tenant),
     GetSignedFromRequest(name),
     AdoptCellRequest => |request, words| words.add("records", request.records.len()),
     ReadBackupRequest(tenant) => |request, words| {
@@ -472,6 +474,8 @@ responses! {
     RestoreFromBackupResponse => |response, words| words.add("complete", response.is_done),
     ShredTenantResponse => |response, words| words.add("uid", &response.uid),
     GetMemberReportResponse,
+    GetMemberResponse,
+    ListClientsResponse,
     GetSignedFromResponse,
     CompactRestoreResponse,
     ClusterVersionResponse,

@@ -124,7 +124,7 @@ impl AdminCalls {
 
     /// Returns the cell's stable address, if it has one and the tenant has no listener of its own.
     /// Otherwise returns the same as [`AdminCalls::endpoints`].
-    fn stable_endpoints(&self, tenant: &str) -> Vec<String> {
+    pub(super) fn stable_endpoints(&self, tenant: &str) -> Vec<String> {
         let (stable, membership) = (self.cell.store().access().client_urls, self.cell.membership());
         let has_own = membership.members.iter().flat_map(|member| &member.tenant_urls).any(|(of, _)| of == tenant);
         if stable.is_empty() || has_own { self.endpoints(tenant) } else { stable }

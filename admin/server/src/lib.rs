@@ -12,6 +12,7 @@
 //! | `cell_status.rs` | describes the cell and its members |
 //! | `cluster_version.rs` | shows, raises and lowers the cluster version |
 //! | `credentials.rs` | issues, lists and revokes certificates |
+//! | `clients.rs` | describes this member and its clients |
 //! | `access.rs` | shared cells, stable addresses, read-only administrators |
 //! | `space.rs` | compacts a tenant and clears its alarms |
 //! | `restore.rs` | writes tenants whose history comes from elsewhere |
@@ -34,6 +35,7 @@ mod audit;
 mod backup_jobs;
 mod backups;
 mod cell_status;
+mod clients;
 mod cluster_version;
 mod convert;
 mod credentials;

@@ -56,6 +56,31 @@ pub trait Host: Send + Sync + 'static {
 
     /// Connects to another cell as this member does for a client that it proxies.
     fn reach(&self, to: OtherCell) -> BoxFuture<'static, std::io::Result<()>>;
+
+    /// Internal. Returns what the member's listeners and flags tell of it.
+    #[doc(hidden)]
+    fn member(&self, _: &Cell) -> api::GetMemberResponse {
+        api::GetMemberResponse::default()
+    }
+
+    /// Internal. Returns the clients of a tenant at this member. It verifies their certificates, so
+    /// it must not run on an async thread.
+    #[doc(hidden)]
+    fn clients(&self, _: &Tenant) -> api::TenantClients {
+        api::TenantClients::default()
+    }
+
+    /// Internal. Returns the number of refused connections by cause.
+    #[doc(hidden)]
+    fn refusals(&self) -> Vec<(&'static str, u64)> {
+        Vec::new()
+    }
+
+    /// Internal. Returns the hosts that have refused this member's certificate lately.
+    #[doc(hidden)]
+    fn distrusting_hosts(&self) -> Vec<std::net::IpAddr> {
+        Vec::new()
+    }
 }
 
 /// What the clients of one tenant have done at a member since it started.
@@ -207,6 +232,8 @@ calls! {
     Full shred_in_folders(ShredInFoldersRequest) -> api::ShredTenantResponse = shred_in_folders,
     ReadOnly list_folders(ListFoldersRequest) -> Messages<api::ListFoldersResponse> = list_folders,
     ReadOnly get_member_report(GetMemberReportRequest) -> api::GetMemberReportResponse = get_member_report,
+    ReadOnly get_member(GetMemberRequest) -> api::GetMemberResponse = get_member,
+    ReadOnly list_clients(ListClientsRequest) -> api::ListClientsResponse = list_clients,
     ReadOnly get_signed_from(GetSignedFromRequest) -> api::GetSignedFromResponse = get_signed_from,
     Full adopt_cell(AdoptCellRequest) -> api::AdoptCellResponse = adopt_cell,
     Full compact_restore(CompactRestoreRequest) -> api::CompactRestoreResponse = compact_restore,

@@ -60,6 +60,12 @@ pub const MOVE_KNOWN: Duration = Duration::from_millis(250);
 /// The lane of commands that belong to no tenant.
 const CELL_LANE: u32 = 0;
 
+/// Internal. Answers the calls of the admin API that other members relay to this one.
+#[doc(hidden)]
+pub trait AdminAnswers: Send + Sync {
+    fn answer(&self, call: Vec<u8>) -> raft::transport::peers::CallFuture;
+}
+
 pub(crate) struct Inner {
     // Fields are dropped in this order. The lock of the data directory goes last, when this process
     // has no file in it open.
@@ -85,6 +91,8 @@ pub(crate) struct Inner {
     pub(crate) opened_at: Instant,
     /// This member has its turn to verify its files, or asks for it.
     pub(crate) is_verifying: AtomicBool,
+    /// Weak, because the admin API holds the cell.
+    pub(crate) admin: std::sync::OnceLock<std::sync::Weak<dyn AdminAnswers>>,
     /// This member was started with `--force-new-cluster`.
     pub(crate) was_forced: bool,
     pub(crate) raft: raft::Handle<Answer>,

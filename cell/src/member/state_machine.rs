@@ -9,9 +9,10 @@
 //! (`load_leases`), so that it misses no grant and no revoke. The observer never blocks, because
 //! all tenants wait for the apply thread.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tenure_raft_server as raft;
@@ -46,6 +47,8 @@ pub(crate) struct CellStateMachine {
     /// Counts the bytes of outcomes that no request has fetched yet.
     pub(crate) undelivered: InFlight,
     pub(crate) deaths: Arc<raft::DeathRecord>,
+    /// The time that each command of the last round took.
+    pub(crate) times: Vec<(TenantId, Duration)>,
 }
 
 /// An outcome on its way to the request that waits for it.
@@ -169,13 +172,27 @@ impl raft::StateMachine for CellStateMachine {
             entries.iter().map(|entry| Vec::with_capacity(entry.commands.len())).collect();
         let (wanted, entries): (Vec<_>, Vec<_>) =
             entries.into_iter().map(|entry| (entry.wanted, (entry.index, entry.commands))).unzip();
+        self.times.clear();
+        let mut began = Instant::now();
         let applied = self.state_machine.apply_round(&entries, |entry, place, tenant, outcome| {
+            let ended = Instant::now();
+            self.times.push((tenant, ended - began));
+            began = ended;
             let is_wanted = wanted[entry].get(place).copied().unwrap_or(false);
             let held = if is_wanted { self.undelivered.hold(tenant, outcome.data_bytes()) } else { None };
             answers[entry].push(held.map(|held| Answer { outcome, _held: held }));
         })?;
         answers.truncate(applied);
         Ok(answers)
+    }
+
+    fn slowest_tenant(&self) -> Option<(String, Duration)> {
+        let mut sums = BTreeMap::<TenantId, Duration>::new();
+        for (tenant, time) in &self.times {
+            *sums.entry(*tenant).or_default() += *time;
+        }
+        let (tenant, time) = sums.into_iter().max_by_key(|(_, time)| *time)?;
+        Some((self.state_machine.store().reader(tenant)?.name().to_string(), time))
     }
 
     fn durable_index(&self) -> Result<u64, Fault> {

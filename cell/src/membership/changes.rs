@@ -89,6 +89,8 @@ impl Cell {
 
     /// Removes a member, which then stops.
     pub async fn remove_member(&self, id: u64) -> Result<(), CellError> {
+        // Without a majority the removal is to be refused promptly.
+        let _ = tokio::time::timeout(self.0.election_timeout, self.note_addresses(&[])).await;
         let change = MemberChange { kind: Kind::Remove.into(), id, ..MemberChange::default() };
         self.0.change_members(change).await.map(drop)
     }

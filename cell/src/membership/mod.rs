@@ -6,6 +6,8 @@
 //! - `health.rs` asks all members whether they are up.
 //! - `leader_calls.rs` asks the leader, and `peer_calls.rs` answers other members. The messages are
 //!   in `proto/cell.proto`.
+//! - `admin_calls.rs` carries calls of the admin API to another member.
+//! - `addresses.rs` records since when the cell has each client URL.
 //! - [`crate::urls`] checks the URLs of members.
 //!
 //! Life of a change: any member accepts it, the leader checks it against the rules and proposes it,
@@ -17,6 +19,8 @@
 //! Left out: raft's messages between members, and the connections that carry them, which are
 //! raft-server's.
 
+pub(crate) mod addresses;
+mod admin_calls;
 pub(crate) mod bootstrap;
 pub(crate) mod changes;
 pub(crate) mod health;

@@ -52,6 +52,7 @@ impl Calls for Answers {
                 Some(Call::Flush(_)) => cell.flush().await?,
                 Some(Call::State(_)) => cell.state_answer(),
                 Some(Call::Hash(told)) => compare_data::answer(&cell, from, told),
+                Some(Call::Admin(call)) => return cell.answer_admin(call).await,
                 None => return Err(Status::unimplemented("a question of a newer release")),
             };
             Ok(answer.encode_to_vec().into())

@@ -14,10 +14,12 @@ use url::Url;
 use super::running::Tenure;
 use super::settings::{Builder, Listen};
 use crate::admin::AdminHost;
+use crate::clients::Clients;
 use crate::http;
 use crate::http::services::Serves;
 use crate::identity::Sharing;
 use crate::metrics::Sources;
+use crate::net::admin_relay::MemberAdmin;
 use crate::net::limits::ConnectionLimits;
 use crate::net::listener::{ListenError, Listener, Stop, bind_peer, serve};
 use crate::net::slots::ConnectionSlots;
@@ -91,7 +93,8 @@ impl Builder {
         let issuer_file = self.issuer.as_ref().map(|issuer| issuer.cert_file.clone());
         let separation = Arc::new(Separation::new(self.tls.as_ref(), self.peer_tls.as_ref(), issuer_file)?);
         let sharing = if self.shared_cell { Sharing::Always } else { Sharing::AsRecorded };
-        let mut metrics = Sources::default();
+        let clients = Arc::new(Clients::new(self.slow_request));
+        let mut metrics = Sources { clients: Arc::clone(&clients), ..Sources::default() };
         metrics.rpc.is_extensive = self.extensive_metrics;
         let listeners = self.bind(&separation, &metrics.certificate_files).await?;
         let addresses = listeners.iter().filter_map(Listener::local_addr).collect();
@@ -145,7 +148,8 @@ impl Builder {
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
         let archiving = Arc::clone(&metrics.archiving);
         self.issuer.iter().for_each(|issuer| metrics.certificate_files.follow_file(issuer.cert_file.clone()));
-        let host = AdminHost { metrics: metrics.clone(), separation: Arc::clone(&separation) };
+        let (admin_urls, peer_urls) = (self.admin_urls(), self.cell.names.peer_urls.clone());
+        let host = AdminHost { metrics: metrics.clone(), separation: Arc::clone(&separation), admin_urls, peer_urls };
         let mut highest = TenantLimits::default();
         highest.set(Limit::RequestBytes, Some(self.limits.max_request_bytes as u64));
         highest.set(Limit::ResponseBytesInFlight, Some(context.in_flight.bytes_max() as u64));
@@ -157,9 +161,12 @@ impl Builder {
                 metrics,
                 access: Arc::new(self.access.clone()),
             },
-            admin: AdminService::server_within(cell.clone(), host, self.issuer.clone(), sharing, highest),
+            admin: MemberAdmin::new(
+                &cell,
+                AdminService::server_within(cell.clone(), host, self.issuer.clone(), sharing, highest),
+            ),
             sharing,
-            slots: ConnectionSlots::of(&memory, for_clients.len(), for_operators.len()),
+            slots: ConnectionSlots::of(&memory, for_clients.len(), for_operators.len()).shown_by(&clients),
             turns: cell.turns(),
             limits: self.connections,
             refused: Arc::default(),
@@ -318,8 +325,7 @@ impl Builder {
         let mut tenant_client_urls = BTreeMap::<String, Vec<String>>::new();
         for listen in self.listen.iter().filter(|listen| serves_grpc(listen.serves)) {
             if let Some(tenant) = &listen.tenant {
-                // As people write it. A parsed URL has a slash behind its authority.
-                let url = listen.url.trim_end_matches('/').to_string();
+                let url = self.advertised(&listen.url);
                 tenant_client_urls.entry(tenant.clone()).or_default().push(url);
             }
         }

@@ -25,6 +25,7 @@
 //! `settings.rs` has what can be set, `assembly.rs` starts a member from it, and `running.rs` holds
 //! that member until it stops.
 
+mod advertised;
 mod assembly;
 mod running;
 mod settings;

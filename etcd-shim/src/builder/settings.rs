@@ -11,6 +11,7 @@ use crate::http::services::Serves;
 use crate::net::limits::{ConnectionLimits, period};
 use crate::service::Limits;
 use crate::service::auth::jwt::Jwt;
+use crate::service::slow::SLOW_DEFAULT;
 use crate::service::watch::PROGRESS_PERIOD_DEFAULT;
 use crate::tls::files::TlsFiles;
 use crate::tls::filter::CertificateFilter;
@@ -60,6 +61,10 @@ settings! {
         /// Time between two progress notifications of an idle watch, at least 100ms.
         #[flag(Limits, "watch-progress-notify-interval", progress_period())]
         pub(crate) progress_period: Duration = PROGRESS_PERIOD_DEFAULT,
+        /// Time that a request may take. A longer one is logged, up to ten a minute for each
+        /// tenant.
+        #[flag(Logs, "warning-unary-request-duration", slow_threshold())]
+        pub(crate) slow_request: Duration = SLOW_DEFAULT,
         pub(crate) listen: Vec<Listen> = Vec::new(),
         pub(crate) advertise_client_urls: Vec<String> = Vec::new(),
         pub(crate) tls: Option<TlsFiles> = None,
@@ -96,6 +101,12 @@ fn progress_period() -> Form<Duration> {
         Duration::ZERO => Ok(PROGRESS_PERIOD_DEFAULT),
         period => Ok(period),
     };
+    Form { read, ..period() }
+}
+
+/// As in etcd, 0 is the default.
+fn slow_threshold() -> Form<Duration> {
+    let read = |text: &str| (period().read)(text).map(|time| if time.is_zero() { SLOW_DEFAULT } else { time });
     Form { read, ..period() }
 }
 

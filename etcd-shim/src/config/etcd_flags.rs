@@ -22,7 +22,6 @@ pub(crate) const WITHOUT_EFFECT: &[(&str, FlagKind)] = &[
     ("enable-pprof", FlagKind::Switch),
     ("enable-log-rotation", FlagKind::Switch),
     ("log-rotation-config-json", FlagKind::Text),
-    ("warning-unary-request-duration", FlagKind::Duration),
     ("enable-distributed-tracing", FlagKind::Switch),
     ("distributed-tracing-address", FlagKind::Text),
     ("distributed-tracing-service-name", FlagKind::Text),

@@ -9,12 +9,14 @@
 //! |---|---|
 //! | `mod.rs` | those of the member, its peers and its process, and of the scraping tenant |
 //! | `backup.rs` | the cell's backup, and restores |
+//! | `clients.rs` | the certificates of connected clients, refusals, the limit of connections |
 //! | `operations.rs` | puts, deletes, ranges and leases of the scraping tenant |
 //! | `rpc.rs` | calls, for each tenant |
 //! | `tenants.rs` | `tenure_tenant_*`, which compares all tenants |
 //! | `text.rs` | Prometheus' text format |
 
 mod backup;
+mod clients;
 mod durations;
 mod operations;
 pub(crate) mod rpc;
@@ -27,6 +29,7 @@ use std::sync::{Arc, OnceLock};
 use tenure_raft_server::transport::peers::{PeerStats, SnapshotStats};
 
 use self::text::{buckets, family, histogram, metric, metric_table};
+use crate::clients::Clients;
 use crate::metrics::rpc::RpcMetrics;
 use crate::service::ETCD_VERSION;
 use crate::tls::reload::CertificateFiles;
@@ -37,6 +40,7 @@ use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 #[derive(Clone, Default)]
 pub(crate) struct Sources {
     pub(crate) rpc: RpcMetrics,
+    pub(crate) clients: Arc<Clients>,
     pub(crate) others: Arc<tenants::OtherTenants>,
     pub(crate) certificate_files: CertificateFiles,
     /// Set if the cell keeps a backup.
@@ -65,6 +69,7 @@ pub(crate) fn render(cell: &Cell, tenant: Option<&Tenant>, sources: &Sources) ->
         tenants::render(&mut out, cell, rpc_metrics, &sources.others, tenants::TENANTS_SHOWN_MAX);
         backup::render(&mut out, cell, sources.archiving.get());
         of_certificates(&mut out, &sources.certificate_files);
+        clients::render(&mut out, cell, &sources.clients);
         of_process(&mut out);
     }
     out

@@ -32,8 +32,10 @@ use tonic::Code;
 use crate::http::dispatch::NO_TENANT;
 use crate::http::services::Serves;
 use crate::identity::{
-    ConnectionIdentity, NoTenant, PeerCertificate, Sharing, check_admin, is_served, resolve, tenant_of_server_name,
+    ConnectionIdentity, NoTenant, PeerCertificate, Sharing, check_admin, is_served, resolve, sole_tenant_of,
+    tenant_of_server_name,
 };
+use crate::known_client::{ClientConnection, Entrance, shortened};
 use crate::net::io::send_rate::Receiver;
 use crate::net::pass_on::Vouching;
 use crate::net::terms::{ListenerServices, Terms};
@@ -66,6 +68,8 @@ pub(crate) struct Shown {
     pub(crate) passed_on_by: Option<Arc<PeerCertificate>>,
     /// Set if that cell has verified the client's certificate. Otherwise it has sent the chain.
     pub(crate) vouching: Option<Vouching>,
+    /// Set if another cell passes the client on.
+    pub(crate) entrance: Option<Box<Entrance>>,
 }
 
 impl ListenerServices {
@@ -86,7 +90,8 @@ impl ListenerServices {
         tracing::warn!(
             "remote-addr" = address,
             "server-name" = shown.server_name.as_deref().unwrap_or_default(),
-            "common-name" = common_name.unwrap_or_default(),
+            "common-name" = shortened(common_name.unwrap_or_default()),
+            tenant = shown.certificate.as_ref().and_then(sole_tenant_of).map(shortened),
             %reason,
             left_out,
             "rejected connection on client endpoint"
@@ -96,7 +101,7 @@ impl ListenerServices {
 
 /// Returns whether a client has nothing but a certificate that names nobody. It counts as `default`
 /// until the cell is shared.
-fn is_nameless(terms: &Terms, shown: &Shown) -> bool {
+pub(super) fn is_nameless(terms: &Terms, shown: &Shown) -> bool {
     // A listener for metrics is `default`'s, but shows all tenants.
     let is_common = terms.tenant.is_none() || terms.serves == Serves::Metrics;
     is_common && shown.certificate.as_ref().is_some_and(|certificate| !is_served(certificate))
@@ -174,6 +179,7 @@ pub(crate) struct Guest {
     /// What the tenant uses of this member. Connections without a tenant are counted together.
     pub(crate) used: Arc<TenantUse>,
     _counted: OpenCount,
+    _listed: Option<ClientConnection>,
 }
 
 impl Guest {
@@ -237,6 +243,8 @@ impl Guest {
             }
         };
         let counted = counted.ok_or(NoTenant::TooManyConnections)?;
+        let listed = tenant.as_ref().map(|tenant| services.note_admitted(terms, shown, tenant.name()));
+        identity.client = listed.as_ref().map(|listed| Arc::clone(listed.client()));
         let passed_on_by = passed_on_by.clone();
         Ok(Guest {
             identity,
@@ -250,6 +258,7 @@ impl Guest {
             vouching,
             used,
             _counted: counted,
+            _listed: listed,
         })
     }
 
@@ -275,9 +284,9 @@ impl Guest {
     }
 
     /// Ends when the connection has to be closed, with the reason.
-    pub(crate) fn expelled(&self, services: &ListenerServices) -> impl Future<Output = NoTenant> + use<> {
-        let (name, cell) = (self.identity.clone(), services.http.cell.clone());
-        let (certificate, mut changes) = (self.certificate.clone(), self.changes.clone());
+    pub(crate) fn expelled(&self, services: &ListenerServices) -> impl Future<Output = NoTenant> + use<'_> {
+        let (name, cell) = (&self.identity, services.http.cell.clone());
+        let (certificate, mut changes) = (&self.certificate, self.changes.clone());
         let (admitted, trusted_ca) = (self.tenant.as_ref().map(Tenant::id), self.trusted_ca.clone());
         let (was_elsewhere, passed_on_by) = (self.served_by.is_some(), self.passed_on_by.clone());
         let mut creations = self.creations.clone();

@@ -37,6 +37,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulConnection;
 use tenure_admin::{AuditedCaller, Line, check_read_only};
+use tenure_admin_api::MEMBER_PATH_PREFIX;
 use tenure_cell::fairness::task_turns::{Turns, fairly};
 use tenure_cell::fairness::turn_budget::TurnBudget;
 use tenure_cell::fairness::usage::TenantUse;
@@ -45,14 +46,17 @@ use tenure_x509::reason_of;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot, watch};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::admin;
 use crate::http::dispatch::Dispatch;
 use crate::http::open_requests::ConnectionRequests;
 use crate::http::services::Serves;
 use crate::identity::{ConnectionIdentity, NoTenant, is_of_move, is_read_only, passed_on_tenant};
-use crate::net::admission::{Guest, OtherEnd, Shown, check_administrator, check_monitor, identify, is_cell_revoked};
+use crate::net::admin_relay::{Administrator, relay};
+use crate::net::admission::{
+    Guest, OtherEnd, Shown, check_administrator, check_monitor, identify, is_cell_revoked, is_nameless,
+};
 use crate::net::handshakes::HANDSHAKE_TIMEOUT;
 use crate::net::inline_requests::{Driver, OwnRequests, may_be_short};
 use crate::net::io::authority::AnyAuthority;
@@ -60,11 +64,12 @@ use crate::net::io::cork::cork;
 use crate::net::io::ping_guard::PingGuard;
 use crate::net::io::send_rate::{Receiver, SendRate};
 use crate::net::limits::ConnectionLimits;
-use crate::net::pass_on::{let_in, pass_on};
+use crate::net::pass_on::{ClientOrigin, let_in, pass_on};
 use crate::net::refused_stream::{NotProcessed, unless_of_other_cell};
 use crate::net::secure::{check_signers, secure};
 use crate::net::terms::{ListenerServices, Terms};
 use crate::net::when_woken::when_woken;
+use crate::service::cluster::entrance_of;
 use crate::tls::separation::until_refused;
 
 /// Time that an HTTP/1 client gets to send its headers.
@@ -288,10 +293,9 @@ async fn of_operator<S>(
         let check = || check_administrator(&services.http.cell, &shown);
         match check() {
             Ok(()) => {
-                let is_read_only = shown.certificate.as_ref().is_some_and(is_read_only);
                 let revoked = until_refused(&services.http.cell, check);
                 tokio::select! {
-                    () = administered(services, stream, caller.clone(), is_read_only, draining, alive) => {}
+                    () = administered(services, stream, caller.clone(), &shown, draining, alive) => {}
                     reason = revoked => services.refuse_administrator(&caller, Code::PermissionDenied, reason),
                 }
             }
@@ -301,6 +305,9 @@ async fn of_operator<S>(
         let check = || check_monitor(terms, &shown, services.sharing, &services.http.cell);
         match check() {
             Ok(identity) => {
+                // Sharing the cell would shut this reader out.
+                let _listed =
+                    is_nameless(terms, &shown).then(|| services.note_admitted(terms, &shown, identity.tenant()));
                 let (client, leaving) = (Client { identity, receiver: None }, pin!(asked_to_drain(draining)));
                 let refused = until_refused(&services.http.cell, || check().map(drop));
                 tokio::select! {
@@ -335,6 +342,7 @@ where
         arrived(services, identity).await;
     }
     let guest = identity.and_then(|identity| Guest::admit(terms, services, identity, &shown));
+    let guest = guest.inspect_err(|reason| services.note_refused(terms, &shown, reason));
     let guest = guest.map_err(|reason| services.refuse_connection(&shown, reason)).ok()?;
     if guest.served_by.is_none() {
         return Some((stream, guest));
@@ -367,7 +375,7 @@ where
     {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the cell's CA has not signed its certificate"));
     }
-    let (certificate, chain, vouching) =
+    let (certificate, chain, vouching, origin) =
         tokio::time::timeout(HANDSHAKE_TIMEOUT, let_in(&mut stream, &tenant)).await??;
     let cell = &services.http.cell;
     if let Some(tenant) = cell.tenant(&tenant) {
@@ -381,8 +389,13 @@ where
             cell.serve_tenant(&tenant).await.map_err(io::Error::other)?;
         }
     }
-    let (passed_on_by, end) = (shown.certificate.map(Arc::new), shown.end);
-    Ok((stream, Shown { certificate: Some(certificate), chain, end, passed_on_by, vouching, ..Shown::default() }))
+    let address = origin.address.and_then(|address| address.parse().ok()).or(shown.end.address);
+    let (passed_on_by, end) = (shown.certificate.map(Arc::new), OtherEnd { address, ..shown.end });
+    let entrance = Some(origin.entrance.unwrap_or_default());
+    Ok((
+        stream,
+        Shown { certificate: Some(certificate), chain, end, passed_on_by, vouching, entrance, ..Shown::default() },
+    ))
 }
 
 /// Waits a moment for a tenant that is about to arrive from another cell, so that its clients need
@@ -411,8 +424,11 @@ where
         );
     };
     let (client, leaving) = ((shown.certificate.as_ref(), &shown.chain), asked_to_drain(draining).shared());
+    let entrance =
+        shown.entrance.clone().or_else(|| Some(entrance_of(&services.http.cell, guest.identity.tenant()).into()));
+    let origin = ClientOrigin { address: shown.end.address.map(|address| address.to_string()), entrance };
     tokio::select! {
-        passed = pass_on(stream, to, client, guest.vouching.clone(), leaving) => {
+        passed = pass_on(stream, to, client, guest.vouching.clone(), origin, leaving) => {
             if let Err(error) = passed {
                 services.refuse_connection(shown, format_args!("proxy it to {}: {error}", to.endpoints.join(",")));
             }
@@ -429,7 +445,7 @@ async fn administered<S>(
     services: &ListenerServices,
     stream: S,
     caller: AuditedCaller,
-    is_read_only: bool,
+    shown: &Shown,
     draining: Draining,
     alive: Alive,
 ) where
@@ -437,14 +453,19 @@ async fn administered<S>(
 {
     let mut builder = auto::Builder::new(alive).http2_only();
     builder.http2().timer(TokioTimer::new()).max_header_list_size(HEADERS_BYTES_MAX);
-    let admin = services.admin.clone();
+    let (admin, cell) = (services.admin.server.clone(), services.http.cell.clone());
+    let is_read_only = shown.certificate.as_ref().is_some_and(is_read_only);
+    let administrator = Administrator::new(shown.certificate.as_ref(), shown.end.user, shown.end.address);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         let line = Line::begin(caller.clone(), request.uri().path());
         request.extensions_mut().insert(line.call());
-        let mut admin = admin.clone();
+        let (mut admin, cell, administrator) = (admin.clone(), cell.clone(), administrator.clone());
         async move {
             let allowed = if is_read_only { check_read_only(request.uri().path()) } else { Ok(()) };
             let Ok(response) = match allowed {
+                Ok(()) if request.uri().path().starts_with(MEMBER_PATH_PREFIX) => {
+                    Ok(relay(&cell, administrator, request).await.unwrap_or_else(Status::into_http))
+                }
                 Ok(()) => tonic::codegen::Service::call(&mut admin, request).await,
                 Err(refusal) => Ok(refusal.into_http()),
             };
@@ -498,7 +519,8 @@ async fn served<S>(
     let dispatch = Arc::new(Dispatch::new(services.http.clone(), used, terms.serves, terms.tls.is_some()));
     let upgraded = Arc::clone(&dispatch);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
-        let context = own.next_call(&identity, may_be_short(&request));
+        let mut context = own.next_call(&identity, may_be_short(&request));
+        context.note_called(&request);
         let (dispatch, identity) = (Arc::clone(&dispatch), Arc::clone(&identity));
         let open = open.open();
         let tenant = identity.tenant_in(&dispatch.services().cell);

@@ -103,6 +103,8 @@ impl OwnRequests {
             takes_rest: false,
             short: self.short.clone(),
             number,
+            arrived: std::time::Instant::now(),
+            called: None,
         }
     }
 

@@ -14,6 +14,9 @@
 //!
 //! Connections of a tenant that another cell serves are passed on there (`pass_on.rs`).
 //!
+//! `known.rs` enters admitted and refused clients into the member's list. `admin_relay.rs` takes an
+//! administrator's call to another member.
+//!
 //! `terms.rs` has what all connections of a listener share.
 //!
 //! What must hold: an error on a connection ends that connection only. No client can use up the
@@ -22,11 +25,13 @@
 //!
 //! Left out: the connections between members, which raft-server serves. Their socket is bound here.
 
+pub(crate) mod admin_relay;
 mod admission;
 mod connection;
 mod handshakes;
 pub(crate) mod inline_requests;
 pub(crate) mod io;
+mod known;
 pub(crate) mod limits;
 pub(crate) mod listener;
 mod pass_on;

@@ -24,6 +24,7 @@ use tenure_storage::OtherCell;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use crate::identity::{PeerCertificate, TENANT_URI_PREFIX, sole_tenant_of};
+use crate::known_client::Entrance;
 use crate::net::io::relay::relay;
 use crate::tls::authorities::Signer;
 use crate::tls::certificates::read_certificate;
@@ -45,9 +46,21 @@ struct LetIn {
     /// Not set: the client showed no certificate.
     #[prost(message, optional, tag = "1")]
     certificate: Option<LetInCertificate>,
-    /// In DER, of an [`UNVERIFIED`] client.
+    /// In DER. Only that of an [`UNVERIFIED`] client is needed.
     #[prost(bytes = "vec", repeated, tag = "2")]
     chain: Vec<Vec<u8>>,
+    #[prost(message, optional, tag = "3")]
+    origin: Option<ClientOrigin>,
+}
+
+/// Where a proxied client has come from.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct ClientOrigin {
+    /// Its IP address and port.
+    #[prost(string, optional, tag = "1")]
+    pub(crate) address: Option<String>,
+    #[prost(message, optional, boxed, tag = "2")]
+    pub(crate) entrance: Option<Box<Entrance>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -81,27 +94,27 @@ pub(crate) async fn pass_on<S>(
     to: &OtherCell,
     (client, chain): (Option<&PeerCertificate>, &Chain),
     vouching: Option<Vouching>,
+    origin: ClientOrigin,
     leaving: impl Future<Output = ()> + Clone,
 ) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let (let_in, most, mark) = match vouching {
-        None => (
-            LetIn { certificate: None, chain: chain.iter().map(|der| der.to_vec()).collect() },
-            !UNVERIFIED,
-            UNVERIFIED,
-        ),
-        Some(Vouching { signer }) => {
-            let certificate = client.map(|certificate| LetInCertificate {
-                common_name: certificate.common_name.clone(),
-                serial: certificate.serial.clone(),
-                not_before_ms: certificate.not_before_ms,
-                signer,
-            });
-            (LetIn { certificate, chain: Vec::new() }, LET_IN_BYTES_MAX, 0)
-        }
-    };
+    let (most, mark) = if vouching.is_some() { (LET_IN_BYTES_MAX, 0) } else { (!UNVERIFIED, UNVERIFIED) };
+    let certificate = vouching.zip(client).map(|(Vouching { signer }, certificate)| LetInCertificate {
+        common_name: certificate.common_name.clone(),
+        serial: certificate.serial.clone(),
+        not_before_ms: certificate.not_before_ms,
+        signer,
+    });
+    let mut let_in = LetIn { certificate, chain: chain.iter().map(|der| der.to_vec()).collect(), origin: Some(origin) };
+    // What only describes the client must not keep it out.
+    while mark != UNVERIFIED && let_in.encoded_len() > usize::from(most) && !let_in.chain.is_empty() {
+        let_in.chain.pop();
+    }
+    if let_in.encoded_len() > usize::from(most) {
+        let_in.origin = None;
+    }
     let length = u16::try_from(let_in.encoded_len()).ok().filter(|length| *length <= most);
     let length = length.ok_or_else(|| io::Error::other("the client's certificate is too long"))?;
     let mut other = tokio::select! {
@@ -110,6 +123,7 @@ where
     };
     other.write_u16(length | mark).await?;
     other.write_all(&let_in.encode_to_vec()).await?;
+    drop(let_in);
     other.flush().await?;
     match relay(stream, other, leaving).await {
         Err(error) if is_alert(&error) => return Err(error),
@@ -120,24 +134,30 @@ where
 }
 
 /// Reads whom another cell has let in. Returns the client's certificate, with either its chain or
-/// that cell's word for it.
+/// that cell's word for it, and its origin.
 pub(crate) async fn let_in<S: AsyncRead + Unpin>(
     stream: &mut S,
     tenant: &str,
-) -> io::Result<(PeerCertificate, Chain, Option<Vouching>)> {
+) -> io::Result<(PeerCertificate, Chain, Option<Vouching>, ClientOrigin)> {
     let invalid = |what| io::Error::new(io::ErrorKind::InvalidData, what);
     let length = stream.read_u16().await?;
     let mut said = vec![0; usize::from(length & !UNVERIFIED)];
     stream.read_exact(&mut said).await?;
-    let LetIn { certificate, chain } =
+    let LetIn { certificate, chain, origin } =
         LetIn::decode(&said[..]).map_err(|_| invalid("the other cell does not say who it is"))?;
+    let chain: Chain = chain.into_iter().map(CertificateDer::from).collect();
+    let origin = origin.unwrap_or_default();
     if length & UNVERIFIED != 0 {
-        let chain: Chain = chain.into_iter().map(CertificateDer::from).collect();
         let shown = chain.first().and_then(read_certificate).filter(|of| sole_tenant_of(of) == Some(tenant));
-        return Ok((shown.ok_or_else(|| invalid("the client's certificate is not that tenant's"))?, chain, None));
+        return Ok((
+            shown.ok_or_else(|| invalid("the client's certificate is not that tenant's"))?,
+            chain,
+            None,
+            origin,
+        ));
     }
     let none = LetInCertificate { not_before_ms: PeerCertificate::NONE_MS, ..Default::default() };
     let LetInCertificate { common_name, serial, not_before_ms, signer } = certificate.unwrap_or(none);
     let uris = vec![format!("{TENANT_URI_PREFIX}{tenant}")];
-    Ok((PeerCertificate { uris, common_name, serial, not_before_ms }, Vec::new(), Some(Vouching { signer })))
+    Ok((PeerCertificate { uris, common_name, serial, not_before_ms }, chain, Some(Vouching { signer }), origin))
 }

@@ -22,6 +22,7 @@ use tonic::Code;
 use crate::admin;
 use crate::http::services::Serves;
 use crate::identity::{NoTenant, Sharing, passed_on_tenant};
+use crate::known_client::RefusalCause;
 use crate::net::admission::{
     OtherEnd, Shown, check_administrator, check_monitor, check_named, check_welcome, identify,
 };
@@ -67,34 +68,45 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
             services.refuse_connection(shown, reason);
         }
     };
-    let failed = |error: io::Error| {
-        if error.kind() == io::ErrorKind::InvalidData {
-            let error = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-                Some(rustls::Error::InvalidCertificate(why)) => format!("invalid peer certificate: {}", reason_of(why)),
-                Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => NO_TLS.to_string(),
-                Some(_) | None => error.to_string(),
-            };
-            refuse(&Shown { end, ..Shown::default() }, Code::Unauthenticated, &format!("TLS handshake: {error}"));
-        } else {
+    let is_for_clients = !terms.serves.is_for_operators();
+    let failed = |error: io::Error, shown: &Shown| {
+        if error.kind() != io::ErrorKind::InvalidData {
             // A client that connects and leaves, as a port scan does, was not refused.
-            tracing::debug!(%error, "TLS handshake");
+            return tracing::debug!(%error, "TLS handshake");
         }
+        let (cause, clients) = (error.get_ref().and_then(|inner| inner.downcast_ref()), &services.http.metrics.clients);
+        match cause {
+            _ if !is_for_clients => {}
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                services.note_refused(terms, shown, &NoTenant::OtherAuthority)
+            }
+            Some(rustls::Error::AlertReceived(_)) => clients.note_distrust(end.address.map(|of| of.ip())),
+            Some(_) | None => clients.count_refusal(RefusalCause::Stranger),
+        }
+        let error = match cause {
+            Some(rustls::Error::InvalidCertificate(why)) => format!("invalid peer certificate: {}", reason_of(why)),
+            Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => NO_TLS.to_string(),
+            Some(_) | None => error.to_string(),
+        };
+        refuse(shown, Code::Unauthenticated, &format!("TLS handshake: {error}"));
     };
-    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(failed).ok()?;
+    let nobody = Shown { end, ..Shown::default() };
+    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await;
+    let start = start.map_err(|error| failed(error, &nobody)).ok()?;
     has_hello.store(true, Ordering::Relaxed);
     let server_name = start.client_hello().server_name().map(str::to_ascii_lowercase);
     let (refusal, foreign) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
     let (cell, sharing) = (services.http.cell.clone(), services.sharing);
     // Administrators and readers of metrics need the cell's CA, whatever CAs the tenants trust.
-    let tenants = (!terms.serves.is_for_operators()).then(|| cell.clone());
+    let tenants = is_for_clients.then(|| cell.clone());
     let (of_listener, called, noted) = (Arc::clone(terms), server_name.clone(), Arc::clone(&refusal));
-    let signed_by = Arc::clone(&foreign);
-    let config = tls.choose(&start.client_hello(), tenants, move |certificate, foreign| {
+    let (signed_by, offered) = (Arc::clone(&foreign), Arc::new(OnceLock::new()));
+    let config = tls.choose(&start.client_hello(), tenants, Arc::downgrade(&offered), move |certificate, foreign| {
         check_signers(&of_listener, signed_by.get_or_init(|| foreign))?;
         let shown = Shown { certificate: Some(certificate), server_name: called.clone(), end, ..Shown::default() };
         let Err(reason) = check_early(&of_listener, sharing, &cell, &shown) else { return Ok(()) };
         let is_revoked = reason == NoTenant::Revoked;
-        noted.get_or_init(|| (shown, reason));
+        noted.get_or_init(|| reason);
         Err(if is_revoked { CertificateError::Revoked } else { CertificateError::ApplicationVerificationFailure })
     });
     let (error, mut stream) = match start.into_stream(config).into_fallible().await {
@@ -112,9 +124,18 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         }
         Err(failure) => failure,
     };
+    let chain = offered.get().cloned().unwrap_or_default();
+    let shown =
+        Shown { certificate: chain.first().and_then(read_certificate), chain, server_name, end, ..Shown::default() };
     match refusal.get() {
-        Some((shown, reason)) => refuse(shown, Code::PermissionDenied, reason),
-        None => failed(error),
+        Some(reason) => {
+            if is_for_clients {
+                services.note_refused(terms, &shown, reason);
+            }
+            refuse(&shown, Code::PermissionDenied, reason);
+        }
+        // The audit log names nobody by a certificate that does not count.
+        None => failed(error, if is_for_clients { &shown } else { &nobody }),
     }
     let lingered = async {
         stream.shutdown().await?;

@@ -11,10 +11,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tenure_storage::RocksEngine;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
+use crate::clients::{Clients, ConnectionUse};
 use crate::http::services::Serves;
 use tenure_cell::fairness::memory::MemoryBudget;
 
@@ -39,6 +41,8 @@ pub(crate) struct ConnectionSlots {
     common: Arc<Semaphore>,
     /// Own slots of each listener for clients.
     own: usize,
+    /// The free ones of those.
+    of_listeners: Arc<Mutex<Vec<Arc<Semaphore>>>>,
     /// Most connections of such a listener.
     pub(crate) listener_max: usize,
     /// The HTTP/2 window of each connection.
@@ -74,6 +78,7 @@ impl ConnectionSlots {
         ConnectionSlots {
             common: Arc::new(Semaphore::new(common)),
             own,
+            of_listeners: Arc::default(),
             listener_max: own + common,
             window_bytes: WINDOW_BYTES_MAX,
             files_max,
@@ -88,7 +93,24 @@ impl ConnectionSlots {
 
     pub(crate) fn of_listener(&self, serves: Serves) -> ListenerSlots {
         let own = if serves.is_for_operators() { OPERATOR_SLOTS } else { self.own };
-        ListenerSlots { of_all: self.clone(), own: Arc::new(Semaphore::new(own)), open: Arc::default(), said: None }
+        let own = Arc::new(Semaphore::new(own));
+        if !serves.is_for_operators() {
+            self.of_listeners.lock().push(Arc::clone(&own));
+        }
+        ListenerSlots { of_all: self.clone(), own, open: Arc::default(), said: None }
+    }
+
+    /// Lets metrics and the admin API see how many slots are taken.
+    pub(crate) fn shown_by(self, clients: &Clients) -> Self {
+        let slots = self.clone();
+        clients.connection_use.get_or_init(|| Box::new(move || slots.used()));
+        self
+    }
+
+    fn used(&self) -> ConnectionUse {
+        let own = self.of_listeners.lock().iter().map(|own| own.available_permits()).min().unwrap_or(self.own);
+        let open = self.listener_max - own - self.common.available_permits();
+        ConnectionUse { open, most: self.listener_max, bound: self.bound }
     }
 }
 
@@ -153,7 +175,10 @@ mod tests {
             let mut slots = slots.of_listener(Serves::Everything);
             std::iter::from_fn(|| slots.take(&is_crowded).now_or_never()).collect::<Vec<_>>()
         };
-        assert_eq!([0, 1, 2, 3].map(take_all).map(|taken| taken.len()), [500, 100, 100, 100]);
+        let taken = [0, 1, 2, 3].map(take_all);
+        assert_eq!((slots.used().open, slots.used().most), (500, 500));
+        assert_eq!(taken.map(|taken| taken.len()), [500, 100, 100, 100]);
+        assert_eq!(slots.used().open, 0);
     }
 
     #[test]

@@ -6,12 +6,11 @@
 
 use std::sync::Arc;
 
-use tenure_admin::AdminService;
-use tenure_admin_api::v1::admin_server::AdminServer;
 use tenure_cell::fairness::task_turns::Turns;
 
 use crate::http::services::{self, Serves};
 use crate::identity::Sharing;
+use crate::net::admin_relay::MemberAdmin;
 use crate::net::handshakes::Handshakes;
 use crate::net::limits::ConnectionLimits;
 use crate::net::slots::ConnectionSlots;
@@ -38,7 +37,7 @@ pub(crate) struct ListenerServices {
     /// The services for clients of tenants.
     pub(crate) http: services::Services,
     /// The admin API.
-    pub(crate) admin: AdminServer<AdminService>,
+    pub(crate) admin: Arc<MemberAdmin>,
     pub(crate) slots: ConnectionSlots,
     pub(crate) sharing: Sharing,
     pub(crate) turns: Arc<Turns>,

@@ -5,14 +5,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Number of lines that may be written in one [`PERIOD`].
-const LINES: u32 = 20;
-
-const PERIOD: Duration = Duration::from_secs(1);
-
-/// The rate limit of one kind of line.
+/// The rate limit of one kind of line: `LINES` in each period of `SECONDS`.
 #[derive(Debug, Default)]
-pub(crate) struct LogLimit(Mutex<Count>);
+pub(crate) struct LogLimit<const LINES: u32 = 20, const SECONDS: u64 = 1>(Mutex<Count>);
 
 #[derive(Debug, Default)]
 struct Count {
@@ -21,12 +16,12 @@ struct Count {
     left_out: u64,
 }
 
-impl LogLimit {
+impl<const LINES: u32, const SECONDS: u64> LogLimit<LINES, SECONDS> {
     /// Returns whether a line may be written now. If so, the value is the number of lines left out
     /// before it.
     pub(crate) fn line(&self, now: Instant) -> Option<u64> {
         let mut count = self.0.lock();
-        if count.began.is_none_or(|began| now.saturating_duration_since(began) >= PERIOD) {
+        if count.began.is_none_or(|began| now.saturating_duration_since(began) >= Duration::from_secs(SECONDS)) {
             (count.began, count.lines) = (Some(now), 0);
         }
         if count.lines == LINES {
@@ -44,7 +39,8 @@ mod tests {
 
     #[test]
     fn a_flood_is_counted_and_not_written() {
-        let (limit, start) = (LogLimit::default(), Instant::now());
+        const LINES: u32 = 20;
+        let (limit, start) = (LogLimit::<LINES, 1>::default(), Instant::now());
         let written =
             |from: u64| (0..100).filter_map(|ms| limit.line(start + Duration::from_millis(from + ms))).collect();
         let first: Vec<u64> = written(0);

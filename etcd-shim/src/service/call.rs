@@ -12,12 +12,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
+use http::uri::Authority;
 use tenure_cell::fairness::answer_bytes::ResponsePermit;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response};
 
 use crate::identity::ConnectionIdentity;
+use crate::known_client::shortened;
+use crate::service::slow::Timing;
 use crate::wire::stored::RestOfMessage;
 
 /// Longest request that counts as short. Its response must be short too.
@@ -36,6 +40,9 @@ pub(crate) struct CallContext {
     pub(crate) short: ShortCalls,
     /// The number of the call on its connection.
     pub(crate) number: u64,
+    pub(crate) arrived: Instant,
+    /// The host and port that the client has called. Set only for a list of members.
+    pub(crate) called: Option<Box<str>>,
 }
 
 /// The number of the call that last announced a short response on its connection. The connection
@@ -55,6 +62,18 @@ impl ShortCalls {
 }
 
 impl CallContext {
+    /// Notes which address the client has called, if this is its first request or asks for members.
+    pub(crate) fn note_called<B>(&mut self, request: &http::Request<B>) {
+        let host = || request.headers().get(http::header::HOST)?.to_str().ok();
+        let called = || request.uri().authority().map(Authority::as_str).or_else(host);
+        if let (1, Some(client)) = (self.number, &self.identity.client) {
+            client.state.lock().called = shortened(called().unwrap_or_default());
+        }
+        if matches!(request.uri().path().rsplit('/').next(), Some("MemberList" | "list")) {
+            self.called = called().map(Into::into);
+        }
+    }
+
     /// Tells the connection that the response will be short. `request_bytes`: the length of the
     /// request, which must be short too.
     pub(crate) fn expect_short_response(&self, request_bytes: usize) {
@@ -66,7 +85,15 @@ impl CallContext {
     /// Returns the context of a call that never runs on its connection's task.
     #[cfg(test)]
     pub(crate) fn new(identity: Arc<ConnectionIdentity>) -> Self {
-        CallContext { identity, is_user_certified: true, takes_rest: false, short: ShortCalls::default(), number: 0 }
+        CallContext {
+            identity,
+            is_user_certified: true,
+            takes_rest: false,
+            short: ShortCalls::default(),
+            number: 0,
+            arrived: Instant::now(),
+            called: None,
+        }
     }
 }
 
@@ -75,13 +102,23 @@ pub(crate) struct Call {
     metadata: MetadataMap,
     /// `None`: the request came from no connection, and no tenant will be found for it.
     context: Option<CallContext>,
+    pub(crate) timing: Timing,
+}
+
+/// A call ends when its method returns, and also when its client gives up.
+impl Drop for Call {
+    fn drop(&mut self) {
+        if let Some(context) = &self.context {
+            self.timing.log_if_slow(&context.identity, context.arrived);
+        }
+    }
 }
 
 impl Call {
     /// Separates the message of a request from everything else.
-    pub(crate) fn receive<T>(request: Request<T>) -> (Call, T) {
+    pub(crate) fn receive<T>(method: &'static str, request: Request<T>) -> (Call, T) {
         let (metadata, mut extensions, message) = request.into_parts();
-        (Call { metadata, context: extensions.remove() }, message)
+        (Call { metadata, context: extensions.remove(), timing: Timing::begin(method) }, message)
     }
 
     pub(crate) fn metadata(&self) -> &MetadataMap {
@@ -97,6 +134,11 @@ impl Call {
     pub(crate) fn common_name(&self) -> Option<Arc<str>> {
         let context = self.context.as_ref().filter(|context| context.is_user_certified)?;
         context.identity.common_name.clone()
+    }
+
+    /// See [`CallContext::called`].
+    pub(crate) fn called(&self) -> Option<&str> {
+        self.context.as_ref()?.called.as_deref()
     }
 
     /// See [`CallContext::takes_rest`].

@@ -69,7 +69,7 @@ macro_rules! serve {
             $(type $stream = $responses;)*
 
             $(async fn $method(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
-                let (call, message) = Call::receive(request);
+                let (call, message) = Call::receive(stringify!($method), request);
                 self.0.$method(call, message).await
             })*
         }

@@ -25,6 +25,7 @@
 //! | `auth/` | a tenant's users and roles; signed tokens |
 //! | `locks/` | locks and elections, and the queue under both |
 //! | `health.rs` | `grpc.health.v1` |
+//! | `slow.rs` | the log of slow calls, of all services |
 //!
 //! What must hold: a service has a [`Context`] and no other state. It reaches storage only through
 //! the [`Tenant`] of the connection, so no code here can name another tenant's data.
@@ -42,6 +43,7 @@ pub(crate) mod lease;
 pub(crate) mod locks;
 pub(crate) mod maintenance;
 pub mod router;
+pub(crate) mod slow;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

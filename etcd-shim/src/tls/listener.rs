@@ -8,7 +8,8 @@
 //!
 //! `authorities.rs` decides which client certificates count.
 
-use std::sync::Arc;
+use std::iter::once;
+use std::sync::{Arc, OnceLock, Weak};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ClientHello, NoServerSessionStorage};
@@ -32,6 +33,7 @@ struct Served {
     plain: ServerConfig,
     /// The cell's CA. With it clients must show a certificate.
     of_cell: Option<Arc<Roots>>,
+    own: Option<Arc<CertificateDer<'static>>>,
 }
 
 /// The TLS settings of a listener.
@@ -67,7 +69,8 @@ impl Tls {
                 }
                 TlsFiles::Auto => (self_signed(&hosts)?, None),
             };
-            Ok(Served { plain: plain.clone().with_cert_resolver(own.with_key), of_cell: of_cell.map(Arc::new) })
+            let plain = plain.clone().with_cert_resolver(own.with_key);
+            Ok(Served { plain, of_cell: of_cell.map(Arc::new), own: own.chain.into_iter().next().map(Arc::new) })
         })?;
         certificate_files.follow(&served);
         Ok(Tls { builder, served, filter, separation })
@@ -120,15 +123,40 @@ impl Tls {
         self.separation.check(&foreign, None).is_ok().then_some(signer)
     }
 
+    /// Returns the certificate that this member shows.
+    pub(crate) fn own_certificate(&self) -> Option<Arc<CertificateDer<'static>>> {
+        self.served.current().own.clone()
+    }
+
+    /// Returns why a chain does not count for the tenant with this profile, if it does not.
+    pub(crate) fn refusal(&self, profile: &Profile, chain: &[CertificateDer<'_>]) -> Option<rustls::Error> {
+        self.verify(Some(profile), &read_certificate(chain.first()?)?, chain.split_first()?).err()
+    }
+
+    /// Returns whether a CA of the tenant or of its cells has signed a chain, whatever its dates.
+    pub(crate) fn was_valid(&self, profile: &Profile, chain: &[CertificateDer<'_>]) -> bool {
+        let Some((leaf, between)) = chain.split_first() else { return false };
+        let Ok(dates) = Certificate::read(leaf).map(|leaf| [leaf.not_before(), leaf.not_after()]) else { return false };
+        let has_signed =
+            |roots: &Roots| dates.iter().any(|at| roots.verify(leaf, between, Purpose::Client, *at).is_ok());
+        let former = profile.former_cas().iter().map(|ca| &ca.certificate);
+        let of_tenant = Vec::from_iter(profile.trusted_ca.iter().chain(former).cloned());
+        self.served.current().of_cell.as_deref().is_some_and(has_signed)
+            || roots_of(&of_tenant).as_ref().is_ok_and(has_signed)
+    }
+
     /// Returns the configuration of one handshake.
     ///
     /// `tenants` has the tenants whose own CAs count; `None`: only the cell's CA does. `welcome`
     /// gets a certificate that a CA vouches for, or whose tenant another cell serves, with its
     /// [foreign](Separation::foreign) signers. It may refuse it, with the alert of its error.
+    /// `chain` gets what the client has shown, whether that counts or not. It is weak, because the
+    /// configuration may live as long as the connection.
     pub(crate) fn choose(
         &self,
         hello: &ClientHello<'_>,
         tenants: Option<Cell>,
+        chain: Weak<OnceLock<Vec<CertificateDer<'static>>>>,
         welcome: impl Fn(PeerCertificate, Vec<KeyDigest>) -> Result<(), CertificateError> + Send + Sync + 'static,
     ) -> Arc<ServerConfig> {
         let served = self.served.current();
@@ -140,6 +168,10 @@ impl Tls {
                 let hints = if tenants.is_some() { Vec::new() } else { of_cell.subjects() };
                 let tls = self.clone();
                 let verifier = verifier_of_clients(hints, move |leaf, between, _| {
+                    if let Some(chain) = chain.upgrade() {
+                        let between = between.iter().map(|der| der.clone().into_owned());
+                        chain.get_or_init(|| once(leaf.clone().into_owned()).chain(between).collect());
+                    }
                     let unreadable = || Certificate::read(leaf).err().unwrap_or(CertificateError::BadEncoding);
                     let certificate = read_certificate(leaf).ok_or_else(unreadable)?;
                     let profile = tenants.as_ref().and_then(|cell| named_profile(cell, &certificate));

@@ -143,9 +143,10 @@ async fn every_metric_that_operators_are_given_exists() {
     .await;
     let expressions: Vec<String> = alert_expressions().into_iter().chain(dashboard_expressions()).collect();
     assert!(expressions.len() > 30, "{expressions:?}");
-    // This one has a value only for a stopped tenant.
-    let declared = cluster.members[0].metrics().contains("# TYPE tenure_tenant_stopped ");
-    known.extend(declared.then(|| "tenure_tenant_stopped".to_string()));
+    // These have a value only for a tenant that is stopped, or that has such clients.
+    for name in ["tenure_tenant_stopped", "tenure_client_certificate_not_after_seconds", "tenure_clients_refused"] {
+        known.extend(cluster.members[0].metrics().contains(&format!("# TYPE {name} ")).then(|| name.to_string()));
+    }
     let is_known = |name: &String| name == "up" || known.contains(name);
     for expression in &expressions {
         let missing: Vec<String> = metrics_of(expression).into_iter().filter(|name| !is_known(name)).collect();
@@ -162,7 +163,9 @@ fn alerts_are_about_tenure_and_fire_once() {
     for expression in alert_expressions() {
         for name in metrics_of(&expression) {
             for (at, _) in expression.match_indices(&name) {
-                assert!(expression[at + name.len()..].starts_with(OURS), "{name} in {expression}");
+                // One name may begin with another.
+                let rest = &expression[at + name.len()..];
+                assert!(rest.starts_with(OURS) || rest.starts_with('_'), "{name} in {expression}");
             }
             if name.starts_with("tenure_tenant_") || name.starts_with("tenure_other_") {
                 let times = expression.matches("without (instance, pod").count();

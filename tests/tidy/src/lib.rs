@@ -76,8 +76,8 @@ const CRATES: &[(&str, &[&str])] = &[
 /// braces may import one another, if that makes no circle.
 const FOLDERS: [(&str, &str); 1] = [(
     "etcd-shim",
-    "{main, lib} > config > builder > net > {http, admin} > metrics > service > {wire, tls, identity} \
-     > {process, proto, fatal_signals, planted_bug}",
+    "{main, lib} > config > builder > net > {http, admin} > metrics > {service, clients} \
+     > {wire, tls, identity} > known_client > {process, proto, fatal_signals, planted_bug}",
 )];
 
 /// Names that only some files of the product may use.

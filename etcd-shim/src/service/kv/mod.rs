@@ -14,6 +14,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+use bytes::Bytes;
 use tenure_storage::limits::TXN_REPLY_BYTES_MAX;
 use tenure_storage::{Command, KeyRange, Need, Reply, TxnOp};
 use tonic::{Response, Status};
@@ -25,6 +26,7 @@ use crate::proto::etcdserverpb::{
     RangeRequest, TxnRequest, TxnResponse,
 };
 use crate::service::call::{Call, ResponseContext};
+use crate::service::slow::Stage;
 use crate::service::{Context, header, respond, write};
 use crate::wire::check::{self, TxnPath};
 use crate::wire::status::mismatched_reply;
@@ -46,7 +48,13 @@ impl KvService {
 
     /// Answers a txn that only reads. It reads at one point in time, and does not go through the
     /// log.
-    async fn txn_read_only(&self, tenant: &Tenant, request: TxnRequest) -> Result<Response<TxnResponse>, Status> {
+    async fn txn_read_only(
+        &self,
+        call: &mut Call,
+        tenant: &Tenant,
+        request: TxnRequest,
+    ) -> Result<Response<TxnResponse>, Status> {
+        call.timing.enter(Stage::Read);
         let request = from_proto::txn(request)?;
         let permit = tenant.permit_by(|auth, caller| auth.rights(caller).check_txn(&request)).await?;
         let reservation = self.reserve_ahead(tenant, may_answer_much(&request)).await?;
@@ -98,22 +106,26 @@ fn answers_little(txn: &tenure_storage::TxnRequest) -> bool {
 }
 
 impl KvService {
-    pub(crate) async fn range(&self, call: Call, request: RangeRequest) -> Result<Response<RangeResponse>, Status> {
+    pub(crate) async fn range(&self, mut call: Call, request: RangeRequest) -> Result<Response<RangeResponse>, Status> {
         let tenant = match request.serializable {
             true => self.context.tenant_of_any(&call)?,
             false => self.context.tenant_of(&call)?,
         };
+        call.timing.about(&request, &request.key, &request.range_end);
         check::range(&request)?;
         if request.range_end.is_empty() {
             call.expect_short_response(request.key.len());
         }
         if !request.serializable {
+            call.timing.enter(Stage::Confirm);
             tenant.read_barrier().await?;
         }
+        call.timing.enter(Stage::Read);
         let request = from_proto::range(request)?;
         let permit = tenant.permit(Need::Read(&request.range)).await?;
         let read = read_range(&self.context.in_flight, &tenant, request, Counting::Exact).await?;
         tenant.confirm(permit).await?;
+        call.timing.response_bytes = Some(read.kvs.len_bytes());
         let header = header(&tenant, read.summary.revision);
         let mut message = to_proto::range(Some(header), read.kvs, read.summary.more, read.summary.count);
         let rest = if call.takes_rest() { message.take_large() } else { None };
@@ -122,14 +134,17 @@ impl KvService {
 
     pub(crate) async fn range_stream(
         &self,
-        call: Call,
+        mut call: Call,
         request: RangeRequest,
     ) -> Result<Response<ChunkStream>, Status> {
         let tenant = self.context.tenant_of(&call)?;
+        call.timing.about(&request, &request.key, &request.range_end);
         check::range_stream(&request)?;
         if !request.serializable {
+            call.timing.enter(Stage::Confirm);
             tenant.read_barrier().await?;
         }
+        call.timing.enter(Stage::Read);
         let range = from_proto::key_range(request.key.clone(), request.range_end.clone());
         let permit = tenant.permit(Need::Read(&range)).await?;
         let chunks = ChunkStream::open(self.context.clone(), tenant.clone(), request).await?;
@@ -137,14 +152,16 @@ impl KvService {
         Ok(Response::new(chunks))
     }
 
-    pub(crate) async fn put(&self, call: Call, request: PutRequest) -> Result<Response<PutResponse>, Status> {
+    pub(crate) async fn put(&self, mut call: Call, request: PutRequest) -> Result<Response<PutResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
         self.context.check_quota(&tenant, check::put_cost(&request)).await?;
+        call.timing.about(&request, &request.key, &Bytes::new());
         check::put(&request)?;
         let bytes = check::size(&request, self.context.request_bytes_max(&tenant))?;
         if !request.prev_kv {
             call.expect_short_response(bytes);
         }
+        call.timing.enter(Stage::Commit);
         let (header, reply) = write(&tenant, Command::Put(from_proto::put(request))).await?;
         let Reply::Put { prev_kv } = reply else { return Err(mismatched_reply("Put")) };
         if prev_kv.is_none() {
@@ -155,29 +172,33 @@ impl KvService {
 
     pub(crate) async fn delete_range(
         &self,
-        call: Call,
+        mut call: Call,
         request: DeleteRangeRequest,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
+        call.timing.about(&request, &request.key, &request.range_end);
         check::delete_range(&request)?;
         check::size(&request, self.context.request_bytes_max(&tenant))?;
         // As for a txn, the deleted values are returned in one piece.
         let tells_much = request.prev_kv && !request.range_end.is_empty();
+        call.timing.enter(Stage::Commit);
         let reservation = self.reserve_ahead(&tenant, tells_much).await?;
         let (header, reply) = write(&tenant, Command::DeleteRange(from_proto::delete_range(request))).await?;
         let Reply::DeleteRange { deleted, prev_kvs } = reply else { return Err(mismatched_reply("DeleteRange")) };
         Ok(respond(to_proto::delete_range(Some(header), deleted, prev_kvs), reservation)?)
     }
 
-    pub(crate) async fn txn(&self, call: Call, request: TxnRequest) -> Result<Response<TxnResponse>, Status> {
+    pub(crate) async fn txn(&self, mut call: Call, request: TxnRequest) -> Result<Response<TxnResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
         self.context.check_quota(&tenant, check::txn_cost(&request)).await?;
+        call.timing.about_txn(&request);
         check::txn(&request, self.context.limits.max_txn_ops)?;
         match check::txn_path(&request) {
-            TxnPath::ReadSerializable => return self.txn_read_only(&tenant, request).await,
+            TxnPath::ReadSerializable => return self.txn_read_only(&mut call, &tenant, request).await,
             TxnPath::ReadLinearizable => {
+                call.timing.enter(Stage::Confirm);
                 tenant.read_barrier().await?;
-                return self.txn_read_only(&tenant, request).await;
+                return self.txn_read_only(&mut call, &tenant, request).await;
             }
             TxnPath::Write => {}
         }
@@ -186,6 +207,7 @@ impl KvService {
         if answers_little(&request) {
             call.expect_short_response(bytes);
         }
+        call.timing.enter(Stage::Commit);
         let reservation = self.reserve_ahead(&tenant, may_answer_much(&request)).await?;
         let (header, reply) = write(&tenant, Command::Txn(request)).await?;
         let Reply::Txn(reply) = reply else { return Err(mismatched_reply("Txn")) };
@@ -197,11 +219,12 @@ impl KvService {
     /// nothing is left to reclaim.
     pub(crate) async fn compact(
         &self,
-        call: Call,
+        mut call: Call,
         request: CompactionRequest,
     ) -> Result<Response<CompactionResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
         let CompactionRequest { revision, physical } = request;
+        call.timing.enter(Stage::Commit);
         let (header, _) = write(&tenant, Command::Compact { revision }).await?;
         if physical {
             tenant.reclaim(revision).await?;

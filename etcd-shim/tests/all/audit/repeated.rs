@@ -25,14 +25,16 @@ enum Again {
     Refused(Code),
 }
 
-/// Methods that return a stream or need a cell with a backup: tests/etcd/restore.
-const ELSEWHERE: [&str; 15] = [
+/// Methods that return a stream, or need clients or a backup. The suites in tests/ have them.
+const ELSEWHERE: [&str; 17] = [
     "GetBackup",
+    "GetMember",
     "GetMemberReport",
     "GetSignedFrom",
     "ListActivity",
     "ListBackup",
     "ListBackupKeys",
+    "ListClients",
     "ListChanges",
     "ListFolders",
     "ReadBackup",

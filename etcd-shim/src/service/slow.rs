@@ -1,0 +1,118 @@
+//! The log of slow requests: `--warning-unary-request-duration`.
+//!
+//! A method says which keys its request is about, and when it begins to wait for something else.
+//!
+//! What must hold: a line has keys and sizes, and never a value. Each tenant has its own limit of
+//! lines, so that one tenant neither fills the log nor hides the slow requests of another.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use crate::identity::ConnectionIdentity;
+use crate::proto::etcdserverpb::TxnRequest;
+use crate::proto::etcdserverpb::request_op::Request;
+
+/// etcd's default.
+pub(crate) const SLOW_DEFAULT: Duration = Duration::from_millis(300);
+
+/// A longer key is cut in the log.
+const KEY_BYTES_MAX: usize = 256;
+
+/// The methods whose work is to wait for other clients.
+const WAITING: [&str; 5] = ["lock", "campaign", "observe", "watch", "lease_keep_alive"];
+
+/// What a call spends its time on.
+#[derive(Clone, Copy)]
+pub(crate) enum Stage {
+    Other,
+    /// Waits until the leader is confirmed, and this member has applied all earlier writes.
+    Confirm,
+    /// Waits for a reading thread and for the response's memory, and reads.
+    Read,
+    /// Waits for the response's memory, the log, the other members and apply.
+    Commit,
+}
+
+/// Where the time of one call goes.
+pub(crate) struct Timing {
+    method: &'static str,
+    stage: Stage,
+    since: Instant,
+    /// By stage.
+    spent: [Duration; 4],
+    /// A key, and the end of its range.
+    keys: Option<(Bytes, Bytes)>,
+    request_bytes: Option<usize>,
+    pub(crate) response_bytes: Option<usize>,
+}
+
+impl Timing {
+    pub(crate) fn begin(method: &'static str) -> Self {
+        let (stage, since, spent) = (Stage::Other, Instant::now(), Default::default());
+        Timing { method, stage, since, spent, keys: None, request_bytes: None, response_bytes: None }
+    }
+
+    pub(crate) fn enter(&mut self, stage: Stage) {
+        let now = Instant::now();
+        self.spent[self.stage as usize] += now - self.since;
+        (self.stage, self.since) = (stage, now);
+    }
+
+    pub(crate) fn about(&mut self, request: &impl prost::Message, key: &Bytes, range_end: &Bytes) {
+        self.request_bytes = Some(request.encoded_len());
+        self.keys = Some((key.clone(), range_end.clone()));
+    }
+
+    /// A txn is described by the keys of its first operation.
+    pub(crate) fn about_txn(&mut self, txn: &TxnRequest) {
+        let none = &Bytes::new();
+        let (key, range_end) = match txn.success.iter().chain(&txn.failure).find_map(|op| op.request.as_ref()) {
+            Some(Request::RequestRange(range)) => (&range.key, &range.range_end),
+            Some(Request::RequestPut(put)) => (&put.key, none),
+            Some(Request::RequestDeleteRange(delete)) => (&delete.key, &delete.range_end),
+            Some(Request::RequestTxn(_)) | None => {
+                txn.compare.first().map_or((none, none), |of| (&of.key, &of.range_end))
+            }
+        };
+        self.about(txn, key, range_end);
+    }
+
+    pub(crate) fn log_if_slow(&mut self, identity: &ConnectionIdentity, arrived: Instant) {
+        let Some(client) = &identity.client else { return };
+        self.enter(Stage::Other);
+        let took = self.since - arrived;
+        if took <= client.slow_log.threshold || WAITING.contains(&self.method) {
+            return;
+        }
+        let Some(left_out) = client.slow_log.limit.line(self.since) else { return };
+        let (key, range_end) = self.keys.clone().unwrap_or_default();
+        let [other_ms, confirm_ms, read_ms, commit_ms] = self.spent.map(milliseconds);
+        tracing::warn!(
+            tenant = identity.tenant(),
+            user = client.id.user(),
+            from = client.id.host.map(|host| host.to_string()),
+            call = self.method,
+            key = printed(&key),
+            range_end = printed(&range_end),
+            request_bytes = self.request_bytes,
+            response_bytes = self.response_bytes,
+            took_ms = milliseconds(took),
+            queue_ms = milliseconds(took.saturating_sub(self.spent.iter().sum())),
+            confirm_ms,
+            read_ms,
+            commit_ms,
+            other_ms,
+            left_out,
+            "request took too long"
+        );
+    }
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn printed(key: &[u8]) -> Option<String> {
+    (!key.is_empty()).then(|| key.get(..KEY_BYTES_MAX).unwrap_or(key).escape_ascii().to_string())
+}
