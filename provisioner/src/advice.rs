@@ -69,6 +69,7 @@ fn of_text(text: &str) -> Option<&'static str> {
             "etcdserver: no leader",
             "start those members of the cell that are down, see that all reach each other, and try again",
         ),
+        ("no answer from member", "tenurectl cell status shows what the other members know of it"),
         ("etcdserver: leader changed", AGAIN),
         ("etcdserver: request timed out", AGAIN),
         ("context deadline exceeded", AGAIN),

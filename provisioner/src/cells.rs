@@ -69,6 +69,13 @@ impl Cells {
         }
     }
 
+    /// Internal. Replaces the endpoints and files of a cell, and writes the file.
+    #[doc(hidden)]
+    pub fn update(&mut self, cell: &Cell) -> Result<(), CellsError> {
+        self.cells.iter_mut().filter(|known| known.name == cell.name).for_each(|known| known.clone_from(cell));
+        self.write()
+    }
+
     /// Removes a cell and writes the file. The cell itself keeps running.
     ///
     /// # Errors

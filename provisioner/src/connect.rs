@@ -35,6 +35,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// take to respond. So a call to a member that hangs ends before its own timeout.
 const PING_PERIOD: Duration = Duration::from_secs(15);
 
+/// Stands between an endpoint and the id of the member that is reached through it.
+const MEMBER_MARK: &str = "#member=";
+
 /// PEM files for TLS: the CA that the client trusts, its own certificate and its private key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TlsFiles {
@@ -77,8 +80,12 @@ pub(crate) async fn connect_with(
     endpoint: &str,
     config: impl FnOnce() -> Result<ClientConfig, ConnectError>,
 ) -> Result<AdminClient<Channel>, ConnectError> {
+    let (endpoint, origin) = split_member(endpoint);
     let failed = |error| transport_error(endpoint, &error);
-    let client = |channel| AdminClient::new(channel).max_decoding_message_size(tenure_admin_api::MESSAGE_BYTES_MAX);
+    let client = |channel| {
+        AdminClient::with_origin(channel, origin.clone().unwrap_or_default())
+            .max_decoding_message_size(tenure_admin_api::MESSAGE_BYTES_MAX)
+    };
     if let Some(path) = endpoint.strip_prefix("unix:") {
         let path = PathBuf::from(path.strip_prefix("//").unwrap_or(path));
         let connector = tower::service_fn(move |_: Uri| {
@@ -94,6 +101,25 @@ pub(crate) async fn connect_with(
         return Ok(client(to.connect_with_connector(connector).await.map_err(failed)?));
     }
     Ok(client(tls_channel(endpoint, config).await?))
+}
+
+/// Returns the endpoint of a member whose calls the member at `endpoint` relays.
+pub(crate) fn through(endpoint: &str, member_id: u64) -> String {
+    format!("{endpoint}{MEMBER_MARK}{member_id:x}")
+}
+
+/// Internal. Returns whether another member relays the calls to this endpoint.
+#[doc(hidden)]
+pub fn is_relayed(endpoint: &str) -> bool {
+    split_member(endpoint).1.is_some()
+}
+
+/// Returns where to connect, and what precedes the path of a call that is to be relayed.
+fn split_member(endpoint: &str) -> (&str, Option<Uri>) {
+    match endpoint.rsplit_once(MEMBER_MARK) {
+        Some((first, id)) => (first, format!("{}{id}", tenure_admin_api::MEMBER_PATH_PREFIX).parse().ok()),
+        None => (endpoint, None),
+    }
 }
 
 /// Connects to a gRPC port of one member, `https://HOST:PORT`. `config` is called if the endpoint

@@ -5,6 +5,7 @@
 //! whole. Only the owner can read the key. The file with the flags is written last, so that all
 //! files that it names exist.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use rustls::pki_types::CertificateDer;
@@ -252,7 +253,12 @@ fn write_all(dir: &Path, all: &[(&str, &String, Mode)]) -> Result<(), Credential
     files::make_dir(dir).map_err(not_written(dir))?;
     for (name, content, mode) in all {
         let path = dir.join(name);
+        let before = path.metadata();
         files::write(&path, content.as_bytes(), *mode).map_err(not_written(&path))?;
+        if let Ok(before) = before {
+            // Root may renew the files of a client that runs as another user. Others cannot.
+            let _ = std::os::unix::fs::lchown(&path, Some(before.uid()), Some(before.gid()));
+        }
     }
     Ok(())
 }

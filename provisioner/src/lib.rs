@@ -8,7 +8,7 @@
 //! | [`fleet`] | reaches a cell, repeats calls, places tenants |
 //! | [`restore`], [`import`], [`selection`] | read the history of an etcd |
 //! | [`cells`], [`connect`], `kubectl` | the address book; connections to one member |
-//! | [`cell_init`], [`credentials`] | certificates of a new cell, and of its clients |
+//! | [`cell_init`], [`credentials`], `renewal` | certificates of a new cell, and of its clients |
 //! | [`output`], [`advice`], [`limits`], [`files`] | texts and files for people |
 //!
 //! What must hold: the library prints nothing. A client's private key is made where it is used and
@@ -33,6 +33,8 @@ pub mod limits;
 pub mod output;
 #[doc(hidden)]
 pub mod past;
+#[doc(hidden)]
+pub mod renewal;
 #[doc(hidden)]
 pub mod report;
 pub mod restore;

@@ -5,7 +5,9 @@
 //! Every remedy runs as it is printed, and destroys nothing.
 
 mod across;
+mod addresses;
 mod backups;
+mod clients;
 mod finding;
 mod hold;
 mod report;
@@ -13,9 +15,10 @@ mod report;
 use futures::future::join_all;
 use tenure_archive::summary::SummaryScope;
 
+#[doc(hidden)]
+pub use self::backups::lone_leader;
 pub use self::finding::Finding;
 pub(crate) use self::report::NEAR_LIMIT_PERCENT;
-use self::report::look_at_certificates;
 pub use self::report::{CellReport, is_revoked};
 use super::cell::Cell;
 use super::features::CellFeatures;
@@ -27,7 +30,6 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     // Version 0.1.0 does not tell a tenant that has left from one that is coming back.
     let is_whole =
         is_whole && reports.iter().all(|cell| cell.tenants.is_some() && CellFeatures::of(&cell.status).is_current);
-    look_at_certificates(&mut reports);
     let witnesses = store_readers(&reports, cells).await;
     let mut evidence = gather(&reports, &witnesses).await;
     let unread: Vec<_> =
@@ -39,6 +41,8 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
         found.extend(backups::of_folders(&witnesses, &evidence, &lives).await);
     }
     for report in &mut reports {
+        let of_clients = [clients::findings(report, &evidence), addresses::findings(report).await].concat();
+        report.findings.extend(of_clients);
         if let Some((_, error)) = unread.iter().find(|(cell, _)| *cell == report.name) {
             report.add("backup", format!("the store's folders cannot be read: {error}"), "backup status");
         }
@@ -62,6 +66,7 @@ async fn gather(reports: &[CellReport], witnesses: &Witnesses) -> Evidence {
             name: report.name.clone(),
             folder: report.backup_folder.clone(),
             tenants: report.tenants.clone()?,
+            ca_pem: report.status.ca_pem.clone(),
             now_seconds: report.status.now_ms / 1_000,
             ..CellEvidence::default()
         })

@@ -8,7 +8,7 @@ use tonic::Status;
 use super::cell::Reached;
 
 /// The label of a tenant that the operator looks after. Its value is the name of the `Tenant`.
-pub const OBJECT_NAME_LABEL: &str = "tenure.dev/name";
+pub const OBJECT_NAME_LABEL: &str = tenure_admin_api::OBJECT_NAME_LABEL;
 
 /// Internal. The label with the namespace of that `Tenant`.
 #[doc(hidden)]

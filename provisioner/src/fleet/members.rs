@@ -1,29 +1,45 @@
 //! What only all members of a cell together can tell: its connections, and the state of its backup.
+//!
+//! One endpoint is enough, because a member relays calls to the others. A member of version 0.3.0
+//! or older neither relays nor answers a relayed call, so it needs an endpoint of its own.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join_all;
 use rustls::ClientConfig;
 use tenure_admin_api::v1 as api;
+use tokio::time::timeout;
+use tonic::Status;
 
 use super::cell::{Cell, Reached};
 use super::client::CellClient;
 use super::error::CellsError;
+use super::features::empty_if_unknown;
 use super::refusal::AdminRefusal;
 use super::retry::{RetryPolicy, call};
+use crate::connect::{is_relayed, through};
 
 /// Age in seconds at which the oldest write that is not in the backup is a problem.
 const BEHIND_SECONDS_MAX: i64 = 30;
 
+/// Longest wait for the first relayed answer of a member, which may hang.
+const RELAYED_WITHIN: Duration = Duration::from_secs(8);
+
 /// The members of one cell that answer. There is at least one.
 pub struct Members {
+    /// Those with an endpoint of their own come first.
     pub(super) reached: Vec<Reached>,
+    /// What each of them says of itself. The id is 0 for one of version 0.3.0 or older.
+    pub(super) described: Vec<api::GetMemberResponse>,
+    /// The cell's endpoints at which a member has answered.
+    answering: Vec<String>,
     /// Why others have not answered.
     pub unanswered: Vec<CellsError>,
 }
 
 impl Members {
-    /// Connects to each endpoint of a cell.
+    /// Connects to each member of a cell.
     ///
     /// # Errors
     /// That of the last one, if none answers.
@@ -40,19 +56,94 @@ impl Members {
     }
 
     async fn with(cell: &Cell, tls: Option<&ClientConfig>, retry: RetryPolicy) -> Result<Self, CellsError> {
-        let alone = |endpoint: &String| Cell { endpoints: vec![endpoint.clone()], ..cell.clone() };
-        let each: Vec<_> = cell.endpoints.iter().map(alone).collect();
-        let mut members = Members { reached: Vec::new(), unanswered: Vec::new() };
-        for answer in join_all(each.iter().map(|member| member.reach_with(tls, retry.answer_timeout))).await {
+        let mut members =
+            Members { reached: Vec::new(), described: Vec::new(), answering: Vec::new(), unanswered: Vec::new() };
+        let each = cell.endpoints.iter().map(|endpoint| reach_one(cell, endpoint.clone(), tls, retry.answer_timeout));
+        for answer in join_all(each).await {
             match answer {
-                Ok(member) => members.reached.push(member),
-                Err(error) => members.unanswered.push(error.into()),
+                Ok(member) => {
+                    members.answering.extend(member.0.cell.endpoints.clone());
+                    members.add(member);
+                }
+                Err(error) => members.unanswered.push(error),
             }
         }
-        match members.reached.is_empty() {
-            true => Err(members.unanswered.pop().unwrap_or_else(|| CellsError::NoCell(cell.name.clone()))),
-            false => Ok(members),
+        if members.reached.is_empty() {
+            return Err(members.unanswered.pop().unwrap_or_else(|| CellsError::NoCell(cell.name.clone())));
         }
+        members.add_relayed(tls, retry.answer_timeout.min(RELAYED_WITHIN)).await;
+        Ok(members)
+    }
+
+    fn has(&self, id: u64) -> bool {
+        id != 0 && self.described.iter().any(|member| member.id == id)
+    }
+
+    fn add(&mut self, (member, described): (Reached, api::GetMemberResponse)) {
+        if !self.has(described.id) {
+            self.reached.push(member);
+            self.described.push(described);
+        }
+    }
+
+    /// Reaches the members to which no endpoint has led. An endpoint that has failed then does not
+    /// matter, because it may be a former member's.
+    async fn add_relayed(&mut self, tls: Option<&ClientConfig>, within: Duration) {
+        let Some(at) = self.described.iter().position(|member| member.id != 0) else { return };
+        let Reached { cell, mut status, .. } = self.reached[at].clone();
+        // A member has no name before its first start.
+        status.members.retain(|member| !member.name.is_empty() && !self.has(member.id));
+        let each = status.members.iter().map(|of| reach_one(&cell, through(&cell.endpoints[0], of.id), tls, within));
+        let (answers, mut silent, mut has_older) = (join_all(each).await, Vec::new(), false);
+        for (member, answer) in status.members.iter().zip(answers) {
+            match answer {
+                Ok(member) => self.add(member),
+                Err(error) if error.refusal() == Some(AdminRefusal::UnknownCall) => has_older = true,
+                Err(error) => {
+                    let why = error.status().map_or("it hangs, or is cut off", Status::message);
+                    let text = format!("no answer from member {:?}: {why}", member.name);
+                    silent.push(cell.call_error(Status::unavailable(text)));
+                }
+            }
+        }
+        if !has_older || self.unanswered.is_empty() {
+            self.unanswered = silent;
+        }
+    }
+
+    /// Internal. Returns the members whose connections are nearly used up.
+    #[doc(hidden)]
+    pub fn crowded(&self) -> impl Iterator<Item = &api::GetMemberResponse> {
+        self.described.iter().filter(|member| is_crowded(member))
+    }
+
+    /// Returns each member that answers, with what messages call it.
+    pub(super) fn titled(&self) -> Vec<(String, Reached)> {
+        let title = |(member, described): (&Reached, &api::GetMemberResponse)| match described.name.as_str() {
+            "" => (format!("the member at {}", member.cell.endpoints.join(",")), member.clone()),
+            name => (format!("member {name:?}"), member.clone()),
+        };
+        self.reached.iter().zip(&self.described).map(title).collect()
+    }
+
+    /// Internal. Returns the endpoints of the present members, if a cell that is known by its
+    /// members' URLs has others now. An endpoint that answers always stays.
+    #[doc(hidden)]
+    pub async fn present_endpoints(cell: &Cell) -> Option<Vec<String>> {
+        cell.endpoints.iter().all(|endpoint| endpoint.starts_with("https://")).then_some(())?;
+        let members = Members::of(cell).await.ok().filter(|members| members.unanswered.is_empty())?;
+        let mut admin_urls = members.described.iter().flat_map(|member| &member.admin_urls);
+        (cell.endpoints.len() > 1 || admin_urls.any(|url| cell.endpoints.contains(url))).then_some(())?;
+        let mut present = members.answering.clone();
+        for (member, described) in members.reached.iter().zip(&members.described) {
+            if is_relayed(member.cell.endpoints.first()?) {
+                let endpoint = described.admin_urls.first()?;
+                let (_, there) = reach_one(cell, endpoint.clone(), None, RELAYED_WITHIN).await.ok()?;
+                (there.id == described.id).then_some(())?;
+                present.push(endpoint.clone());
+            }
+        }
+        (present != cell.endpoints).then_some(present)
     }
 
     /// Returns each member that answers, or else the client's own connection.
@@ -101,6 +192,23 @@ impl Members {
         };
         Ok(state)
     }
+}
+
+async fn reach_one(
+    cell: &Cell,
+    endpoint: String,
+    tls: Option<&ClientConfig>,
+    within: Duration,
+) -> Result<(Reached, api::GetMemberResponse), CellsError> {
+    let mut member = Cell { endpoints: vec![endpoint], ..cell.clone() }.reach_with(tls, within).await?;
+    let described = timeout(within, async { call!(member.get_member(api::GetMemberRequest {})) }).await;
+    let described = described.map_err(|_| cell.call_error(Status::deadline_exceeded("no answer in time")))?;
+    Ok((member, empty_if_unknown(described)?))
+}
+
+/// The alert has the same threshold of 80 %.
+pub(super) fn is_crowded(member: &api::GetMemberResponse) -> bool {
+    member.connections * 5 > member.connections_max * 4
 }
 
 pub(crate) fn connections(tenant: &api::Tenant) -> u64 {

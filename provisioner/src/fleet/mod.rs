@@ -2,7 +2,11 @@
 //! their client finds a member that answers ([`CellClient`]), repeats calls that may succeed later
 //! ([`RetryPolicy`]), and decides which cell a new tenant goes to ([`placement`]).
 
+#[doc(hidden)]
+pub mod address;
 pub(crate) mod cell;
+#[doc(hidden)]
+pub mod census;
 pub mod check;
 mod client;
 #[doc(hidden)]
@@ -13,6 +17,8 @@ pub(crate) mod features;
 pub mod hosted;
 #[doc(hidden)]
 pub mod life;
+#[doc(hidden)]
+pub mod lockout;
 pub mod members;
 pub mod placement;
 mod refusal;

@@ -9,7 +9,8 @@ use crate::import::FollowError;
 
 /// Whom a shared cell shuts out, and what they need.
 pub const SHUT_OUT: &str = "client certificates that name no tenant, such as kubeadm's, are refused: give such \
-    clients `tenurectl tenant credentials default`, or a listener with --tenant-listen default=URL";
+    clients a listener with --tenant-listen default=URL, or `tenurectl tenant credentials default` if the members have \
+    an issuer";
 
 /// A step of a procedure. Each procedure's `STEPS` has their order. A retry may repeat some.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +77,10 @@ pub enum ProgressEvent {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferNotice {
-    #[error("warning: a second tenant makes cell {0:?} a shared one, where {SHUT_OUT}")]
+    #[error(
+        "warning: a second tenant makes cell {0:?} a shared one, where {SHUT_OUT}. To go back, delete that tenant, and \
+         run tenurectl cell access --shared=false"
+    )]
     Shares(String),
     #[error(
         "warning: {0} has no hash, so it was not checked that its keys and values are as the etcd wrote them: compare \

@@ -75,11 +75,11 @@ func TestStableAddress(t *testing.T) {
 		words, _ := run(t, "xargs", "--arg-file", dir+"/apiserver-flags", "printf", "%s|")
 		return words
 	}
-	s.ctl(0, "cell", "access", "--address=Etcd.Example,fd00::1,https://other.example:443/")
+	s.ctl(0, "cell", "access", "--allow-lockout", "--address=Etcd.Example,fd00::1,https://other.example:443/")
 	s.Restart()
 	has(t, flags(), "=https://etcd.example:2379,https://[fd00::1]:2379,https://other.example:443|--etcd-cafile="+dir+"/ca.crt|")
 	for _, wrong := range []string{"0.0.0.0", "http://a", "a b", "a:99999", "a/b", ""} {
-		s.ctl(2, "cell", "access", "--address", wrong)
+		s.ctl(2, "cell", "access", "--allow-lockout", "--address", wrong)
 	}
 	s.ctl(0, "cell", "access", "--no-address")
 	has(t, flags(), "="+s.url+"|")

@@ -30,13 +30,15 @@ func TestIsolationOfNamelessCertificates(t *testing.T) {
 			s.judges(uri, sign(ca, "c", p256(), named(uri)).config(), "access denied")
 		}
 	}
-	// shutsOut checks that a command ends the watch of a nameless client, and warns of that.
+	// shutsOut checks that a command ends the watch of a nameless client, but only with a flag.
 	shutsOut := func(command ...string) {
 		watch := must(pb.NewWatchClient(connect(t, s.url, nameless.config()).ActiveConnection()).Watch(ctx))
 		create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}
 		harness.Must(t, watch.Send(&pb.WatchRequest{RequestUnion: create}))
 		must(watch.Recv())
-		has(t, s.ctl(0, command...), "certificates that name no tenant, such as kubeadm's, are refused")
+		has(t, s.ctl(6, command...), "this would shut out connected clients")
+		s.judges("after the refusal", nameless.config(), served)
+		has(t, s.ctl(0, append(command, "--allow-lockout")...), "certificates that name no tenant, such as kubeadm's, are refused")
 		_, err := watch.Recv()
 		harness.Equal(t, "the watch", status.Code(err).String(), "Unavailable")
 		s.judges("a new connection", nameless.config(), "access denied")

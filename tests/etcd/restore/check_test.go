@@ -115,8 +115,8 @@ func TestCheck(t *testing.T) {
 	}
 	west.run("tenant", "create", "acme", "--stored-bytes", "100KiB", "--label", "tenure.dev/when-full=alarm")
 	passes()
+	// A certificate that nobody uses may end.
 	f.must("tenant", "credentials", "acme", "--out", "acme", "--days", "7")
-	mend("west certificate")
 	passes()
 
 	client := west.account("acme").client(t)
@@ -136,11 +136,9 @@ func TestCheck(t *testing.T) {
 	east.run("tenant", "delete", "acme", "--yes")
 	passes()
 
-	f.must("tenant", "credentials", "acme", "--out", "reader", "--user", "reader", "--days", "7")
 	f.must("tenant", "move", "acme", "--to-cell", "east")
 	_, err = client.Get(harness.Context(t), "key")
 	harness.Must(t, err)
-	mend("east certificate")
 	passes()
 	has(t, f.must("check"), `note in west`, `connections of "acme" are proxied`)
 	// A move back that is decided leaves no cell that serves the tenant, and none may delete it.

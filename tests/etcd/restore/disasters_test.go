@@ -491,7 +491,7 @@ func TestCheckOfAFollower(t *testing.T) {
 		follower.AddVariables(slices.Concat(right, wrong.variables)...)
 		follower.Restart()
 		said := r.fails("check")
-		has(t, regexp.MustCompile("the member at unix:"+regexp.QuoteMeta(follower.DataDir)+".*").FindString(said), wrong.text)
+		has(t, regexp.MustCompile(`member "`+follower.Name+`".*`).FindString(said), wrong.text)
 		has(t, said, "give all members the same --backup")
 	}
 	follower.AddVariables(right...)

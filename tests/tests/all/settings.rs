@@ -99,7 +99,7 @@ fn a_load_balancer_that_cannot_work_is_named() {
     let _ = proxied.read_to_end(&mut Vec::new());
     assert!(server.said().find(|line| line.contains("TLS handshake")).unwrap().contains("PROXY protocol"));
 
-    let (_, warnings) = run(dir.path(), "cell access --address named.example,other.example");
+    let (_, warnings) = run(dir.path(), "cell access --address named.example,other.example --allow-lockout");
     assert!(warnings.contains("clients of https://other.example:2379 will refuse default"), "{warnings}");
     assert!(!warnings.contains("named.example"), "{warnings}");
 }

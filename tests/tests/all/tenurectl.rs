@@ -234,6 +234,9 @@ const COMMANDS: &[&str] = &[
     "tenant move acme --cancel",
     "tenant credentials acme --out acme --force",
     "tenant credentials acme --format kubernetes",
+    "tenant clients",
+    "tenant clients acme",
+    "tenant rotate --all --out acme --force",
     "tenant rotate acme --out acme",
     "tenant rotate acme --out acme --revoke-old",
     "tenant rotate acme --out acme --format kubernetes",
@@ -336,7 +339,9 @@ fn every_command_prints_for_people_and_for_programs() {
         match line.split(' ').nth(1).unwrap_or_default() {
             // These commands report their files on the error output, so that the standard output
             // has nothing but a manifest.
-            "rotate" => assert_eq!(table.is_empty(), !line.contains("kubernetes"), "{line}: {table}"),
+            "rotate" if !line.contains("--all") => {
+                assert_eq!(table.is_empty(), !line.contains("kubernetes"), "{line}: {table}")
+            }
             "admin-credentials" => assert_eq!(table, "", "{line}"),
             "credentials" => assert_eq!(table.is_empty(), line.contains("--out"), "{line}: {table}"),
             "status" if line.starts_with("cell") => assert!(columns.starts_with("MEMBER"), "{line}: {table}"),

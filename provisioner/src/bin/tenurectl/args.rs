@@ -29,7 +29,7 @@ use tenure_provisioner::output::Format;
 
 pub(crate) use self::backup::{BackupArgs, BackupCommands, StoreArgs};
 pub(crate) use self::cell::{AccessArgs, CellCommands, CellRestoreArgs, DiscoverArgs, InitArgs};
-pub(crate) use self::credentials::{AdminCredentialsArgs, CredentialsArgs};
+pub(crate) use self::credentials::{AdminCredentialsArgs, CredentialsArgs, RenewalArgs};
 pub(crate) use self::limits::LimitArgs;
 use self::past::ReportArgs;
 pub(crate) use self::tenant::TenantCommands;
@@ -90,7 +90,7 @@ pub(crate) enum Commands {
     Backup(BackupCommands),
     /// Lists what is wrong in all known cells, with a remedy for each problem.
     ///
-    /// The command changes nothing. It exits with 1 if there is a problem.
+    /// The command changes nothing in a cell. It exits with 1 if there is a problem.
     Check,
     /// Writes an HTML page of problems, sizes, restorable times, writes and deletions.
     ///

@@ -9,6 +9,7 @@ use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{Cell, Cells, CellsError, ENDPOINT_DEFAULT, Reached, find};
 use tenure_provisioner::connect::TlsFiles;
 use tenure_provisioner::fleet::life::Witnesses;
+use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::kubectl;
 use tenure_units::without_passwords;
 
@@ -45,6 +46,9 @@ pub(crate) struct Target {
     /// tenure/cells.json in XDG_CONFIG_HOME.
     #[arg(long, global = true, env = "TENURECTL_CONFIG")]
     config: Option<PathBuf>,
+    /// Makes a change although it shuts out clients that are connected.
+    #[arg(long, global = true)]
+    pub(crate) allow_lockout: bool,
 }
 
 impl Target {
@@ -126,16 +130,22 @@ impl Target {
 
     /// Connects to all chosen cells and returns those that answer.
     pub(crate) async fn reached(&self) -> anyhow::Result<Answering> {
-        reach_all(&self.chosen()?).await
+        answering(join_all(self.chosen()?.iter().map(Cell::reach)).await)
     }
 
-    /// Connects to each endpoint of the chosen cells, to reach all members.
+    /// Connects to each member of the chosen cells.
     pub(crate) async fn reached_members(&self) -> anyhow::Result<Answering> {
-        let of = |cell: Cell| {
-            let one = |endpoint: &String| Cell { endpoints: vec![endpoint.clone()], ..cell.clone() };
-            cell.endpoints.iter().map(one).collect::<Vec<_>>()
-        };
-        reach_all(&self.chosen()?.into_iter().flat_map(of).collect::<Vec<_>>()).await
+        let mut answers = Vec::new();
+        for members in join_all(self.chosen()?.iter().map(Members::of)).await {
+            match members {
+                Ok(members) => {
+                    answers.extend(members.reached().iter().cloned().map(Ok));
+                    answers.extend(members.unanswered.into_iter().map(Err));
+                }
+                Err(error) => answers.push(Err(error)),
+            }
+        }
+        answering(answers)
     }
 
     /// Connects to all chosen cells, to look for a tenant.
@@ -233,12 +243,11 @@ pub(crate) fn complete(missing: usize) -> anyhow::Result<()> {
     }
 }
 
-/// Connects to cells. Each that does not answer causes a warning.
+/// Sorts the answers of cells or members. Each that does not answer causes a warning.
 ///
 /// # Errors
 /// If none answers.
-async fn reach_all(chosen: &[Cell]) -> anyhow::Result<Answering> {
-    let answers = join_all(chosen.iter().map(Cell::reach)).await;
+fn answering(answers: Vec<Result<Reached, CellsError>>) -> anyhow::Result<Answering> {
     let (mut reached, mut last, mut missing) = (Vec::new(), None, 0);
     let alone = answers.len() == 1;
     for answer in answers {

@@ -133,8 +133,17 @@ fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> O
         let what = format!("{proxied}, where its clients get no answer: {why}");
         return Some(Finding::problem("forwarding", what, home.settle()));
     }
-    let what = format!("{proxied}, and not to the members of its cell");
-    (!residence.leads_to(&home.cell.member_urls())).then(|| Finding::note("forwarding", what, home.settle()))
+    let listed = home.cell.census.tenants.get(name).map(|of| of.member_endpoints.clone());
+    let present = listed.unwrap_or_else(|| home.cell.member_urls());
+    let named = present.iter().filter(|url| residence.proxied_to().contains(url)).count();
+    let what = match named {
+        _ if named == present.len() && named == residence.proxied_to().len() => return None,
+        0 => format!("{proxied}, and not to the members of its cell"),
+        _ => format!("{proxied}, but the members of its cell are now at {}", present.join(",")),
+    };
+    // The loss of one member would cut the tenant's clients off.
+    let is_problem = named == 1 && present.len() > 1;
+    Some(Finding { kind: "forwarding", is_problem, what, remedy: home.settle() })
 }
 
 fn proxied_clients(record: Holding<'_>) -> Option<Finding> {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::join_all;
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::{FolderSummary, StayEnd};
 
 use super::finding::Finding;
 use crate::fleet::cell::Reached;
 use crate::fleet::life::{Evidence, KnownState, Newest, TenantLife, Witnesses, is_recent, named};
-use crate::fleet::members::is_without_backup;
+use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::retry::call;
 use crate::output::moment;
 
@@ -17,15 +18,42 @@ const LAG_SECONDS_MAX: i64 = 60;
 
 const LIST_CELLS: &str = "tenurectl backup cells";
 
+const OTHER_PLACE: &str = "does not see what the leader writes, so it has another place";
+
+/// Returns how each member differs from the leader, which has `written` the backup.
+pub(super) async fn of_members(members: &Members, written: &api::GetBackupResponse) -> Vec<String> {
+    let ask = |(title, member): (String, Reached)| async move { Some((title, of_member(member, written).await?)) };
+    let differences = Vec::from_iter(join_all(members.titled().into_iter().map(ask)).await.into_iter().flatten());
+    let all = &members.reached()[0].status.members;
+    let elsewhere = differences.iter().filter(|(_, why)| why == OTHER_PLACE).count();
+    match all.iter().find(|member| member.is_leader) {
+        Some(leader) if elsewhere > all.len() / 2 => {
+            vec![format!("{LONE_LEADER}, so member {:?} has another place, or its share is not mounted", leader.name)]
+        }
+        Some(_) | None => differences.iter().map(|(title, why)| format!("{title} {why}")).collect(),
+    }
+}
+
+const LONE_LEADER: &str = "most members do not see what the leader writes";
+
+/// Internal. Says so if the leader writes the backup where most members do not see it.
+#[doc(hidden)]
+pub async fn lone_leader(members: &Members, written: &api::GetBackupResponse) -> Option<String> {
+    if members.reached().len() < 3 {
+        return None;
+    }
+    of_members(members, written).await.into_iter().find(|difference| difference.starts_with(LONE_LEADER))
+}
+
 /// Has a member read the backup that the leader has `written`, as it would on becoming the leader.
 /// Returns what is wrong with that.
-pub(super) async fn of_member(mut member: Reached, written: &api::GetBackupResponse) -> Option<String> {
+async fn of_member(mut member: Reached, written: &api::GetBackupResponse) -> Option<String> {
     let request = api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false };
     let why = match call!(member.get_backup(request)) {
         Err(error) if is_without_backup(&error) => "keeps no backup".to_string(),
         Err(error) => format!("cannot read the backup: {}", error.status()?.message()),
         Ok(read) if read.cell == written.cell && read.until_seconds + LAG_SECONDS_MAX < written.until_seconds => {
-            "does not see what the leader writes, so it has another place".to_string()
+            OTHER_PLACE.to_string()
         }
         // Version 0.1.0 does not tell its retention.
         Ok(read) if read.retention_seconds.min(written.retention_seconds) == 0 => return None,
@@ -34,15 +62,15 @@ pub(super) async fn of_member(mut member: Reached, written: &api::GetBackupRespo
         }
         Ok(_) => return None,
     };
-    Some(format!("the member at {} {why}", member.cell.endpoints.join(",")))
+    Some(why)
 }
 
-/// Finds a member that could not read what another one seals. Each has its endpoint and its keys.
+/// Finds a member that could not read what another one seals. Each has its title and its keys.
 pub(super) fn of_keys(members: &[(String, Vec<String>)]) -> Option<String> {
     members.iter().find_map(|(sealer, keys)| {
         let key = keys.first()?;
         let (reader, _) = members.iter().find(|(_, keys)| !keys.is_empty() && !keys.contains(key))?;
-        Some(format!("the member at {sealer} seals with the key {key}, which the member at {reader} lacks"))
+        Some(format!("{sealer} seals with the key {key}, which {reader} lacks"))
     })
 }
 
@@ -88,6 +116,12 @@ pub(super) async fn of_folders(
                 names(&lost)
             );
             add(Finding::note("unserved", what, LIST_CELLS.to_string()));
+        } else if !folder.unreadable.is_empty() {
+            let what = format!(
+                "the folder {name} is of no known cell, and its tenants are not checked: {}",
+                folder.unreadable
+            );
+            add(Finding::note("store", what, LIST_CELLS.to_string()));
         } else if !lost.is_empty() {
             let what = format!(
                 "no cell serves {}, of the folder {name}, which ends at {until}: if that cell runs, add it with \

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use futures::future::{join_all, try_join_all};
-use tenure_admin_api::v1 as api;
+use futures::future::try_join_all;
 use tenure_admin_api::v1::get_cell_response::Member;
 use tenure_admin_api::v1::get_member_report_response::Forwarding;
+use tenure_admin_api::{ENDS_SOON_MS, TENANT_URI_PREFIX, v1 as api};
 use tenure_x509::Certificate;
 use tenure_x509::files::{certificates, certificates_of};
 use tonic::Code;
@@ -14,18 +14,18 @@ use super::backups;
 use super::finding::Finding;
 use super::hold;
 use crate::fleet::cell::{Cell, Reached};
+use crate::fleet::census::Census;
 use crate::fleet::error::CellsError;
-use crate::fleet::features::{CellFeatures, empty_if_unknown};
+use crate::fleet::features::{CellFeatures, cell_status, empty_if_unknown};
 use crate::fleet::hosted::{STOPPED_LABEL, stopped_because};
-use crate::fleet::members::{Members, is_without_backup};
+use crate::fleet::members::{Members, connections, is_without_backup};
 use crate::fleet::placement::{CellPlacement, has_left};
 use crate::fleet::residence::Residence;
 use crate::fleet::retry::call;
 use crate::fleet::space::{filler, limit_near};
 use crate::output::{bytes, moment, shell_word};
 
-/// The same thresholds as those of the alerts.
-const ENDS_SOON_MS: i64 = 30 * 86_400_000;
+/// The same threshold as that of the alerts.
 pub(crate) const NEAR_LIMIT_PERCENT: u64 = 80;
 
 const DIFFERS: &str = "differs";
@@ -41,8 +41,14 @@ pub struct CellReport {
     pub findings: Vec<Finding>,
     /// `None`: they are not known.
     pub(super) tenants: Option<Vec<api::Tenant>>,
-    /// The certificates that it has signed, by the name of their tenant.
-    signed: BTreeMap<String, Vec<Signed>>,
+    pub(super) census: Census,
+    /// What the members that answer say of themselves.
+    pub(super) members: Vec<api::GetMemberResponse>,
+    /// The newest certificates that end soon, of administrators and of clients that are not seen.
+    pub(super) unseen_ends: Vec<String>,
+    pub(super) stable_urls: Vec<String>,
+    /// The newest valid certificate of each served tenant that has no connection.
+    pub(super) unconnected: BTreeMap<String, Signed>,
     pub(super) backup_folder: Option<String>,
     /// How each forwarding record has fared at the member where it fared worst.
     pub(super) forwardings: BTreeMap<String, Forwarding>,
@@ -66,23 +72,6 @@ impl CellReport {
 
 type Signed = api::list_credentials_response::Certificate;
 
-/// Looks at the certificates of each served tenant, with those that its former cells have signed.
-pub(super) fn look_at_certificates(reports: &mut [CellReport]) {
-    let mut of_former = BTreeMap::<(String, i64), Vec<Signed>>::new();
-    for report in reports.iter_mut() {
-        for tenant in report.tenants.iter().flatten().filter(|tenant| !Residence::of(tenant).is_served()) {
-            let signed = report.signed.remove(&tenant.name).unwrap_or_default();
-            of_former.entry((tenant.name.clone(), tenant.created_at_ms)).or_default().extend(signed);
-        }
-    }
-    for report in reports {
-        for tenant in report.served().cloned().collect::<Vec<_>>() {
-            let former = of_former.remove(&(tenant.name.clone(), tenant.created_at_ms));
-            report.look_at_certificates(&tenant, former.unwrap_or_default());
-        }
-    }
-}
-
 impl CellReport {
     /// Returns whether the members have the same data. `None`: they have compared none.
     pub fn members_agree(&self) -> Option<bool> {
@@ -103,7 +92,7 @@ impl CellReport {
         self.problem(kind, what, self.command(command));
     }
 
-    fn command(&self, command: &str) -> String {
+    pub(super) fn command(&self, command: &str) -> String {
         format!("tenurectl {command} --cell {}", shell_word(&self.name))
     }
 
@@ -167,8 +156,8 @@ impl CellReport {
             self.add("unreachable", error.of_one_member(), "cell status");
         }
         let mut accused = Vec::new();
-        for member in &mut members.reached {
-            accused.extend(self.ask_member(member).await?);
+        for (title, mut member) in members.titled() {
+            accused.extend(self.ask_member(&title, &mut member).await?);
         }
         self.look_at_differences(&accused);
         self.ask_backup(&mut members).await;
@@ -177,7 +166,9 @@ impl CellReport {
         if self.status.members.iter().filter_map(|member| member.health.as_ref()).all(|health| health.is_up) {
             self.findings.extend(hold::finding(&members, &self.name, self.status.now_ms).await?);
         }
+        (self.census, self.members) = (Census::of(&members, "").await?, members.described.clone());
         let (tenants, member) = (members.tenants().await?, &mut members.reached[0]);
+        self.stable_urls = empty_if_unknown(call!(member.get_access(api::GetAccessRequest {})))?.client_urls;
         self.placement = CellPlacement::of(tenants.iter().find(|tenant| tenant.name == "default").cloned());
         if self.placement.is_reached_by(&self.status) || self.status.tenants >= self.status.tenants_max {
             let remedy = format!("tenurectl cell capacity {}", shell_word(&self.name));
@@ -206,9 +197,34 @@ impl CellReport {
                 self.look_at(tenant);
                 self.ask_space(member, tenant).await;
             }
-            self.signed.insert(tenant.name.clone(), signed(member, &tenant.name).await?);
+            if Residence::of(tenant).is_served() {
+                self.ask_signed(member, tenant).await?;
+            }
         }
         self.tenants = Some(tenants);
+        Ok(())
+    }
+
+    /// Looks at what the cell has signed, for those holders that its members do not see.
+    async fn ask_signed(&mut self, member: &mut Reached, tenant: &api::Tenant) -> Result<(), CellsError> {
+        let are_unseen =
+            tenant.trusted_ca_pem.is_empty() && (connections(tenant) == 0 || self.census.older_members > 0);
+        // The administrators' certificates are listed with those of `default`.
+        if !are_unseen && tenant.name != "default" {
+            return Ok(());
+        }
+        let mut all = signed(member, &tenant.name).await?;
+        all.retain(|of| !of.is_revoked && (are_unseen || !of.uri.starts_with(TENANT_URI_PREFIX)));
+        let is_usable = |of: &&Signed| of.uri.starts_with(TENANT_URI_PREFIX) && of.not_after_ms > self.status.now_ms;
+        if let Some(newest) = all.iter().rfind(is_usable).filter(|_| connections(tenant) == 0) {
+            self.unconnected.insert(tenant.name.clone(), newest.clone());
+        }
+        all.sort_by_key(|of| of.not_after_ms);
+        for last in BTreeMap::from_iter(all.iter().map(|of| ((&of.uri, &of.user), of))).into_values() {
+            let Signed { user, uri, serial, .. } = last;
+            let ends = self.ends(last.not_after_ms);
+            self.unseen_ends.extend(ends.map(|ends| format!("{serial} of user {user:?} of {uri} {ends}")));
+        }
         Ok(())
     }
 
@@ -229,14 +245,18 @@ impl CellReport {
     }
 
     /// Returns the members that have other data than this one.
-    async fn ask_member(&mut self, member: &mut Reached) -> Result<Vec<Member>, CellsError> {
-        let status = member.cell.status().await?;
+    async fn ask_member(&mut self, title: &str, member: &mut Reached) -> Result<Vec<Member>, CellsError> {
+        let status = cell_status(&mut member.client).await.map_err(|status| member.cell.call_error(status))?;
+        let authorities = certificates_of(&status.ca_pem).unwrap_or_default();
         self.status.compared_at_ms = self.status.compared_at_ms.max(status.compared_at_ms);
         for (file, seconds) in BTreeMap::from_iter(status.certificates_not_after_seconds) {
             let Some(ends) = self.ends(seconds * 1_000) else { continue };
             let ends = if seconds == 0 { "cannot be used" } else { &ends };
-            let what = format!("a certificate in {file} of the member at {} {ends}", member.cell.endpoints.join(","));
-            let step = "renew it with tenurectl cell init --add-members, as in certificates.md";
+            let what = format!("a certificate in {file} of {title} {ends}");
+            let step = match authorities.iter().any(|ca| end_ms(ca) == Some(seconds * 1_000)) {
+                true => "that is a CA, so follow \"Replace the CA\" in certificates.md",
+                false => "renew it with tenurectl cell init --add-members, as in certificates.md",
+            };
             self.add("certificate", format!("{what}: {step}"), "cell status");
         }
         Ok(status.members.into_iter().filter(|other| !other.differing_tenants.is_empty()).collect())
@@ -244,12 +264,12 @@ impl CellReport {
 
     /// Has each member try the forwarding records, and compares their keys.
     async fn ask_for_reports(&mut self, members: &Members) -> Result<(), CellsError> {
-        let ask = |mut member: Reached| async move {
+        let ask = |(title, mut member): (String, Reached)| async move {
             let report = empty_if_unknown(call!(member.get_member_report(api::GetMemberReportRequest::default())))?;
-            Ok::<_, CellsError>((member.cell.endpoints.join(","), report))
+            Ok::<_, CellsError>((title, report))
         };
         let mut keys = Vec::new();
-        for (member, report) in try_join_all(members.reached.iter().cloned().map(ask)).await? {
+        for (member, report) in try_join_all(members.titled().into_iter().map(ask)).await? {
             keys.push((member, report.backup_key_ids));
             if report.are_deletions_refused {
                 let what = "the backup's store refuses deletions, so expired objects stay: see backup-store.md";
@@ -262,14 +282,6 @@ impl CellReport {
             }
         }
         self.add_settings(backups::of_keys(&keys));
-        let (asked, all) = (members.reached.len() + members.unanswered.len(), self.status.members.len());
-        if asked < all {
-            let what = format!(
-                "only {asked} of its {all} members are known, so the others' settings are not checked: add the cell \
-                 again, with an --endpoint for each member"
-            );
-            self.note("member", what, self.command("cell status"));
-        }
         Ok(())
     }
 
@@ -288,8 +300,7 @@ impl CellReport {
                     self.add("backup", format!("the backup is not up to date: {}", state.problem), "backup status");
                     return;
                 }
-                let each = members.reached.iter().map(|member| backups::of_member(member.clone(), &state));
-                self.add_settings(join_all(each).await.into_iter().flatten());
+                self.add_settings(backups::of_members(members, &state).await);
             }
         }
     }
@@ -328,26 +339,6 @@ impl CellReport {
         if let Some(ends) = own.iter().filter_map(|der| end_ms(der)).max().and_then(|end| self.ends(end)) {
             let what = format!("the CA of {name:?} {ends}: give the next one to tenurectl tenant trusted-ca --file");
             self.add("certificate", what, &format!("tenant get {name}"));
-        }
-    }
-
-    /// Looks at the last certificate of each user of a tenant. `all` has those of its former cells.
-    fn look_at_certificates(&mut self, tenant: &api::Tenant, mut all: Vec<Signed>) {
-        all.extend(self.signed.remove(&tenant.name).unwrap_or_default());
-        all.retain(|of| !is_revoked(of, tenant));
-        let tenant = &tenant.name;
-        all.sort_by_key(|of| of.not_after_ms);
-        for last in BTreeMap::from_iter(all.iter().map(|of| ((&of.uri, &of.user), of))).into_values() {
-            let Some(ends) = self.ends(last.not_after_ms) else { continue };
-            let (user, serial) = (&last.user, &last.serial);
-            let what =
-                format!("the certificate {serial} of user {user:?} of {tenant:?} {ends}; revoke it if it is unused");
-            let command = match last.uri.starts_with(tenure_admin_api::TENANT_URI_PREFIX) {
-                true => format!("tenant credentials {tenant}"),
-                false if last.uri == tenure_admin_api::ADMIN_URI => "cell admin-credentials".to_string(),
-                false => "cell admin-credentials --read-only".to_string(),
-            };
-            self.add("certificate", what, &format!("{command} --user {} --out after-{serial}", shell_word(user)));
         }
     }
 }

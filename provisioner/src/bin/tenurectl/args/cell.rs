@@ -22,7 +22,8 @@ pub(crate) enum CellCommands {
     Init(InitArgs),
     /// Adds a running cell to the known cells.
     ///
-    /// The cell must answer at --endpoint. Later commands then find the cell without flags.
+    /// The cell must answer at --endpoint. Later commands then find the cell without flags. One
+    /// member is enough. Give the command again to change the endpoints or files of a known cell.
     Add {
         /// Name for the cell.
         name: String,

@@ -49,7 +49,24 @@ pub(crate) struct CredentialsArgs {
     /// User inside the tenant. Default: the tenant's name, or when renewed the same user as before.
     #[arg(long, default_value = "", hide_default_value = true, hide_short_help = true)]
     pub(crate) user: String,
-    /// Days until the certificate expires, from 1 to 3650.
-    #[arg(long, default_value_t = 365, value_parser = days)]
-    pub(crate) days: u64,
+    /// Days until the certificate expires, from 1 to 3650. Default: 365; with `rotate --all`, as
+    /// many as the old certificate had.
+    #[arg(long, value_parser = days)]
+    pub(crate) days: Option<u64>,
+}
+
+/// The flags that renew the credentials of many tenants.
+#[derive(Args)]
+pub(crate) struct RenewalArgs {
+    /// Renews all credentials below --out that end within 30 days, or lack an address or a CA of
+    /// their cell, and all forwarding records. {tenant} in --namespace and --secret-name stands for
+    /// each tenant's name.
+    #[arg(long, requires = "out", conflicts_with_all = ["name", "user"])]
+    all: bool,
+    /// With --all: prints what is due, but changes nothing.
+    #[arg(long, conflicts_with = "name")]
+    pub(crate) dry_run: bool,
+    /// With --all: also renews the credentials that are current, or have expired unused.
+    #[arg(long, conflicts_with = "name", hide_short_help = true)]
+    pub(crate) force: bool,
 }

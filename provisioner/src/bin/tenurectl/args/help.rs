@@ -12,7 +12,7 @@ pub(super) const COLUMNS_MAX: usize = 100;
 pub(super) const TASKS: &[(&str, &[&str])] = &[
     ("Create and delete tenants", &["tenant create", "tenant list", "tenant get", "tenant labels", "tenant delete"]),
     ("Give clients access", &["tenant credentials", "tenant rotate", "tenant revoke", "tenant trusted-ca"]),
-    ("Find what is wrong", &["check", "top", "report", "cell status"]),
+    ("Find what is wrong", &["check", "top", "report", "cell status", "tenant clients"]),
     ("Look inside a tenant", &["tenant inspect", "tenant usage", "tenant log", "tenant diff", "tenant show"]),
     ("Get data back", &["tenant undo", "tenant restore", "tenant undelete", "cell restore"]),
     ("Migrate, copy and move tenants", &["tenant import", "tenant clone", "tenant move"]),

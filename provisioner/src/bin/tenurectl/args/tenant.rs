@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
-use super::credentials::CredentialsArgs;
+use super::credentials::{CredentialsArgs, RenewalArgs};
 use super::limits::{LimitArgs, show_all_limits};
 use super::past::PastCommands;
 use super::transfer::{ImportArgs, MoveArgs, RestoreArgs, UndeleteArgs};
@@ -208,10 +208,21 @@ pub(crate) enum TenantCommands {
         #[arg(long)]
         force: bool,
     },
-    /// Replaces the credentials in a directory, and can revoke the old ones.
+    /// Lists the connected and the refused clients, with the ends of their certificates.
+    ///
+    /// A row is one host with one certificate. A client stays listed for a day after it has left,
+    /// unless the members restart.
+    Clients {
+        /// Name of the tenant. Default: all tenants.
+        name: Option<String>,
+    },
+    /// Renews the credentials in a directory, or all that need it, and can revoke the old ones.
     Rotate {
         /// Name of the tenant.
-        name: String,
+        #[arg(required_unless_present = "all")]
+        name: Option<String>,
+        #[command(flatten)]
+        all: RenewalArgs,
         #[command(flatten)]
         to: CredentialsArgs,
         /// Revokes the old certificate once the new one is in --out. Not with --format: pods use

@@ -2,29 +2,27 @@
 //! that it has signed.
 
 use std::net::Ipv6Addr;
-use std::sync::Arc;
-use std::time::Duration;
 
+use anyhow::Context as _;
 use futures::future::join_all;
-use rustls::CertificateError;
 use serde_json::json;
 use tenure_admin_api::v1::list_credentials_response::Certificate;
 use tenure_admin_api::{ADMIN_URI, READ_ONLY_ADMIN_URI, v1 as api};
 use tenure_provisioner::cells::Reached;
+use tenure_provisioner::fleet::address::{AddressFailure, failure_at};
+use tenure_provisioner::fleet::census::some_of;
 use tenure_provisioner::fleet::check::is_revoked;
+use tenure_provisioner::fleet::hosted::OBJECT_NAME_LABEL;
+use tenure_provisioner::fleet::lockout::AccessChange;
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::SHUT_OUT;
 use tenure_provisioner::transfer::moves::forwarding::remnants;
-use tenure_x509::Roots;
-use tenure_x509::dial::{Dialer, grpc_config};
-use tenure_x509::files::certificates_of;
+use tenure_units::without_passwords;
 
 use crate::args::AccessArgs;
+use crate::commands::lockout::{self, Lockout};
 use crate::commands::print::print_as;
 use crate::target::Target;
-
-/// Time after which a member's certificate is left unchecked.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Completes an address to a URL. The cell checks it.
 fn url_of(address: &str) -> String {
@@ -35,16 +33,30 @@ fn url_of(address: &str) -> String {
     format!("{scheme}://{host}{port}")
 }
 
-/// Returns whether a client that asks for `address` would refuse the certificate of the member at
-/// `member_url` for its names. `None`: the member is not reached, or has another CA.
-async fn lacks_name(member_url: &str, address: &str, ca_pem: &str) -> Option<bool> {
-    let dialer = |url: &str| Dialer::new(url.strip_prefix("https://")?);
-    let config = Arc::new(grpc_config(Roots::new(certificates_of(ca_pem).ok()?).ok()?, None));
-    let (member, named) = (dialer(member_url)?, dialer(address)?);
-    let handshake = async { named.tls_over(member.plain().await?, config).await };
-    let Err(error) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.ok()? else { return Some(false) };
-    let Some(rustls::Error::InvalidCertificate(why)) = error.get_ref()?.downcast_ref() else { return None };
-    matches!(why, CertificateError::NotValidForNameContext { .. }).then_some(true)
+/// Refuses a stable address that would shut clients out.
+async fn check_address(target: &Target, cell: &mut Reached, urls: &[String]) -> anyhow::Result<()> {
+    let before =
+        cell.client.get_access(api::GetAccessRequest {}).await.map_err(|status| cell.cell.call_error(status))?;
+    let (kept, mut dropped): (Vec<_>, Vec<_>) =
+        before.into_inner().client_urls.into_iter().partition(|url| urls.contains(url));
+    dropped.retain(|url| cell.status.members.iter().all(|member| !member.client_urls.contains(url)));
+    if !dropped.is_empty() {
+        lockout::ask(target, &cell.cell, AccessChange::DropAddress(&dropped)).await?;
+    }
+    for url in urls.iter().filter(|url| !kept.contains(url)) {
+        let Some(AddressFailure::NoMember(why)) = failure_at(url, url, &cell.status.ca_pem).await else { continue };
+        let failure = format!("no member answers at {url} from here ({why})");
+        lockout::ask(target, &cell.cell, AccessChange::DeadAddress).await.with_context(|| failure.clone())?;
+        // The operator hands the address to its tenants' clients at once.
+        let tenants = cell.tenants(api::ListTenantsRequest::default()).await?;
+        let operated = Vec::from_iter(tenants.iter().filter_map(|tenant| tenant.labels.get(OBJECT_NAME_LABEL)));
+        if !operated.is_empty() {
+            let whom = format!("the clients of the Tenants {}", some_of(&operated));
+            return Err(Lockout { whom, advice: AccessChange::DeadAddress.advice() }).context(failure);
+        }
+        eprintln!("tenurectl: warning: {}", output::printable(&without_passwords(&failure)));
+    }
+    Ok(())
 }
 
 /// Warns of members whose certificates lack an address. That is no reason to refuse it, because the
@@ -52,7 +64,7 @@ async fn lacks_name(member_url: &str, address: &str, ca_pem: &str) -> Option<boo
 async fn warn_of_certificates(status: &api::GetCellResponse, address: &str) {
     let lacks = async |member: &api::get_cell_response::Member| {
         let url = member.client_urls.iter().find(|url| url.starts_with("https://"))?;
-        lacks_name(url, address, &status.ca_pem).await?.then(|| member.name.clone())
+        (failure_at(url, address, &status.ca_pem).await? == AddressFailure::NotNamed).then(|| member.name.clone())
     };
     let members: Vec<_> = join_all(status.members.iter().map(lacks)).await.into_iter().flatten().collect();
     if !members.is_empty() {
@@ -65,8 +77,15 @@ async fn warn_of_certificates(status: &api::GetCellResponse, address: &str) {
 }
 
 pub(crate) async fn run(target: &Target, format: Format, args: AccessArgs) -> anyhow::Result<()> {
-    let Reached { cell, mut client, status, .. } = target.only_cell().await?;
-    let client_urls = args.address.iter().map(|address| url_of(address)).collect();
+    let mut reached = target.only_cell().await?;
+    let client_urls = Vec::from_iter(args.address.iter().map(|address| url_of(address)));
+    if args.shared == Some(true) {
+        lockout::ask(target, &reached.cell, AccessChange::Share).await?;
+    }
+    if (args.no_address || !client_urls.is_empty()) && !target.allow_lockout {
+        check_address(target, &mut reached, &client_urls).await?;
+    }
+    let Reached { cell, mut client, status } = reached;
     let request = api::UpdateAccessRequest { is_shared: args.shared, client_urls, reset_client_urls: args.no_address };
     let answer = match request == api::UpdateAccessRequest::default() {
         true => client.get_access(api::GetAccessRequest {}).await,

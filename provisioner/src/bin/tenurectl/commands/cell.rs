@@ -9,8 +9,9 @@ use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::advice;
 use tenure_provisioner::cell_init::{self, Member, Start};
-use tenure_provisioner::cells::{Cell, Reached};
+use tenure_provisioner::cells::{Cell, CellsError, Reached};
 use tenure_provisioner::connect::TlsFiles;
+use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::kubectl::PodEndpoint;
 use tenure_provisioner::output::{self, Format, limit_text};
 use tenure_provisioner::transfer::SHUT_OUT;
@@ -73,10 +74,25 @@ pub(crate) async fn add(target: &Target, name: String) -> anyhow::Result<()> {
         TlsFiles { cacert: absolute(&target.cacert)?, cert: absolute(&target.cert)?, key: absolute(&target.key)? };
     let cell = Cell { name, endpoints: target.endpoint.clone(), tls };
     let (new, mut known) = (cell.reach().await?, target.known_cells()?);
-    // A name that is listed adds nothing: the command is repeated, or refused below.
-    let others = if known.named(&cell.name).is_ok() { &[][..] } else { &known.cells };
-    check_unknown(&new, others).await?;
-    Ok(known.add(cell)?)
+    let old = match known.named(&cell.name) {
+        Ok(old) if *old == cell => return Ok(()),
+        Ok(old) => old,
+        Err(_) => {
+            check_unknown(&new, &known.cells).await?;
+            return Ok(known.add(cell)?);
+        }
+    };
+    let is_same = match old.reach().await {
+        Ok(old) => old.is_same_cell(&new).await,
+        // All members may have moved. Only its CA then tells the cell from another.
+        Err(_) => old.tls.cacert.is_some() && old.tls.cacert == cell.tls.cacert,
+    };
+    if !is_same {
+        bail!(CellsError::Exists(cell.name));
+    }
+    check_unknown(&new, &Vec::from_iter(known.cells.iter().filter(|other| *other != old).cloned())).await?;
+    eprintln!("tenurectl: this replaces cell {:?} at {}", cell.name, old.endpoints.join(","));
+    Ok(known.update(&cell)?)
 }
 
 /// Refuses a cell that is among the others under another name.
@@ -90,6 +106,20 @@ pub(super) async fn check_unknown(new: &Reached, others: &[Cell]) -> anyhow::Res
         }
     }
     Ok(())
+}
+
+/// Writes the endpoints of a known cell's present members into the list of cells, while all are up.
+pub(super) async fn follow_members(target: &Target, cell: &Cell, status: &api::GetCellResponse) {
+    let are_up = status.members.iter().all(|member| member.health.as_ref().is_some_and(|health| health.is_up));
+    if status.members.is_empty() || !are_up || !target.known_cells().is_ok_and(|known| known.cells.contains(cell)) {
+        return;
+    }
+    let Some(endpoints) = Members::present_endpoints(cell).await else { return };
+    let (name, urls) = (&cell.name, endpoints.join(","));
+    match target.known_cells().and_then(|mut known| Ok(known.update(&Cell { endpoints, ..cell.clone() })?)) {
+        Ok(()) => eprintln!("tenurectl: cell {name:?} is now known by the endpoints of its present members: {urls}"),
+        Err(error) => eprintln!("tenurectl: warning: the members of cell {name:?} are now at {urls}: {error}"),
+    }
 }
 
 pub(crate) fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
@@ -139,6 +169,7 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
     let status = cell.status().await?;
     let rows = || status.members.iter().map(output::member_row).collect::<Vec<_>>();
     print_as(format, || output::table(&output::MEMBER_HEAD, &rows()), || cell_status_data(&cell, &status))?;
+    follow_members(target, &cell, &status).await;
     let voters = || status.members.iter().filter(|member| !member.is_learner);
     let working = voters().filter(|member| member.health.as_ref().is_none_or(|health| health.is_up)).count();
     match status.problem.as_str() {

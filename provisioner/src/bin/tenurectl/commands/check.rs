@@ -1,11 +1,13 @@
 //! The command that shows all cells, and what is wrong with them.
 
 use anyhow::ensure;
+use futures::future::join_all;
 use serde_json::{Value, json};
 use tenure_provisioner::fleet::check::{CellReport, check};
 use tenure_provisioner::fleet::placement::hosted;
-use tenure_provisioner::output::{Format, bytes, moment, table};
+use tenure_provisioner::output::{Format, bytes, moment, printable, table};
 
+use crate::commands::cell::follow_members;
 use crate::commands::print::print_as;
 use crate::target::Target;
 
@@ -13,6 +15,7 @@ pub(super) async fn run(target: &Target, format: Format) -> anyhow::Result<()> {
     let chosen = target.chosen()?;
     let reports = check(&chosen, chosen == target.known_cells()?.cells).await;
     print_as(format, || text(&reports), || reports.iter().map(data).collect())?;
+    join_all(chosen.iter().zip(&reports).map(|(cell, report)| follow_members(target, cell, &report.status))).await;
     let problems = reports.iter().flat_map(|report| &report.findings).filter(|finding| finding.is_problem).count();
     ensure!(problems == 0, "{problems} of the findings are problems");
     Ok(())
@@ -56,7 +59,7 @@ fn text(reports: &[CellReport]) -> String {
             let level = if finding.is_problem { "problem" } else { "note" };
             let line = format!("{level} in {}: {}", report.name, finding.what);
             // The texts have names that others have chosen.
-            let [line, remedy] = [&line, &finding.remedy].map(|text| text.replace(char::is_control, " "));
+            let [line, remedy] = [&line, &finding.remedy].map(|text| printable(&text.replace(char::is_control, " ")));
             text += &format!("\n{line}\n  {remedy}\n");
         }
     }

@@ -9,12 +9,16 @@ use tenure_provisioner::advice;
 use tenure_provisioner::cells::{Reached, find};
 use tenure_provisioner::credentials::{self, CA_CERT, Credentials, FLAGS};
 use tenure_provisioner::fleet::Residence;
+use tenure_provisioner::fleet::census::some_of;
+use tenure_provisioner::fleet::hosted::OBJECT_NAME_LABEL;
+use tenure_provisioner::fleet::lockout::{AccessChange, left_behind};
 use tenure_provisioner::fleet::placement::{has_left, is_remnant_of};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::moves::forwarding::remnants;
 use tenure_x509::files::{certificates_of, explain, only_certificates, read_pem};
 
 use crate::args::{AdminCredentialsArgs, CredentialsArgs, moment};
+use crate::commands::lockout;
 use crate::commands::moves::settle_records;
 use crate::commands::print::{print, print_tenant};
 use crate::commands::tenant::only_a_record;
@@ -70,6 +74,14 @@ pub(crate) async fn rotate(
              tenurectl tenant revoke {name} --serial {old}"
         );
     }
+    if revoke_old {
+        let (mut home, _) = target.tenant(name).await?;
+        // Version 0.1.0 has no stable address.
+        let access = home.client.get_access(api::GetAccessRequest {}).await;
+        let stable_urls = &access.map(|access| access.into_inner().client_urls).unwrap_or_default();
+        lockout::ask(target, &home.cell, AccessChange::RevokeRenewed { tenant: name, serial: &old, stable_urls })
+            .await?;
+    }
     if to.user.is_empty() {
         to.user = user.unwrap_or_default();
     }
@@ -106,6 +118,16 @@ pub(crate) async fn rotate(
     };
     revoke(&mut cell, name.to_string(), old.clone()).await.with_context(undone)?;
     eprintln!("tenurectl: certificate {old} is revoked");
+    if !target.allow_lockout {
+        let out = left_behind(&cell.cell, name, &old, &issued.serial).await?;
+        if !out.is_empty() {
+            bail!(
+                "shut out, because it does not read the files in {}: {}. Give it those files, and restart it",
+                dir.display(),
+                some_of(&out)
+            );
+        }
+    }
     Ok(())
 }
 
@@ -116,7 +138,8 @@ async fn signed(target: &Target, name: &str, to: &CredentialsArgs) -> anyhow::Re
         bail!(Mistake("where to? --out DIR, or --format kubernetes".to_string()));
     }
     let earlier = remnants(target.beside(&cell).await, &tenant).await?;
-    let mut issued = credentials::issue(&mut cell, name, &to.user, to.days.saturating_mul(DAY_SECONDS)).await?;
+    let mut issued =
+        credentials::issue(&mut cell, name, &to.user, to.days.unwrap_or(365).saturating_mul(DAY_SECONDS)).await?;
     // A client that still has the addresses of an earlier cell has to trust that cell's servers.
     for (Reached { status, .. }, _) in earlier.iter().filter(|(_, record)| Residence::of(record).is_proxied()) {
         issued.ca_pem.extend(only_certificates(&status.ca_pem).ok().filter(|pem| !issued.ca_pem.contains(pem)));
@@ -224,7 +247,13 @@ pub(crate) async fn revoke_all(
 ) -> anyhow::Result<()> {
     let read = |text| moment::milliseconds(text).map_err(|error| Mistake(format!("--before {text:?}: {error}")));
     let before = before.map(read).transpose()?;
-    let (mut cell, _) = target.tenant(&name).await?;
+    let (mut cell, tenant) = target.tenant(&name).await?;
+    // The operator renews the forwarding records of its tenants.
+    if !tenant.labels.contains_key(OBJECT_NAME_LABEL) && !target.allow_lockout {
+        let proxies = remnants(target.beside(&cell).await, &tenant).await?;
+        let renewed_proxies = &Vec::from_iter(proxies.iter().map(|(proxy, _)| proxy.status.cluster_id));
+        lockout::ask(target, &cell.cell, AccessChange::RevokeAll { tenant: &name, renewed_proxies }).await?;
+    }
     let before_ms = before.unwrap_or(cell.status.now_ms);
     let request = api::RevokeCredentialsRequest { tenant: name.clone(), all: true, before_ms, ..Default::default() };
     match cell.client.revoke_credentials(request).await {
@@ -265,6 +294,10 @@ pub(crate) async fn set_trusted_ca(
     let (mut cell, tenant) = find(fleet.clone(), &name).await?;
     if has_left(&tenant) {
         return Err(only_a_record(&cell.cell, &tenant).into());
+    }
+    let trusted = if ca_pem.is_empty() { &cell.status.ca_pem } else { &ca_pem };
+    if certificates_of(&ca_pem).ok() != certificates_of(&tenant.trusted_ca_pem).ok() {
+        lockout::ask(target, &cell.cell, AccessChange::Trust { tenant: &name, ca_pem: trusted }).await?;
     }
     let request = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
     let answer = cell.client.set_trusted_ca(request.clone()).await.map_err(|status| cell.cell.call_error(status))?;

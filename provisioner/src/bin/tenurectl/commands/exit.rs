@@ -11,6 +11,7 @@ use tenure_provisioner::fleet::placement::PlaceError;
 use tenure_provisioner::past::PastError;
 use tenure_provisioner::transfer::TransferError;
 
+use crate::commands::lockout::Lockout;
 use crate::target::Mistake;
 
 pub(crate) const OTHER: u8 = 1;
@@ -43,7 +44,8 @@ fn kind_of(cause: &(dyn Error + 'static)) -> FailureKind {
         || matches!(cause.downcast_ref(), Some(InitError::Member(_)))
     {
         FailureKind::Invalid
-    } else if matches!(cause.downcast_ref(), Some(InitError::Exists(_)))
+    } else if cause.is::<Lockout>()
+        || matches!(cause.downcast_ref(), Some(InitError::Exists(_)))
         || matches!(cause.downcast_ref(), Some(CredentialsError::Exists(..)))
     {
         FailureKind::Conflict

@@ -4,16 +4,19 @@ mod access;
 mod backup;
 mod cell;
 mod check;
+mod clients;
 mod cluster_version;
 mod credentials;
 mod discover;
 pub(crate) mod exit;
+mod lockout;
 mod moves;
 mod object_names;
 mod past;
 mod placement;
 mod print;
 mod relay;
+mod renewal;
 mod restore;
 mod tenant;
 mod terminal;
@@ -166,7 +169,11 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             TenantCommands::Credentials { name, to, force } => {
                 credentials::issue(target, format, &name, &to, force).await
             }
-            TenantCommands::Rotate { name, to, revoke_old } => {
+            TenantCommands::Clients { name } => clients::list(target, format, name.as_deref()).await,
+            TenantCommands::Rotate { name: None, to, revoke_old, all } => {
+                renewal::rotate_all(target, format, &to, revoke_old, all).await
+            }
+            TenantCommands::Rotate { name: Some(name), to, revoke_old, all: _ } => {
                 credentials::rotate(target, format, &name, to, revoke_old).await
             }
             TenantCommands::Revoke { name, serial: Some(serial), .. } => {

@@ -6,6 +6,7 @@ use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{CellsError, Reached};
+use tenure_provisioner::fleet::lockout::AccessChange;
 use tenure_provisioner::fleet::placement::{has_left, how_to_open};
 use tenure_provisioner::fleet::{CellClient, Residence};
 use tenure_provisioner::output::{self, Format};
@@ -17,6 +18,7 @@ use tenure_provisioner::transfer::preflight::{MoveOptions, check};
 use tenure_provisioner::transfer::retire::{CellNeed, needs};
 
 use crate::args::MoveArgs;
+use crate::commands::lockout;
 use crate::commands::placement::among_others;
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
 use crate::commands::tenant::only_a_record;
@@ -55,6 +57,8 @@ pub(super) async fn run(
         }
         return print_tenant(format, &to.cell, Some(tenant));
     }
+    lockout::ask(target, &from.cell, AccessChange::Move { tenant: name }).await?;
+    lockout::ask_before_adding(target, &to, name).await?;
     if how.dry_run {
         let checked = check(&mut from.into(), &mut to, &tenant, options).await;
         return print_plan(format, &old, &[(tenant, checked.map(|()| to_cell.to_string()))]);
@@ -169,6 +173,16 @@ pub(super) async fn drain(
     let (cells, (mut from, others)) = (target.known_cells()?, among_others(target, name).await?);
     let to = to_cell.map(|to_cell| cells.named(to_cell)).transpose()?;
     let options = MoveOptions { without_backup: how.without_backup };
+    lockout::ask(target, &from.cell, AccessChange::Move { tenant: "" }).await?;
+    for cell in others.iter().filter(|cell| to.is_none_or(|to| to == *cell)) {
+        let Ok(mut reached) = cell.reach().await else { continue };
+        if reached.would_shut_out().await {
+            let plan = drain::plan(&mut from, &others, to, options).await?;
+            if plan.iter().any(|(_, place)| place.as_ref().is_ok_and(|place| *place == cell.name)) {
+                lockout::ask(target, cell, AccessChange::Share).await?;
+            }
+        }
+    }
     if how.dry_run {
         return print_plan(format, name, &drain::plan(&mut from, &others, to, options).await?);
     }

@@ -55,6 +55,7 @@ fn tenants_of(command: &mut Commands) -> Vec<&mut String> {
 fn tenant_of(command: &mut TenantCommands) -> Option<&mut String> {
     match command {
         TenantCommands::Create { .. } | TenantCommands::List { .. } | TenantCommands::Undelete { .. } => None,
+        TenantCommands::Clients { name } | TenantCommands::Rotate { name, .. } => name.as_mut(),
         // Beside a file the word names an object in that file.
         TenantCommands::Past(PastCommands::Inspect(args)) => args.name.as_mut().filter(|_| args.from.is_none()),
         TenantCommands::Past(PastCommands::Diff(args)) => Some(&mut args.name),
@@ -76,7 +77,6 @@ fn tenant_of(command: &mut TenantCommands) -> Option<&mut String> {
         | TenantCommands::Restore { name, .. }
         | TenantCommands::Resume { name }
         | TenantCommands::Revoke { name, .. }
-        | TenantCommands::Rotate { name, .. }
         | TenantCommands::Suspend { name }
         | TenantCommands::TrustedCa { name, .. }
         | TenantCommands::Unprotect { name }

@@ -225,6 +225,7 @@ pub(super) async fn clone(
         bail!(TransferError::NameInUse { cell: cell.cell.name, tenant: new.name });
     }
     let (cell, from) = target.tenant(from).await?;
+    super::lockout::ask_before_adding(target, &cell, &new.name).await?;
     let tenant = clone_tenant(&mut cell.clone().into(), &from, at_revision, new, &Terminal::default()).await?;
     print_tenant(format, &cell.cell, Some(tenant))
 }

@@ -62,6 +62,7 @@ pub(super) async fn home_of_new(target: &Target, name: &str) -> anyhow::Result<R
         Some(wanted) if target.endpoint.is_empty() => home_in(target, wanted, name).await,
         Some(_) | None => home_in_any(target, name).await,
     }?;
+    super::lockout::ask_before_adding(target, &home, name).await?;
     warn_of_sharing(&mut home, name, &Terminal::default()).await;
     Ok(home)
 }

@@ -1,7 +1,7 @@
 //! `tenurectl top` shows what each tenant does now. It subtracts the counters that members report
 //! at two times.
 //!
-//! Each member counts what it serves itself. So every endpoint is asked, and the results are added
+//! Each member counts what it serves itself. So every member is asked, and the results are added
 //! up. A member that does not answer is left out until it does. Two endpoints of one member count
 //! once.
 

@@ -27,6 +27,10 @@ pub(super) async fn undelete(target: &Target, format: Format, name: &str, args: 
     let wish =
         UndeleteWish { uid: args.uid, folder: args.backup_cell.as_deref().map(store::folder_name).map(String::from) };
     let or_cell = target.only_chosen().ok().map(|cell| cell.name);
+    // A cell that has had the tenant is shared already.
+    if let Some(cell) = or_cell.as_deref().and_then(|name| witnesses.cell(name)) {
+        super::lockout::ask_before_adding(target, cell, name).await?;
+    }
     let back = undelete_as(&witnesses, or_cell.as_deref(), name, &wish, &Terminal::default()).await;
     let (cell, tenant) = back.with_context(|| format!("undelete {name:?}"))?;
     let api::Lineage { uid, restored_seconds, .. } = tenant.lineage.clone().unwrap_or_default();

@@ -8,6 +8,7 @@ use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::life::{
     CellPlan, CellWish, Evidence, KnownState, LifeError, RestoreStep, TenantLife, Witnesses, is_recent,
 };
+use tenure_provisioner::fleet::lockout::AccessChange;
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
 use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::cell::{Rebuild, Rebuilt, carry_out, plan};
@@ -16,6 +17,7 @@ use tonic::transport::Uri;
 
 use super::{store, time};
 use crate::args::{CellRestoreArgs, StoreArgs};
+use crate::commands::lockout;
 use crate::commands::print::{print_as, print_candidates, warn_of_quota};
 use crate::commands::terminal::Terminal;
 use crate::target::Target;
@@ -104,6 +106,9 @@ fn fingerprint(pem: &str) -> String {
 /// Restores a cell that is gone.
 pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreArgs) -> anyhow::Result<()> {
     let cell = CellClient::from(target.only_cell().await?);
+    if cell.status.tenants == 1 {
+        lockout::ask(target, &cell.cell, AccessChange::Share).await?;
+    }
     let name = cell.cell.name.clone();
     let place = store::open(&args.backup.store)?.context("say where the backup is: --backup URL")?;
     let others = target.beside(&cell).await.into_iter().map(CellClient::from);

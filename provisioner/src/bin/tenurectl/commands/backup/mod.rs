@@ -183,7 +183,10 @@ async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
     if let Some(warning) = short_retention(state.retention_seconds).filter(|_| state.retention_seconds > 0) {
         eprintln!("tenurectl: warning: cell {cell:?}: {warning}");
     }
-    let problem = state.problem.clone();
+    let problem = match state.problem.as_str() {
+        "" => tenure_provisioner::fleet::check::lone_leader(&members, &state).await.unwrap_or_default(),
+        problem => problem.to_string(),
+    };
     let (behind, uncopied) = (format!("{} s", state.behind_seconds), state.uncopied_tenants.to_string());
     let row = vec![cell.clone(), state.cell.clone(), time(state.until_seconds), behind, uncopied, problem.clone()];
     let data = json!({

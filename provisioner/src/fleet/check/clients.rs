@@ -1,0 +1,151 @@
+//! Whether a cell's clients get in, by what its members have seen of them.
+//!
+//! Hundreds of tenants meet the same trouble on the same day, so one finding has all its clients.
+
+use std::collections::BTreeMap;
+
+use tenure_admin_api::v1::GetMemberResponse;
+use tenure_admin_api::v1::known_client::Risk;
+
+use super::finding::Finding;
+use super::report::CellReport;
+use crate::fleet::census::{SeenClient, some_of};
+use crate::fleet::life::{Evidence, has_ca_of};
+use crate::fleet::members::is_crowded;
+
+/// Only the administrator knows where the credentials are, so this is no remedy.
+pub(super) const RENEW: &str = "Renew the credentials with tenurectl tenant rotate --all --out DIR";
+
+pub(super) const LIST: &str = "tenant clients";
+
+pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Finding> {
+    let mut all = of_risks(cell);
+    all.extend(
+        [
+            of_absent(cell),
+            of_unseen(cell),
+            of_outlived(cell),
+            of_distrust(cell),
+            of_lost_ca(cell, evidence),
+            of_older_members(cell),
+        ]
+        .into_iter()
+        .flatten(),
+    );
+    all.extend(cell.members.iter().filter_map(|member| of_connections(cell, member)));
+    all
+}
+
+fn with_risk(client: &SeenClient) -> String {
+    format!("{client} {}", client.risk())
+}
+
+fn of_risks(cell: &CellReport) -> Vec<Finding> {
+    let mut at_risk = Vec::from_iter(cell.census.clients.iter().filter(|client| client.is_at_risk()));
+    at_risk.sort_by_key(|client| client.seen.not_after_ms);
+    let mut by_risk = BTreeMap::<Risk, Vec<String>>::new();
+    for client in at_risk {
+        by_risk.entry(client.seen.risk()).or_default().push(with_risk(client));
+    }
+    let finding = |(risk, clients): (Risk, Vec<String>)| {
+        let (kind, step) = match risk {
+            Risk::Refused => (
+                "refused",
+                "See \"A client is refused\" in certificates.md. A refusal counts for five minutes, unless the client is \
+                 back or its certificate is revoked"
+                    .to_string(),
+            ),
+            Risk::LacksNextCa => ("certificate", format!("{RENEW} --force, and restart the clients, before that CA signs")),
+            Risk::None | Risk::OldCa | Risk::UntriedCa | Risk::EndsSoon | Risk::CannotReconnect => (
+                "certificate",
+                format!(
+                    "{RENEW}. A connection keeps its certificate, so once a client has the new files, restart it or \
+                     revoke the old certificate"
+                ),
+            ),
+        };
+        Finding::problem(kind, format!("{}. {step}", some_of(&clients)), cell.command(LIST))
+    };
+    by_risk.into_iter().rev().map(finding).collect()
+}
+
+/// Notes the clients that connect now and then, and have not come with a later certificate.
+fn of_absent(cell: &CellReport) -> Option<Finding> {
+    let is_last = |client: &&SeenClient| {
+        let mut of_user = cell.census.clients_of(&client.tenant).iter().filter(|of| of.seen.user == client.seen.user);
+        of_user.all(|other| other.seen.not_after_ms <= client.seen.not_after_ms)
+    };
+    let absent = cell.census.clients.iter().filter(|of| !of.is_connected() && of.seen.risk() == Risk::EndsSoon);
+    let absent = Vec::from_iter(absent.filter(is_last).map(with_risk));
+    let what = format!("not connected now, but seen within a day: {}. {RENEW}", some_of(&absent));
+    (!absent.is_empty()).then(|| Finding::note("certificate", what, cell.command(LIST)))
+}
+
+/// Nobody may use these certificates, so they are a problem only where members cannot tell.
+fn of_unseen(cell: &CellReport) -> Option<Finding> {
+    let what = format!(
+        "the certificate {}. {RENEW} or tenurectl cell admin-credentials, or revoke what is unused",
+        some_of(&cell.unseen_ends)
+    );
+    let (is_problem, remedy) = (cell.census.older_members > 0, cell.command("cell certificates"));
+    (!cell.unseen_ends.is_empty()).then_some(Finding { kind: "certificate", is_problem, what, remedy })
+}
+
+/// Notes the connections that have outlived a certificate which a program should have renewed.
+fn of_outlived(cell: &CellReport) -> Option<Finding> {
+    let connected = cell.served().flat_map(|of| cell.census.clients_of(&of.name)).filter(|of| of.is_connected());
+    let has_ended = |client: &&SeenClient| (1..cell.status.now_ms).contains(&client.seen.not_after_ms);
+    let outlived = Vec::from_iter(connected.filter(has_ended).filter(|client| !client.is_at_risk()));
+    let what = format!(
+        "connections have outlived their short-lived certificates: {}. See that these clients have renewed files \
+         before you restart the members",
+        some_of(&outlived)
+    );
+    (!outlived.is_empty()).then(|| Finding::note("certificate", what, cell.command(LIST)))
+}
+
+/// These hosts may be strangers.
+fn of_distrust(cell: &CellReport) -> Option<Finding> {
+    let hosts = Vec::from_iter(&cell.census.distrusting_hosts);
+    let what = format!(
+        "clients at these hosts have refused a member's certificate within five minutes: {}. If they are yours, their \
+         ca.crt lacks the cell's CA, or the certificate lacks the host that they call",
+        some_of(&hosts)
+    );
+    (!hosts.is_empty()).then(|| Finding::note("refused", what, cell.command(LIST)))
+}
+
+/// A client that distrusts a member never shows its own certificate. So after a restore with
+/// another CA, the members cannot tell whose clients stay away.
+fn of_lost_ca(cell: &CellReport, evidence: &Evidence) -> Option<Finding> {
+    let (said, own) = (evidence.cell(&cell.name)?, evidence.folder(cell.backup_folder.as_ref()?)?);
+    let former = own.former_folders.iter().filter_map(|name| evidence.folder(name));
+    let lost_seconds = former.filter(|of| has_ca_of(said, of) == Some(false)).map(|of| of.until_seconds).max()?;
+    let is_away = |tenant: &str| cell.census.clients_of(tenant).iter().all(|client| client.seen.admitted_at_ms == 0);
+    let lost =
+        cell.unconnected.iter().filter(|(name, newest)| newest.not_before_ms / 1_000 <= lost_seconds && is_away(name));
+    let lost = Vec::from_iter(lost.map(|(name, _)| format!("{name:?}")));
+    let what = format!(
+        "no client gets in, because all credentials are of a CA that the cell has lost: {}. {RENEW}, and restart the clients",
+        some_of(&lost)
+    );
+    (!lost.is_empty()).then(|| Finding::problem("certificate", what, cell.command("cell certificates")))
+}
+
+fn of_older_members(cell: &CellReport) -> Option<Finding> {
+    let count = cell.census.older_members;
+    let what = format!(
+        "{count} of its members run version 0.3.0 or older. Their clients are not known, and their settings are \
+         checked only if the cell was added with their endpoints"
+    );
+    (count > 0).then(|| Finding::note("member", what, cell.command("cell status")))
+}
+
+fn of_connections(cell: &CellReport, member: &GetMemberResponse) -> Option<Finding> {
+    let GetMemberResponse { name, connections, connections_max, connections_bound, .. } = member;
+    let what = format!(
+        "member {name:?} has {connections} of at most {connections_max} connections. At that limit new clients wait, \
+         because {connections_bound}, or move tenants to another cell"
+    );
+    is_crowded(member).then(|| Finding::problem("connections", what, cell.command(LIST)))
+}

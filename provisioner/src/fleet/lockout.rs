@@ -1,0 +1,168 @@
+//! Internal. The one question before a change: whom does this shut out?
+//!
+//! Only side effects count. A client whose certificate an administrator revokes by its serial
+//! number is shut out on purpose.
+
+use std::net::{IpAddr, UdpSocket};
+use std::time::Duration;
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use tenure_admin_api::v1::known_client::{Risk, Way};
+use tenure_x509::files::certificates_of;
+use tenure_x509::{Purpose, Roots};
+
+use super::cell::Cell;
+use super::census::{Census, SeenClient};
+use super::error::CellsError;
+use super::members::Members;
+
+/// A client that has not come back after so many looks is taken for one that has ended.
+const RETURN_LOOKS: u32 = 10;
+const RETURN_PAUSE: Duration = Duration::from_millis(200);
+
+/// A change in one cell.
+#[derive(Clone, Copy, Debug)]
+pub enum AccessChange<'a> {
+    /// The cell becomes a shared one.
+    Share,
+    /// The cell gives up these URLs of its stable address.
+    DropAddress(&'a [String]),
+    /// The cell gets an address at which it does not answer, and which all credentials will name.
+    DeadAddress,
+    /// The tenant trusts only the CAs in this PEM text.
+    Trust { tenant: &'a str, ca_pem: &'a str },
+    /// A certificate is revoked whose successor is only in a directory of this machine.
+    RevokeRenewed { tenant: &'a str, serial: &'a str, stable_urls: &'a [String] },
+    /// All certificates are revoked, and only the cells with these ids get new ones for proxying.
+    RevokeAll { tenant: &'a str, renewed_proxies: &'a [u64] },
+    /// The tenant moves, which closes its connections. An empty name stands for all that can move.
+    Move { tenant: &'a str },
+}
+
+/// Returns the connected clients that would not get in after a change, and the number of members
+/// that cannot tell.
+pub async fn shut_out_by(cell: &Cell, change: AccessChange<'_>) -> Result<(Vec<SeenClient>, usize), CellsError> {
+    let members = Members::of(cell).await?;
+    let Census { mut clients, older_members, .. } = Census::of(&members, change.tenant()).await?;
+    clients.retain(|client| client.is_connected() && change.shuts_out(client));
+    Ok((clients, older_members + members.unanswered.len()))
+}
+
+/// Watches the clients of a certificate that was revoked for its `successor`. Returns those that
+/// come back with the revoked one, because they read other files.
+pub async fn left_behind(
+    cell: &Cell,
+    tenant: &str,
+    revoked: &str,
+    successor: &str,
+) -> Result<Vec<SeenClient>, CellsError> {
+    let members = Members::of(cell).await?;
+    for _ in 0..RETURN_LOOKS {
+        let clients = Census::of(&members, tenant).await?.clients;
+        let old = || clients.iter().filter(|client| client.seen.serial == revoked);
+        let refused = Vec::from_iter(old().filter(|client| client.seen.refusal_cause == "revoked").cloned());
+        let is_back =
+            |old: &SeenClient| clients.iter().any(|of| of.seen.serial == successor && of.seen.host == old.seen.host);
+        if !refused.is_empty() || old().all(is_back) {
+            return Ok(refused);
+        }
+        tokio::time::sleep(RETURN_PAUSE).await;
+    }
+    Ok(Vec::new())
+}
+
+impl AccessChange<'_> {
+    fn tenant(&self) -> &str {
+        match self {
+            Self::Share | Self::DropAddress(_) | Self::DeadAddress => "",
+            Self::Trust { tenant, .. }
+            | Self::RevokeRenewed { tenant, .. }
+            | Self::RevokeAll { tenant, .. }
+            | Self::Move { tenant } => tenant,
+        }
+    }
+
+    fn shuts_out(self, client: &SeenClient) -> bool {
+        let seen = &client.seen;
+        match self {
+            Self::Share => seen.way() == Way::Nameless,
+            Self::DropAddress(urls) => client.has_called(urls),
+            Self::DeadAddress => seen.way() == Way::Direct,
+            Self::Trust { ca_pem, .. } => !is_signed(&seen.chain, ca_pem),
+            // A balancer hides where its clients are.
+            Self::RevokeRenewed { serial, stable_urls, .. } => {
+                seen.serial == serial && (!is_this_machine(&seen.host) || client.has_called(stable_urls))
+            }
+            Self::RevokeAll { renewed_proxies, .. } => {
+                // A proxy of an older release does not say which cell it is.
+                let is_its_proxy = |id: &u64| seen.proxy_cluster_id == 0 || *id == seen.proxy_cluster_id;
+                seen.way() == Way::Proxied && !renewed_proxies.iter().any(is_its_proxy)
+            }
+            Self::Move { .. } => {
+                let is_invalid = seen.risk() >= Risk::CannotReconnect && seen.refusal_cause != "too_many_connections";
+                is_invalid && client.tenant != "default"
+            }
+        }
+    }
+
+    /// Returns why the change shuts clients out, and what to do first.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::Share => {
+                "The cell would become a shared one, which refuses certificates that name no tenant. First give such \
+                 clients a listener of their own, with --tenant-listen default=URL in place of --listen-client-urls \
+                 URL, or use another cell"
+            }
+            Self::DropAddress(_) => {
+                "They use the address that the cell would give up. Set both addresses, renew the credentials, and \
+                 restart the clients first"
+            }
+            Self::DeadAddress => "Their next credentials would name that address. Make it lead to the members first",
+            Self::Trust { .. } => {
+                "The new CAs do not accept their certificates. To go from one CA of the tenant's own to the next, put \
+                 both into --file until the clients have new certificates. The cell's CA cannot count beside those, so \
+                 for that step say --allow-lockout, and give the clients their new files at once"
+            }
+            Self::RevokeRenewed { .. } => {
+                "They run on other machines, which do not have the new files yet. Leave --revoke-old out, copy the \
+                 files, and then run tenurectl tenant revoke --serial"
+            }
+            Self::RevokeAll { .. } => {
+                "They come through a cell that is not known or not reached, and whose certificate is revoked too, so \
+                 new credentials would not help them. Add that cell with tenurectl cell add first"
+            }
+            Self::Move { .. } => {
+                "A move closes their connections, and they cannot connect again: tenurectl tenant clients says why. \
+                 Renew their credentials, and restart them, first"
+            }
+        }
+    }
+}
+
+fn is_signed(chain: &[Vec<u8>], ca_pem: &str) -> bool {
+    let chain = Vec::from_iter(chain.iter().map(|der| CertificateDer::from(der.as_slice())));
+    let Some((leaf, between)) = chain.split_first() else { return false };
+    let roots = Roots::new(certificates_of(ca_pem).unwrap_or_default());
+    roots.and_then(|roots| roots.verify(leaf, between, Purpose::Client, UnixTime::now())).is_ok()
+}
+
+/// A socket can only be bound to an address of this machine. Nothing is sent.
+fn is_this_machine(host: &str) -> bool {
+    host.parse::<IpAddr>().is_ok_and(|address| UdpSocket::bind((address, 0)).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_admin_api::v1::KnownClient;
+
+    use super::*;
+
+    #[test]
+    fn a_renewal_reaches_only_the_clients_of_this_machine() {
+        for (serial, host, is_out) in [("0a", "127.0.0.1", false), ("0a", "", true), ("0b", "", false)] {
+            let seen = KnownClient { serial: serial.into(), host: host.into(), ..KnownClient::default() };
+            let change = AccessChange::RevokeRenewed { tenant: "acme", serial: "0a", stable_urls: &[] };
+            assert_eq!(change.shuts_out(&SeenClient { seen, ..SeenClient::default() }), is_out, "{serial} {host}");
+        }
+    }
+}
