@@ -25,6 +25,7 @@ use crate::unserved::Unserved;
 
 const FINALIZER: &str = "tenure.dev/cleanup";
 
+pub(crate) const CLIENTS_AT_RISK: &str = "ClientsAtRisk";
 pub(crate) const READY: &str = "Ready";
 
 /// Kubernetes refuses an event with a longer message.

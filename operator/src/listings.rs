@@ -12,6 +12,7 @@ use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::placement::has_left;
 
 use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL, STAND_IN_LABEL, TenantObject};
+use crate::problem::Problem;
 
 struct CellListing {
     made: Instant,
@@ -19,6 +20,8 @@ struct CellListing {
     tenants: BTreeSet<[String; 3]>,
     /// The names of those that are forwarding records.
     left: BTreeSet<String>,
+    /// Why the clients of some tenants do not get in, by the tenant's name.
+    client_problems: HashMap<String, Problem>,
 }
 
 #[derive(Default)]
@@ -41,7 +44,19 @@ impl Listings {
         };
         let left = tenants.iter().filter(|tenant| has_left(tenant)).map(|tenant| tenant.name.clone()).collect();
         let tenants = tenants.iter().filter(|tenant| is_hosted(tenant)).map(entry).collect();
-        self.0.lock().insert(cell.to_string(), CellListing { made: Instant::now(), tenants, left });
+        let mut all = self.0.lock();
+        let client_problems = all.remove(cell).map(|before| before.client_problems).unwrap_or_default();
+        all.insert(cell.to_string(), CellListing { made: Instant::now(), tenants, left, client_problems });
+    }
+
+    pub(crate) fn set_client_problems(&self, cell: &str, problems: HashMap<String, Problem>) {
+        if let Some(listing) = self.0.lock().get_mut(cell) {
+            listing.client_problems = problems;
+        }
+    }
+
+    pub(crate) fn client_problem(&self, cell: &str, tenant: &str) -> Option<Problem> {
+        self.0.lock().get(cell)?.client_problems.get(tenant).cloned()
     }
 
     /// Adds a tenant that has come since the listing was made.

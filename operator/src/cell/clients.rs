@@ -10,6 +10,7 @@ use kube::api::{ApiResource, ListParams};
 use kube::core::Object;
 use kube::{Api, ResourceExt as _};
 use serde_json::Value;
+use tenure_provisioner::connect::is_relayed;
 use tenure_provisioner::fleet::members::Members;
 use tenure_x509::dial::Dialer;
 use tenure_x509::files::{certificates_of, only_certificates};
@@ -21,7 +22,7 @@ use super::scope::ManagedScope;
 use crate::api::cell::{CellObjectStatus, ClientSettings};
 use crate::api::schema::short_hash;
 use crate::api::tenant::{TenantObject, TenantObjectStatus};
-use crate::context::{READY, now_seconds, time_of};
+use crate::context::{CLIENTS_AT_RISK, READY, now_seconds, time_of};
 use crate::link::{CellLink, ONCE};
 use crate::planes;
 use crate::problem::Problem;
@@ -55,6 +56,7 @@ pub(super) async fn publish(
             return false;
         }
         if let Some(server) = server
+            && !member.cell.endpoints.iter().any(|endpoint| is_relayed(endpoint))
             && shows(link, &member.cell.endpoints, server).await != Some(true)
         {
             return false;
@@ -105,7 +107,7 @@ pub(super) async fn awaited(
             own.trusted.iter().flatten().find(|of| of.cell == name && of.ca_hash == hash && is_forwarded)
         else {
             // One with a problem may never get them, so a person has to decide.
-            if !is_confirmed && own.conditions.iter().all(|of| of.type_ == READY) {
+            if !is_confirmed && own.conditions.iter().all(|of| [READY, CLIENTS_AT_RISK].contains(&&*of.type_)) {
                 return Ok(Some(format!("{title} is getting the CAs")));
             }
             lagging.push(format!("{title} lacks them, as its conditions tell"));

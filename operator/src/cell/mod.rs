@@ -14,6 +14,7 @@
 //! The volume of a damaged member outlives its claim too, until a person deletes it.
 
 mod authority;
+mod census;
 mod certificates;
 mod clients;
 mod founding;

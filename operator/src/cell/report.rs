@@ -126,6 +126,10 @@ pub(super) async fn inspect(
     let tenants = members.tenants().await?;
     if is_due {
         operator.listings.replace(&link.name, &tenants);
+        match super::census::client_problems(&members).await {
+            Ok(problems) => operator.listings.set_client_problems(&link.name, problems),
+            Err(Problem { message, .. }) => tracing::warn!(cell = link.name, message, "list the clients"),
+        }
         report_agreement(operator, object, status, &members).await;
         report_backup(operator, object, status, &mut members).await;
         status.kept = Some(KeptTenants::of(kept::review(operator, &link.name, &tenants).await?));

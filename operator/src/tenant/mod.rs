@@ -15,6 +15,7 @@
 //! A tenant that has vanished is not created again: its control plane would take an empty store
 //! for the truth.
 
+mod clients;
 mod credentials;
 mod data_store;
 mod forms;

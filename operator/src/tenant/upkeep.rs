@@ -8,7 +8,7 @@ use tenure_provisioner::fleet::space::{filler, is_full, is_mostly_history};
 use super::credentials::{self, CellReach};
 use super::steps::TenantScope;
 use super::survey::TenantSurvey;
-use super::{kamaji, settings, suspension};
+use super::{clients, kamaji, settings, suspension};
 use crate::api::schema::short_hash;
 use crate::api::tenant::{TenantObjectStatus, TrustedCell};
 use crate::context::{now_seconds, time_of};
@@ -24,6 +24,7 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     let (mut tenant, reach) = (tenant.unwrap_or_default(), CellReach::of(scope, &link).await);
     let api::Usage { alarms, .. } = tenant.usage.clone().unwrap_or_default();
     scope.report_usage(&tenant);
+    clients::report(scope, &link.name, &tenant.name).await;
     suspension::label_inherited(&scope.object, &mut link, &mut tenant).await?;
     let suspender = suspension::suspender(scope.operator, &scope.object, &tenant).await?;
     scope.status.suspended_by = Some(suspender);

@@ -1,0 +1,30 @@
+//! What a cell's members have seen of their clients, as a problem for each tenant that has one.
+
+use std::collections::HashMap;
+
+use tenure_admin_api::v1::known_client::Risk;
+use tenure_provisioner::fleet::census::{Census, some_of};
+use tenure_provisioner::fleet::members::Members;
+
+use crate::problem::Problem;
+use crate::reason::Reason;
+
+pub(super) async fn client_problems(members: &Members) -> Result<HashMap<String, Problem>, Problem> {
+    let census = Census::of(members, "").await?;
+    let crowded = members.crowded().next().map(|member| {
+        let message =
+            format!("member {} has nearly all the connections that it can take: run tenurectl check", member.name);
+        Problem::new(Reason::ConnectionsUsedUp, message)
+    });
+    let of_tenant = |name: &String| Some((name.clone(), of_clients(&census, name).or_else(|| crowded.clone())?));
+    Ok(census.tenants.keys().filter_map(of_tenant).collect())
+}
+
+fn of_clients(census: &Census, tenant: &str) -> Option<Problem> {
+    let at_risk = || census.clients_of(tenant).iter().filter(|client| client.is_at_risk());
+    let is_refused = at_risk().map(|client| client.seen.risk()).max()? == Risk::Refused;
+    let clients = Vec::from_iter(at_risk().map(|client| format!("{client} {}", client.risk())));
+    let message =
+        format!("{}. If a client has an old certificate, restart it with the present Secret", some_of(&clients));
+    Some(Problem::new(if is_refused { Reason::ClientsRefused } else { Reason::CertificateEnds }, message))
+}
