@@ -12,9 +12,10 @@
 //! events, but timing is not repeated. `TENURE_SIM_FIRST` and `TENURE_SIM_SEEDS` choose the seeds.
 //!
 //! `travel.rs` has moves, drains and undelete, on three cells. `region.rs` then loses several.
+//! `year.rs` has cells of several members, and judges `check` by whether their clients get in.
 //!
-//! Left out: cells of several members, and the loss of a cell during a move. Wrong clocks, packs
-//! and expiry need a virtual clock, which the simulation in `libs/archive` has.
+//! Left out: the loss of a cell during a move. Wrong clocks, packs and the backup's expiry need a
+//! virtual clock, which the simulation in `libs/archive` has.
 
 mod actions;
 mod bug;
@@ -25,6 +26,7 @@ mod seed;
 mod transfers;
 mod travel;
 mod world;
+mod year;
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -52,6 +54,14 @@ fn no_seed_breaks_a_promise() {
 #[test]
 fn no_seed_of_a_fleet_breaks_a_promise() {
     all_seeds(|seeds| travel::run(seeds, None));
+}
+
+/// A year changes whole cells, so only the first seed of each world has one.
+#[test]
+fn no_seed_of_a_year_shuts_a_client_out() {
+    all_seeds(|seeds| {
+        Vec::from_iter(year::run(seeds.start).err().map(|error| format!("seed {}: {error:#}", seeds.start)))
+    });
 }
 
 fn all_seeds(run: impl Fn(Range<u64>) -> Vec<String> + Sync) {

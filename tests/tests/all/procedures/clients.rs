@@ -1,0 +1,201 @@
+//! What `tenurectl` says of real clients, and which changes it refuses for their sake.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tenure_etcd_shim::proto::etcdserverpb::PutResponse;
+use tenure_etcd_shim::wire::RangeResponse;
+use tenure_tests::client::Connection;
+use tenure_tests::cluster::free_address;
+use tenure_tests::requests;
+use tenure_tests::server::Server;
+use tenure_x509::dial::{Dialer, read_own, read_roots};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::site::{Plane, Site};
+
+impl Site {
+    fn await_problem(&self, text: &str) {
+        self.wait(text, || self.problems().iter().any(|problem| problem["what"].as_str().unwrap().contains(text)));
+    }
+
+    /// Checks that a command refuses for the sake of acme's client.
+    fn spares(&self, line: &str) {
+        let output = self.run(&format!("{line} --detailed-exit-codes"));
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            said.contains(r#"user "acme" of "acme" at 127.0.0.1"#) && said.contains("--allow-lockout"),
+            "{line}: {said}"
+        );
+        assert_eq!(output.status.code(), Some(6));
+    }
+
+    /// Sends a request of HTTP to the client's first address, and returns the body of the response.
+    fn http(&self, Plane { address, .. }: &Plane, request: &str) -> String {
+        let [ca, cert, key] = [&address.tls.cacert, &address.tls.cert, &address.tls.key].map(|of| of.as_ref().unwrap());
+        let config = tenure_x509::client_config(read_roots(ca).unwrap(), Some(read_own(cert, key).unwrap()));
+        let (host, mut response) = (address.endpoints[0].strip_prefix("https://").unwrap(), String::new());
+        self.runtime.block_on(async {
+            let mut stream = Dialer::new(host).unwrap().tls(Arc::new(config)).await.unwrap();
+            let request = format!("{request} HTTP/1.0\r\nHost: {host}\r\nContent-Length: 2\r\n\r\n{{}}");
+            stream.write_all(request.as_bytes()).await.unwrap();
+            stream.read_to_string(&mut response).await.unwrap();
+        });
+        response.split_once("\r\n\r\n").unwrap().1.to_string()
+    }
+
+    fn assert_member_list_fits(&self, plane: &Plane) {
+        let list: Value = serde_json::from_str(&self.http(plane, "POST /v3/cluster/member/list")).unwrap();
+        assert_eq!(list["members"][0]["clientURLs"], json!(plane.address.endpoints));
+    }
+
+    /// Renews all credentials, and returns the result for each directory.
+    fn rotate_all(&self) -> Vec<Value> {
+        let rows = self.data("tenant rotate --all --out credentials --days 365");
+        rows.as_array().unwrap().iter().map(|row| row["result"].clone()).collect()
+    }
+}
+
+#[test]
+fn the_socket_of_any_member_answers_for_the_cell() {
+    let mut site = Site::new(&[3]);
+    let _plane = site.host("acme", "west");
+    let sockets =
+        ["m1", "m2", "m3"].map(|name| format!("--endpoint unix:{}/admin.sock", site.cells[0].path(name).display()));
+    for socket in &sockets {
+        site.wait("check has no finding", || site.data(&format!("check {socket}"))[0]["findings"] == json!([]));
+        site.must(&format!("backup status {socket}"));
+        assert_eq!(
+            site.data(&format!("tenant clients acme {socket}"))[0]["clients"][0]["members"],
+            json!(["m1", "m2", "m3"])
+        );
+        let top = site.data(&format!("top --once --interval 0.05 {socket}"));
+        assert_eq!(top.as_array().unwrap().iter().filter_map(|row| row["connections"].as_u64()).sum::<u64>(), 3);
+    }
+    assert_eq!(site.data("cell list")[0]["endpoints"].as_array().unwrap().len(), 3, "check has followed the members");
+    site.must(&format!("cell add west {}", Site::flags_of(&site.cells[0])));
+    site.cells[0].all[2].stop();
+    site.await_problem(r#"no answer from member "m3""#);
+}
+
+#[test]
+fn only_a_tenants_own_clients_count_as_refused() {
+    let site = Site::new(&[1]);
+    let (operator, revoked) = (site.host("default", "west"), site.host("globex", "west"));
+    site.must("tenant revoke globex --all");
+    assert!(!site.gets_in(&revoked));
+    site.host("acme", "west");
+    site.intrude("acme");
+    site.wait("the stranger is counted", || site.data("tenant clients")[0]["refusals"]["stranger"].as_u64() > Some(0));
+    assert!(!site.http(&operator, "GET /metrics").contains("tenure_clients_refused{"));
+    site.await_green();
+
+    let expired = site.start_expired("acme");
+    site.await_problem("cannot connect again, because its certificate or its CA has expired");
+    assert!(!site.gets_in(&expired));
+    site.await_problem("is refused");
+    let metrics = site.http(&operator, "GET /metrics");
+    assert!(metrics.contains(r#"tenure_clients_refused{tenant="acme",cause="expired"}"#), "{metrics}");
+    assert!(metrics.contains(r#"tenure_client_certificate_not_after_seconds{tenant="acme"}"#));
+
+    assert_eq!(site.rotate_all(), ["renewed", "current", "skipped"]);
+    assert!(!site.problems().is_empty(), "new files alone help nobody");
+    drop(expired);
+    let _renewed = site.start("acme");
+    site.await_green();
+}
+
+#[test]
+fn no_change_shuts_out_a_connected_client() {
+    let site = Site::new(&[1, 1]);
+    let plane = site.host("acme", "west");
+    let (balancer, _claim) = free_address();
+    site.spares(&format!("cell access west --address {balancer}"));
+    site.spares(&format!("tenant trusted-ca acme --file {}", site.cells[1].path("ca.crt").display()));
+    assert!(site.gets_in(&plane));
+
+    let (listener, member) =
+        (site.runtime.block_on(tokio::net::TcpListener::bind(balancer)).unwrap(), site.cells[0].all[0].client);
+    site.runtime.spawn(async move {
+        while let (Ok((mut from, _)), Ok(mut to)) =
+            (listener.accept().await, tokio::net::TcpStream::connect(member).await)
+        {
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+        }
+    });
+    site.must(&format!("cell access west --address {balancer}"));
+    assert_eq!(site.rotate_all(), ["renewed"]);
+    let mut planes = [plane, site.start("acme")];
+    site.spares("cell access west --no-address");
+    planes.iter().for_each(|plane| site.assert_member_list_fits(plane));
+
+    site.must("tenant move acme --to-cell east");
+    planes.iter().for_each(|plane| site.assert_member_list_fits(plane));
+    planes.iter_mut().for_each(|plane| site.reconnect(plane));
+    let _expired = site.start_expired("acme");
+    site.spares("tenant move acme --to-cell west");
+    site.must("cell remove west");
+    site.spares("tenant revoke acme --all");
+    site.must("tenant revoke acme --all --allow-lockout");
+}
+
+#[test]
+fn check_guards_each_step_to_a_new_ca() {
+    let site = Site::new(&[1]);
+    let (cell, mut plane) = (&site.cells[0], site.host("acme", "west"));
+    site.must(&format!("cell add west --endpoint unix:{}", cell.path("m1/admin.sock").display()));
+    let signed_seconds = tenure_cell::now_ms() / 1_000;
+    site.wait("the next second", || tenure_cell::now_ms() / 1_000 > signed_seconds);
+    site.must("cell init --out next --member m=127.0.0.1");
+    let [old, new] = [cell.path("ca.crt"), site.path("next/ca.crt")].map(|file| std::fs::read_to_string(file).unwrap());
+    let install = |authorities: &[&str]| std::fs::write(cell.path("ca.crt"), authorities.concat()).unwrap();
+    let renew = |plane: &mut Plane| {
+        assert_eq!(site.rotate_all(), ["renewed"]);
+        *plane = site.start("acme");
+        site.await_green();
+    };
+    install(&[&old, &new]);
+    site.await_problem("from before the cell's next CA");
+    renew(&mut plane);
+
+    for file in ["m/server.key", "m/server.crt", "ca.key"] {
+        std::fs::copy(site.path("next").join(file), cell.path(file)).unwrap();
+    }
+    install(&[&new, &old]);
+    site.await_problem("has not connected since a member got a certificate of another CA");
+    assert!(site.gets_in(&plane));
+    site.await_problem("has a certificate of the cell's old CA");
+
+    // The last step comes too early.
+    install(&[&new]);
+    site.await_problem("cannot connect again, because the CA of its certificate is not trusted");
+    renew(&mut plane);
+}
+
+#[tokio::test]
+async fn slow_requests_are_logged_without_values_and_at_a_bounded_rate() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["--warning-unary-request-duration=1ns", "--warning-apply-duration=1ns"];
+    let server = Server::start_with_flags(&flags, dir.path(), &["loud", "quiet"]);
+    let (loud, quiet) = (Connection::open(server.address(0)).await, Connection::open(server.address(1)).await);
+    for _ in 0..30 {
+        let _: PutResponse = loud.unary("/etcdserverpb.KV/Put", &requests::put("/pods/a\n", "secret")).await.unwrap();
+    }
+    let _: RangeResponse = quiet.unary("/etcdserverpb.KV/Range", &requests::everything()).await.unwrap();
+
+    let (mut puts, mut applies) = (0, 0);
+    for line in server.said() {
+        assert!(!line.contains("secret"), "{line}");
+        let line: Value = serde_json::from_str(&line).unwrap();
+        applies += usize::from(line["msg"] == "apply took too long" && line["tenant"] == "loud");
+        if line["call"] == "put" {
+            assert_eq!([&line["tenant"], &line["from"], &line["key"]], ["loud", "127.0.0.1", "/pods/a\\n"]);
+            assert!(line["request_bytes"] == 18 && line["commit_ms"].is_u64(), "{line}");
+            puts += 1;
+        } else if line["call"] == "range" {
+            assert_eq!([&line["tenant"], &line["range_end"]], ["quiet", "\\x00"]);
+            break;
+        }
+    }
+    assert!(puts == 10 && applies >= 30, "{puts} {applies}");
+}
