@@ -100,6 +100,33 @@ page_members() {
   installed m1 "$NET.0.9"; systemctl restart tenured; await etcdctl put k v
 }
 
+page_addresses() {
+  local i leader
+  openssl rand -hex 32 > backup.key
+  export ETCD_BACKUP_INTERVAL=1s
+  members "${BACKUP[@]}"; access first "$NET".0.{1,2,3}; acme; settled first
+  lose m2 m3; on m1; halt; next
+  installed m1 "$NET.1.1" "${BACKUP[@]}" ETCD_FORCE_NEW_CLUSTER{,_BUMP_REVISION}=true; systemctl start tenured
+  installed m1 "$NET.1.1" "${BACKUP[@]}"; systemctl restart tenured
+  await grep -q "etcdctl member update .* --peer-urls=https://$NET.1.1:2380" "$MACHINE/journal"
+  MEMBER=m1; next
+  for i in 2 3; do
+    etcdctl member add "m$i" --learner --peer-urls="https://$NET.1.$i:2380"
+    installed "m$i" "$NET.1.$i" "${BACKUP[@]}" "$(grep ^ETCD_ changed)"; systemctl start tenured
+    etcdctl member promote ID
+  done
+  await eval 'grep "acme.* has the address of no member" <(tenurectl check)'
+  next; grep -q "$NET.1.3" acme/apiserver-flags
+  await eval "${BLOCKS[NEXT++]}"
+
+  backed_up; mkdir new
+  leader=$(tenurectl cell status | awk '$3 == "leader" { print $1 }')
+  for i in m1 m2 m3; do [ "$i" = "$leader" ] || { on "$i"; eval "${BLOCKS[NEXT]}"; }; done
+  on "$leader"; next
+  await eval "${BLOCKS[NEXT++]}"; next
+  rm -r cells; await tenurectl backup verify acme; await tenurectl check; acme_is_whole
+}
+
 page_damaged-data() {
   cell; acme
   on m3; halt; MEMBER=m3; next 2; voters_are 2
