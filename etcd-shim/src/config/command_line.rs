@@ -26,6 +26,7 @@ use crate::config::etcd_flags::{NOT_BUILT, OTHER_NAMES, WITHOUT_EFFECT};
 use crate::config::file::{self, FileFlags};
 use crate::config::listeners::{ListenFlags, listen_url};
 use crate::process::logging::LogSettings;
+use crate::service::REQUEST_BYTES_BOUND;
 use crate::service::auth::jwt::Jwt;
 use crate::tls::files::{PeerTlsFlags, TlsFlags};
 use crate::tls::protocol::ProtocolFlags;
@@ -148,7 +149,7 @@ pub fn parse(
             let mut file = read.map_err(|error| FlagError(format!("configuration file: {error}")))?;
             let (instead, unknown_keys) = Given::of_file(&known, &mut file)?;
             let mut command_line = instead.command_line(unknown_keys)?;
-            command_line.builder.warnings = file.warnings;
+            command_line.builder.warnings.extend(file.warnings);
             let ignored = given.0.keys().filter(|name| **name != "config-file");
             command_line.warnings.without_effect.extend(ignored);
             command_line
@@ -244,7 +245,11 @@ impl Given {
     /// Takes the flags of a configuration file. Also returns its keys that name no flag.
     fn of_file(known: &Known, file: &mut FileFlags) -> Result<(Self, Vec<String>), FlagError> {
         let mut given = Given::default();
-        let mut unknown = Vec::new();
+        let mut unknown = std::mem::take(&mut file.nested_keys);
+        if let Some(key) = unknown.iter().find(|key| known.flag(key).is_some()) {
+            let why = "is neither a scalar nor a list of them";
+            return Err(FlagError(format!("configuration file: the value of {key} {why}")));
+        }
         for (key, value) in file.flags.drain(..) {
             match known.flag(&key) {
                 Some(("config-file" | "version" | "help", _)) | None => unknown.push(key),
@@ -253,7 +258,7 @@ impl Given {
                     if given.0.contains_key(name) {
                         file.warnings.push(file::repeated(name));
                     }
-                    let value = of_json_number(name, kind, &value)?.unwrap_or(value);
+                    let value = of_json_number(name, kind, &value)?.or(of_yaml_switch(kind, &value)).unwrap_or(value);
                     given.set(name, kind, in_one_text(kind, value));
                 }
             }
@@ -314,6 +319,12 @@ impl Given {
         one_of("logger", &flags.logger, &[("zap", false)])?;
 
         let mut builder = flags.builder.admin_socket();
+        if builder.limits.max_request_bytes > REQUEST_BYTES_BOUND {
+            builder.limits.max_request_bytes = REQUEST_BYTES_BOUND;
+            builder
+                .warnings
+                .push(format!("--max-request-bytes is lowered to {REQUEST_BYTES_BOUND}, its highest value"));
+        }
         builder.extensive_metrics = one_of("metrics", &flags.metrics, &[("basic", false), ("extensive", true)])?;
         let (kind, options) = flags.auth_token.split_once(',').unwrap_or((&flags.auth_token, ""));
         if !kind.is_empty() && one_of("auth-token", kind, &[(SIMPLE_TOKEN, false), ("jwt", true)])? {
@@ -348,6 +359,15 @@ impl Given {
 /// Returns the text of a flag from a variable or a file, where commas separate repeated values.
 fn in_one_text(kind: FlagKind, value: String) -> String {
     if kind == FlagKind::Repeated { value.replace(',', "\n") } else { value }
+}
+
+/// Returns the text of a switch for a boolean of YAML 1.1, which is the version that etcd reads.
+fn of_yaml_switch(kind: FlagKind, value: &str) -> Option<String> {
+    match (kind, value.to_ascii_lowercase().as_str()) {
+        (FlagKind::Switch, "y" | "yes" | "on") => Some(true.to_string()),
+        (FlagKind::Switch, "n" | "no" | "off") => Some(false.to_string()),
+        _ => None,
+    }
 }
 
 /// Returns the text of a flag for a value of a file, where etcd takes numbers as JSON does.

@@ -16,13 +16,23 @@ use saphyr_parser::{Event, Parser, Span, SpannedEventReceiver, Tag};
 use tenure_x509::files;
 
 /// The sections whose keys are flags behind a prefix.
-const SECTIONS: &[(&str, &str)] = &[("client-transport-security", ""), ("peer-transport-security", "peer-")];
+const SECTIONS: &[(&str, &str)] = &[
+    ("client-transport-security", ""),
+    ("peer-transport-security", "peer-"),
+    ("socket-options", "socket-"),
+    ("discovery-config", ""),
+];
+
+/// YAML's key whose value has further entries of its mapping.
+const MERGE_KEY: &str = "<<";
 
 /// What a file says.
 #[derive(Debug, Default)]
 pub(crate) struct FileFlags {
     /// As text, in the file's order.
     pub(crate) flags: Vec<(String, String)>,
+    /// The keys whose values no flag could take, such as mappings.
+    pub(crate) nested_keys: Vec<String>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -78,9 +88,24 @@ pub(crate) fn repeated(key: &str) -> String {
     format!("the configuration file has {key} more than once, and only the last counts: remove the others")
 }
 
+/// Returns the entries of a mapping, and then those that it merges in and lacks itself.
+fn entries<'a, 'b>(mapping: &'a Yaml<'b>) -> Result<Vec<(String, &'a Yaml<'b>)>, String> {
+    let written = mapping.as_mapping().ok_or("the value of << is no mapping")?;
+    let written: Option<Vec<_>> = written.iter().map(|(key, value)| Some((scalar(key)?, value))).collect();
+    let (merges, mut all): (Vec<_>, Vec<_>) =
+        written.ok_or("a key is not a scalar")?.into_iter().partition(|(key, _)| key == MERGE_KEY);
+    for (_, merge) in merges {
+        for other in merge.as_sequence().map_or(std::slice::from_ref(merge), Vec::as_slice) {
+            let mut merged = entries(other)?;
+            merged.retain(|(key, _)| all.iter().all(|(own, _)| own != key));
+            all.extend(merged);
+        }
+    }
+    Ok(all)
+}
+
 fn section(mapping: &Yaml<'_>, prefix: &str, file: &mut FileFlags) -> Result<(), String> {
-    let entries = mapping.as_mapping().into_iter().flatten().map(|(key, value)| Some((scalar(key)?, value)));
-    let entries = entries.collect::<Option<Vec<_>>>().ok_or("a key is not a scalar")?;
+    let entries = entries(mapping)?;
     let last: BTreeMap<_, _> = entries.iter().enumerate().map(|(at, (key, _))| (key, at)).collect();
     for (at, (key, value)) in entries.iter().enumerate() {
         if last.get(key) != Some(&at) {
@@ -96,9 +121,12 @@ fn section(mapping: &Yaml<'_>, prefix: &str, file: &mut FileFlags) -> Result<(),
             Some(items) => items.iter().map(scalar).collect::<Option<Vec<_>>>().map(|items| items.join(",")),
             None => scalar(value),
         };
-        let text = text.ok_or_else(|| format!("the value of {key} is neither a scalar nor a list of them"))?;
-        if !is_null(&text) {
-            file.flags.push((format!("{prefix}{key}"), text));
+        match text {
+            Some(text) if is_null(&text) => {}
+            // Without this section the member would start with less security than was meant.
+            _ if inner.is_some() && value.is_sequence() => return Err(format!("{key} is a list: remove its dashes")),
+            Some(text) => file.flags.push((format!("{prefix}{key}"), text)),
+            None => file.nested_keys.push(format!("{prefix}{key}")),
         }
     }
     Ok(())
@@ -111,7 +139,7 @@ fn scalar(node: &Yaml<'_>) -> Option<String> {
 
 /// Nothing is said, as for every key of etcd's sample file.
 fn is_null(text: &str) -> bool {
-    matches!(text, "" | "~" | "null")
+    matches!(text, "" | "~" | "null" | "Null" | "NULL")
 }
 
 #[cfg(test)]
@@ -146,6 +174,15 @@ mod tests {
     }
 
     #[test]
+    fn merged_entries_give_way_to_the_own_ones() {
+        let file =
+            parse("tls: &tls {cert-file: a, key-file: b}\npeer-transport-security: {key-file: c, <<: *tls}").unwrap();
+        let flags: Vec<_> = file.flags.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        assert_eq!(flags, ["peer-key-file=c", "peer-cert-file=a"]);
+        assert_eq!((file.nested_keys, file.warnings), (vec!["tls".to_string()], vec![]));
+    }
+
+    #[test]
     fn what_does_not_count_is_named_in_a_warning() {
         let section = "peer-transport-security";
         for (text, flags, warning) in [
@@ -168,7 +205,8 @@ mod tests {
     #[test]
     fn what_is_no_configuration_is_one_line() {
         let failed_loads = ["\0\0\0\0", "name: a\n\0wal-dir: w\n", "&k name: a\n*k : b\n"];
-        let others = ["- a\n- b\n", "name: {a: b}\n", "a: [b\n", "\"", "just text", "? [a]\n: b\n"];
+        let others =
+            ["- a\n- b\n", "peer-transport-security:\n- key-file: a\n", "a: [b\n", "\"", "just text", "? [a]\n: b\n"];
         for text in failed_loads.into_iter().chain(others) {
             let error = parse(text).unwrap_err();
             assert!(!error.is_empty() && !error.contains('\n'), "{text:?}: {error}");

@@ -55,8 +55,9 @@ pub enum LogOutput {
 }
 
 fn level() -> Form<String> {
-    let read = |level: &str| match level {
-        "debug" | "info" | "warn" | "error" | "dpanic" | "panic" | "fatal" => Ok(level.to_string()),
+    let read = |level: &str| match level.to_ascii_lowercase().as_str() {
+        "warning" => Ok("warn".to_string()),
+        "debug" | "info" | "warn" | "error" | "dpanic" | "panic" | "fatal" => Ok(level.to_ascii_lowercase()),
         _ => Err(Invalid::new(level, "want debug, info, warn, error, panic or fatal")),
     };
     Form { read, ..text() }

@@ -65,7 +65,7 @@ use crate::wire::headers::find_header;
 use tenure_cell::error::{CellError, MembershipError};
 use tenure_cell::fairness::answer_bytes::{InFlight, Reservation};
 use tenure_cell::fairness::limits::in_force;
-use tenure_cell::settings::{Form, Invalid, number, parse_bytes};
+use tenure_cell::settings::{bytes, number};
 use tenure_cell::{Cell, Claim, DEFAULT_TENANT, Tenant, settings};
 
 /// The etcd release whose behaviour this server follows. `Status` and `/version` return it.
@@ -89,20 +89,12 @@ settings! {
     #[derive(Clone, Copy, Debug)]
     pub struct Limits {
         /// Bytes that one write may have, at most 15728640.
-        #[flag(Limits, "max-request-bytes", request_bytes())]
+        #[flag(Limits, "max-request-bytes", bytes())]
         pub max_request_bytes: usize = MAX_REQUEST_BYTES,
         /// Operations that one txn may have, on each level of nesting.
         #[flag(Limits, "max-txn-ops", number())]
         pub max_txn_ops: usize = MAX_TXN_OPS,
     }
-}
-
-fn request_bytes() -> Form<usize> {
-    let read = |text: &str| match parse_bytes(text)? {
-        bytes if bytes > REQUEST_BYTES_BOUND => Err(Invalid::new(text, format!("want at most {REQUEST_BYTES_BOUND}"))),
-        bytes => Ok(bytes),
-    };
-    Form { read, ..number() }
 }
 
 /// The state that all services share. Cheap to clone.

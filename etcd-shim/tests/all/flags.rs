@@ -21,6 +21,23 @@ fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, String
 }
 
 #[test]
+fn a_file_on_which_etcd_starts_is_taken() {
+    let of_file = |text: &str| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        run(&["--config-file", file.path().to_str().unwrap()], &[])
+    };
+    let flags = of_file(
+        "name: no\nsocket-options: {reuse-port: true}\nenable-pprof: Off\nstrict-reconfig-check: yes\n\
+         log-level: WARN\nmax-request-bytes: 33554432\nnotes: {owner: a}\n",
+    )
+    .unwrap();
+    assert_eq!((&flags.name[..], flags.max_request_bytes), ("no", 15 << 20));
+    assert!(of_file("name: {a: b}").unwrap_err().contains("the value of name is neither"));
+    assert!(of_file("discovery-config: {discovery-token: a}").unwrap_err().contains("not supported"));
+}
+
+#[test]
 fn all_spellings_of_a_flag_are_one() {
     for arguments in [&["--name", "a"][..], &["-name", "a"], &["--name=a"], &["-name=b", "--name=a"]] {
         assert_eq!(run(arguments, &[]).unwrap().name, "a");
@@ -99,10 +116,6 @@ fn what_is_wrong_is_one_line() {
         (
             &["--peer-cert-file=c", "--peer-key-file=k", "--peer-client-cert-auth"],
             "--peer-client-cert-auth needs --peer-trusted-ca-file",
-        ),
-        (
-            &["--max-request-bytes=15728641"],
-            "invalid value \"15728641\" for flag -max-request-bytes: want at most 15728640",
         ),
         (&["--max-txn-ops=x"], "invalid value \"x\" for flag -max-txn-ops: want a number"),
         (&["--client-cert-auth=maybe"], "invalid value \"maybe\" for flag -client-cert-auth: want true or false"),
