@@ -17,18 +17,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use tenure_archive::RAISED_REVISIONS;
+use tenure_archive::going_back::{raise_commands, revision_rise};
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::{PeerIdentity, Peers, PeersConfig};
 use tenure_storage::apply::QUOTA_BYTES_DEFAULT;
 use tenure_storage::{
-    Command, Fault, LifeCommand, MembersCommand, Observer, Outcome, Refusal, RocksEngine, RocksOptions, StateMachine,
-    TenantId,
+    Command, Fault, MembersCommand, Observer, Outcome, Refusal, RocksEngine, RocksOptions, StateMachine, TenantId,
 };
 use tenure_tasks::restarting;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::administration::now_ms;
 use crate::background::auto_compaction::compact_old;
 use crate::background::compare_data::compare;
 use crate::background::disk_watch::watch_disk;
@@ -264,7 +264,7 @@ impl Cell {
     async fn fork(&self, raises: bool) -> Result<(), CellError> {
         // This member is alone, so the rules rise and the first timeline comes within a second.
         while self.know_timeline().await.is_err() {}
-        let raise = raises.then_some(LifeCommand::Raise { by: RAISED_REVISIONS });
+        let raise = Vec::from_iter(raise_commands(revision_rise(now_ms())).filter(|_| raises));
         for command in [self.0.fork(true)].into_iter().chain(raise) {
             self.0.propose(TenantId(0), command.into()).await?.result?;
         }

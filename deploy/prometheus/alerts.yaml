@@ -108,6 +108,12 @@ groups:
         annotations:
           summary: The backup's store has lost or damaged objects.
           description: tenurectl backup list shows what can still be restored. Operations, "Continuous backup".
+      - alert: TenureCellBehindBackup
+        expr: max without (instance, pod) (tenure_backup_ahead_timestamp_seconds{job=~".*tenure.*"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The cell has gone back in time, and its backup has later writes, until {{ $value | humanizeTimestamp }}.
+          description: tenurectl check names the tenants, and the command that restores each. Operations, "Continuous backup".
       - alert: TenurePeerNotReached
         expr: etcd_network_active_peers{job=~".*tenure.*"} == 0
         for: 5m

@@ -4,9 +4,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_archive::going_back::{BEHIND_BACKUP_LABEL, LostWrites};
 use tenure_archive::writer::Leader;
-use tenure_storage::{CellTimeline, Engine, Fault, LifeCommand, Profile, RocksEngine, TenantId};
+use tenure_storage::{CellTimeline, Engine, Fault, LifeCommand, Profile, RocksEngine, TenantCommand, TenantId};
 
+use crate::administration::now_ms;
 use crate::error::CellError;
 use crate::member::inner::Inner;
 
@@ -68,6 +70,23 @@ impl Leader for CellLeader {
 
     fn was_forced(&self) -> bool {
         self.cell.upgrade().is_none_or(|cell| cell.was_forced)
+    }
+
+    fn now_ms(&self) -> i64 {
+        now_ms()
+    }
+
+    async fn mark_behind(&self, name: &str, lost: LostWrites) -> Result<(), String> {
+        let cell = self.cell()?;
+        let Some(id) = cell.store.tenant_id(name) else { return Ok(()) };
+        let until = tenure_archive::show_time(lost.seconds);
+        tracing::warn!(tenant = name, until, "the backup has a later state of the tenant: see tenurectl check");
+        let labels = vec![(BEHIND_BACKUP_LABEL.to_string(), Some(lost.to_label()))];
+        match cell.change_tenant(id, TenantCommand::Update { limits: Vec::new(), labels }).await {
+            // A tenant without room for a label must not keep the cell from serving.
+            Ok(_) | Err(CellError::Refused(_)) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     fn tenant(&self, name: &str) -> Option<(Arc<Profile>, i64)> {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use tenure_archive::going_back::{BEHIND_BACKUP_LABEL, LostWrites};
 use tenure_cell::archive::Archiving;
 use tenure_cell::{Cell, now_ms};
 
@@ -13,12 +14,24 @@ use crate::metrics::text::{family, metric_table};
 pub(super) fn render(out: &mut String, cell: &Cell, archiving: Option<&Arc<Archiving>>) {
     if let Some(archiving) = archiving {
         of_backup(out, archiving);
+        metric_table! {
+            out,
+            gauge "tenure_backup_ahead_timestamp_seconds" = ahead_until_seconds(cell),
+                "The moment up to which the backup has writes that the cell has lost, in seconds since 1970; 0 if it has none";
+        }
     }
     const ARRIVED: &str = "tenure_restored_bytes";
     family(out, ARRIVED, "gauge", "Bytes written so far of a tenant that is being restored, copied or moved here");
     for arrival in cell.arrivals() {
         let _ = writeln!(out, "{ARRIVED}{{tenant=\"{}\"}} {}", arrival.name, arrival.usage.total_bytes);
     }
+}
+
+fn ahead_until_seconds(cell: &Cell) -> i64 {
+    let profiles = cell.tenant_names().into_iter().filter_map(|name| Some(cell.tenant(&name)?.profile()));
+    let served = profiles.filter(|profile| !profile.has_left());
+    let lost = served.filter_map(|profile| LostWrites::of_label(profile.labels.get(BEHIND_BACKUP_LABEL)?));
+    lost.map(|lost| lost.seconds).max().unwrap_or(0)
 }
 
 fn of_backup(out: &mut String, archiving: &Archiving) {

@@ -9,7 +9,9 @@ use tokio::sync::OnceCell;
 
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
+use crate::going_back::revision_rise;
 use crate::location::BackupPlace;
+use crate::source_name::SourceName;
 use crate::v1::cell_archive::CellArchive;
 use crate::v1::format::Entry;
 use crate::v1::ledger::Ledger;
@@ -18,7 +20,7 @@ use crate::v2::messages::Listed;
 use crate::v2::names::parse_folder;
 use crate::v2::reach::Plan;
 use crate::v2::replay::replay;
-use crate::wanted::{NamedChanges, PastEnd, PastPart, PastParts, RAISED_REVISIONS, TimedParts, Until};
+use crate::wanted::{NamedChanges, PastEnd, PastPart, PastParts, TimedParts, Until};
 
 /// The newest state of one folder.
 #[expect(clippy::large_enum_variant, reason = "each is in an `Arc` of its own")]
@@ -77,7 +79,7 @@ impl PastFacts {
     /// its clients have to read everything again, whichever revision they have seen.
     pub fn come_back(&self, past: &mut PastEnd, raises: bool, now_ms: i64) {
         if raises {
-            let raised = past.end.revision.max(self.newest_revision).saturating_add(RAISED_REVISIONS.into());
+            let raised = past.end.revision.max(self.newest_revision).saturating_add(revision_rise(now_ms));
             (past.end.revision, past.end.compact_revision) = (raised, raised);
         }
         // Neither its own certificates open it, nor those of a later tenant of its name. If it has
@@ -349,7 +351,6 @@ impl StoredBackup {
             match found {
                 Ok(found) if is_other(&found) => {}
                 Ok((mut facts, history)) => {
-                    facts.source = format!("backup {} {}", self.folders[at].0, facts.source);
                     facts.is_older |= at > 0 && refusal.is_some();
                     let ends_with_newest = matches!(history, Located::First { is_newest: true, .. });
                     let mut found = FoundTenant { facts, name: name.to_string(), state, history, ends_with_newest };
@@ -385,7 +386,13 @@ async fn find_first(archive: &CellArchive, ledger: &Ledger, name: &str, until: U
     let (entry, until) = archive.resolve(ledger, name, until).await?;
     let (mut newest, of_name) = (archive.profile_of(&entry).await?, ledger.named(name, None).unwrap_or(&entry));
     // A restore in place gave the same tenant another id.
-    let later = archive.profile_of(of_name).await.ok().filter(|later| later.created_at_ms == newest.created_at_ms);
+    let later = match archive.profile_of(of_name).await {
+        Ok(later) => Some(later).filter(|later| later.created_at_ms == newest.created_at_ms),
+        // The earlier settings may lack revocations.
+        Err(error @ ArchiveError::Store(_)) => return Err(error),
+        // It is shredded, or has no whole copy.
+        Err(_) => None,
+    };
     let last = if later.is_some() { of_name } else { &entry };
     newest = later.unwrap_or(newest);
     let seconds = if let Until::Seconds(seconds) = until { seconds } else { 0 };
@@ -406,7 +413,7 @@ async fn find_first(archive: &CellArchive, ledger: &Ledger, name: &str, until: U
     let at = if until == Until::Newest { Until::Seconds(ledger.until_seconds) } else { until };
     let facts = PastFacts {
         // Version 0.1.0 named a history in this way, and may have begun it.
-        source: format!("{name} {at:?}"),
+        source: SourceName { folder: archive.name(), tenant: name, copy: None, until: at }.to_string(),
         newest: Profile::with_lineage(newest, name),
         newest_revision: last.revision,
         is_deleted: last.gone_seconds != 0,
@@ -453,7 +460,8 @@ async fn find_second(
             (Ok(plan), _) => {
                 let (profile, copy) = (Profile::with_lineage(head.profile(tenant)?, name), plan.copy.name);
                 let at = plan.revision.map_or(Until::Seconds(plan.seconds), Until::Revision);
-                let source = format!("{uid:032x} {} {:x} {at:?}", tenant.id, copy.number);
+                let (uid, copy) = (format!("{uid:032x}"), Some((tenant.id, copy.number)));
+                let source = SourceName { folder: &head.folder.name, tenant: &uid, copy, until: at }.to_string();
                 let facts = PastFacts {
                     source,
                     newest: profile,

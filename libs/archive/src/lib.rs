@@ -28,11 +28,15 @@ mod backup;
 mod bug;
 mod description;
 mod error;
+#[doc(hidden)]
+pub mod going_back;
 mod keys;
 mod location;
 mod moment;
 #[cfg(test)]
 mod sim;
+#[doc(hidden)]
+pub mod source_name;
 #[doc(hidden)]
 pub mod summary;
 mod survey;

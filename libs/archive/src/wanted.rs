@@ -5,8 +5,8 @@ use tenure_storage::{CellRecord, HistoryEnd, PastChange, Piece, Profile};
 
 use crate::error::ArchiveError;
 
-/// What a tenant's revision rises by when it goes back in time and no live tenant tells how far its
-/// clients have come. etcd's guide to recovery names the same.
+/// The least that a tenant's revision rises by when it goes back in time and no live tenant tells
+/// how far its clients have come. etcd's guide to recovery names the same.
 pub const RAISED_REVISIONS: u32 = 1_000_000_000;
 
 /// Seconds by which two timelines of one cell may overlap, because clocks differ.

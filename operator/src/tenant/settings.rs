@@ -4,7 +4,7 @@
 use kube::runtime::events::EventType;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::hosted::{OPERATOR_SUSPENSION_LABEL, STOPPED_LABEL};
+use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, STOPPED_LABEL};
 use tenure_provisioner::fleet::{PROTECTED_LABEL, plain_label};
 
 use super::steps::TenantScope;
@@ -42,8 +42,9 @@ pub(super) async fn settle(
     labels.extend(tenant.labels.get(PROTECTED_LABEL).map(|value| (PROTECTED_LABEL.to_string(), value.clone())));
     let mut present = tenant.labels.clone();
     present.remove(OPERATOR_SUSPENSION_LABEL);
-    // Only the cell sets this label, and only a resume removes it.
+    // Only the cell sets these labels, and only an administrator removes them.
     present.remove(STOPPED_LABEL);
+    present.remove(BEHIND_BACKUP_LABEL);
     // Limits that are not allowed must not keep the labels back, because the cell compacts by one.
     let highest = &link.object.spec.max_limits;
     let allowed =

@@ -7,6 +7,7 @@
 mod across;
 mod addresses;
 mod backups;
+mod behind;
 mod clients;
 mod finding;
 mod hold;
@@ -37,6 +38,7 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     let lives = evidence.lives();
     let by_name = lives.chunk_by(|one, other| one.name == other.name);
     let mut found: Vec<_> = by_name.flat_map(|namesakes| across::findings(namesakes, &reports, is_whole)).collect();
+    found.extend(lives.iter().flat_map(behind::findings));
     if is_whole {
         found.extend(backups::of_folders(&witnesses, &evidence, &lives).await);
     }

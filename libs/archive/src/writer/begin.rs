@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tenure_storage::{CellRecord, CellTimeline, LifeCommand, Profile, TenantPhase, next_second_ms};
 use tokio::time::Instant;
@@ -12,11 +13,12 @@ use super::round::BackupWriter;
 use super::session::{Leader, Session, WriteError};
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
+use crate::going_back::{LostWrites, raise_commands, revision_rise};
 use crate::keys::random;
 use crate::v2::folder::ALL_PLACES;
 use crate::v2::head::FolderHead;
 use crate::v2::names::{STEP, parse_folder};
-use crate::wanted::{OVERLAP_SECONDS, RAISED_REVISIONS, batches};
+use crate::wanted::{OVERLAP_SECONDS, batches};
 
 impl<L: Leader> BackupWriter<L> {
     /// Reads how far the backup reaches. If it has objects that this cell did not announce, the
@@ -132,12 +134,15 @@ async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L) -> Result<(),
         for records in batches(later_records(head, leader)?) {
             propose(LifeCommand::Adopt { records, are_later: true }).await?;
         }
+        let marks: Vec<_> =
+            lost_writes(head, leader)?.into_iter().map(|(name, lost)| leader.mark_behind(name, lost)).collect();
+        try_join_all(marks).await.map_err(WriteError::Cell)?;
     }
     // A restore or an earlier forced start may have raised the revisions that the cell has lost.
     let all = ahead.iter().flat_map(|head| head.tenants.values());
-    let lost = all.filter_map(|of| Some(of.revision - leader.tenant(&of.name)?.1)).max().unwrap_or(0).max(0);
-    for _ in 0..=(lost + i64::from(RAISED_REVISIONS / 2)) / i64::from(RAISED_REVISIONS) {
-        propose(LifeCommand::Raise { by: RAISED_REVISIONS }).await?;
+    let lost = all.filter_map(|of| Some(of.revision - leader.tenant(&of.name)?.1)).max().unwrap_or(0);
+    for raise in raise_commands(lost.saturating_add(revision_rise(leader.now_ms()))) {
+        propose(raise).await?;
     }
     // The cell passes through the folders that it did not know, because former ones are in the
     // order in which it left them. If it stops in between, the next writer begins from there.
@@ -170,6 +175,32 @@ async fn successors<V>(keeper: &Keeper<V>, former: &FolderHead) -> Result<Vec<Fo
         }
     }
     Ok(heads)
+}
+
+/// Returns the cell's tenants of which a folder has later writes, or the deletion.
+fn lost_writes<'a, L: Leader>(head: &'a FolderHead, leader: &L) -> Result<BTreeMap<&'a str, LostWrites>, ArchiveError> {
+    let (timeline, mut all) = (leader.timeline(), BTreeMap::new());
+    let last_known = head.chain.links().map(|link| link.last).rfind(|last| timeline.continues(*last)).unwrap_or(0);
+    // Ids ascend in time, so a tenant's last stay decides.
+    for listed in head.tenants.values() {
+        let (name, profile) = (listed.name.as_str(), head.profile(listed)?);
+        let Some((present, _)) = leader.tenant(name) else { continue };
+        let (own, saved) = (present.lineage(name), profile.lineage(name));
+        if own.uid != saved.uid {
+            continue;
+        }
+        // A cell that was not forced may have given the lost revisions out again before its fork.
+        let is_fork_exact = leader.was_forced() && own.parent == saved.timeline;
+        let has_unknown_changes = listed.last > last_known && !timeline.continues(listed.last);
+        let is_blank = listed.revision <= 1 || (name == "default" && listed.keys == Some(0));
+        let is_ahead = !is_blank && (listed.revision > own.fork_revision || (has_unknown_changes && !is_fork_exact));
+        all.remove(name);
+        if !profile.has_left() && (is_ahead || listed.is_gone()) {
+            let seconds = if listed.is_gone() { listed.gone_seconds } else { head.last.until };
+            all.insert(name, LostWrites { seconds, is_deleted: listed.is_gone() });
+        }
+    }
+    Ok(all)
 }
 
 /// Returns the state at the end of a folder, with nobody let into a tenant that was deleted there.

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::keeper::{Keeper, Known, Uncopied};
 use super::samples::unless_undecodable;
 use crate::error::ArchiveError;
+use crate::going_back::LostWrites;
 use crate::v2::folder::{Folder, Salt};
 
 /// A member in the term in which it leads.
@@ -24,6 +25,18 @@ pub trait Leader: Send + Sync + 'static {
     /// Returns whether this member was started with `--force-new-cluster`.
     fn was_forced(&self) -> bool {
         false
+    }
+
+    /// Internal. Returns the member's clock, in milliseconds since 1970.
+    #[doc(hidden)]
+    fn now_ms(&self) -> i64 {
+        0
+    }
+
+    /// Internal. Labels the cell's tenant of this name as one that is behind its backup.
+    #[doc(hidden)]
+    fn mark_behind(&self, _name: &str, _lost: LostWrites) -> impl Future<Output = Result<(), String>> + Send {
+        async { Ok(()) }
     }
 
     /// Returns the settings and the revision of the cell's tenant of this name.
