@@ -7,6 +7,9 @@ use std::path::Path;
 /// implementation of the trait `Admin` which was written before still compiles.
 const LATER_METHODS: &[&str] = &[
     "restore_stay",
+    "get_highest_limits",
+    "read_folder",
+    "read_folder_changes",
     "shred_in_folders",
     "list_folders",
     "get_member_report",
@@ -19,9 +22,13 @@ const LATER_METHODS: &[&str] = &[
     "downgrade_cell",
 ];
 
-/// Those of them that return a stream. The stream is boxed, because an associated type has no
-/// default.
-const LATER_STREAMS: [&str; 1] = ["ListFolders"];
+/// Those of them that return a stream, with its message. The stream is boxed, because an associated
+/// type has no default.
+const LATER_STREAMS: &[(&str, &str)] = &[
+    ("ListFolders", "ListFoldersResponse"),
+    ("ReadFolder", "ReadBackupResponse"),
+    ("ReadFolderChanges", "ChangesResponse"),
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
@@ -36,10 +43,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         let end = statement(&server, &format!("async fn {method}("))?.end;
         server.replace_range(end - 1..end, " { let _ = request; Err(tonic::Status::unimplemented(\"\")) }");
     }
-    for call in LATER_STREAMS {
+    for (call, message) in LATER_STREAMS {
         server.replace_range(statement(&server, &format!("/// Server streaming response type for the {call} "))?, "");
         for owner in ["Self", "T"] {
-            server = server.replace(&format!("{owner}::{call}Stream"), &format!("BoxStream<super::{call}Response>"));
+            server = server.replace(&format!("{owner}::{call}Stream"), &format!("BoxStream<super::{message}>"));
         }
     }
     Ok(std::fs::write(path, format!("{client}pub mod admin_server{server}"))?)

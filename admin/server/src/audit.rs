@@ -247,6 +247,28 @@ impl AuditedRequest for HistoryWritten {
     }
 }
 
+impl AuditedRequest for api::ReadFolderRequest {
+    fn tenant(&self) -> &str {
+        self.read.as_ref().map_or("", |read| &read.tenant)
+    }
+
+    fn asked(&self, words: &mut Words) {
+        self.read.iter().for_each(|read| read.asked(words));
+        self.folders.iter().for_each(|folder| words.add_text("folder", folder));
+    }
+}
+
+impl AuditedRequest for api::ReadFolderChangesRequest {
+    fn tenant(&self) -> &str {
+        self.changes.as_ref().map_or("", |changes| &changes.tenant)
+    }
+
+    fn asked(&self, words: &mut Words) {
+        self.changes.iter().for_each(|changes| changes.asked(words));
+        self.folders.iter().for_each(|folder| words.add_text("folder", folder));
+    }
+}
+
 impl AuditedRequest for api::RestoreStayRequest {
     fn tenant(&self) -> &str {
         self.restore.as_ref().map_or("", |restore| &restore.tenant)
@@ -386,6 +408,7 @@ requests! {
     },
     HashTenantRequest(name) => |request, words| words.add("revision", request.revision),
     ReadHistoryRequest(name),
+    GetHighestLimitsRequest,
     ChangesRequest(tenant) => |request, words| {
         for (name, moment) in [("from", request.from), ("to", request.to)] {
             words.add_if_set(&format!("{name}_revision"), moment.unwrap_or_default().revision);
@@ -480,6 +503,7 @@ responses! {
     CompactRestoreResponse,
     ClusterVersionResponse,
     AdoptCellResponse,
+    GetHighestLimitsResponse,
     HashTenantResponse,
     WriteKeysResponse => |response, words| words.add("done", response.done.iter().filter(|done| **done).count()),
     PauseTenantResponse,

@@ -151,7 +151,25 @@ impl AdminCalls {
         request: api::ReadBackupRequest,
         source: Option<MetadataValue<Ascii>>,
     ) -> Result<BoxStream<'static, Result<api::ReadBackupResponse, Status>>, Status> {
-        let (backup, until) = (self.archiving()?.backup(), until_of(request.at_seconds, request.at_revision)?);
+        let source = source.map(|source| String::from_utf8_lossy(source.as_bytes()).into_owned());
+        self.read_in(&[], request, source).await
+    }
+
+    pub(super) async fn read_folder(
+        &self,
+        api::ReadFolderRequest { read, folders, source }: api::ReadFolderRequest,
+    ) -> Result<BoxStream<'static, Result<api::ReadBackupResponse, Status>>, Status> {
+        self.read_in(&folders, read.unwrap_or_default(), Some(source)).await
+    }
+
+    async fn read_in(
+        &self,
+        folders: &[String],
+        request: api::ReadBackupRequest,
+        source: Option<String>,
+    ) -> Result<BoxStream<'static, Result<api::ReadBackupResponse, Status>>, Status> {
+        let backup = self.restores.backup(self.archiving()?, folders);
+        let until = until_of(request.at_seconds, request.at_revision)?;
         let (found, after) =
             (backup.find(&request.tenant, until).await.map_err(status_of)?, request.after.unwrap_or_default());
         if source.as_ref().is_some_and(|source| *source != found.facts.source) {

@@ -14,6 +14,13 @@ use crate::tenants::limit_changes;
 const WAITS: &str = "the member waits for a majority of the cell: tenurectl cell status shows who is down";
 
 impl AdminCalls {
+    pub(super) async fn get_highest_limits(
+        &self,
+        _: api::GetHighestLimitsRequest,
+    ) -> Result<api::GetHighestLimitsResponse, Status> {
+        Ok(api::GetHighestLimitsResponse { highest: Some(to_limits(|limit| self.highest.get(limit))) })
+    }
+
     pub(super) async fn update_cell(&self, request: api::UpdateCellRequest) -> Result<api::GetCellResponse, Status> {
         let limits = limit_changes(&request.reset_limits, request.default_limits)?;
         if !limits.is_empty() {

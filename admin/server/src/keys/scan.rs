@@ -44,19 +44,27 @@ impl AdminCalls {
         &self,
         request: api::ChangesRequest,
     ) -> Result<Messages<api::ChangesResponse>, Status> {
-        self.changes(request, false).await
+        self.changes(request, &[], false).await
     }
 
     pub(crate) async fn read_changes(
         &self,
         request: api::ChangesRequest,
     ) -> Result<Messages<api::ChangesResponse>, Status> {
-        self.changes(request, true).await
+        self.changes(request, &[], true).await
+    }
+
+    pub(crate) async fn read_folder_changes(
+        &self,
+        request: api::ReadFolderChangesRequest,
+    ) -> Result<Messages<api::ChangesResponse>, Status> {
+        self.changes(request.changes.unwrap_or_default(), &request.folders, request.with_values).await
     }
 
     async fn changes(
         &self,
         request: api::ChangesRequest,
+        folders: &[String],
         with_values: bool,
     ) -> Result<Messages<api::ChangesResponse>, Status> {
         let scan = self.open_scan(&request, with_values).await?;
@@ -64,7 +72,7 @@ impl AdminCalls {
         let in_backup = async || {
             let hangs =
                 |_| Status::failed_precondition("the backup's store does not answer: see tenurectl backup status");
-            timeout(2 * BACKUP_WAIT, self.in_backup(&request, &scan)).await.map_err(hangs)?
+            timeout(2 * BACKUP_WAIT, self.in_backup(&request, folders, &scan)).await.map_err(hangs)?
         };
         let backup = match scan.in_history() {
             Some(_) if !wants_times => None,
@@ -122,8 +130,13 @@ impl AdminCalls {
         Err(Status::failed_precondition(mistake))
     }
 
-    /// Finds the state at which a scan begins.
-    async fn in_backup(&self, request: &api::ChangesRequest, scan: &Scan) -> Result<InBackup, Status> {
+    /// Finds the state at which a scan begins: in these folders, or else in the cell's own.
+    async fn in_backup(
+        &self,
+        request: &api::ChangesRequest,
+        folders: &[String],
+        scan: &Scan,
+    ) -> Result<InBackup, Status> {
         let (name, deadline) = (&request.tenant, Instant::now() + BACKUP_WAIT);
         let archiving = self.archiving().map_err(|_| match &scan.live {
             Some(LivePast { history, .. }) => Status::failed_precondition(format!(
@@ -139,7 +152,9 @@ impl AdminCalls {
         // The history goes on where the backup ends, unless it is compacted beyond that.
         let joined = scan.live.as_ref().filter(|_| scan.from.is_some() && !matches!(scan.to, Until::Seconds(_)));
         loop {
-            let (backup, is_late) = (archiving.backup(), Instant::now() >= deadline);
+            let backup = self.restores.backup(archiving, folders);
+            // Only the cell's own backup grows towards its history.
+            let is_late = !folders.is_empty() || Instant::now() >= deadline;
             if is_late
                 || backup.span().await.map_err(status_of)?.restorable_until
                     >= seconds(scan.from).max(seconds(Some(scan.to)))
@@ -163,7 +178,7 @@ impl AdminCalls {
                     )));
                 }
                 if is_late || joined.is_none_or(|live| live.history.compact_revision() <= found.facts.newest_revision) {
-                    return Ok((found, backup.name().to_string(), turn));
+                    return Ok((found, archiving.backup().name().to_string(), turn));
                 }
             }
             sleep(LOOK_PERIOD).await;

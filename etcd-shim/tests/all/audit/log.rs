@@ -125,6 +125,9 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
     let whole = api::FinishWholeRestoreRequest { name: s("hooli"), id: 9, replace_data: true, ..Default::default() };
     let shred = api::ShredTenantRequest { name: s("hooli"), uid: s("4a") };
     let shred_more = api::ShredInFoldersRequest { name: s("hooli"), uid: s("4a"), folders: vec![s("f")] };
+    let folder = api::ReadFolderRequest { folders: vec![s("f")], ..Default::default() };
+    let folder_scan =
+        api::ReadFolderChangesRequest { changes: Some(scan.clone()), folders: vec![s("f")], with_values: true };
     let stay = api::RestoreStayRequest { restore: Some(back.clone()), stay_id: 3 };
     vec![
         case("CreateTenant", &create("acme"), "acme", r#"leases=5 label="team":"a b""#, "OK"),
@@ -231,6 +234,9 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("ReadHistory", &api::ReadHistoryRequest { name: s("hooli"), after: None }, "hooli", "", "OK"),
         case("ListChanges", &scan, "hooli", r#"to_revision=2 key_part="/shop/""#, "OK"),
         case("ReadChanges", &scan, "hooli", r#"to_revision=2 key_part="/shop/""#, "OK"),
+        case("ReadFolderChanges", &folder_scan, "hooli", r#"to_revision=2 key_part="/shop/" folder="f""#, "OK"),
+        case("GetHighestLimits", &api::GetHighestLimitsRequest {}, "", "", "OK"),
+        case("ReadFolder", &folder, "", r#"folder="f""#, "FailedPrecondition"),
         case("ListActivity", &api::ListActivityRequest::default(), "", "from_seconds=0", "FailedPrecondition"),
         case("WriteKeys", &super::office::write_key("default", 1), "default", r#"put="k""#, "OK"),
         case("PauseTenant", &pause(false), "hooli", "number=7", "OK"),

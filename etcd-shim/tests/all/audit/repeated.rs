@@ -26,11 +26,12 @@ enum Again {
 }
 
 /// Methods that return a stream, or need clients or a backup. The suites in tests/ have them.
-const ELSEWHERE: [&str; 17] = [
+const ELSEWHERE: [&str; 20] = [
     "GetBackup",
     "GetMember",
     "GetMemberReport",
     "GetSignedFrom",
+    "GetHighestLimits",
     "ListActivity",
     "ListBackup",
     "ListBackupKeys",
@@ -39,6 +40,8 @@ const ELSEWHERE: [&str; 17] = [
     "ListFolders",
     "ReadBackup",
     "ReadChanges",
+    "ReadFolder",
+    "ReadFolderChanges",
     "ReadHistory",
     "RestoreFromBackup",
     "RestoreStay",
