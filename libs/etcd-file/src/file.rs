@@ -181,6 +181,26 @@ impl EtcdFile {
         self.entries("authRoles", &[], SavedRole::from_entry)
     }
 
+    /// Internal. Returns the bytes of the pages that no bucket uses. It reads all other pages.
+    ///
+    /// # Errors
+    /// [`FileError::Damaged`] or [`FileError::Io`].
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> Result<u64, FileError> {
+        // etcd keeps its list of free pages in memory alone.
+        let mut used = self.image.meta_bytes() + self.info.bytes % IMAGE_UNIT_BYTES;
+        let mut buckets = Walk::begin(&self.image, self.image.root()?, &[])?;
+        while used < self.info.bytes
+            && let Some(bucket) = buckets.next()?
+        {
+            let Some(root) = self.bucket(&String::from_utf8_lossy(&bucket.key))? else { continue };
+            let mut entries = Walk::begin(&self.image, root, &[])?;
+            while entries.next()?.is_some() {}
+            used += entries.visited_bytes;
+        }
+        Ok(self.info.bytes.saturating_sub(used + buckets.visited_bytes))
+    }
+
     /// Returns the root of a bucket.
     fn bucket(&self, name: &str) -> Result<Option<PageNode>, FileError> {
         let mut buckets = Walk::begin(&self.image, self.image.root()?, name.as_bytes())?;
@@ -277,7 +297,7 @@ fn database_in(directory: &Path) -> Option<PathBuf> {
 }
 
 /// Returns the SHA-256 of an image.
-fn hash(file: &File, image_bytes: u64, progress: &mut dyn FnMut(u64, u64)) -> Result<[u8; 32], FileError> {
+pub(crate) fn hash(file: &File, image_bytes: u64, progress: &mut dyn FnMut(u64, u64)) -> Result<[u8; 32], FileError> {
     let (mut hash, mut done, mut step) = (Sha256::new(), 0, vec![0; HASH_STEP_BYTES]);
     while done < image_bytes {
         let left = usize::try_from(image_bytes - done).unwrap_or(usize::MAX);

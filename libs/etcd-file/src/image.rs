@@ -138,6 +138,11 @@ impl Image {
         &self.file
     }
 
+    /// Returns the bytes of the pages about the file itself.
+    pub(crate) fn meta_bytes(&self) -> u64 {
+        FIRST_PAGE * self.meta.page_bytes
+    }
+
     /// Returns the root of the tree that has the buckets.
     pub(crate) fn root(&self) -> Result<PageNode, FileError> {
         self.node(self.meta.root)
@@ -220,6 +225,11 @@ impl PageNode {
     /// Returns the only node of a small bucket, which is a part of an entry of `page`.
     pub(crate) fn inline(page: u64, node: Bytes) -> Result<PageNode, FileError> {
         PageNode::new(page, 0, node.len() as u64, node)
+    }
+
+    /// Returns the bytes of the pages that the node has for itself. An inline node has none.
+    pub(crate) fn own_bytes(&self) -> u64 {
+        if self.at == 0 { 0 } else { self.bytes }
     }
 
     /// Returns a number from the table of elements, `at` bytes after the beginning of an element.

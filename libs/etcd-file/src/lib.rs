@@ -50,6 +50,8 @@ mod format;
 mod image;
 mod recognize;
 mod records;
+#[doc(hidden)]
+pub mod snapshot;
 mod walk;
 mod writer;
 

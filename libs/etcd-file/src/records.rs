@@ -5,6 +5,7 @@ use prost::Message;
 
 use crate::error::FileError;
 use crate::image::PageEntry;
+use crate::writer::Element;
 
 /// The place of a change in the history of an etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -135,6 +136,12 @@ fn message<M: Message + Default>(entry: &PageEntry, what: &'static str) -> Resul
 }
 
 impl Change {
+    pub(crate) fn to_element(&self) -> Element {
+        let mut key = self.at.key();
+        key.extend((self.kind == ChangeKind::Tombstone).then_some(TOMBSTONE));
+        Element::entry(&key, self.record.clone())
+    }
+
     pub(crate) fn from_entry(entry: PageEntry) -> Result<Self, FileError> {
         let position = ChangePosition::of_key(&entry.key);
         let (at, is_marked) = position.ok_or_else(|| damaged(&entry, "it has a key that is no revision"))?;
@@ -148,6 +155,11 @@ impl Change {
 }
 
 impl SavedLease {
+    pub(crate) fn to_element(self) -> Element {
+        let SavedLease { id, ttl_seconds } = self;
+        Element::entry(&id.to_be_bytes(), LeaseMessage { id, ttl_seconds }.encode_to_vec())
+    }
+
     pub(crate) fn from_entry(entry: PageEntry) -> Result<Self, FileError> {
         let LeaseMessage { id, ttl_seconds } = message(&entry, "it has a lease that cannot be decoded")?;
         if *entry.key != id.to_be_bytes() {
@@ -158,6 +170,13 @@ impl SavedLease {
 }
 
 impl SavedUser {
+    pub(crate) fn to_element(&self) -> Element {
+        let SavedUser { name, password, roles } = self.clone();
+        let options = Some(OptionsMessage { has_no_password: password.is_none() });
+        let user = UserMessage { name, password: password.unwrap_or_default(), roles, options };
+        Element::entry(self.name.as_bytes(), user.encode_to_vec())
+    }
+
     pub(crate) fn from_entry(entry: PageEntry) -> Result<Self, FileError> {
         let user: UserMessage = message(&entry, "it has a user that cannot be decoded")?;
         let has_password = !user.options.is_some_and(|options| options.has_no_password);
@@ -166,6 +185,11 @@ impl SavedUser {
 }
 
 impl SavedRole {
+    pub(crate) fn to_element(&self) -> Element {
+        let SavedRole { name, permissions } = self.clone();
+        Element::entry(self.name.as_bytes(), RoleMessage { name, permissions }.encode_to_vec())
+    }
+
     pub(crate) fn from_entry(entry: PageEntry) -> Result<Self, FileError> {
         let RoleMessage { name, permissions } = message(&entry, "it has a role that cannot be decoded")?;
         Ok(SavedRole { name, permissions })

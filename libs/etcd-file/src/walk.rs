@@ -18,6 +18,8 @@ pub(crate) struct Walk<'a> {
     image: &'a Image,
     /// The path from the root to the current leaf.
     path: Vec<Visited>,
+    /// The bytes of all pages that were entered.
+    pub(crate) visited_bytes: u64,
 }
 
 struct Visited {
@@ -31,7 +33,7 @@ struct Visited {
 impl<'a> Walk<'a> {
     /// Begins at the first entry whose key is `from` or greater.
     pub(crate) fn begin(image: &'a Image, root: PageNode, from: &[u8]) -> Result<Self, FileError> {
-        let mut walk = Walk { image, path: Vec::new() };
+        let mut walk = Walk { image, path: Vec::new(), visited_bytes: 0 };
         walk.enter(root, &[], None)?;
         while let Some(visited) = walk.path.last_mut() {
             let count = visited.node.count;
@@ -65,6 +67,7 @@ impl<'a> Walk<'a> {
             }
             last = Some(key);
         }
+        self.visited_bytes += node.own_bytes();
         self.path.push(Visited { node, next: 0, until });
         Ok(())
     }

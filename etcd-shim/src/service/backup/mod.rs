@@ -25,6 +25,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
+use tenure_etcd_file::snapshot::{BUCKETS, READABLE_SINCE};
 use tenure_etcd_file::{Element, Layout, PAGE_BYTES, Pages, Tree};
 use tenure_storage::auth::{Role, User};
 use tenure_storage::engine::{Engine, Reader};
@@ -34,9 +35,6 @@ use crate::proto::{authpb, leasepb};
 
 /// Bytes after which a step ends. A single value may be larger.
 const STEP_BYTES: usize = 256 << 10;
-
-/// The oldest release that can read the whole file. Newer ones convert it.
-const READABLE_SINCE: &str = "3.6.0";
 
 /// One backup while it is made.
 pub(crate) struct Backup {
@@ -91,10 +89,6 @@ impl Backup {
         })
     }
 }
-
-/// The buckets of an etcd, in the order in which its files have them.
-const BUCKETS: [&str; 10] =
-    ["alarm", "auth", "authRoles", "authUsers", "cluster", "key", "lease", "members", "members_removed", "meta"];
 
 /// Returns etcd's hash of a whole file, over the content of a backup: the names of buckets, then
 /// their keys and values. Reads everything, but returns `None` soon after `is_wanted` returns
