@@ -106,6 +106,20 @@ impl FileHistory {
         self.file.leases().map(|lease| Ok(lease?.id)).collect()
     }
 
+    /// Passes the key and the value of every change to `visit`, whether it is selected or not.
+    pub(crate) fn visit_all(&self, visit: &mut impl FnMut(&[u8], Option<&[u8]>)) -> Result<(), RestoreError> {
+        for change in self.file.changes(None) {
+            let Some(change) = past_change(change?)? else { continue };
+            let fields = change.fields().ok_or(RestoreError::Change(change.at.main))?;
+            visit(fields.key, (!change.is_tombstone).then_some(fields.value));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn free_bytes(&self) -> Result<u64, RestoreError> {
+        Ok(self.file.free_bytes()?)
+    }
+
     fn selected(&self, change: Change) -> Result<Option<PastChange>, RestoreError> {
         let Some(change) = past_change(change)? else { return Ok(None) };
         let at = change.at.main;

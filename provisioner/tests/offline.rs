@@ -14,13 +14,14 @@ use serde_json::{Value, json};
 use tenure_provisioner::output::{self, Format};
 
 fn tenurectl(dir: &std::path::Path, arguments: &[&str]) -> Output {
+    command(dir, arguments).output().unwrap()
+}
+
+fn command(dir: &std::path::Path, arguments: &[&str]) -> Command {
     let beside = std::env::var_os("TENURED").unwrap_or_else(|| env!("CARGO_BIN_EXE_tenurectl").into());
-    Command::new(std::path::Path::new(&beside).with_file_name("tenurectl"))
-        .args(arguments)
-        .current_dir(dir)
-        .env("TENURECTL_CONFIG", dir.join("cells.json"))
-        .output()
-        .unwrap()
+    let mut command = Command::new(std::path::Path::new(&beside).with_file_name("tenurectl"));
+    command.args(arguments).current_dir(dir).env("TENURECTL_CONFIG", dir.join("cells.json"));
+    command
 }
 
 fn fails(dir: &std::path::Path, arguments: &[&str], code: i32) -> String {
@@ -28,6 +29,17 @@ fn fails(dir: &std::path::Path, arguments: &[&str], code: i32) -> String {
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {output:?}");
     assert!(output.stdout.is_empty(), "{output:?}");
     String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn output_that_nobody_reads_causes_no_panic() {
+    for (arguments, code) in [(["completion", "bash"], 0), (["cell", "add"], 2), (["check", "--cell=east"], 1)] {
+        let (dir, (reader, writer)) = (tempfile::tempdir().unwrap(), std::io::pipe().unwrap());
+        drop(reader);
+        let mut command = command(dir.path(), &arguments);
+        let status = command.stdout(writer.try_clone().unwrap()).stderr(writer).status().unwrap();
+        assert_eq!(status.code(), Some(code), "{arguments:?}");
+    }
 }
 
 #[test]
@@ -46,6 +58,8 @@ fn what_goes_wrong_is_one_line_that_says_what_to_do() {
             "--leases: \"many\": want a number such as 500, 20M or 8GiB",
         ),
         (&["tenant", "create", "acme", "--label", "x"], "label \"x\": want NAME=VALUE"),
+        (&["tenant", "inspect", "snapshot.db"], "--from snapshot.db"),
+        (&["tenant", "inspect", "--from", "http://127.0.0.1:1"], "etcdctl snapshot save"),
         (&["tenant", "rotate", "acme"], "--out DIR: where are the credentials that are to be renewed?"),
         (&["cell", "add", "east"], "where is it? --endpoint https://HOST:2382, with --cacert, --cert and --key"),
         (&["cell", "init", "--out", "c", "--member", "m1"], "--member \"m1\": want NAME=HOST[,HOST]"),

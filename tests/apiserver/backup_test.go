@@ -116,7 +116,7 @@ func (r *recovery) tenurectl(args ...string) *exec.Cmd {
 		}
 	}
 	cmd := exec.CommandContext(harness.Context(r.t), harness.Built(r.t, "tenurectl"), args...)
-	cmd.Env = slices.Concat(r.variables, []string{"HOME=" + r.dir, "TENURECTL_ENDPOINT=" + strings.Join(sockets, ",")})
+	cmd.Env = slices.Concat(r.variables, []string{"HOME=" + r.dir, "TENURECTL_WATCH=0", "TENURECTL_ENDPOINT=" + strings.Join(sockets, ",")})
 	return cmd
 }
 

@@ -65,20 +65,22 @@ func StartCustomer(t testing.TB) *Customer {
 
 // StartControllers points kubectl and helm at a kube-apiserver of the tenant, and launches a
 // controller manager for it. Nodes stay ready without heartbeats, unless the flags say otherwise.
-func (c *Customer) StartControllers(t testing.TB, url string, flags ...string) {
+func (c *Customer) StartControllers(t testing.TB, url string, flags ...string) *Server {
 	t.Helper()
 	Must(t, os.WriteFile(c.kubeconfig(), fmt.Appendf(nil, `{apiVersion: v1, kind: Config, current-context: acme,
 		contexts: [{name: acme, context: {cluster: acme, user: admin}}], users: [{name: admin, user: {token: %q}}],
 		clusters: [{name: acme, cluster: {server: %q, insecure-skip-tls-verify: true}}]}`, KubeToken, url), 0o600))
-	c.Launch(t, "kube-controller-manager", append([]string{"--flex-volume-plugin-dir=" + t.TempDir(),
+	return c.Launch(t, "kube-controller-manager", append([]string{"--flex-volume-plugin-dir=" + t.TempDir(),
 		"--node-startup-grace-period=8760h", "--node-monitor-grace-period=8760h"}, flags...)...)
 }
 
 // Launch runs another part of the control plane, such as kube-scheduler, after StartControllers.
-func (c *Customer) Launch(t testing.TB, tool string, flags ...string) {
+func (c *Customer) Launch(t testing.TB, tool string, flags ...string) *Server {
 	t.Helper()
-	Prepare(t, Tool(t, tool), append([]string{"--kubeconfig=" + c.kubeconfig(), "--leader-elect=false", "--secure-port=0",
-		"--kube-api-qps=500", "--kube-api-burst=500"}, flags...)...).Launch()
+	part := Prepare(t, Tool(t, tool), append([]string{"--kubeconfig=" + c.kubeconfig(), "--leader-elect=false", "--secure-port=0",
+		"--kube-api-qps=500", "--kube-api-burst=500"}, flags...)...)
+	part.Launch()
+	return part
 }
 
 func (c *Customer) kubeconfig() string { return filepath.Join(c.home, "kubeconfig") }

@@ -62,7 +62,7 @@ pub(super) fn measure(plan: &RestorePlan, dir: &Path) -> anyhow::Result<Part> {
     let with_store = |command: &mut Command| {
         command.env_clear().envs([("AWS_ACCESS_KEY_ID", ACCESS), ("AWS_SECRET_ACCESS_KEY", ACCESS)]);
         command.envs([("AWS_ENDPOINT", &endpoint[..]), ("AWS_ALLOW_HTTP", "true"), ("AWS_REGION", "us-east-1")]);
-        command.args(["--backup=s3://backups", "--backup-key-file"]).arg(&key_file);
+        command.env("TENURECTL_WATCH", "0").args(["--backup=s3://backups", "--backup-key-file"]).arg(&key_file);
     };
     // A new cell writes its own backup into another folder, and those requests do not count.
     let requests = || anyhow::Ok(std::fs::read_to_string(&log)?.lines().filter(|of| of.contains(&day.folder)).count());

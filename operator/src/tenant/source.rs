@@ -11,7 +11,8 @@ use tenure_provisioner::fleet::life::KnownState;
 use tenure_provisioner::fleet::{CellClient, Residence};
 use tenure_provisioner::transfer::backup::{PastHistory, Until};
 use tenure_provisioner::transfer::clone::clone_tenant;
-use tenure_provisioner::transfer::restore::{Comeback, from_backup, last_states, past_in_fleet, past_in_lost_cells};
+use tenure_provisioner::transfer::locate::{WantedPast, locate};
+use tenure_provisioner::transfer::restore::{Comeback, from_backup, last_states};
 use tenure_provisioner::transfer::{NewTenant, TransferError};
 use tonic::Code;
 
@@ -64,7 +65,10 @@ pub(super) async fn find(
         (Some(from), _) => Ok(FirstData::Clone { from: Box::new(from), at_revision: source.revision.unwrap_or(0) }),
         (None, Some(until)) => {
             fleet.ask_all(operator, &from).await?;
-            fleet.in_backups(link, &from, until).await?.map(|past| FirstData::Backup(past.into()))
+            match locate(&fleet.cells, None, WantedPast { name: &from, until, present: fleet.present.as_ref() }).await {
+                Ok(past) => Ok(FirstData::Backup(past.into())),
+                Err(error) => Err(why_missing(error)?),
+            }
         }
         (None, None) => Err(None),
     };
@@ -114,26 +118,6 @@ impl SourceFleet {
             self.present = self.present.take().or(served);
         }
         Ok(())
-    }
-
-    /// Finds a tenant as it was: in the backup of any cell that answers, or else in a lost cell's
-    /// folder of the store of `home`. The inner error says why a backup lacks the moment.
-    async fn in_backups(
-        &self,
-        home: &CellLink,
-        name: &str,
-        until: Until,
-    ) -> Result<Result<PastHistory, Option<String>>, Problem> {
-        let why = match past_in_fleet(self.cells.clone(), name, until, self.present.as_ref()).await {
-            Ok(past) => return Ok(Ok(past)),
-            Err(error) => why_missing(error)?,
-        };
-        Ok(match past_in_lost_cells(self.cells.clone(), &home.patient(), name, until).await {
-            Ok(past) => past.ok_or(why),
-            Err(error) => {
-                Err([why, why_missing(error)?].into_iter().flatten().reduce(|one, other| one + "; " + &other))
-            }
-        })
     }
 
     /// Returns whether `tenurectl` has suspended the source, wherever that was last.

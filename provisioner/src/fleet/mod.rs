@@ -20,6 +20,8 @@ pub mod life;
 #[doc(hidden)]
 pub mod lockout;
 pub mod members;
+#[doc(hidden)]
+pub mod occupant;
 pub mod placement;
 mod refusal;
 mod residence;

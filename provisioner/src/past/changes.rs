@@ -22,7 +22,7 @@ const FIELD_BYTES_MAX: usize = 32 << 20;
 const NAMED_BYTES_MAX: usize = 512 << 10;
 
 /// Objects whose last version a log remembers. With more, it forgets all.
-const REMEMBERED_MAX: usize = 200_000;
+pub(super) const REMEMBERED_MAX: usize = 200_000;
 
 /// Field managers that are named for one change or object, and the characters of a name. Tenants
 /// choose them.
@@ -176,7 +176,7 @@ pub async fn log(
     (mut from, to): (PastMoment, PastMoment),
 ) -> Result<ChangeLog, PastError> {
     let (mut spool, mut begins_seconds, mut gaps, mut has_plain_keys) = (ChangeSpool::new(), None, Vec::new(), false);
-    let spans = if from.seconds == 0 { Vec::new() } else { reader.spans().await? };
+    let spans = if from.seconds == 0 { Vec::new() } else { reader.spans_with(from.seconds).await? };
     let next = |spans: &[(i64, i64)], at: i64| {
         let found = spans.iter().find(|(_, until)| *until >= at).map(|(from, _)| at.max(*from));
         found.filter(|found| to.seconds == 0 || *found <= to.seconds)

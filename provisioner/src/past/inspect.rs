@@ -9,13 +9,13 @@ use std::hash::{BuildHasher as _, RandomState};
 use serde::Serialize;
 use tenure_admin_api::v1::{self as api, KeyChange, PastMoment};
 use tenure_kube_data::{KeyLayout, KubeObject, ObjectName, ObjectSelection, Undecoded};
-use tenure_storage::Revision;
 
 use super::changes::{MANAGERS_MAX, shortened};
 use super::error::PastError;
-use super::reader::{PastReader, Values, request_for};
+use super::reader::{PastReader, Values, request_for, scan_file};
 use super::spool::ChangeSpool;
-use crate::restore::{FileHistory, RestoreError};
+use super::writers::Writers;
+use crate::restore::FileHistory;
 
 /// Files among which the keys are divided. Memory holds the keys of one.
 const SPOOLS: usize = 128;
@@ -89,6 +89,12 @@ pub struct DetailedInspection {
     pub busiest: Vec<RankedObject>,
     /// The most often written heartbeats.
     pub heartbeats: Vec<RankedObject>,
+    /// By `--etcd-prefix`, with a last slash. The empty name has the keys that are not Kubernetes'.
+    pub control_planes: BTreeMap<String, StoredSizes>,
+    /// The writes since the last compaction by field manager, with their bytes as `history_bytes`.
+    pub writers: BTreeMap<String, StoredSizes>,
+    /// Of a file: its bytes, and those of its free pages.
+    pub file_bytes: Option<(u64, u64)>,
 }
 
 impl DetailedInspection {
@@ -96,6 +102,19 @@ impl DetailedInspection {
         DetailedInspection {
             summary: Inspection { revision, compact_revision, ..Default::default() },
             ..Default::default()
+        }
+    }
+
+    /// Counts a selected change for its author, if it is among the writes of the summary.
+    fn count_write(&mut self, writers: &mut Writers, change: &KeyChange, value: &[u8]) {
+        if change.revision > self.summary.compact_revision && change.revision <= self.summary.revision {
+            let author =
+                if change.is_deletion { "(deletions)".to_string() } else { writers.author(&change.key, value) };
+            count(
+                &mut self.writers,
+                &author,
+                &StoredSizes { writes: 1, history_bytes: change.bytes, ..Default::default() },
+            );
         }
     }
 
@@ -126,7 +145,7 @@ impl Tally {
     /// ranking.
     fn sum(
         self,
-        DetailedInspection { summary: all, most_history, busiest, heartbeats }: &mut DetailedInspection,
+        DetailedInspection { summary: all, most_history, busiest, heartbeats, control_planes, .. }: &mut DetailedInspection,
         layout: &KeyLayout,
         selection: &ObjectSelection,
         ranks: usize,
@@ -152,6 +171,11 @@ impl Tally {
                 all.total.add(&sizes);
                 count(&mut all.resources, &object.resource, &sizes);
                 count(&mut all.namespaces, &object.namespace, &sizes);
+                count(
+                    control_planes,
+                    &object.prefix.as_ref().map_or(String::new(), |prefix| format!("{prefix}/")),
+                    &sizes,
+                );
                 let ranked = RankedObject { key, object, sizes, managers: None };
                 rank(&mut all.largest, ranks, &ranked, |of| of.live_bytes);
                 let rewrites = |sizes: &StoredSizes| sizes.writes.saturating_sub(1);
@@ -252,6 +276,30 @@ pub async fn details_of_tenant(
     Ok(all)
 }
 
+/// Internal. Adds the [`DetailedInspection::writers`] of a tenant, for which it reads the values of
+/// all writes since the last compaction.
+///
+/// # Errors
+/// [`PastError`].
+#[doc(hidden)]
+pub async fn add_writers(
+    reader: &mut PastReader<'_>,
+    selection: &ObjectSelection,
+    at: PastMoment,
+    all: &mut DetailedInspection,
+) -> Result<(), PastError> {
+    // Only the cell that serves the tenant can begin at its last compaction.
+    let from = Some(at).filter(|at| *at == PastMoment::default() && reader.present.is_some());
+    let (layout, mut writers) = (reader.layout.clone(), Writers::default());
+    let mut take = |change: KeyChange| {
+        if selection.has(&change.key, &layout.name(&change.key)) {
+            all.count_write(&mut writers, &change, &change.value);
+        }
+        Ok(())
+    };
+    reader.scan(request_for(selection, from, at), Values::IfAllowed, &mut take).await.map(drop)
+}
+
 /// Inspects an etcd's file. It blocks, and calls `progress` with the bytes of each part.
 ///
 /// # Errors
@@ -275,34 +323,23 @@ pub fn details_of_file(
     ranks: usize,
     progress: &dyn Fn(u64),
 ) -> Result<DetailedInspection, PastError> {
-    type Take<'a> = &'a mut dyn FnMut(KeyChange, &[u8]) -> Result<(), PastError>;
-    let scan = |after: i64, take: Take<'_>| {
-        for piece in file.pieces(Revision { main: after.max(0), sub: 0 }) {
-            let piece = piece?;
-            progress(piece.stored_bytes() as u64);
-            for change in &piece.changes {
-                let (revision, is_deletion) = (change.at.main, change.is_tombstone);
-                let fields = change.fields().ok_or(RestoreError::Change(revision))?;
-                let (key, bytes) = (fields.key.to_vec(), change.size_bytes(fields.key));
-                take(KeyChange { key, revision, is_deletion, bytes, ..KeyChange::default() }, fields.value)?;
-            }
-        }
-        Ok::<_, PastError>(())
-    };
     let (mut tally, mut layout, info) = (Tally::new(), KeyLayout::default(), file.info());
-    scan(0, &mut |change, _| {
+    scan_file(file, progress, |change, _| {
         layout.learn(&change.key);
         tally.add(&change)
     })?;
     let mut all = DetailedInspection::at(info.revision, info.compact_revision);
     tally.sum(&mut all, &layout, selection, ranks)?;
     let mut managers = Managers::of(&mut all);
-    if !managers.0.is_empty() {
-        scan(0, &mut |change, value| {
-            managers.note(&change.key, value);
-            Ok(())
-        })?;
-        managers.add_to(&mut all);
-    }
+    let mut writers = Writers::default();
+    scan_file(file, progress, |change, value| {
+        managers.note(&change.key, value);
+        if selection.has(&change.key, &layout.name(&change.key)) {
+            all.count_write(&mut writers, &change, value);
+        }
+        Ok(())
+    })?;
+    managers.add_to(&mut all);
+    all.file_bytes = Some((info.bytes, file.free_bytes()?));
     Ok(all)
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tenure_admin_api::v1::{self as api, KeyChange, PastMoment, changes_response::End};
 use tenure_kube_data::{KeyLayout, ObjectSelection, PREFIX_MARKERS};
+use tenure_storage::Revision;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, Streaming};
 
@@ -11,6 +12,9 @@ use super::error::PastError;
 use crate::cells::{CellsError, Reached, find};
 use crate::fleet::members::is_without_backup;
 use crate::fleet::{AdminRefusal, CellClient, call, retry};
+use crate::restore::{FileHistory, RestoreError};
+use crate::transfer::backup::Until;
+use crate::transfer::locate::{WantedPast, locate};
 use crate::transfer::{Progress, ProgressEvent, Step};
 
 /// Attempts to begin a read. Each may wait for the backup's store.
@@ -46,6 +50,26 @@ pub(super) fn request_for(
             .extend(PREFIX_MARKERS.iter().take(if from.is_some() { usize::MAX } else { 1 }).map(|of| (*of).into()));
     }
     api::ChangesRequest { from, to: Some(to), key_parts, value_key_parts, ..Default::default() }
+}
+
+/// Passes the changes of a file to `take`, each with its value beside it. It blocks, and calls
+/// `progress` with the bytes of each part.
+pub(super) fn scan_file(
+    file: &FileHistory,
+    progress: &dyn Fn(u64),
+    mut take: impl FnMut(KeyChange, &[u8]) -> Result<(), PastError>,
+) -> Result<(), PastError> {
+    for piece in file.pieces(Revision::default()) {
+        let piece = piece?;
+        progress(piece.stored_bytes() as u64);
+        for change in &piece.changes {
+            let (revision, is_deletion) = (change.at.main, change.is_tombstone);
+            let fields = change.fields().ok_or(RestoreError::Change(revision))?;
+            let (key, bytes) = (fields.key.to_vec(), change.size_bytes(fields.key));
+            take(KeyChange { key, revision, is_deletion, bytes, ..KeyChange::default() }, fields.value)?;
+        }
+    }
+    Ok(())
 }
 
 /// The past of one tenant. It may be in the backups of several cells, if the tenant has moved.
@@ -168,7 +192,45 @@ impl<'a> PastReader<'a> {
                 Err(error) => refusal = refusal.or(Some(error)),
             }
         }
+        let lacks_moment = |error| matches!(code(error), Some(Code::FailedPrecondition | Code::NotFound));
+        if !is_present
+            && refusal.as_ref().is_none_or(lacks_moment)
+            && let Some((at, folders)) = self.other_folders(request.from.or(request.to).unwrap_or_default()).await
+        {
+            let (mut cell, with_values) = (self.cells[at].clone(), values != Values::None);
+            let request = api::ReadFolderChangesRequest { changes: Some(request), folders, with_values };
+            match call!(cell.read_folder_changes(request)) {
+                Err(error) if error.refusal() == Some(AdminRefusal::UnknownCall) => {}
+                begun => return Ok((at, begun?)),
+            }
+        }
         Err(refusal.unwrap_or_else(|| CellsError::NoTenant(self.name.clone())))
+    }
+
+    /// Returns the folders of a lost or retired cell that have a moment, and the cell that reads
+    /// them. Only a full administrator finds any. Without them the cells' own refusal counts.
+    async fn other_folders(&self, moment: PastMoment) -> Option<(usize, Vec<String>)> {
+        let until = match moment {
+            PastMoment { seconds: 0, revision: 0 } => Until::Newest,
+            PastMoment { seconds: 0, revision } => Until::Revision(revision),
+            PastMoment { seconds, .. } => Until::Seconds(seconds),
+        };
+        let wanted = WantedPast { name: &self.name, until, present: self.present.as_ref() };
+        let past = locate(&self.cells, None, wanted).await.ok().filter(|past| !past.other_folders().is_empty())?;
+        // The last backup of a tenant that lives on is not its present.
+        let reader = past.cell().filter(|_| until != Until::Newest || past.facts.is_deleted)?;
+        Some((self.cells.iter().position(|cell| cell.cell == reader.cell)?, past.other_folders().to_vec()))
+    }
+
+    /// Returns the [`PastReader::spans`], and this second too if only another folder has it.
+    pub(super) async fn spans_with(&mut self, seconds: i64) -> Result<Vec<(i64, i64)>, CellsError> {
+        let mut spans = self.spans().await?;
+        let is_earlier = spans.first().is_some_and(|(first, _)| seconds < *first);
+        let has_existed = self.present.as_ref().is_none_or(|tenant| tenant.created_at_ms / 1_000 <= seconds);
+        if is_earlier && has_existed && self.other_folders(PastMoment { seconds, revision: 0 }).await.is_some() {
+            spans.insert(0, (seconds, seconds));
+        }
+        Ok(spans)
     }
 
     /// Returns the present second, or the last one of a deleted tenant. `None`: no backup has it.

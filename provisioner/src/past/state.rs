@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use tenure_admin_api::v1::{self as api, KeyChange, PastMoment};
-use tenure_kube_data::{ObjectName, ObjectSelection};
+use tenure_kube_data::{KeyLayout, ObjectName, ObjectSelection};
 
 use super::error::PastError;
-use super::reader::{PastReader, Values, request_for};
+use super::reader::{PastReader, Values, request_for, scan_file};
+use crate::restore::FileHistory;
 
 /// Bytes of the keys and values of one moment in memory. A larger selection is refused.
 pub(super) const STATE_BYTES_MAX: usize = 512 << 20;
@@ -61,15 +62,55 @@ pub async fn object(
     (text, namespace): (&str, Option<String>),
     at: PastMoment,
 ) -> Result<(ObjectName, KeyChange), PastError> {
+    let selection = selection_of(text, namespace);
+    let (all, _) = versions(reader, request_for(&selection, None, at), &|_| true).await?;
+    reader.find_layout(&selection, at).await?;
+    only_object(all, &reader.layout, &selection, text)
+}
+
+/// Internal. Does the same in an etcd's file. It blocks.
+///
+/// # Errors
+/// [`PastError`].
+#[doc(hidden)]
+pub fn object_in_file(
+    file: &FileHistory,
+    (text, namespace): (&str, Option<String>),
+    progress: &dyn Fn(u64),
+) -> Result<(ObjectName, KeyChange), PastError> {
+    let (selection, mut layout, mut all) = (selection_of(text, namespace), KeyLayout::default(), Versions::new());
+    scan_file(file, progress, |change, _| {
+        layout.learn(&change.key);
+        Ok(())
+    })?;
+    scan_file(file, progress, |change, value| {
+        all.remove(&change.key);
+        if !change.is_deletion && selection.has(&change.key, &layout.name(&change.key)) {
+            all.insert(change.key.clone(), KeyChange { value: value.to_vec(), ..change });
+        }
+        Ok(())
+    })?;
+    only_object(all, &layout, &selection, text)
+}
+
+fn selection_of(text: &str, namespace: Option<String>) -> ObjectSelection {
     let mut selection = ObjectSelection::default();
-    selection.namespaces.extend(namespace.clone());
+    selection.namespaces.extend(namespace);
     selection.keys.extend(Some(text.to_string()).filter(|text| !text.starts_with('/')));
     if text.contains('/') {
         selection.add(text);
     }
-    let (all, _) = versions(reader, request_for(&selection, None, at), &|_| true).await?;
-    reader.find_layout(&selection, at).await?;
-    let named = all.into_values().map(|version| (reader.layout.name(&version.key), version));
+    selection
+}
+
+fn only_object(
+    all: Versions,
+    layout: &KeyLayout,
+    selection: &ObjectSelection,
+    text: &str,
+) -> Result<(ObjectName, KeyChange), PastError> {
+    let namespace = selection.namespaces.first();
+    let named = all.into_values().map(|version| (layout.name(&version.key), version));
     let mut found: Vec<_> = named.filter(|(name, version)| selection.has(&version.key, name)).collect();
     if found.iter().any(|(name, _)| !name.resource.contains('.')) {
         found.retain(|(name, _)| !name.resource.contains('.'));

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::TryStreamExt as _;
 use tenure_admin_api::v1 as api;
 pub use tenure_archive::Until;
+use tenure_archive::source_name::SourceName;
+use tenure_archive::summary::FolderSummary;
 use tenure_archive::{ArchiveError, FoundTenant, PastEnd, PastFacts, PastPart, StoredBackup};
 use tenure_storage::{HistoryEnd, Piece, Profile, Revision};
 use tokio::sync::mpsc::{self, Sender};
@@ -22,6 +24,9 @@ use crate::fleet::hosted::has_suspension_by_hand;
 use crate::fleet::life::Guards;
 use crate::fleet::{AdminRefusal, CellClient, Residence, call, is_retryable};
 
+/// Follows the source of a history that is written without its old versions.
+const COMPACTED: &str = " compacted";
+
 const OTHER_STATE: &str = "its store has another state of this backup";
 
 /// A cell's backup, as far as it reached when it was opened.
@@ -29,8 +34,9 @@ const OTHER_STATE: &str = "its store has another state of this backup";
 pub struct BackupReader {
     via: Via,
     name: String,
-    /// The cell reads the folder `name` of its store in place of its own backup.
-    is_other_folder: bool,
+    /// The folders of its store that the cell reads in place of its own backup: `name`, and then
+    /// its former ones.
+    other_folders: Vec<String>,
     /// The cell finds only the tenant with this id in that folder.
     stay: Option<u32>,
     /// The second up to which it reaches.
@@ -59,12 +65,25 @@ impl BackupReader {
         let backup =
             call!(cell.get_backup(api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false }))?;
         let (via, name, until_seconds) = (Via::Cell(Box::new(cell)), backup.cell, backup.until_seconds);
-        Ok(BackupReader { via, name, is_other_folder: false, stay: None, until_seconds, reach: Arc::default() })
+        Ok(BackupReader { via, name, other_folders: Vec::new(), stay: None, until_seconds, reach: Arc::default() })
     }
 
-    /// Has the cell read one folder of its store, for a restore into that same cell.
+    /// Has the cell read one folder of its store.
     pub(super) fn in_folder(self, folder: &str) -> Self {
-        BackupReader { is_other_folder: self.name != folder, name: folder.to_string(), ..self }
+        let other_folders = Vec::from_iter((self.name != folder).then(|| folder.to_string()));
+        BackupReader { other_folders, name: folder.to_string(), ..self }
+    }
+
+    /// Has a cell read the backup of another cell, which is in its store.
+    pub(super) fn of_other_cell(cell: CellClient, folder: &FolderSummary) -> Self {
+        BackupReader {
+            via: Via::Cell(Box::new(cell)),
+            name: folder.name.clone(),
+            other_folders: [&folder.name].into_iter().chain(&folder.former_folders).cloned().collect(),
+            stay: None,
+            until_seconds: folder.until_seconds,
+            reach: Arc::default(),
+        }
     }
 
     /// Finds only the tenant with this id in the folder, also if a later one has its name.
@@ -73,7 +92,7 @@ impl BackupReader {
             Via::Store(backup) => {
                 BackupReader { via: Via::Store(StoredBackup::of_stay(backup, &self.name, id)), ..self.clone() }
             }
-            Via::Cell(_) => BackupReader { is_other_folder: true, stay: Some(id), ..self.clone() },
+            Via::Cell(_) => BackupReader { other_folders: vec![self.name.clone()], stay: Some(id), ..self.clone() },
         }
     }
 
@@ -84,7 +103,7 @@ impl BackupReader {
         Ok(BackupReader {
             via: Via::Store(backup),
             name,
-            is_other_folder: false,
+            other_folders: Vec::new(),
             stay: None,
             until_seconds,
             reach: Arc::default(),
@@ -144,7 +163,7 @@ pub struct PastHistory {
     /// The cell reads the data if its own store has the same. Both then read the indexes, which is
     /// worth it only for many tenants.
     pub(super) prefers_cell: bool,
-    end: Option<PastEnd>,
+    pub(super) end: Option<PastEnd>,
 }
 
 enum Reading {
@@ -160,6 +179,12 @@ enum Reading {
 pub(super) fn is_damaged(error: &TransferError) -> bool {
     matches!(error.cause(), TransferError::Store(ArchiveError::Damaged(_)))
         || error.status().is_some_and(|status| status.code() == Code::DataLoss)
+}
+
+/// Returns whether a tenant is the one in a backup. Version 0.1.0 tells only when it was created.
+pub(super) fn is_same(tenant: &api::Tenant, facts: &PastFacts) -> bool {
+    let uid = facts.newest.lineage(&tenant.name).uid_text();
+    tenant.lineage.as_ref().map_or(tenant.created_at_ms == facts.newest.created_at_ms, |lineage| lineage.uid == uid)
 }
 
 impl PastHistory {
@@ -180,6 +205,32 @@ impl PastHistory {
         if let Via::Cell(cell) = &self.backup.via { Some(cell) } else { None }
     }
 
+    /// Internal. Returns the backup in which it was found.
+    #[doc(hidden)]
+    pub fn backup(&self) -> &BackupReader {
+        &self.backup
+    }
+
+    pub(super) fn folder(&self) -> &str {
+        &self.backup.name
+    }
+
+    /// Returns the folders that its cell reads for it, unless those are that cell's own.
+    pub(crate) fn other_folders(&self) -> &[String] {
+        &self.backup.other_folders
+    }
+
+    /// Returns whether the backup knows that the tenant went on after its newest whole state.
+    pub(super) async fn lacks_later_writes(&self) -> Result<bool, ArchiveError> {
+        let span = if let Via::Store(backup) = &self.backup.via { Some(backup.span().await?) } else { None };
+        let has_hole = span.is_some_and(|span| span.written_until != span.restorable_until);
+        Ok(has_hole || self.facts.is_older || self.facts.newest.has_left())
+    }
+
+    pub(super) fn uid(&self) -> String {
+        self.facts.newest.lineage(&self.tenant).uid_text()
+    }
+
     fn request(&self) -> api::RestoreFromBackupRequest {
         let (at_seconds, at_revision) = match self.until {
             Until::Newest => (0, 0),
@@ -189,7 +240,7 @@ impl PastHistory {
         };
         let folders = match &self.backup.via {
             Via::Store(backup) => [vec![backup.name().to_string()], backup.former_folders()].concat(),
-            Via::Cell(_) => Vec::from_iter(self.backup.is_other_folder.then(|| self.backup.name.clone())),
+            Via::Cell(_) => self.backup.other_folders.clone(),
         };
         api::RestoreFromBackupRequest {
             tenant: self.tenant.clone(),
@@ -223,7 +274,13 @@ impl PastHistory {
                 // Only the end of the history has the settings. Its pieces are dropped.
                 self.send(Revision { main: i64::MAX, sub: 0 }, mpsc::channel(1).0).await?;
                 self.facts = PastFacts {
-                    source: format!("backup {} {} {:?}", self.backup.name, self.tenant, self.until),
+                    source: SourceName {
+                        folder: &self.backup.name,
+                        tenant: &self.tenant,
+                        copy: None,
+                        until: self.until,
+                    }
+                    .to_string(),
                     newest: self.end.take().expect("a history that was sent has an end").profile,
                     newest_revision: all.iter().map(|of| of.revision).max().unwrap_or(0),
                     is_deleted: all.iter().all(|of| of.deleted_seconds != 0),
@@ -254,7 +311,7 @@ impl PastHistory {
     /// Returns the bytes by which a cell recognizes this history.
     pub(super) fn source(&self) -> Vec<u8> {
         let is_compacted = !self.keeps_history && !matches!(self.reading, Reading::Relayed);
-        format!("{}{}", self.facts.source, if is_compacted { " compacted" } else { "" }).into_bytes()
+        format!("{}{}", self.facts.source, if is_compacted { COMPACTED } else { "" }).into_bytes()
     }
 
     /// Returns whether another source is an earlier attempt at the same restore. It may have read
@@ -262,11 +319,9 @@ impl PastHistory {
     pub(super) fn repeats(&self, other: &[u8]) -> bool {
         let (other, name) = (String::from_utf8_lossy(other), &self.tenant);
         let uid = format!("{:032x}", self.facts.newest.lineage(name).uid);
-        let words: Vec<&str> = other.split(' ').collect();
-        let is_same_moment = self.until == Until::Newest || words.contains(&format!("{:?}", self.until).as_str());
-        let of_operator = matches!(self.until, Until::Seconds(seconds) if other == format!("backup {name} {seconds}"));
-        of_operator
-            || (words[0] == "backup" && words.get(2).is_some_and(|of| [&uid[..], name].contains(of)) && is_same_moment)
+        SourceName::parse(other.trim_end_matches(COMPACTED)).is_some_and(|other| {
+            [&uid[..], name].contains(&other.tenant) && [Until::Newest, other.until].contains(&self.until)
+        })
     }
 
     /// Returns whether a cell finds the same tenant in its own store as this program has found. It
@@ -309,7 +364,10 @@ impl PastHistory {
     pub(super) async fn write(&mut self, writer: &mut HistoryWriter<'_>) -> Result<PastEnd, TransferError> {
         writer.report.step(Step::Write).await;
         let is_by_cell = match (&self.reading, &self.backup.via) {
-            (Reading::ByCell, Via::Cell(cell)) => cell.is_same_cell(writer.cell).await,
+            (Reading::ByCell, Via::Cell(cell)) if cell.is_same_cell(writer.cell).await => true,
+            (Reading::ByCell, _) if !self.other_folders().is_empty() => {
+                until_done(writer.cell, &self.request(), self.backup.stay).await.is_ok_and(|found| self.is_same(&found))
+            }
             (Reading::Found(_), _) => self.is_in_reach(writer).await,
             _ => false,
         };
@@ -390,7 +448,7 @@ async fn until_done(
 
 impl HistorySource for PastHistory {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
-        let api::RestoreFromBackupRequest { tenant, at_seconds, at_revision, .. } = self.request();
+        let api::RestoreFromBackupRequest { tenant, at_seconds, at_revision, folders, .. } = self.request();
         match (&self.reading, &mut self.backup.via) {
             (Reading::Found(found), _) => {
                 let mut parts = found.read(after, self.keeps_history).await?;
@@ -411,7 +469,13 @@ impl HistorySource for PastHistory {
                 if let (Reading::ByCell, Ok(source)) = (&self.reading, self.facts.source.parse()) {
                     request.metadata_mut().insert(tenure_admin_api::SOURCE_METADATA, source);
                 }
-                let messages = cell.client.read_backup(request).await.map_err(TransferError::Backup)?.into_inner();
+                let messages = if folders.is_empty() {
+                    cell.client.read_backup(request).await
+                } else {
+                    let (read, source) = (Some(request.into_inner()), self.facts.source.clone());
+                    cell.client.read_folder(api::ReadFolderRequest { read, folders, source }).await
+                };
+                let messages = messages.map_err(TransferError::Backup)?.into_inner();
                 let messages = messages.map_ok(|of| [of.piece, of.end, of.profile]);
                 self.end = Some(relay(messages, &pieces).await.map_err(TransferError::Backup)?);
             }

@@ -12,13 +12,13 @@ use tenure_admin_api::v1 as api;
 use tenure_archive::{ArchiveError, StoredBackup, Until, batches};
 use tenure_storage::CellRecord;
 
-use super::backup::BackupReader;
+use super::backup::{BackupReader, is_same};
 use super::error::TransferError;
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
-use super::restore::{Comeback, from_backup, is_same};
+use super::restore::{Comeback, from_backup};
 use super::writer::{NewTenant, is_empty};
 use crate::cells::{CellsError, Reached};
-use crate::fleet::life::{CellPlan, CellWish, Evidence, Guards, RestoreStep, Witnesses, plan_cell};
+use crate::fleet::life::{CellPlan, CellWish, Evidence, Guards, LifeError, RestoreStep, Witnesses, plan_cell};
 use crate::fleet::{CellClient, Residence, retry};
 
 /// Tenants that are restored at the same time.
@@ -71,6 +71,9 @@ pub async fn plan(
     progress: &dyn Progress,
 ) -> Result<CellPlan, TransferError> {
     let until_seconds = backup.span().await?.restorable_until;
+    if !wish.allows_stale {
+        require_newest_copy(evidence, backup).await?;
+    }
     if wish.at_seconds > Some(until_seconds) {
         return Err(TransferError::BackupEnds(until_seconds));
     }
@@ -91,6 +94,59 @@ pub async fn plan(
         Reporter(progress, "cell").notice(notice);
     }
     Ok(plan)
+}
+
+/// Fails if the store of a cell has more of the folder, as after a move of the bucket.
+async fn require_newest_copy(evidence: &Evidence, backup: &StoredBackup) -> Result<(), TransferError> {
+    let (Some(newest), Some(cell)) = (evidence.folder(backup.name()), evidence.reader(backup.name())) else {
+        return Ok(());
+    };
+    // The backup may have been opened before the evidence was gathered.
+    let until_seconds = backup.again().span().await?.restorable_until;
+    if until_seconds < newest.until_seconds {
+        let (folder, cell, newer_seconds) = (newest.name.clone(), cell.name.clone(), newest.until_seconds);
+        return Err(LifeError::OlderFolder { folder, until_seconds, cell, newer_seconds }.into());
+    }
+    Ok(())
+}
+
+/// Internal. Returns whether the plan's cell may still run, which makes the restore a rehearsal.
+///
+/// # Errors
+/// If a rehearsal would write into the store of that cell, or would have its CA without
+/// `allows_running`.
+#[doc(hidden)]
+pub async fn is_rehearsal(
+    witnesses: &Witnesses,
+    evidence: &Evidence,
+    cell: &str,
+    plan: &CellPlan,
+    allows_running: bool,
+    progress: &dyn Progress,
+) -> Result<bool, TransferError> {
+    let (report, folders) = (Reporter(progress, "cell"), plan.folders());
+    let target = evidence.cell(cell).ok_or_else(|| CellsError::NoCell(cell.to_string()))?;
+    let mut shares_store = target.has_read(&plan.folder);
+    if let (Some(store), Some(own)) = (&witnesses.store, &target.folder) {
+        shares_store |= store.folder_names().await?.contains(own);
+    }
+    if allows_running && !shares_store {
+        return Ok(true);
+    }
+    report.notice(TransferNotice::ChecksRest(folders.join(" or ")));
+    match witnesses.require_rest::<TransferError>(evidence, &folders).await {
+        Err(TransferError::Life(LifeError::StillWritten(folder))) if shares_store => {
+            Err(LifeError::RehearsalInStore { folder, cell: cell.to_string() }.into())
+        }
+        Err(TransferError::Life(LifeError::StillWritten(folder))) if !plan.takes_identity => {
+            report.notice(TransferNotice::Rehearsal(folder));
+            Ok(true)
+        }
+        Err(error @ TransferError::Life(_)) if !shares_store => {
+            Err(error.or_flag("for a rehearsal say --allow-running"))
+        }
+        rested => rested.map(|()| false),
+    }
 }
 
 /// Does what a [`plan`] says.

@@ -161,6 +161,22 @@ pub enum TransferError {
     NoFreeName,
     #[error("verify {0:?}: {1}")]
     Verify(String, #[source] Box<TransferError>),
+    /// The text says what was being done.
+    #[error("{0}: {1}")]
+    During(String, #[source] Box<TransferError>),
+    #[error("{0}")]
+    Unpack(String),
+    /// The prefix selects other keys than one control plane's.
+    #[error("{0}")]
+    Prefix(String),
+    #[error("there is no tenant {0:?} to replace: give the command without --replace")]
+    NothingToReplace(String),
+    #[error("{0:?} has only reached revision {1}")]
+    FutureRevision(String, i64),
+    #[error("several folders have it: say which with --backup and --backup-cell: {}", .0.join(", "))]
+    InSeveralFolders(Vec<String>),
+    #[error("write the snapshot: {0}")]
+    Save(#[source] std::io::Error),
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no cause of that kind")]
@@ -168,6 +184,10 @@ impl TransferError {
     /// Adds advice that names a flag of `tenurectl`.
     pub fn or_flag(self, advice: &'static str) -> Self {
         Self::OrFlag { cause: Box::new(self), advice }
+    }
+
+    pub(super) fn during(self, what: impl Into<String>) -> Self {
+        Self::During(what.into(), Box::new(self))
     }
 
     pub fn kind(&self) -> FailureKind {
@@ -195,6 +215,7 @@ impl TransferError {
             | Self::Interrupted(cause)
             | Self::Unfinished(_, cause)
             | Self::OrFlag { cause, .. }
+            | Self::During(_, cause)
             | Self::Verify(_, cause)
             | Self::Restore(_, cause) => cause.cause(),
             cause => cause,

@@ -1,6 +1,6 @@
 //! The procedures that bring a tenant's data into a cell, or out of it: [`restore`], [`cell`],
 //! [`import`], [`clone`], [`moves`], [`drain`] and [`verify`]. [`preflight`] and [`retire`] only
-//! check.
+//! check. `locate.rs` finds a tenant's past for all of them, and `snapshot.rs` saves it as a file.
 //!
 //! Each is a list of [`Step`]s. It tells its [`Progress`] before each step, and waits for it. So a
 //! test can act between two steps, or drop the procedure there as if its process had been killed.
@@ -18,11 +18,16 @@ pub mod drain;
 mod error;
 mod history;
 pub mod import;
+#[doc(hidden)]
+pub mod locate;
 pub mod moves;
 pub mod preflight;
 mod progress;
 pub mod restore;
 pub mod retire;
+#[doc(hidden)]
+pub mod snapshot;
+mod survey;
 pub mod verify;
 mod writer;
 

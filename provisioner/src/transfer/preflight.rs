@@ -3,16 +3,18 @@
 //! What must hold: a tenant that works in its cell works in the new one, and keeps having a backup.
 
 use tenure_admin_api::v1 as api;
+use tenure_storage::limits::VERSION_OVERHEAD_BYTES;
 use tonic::Code;
 
 use super::error::TransferError;
+use super::survey::{LargeValues, request_bytes_max};
 use super::writer::is_empty;
 use crate::cells::CellsError;
 use crate::credentials::{certificates_from, new_request};
 use crate::fleet::life::KnownState;
 use crate::fleet::members::{Members, is_without_backup};
 use crate::fleet::placement::is_remnant_of;
-use crate::fleet::{CellClient, CellFeatures, PROTECTED_LABEL, Residence, retry};
+use crate::fleet::{AdminRefusal, CellClient, CellFeatures, PROTECTED_LABEL, Residence, retry};
 use crate::output;
 
 /// What an administrator accepts of a move.
@@ -41,6 +43,9 @@ pub async fn check(
     to.refresh_features().await;
     let cell = to.cell.name.clone();
     if let Some(why) = unfit(&to.status, tenant) {
+        return Err(TransferError::Unfit { cell, why });
+    }
+    if let Some(why) = too_large_values(from, to, tenant).await? {
         return Err(TransferError::Unfit { cell, why });
     }
     if !options.without_backup && !keeps_backup(to).await? && keeps_backup(from).await? {
@@ -138,6 +143,29 @@ fn unfit(cell: &api::GetCellResponse, tenant: &api::Tenant) -> Option<String> {
             )
         })
     })
+}
+
+/// Names the values that the tenant's clients could write in its cell, and not in the new one.
+async fn too_large_values(
+    from: &mut CellClient,
+    to: &mut CellClient,
+    tenant: &api::Tenant,
+) -> Result<Option<String>, CellsError> {
+    let own = tenant.limits.unwrap_or_default();
+    let (here, there) = (request_bytes_max(from, own).await?, request_bytes_max(to, own).await?);
+    let Some(there) = there.filter(|there| here.is_none_or(|here| here > *there)) else { return Ok(None) };
+    let request = api::ChangesRequest { tenant: tenant.name.clone(), ..Default::default() };
+    let mut messages = match retry!(from.list_changes(request.clone())) {
+        Err(error) if error.refusal() == Some(AdminRefusal::UnknownCall) => return Ok(None),
+        messages => messages?,
+    };
+    let mut large = LargeValues::above(there);
+    while let Some(message) = messages.message().await.map_err(|status| from.cell.call_error(status))? {
+        for change in message.changes {
+            large.note(&change.key, change.bytes.saturating_sub(2 * change.key.len() as u64 + VERSION_OVERHEAD_BYTES));
+        }
+    }
+    Ok(large.problem())
 }
 
 async fn keeps_backup(cell: &mut CellClient) -> Result<bool, CellsError> {

@@ -162,6 +162,15 @@ pub enum TransferNotice {
     WatchLags,
     #[error("the etcd was written to again: the import waits until nothing writes any more")]
     WrittenAgain,
+    /// Something that works at the source, and will not work in the cell.
+    #[error("warning: {0}")]
+    WillNotWork(String),
+    #[error("warning: a cell still writes the folder {0}, so this is a rehearsal: give no client the new cell")]
+    Rehearsal(String),
+    #[error("checking that no cell still writes {0}")]
+    ChecksRest(String),
+    #[error("warning: {0:?} is restored, and tenurectl check will still call it behind its backup: {1}")]
+    StaysMarked(String, CellsError),
 }
 
 impl TransferNotice {
@@ -208,6 +217,20 @@ impl Reporter<'_> {
 
     pub(super) fn bytes(self, done: u64, total: u64) {
         self.event(ProgressEvent::Bytes { done, total });
+    }
+
+    /// Does work on a thread. The work tells how many bytes of how many are done.
+    pub(super) async fn with_bytes<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&mut dyn FnMut(u64, u64)) -> T + Send + 'static,
+    ) -> Result<T, TransferError> {
+        let (tell, mut told) = tokio::sync::watch::channel((0, 0));
+        let result = tokio::task::spawn_blocking(move || work(&mut |done, total| _ = tell.send((done, total))));
+        while told.changed().await.is_ok() {
+            let (done, total) = *told.borrow_and_update();
+            self.bytes(done, total);
+        }
+        Ok(result.await?)
     }
 
     pub(super) fn notice(self, notice: TransferNotice) {

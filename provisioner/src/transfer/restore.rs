@@ -2,6 +2,8 @@
 
 #[doc(hidden)]
 pub mod plan;
+#[doc(hidden)]
+pub mod procedure;
 pub mod undelete;
 pub mod unpack;
 
@@ -11,14 +13,13 @@ use std::sync::Arc;
 
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
-use tenure_archive::summary::FolderSummary;
 use tenure_archive::{PastEnd, PastFacts};
 use tenure_storage::{HistoryEnd, Limit, Revision};
 use tenure_x509::files::certificates_of;
-use tokio::sync::watch;
 
-use super::backup::{BackupReader, PastHistory, Until, is_damaged};
+use super::backup::{PastHistory, Until, is_damaged, is_same};
 use super::error::TransferError;
+use super::locate::{WantedPast, in_unowned_folders, locate};
 use super::progress::{Progress, Reporter, Step, TransferNotice};
 use super::writer::{HistoryWriter, NewTenant, WholeOpening, is_empty};
 use crate::cells::{CellsError, Reached};
@@ -34,7 +35,7 @@ use crate::selection::KeySelection;
 pub const STEPS: [Step; 4] = [Step::Check, Step::Begin, Step::Write, Step::Open];
 
 /// Damaged objects after which a restore gives up.
-const DAMAGES_MAX: usize = 4;
+pub(super) const DAMAGES_MAX: usize = 4;
 
 /// Opens a file for `tenant`, and checks all of it that can be checked before anything is written.
 pub async fn check_file(
@@ -44,10 +45,10 @@ pub async fn check_file(
     tenant: &str,
     progress: &dyn Progress,
 ) -> Result<Arc<FileHistory>, TransferError> {
-    let (path, report, (tell, mut told)) = (path.to_path_buf(), Reporter(progress, tenant), watch::channel((0, 0)));
+    let (path, report) = (path.to_path_buf(), Reporter(progress, tenant));
     report.step(Step::Check).await;
-    let checked = tokio::task::spawn_blocking(move || {
-        let history = FileHistory::open(&path, selection.clone(), &mut |done, total| _ = tell.send((done, total)))?;
+    let checked = report.with_bytes(move |tell| {
+        let history = FileHistory::open(&path, selection.clone(), tell)?;
         if !allow_unreadable_values && !selection.stripped().is_empty() {
             for piece in history.pieces(Revision::default()) {
                 selection.check_values(&piece?.changes)?;
@@ -55,10 +56,6 @@ pub async fn check_file(
         }
         Ok(Arc::new(history))
     });
-    while told.changed().await.is_ok() {
-        let (done, total) = *told.borrow_and_update();
-        report.bytes(done, total);
-    }
     checked.await?
 }
 
@@ -133,12 +130,6 @@ impl WholeOpening {
     }
 }
 
-/// Returns whether a tenant is the one in a backup. Version 0.1.0 tells only when it was created.
-pub(super) fn is_same(tenant: &api::Tenant, facts: &PastFacts) -> bool {
-    let uid = facts.newest.lineage(&tenant.name).uid_text();
-    tenant.lineage.as_ref().map_or(tenant.created_at_ms == facts.newest.created_at_ms, |lineage| lineage.uid == uid)
-}
-
 /// Returns by UID the tenants of this name, or all, that came into one of the cells after a second
 /// and have ended there. A backup that ends at that second lacks their last revocations.
 #[deprecated(note = "a restore asks all cells and folders by itself")]
@@ -168,36 +159,7 @@ pub async fn past_in_fleet(
     until: Until,
     present: Option<&api::Tenant>,
 ) -> Result<PastHistory, TransferError> {
-    let (is_alone, mut found, mut refusals) = (cells.len() == 1, Vec::new(), Vec::new());
-    // Two tenants of one name have the same revisions, but not the same seconds.
-    let is_revision = matches!(until, Until::Revision(_));
-    for cell in cells {
-        let of = cell.cell.name.clone();
-        match async { BackupReader::of_cell(cell).await?.past(name, until).await }.await {
-            Ok(past) if present.is_some_and(|present| is_same(present, &past.facts)) => {
-                // The next cell has the second of the move too, and knows of the deletion.
-                if !present.is_some_and(has_left) || !past.facts.newest.has_left() {
-                    return Ok(past);
-                }
-                found.push((of, past));
-            }
-            Ok(_) if is_revision && present.is_some() => {
-                refusals.push(format!("cell {of:?}: that revision is of a former tenant with this name"));
-            }
-            Ok(past) => found.push((of, past)),
-            Err(error) if is_alone || (is_revision && present.is_none() && error.is_retryable()) => return Err(error),
-            Err(error) => refusals.push(format!("cell {of:?}: {error}")),
-        }
-    }
-    // Both cells of a move have the revisions before it.
-    if found.iter().any(|(_, past)| !past.facts.newest.has_left()) {
-        found.retain(|(_, past)| !past.facts.newest.has_left());
-    }
-    match found.len() {
-        0 => Err(TransferError::InNoBackup(refusals)),
-        1 => Ok(found.remove(0).1),
-        _ => Err(TransferError::InSeveralBackups(found.into_iter().map(|(of, _)| of).collect())),
-    }
+    locate(&cells, None, WantedPast { name, until, present }).await
 }
 
 /// Finds a tenant in the folders of lost cells that the store of `home` has, for a restore into
@@ -213,30 +175,16 @@ pub async fn past_in_lost_cells(
     name: &str,
     until: Until,
 ) -> Result<Option<PastHistory>, TransferError> {
-    let mut evidence = Witnesses::of_cells(fleet).ask::<TransferError>(Some(name)).await?;
-    let mut failure = evidence.require_folders(None).err().map(TransferError::from);
-    let may_have_it = |folder: &&FolderSummary| !folder.stays.is_empty() || !folder.unreadable.is_empty();
-    let mut found = Vec::new();
-    for folder in evidence.folders.iter().filter(may_have_it).filter(|folder| evidence.owner(&folder.name).is_none()) {
-        match async { BackupReader::of_cell(home.clone()).await?.in_folder(&folder.name).past(name, until).await }.await
-        {
-            Ok(past) => found.push((folder, past)),
-            Err(error) if error.is_retryable() => return Err(error),
-            Err(error) => failure = failure.or(Some(error)),
-        }
-    }
-    // Both cells of a move have the revisions before it, and the later one knows the later
-    // settings.
-    let last = found.into_iter().max_by_key(|(folder, past)| (!past.facts.newest.has_left(), folder.until_seconds));
-    last.map(|(_, past)| Ok(past)).or(failure.map(Err)).transpose()
+    let others = fleet.into_iter().filter(|cell| cell.cell != home.cell);
+    let witnesses = Witnesses::of_cells([home.clone()].into_iter().chain(others));
+    in_unowned_folders(&witnesses, WantedPast { name, until, present: None }).await
 }
 
 /// Returns the last states that any backup has of the tenant of a past.
 #[doc(hidden)]
 pub async fn last_states(fleet: Vec<CellClient>, past: &PastHistory) -> Result<Vec<KnownState>, TransferError> {
     let evidence = Witnesses::of_cells(fleet).ask::<TransferError>(Some(&past.tenant)).await?;
-    let uid = past.facts.newest.lineage(&past.tenant).uid_text();
-    let life = evidence.lives().into_iter().find(|life| life.uid == uid);
+    let life = evidence.lives().into_iter().find(|life| life.uid == past.uid());
     Ok(life.map(|life| life.newest().candidates().to_vec()).unwrap_or_default())
 }
 

@@ -7,10 +7,9 @@ use tenure_admin_api::v1 as api;
 use tenure_archive::{COPY_INFIX, COPY_LABEL, PastFacts, Until};
 use tonic::Code;
 
-use super::backup::BackupReader;
+use super::backup::{BackupReader, is_same};
 use super::error::TransferError;
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
-use super::restore::is_same;
 use super::writer::{HistoryWriter, NewTenant, cancel, is_other_source};
 use crate::cells::{CellsError, Reached};
 use crate::fleet::{AdminRefusal, CellClient, Residence, call};

@@ -535,7 +535,10 @@ func TestCellThatIsOnlyCutOff(t *testing.T) {
 	has(t, refusal, "a cell still writes the folder "+folder, "tenurectl cell add")
 	harness.Equal(t, "tenants after the refusal", west.names(), "default")
 
-	r.must(r.restoring("west", "--allow-running")...)
+	// The old cell seems lost during the restore, and then comes back.
+	old.Kill()
+	r.must(r.restoring("west")...)
+	old.Start()
 	put(t, acme, "key", "in the old cell")
 	// Only an overlap of some seconds is more than two clocks can differ by.
 	harness.Await(t, "the finding of both cells", func() bool {

@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"tenure.dev/tests/harness"
@@ -82,7 +83,7 @@ func TestPackedSnapshots(t *testing.T) {
 		restore := o.command("tenant", "restore", name, "--from", "-")
 		restore.Stdin = bytes.NewReader(content)
 		harness.Output(t, restore)
-		has(t, o.run("tenant", "inspect", name), want)
+		has(t, o.run("tenant", "inspect", name), want[strings.Index(want, "\n")+1:])
 	}
 
 	has(t, o.run("tenant", "inspect", "--from", file, "configmaps"), " 0 objects take 0 B")

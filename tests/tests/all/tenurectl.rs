@@ -271,6 +271,7 @@ const WITHOUT_DATA: &[&str] = &[
     "tenant move",
     "completion",
     "tenant import",
+    "tenant snapshot",
     "backup verify",
     "backup keys",
     "backup shred",

@@ -9,6 +9,7 @@
 mod backup;
 mod cell;
 mod credentials;
+pub(crate) mod going_back;
 mod help;
 mod limits;
 pub(crate) mod moment;
@@ -34,7 +35,7 @@ pub(crate) use self::limits::LimitArgs;
 use self::past::ReportArgs;
 pub(crate) use self::tenant::TenantCommands;
 pub(crate) use self::top::{Sort, TopArgs};
-pub(crate) use self::transfer::{ImportArgs, MoveArgs, RestoreArgs, UndeleteArgs};
+pub(crate) use self::transfer::{ImportArgs, MoveArgs, RestoreArgs, SnapshotArgs, UndeleteArgs};
 use crate::target::Target;
 
 const EXIT_STATUS: &str = "\
@@ -116,6 +117,6 @@ impl Cli {
     /// # Errors
     /// If the command line is wrong, or asks for the help or the version.
     pub(crate) fn read(words: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
-        Self::from_arg_matches(&Self::with_help().try_get_matches_from(words)?)
+        Self::from_arg_matches(&Self::with_help().try_get_matches_from(words).map_err(help::suggest)?)
     }
 }

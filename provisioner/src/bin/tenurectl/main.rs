@@ -10,6 +10,18 @@
 //! that says what to do next. If a cell does not answer, a list of several cells is printed without
 //! its part, and the exit status is 1.
 
+/// Takes the place of the standard macro, which panics once a reader such as `head` has left. A
+/// procedure must not end halfway because nobody reads its messages.
+macro_rules! eprint {
+    ($($arguments:tt)*) => {
+        drop(std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($arguments)*)))
+    };
+}
+
+macro_rules! eprintln {
+    ($($arguments:tt)*) => { eprint!("{}\n", format_args!($($arguments)*)) };
+}
+
 mod args;
 mod commands;
 mod target;

@@ -96,7 +96,7 @@ pub(super) async fn of_folders(
     for folder in &evidence.folders {
         let (name, until) = (&folder.name, moment(folder.until_seconds * 1_000));
         let owner = evidence.owner(name);
-        let Some(cell) = owner.or(evidence.cells.iter().find(|cell| cell.read_folders.contains(name))) else {
+        let Some(cell) = owner.or(evidence.reader(name)) else {
             continue;
         };
         let mut add = |finding| all.push((cell.name.clone(), finding));

@@ -10,7 +10,7 @@ use tenure_x509::files::certificates_of;
 use tenure_x509::{Certificate, KeyDigest};
 
 use super::error::LifeError;
-use super::evidence::{CellEvidence, Evidence};
+use super::evidence::{CellEvidence, Evidence, quiet_seconds};
 use super::state::KnownState;
 use super::tenant::{Guards, Newest, TenantLife, named};
 use crate::fleet::Residence;
@@ -79,6 +79,9 @@ pub fn choose_folder<'a>(
     if candidates.iter().any(|folder| has_ca(folder) == Some(true)) {
         candidates.retain(|folder| has_ca(folder) != Some(false));
     }
+    let used: Vec<_> = candidates.iter().copied().filter(|folder| !is_unused(folder)).collect();
+    candidates
+        .retain(|folder| !is_unused(folder) || used.is_empty() || used.iter().any(|used| ran_at_end_of(folder, used)));
     let has_unread = evidence.unreadable().any(|folder| in_store.contains(&folder.name));
     match candidates[..] {
         [] => Ok(None),
@@ -92,6 +95,18 @@ pub fn choose_folder<'a>(
             Err(LifeError::SeveralCells(candidates.into_iter().map(describe).chain(others).collect()))
         }
     }
+}
+
+/// Returns whether a folder's cell never had data, as that of a rehearsal which was refused.
+fn is_unused(folder: &FolderSummary) -> bool {
+    folder.stays.iter().all(|stay| stay.name == "default" && stay.revision <= 1)
+        && folder.forwardings.is_empty()
+        && !folder.has_forgotten
+}
+
+/// Returns whether a folder's cell may have been lost together with that of another folder.
+fn ran_at_end_of(folder: &FolderSummary, other: &FolderSummary) -> bool {
+    (folder.oldest_seconds..=folder.until_seconds + quiet_seconds(folder).cast_signed()).contains(&other.until_seconds)
 }
 
 fn describe(folder: &FolderSummary) -> String {
@@ -183,15 +198,10 @@ struct CellRestore<'a> {
 impl CellRestore<'_> {
     /// Returns the one of these tenants that the lost cell had at the wanted moment.
     fn find<'a>(&self, namesakes: &'a [TenantLife<'a>]) -> Option<(&'a TenantLife<'a>, &'a KnownState)> {
-        let is_there = |state: &KnownState| {
-            let is_open = matches!(state.end(), StayEnd::Open | StayEnd::Awaited);
-            let spans = |at| state.stay.since_seconds <= at && (is_open || at < state.stay.until_seconds);
-            self.wish.at_seconds.map_or(is_open, spans)
-        };
         self.chain.iter().find_map(|folder| {
             let states = namesakes.iter().flat_map(|life| life.stays.iter().map(move |state| (life, state)));
             states
-                .filter(|(_, state)| state.folder == **folder && is_there(state))
+                .filter(|(_, state)| state.folder == **folder && state.is_there_at(self.wish.at_seconds))
                 .max_by_key(|(_, state)| state.stay.id)
         })
     }

@@ -84,6 +84,18 @@ pub enum LifeError {
     MixedUp { cell: String, folder: String, matching: String },
     #[error("the folder {0} cannot be read again, so its cell may still run: check the store, and repeat the command")]
     NotReadAgain(String),
+    #[error(
+        "this store has the folder {folder} until {}, and the store of cell {cell:?} has it until {}, with the later \
+         writes and revocations: give --backup the value that the members of that cell have",
+        moment(.until_seconds * 1_000), moment(.newer_seconds * 1_000)
+    )]
+    OlderFolder { folder: String, until_seconds: i64, cell: String, newer_seconds: i64 },
+    #[error(
+        "a cell still writes the folder {folder}: if that cell should go on, add it with tenurectl cell add, and \
+         otherwise stop its members first. For a rehearsal, start cell {cell:?} anew without --backup, because in the \
+         same store a real restore would take the rehearsal's deletions and revocations for real"
+    )]
+    RehearsalInStore { folder: String, cell: String },
 }
 
 /// Returns the advice for a state whose writes the served tenant lacks.
@@ -115,6 +127,8 @@ impl LifeError {
             | Self::SeveralCells(_)
             | Self::StillWritten(_)
             | Self::NotReadAgain(_)
+            | Self::OlderFolder { .. }
+            | Self::RehearsalInStore { .. }
             | Self::MixedUp { .. } => Vec::new(),
         }
     }

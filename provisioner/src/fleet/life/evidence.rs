@@ -1,5 +1,7 @@
 //! What all cells and all folders have said.
 
+use std::cmp::Ordering;
+
 use tenure_admin_api::v1 as api;
 use tenure_archive::OVERLAP_SECONDS;
 use tenure_archive::summary::{FolderSummary, StayEnd};
@@ -25,6 +27,12 @@ pub struct CellEvidence {
     pub sees_only_own: bool,
     /// Why the cell has not told the folders of its store.
     pub unread: Option<CellsError>,
+}
+
+impl CellEvidence {
+    pub(crate) fn has_read(&self, folder: &str) -> bool {
+        self.read_folders.iter().any(|read| read == folder)
+    }
 }
 
 /// All that is known of some tenants.
@@ -54,9 +62,46 @@ impl Evidence {
         self.writer(folder).or_else(|| self.cells.iter().find(has_past))
     }
 
+    /// Returns a known cell whose store has the newest copy of a folder.
+    pub(crate) fn reader(&self, folder: &str) -> Option<&CellEvidence> {
+        self.cells.iter().find(|cell| cell.has_read(folder))
+    }
+
+    /// Adds a folder as the store of the cell `reader` has it, or else another store. Of two copies
+    /// the newer one counts, and above all the one that its cell writes.
+    pub(super) fn add_copy(&mut self, copy: FolderSummary, reader: Option<&str>) {
+        let name = copy.name.clone();
+        let reach = |folder: &FolderSummary| (folder.unreadable.is_empty(), folder.until_seconds);
+        let order = match (self.writer(&name), self.folder(&name)) {
+            (Some(writer), _) if reader == Some(&writer.name) => Ordering::Greater,
+            (Some(writer), _) if writer.has_read(&name) => Ordering::Less,
+            (_, known) => Some(reach(&copy)).cmp(&known.map(reach)),
+        };
+        if order.is_gt() {
+            self.cells.iter_mut().for_each(|cell| cell.read_folders.retain(|read| *read != name));
+            self.folders.retain(|known| known.name != name);
+            self.folders.push(copy);
+        }
+        if let Some(cell) = self.cells.iter_mut().find(|cell| order.is_ge() && reader == Some(&cell.name)) {
+            cell.read_folders.push(name);
+        }
+    }
+
+    /// Returns whether a cell's own folder was read in its present state, through another cell. The
+    /// two cells then have one store.
+    pub(super) fn has_seen(&self, own: &FolderSummary) -> bool {
+        self.folder(&own.name).is_some_and(|seen| is_recent(seen, own.until_seconds))
+    }
+
     /// Returns whether the cell of one folder has another folder among its former ones.
     pub(crate) fn knows(&self, folder: &str, former: &str) -> bool {
         self.folder(folder).is_some_and(|folder| folder.former_folders.iter().any(|name| name == former))
+    }
+
+    /// Returns whether a folder has the past of a cell that has written later.
+    pub(crate) fn is_former(&self, folder: &FolderSummary) -> bool {
+        let mut later = self.folders.iter().filter(|later| later.until_seconds > folder.until_seconds);
+        later.any(|later| later.former_folders.contains(&folder.name))
     }
 
     /// Returns whether a folder's cell has taken over from `former`, and not before this second.

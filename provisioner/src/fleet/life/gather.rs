@@ -48,10 +48,13 @@ impl Witnesses {
     pub async fn ask<E: From<CellsError> + From<ArchiveError>>(&self, tenant: Option<&str>) -> Result<Evidence, E> {
         let scope = SummaryScope { tenant: tenant.map(str::to_string), with_keys: false };
         let mut evidence = self.tenants(&scope).await?;
-        if let Some(store) = &self.store {
-            evidence.folders = store.summaries(store.folder_names().await?, scope.clone()).try_collect().await?;
-        }
+        // The store is read first, so that a cell with the same store never seems to lag.
+        let in_store: Vec<FolderSummary> = match &self.store {
+            Some(store) => store.summaries(store.folder_names().await?, scope.clone()).try_collect().await?,
+            None => Vec::new(),
+        };
         self.add_folders(&mut evidence, &scope).await;
+        in_store.into_iter().for_each(|folder| evidence.add_copy(folder, None));
         Ok(evidence)
     }
 
@@ -91,15 +94,22 @@ impl Witnesses {
 
     /// Adds the folders that these cells see, to evidence that has the cells already.
     pub(crate) async fn add_folders(&self, evidence: &mut Evidence, scope: &SummaryScope) {
-        for said in &mut evidence.cells {
-            let Some(cell) = self.cell(&said.name) else { continue };
+        for at in 0..evidence.cells.len() {
+            let Some(cell) = self.cell(&evidence.cells[at].name) else { continue };
             let readable = evidence.folders.iter().filter(|folder| folder.unreadable.is_empty());
-            let request = api::ListFoldersRequest {
+            let mut request = api::ListFoldersRequest {
                 tenant: scope.tenant.clone().unwrap_or_default(),
                 skipped_folders: readable.map(|folder| folder.name.clone()).collect(),
                 with_keys: scope.with_keys,
             };
             let mut listed = list_folders(&mut cell.clone(), request.clone()).await;
+            // Another store may have a newer copy of a folder that no known cell writes.
+            let has_other_store = listed.iter().flat_map(|folders| folders.first()).any(|own| !evidence.has_seen(own));
+            if has_other_store && request.skipped_folders.iter().any(|name| evidence.writer(name).is_none()) {
+                request.skipped_folders.retain(|name| evidence.writer(name).is_some());
+                listed = list_folders(&mut cell.clone(), request.clone()).await;
+            }
+            let said = &mut evidence.cells[at];
             if listed.as_ref().is_err_and(|error| error.refusal() == Some(AdminRefusal::UnknownCall)) {
                 said.sees_only_own = true;
                 listed = own_folder(&mut cell.clone(), request.tenant).await;
@@ -115,11 +125,7 @@ impl Witnesses {
             said.folder = folders.first().map(|own| own.name.clone());
             let own_failure = folders.first().map(|own| own.unreadable.clone()).filter(|why| !why.is_empty());
             said.unread = own_failure.map(|why| cell.cell.call_error(Status::failed_precondition(why)));
-            for folder in folders {
-                said.read_folders.push(folder.name.clone());
-                evidence.folders.retain(|known| known.name != folder.name);
-                evidence.folders.push(folder);
-            }
+            folders.into_iter().for_each(|folder| evidence.add_copy(folder, Some(&cell.cell.name)));
         }
     }
 

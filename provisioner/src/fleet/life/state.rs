@@ -73,6 +73,12 @@ impl KnownState {
         self.end() == StayEnd::Moved
     }
 
+    /// Returns whether the stay had begun and not ended at a second, or else at its folder's end.
+    pub(crate) fn is_there_at(&self, seconds: Option<i64>) -> bool {
+        let is_open = matches!(self.end(), StayEnd::Open | StayEnd::Awaited);
+        seconds.map_or(is_open, |at| self.stay.since_seconds <= at && (is_open || at < self.stay.until_seconds))
+    }
+
     /// Returns whether nothing was ever written to the tenant, or nothing is left in a `default`.
     pub fn is_blank(&self) -> bool {
         self.stay.revision <= 1 || (self.stay.name == "default" && self.stay.keys == Some(0))

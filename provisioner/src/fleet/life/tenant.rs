@@ -171,42 +171,68 @@ impl<'a> TenantLife<'a> {
     /// Returns a folder whose cell had this name after a stay, and keeps nothing of the tenant.
     fn expired_in(&self, state: &KnownState) -> Option<&'a FolderSummary> {
         self.evidence.folders.iter().find(|folder| {
-            let is_successor = self.evidence.succeeds(folder, &state.folder, state.stay.until_seconds);
-            let was_deleted =
-                (is_successor || folder.has_forgotten) && folder.deleted_names.binary_search(&self.name).is_ok();
-            let was_forwarded = || {
-                folder.once_forwarded.binary_search(&self.name).is_ok()
-                    || folder.forwardings.iter().any(|forwarding| forwarding.name == self.name)
-            };
-            // The tenant may also have ended in a folder between the two, which is gone.
-            let has_gone_on = is_successor
-                && state.end() != StayEnd::Moved
-                && ((state.end() == StayEnd::Open && was_forwarded()) || self.evidence.has_gap(folder, &state.folder));
-            (was_deleted || has_gone_on)
-                && folder.oldest_seconds + OVERLAP_SECONDS >= state.stay.until_seconds
-                && self.stays.iter().all(|stay| stay.folder != folder.name)
+            (self.was_deleted_in(folder, state) || self.has_gone_on_through(folder, state))
+                && self.keeps_nothing_since(folder, state)
         })
     }
 
-    pub fn newest(&self) -> Newest {
+    fn has_taken_over(&self, folder: &FolderSummary, state: &KnownState) -> bool {
+        self.evidence.succeeds(folder, &state.folder, state.stay.until_seconds)
+    }
+
+    /// A deleted name counts only in a cell that may have had this very tenant.
+    fn was_deleted_in(&self, folder: &FolderSummary, state: &KnownState) -> bool {
+        (self.has_taken_over(folder, state) || folder.has_forgotten)
+            && folder.deleted_names.binary_search(&self.name).is_ok()
+    }
+
+    /// The successor has moved the tenant, or the tenant may have ended in a folder between the
+    /// two, which is gone.
+    fn has_gone_on_through(&self, folder: &FolderSummary, state: &KnownState) -> bool {
+        let has_moved_on = || state.end() == StayEnd::Open && self.was_forwarded_by(folder);
+        self.has_taken_over(folder, state)
+            && !state.has_moved()
+            && (has_moved_on() || self.evidence.has_gap(folder, &state.folder))
+    }
+
+    fn was_forwarded_by(&self, folder: &FolderSummary) -> bool {
+        folder.once_forwarded.binary_search(&self.name).is_ok()
+            || folder.forwardings.iter().any(|forwarding| forwarding.name == self.name)
+    }
+
+    /// The folder begins after the stay, and has no stay of the tenant.
+    fn keeps_nothing_since(&self, folder: &FolderSummary, state: &KnownState) -> bool {
+        folder.oldest_seconds + OVERLAP_SECONDS >= state.stay.until_seconds
+            && self.stays.iter().all(|stay| stay.folder != folder.name)
+    }
+
+    /// Returns the stays that no other one follows. Wrong clocks can make a circle of the stays,
+    /// and then it returns all.
+    fn last_stays(&self) -> Vec<KnownState> {
         let is_last = |state: &&KnownState| !self.served_stays().any(|later| self.follows(later, state));
-        let mut last: Vec<KnownState> = self.served_stays().filter(is_last).cloned().collect();
-        if last.is_empty() {
-            last = self.served_stays().cloned().collect();
-        }
-        // Clocks alone may have put a deletion before another branch, and that before its source.
-        let is_passed_over = |state: &&KnownState| {
-            state.end() == StayEnd::Deleted
-                && !last.contains(state)
-                && last.iter().any(|source| state.descends_from(source, &self.stays))
-        };
-        last.extend(self.served_stays().filter(is_passed_over).cloned().collect::<Vec<_>>());
-        // A move was decided, and the new cell's backup ends before that cell served.
-        let is_decided = |copy: &&KnownState| {
-            copy.end() == StayEnd::Awaited
-                && last.iter().all(|state| state.end() == StayEnd::Moved && self.includes(copy, state))
-        };
-        if let Some(copy) = self.stays.iter().filter(is_decided).max_by_key(|copy| copy.stay.since_seconds) {
+        let last: Vec<KnownState> = self.served_stays().filter(is_last).cloned().collect();
+        if last.is_empty() { self.served_stays().cloned().collect() } else { last }
+    }
+
+    /// Clocks alone may have put a deletion before another branch, and that before its source.
+    fn is_passed_over_deletion(&self, state: &KnownState, last: &[KnownState]) -> bool {
+        state.end() == StayEnd::Deleted
+            && !last.contains(state)
+            && last.iter().any(|source| state.descends_from(source, &self.stays))
+    }
+
+    /// A move was decided, and the new cell's backup ends before that cell served.
+    fn is_copy_of_decided_move(&self, copy: &KnownState, last: &[KnownState]) -> bool {
+        copy.end() == StayEnd::Awaited && last.iter().all(|state| state.has_moved() && self.includes(copy, state))
+    }
+
+    pub fn newest(&self) -> Newest {
+        let mut last = self.last_stays();
+        let passed_over = self.served_stays().filter(|state| self.is_passed_over_deletion(state, &last));
+        let passed_over: Vec<KnownState> = passed_over.cloned().collect();
+        last.extend(passed_over);
+        let decided = self.stays.iter().filter(|copy| self.is_copy_of_decided_move(copy, &last));
+        if let Some(copy) = decided.max_by_key(|copy| copy.stay.since_seconds) {
             return Newest::Certain(copy.clone());
         }
         let expired = last.iter().find_map(|state| Some((state, self.expired_in(state)?)));

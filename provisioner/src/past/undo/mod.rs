@@ -35,7 +35,7 @@ mod release;
 mod remains;
 mod rollout;
 mod room;
-mod stored;
+pub(super) mod stored;
 mod survey;
 #[cfg(test)]
 mod tests;

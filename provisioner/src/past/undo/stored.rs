@@ -182,7 +182,7 @@ impl StoredObject {
 }
 
 /// Returns texts of which each of these keys contains one.
-pub(super) fn key_parts(keys: &BTreeSet<Vec<u8>>) -> Vec<Vec<u8>> {
+pub(in crate::past) fn key_parts(keys: &BTreeSet<Vec<u8>>) -> Vec<Vec<u8>> {
     let folders = keys.iter().map(|key| folder_of(key).to_vec()).collect();
     let fits = |parts: &&BTreeSet<Vec<u8>>| parts.iter().map(|part| part.len() + 1).sum::<usize>() <= KEY_PARTS_BYTES;
     [keys, &folders].into_iter().find(fits).into_iter().flatten().cloned().collect()

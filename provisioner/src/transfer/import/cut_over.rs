@@ -96,7 +96,7 @@ impl Following<'_, '_> {
             self.report.notice(TransferNotice::WatchLags);
             return Ok(None);
         }
-        let (copy, etcd) = tokio::join!(hash_of_copy(self.writer), self.source.hash(end.revision));
+        let (copy, etcd) = tokio::join!(hash_of_copy(self.writer), self.source.hash(end.revision, self.report));
         if let Some(copy) = copy?
             && copy != etcd?
         {

@@ -34,6 +34,7 @@ use self::listing::KeyListing;
 pub use self::source::EtcdSource;
 use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
+use super::survey::KeySurvey;
 use super::writer::{HistoryWriter, NewTenant};
 use crate::fleet::CellClient;
 use crate::import::{ChangeQueue, FollowError, Follower, WatchStart};
@@ -56,6 +57,8 @@ pub async fn import(
     let name = new.name.clone();
     let report = Reporter(progress, &name);
     let key = [format!("etcd {:x}", source.etcd.cluster_id).as_bytes(), &source.selection.source()].concat();
+    let prefix = source.selection.prefix.clone();
+    source.fresh_survey = KeySurvey::begin(cell, &new, prefix, source.allows_several_control_planes).await?;
     let mut writer = HistoryWriter::begin(cell, new, key, None, report).await?;
     let mut has_differed = false;
     loop {
@@ -96,6 +99,9 @@ pub async fn import(
                 let next = "check that --from names one etcd, or kines of one database, and give the command again";
                 return Err(TransferError::Differs(format!("{how}; a second copy has differed too: {next}")));
             }
+            Err(error @ TransferError::Prefix(_)) => {
+                return Err(TransferError::Unfinished(writer.name(), error.into()));
+            }
             ended => return ended,
         }
         writer.begin_again().await?;
@@ -129,6 +135,8 @@ async fn read(
         return Ok((queue, follower, Some(BaseCopy::Listing(listing, revision))));
     }
     let snapshot = source.snapshot(writer.cell.retry, writer.report).await?;
+    let survey = source.fresh_survey.clone().of_file(Arc::clone(&snapshot)).await?;
+    source.judge(&survey, writer.report)?;
     if source.selection.is_all() {
         follower.know_leases(snapshot.lease_ids()?);
     }

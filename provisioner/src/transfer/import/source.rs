@@ -17,6 +17,7 @@ use crate::selection::KeySelection;
 use crate::transfer::error::TransferError;
 use crate::transfer::progress::{ProgressEvent, Reporter, Step, TransferNotice};
 use crate::transfer::restore::check_file;
+use crate::transfer::survey::KeySurvey;
 
 /// Bytes that one read of the etcd's keys aims at. An etcd counts all further keys for each read,
 /// so pages must not be small.
@@ -29,6 +30,8 @@ struct KeyPages {
     from: Bytes,
     end: Bytes,
     limit: usize,
+    /// Has the keys of the earlier pages.
+    survey: KeySurvey,
 }
 
 /// The etcd, and what is wanted of it.
@@ -38,6 +41,11 @@ pub struct EtcdSource {
     pub(super) selection: KeySelection,
     pub(super) allow_unreadable_values: bool,
     pub(super) spool: PathBuf,
+    pub(super) allows_several_control_planes: bool,
+    /// A survey without keys, from which each look at the etcd begins.
+    pub(super) fresh_survey: KeySurvey,
+    /// What the last survey has warned of.
+    warnings: Vec<String>,
 }
 
 impl EtcdSource {
@@ -48,7 +56,30 @@ impl EtcdSource {
         allow_unreadable_values: bool,
         spool: PathBuf,
     ) -> Result<Self, EtcdError> {
-        Ok(EtcdSource { etcd: Etcd::connect(&address).await?, address, selection, allow_unreadable_values, spool })
+        Ok(EtcdSource {
+            etcd: Etcd::connect(&address).await?,
+            address,
+            selection,
+            allow_unreadable_values,
+            spool,
+            allows_several_control_planes: false,
+            fresh_survey: KeySurvey::default(),
+            warnings: Vec::new(),
+        })
+    }
+
+    /// Lets the prefix select the keys of several control planes, which is refused otherwise.
+    pub fn allow_several_control_planes(self, allows: bool) -> Self {
+        EtcdSource { allows_several_control_planes: allows, ..self }
+    }
+
+    /// Refuses a wrong prefix, and tells once of each thing that will not work in the cell.
+    pub(super) fn judge(&mut self, survey: &KeySurvey, report: Reporter<'_>) -> Result<(), TransferError> {
+        let told = std::mem::replace(&mut self.warnings, survey.judge()?);
+        for warning in self.warnings.iter().filter(|warning| !told.contains(warning)) {
+            report.notice(TransferNotice::WillNotWork(warning.clone()));
+        }
+        Ok(())
     }
 
     /// Fetches a snapshot and opens it. Begins again where the etcd or the connection was lost.
@@ -91,6 +122,7 @@ impl EtcdSource {
         pages.limit = fitting.clamp(PAGE_KEYS_MIN, (4 * pages.limit).min(PAGE_KEYS_MAX));
         let mut selected = Vec::new();
         for key in page {
+            pages.survey.note(&key.key, Some(&key.value));
             let change = past_change(Revision { main: key.mod_revision, sub: 0 }, &key);
             selected.extend(self.selection.select(change).map_err(|_| FollowError::Selection(key.mod_revision))?);
         }
@@ -98,16 +130,17 @@ impl EtcdSource {
     }
 
     /// Returns the hash that `HashRestore` gives for the selected keys of an etcd at a revision.
-    pub(super) async fn hash(&self, revision: i64) -> Result<Vec<u8>, TransferError> {
+    pub(super) async fn hash(&mut self, revision: i64, report: Reporter<'_>) -> Result<Vec<u8>, TransferError> {
         let prefix = &self.selection.prefix;
         let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
         end.last_mut().into_iter().for_each(|last| *last += 1);
         let from = if prefix.is_empty() { vec![0].into() } else { prefix.clone() };
-        let mut pages = KeyPages { from, end: end.into(), limit: PAGE_KEYS_MIN };
+        let mut pages = KeyPages { from, end: end.into(), limit: PAGE_KEYS_MIN, survey: self.fresh_survey.clone() };
         let mut hash = Sha256::new();
         while let Some(page) = self.next_page(&mut pages, revision).await? {
             page.iter().for_each(|key| hash_key(&mut hash, key));
         }
+        self.judge(&pages.survey, report)?;
         Ok(hash.finalize().to_vec())
     }
 
@@ -120,13 +153,18 @@ impl EtcdSource {
         report: Reporter<'_>,
     ) -> Result<KeyListing, TransferError> {
         let mut listing = KeyListing::create(&self.spool)?;
-        let mut pages = KeyPages { from: KINE_KEYS.0.into(), end: KINE_KEYS.1.into(), limit: PAGE_KEYS_MIN };
+        let mut pages = KeyPages {
+            from: KINE_KEYS.0.into(),
+            end: KINE_KEYS.1.into(),
+            limit: PAGE_KEYS_MIN,
+            survey: self.fresh_survey.clone(),
+        };
         let mut failures = 0;
         loop {
             // An old kine ignores the first key of a page unless a revision is named.
             let read = async { self.next_page(&mut pages, self.etcd.revision().await?).await };
             match read.await {
-                Ok(None) => return Ok(listing),
+                Ok(None) => return self.judge(&pages.survey, report).map(|()| listing),
                 Ok(Some(page)) => {
                     failures = 0;
                     if !self.allow_unreadable_values {

@@ -5,14 +5,12 @@
 
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::StayEnd;
-use tenure_archive::{PastFacts, StoredBackup};
-use tenure_storage::Transit;
 
 use super::{Comeback, from_backup};
 use crate::fleet::life::{Evidence, KnownState, LifeError, TenantLife, UndeleteWish, Witnesses, plan_undelete};
 use crate::fleet::{CellClient, retry};
-use crate::transfer::backup::{BackupReader, PastHistory, Until};
 use crate::transfer::error::TransferError;
+use crate::transfer::locate::locate_end;
 use crate::transfer::progress::{Progress, Reporter, TransferNotice};
 use crate::transfer::writer::NewTenant;
 
@@ -63,7 +61,7 @@ pub async fn undelete_as(
         let why = format!("cell {:?} has a member of version 0.1.0, which cannot undelete", cell.cell.name);
         return Err(TransferError::LastWriteUnknown(why));
     }
-    let mut past = end_of(&reader(witnesses, &evidence, &cell, folder).await?, &plan.state).await?;
+    let mut past = locate_end(witnesses, &evidence, &cell, &plan.state).await?;
     past.guards = plan.guards;
     past.name_reused_ms = plan.name_reused_ms;
     for unknown in evidence.cells.iter().filter(|cell| cell.folder.is_none()) {
@@ -113,42 +111,4 @@ fn is_undeleted(life: &TenantLife<'_>, state: &KnownState, tenant: &api::Tenant)
     life.stays.iter().any(|stay| stay.stay.until_seconds == seconds && !is_same_timeline(stay))
         && !has_moved
         && tenant.credentials_valid_from_ms <= (seconds + 1) * 1_000
-}
-
-/// Opens a folder where it can be read: by the tenant's new cell, or else in the store.
-async fn reader(
-    witnesses: &Witnesses,
-    evidence: &Evidence,
-    home: &CellClient,
-    folder: &str,
-) -> Result<BackupReader, TransferError> {
-    let is_read_by_cell = evidence.cells.iter().any(|cell| cell.read_folders.iter().any(|read| read == folder));
-    Ok(match &witnesses.store {
-        Some(store) if !is_read_by_cell => BackupReader::in_store(StoredBackup::new(store, folder, &[])).await?,
-        Some(_) | None => BackupReader::of_cell(home.clone()).await?.in_folder(folder),
-    })
-}
-
-/// Finds the end of a stay. Another tenant or a cancelled move may have had the name since.
-async fn end_of(backup: &BackupReader, state: &KnownState) -> Result<PastHistory, TransferError> {
-    let name = &state.stay.name;
-    let is_meant = |past: &PastHistory| {
-        let PastFacts { newest, seconds, .. } = &past.facts;
-        newest.lineage(name).uid_text() == state.stay.uid
-            && *seconds >= state.stay.until_seconds
-            && !matches!(newest.transit, Some(Transit::Awaited { .. }))
-    };
-    // Members of version 0.2.0 find only the last tenant of a name.
-    let past = match backup.past(name, Until::Newest).await {
-        Ok(last) if is_meant(&last) => last,
-        Ok(_) | Err(_) => backup.of_stay(state.stay.id).past(name, Until::Newest).await?,
-    };
-    let why = if !is_meant(&past) || past.facts.is_older {
-        "lacks the tenant's last changes in the backup"
-    } else if past.facts.newest.has_left() {
-        "has moved it to a cell that is not known, or whose backup lacks it"
-    } else {
-        return Ok(past);
-    };
-    Err(TransferError::LastWriteUnknown(format!("{} {why}", state.place())))
 }

@@ -96,6 +96,10 @@ pub async fn unpack(
     tenant: &str,
     progress: &dyn Progress,
 ) -> Result<Unpacked, UnpackError> {
+    if path.to_string_lossy().contains("://") && !path.exists() {
+        let next = "save a file with etcdctl snapshot save, or download it, and name that file";
+        return Err(FileError::Other { what: "a URL", next }.into());
+    }
     let (path, spool) = (path.to_path_buf(), spool.map_or_else(std::env::temp_dir, Path::to_path_buf));
     let (tell, mut told) = watch::channel(0);
     let unpacked = tokio::task::spawn_blocking(move || {

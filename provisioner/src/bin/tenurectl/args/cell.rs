@@ -7,6 +7,7 @@ use tenure_provisioner::limits::{self, Setting};
 
 use super::backup::{BackupArgs, show_store};
 use super::credentials::AdminCredentialsArgs;
+use super::going_back::WatchArgs;
 use super::limits::{LimitArgs, show_all_limits};
 use super::moment::moment;
 use super::objects::word;
@@ -230,10 +231,12 @@ pub(crate) struct CellRestoreArgs {
     /// revocations still hold.
     #[arg(long, requires = "backup_cell", hide_short_help = true)]
     pub(crate) allow_stale: bool,
-    /// Takes a folder that a cell with the same CA still writes, for a rehearsal. Give no client
-    /// the new cell.
+    /// Takes a folder that a cell with the same CA still writes, for a rehearsal. The new cell
+    /// must not have the same store. Give no client the new cell.
     #[arg(long, hide_short_help = true)]
     pub(crate) allow_running: bool,
+    #[command(flatten)]
+    pub(crate) watch: WatchArgs,
     /// Checks everything and prints what would become of each tenant, but changes nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,

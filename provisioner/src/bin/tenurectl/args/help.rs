@@ -4,6 +4,7 @@
 //! can be copied, however narrow the terminal is.
 
 use clap::Command;
+use clap::error::{ContextKind, ContextValue};
 
 /// The help is as wide as the terminal, up to this.
 pub(super) const COLUMNS_MAX: usize = 100;
@@ -15,7 +16,7 @@ pub(super) const TASKS: &[(&str, &[&str])] = &[
     ("Find what is wrong", &["check", "top", "report", "cell status", "tenant clients"]),
     ("Look inside a tenant", &["tenant inspect", "tenant usage", "tenant log", "tenant diff", "tenant show"]),
     ("Get data back", &["tenant undo", "tenant restore", "tenant undelete", "cell restore"]),
-    ("Migrate, copy and move tenants", &["tenant import", "tenant clone", "tenant move"]),
+    ("Migrate, copy and move tenants", &["tenant import", "tenant snapshot", "tenant clone", "tenant move"]),
     ("Set limits and free space", &["tenant limits", "cell limits", "tenant compact", "tenant disarm"]),
     (
         "Suspend and protect tenants",
@@ -45,6 +46,29 @@ const EXAMPLES: &str = include_str!("examples.txt");
 pub(super) fn complete(program: Command) -> Command {
     let name = program.get_name().to_string();
     with_template(program, &name)
+}
+
+/// Words of other programs, each with the word that a command has for the same here.
+const SYNONYMS: [(&str, &str); 6] = [
+    ("save", "snapshot"),
+    ("export", "snapshot"),
+    ("dump", "snapshot"),
+    ("migrate", "import"),
+    ("health", "check"),
+    ("rollback", "restore"),
+];
+
+/// Adds to the refusal of an unknown command where commands of that name are.
+pub(super) fn suggest(mut error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
+    let word = SYNONYMS.iter().find(|(other, _)| other == typed).map_or(typed.as_str(), |(_, word)| word);
+    let meant =
+        TASKS.iter().flat_map(|(_, commands)| *commands).filter(|command| command.rsplit(' ').next() == Some(word));
+    let meant: Vec<String> = meant.map(|command| format!("tenurectl {command}")).collect();
+    if !meant.is_empty() {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(meant));
+    }
+    error
 }
 
 /// Returns the examples of a command, whose `path` is such as `tenurectl tenant create`.

@@ -15,8 +15,8 @@ use crate::target::Mistake;
 pub(crate) enum PastCommands {
     /// Shows what fills a tenant or an etcd snapshot, and who writes most.
     ///
-    /// The output has the tenant's limit, the bytes by resource and by namespace, and the objects
-    /// with the most bytes, history and writes.
+    /// The output has the tenant's limit, the bytes by control plane, resource and namespace, the
+    /// writes by controller, and the objects with the most bytes, history and writes.
     Inspect(InspectArgs),
     /// Lists the objects created, changed and deleted between two moments.
     Diff(DiffArgs),
@@ -25,7 +25,7 @@ pub(crate) enum PastCommands {
     /// The oldest change comes first. Without --from the list covers the hour before --to. Without
     /// a backup it covers all since the last compaction.
     Log(LogArgs),
-    /// Prints a Kubernetes object as it is or was.
+    /// Prints a Kubernetes object as it is or was, of a tenant or an etcd snapshot.
     ///
     /// The output is YAML that kubectl apply takes. With -o yaml or -o json it has all that is
     /// stored, such as the UID. To see the tenant itself, use `tenant get`.
@@ -54,6 +54,17 @@ pub(crate) struct AtArgs {
 }
 
 #[derive(Args)]
+pub(crate) struct FileArgs {
+    /// Reads this snapshot or database of an etcd, and needs no cell. It may be packed with zip,
+    /// gzip, zlib, zstd or tar; - is standard input.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["at", "at_revision"])]
+    pub(crate) from: Option<PathBuf>,
+    /// Directory in which --from is unpacked. Default: that of the system for temporary files.
+    #[arg(long, value_name = "DIR", requires = "from", hide_short_help = true)]
+    pub(crate) spool: Option<PathBuf>,
+}
+
+#[derive(Args)]
 pub(crate) struct SpanArgs {
     /// Begins at this moment, such as 2026-01-31T12:00:00Z, "yesterday 14:00" or -10m.
     #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
@@ -76,13 +87,8 @@ pub(crate) struct InspectArgs {
     /// Name of the tenant. With --from there is none, and this is the first OBJECT.
     #[arg(required_unless_present = "from", value_parser = word)]
     pub(crate) name: Option<String>,
-    /// Reads this snapshot or database of an etcd, and needs no cell. It may be packed with zip,
-    /// gzip, zlib, zstd or tar; - is standard input.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["at", "at_revision"])]
-    pub(crate) from: Option<PathBuf>,
-    /// Directory in which --from is unpacked. Default: that of the system for temporary files.
-    #[arg(long, value_name = "DIR", requires = "from", hide_short_help = true)]
-    pub(crate) spool: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) file: FileArgs,
     #[command(flatten)]
     pub(crate) at: AtArgs,
     #[command(flatten)]
@@ -125,10 +131,13 @@ pub(crate) struct LogArgs {
 }
 
 #[derive(Args)]
-#[command(override_usage = "tenurectl tenant show [OPTIONS] <NAME> <OBJECT>")]
+#[command(override_usage = "tenurectl tenant show [OPTIONS] <NAME> <OBJECT>
+       tenurectl tenant show [OPTIONS] --from <FILE> <OBJECT>")]
 pub(crate) struct ShowArgs {
-    /// Name of the tenant.
+    /// Name of the tenant. With --from there is none, and this is the OBJECT.
     pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) file: FileArgs,
     /// RESOURCE/NAME or RESOURCE NAME as kubectl takes them, or a key.
     #[arg(value_name = "OBJECT", value_parser = word)]
     words: Vec<String>,
@@ -156,7 +165,8 @@ impl ShowArgs {
     /// If the words name none, or several.
     pub(crate) fn object(&self) -> Result<String, Mistake> {
         let name = shell_word(&self.name);
-        match &objects_of(&self.words)[..] {
+        let words: Vec<String> = self.file.from.iter().map(|_| &self.name).chain(&self.words).cloned().collect();
+        match &objects_of(&words)[..] {
             [object] => Ok(object.clone()),
             [] => Err(Mistake(format!(
                 "name an object, as in tenurectl tenant show {name} deployment/web; tenurectl tenant get {name} shows \

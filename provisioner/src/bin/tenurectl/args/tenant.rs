@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
+use super::backup::show_store;
 use super::credentials::{CredentialsArgs, RenewalArgs};
 use super::limits::{LimitArgs, show_all_limits};
 use super::past::PastCommands;
-use super::transfer::{ImportArgs, MoveArgs, RestoreArgs, UndeleteArgs};
+use super::transfer::{ImportArgs, MoveArgs, RestoreArgs, SnapshotArgs, UndeleteArgs};
 
 #[derive(Subcommand)]
 pub(crate) enum TenantCommands {
@@ -26,7 +27,9 @@ pub(crate) enum TenantCommands {
     /// Restores a tenant to a point in time or a revision, or from an etcd snapshot.
     ///
     /// A snapshot brings its revisions, history, leases, users and roles. To take a snapshot, see
-    /// `tenant credentials`. To bring back only some objects, use `tenant undo`.
+    /// `tenant snapshot`. To bring back only some objects, use `tenant undo`.
+    ///
+    /// Before a control plane goes back in time, stop its kube-controller-manager and operators.
     ///
     /// If the command is interrupted, run it again and it continues.
     Restore {
@@ -45,6 +48,12 @@ pub(crate) enum TenantCommands {
         #[command(flatten)]
         args: ImportArgs,
     },
+    /// Saves a tenant, or all, as a snapshot that etcdutl restores.
+    ///
+    /// With --backup the command needs no running cell. It verifies each file, and exits with 1 if
+    /// a tenant is not saved.
+    #[command(mut_args = show_store)]
+    Snapshot(SnapshotArgs),
     /// Copies a tenant within its cell, as it is or was at a revision.
     ///
     /// The copy has the revisions, history, leases, users and roles. If the command is interrupted,
@@ -198,7 +207,7 @@ pub(crate) enum TenantCommands {
     Past(PastCommands),
     /// Issues a client certificate, with the flags or the Secret for a kube-apiserver.
     ///
-    /// etcdctl takes the same files, for example to save a snapshot of the tenant.
+    /// etcdctl takes the same files.
     Credentials {
         /// Name of the tenant.
         name: String,

@@ -116,6 +116,9 @@ fn a_mistake_names_what_was_meant() {
     for (line, meant) in [
         ("tenurectl tenant list --lable a=b", "'--label'"),
         ("tenurectl tenant restore acme --from a.db --keep-revision", "'--keep-revisions'"),
+        ("tenurectl inspect a.db", "'tenurectl tenant inspect'"),
+        ("tenurectl status", "'tenurectl cell status', 'tenurectl backup status'"),
+        ("tenurectl backup save", "'tenurectl tenant snapshot'"),
         ("tenurectl tenant restor acme", "'restore'"),
         ("tenurectl tenant restore acme", "--at <TIME>|"),
     ] {

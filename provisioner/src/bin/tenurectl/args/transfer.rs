@@ -1,4 +1,4 @@
-//! The flags of the commands that write a whole tenant: restore, import, undelete and move.
+//! The flags of the commands that copy a whole tenant: restore, import, undelete, move, snapshot.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,8 +7,10 @@ use clap::{ArgGroup, Args};
 use tenure_provisioner::selection::KeySelection;
 
 use super::backup::{BackupArgs, StoreArgs};
+use super::going_back::WatchArgs;
 use super::limits::LimitArgs;
 use super::moment::{moment, seconds};
+use super::past::AtArgs;
 
 #[derive(Args, Clone, Copy)]
 pub(crate) struct MoveArgs {
@@ -47,6 +49,10 @@ pub(crate) struct SelectionArgs {
     /// It cannot decrypt them under their new keys.
     #[arg(long, requires = "strip_prefix", hide_short_help = true)]
     pub(crate) allow_unreadable_values: bool,
+    /// Lets --prefix select the keys of several control planes. The tenant's clients can then read
+    /// the Secrets of all.
+    #[arg(long, requires = "prefix", hide_short_help = true)]
+    pub(crate) allow_several_control_planes: bool,
 }
 
 impl SelectionArgs {
@@ -158,6 +164,8 @@ pub(crate) struct RestoreArgs {
     /// read everything again.
     #[arg(long, requires = "bump_revision", hide_short_help = true)]
     pub(crate) mark_compacted: bool,
+    #[command(flatten)]
+    pub(crate) watch: WatchArgs,
     /// Finds or checks the source and prints the plan, but changes nothing.
     #[arg(long, conflicts_with = "cancel")]
     pub(crate) dry_run: bool,
@@ -169,4 +177,24 @@ pub(crate) struct RestoreArgs {
     /// A label of a new tenant, NAME=VALUE; may be repeated.
     #[arg(long = "label", value_name = "NAME=VALUE", hide_short_help = true)]
     pub(crate) labels: Vec<String>,
+}
+
+/// Which tenants to save, and where.
+#[derive(Args)]
+#[command(override_usage = "tenurectl tenant snapshot [OPTIONS] <NAME> --out <FILE>
+       tenurectl tenant snapshot [OPTIONS] --all --out <DIR>")]
+pub(crate) struct SnapshotArgs {
+    /// Name of the tenant.
+    #[arg(required_unless_present = "all")]
+    pub(crate) name: Option<String>,
+    /// Saves every tenant, each as NAME.db.
+    #[arg(long, conflicts_with_all = ["name", "at_revision"])]
+    pub(crate) all: bool,
+    /// The file, or a directory for NAME.db. An earlier file is replaced once the new one is whole.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) out: PathBuf,
+    #[command(flatten)]
+    pub(crate) at: AtArgs,
+    #[command(flatten)]
+    pub(crate) backup: BackupArgs,
 }

@@ -12,6 +12,7 @@ use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::census::some_of;
 use tenure_provisioner::fleet::hosted::OBJECT_NAME_LABEL;
 use tenure_provisioner::fleet::lockout::{AccessChange, left_behind};
+use tenure_provisioner::fleet::occupant::only_a_record;
 use tenure_provisioner::fleet::placement::{has_left, is_remnant_of};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::moves::forwarding::remnants;
@@ -21,7 +22,6 @@ use crate::args::{AdminCredentialsArgs, CredentialsArgs, moment};
 use crate::commands::lockout;
 use crate::commands::moves::settle_records;
 use crate::commands::print::{print, print_tenant};
-use crate::commands::tenant::only_a_record;
 use crate::target::{Mistake, Target};
 
 const DAY_SECONDS: u64 = 24 * 3600;

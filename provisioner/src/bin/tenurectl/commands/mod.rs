@@ -9,6 +9,7 @@ mod cluster_version;
 mod credentials;
 mod discover;
 pub(crate) mod exit;
+mod going_back;
 mod lockout;
 mod moves;
 mod object_names;
@@ -18,6 +19,7 @@ mod print;
 mod relay;
 mod renewal;
 mod restore;
+mod snapshot;
 mod tenant;
 mod terminal;
 mod top;
@@ -45,8 +47,9 @@ async fn run_until_interrupt(cli: Cli) -> anyhow::Result<()> {
     let Some(left) = left_by_interrupt(&cli.command) else { return dispatch(cli).await };
     tokio::select! {
         biased;
-        Ok(()) = tokio::signal::ctrl_c() => anyhow::bail!("interrupted: {left}"),
+        // A command that has done its work answers an interrupt itself.
         ended = dispatch(cli) => ended,
+        Ok(()) = tokio::signal::ctrl_c() => anyhow::bail!("interrupted: {left}"),
     }
 }
 
@@ -135,6 +138,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             }
             TenantCommands::Restore { name, args } => restore::restore(target, format, name, args).await,
             TenantCommands::Import { name, args } => restore::import(target, format, name, args).await,
+            TenantCommands::Snapshot(args) => snapshot::run(target, format, args).await,
             TenantCommands::Clone { from, name, at_revision, limits, labels } => {
                 let new = restore::new_tenant(&name, &limits, &labels, false)?;
                 restore::clone(target, format, &from, at_revision.unwrap_or(0), new).await
@@ -198,8 +202,10 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
         Commands::Check => check::run(target, format).await,
         Commands::Top(args) => top::run(target, format, &args).await,
         Commands::Completion { shell } => {
-            clap_complete::generate(shell, &mut Cli::command(), "tenurectl", &mut std::io::stdout());
-            Ok(())
+            // The library panics if it cannot write.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "tenurectl", &mut script);
+            print::unless_unread(print::print(&String::from_utf8_lossy(&script)))
         }
     }
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{CellsError, Reached};
 use tenure_provisioner::fleet::lockout::AccessChange;
+use tenure_provisioner::fleet::occupant::only_a_record;
 use tenure_provisioner::fleet::placement::{has_left, how_to_open};
 use tenure_provisioner::fleet::{CellClient, Residence};
 use tenure_provisioner::output::{self, Format};
@@ -21,7 +22,6 @@ use crate::args::MoveArgs;
 use crate::commands::lockout;
 use crate::commands::placement::among_others;
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
-use crate::commands::tenant::only_a_record;
 use crate::commands::terminal::Terminal;
 use crate::target::Target;
 

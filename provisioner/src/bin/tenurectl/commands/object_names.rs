@@ -57,10 +57,11 @@ fn tenant_of(command: &mut TenantCommands) -> Option<&mut String> {
         TenantCommands::Create { .. } | TenantCommands::List { .. } | TenantCommands::Undelete { .. } => None,
         TenantCommands::Clients { name } | TenantCommands::Rotate { name, .. } => name.as_mut(),
         // Beside a file the word names an object in that file.
-        TenantCommands::Past(PastCommands::Inspect(args)) => args.name.as_mut().filter(|_| args.from.is_none()),
+        TenantCommands::Past(PastCommands::Inspect(args)) => args.name.as_mut().filter(|_| args.file.from.is_none()),
+        TenantCommands::Past(PastCommands::Show(args)) => args.file.from.is_none().then_some(&mut args.name),
+        TenantCommands::Snapshot(args) => args.name.as_mut(),
         TenantCommands::Past(PastCommands::Diff(args)) => Some(&mut args.name),
         TenantCommands::Past(PastCommands::Log(args)) => Some(&mut args.name),
-        TenantCommands::Past(PastCommands::Show(args)) => Some(&mut args.name),
         TenantCommands::Past(PastCommands::Undo(args)) => Some(&mut args.name),
         TenantCommands::Clone { from: name, .. }
         | TenantCommands::Compact { name, .. }

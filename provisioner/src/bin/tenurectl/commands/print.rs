@@ -14,6 +14,12 @@ pub(crate) fn print(text: &str) -> anyhow::Result<()> {
     std::io::stdout().lock().write_all(text.as_bytes()).context("print")
 }
 
+/// Drops the failure of a command that only prints, if a reader such as `head` has all it wants.
+pub(crate) fn unless_unread(ended: anyhow::Result<()>) -> anyhow::Result<()> {
+    let is_unread = |error: &std::io::Error| error.kind() == std::io::ErrorKind::BrokenPipe;
+    ended.or_else(|error| if error.downcast_ref().is_some_and(is_unread) { Ok(()) } else { Err(error) })
+}
+
 /// Prints a table for people, or data for programs. Only the one that `format` wants is made.
 pub(crate) fn print_as(
     format: Format,

@@ -10,6 +10,7 @@ use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
 use tenure_provisioner::fleet::hosted::{OBJECT_NAME_LABEL, OPERATOR_SUSPENSION_LABEL, is_suspended_by_hand};
+use tenure_provisioner::fleet::occupant::{check_unprotected, only_a_record};
 use tenure_provisioner::fleet::placement::{Order, choose, has_left};
 use tenure_provisioner::fleet::{AdminRefusal, PROTECTED_LABEL, Residence, plain_label};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
@@ -42,17 +43,6 @@ pub(crate) async fn create(
         eprintln!("tenurectl: tenant {name:?} was there already, and is as it was");
     }
     print_tenant(format, &cell.cell, tenant)
-}
-
-/// Refuses a command that needs a tenant or its name, if only its forwarding record was found.
-pub(super) fn only_a_record(cell: &Cell, record: &api::Tenant) -> CellsError {
-    let name = &record.name;
-    let urls = Residence::of(record).proxied_to().join(",");
-    let cell_name = output::shell_word(&cell.name);
-    cell.call_error(tonic::Status::failed_precondition(format!(
-        "the tenant is served by another cell, at {urls}: give the command there, or restore that cell if it is lost. \
-         If the tenant is gone for good there, tenurectl tenant delete {name} --cell {cell_name} frees the name"
-    )))
 }
 
 /// Returns the cell for a tenant: the one that `--cell` names, or else the one that has the tenant
@@ -116,7 +106,8 @@ pub(crate) async fn list(target: &Target, format: Format, labels: &[String], del
             rows.push(tenant_row(&cell.cell.name, tenant));
             all.push(output::tenant(&cell.cell.name, tenant));
         }
-        for restore in cell.restores().await.unwrap_or_default() {
+        let warn = |error: &CellsError| eprintln!("tenurectl: warning: unfinished restores are not listed: {error}");
+        for restore in cell.restores().await.inspect_err(warn).unwrap_or_default() {
             let (name, cell) = (&restore.name, &cell.cell.name);
             eprintln!("tenurectl: {name:?} is being written in cell {cell:?}, {} keys so far", restore.keys);
         }
@@ -175,14 +166,6 @@ pub(crate) async fn protect(target: &Target, format: Format, name: String) -> an
         bail!("not all members of cell {:?} can protect a tenant: upgrade them first", home.cell.name);
     }
     labels(target, format, name, vec![format!("{PROTECTED_LABEL}=true")]).await
-}
-
-/// Refuses a protected tenant as its cell would, before anything is asked or planned.
-pub(super) fn check_unprotected(cell: &Cell, tenant: &api::Tenant) -> Result<(), CellsError> {
-    match tenant.labels.contains_key(PROTECTED_LABEL) && Residence::of(tenant).is_served() {
-        true => Err(cell.call_error(tonic::Status::failed_precondition(tenure_admin_api::protected(&tenant.name)))),
-        false => Ok(()),
-    }
 }
 
 /// Reads `NAME=VALUE` pairs.

@@ -6,17 +6,18 @@ use sha2::{Digest as _, Sha256};
 use tenure_archive::summary::{FolderSummary, MemberDescription, StayEnd};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::life::{
-    CellPlan, CellWish, Evidence, KnownState, LifeError, RestoreStep, TenantLife, Witnesses, is_recent,
+    CellPlan, CellWish, Evidence, KnownState, RestoreStep, TenantLife, Witnesses, is_recent,
 };
 use tenure_provisioner::fleet::lockout::AccessChange;
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
 use tenure_provisioner::transfer::TransferError;
-use tenure_provisioner::transfer::cell::{Rebuild, Rebuilt, carry_out, plan};
+use tenure_provisioner::transfer::cell::{Rebuild, Rebuilt, carry_out, is_rehearsal, plan};
 use tenure_x509::files::certificates_of;
 use tonic::transport::Uri;
 
 use super::{store, time};
 use crate::args::{CellRestoreArgs, StoreArgs};
+use crate::commands::going_back::{GoingBack, once_restored};
 use crate::commands::lockout;
 use crate::commands::print::{print_as, print_candidates, warn_of_quota};
 use crate::commands::terminal::Terminal;
@@ -121,20 +122,15 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
     let wish = CellWish { at_seconds: args.at, allows_stale: args.allow_stale };
     let planned = plan(&evidence, &name, &backup, wish, &Terminal::default()).await;
     let planned = planned.map_err(|error| or_flag(error, "say --allow-stale"))?;
-    if !args.allow_running {
-        eprintln!("tenurectl: checking that no cell still writes {}", planned.folders().join(" or "));
-        match witnesses.require_rest::<TransferError>(&evidence, &planned.folders()).await {
-            Err(TransferError::Life(LifeError::StillWritten(folder))) if !planned.takes_identity => eprintln!(
-                "tenurectl: warning: a cell still writes the folder {folder}, so this is a rehearsal: give no client \
-                 the new cell"
-            ),
-            rested => rested.map_err(|error| or_flag(error, "for a rehearsal say --allow-running"))?,
-        }
-    }
+    let rehearses =
+        is_rehearsal(&witnesses, &evidence, &name, &planned, args.allow_running, &Terminal::default()).await?;
+    let going_back =
+        if rehearses { GoingBack::default() } else { GoingBack::announce("each restored control plane", args.watch) };
     if args.dry_run {
         eprintln!("tenurectl: cell {name:?} would be restored from {}", planned.folders().join(" and "));
         return print_plan(format, &name, &planned);
     }
+    going_back.allow_interrupt().await?;
     let how = Rebuild { at_seconds: args.at, keeps_revisions: args.keep_revisions, replaces_data: args.replace };
     let Rebuilt { seconds, tenants, left_out } = carry_out(&cell, &backup, planned, how, &Terminal::default()).await?;
     eprintln!("tenurectl: {} tenants are back from {}, as of {}", tenants.len(), backup.name(), time(seconds));
@@ -142,12 +138,14 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
     let rows = || tenants.iter().map(|tenant| tenant_row(&name, tenant)).collect::<Vec<_>>();
     let data = || tenants.iter().map(|tenant| output::tenant(&name, tenant)).collect();
     print_as(format, || output::table(&TENANT_HEAD, &rows()), data)?;
+    let watched = once_restored(going_back.watch(&cell, &tenants)).await;
     if left_out.is_empty() {
-        return Ok(());
+        return watched;
     }
     print_candidates(left_out.iter().flat_map(TransferError::candidates));
     let goes_on = if left_out.iter().any(TransferError::is_retryable) { ", and the same command goes on" } else { "" };
-    let reasons: Vec<String> = left_out.iter().map(ToString::to_string).collect();
+    let reasons: Vec<String> =
+        left_out.iter().map(ToString::to_string).chain(watched.err().map(|error| error.to_string())).collect();
     bail!("not everything is restored{goes_on}: {}", reasons.join("; "))
 }
 

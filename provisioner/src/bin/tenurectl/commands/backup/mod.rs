@@ -16,7 +16,8 @@ use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::backup::BackupReader;
-use tenure_provisioner::transfer::restore::past_in_fleet;
+use tenure_provisioner::transfer::locate::{WantedPast, locate};
+use tenure_provisioner::transfer::restore::procedure::RestoreFleet as _;
 use tenure_provisioner::transfer::verify::{self, Comparison, Verified};
 
 use self::store::in_store;
@@ -202,13 +203,15 @@ async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
     Ok(OfCell { rows: vec![row], data, problem })
 }
 
-/// Returns the cell that gets the copy of a tenant, and the one whose backup has that second.
-async fn cells_of(target: &Target, name: &str, at: Option<i64>) -> anyhow::Result<(CellClient, Option<CellClient>)> {
+/// Returns the cell that gets the copy of a tenant, and the backup that has that second.
+async fn cells_of(target: &Target, name: &str, at: Option<i64>) -> anyhow::Result<(CellClient, Option<BackupReader>)> {
     let Some(seconds) = at else { return Ok((target.tenant(name).await?.0.into(), None)) };
     let (home, present) = target.tenant_if_any(name).await?.unzip();
-    let fleet = target.reached_for(name).await?.into_iter().map(CellClient::from).collect();
-    let keeper = past_in_fleet(fleet, name, Until::Seconds(seconds), present.as_ref()).await?.cell().cloned();
-    Ok((home.map(CellClient::from).or_else(|| keeper.clone()).context("no cell has its backup")?, keeper))
+    let fleet = target.candidates(name).await?;
+    let past =
+        locate(&fleet, None, WantedPast { name, until: Until::Seconds(seconds), present: present.as_ref() }).await?;
+    let home = home.map(CellClient::from).or_else(|| past.cell().cloned()).context("no cell has its backup")?;
+    Ok((home, Some(past.backup().clone())))
 }
 
 /// Restores tenants under other names, and shows how they compare with the present ones.
@@ -219,16 +222,19 @@ pub(super) async fn verify(
     at: Option<i64>,
     args: &BackupArgs,
 ) -> anyhow::Result<()> {
-    let (mut cell, keeper) = match names.first() {
-        Some(name) if target.chosen()?.len() > 1 => {
+    let (mut cell, located) = match names.first() {
+        Some(name)
+            if target.chosen()?.len() > 1 || (names.len() == 1 && at.is_some() && args.store.backup.is_none()) =>
+        {
             cells_of(target, name, at.filter(|_| args.store.backup.is_none())).await?
         }
         _ => (target.only_cell().await?.into(), None),
     };
     verify::check(&mut cell).await?;
-    let backup = match in_store(args).await? {
-        Some(backup) => BackupReader::in_store(backup).await?,
-        None => BackupReader::of_cell(keeper.unwrap_or_else(|| cell.clone())).await?,
+    let backup = match (in_store(args).await?, located) {
+        (Some(backup), _) => BackupReader::in_store(backup).await?,
+        (None, Some(located)) => located,
+        (None, None) => BackupReader::of_cell(cell.clone()).await?,
     };
     let seconds = at.unwrap_or(backup.until_seconds);
     let all = verify::verify(&mut cell, &backup, names, seconds, &Terminal::default()).await?;

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, bail};
 use tenure_archive::{Archive, ArchiveError, BackupPlace, OperatorKeys, StoredBackup};
 use tenure_provisioner::fleet::life::{Evidence, Witnesses, choose_folder};
+use tenure_provisioner::transfer::locate::NamedStore;
 
 use crate::args::{BackupArgs, StoreArgs};
 
@@ -13,6 +14,12 @@ pub(crate) fn open(args: &StoreArgs) -> anyhow::Result<Option<BackupPlace>> {
     let content = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
     let archive = Archive::open(url, OperatorKeys::parse(&content).with_context(|| path.display().to_string())?)?;
     Ok(Some(archive.as_ref().clone()))
+}
+
+/// Does the same, with the folder that the flags name.
+pub(crate) fn named(args: &BackupArgs) -> anyhow::Result<Option<NamedStore>> {
+    let folder = args.backup_cell.as_deref().map(|typed| folder_name(typed).to_string());
+    Ok(open(&args.store)?.map(|place| NamedStore { place, folder }))
 }
 
 /// Returns a folder's name as the store has it.

@@ -2,18 +2,13 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
-use tenure_kube_data::{ObjectSelection, Undecoded};
+use tenure_kube_data::{ObjectName, Undecoded};
 use tenure_provisioner::output::{bytes, table};
 use tenure_provisioner::past::inspect::{self, DetailedInspection, OTHERS, RankedObject, StoredSizes};
-use tenure_provisioner::selection::KeySelection;
-use tenure_provisioner::transfer::restore::check_file;
-use tenure_provisioner::transfer::restore::unpack::unpack;
-use tenure_provisioner::transfer::{Progress as _, ProgressEvent, Step};
 use tenure_storage::limits::EMPTY_TENANT_BYTES;
 
 use super::reading::{OBJECT_HEAD, Reading, object_row, with_object};
@@ -22,18 +17,22 @@ use crate::commands::print::print_as;
 
 pub(super) async fn run(reading: Reading<'_>, mut args: InspectArgs) -> anyhow::Result<()> {
     // A file has no name, so all words are objects.
-    if let Some(word) = args.name.take_if(|_| args.from.is_some()) {
+    if let Some(word) = args.name.take_if(|_| args.file.from.is_some()) {
         args.objects.prepend(word);
     }
-    let (name, rows, selection) = (args.name.as_deref().unwrap_or("the file"), args.rows.into(), args.objects.read());
-    let (all, present) = match &args.from {
+    let (name, rows, selection) = (args.name.as_deref().unwrap_or_default(), args.rows.into(), args.objects.read());
+    let (all, present) = match &args.file.from {
         Some(path) => {
-            let all = of_file(reading, name, path, &args, selection).await;
-            (all.with_context(|| format!("inspect {}", path.display()))?, None)
+            let all = reading.in_file(path, args.file.spool.as_deref(), move |file, progress| {
+                inspect::details_of_file(file, &selection, rows, progress)
+            });
+            (all.await.with_context(|| format!("inspect {}", path.display()))?, None)
         }
         None => {
             let (mut reader, at) = (reading.open(name).await?, moment_of(args.at.at, args.at.at_revision));
-            (inspect::details_of_tenant(&mut reader, &selection, at, rows).await?, reader.present)
+            let mut all = inspect::details_of_tenant(&mut reader, &selection, at, rows).await?;
+            inspect::add_writers(&mut reader, &selection, at, &mut all).await?;
+            (all, reader.present)
         }
     };
     reading.pause(name);
@@ -41,7 +40,7 @@ pub(super) async fn run(reading: Reading<'_>, mut args: InspectArgs) -> anyhow::
     if !is_whole && all.summary.total.bytes() == 0 {
         eprintln!("tenurectl: nothing is selected; without objects and namespaces this command lists the names");
     }
-    let text = || present.iter().map(fullness).chain([text(&all, rows)]).collect();
+    let text = || present.iter().map(fullness).chain(all.file_bytes.map(file_size)).chain([text(&all, rows)]).collect();
     print_as(reading.format, text, || data(&all, is_whole, present.as_ref()))
 }
 
@@ -59,20 +58,31 @@ fn fullness(tenant: &api::Tenant) -> String {
     format!("Now {} stores {}, {limit}.{alarms}\n", tenant.name, bytes(stored_bytes))
 }
 
-async fn of_file(
-    Reading { terminal, .. }: Reading<'_>,
-    name: &str,
-    path: &Path,
-    args: &InspectArgs,
-    selection: ObjectSelection,
-) -> anyhow::Result<DetailedInspection> {
-    let unpacked = unpack(path, args.spool.as_deref(), name, terminal).await?;
-    let file = check_file(unpacked.path(), KeySelection::default(), true, name, terminal).await?;
-    terminal.event(name, ProgressEvent::Ended);
-    terminal.step(name, Step::Read).await;
-    let (rows, bar) = (args.rows.into(), terminal.bar(name));
-    Ok(tokio::task::spawn_blocking(move || inspect::details_of_file(&file, &selection, rows, &|bytes| bar.inc(bytes)))
-        .await??)
+/// Returns the line that says why a file is as large as it is.
+fn file_size((total, free): (u64, u64)) -> String {
+    let percent = free.saturating_mul(100) / total.max(1);
+    format!(
+        "The file has {}: {} of pages in use, and {} ({percent} %) of free pages, which etcdctl defrag releases.\n",
+        bytes(total),
+        bytes(total - free),
+        bytes(free)
+    )
+}
+
+fn busiest_first(writers: &BTreeMap<String, StoredSizes>) -> Vec<(&str, StoredSizes)> {
+    let mut all = largest_first(writers);
+    all.sort_by_key(|(_, sizes)| Reverse(sizes.writes));
+    all
+}
+
+/// Adds up the groups after so many rows.
+fn with_others(mut groups: Vec<(&str, StoredSizes)>, rows: usize) -> Vec<(&str, StoredSizes)> {
+    if groups.len() > rows + 1 {
+        let mut others = StoredSizes::default();
+        groups.drain(rows..).for_each(|(_, sizes)| others.add(&sizes));
+        groups.push((OTHERS, others));
+    }
+    groups
 }
 
 fn largest_first(groups: &BTreeMap<String, StoredSizes>) -> Vec<(&str, StoredSizes)> {
@@ -95,12 +105,7 @@ fn managers(ranked: &RankedObject) -> String {
 fn text(details: &DetailedInspection, rows: usize) -> String {
     let all = &details.summary;
     let of_groups = |head: &str, groups| {
-        let mut shown = largest_first(groups);
-        if shown.len() > rows + 1 {
-            let mut others = StoredSizes::default();
-            shown.drain(rows..).for_each(|(_, sizes)| others.add(&sizes));
-            shown.push((OTHERS, others));
-        }
+        let shown = with_others(largest_first(groups), rows);
         let row = |(name, of): &(&str, StoredSizes)| {
             let name = if name.is_empty() { "(none)" } else { name };
             vec![
@@ -113,18 +118,29 @@ fn text(details: &DetailedInspection, rows: usize) -> String {
         };
         table(&[head, "OBJECTS", "LIVE", "HISTORY", "WRITES"], &shown.iter().map(row).collect::<Vec<_>>())
     };
+    // In a shared etcd, objects of several control planes have the same name.
+    let is_shared = details.control_planes.keys().filter(|prefix| !prefix.is_empty()).count() > 1;
+    let object_head: Vec<&str> = is_shared.then_some("CONTROL PLANE").into_iter().chain(OBJECT_HEAD).collect();
+    let object_row = |object: &ObjectName| {
+        let prefix = object.prefix.as_ref().map_or("-".to_string(), |prefix| format!("{prefix}/"));
+        is_shared.then_some(prefix).into_iter().chain(object_row(object))
+    };
+    let writer = |(name, sizes): (&str, StoredSizes)| {
+        vec![name.to_string(), sizes.writes.to_string(), bytes(sizes.history_bytes)]
+    };
+    let writers: Vec<_> = with_others(busiest_first(&details.writers), rows).into_iter().map(writer).collect();
     let largest = |of: &RankedObject| [bytes(of.sizes.live_bytes)].into_iter().chain(object_row(&of.object)).collect();
     // The figure by which a table is ranked comes first.
     let ranking = |head: [&str; 2], objects: &[RankedObject], figures: fn(&StoredSizes) -> [String; 2]| {
         let row = |ranked: &RankedObject| {
             figures(&ranked.sizes).into_iter().chain(object_row(&ranked.object)).chain([managers(ranked)]).collect()
         };
-        table(&[&head, &OBJECT_HEAD[..], &["MANAGERS"]].concat(), &objects.iter().map(row).collect::<Vec<_>>())
+        table(&[&head, &object_head[..], &["MANAGERS"]].concat(), &objects.iter().map(row).collect::<Vec<_>>())
     };
     let by_history = |sizes: &StoredSizes| [bytes(sizes.history_bytes), sizes.writes.to_string()];
     let by_writes = |sizes: &StoredSizes| [sizes.writes.to_string(), bytes(sizes.history_bytes)];
     let StoredSizes { objects, live_bytes, history_bytes, writes } = all.total;
-    [
+    let mut parts = vec![
         format!(
             "At revision {}: {objects} objects take {}, and the history of {writes} writes since revision {} takes {}.\n",
             all.revision,
@@ -134,12 +150,16 @@ fn text(details: &DetailedInspection, rows: usize) -> String {
         ),
         of_groups("RESOURCE", &all.resources),
         of_groups("NAMESPACE", &all.namespaces),
-        table(&[&["LARGEST"], &OBJECT_HEAD[..]].concat(), &all.largest.iter().map(largest).collect::<Vec<_>>()),
+        table(&[&["LARGEST"], &object_head[..]].concat(), &all.largest.iter().map(largest).collect::<Vec<_>>()),
         ranking(["HISTORY", "WRITES"], &details.most_history, by_history),
         ranking(["WRITES", "HISTORY"], &details.busiest, by_writes),
         ranking(["HEARTBEATS", "HISTORY"], &details.heartbeats, by_writes),
-    ]
-    .join("\n")
+        table(&["MANAGER", "WRITES", "WRITTEN"], &writers),
+    ];
+    if is_shared {
+        parts.insert(1, of_groups("CONTROL PLANE", &details.control_planes));
+    }
+    parts.join("\n")
 }
 
 fn data(details: &DetailedInspection, is_whole: bool, present: Option<&api::Tenant>) -> Value {
@@ -152,8 +172,14 @@ fn data(details: &DetailedInspection, is_whole: bool, present: Option<&api::Tena
         };
         largest_first(groups).into_iter().map(named).collect()
     };
-    let written = |of: &RankedObject| {
+    let ranked = |of: &RankedObject| {
         let mut data = with_object(json!(of.sizes), &of.object);
+        data["control_plane"] = json!(of.object.prefix.as_ref().map(|prefix| format!("{prefix}/")));
+        data
+    };
+    let writer = |(name, sizes): (&str, StoredSizes)| json!({ "name": name, "writes": sizes.writes, "bytes": sizes.history_bytes });
+    let written = |of: &RankedObject| {
+        let mut data = ranked(of);
         data["managers"] = json!(of.managers.as_ref().and_then(|read| read.as_ref().ok()));
         data["undecoded"] = json!(of.managers.as_ref().and_then(|read| Some(read.as_ref().err()?.to_string())));
         data
@@ -165,9 +191,13 @@ fn data(details: &DetailedInspection, is_whole: bool, present: Option<&api::Tena
         "limit_bytes": present.and_then(limit_of),
         "alarms": present.and_then(|tenant| Some(&tenant.usage.as_ref()?.alarms)),
         "total": all.total,
+        "file_bytes": details.file_bytes.map(|(total, _)| total),
+        "free_bytes": details.file_bytes.map(|(_, free)| free),
+        "control_planes": of_groups(&details.control_planes),
+        "managers": busiest_first(&details.writers).into_iter().map(writer).collect::<Value>(),
         "resources": of_groups(&all.resources),
         "namespaces": of_groups(&all.namespaces),
-        "largest": all.largest.iter().map(|of| with_object(json!(of.sizes), &of.object)).collect::<Value>(),
+        "largest": all.largest.iter().map(ranked).collect::<Value>(),
         "most_history": details.most_history.iter().map(written).collect::<Value>(),
         "most_written": all.most_written.iter().map(written).collect::<Value>(),
         "busiest": details.busiest.iter().map(written).collect::<Value>(),

@@ -15,7 +15,7 @@ use tenure_provisioner::report::FleetReport;
 
 use self::reading::Reading;
 use crate::args::past::{PastCommands, ReportArgs};
-use crate::commands::print::print;
+use crate::commands::print::{print, unless_unread};
 use crate::commands::terminal::Terminal;
 use crate::target::{Target, complete};
 
@@ -35,11 +35,7 @@ pub(super) async fn run(target: &Target, format: Format, command: PastCommands) 
         ended = ended => ended,
         never = terminal.write_lines() => never,
     };
-    // A reader such as `head` has all that it wants.
-    let is_unread = |error: &anyhow::Error| {
-        error.downcast_ref::<std::io::Error>().is_some_and(|of| of.kind() == std::io::ErrorKind::BrokenPipe)
-    };
-    ended.or_else(|error| if only_prints && is_unread(&error) { Ok(()) } else { Err(error) })
+    if only_prints { unless_unread(ended) } else { ended }
 }
 
 pub(super) async fn report(target: &Target, args: ReportArgs) -> anyhow::Result<()> {

@@ -14,8 +14,18 @@ use crate::commands::print::print;
 
 pub(super) async fn run(reading: Reading<'_>, args: ShowArgs) -> anyhow::Result<()> {
     let wanted = args.object()?;
-    let (mut reader, at) = (reading.open(&args.name).await?, moment_of(args.at.at, args.at.at_revision));
-    let (name, version) = state::object(&mut reader, (&wanted, args.namespace), at).await?;
+    let (name, version) = match &args.file.from {
+        Some(path) => {
+            let found = reading.in_file(path, args.file.spool.as_deref(), move |file, progress| {
+                state::object_in_file(file, (&wanted, args.namespace), progress)
+            });
+            found.await.with_context(|| format!("read {}", path.display()))?
+        }
+        None => {
+            let (mut reader, at) = (reading.open(&args.name).await?, moment_of(args.at.at, args.at.at_revision));
+            state::object(&mut reader, (&wanted, args.namespace), at).await?
+        }
+    };
     reading.pause(&args.name);
     let (decoded, shown) = (KubeObject::decode(&version.value), printable(&name.to_string()));
     let is_named_secret = name.is("secrets") || (name.is("configmaps") && name.name.starts_with("sh.helm.release."));

@@ -1,0 +1,118 @@
+//! `tenant snapshot`.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use serde_json::{Value, json};
+use tenure_archive::Until;
+use tenure_provisioner::files::make_dir;
+use tenure_provisioner::fleet::CellClient;
+use tenure_provisioner::output::{Format, bytes, moment, printable, table};
+use tenure_provisioner::transfer::restore::procedure::RestoreFleet as _;
+use tenure_provisioner::transfer::snapshot::all::{ListedTenant, Listing, list};
+use tenure_provisioner::transfer::snapshot::{SavedSnapshot, save};
+use tenure_provisioner::transfer::{Progress as _, ProgressEvent};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::args::SnapshotArgs;
+use crate::commands::backup::store;
+use crate::commands::print::print_as;
+use crate::commands::terminal::Terminal;
+use crate::target::{Answering, Mistake, Target};
+
+struct SavedTenant<'a> {
+    name: &'a str,
+    path: PathBuf,
+    snapshot: SavedSnapshot,
+}
+
+pub(super) async fn run(target: &Target, format: Format, args: SnapshotArgs) -> anyhow::Result<()> {
+    if args.out.as_os_str() == "-" {
+        bail!(Mistake("--out must name a file, because the snapshot is read again to verify it".to_string()));
+    }
+    let (terminal, mut terminated) = (Terminal::default(), signal(SignalKind::terminate())?);
+    tokio::select! {
+        ended = save_all(target, format, &args, &terminal) => return ended,
+        never = terminal.write_lines() => return never,
+        _ = terminated.recv() => {}
+        Ok(()) = tokio::signal::ctrl_c() => {}
+    }
+    bail!("interrupted: each file is whole, or as it was before")
+}
+
+/// Saves one tenant after the other. A tenant that fails does not cost the others their files.
+async fn save_all(target: &Target, format: Format, args: &SnapshotArgs, terminal: &Terminal) -> anyhow::Result<()> {
+    let until = args.at.at.map(Until::Seconds).or(args.at.at_revision.map(Until::Revision)).unwrap_or(Until::Newest);
+    let Listing { tenants, mut problems } = wanted(target, args).await?;
+    let is_directory = args.all || args.out.is_dir() || args.out.to_string_lossy().ends_with('/');
+    if is_directory {
+        make_dir(&args.out).with_context(|| format!("make the directory {}", args.out.display()))?;
+    }
+    let (mut saved, mut failed) = (Vec::new(), Vec::new());
+    for tenant @ ListedTenant { name, cells, store, .. } in &tenants {
+        let path = if is_directory { path_in(&args.out, tenant, &tenants) } else { args.out.clone() };
+        let result = save(cells.clone(), store.as_ref(), name, until, &path, terminal).await;
+        terminal.event(name, ProgressEvent::Ended);
+        match result {
+            Ok(snapshot) => saved.push(SavedTenant { name, path, snapshot }),
+            Err(error) if args.all => {
+                eprintln!("tenurectl: save {name:?} as {}: {}", path.display(), printable(&error.to_string()));
+                failed.push(name.as_str());
+            }
+            Err(error) => return Err(error).with_context(|| format!("save {name:?} as {}", path.display())),
+        }
+    }
+    print(format, &saved)?;
+    for SavedTenant { name, .. } in saved.iter().filter(|saved| saved.snapshot.is_older) {
+        problems.push(format!("{name:?} may have later writes, which this backup lacks"));
+    }
+    problems.extend((!failed.is_empty()).then(|| format!("these tenants have failed: {}", failed.join(", "))));
+    if !problems.is_empty() && args.all && args.backup.store.backup.is_some() && args.backup.backup_cell.is_none() {
+        problems.push("--backup-cell takes only one of the folders that tenurectl backup cells lists".to_string());
+    }
+    ensure!(problems.is_empty(), "not everything is saved: {}", problems.join("; "));
+    ensure!(!saved.is_empty(), "there is no tenant to save: check --at, --cell and --backup");
+    Ok(())
+}
+
+async fn wanted(target: &Target, args: &SnapshotArgs) -> anyhow::Result<Listing> {
+    let store = store::named(&args.backup)?;
+    if let Some(url) = &args.backup.store.backup {
+        if target.cell.is_some() {
+            bail!(Mistake("with --backup no cell is asked: name a cell's folder with --backup-cell".to_string()));
+        }
+        eprintln!("tenurectl: reading the backup in {}, and no cell", tenure_units::without_passwords(url));
+    }
+    match (&args.name, store) {
+        (Some(name), store) => {
+            let cells = if store.is_some() { Vec::new() } else { target.candidates(name).await? };
+            let tenant = ListedTenant { name: name.clone(), place: String::new(), cells, store };
+            Ok(Listing { tenants: vec![tenant], problems: Vec::new() })
+        }
+        (None, Some(store)) => Ok(list(Vec::new(), Some(&store), args.at.at).await?),
+        (None, None) => {
+            let Answering { reached, missing } = target.reached().await?;
+            let mut listing = list(reached.into_iter().map(CellClient::from).collect(), None, args.at.at).await?;
+            listing.problems.extend((missing > 0).then(|| format!("{missing} cells do not answer")));
+            Ok(listing)
+        }
+    }
+}
+
+/// Returns `NAME.db`, or `NAME.PLACE.db` for a name that several places have.
+fn path_in(directory: &Path, tenant: &ListedTenant, all: &[ListedTenant]) -> PathBuf {
+    let is_unique = all.iter().filter(|other| other.name == tenant.name).count() == 1;
+    let stem = if is_unique { tenant.name.clone() } else { format!("{}.{}", tenant.name, tenant.place) };
+    directory.join(format!("{}.db", stem.replace('/', "_")))
+}
+
+fn print(format: Format, saved: &[SavedTenant<'_>]) -> anyhow::Result<()> {
+    let (mut rows, mut data) = (Vec::new(), Vec::new());
+    for SavedTenant { name, path, snapshot } in saved {
+        let SavedSnapshot { revision, keys, bytes: size, seconds, .. } = *snapshot;
+        let (at, file) = (moment(seconds * 1_000), path.display().to_string());
+        data.push(json!({ "name": name, "at": at, "revision": revision, "keys": keys, "bytes": size, "file": file }));
+        rows.push(vec![name.to_string(), at, revision.to_string(), keys.to_string(), bytes(size), file]);
+    }
+    print_as(format, || table(&["TENANT", "AS OF", "REVISION", "KEYS", "SIZE", "FILE"], &rows), || Value::Array(data))
+}

@@ -1,0 +1,102 @@
+//! Which tenants a fleet or a store has at a moment, and where each of them is read.
+
+use tenure_admin_api::v1 as api;
+use tenure_archive::StoredBackup;
+use tenure_archive::summary::StayEnd;
+
+use crate::fleet::life::{Evidence, KnownState, Newest, TenantLife, Witnesses};
+use crate::fleet::{CellClient, Residence, retry};
+use crate::transfer::error::TransferError;
+use crate::transfer::locate::NamedStore;
+use crate::transfer::writer::is_empty;
+
+/// A tenant, with the arguments of [`save`](super::save) that find it.
+pub struct ListedTenant {
+    pub name: String,
+    /// Its cell or its folder, which tells it from another tenant of its name.
+    pub place: String,
+    pub cells: Vec<CellClient>,
+    pub store: Option<NamedStore>,
+}
+
+/// All tenants, except for each `default` that was never used.
+#[derive(Default)]
+pub struct Listing {
+    pub tenants: Vec<ListedTenant>,
+    /// Why there may be more.
+    pub problems: Vec<String>,
+}
+
+/// Lists the tenants of `store`, or else those of the cells, at a second or now.
+pub async fn list(
+    cells: Vec<CellClient>,
+    store: Option<&NamedStore>,
+    seconds: Option<i64>,
+) -> Result<Listing, TransferError> {
+    if store.is_none() && seconds.is_none() {
+        return Ok(served(cells).await);
+    }
+    let witnesses = Witnesses { cells, store: store.map(|store| store.place.clone()) };
+    let mut evidence = witnesses.ask::<TransferError>(None).await?;
+    if let Some(NamedStore { place, folder: Some(named) }) = store {
+        let former = StoredBackup::open(place, named).await?.former_folders();
+        evidence
+            .folders
+            .retain(|folder| folder.name == *named || (former.contains(&folder.name) && folder.unreadable.is_empty()));
+    }
+    let mut listing = Listing { tenants: Vec::new(), problems: problems(&evidence, store.is_some()) };
+    // A cell's store may also have the tenants of another fleet.
+    let is_meant = |life: &&TenantLife<'_>| {
+        store.is_some() || life.stays.iter().any(|state| evidence.owner(&state.folder).is_some())
+    };
+    for state in evidence.lives().iter().filter(is_meant).flat_map(|life| states_at(life, seconds)) {
+        let owner = evidence.owner(&state.folder).and_then(|cell| witnesses.cell(&cell.name));
+        listing.tenants.push(ListedTenant {
+            name: state.stay.name,
+            place: owner.map_or(&state.folder, |cell| &cell.cell.name).clone(),
+            cells: owner.map_or_else(|| witnesses.cells.clone(), |cell| vec![cell.clone()]),
+            store: store.map(|store| NamedStore { place: store.place.clone(), folder: Some(state.folder) }),
+        });
+    }
+    Ok(listing)
+}
+
+async fn served(cells: Vec<CellClient>) -> Listing {
+    let mut listing = Listing::default();
+    for mut cell in cells {
+        let all = retry!(cell, cell.tenants(api::ListTenantsRequest::default()).await);
+        for tenant in all.inspect_err(|error| listing.problems.push(error.to_string())).unwrap_or_default() {
+            if Residence::of(&tenant).is_served() && (tenant.name != "default" || !is_empty(&tenant)) {
+                let (place, cells) = (cell.cell.name.clone(), vec![cell.clone()]);
+                listing.tenants.push(ListedTenant { name: tenant.name, place, cells, store: None });
+            }
+        }
+    }
+    listing
+}
+
+fn problems(evidence: &Evidence, is_of_store: bool) -> Vec<String> {
+    let cells = evidence.cells.iter().filter_map(|cell| match (&cell.unread, &cell.folder) {
+        (Some(error), _) => Some(error.to_string()),
+        (None, None) => Some(format!("cell {:?} keeps no backup", cell.name)),
+        (None, Some(_)) => None,
+    });
+    let folders = evidence.unreadable().filter(|folder| is_of_store && !evidence.is_former(folder));
+    cells.chain(folders.map(|folder| format!("the folder {}: {}", folder.name, folder.unreadable))).collect()
+}
+
+/// Returns the stay that has a tenant at a second, or at its end. Two cells may have served it.
+fn states_at(life: &TenantLife<'_>, seconds: Option<i64>) -> Vec<KnownState> {
+    let newest = life.newest();
+    let mut states = if matches!(newest, Newest::Expired { .. }) { Vec::new() } else { newest.candidates().to_vec() };
+    states.retain(|state| state.is_there_at(seconds));
+    if let Some(at) = seconds.filter(|_| states.is_empty()) {
+        // A tenant whose backup has a gap there is listed too, so that its failure is told.
+        let begun = life.stays.iter().filter(|state| state.stay.since_seconds <= at && state.end() != StayEnd::Awaited);
+        let last = begun.max_by_key(|state| (state.stay.since_seconds, state.stay.id));
+        let lives_on = life.stays.iter().any(|state| state.stay.until_seconds > at);
+        states.extend(last.filter(|last| lives_on && (last.is_there_at(seconds) || last.has_moved())).cloned());
+    }
+    states.retain(|state| !state.stay.is_shredded && (life.name != "default" || state.stay.revision > 1));
+    states
+}
