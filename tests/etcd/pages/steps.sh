@@ -274,6 +274,10 @@ page_disaster-recovery() {
   next; reads acme "$NET.3.2" later
   NEXT=4; mend; NEXT=6
   reads proxied "$NET.0.2" later
+
+  # The rehearsal, of the cell that serves acme.
+  folder=$(tenurectl backup status --cell east | awk 'NR == 2 { print $2 }')
+  BLOCKS[NEXT]=${BLOCKS[NEXT]/FOLDER/$folder}; next > said; grep -q '^Now acme stores' said
 }
 
 page_look-inside() {
