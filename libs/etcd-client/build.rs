@@ -1,7 +1,7 @@
 //! Generates the client side of the etcd v3 API from the files of `etcd-shim`, without protoc.
 
-/// The folder with the definition of the API.
-const PROTOS: &str = "../../etcd-shim/proto";
+/// A link to the definition of the API, so that `cargo package` includes the files.
+const PROTOS: &str = "proto";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed={PROTOS}");

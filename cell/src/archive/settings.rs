@@ -64,8 +64,18 @@ impl BackupSettings {
         let path = self.key_file.clone().ok_or(BackupSettingsError::NoKey)?;
         let content = std::fs::read(&path).map_err(|error| BackupSettingsError::KeyFile(path.clone(), error))?;
         let keys = OperatorKeys::parse(&content).map_err(|error| BackupSettingsError::Key(path, error.into()))?;
-        let archive = Archive::open(&self.url, keys).map_err(BackupSettingsError::SectionPlace)?;
+        self.open_with_keys(keys).map(Some).map_err(BackupSettingsError::SectionPlace)
+    }
+
+    /// Internal. Opens the place with the content of a key file.
+    #[doc(hidden)]
+    pub fn open_with(&self, content: &[u8]) -> Result<(Archive, Keep), ArchiveError> {
+        self.open_with_keys(OperatorKeys::parse(content)?)
+    }
+
+    fn open_with_keys(&self, keys: OperatorKeys) -> Result<(Archive, Keep), ArchiveError> {
+        let archive = Archive::open(&self.url, keys)?;
         let seconds = i64::try_from(self.retention.as_secs()).unwrap_or(i64::MAX);
-        Ok(Some((archive, Keep { seconds, copies: self.copies })))
+        Ok((archive, Keep { seconds, copies: self.copies }))
     }
 }

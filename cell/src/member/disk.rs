@@ -21,13 +21,13 @@
 //! between, the member still stops. Its data is intact then, and it starts again when there is
 //! space.
 
-use std::ffi::CString;
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+
+use tenure_system::{Space, space};
 
 /// Default size of the reserve. On a small disk it is a tenth of the disk, if that is less.
 pub const RESERVE_BYTES_DEFAULT: u64 = 256 << 20;
@@ -134,30 +134,6 @@ impl Disk {
             (false, false) | (true, true) => {}
         }
     }
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Space {
-    /// Bytes free for a process without privileges.
-    free_bytes: u64,
-    total_bytes: u64,
-}
-
-fn space(path: &Path) -> io::Result<Space> {
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    let mut found = std::mem::MaybeUninit::<libc::statvfs64>::uninit();
-    // SAFETY: the path is a C string and the structure is there to be filled, both for as long as
-    // the call takes. It is the C library's own function, so that a test can intercept it.
-    let failed = unsafe { libc::statvfs64(path.as_ptr(), found.as_mut_ptr()) };
-    if failed != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the call succeeded, so it filled the structure.
-    let found = unsafe { found.assume_init() };
-    Ok(Space {
-        free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
-        total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
-    })
 }
 
 #[cfg(test)]

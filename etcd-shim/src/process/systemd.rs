@@ -4,7 +4,6 @@
 //! A notification is one datagram to the socket that the environment names. Without that name
 //! nothing is sent. The code is shorter than a library for it would be.
 
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -20,7 +19,7 @@ pub fn tell(what: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
     let told = || {
         let address = match socket.as_bytes().strip_prefix(b"@") {
-            Some(name) => SocketAddr::from_abstract_name(name)?,
+            Some(name) => tenure_system::abstract_address(name)?,
             None => SocketAddr::from_pathname(&socket)?,
         };
         UnixDatagram::unbound()?.send_to_addr(what.as_bytes(), &address)

@@ -1,38 +1,31 @@
 //! The store that a URL names.
 
+#[cfg(feature = "object-stores")]
+mod buckets;
+#[cfg(feature = "object-stores")]
 mod trust;
+#[cfg(feature = "object-stores")]
 mod variables;
 
 use std::sync::Arc;
-use std::time::Duration;
 use std::{fmt, io};
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
-    BackoffConfig, CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    PutMultipartOptions, PutOptions, PutPayload, PutResult, RetryConfig,
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions,
+    PutOptions, PutPayload, PutResult,
 };
 use url::Url;
 
-use self::trust::StoreTrust;
-use self::variables::StoreVariables;
+#[cfg(feature = "object-stores")]
+use self::buckets::open_bucket;
 use crate::error::ArchiveError;
 use crate::keys::OperatorKeys;
 use crate::v2::folder::{Damages, Folder};
 use crate::v2::names::parse_folder;
-
-/// How long a request that a store refuses or does not answer is repeated, with growing pauses.
-/// Who needs the result repeats the whole after that.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Longest pause between two attempts. A store that is back is soon used again.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A store, the path of the backups in it, and the keys. [`Archive`](crate::Archive) has one.
 #[derive(Clone, Debug)]
@@ -138,50 +131,23 @@ impl ObjectStore for DirectoryStore {
     }
 }
 
-/// Returns the settings of S3 in the environment, with those that `object_store` does not read.
-fn s3() -> Result<AmazonS3Builder, object_store::Error> {
-    let variables = StoreVariables::read(&["AWS_"])?;
-    let trust = StoreTrust::new(&variables.endpoints).with_bundle("AWS_CA_BUNDLE")?;
-    let mut builder =
-        variables.configure(AmazonS3Builder::new().with_http_connector(trust), AmazonS3Builder::with_config);
-    // A bucket with Object Lock refuses an object that comes without a checksum.
-    match std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION") {
-        Ok(when) if when.trim().eq_ignore_ascii_case("when_required") => {}
-        _ if builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_some() => {}
-        _ => builder = builder.with_checksum_algorithm(Checksum::SHA256),
-    }
-    Ok(builder)
-}
-
-fn google() -> Result<GoogleCloudStorageBuilder, object_store::Error> {
-    let variables = StoreVariables::read(&["SERVICE_ACCOUNT", "GOOGLE_"])?;
-    let builder = GoogleCloudStorageBuilder::new().with_http_connector(StoreTrust::new(&variables.endpoints));
-    Ok(variables.configure(builder, GoogleCloudStorageBuilder::with_config))
-}
-
-fn azure() -> Result<MicrosoftAzureBuilder, object_store::Error> {
-    let variables = StoreVariables::read(&["AZURE_", "IDENTITY_ENDPOINT"])?;
-    let builder = MicrosoftAzureBuilder::new().with_http_connector(StoreTrust::new(&variables.endpoints));
-    Ok(variables.configure(builder, MicrosoftAzureBuilder::with_config))
+#[cfg(not(feature = "object-stores"))]
+fn open_bucket(url: &Url) -> object_store::Result<Arc<dyn ObjectStore>> {
+    let why = format!("{}:// needs a program that is built with the feature object-stores", url.scheme());
+    Err(object_store::Error::NotSupported { source: why.into() })
 }
 
 /// Opens the store, and returns it with the path in it. Credentials come from the environment, by
 /// the names that the stores' own tools use.
 pub(crate) fn open(text: &str) -> Result<(Arc<dyn ObjectStore>, Path), ArchiveError> {
-    // Whoever makes the process may have chosen a provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let wrong = || ArchiveError::Url(text.to_string());
     let url = Url::parse(text.trim()).map_err(|_| wrong())?;
     // People end a path with a slash, or double one.
     let parts = url.path_segments().into_iter().flatten().filter(|part| !part.is_empty());
     let path = Path::from_url_path(parts.collect::<Vec<_>>().join("/")).map_err(|_| wrong())?;
     let has_bucket = url.host_str().is_some_and(|host| !host.is_empty());
-    let backoff = BackoffConfig { max_backoff: PAUSE_MAX, ..BackoffConfig::default() };
-    let retry = RetryConfig { backoff, max_retries: 1_000, retry_timeout: RETRY_TIMEOUT };
     let store: Arc<dyn ObjectStore> = match url.scheme() {
-        "s3" if has_bucket => Arc::new(s3()?.with_url(url.as_str()).with_retry(retry).build()?),
-        "gs" if has_bucket => Arc::new(google()?.with_url(url.as_str()).with_retry(retry).build()?),
-        "az" if has_bucket => Arc::new(azure()?.with_url(url.as_str()).with_retry(retry).build()?),
+        "s3" | "gs" | "az" if has_bucket => open_bucket(&url)?,
         "file" if !has_bucket && url.path() != "/" => {
             let files = LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true);
             Arc::new(DirectoryStore { files, root: path.clone() })

@@ -3,8 +3,7 @@
 //! raft-engine appends checksummed batches to files of a fixed size, and keeps the position of
 //! every entry in memory. It releases a file once none of its entries is needed. Emptied files are
 //! used again, and new ones come filled ([`prefilled_files`](super::prefilled_files)), so that a
-//! sync need not wait for the file system to allocate. A failed sync panics inside raft-engine,
-//! which ends the member like any fault.
+//! sync need not wait for the file system to allocate. A failed sync is a [`Fault`].
 //!
 //! An entry stays where it was written until it is truncated. raft-engine can also move entries out
 //! of old files. That is meant for many groups that share files. Here it would read and write
@@ -40,6 +39,7 @@ use raft_engine::internals::LogQueue;
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 use tenure_storage::Fault;
 
+use super::guarded_file::Syncs;
 use super::prefilled_files::FilledFiles;
 use super::store::{Appended, LogStore, LogWrite, Recovered, hard_state_after, verify_entries};
 use super::synced_mark::{Mark, MarkFile};
@@ -64,6 +64,8 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// See the module's essay.
 pub struct EngineLog {
     engine: Engine<FilledFiles>,
+    /// raft-engine takes every sync for a success, so each write asks here.
+    syncs: Syncs,
     /// Every write uses this batch, so there is one write at a time. It keeps its buffer.
     batch: Mutex<LogBatch>,
     /// Position up to which the log was synced.
@@ -108,6 +110,7 @@ impl EngineLog {
             ..Config::default()
         };
         let files = Arc::new(FilledFiles::open(Path::new(dir), config.target_file_size.0)?);
+        let syncs = files.syncs.clone();
         let strict = Config { recovery_mode: RecoveryMode::AbsoluteConsistency, ..config.clone() };
         let (engine, kept) = match Engine::open_with_file_system(strict, Arc::clone(&files)) {
             Ok(engine) => (engine, None),
@@ -122,8 +125,9 @@ impl EngineLog {
             }
             Err(error) => return Err(fault(error)),
         };
+        syncs.check()?;
         let mark = Mutex::new(MarkFile::open(Path::new(dir))?);
-        Ok(EngineLog { engine, batch: Mutex::new(LogBatch::default()), mark, kept })
+        Ok(EngineLog { engine, syncs, batch: Mutex::new(LogBatch::default()), mark, kept })
     }
 
     /// Opens the log in `dir`, as a start does, and reads all its entries.
@@ -217,6 +221,7 @@ impl EngineLog {
         let _ = raft_engine::take_perf_context();
         let start = Instant::now();
         let bytes = self.engine.write(batch, true).map_err(fault)? as u64;
+        self.syncs.check()?;
         let whole = start.elapsed();
         let context = raft_engine::take_perf_context();
         let sync = context.log_sync_duration;

@@ -1,72 +1,141 @@
-//! A file of the log that cannot be cut after a read of it has failed.
+//! A file of the log. It differs from raft-engine's own in three ways.
 //!
-//! raft-engine's recovery takes any error in the newest file for a torn tail, and cuts the file
-//! there. A failed read says nothing about the file. So the cut is refused, the start fails with
-//! the read's error, and the next start finds the whole log.
+//! - A child process does not inherit it.
+//! - It cannot be cut after a read of it has failed. raft-engine's recovery takes any error in the
+//!   newest file for a torn tail, and cuts the file there. A failed read says nothing about the
+//!   file. So the start fails with the read's error, and the next start finds the whole log.
+//! - A failed sync goes to [`Syncs`], and not to raft-engine. raft-engine would panic, also in two
+//!   destructors, which aborts the process.
+//!
+//! What must hold: after a failed sync no file of the log changes, and no write counts as done.
 
-use std::io::{self, Read, Seek, SeekFrom};
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use raft_engine::env::{DefaultFileSystem, FileSystem, Handle};
+use raft_engine::env::{Handle, WriteExt};
 
-type PlainFile = <DefaultFileSystem as FileSystem>::Handle;
+/// The first failed sync of any file of one log. A later sync proves nothing, because the system
+/// may have dropped the pages that it could not write.
+#[derive(Clone, Default)]
+pub(super) struct Syncs(Arc<OnceLock<String>>);
+
+impl Syncs {
+    /// Checks that all syncs so far have succeeded.
+    pub(super) fn check(&self) -> io::Result<()> {
+        self.0.get().map_or(Ok(()), |failure| Err(io::Error::other(failure.clone())))
+    }
+}
 
 pub(super) struct GuardedFile {
-    pub(super) plain: Arc<PlainFile>,
+    file: File,
     path: PathBuf,
     /// The error of the first read that has failed.
     failed_read: OnceLock<String>,
+    syncs: Syncs,
 }
 
 impl GuardedFile {
-    pub(super) fn new(plain: PlainFile, path: &Path) -> Self {
-        GuardedFile { plain: Arc::new(plain), path: path.to_path_buf(), failed_read: OnceLock::new() }
+    pub(super) fn new(file: File, path: &Path, syncs: Syncs) -> Self {
+        GuardedFile { file, path: path.to_path_buf(), failed_read: OnceLock::new(), syncs }
+    }
+
+    fn failed(&self, call: &str, error: &io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("{call} {}: {error}", self.path.display()))
     }
 }
 
 impl Handle for GuardedFile {
     fn truncate(&self, offset: usize) -> io::Result<()> {
+        self.syncs.check()?;
         match self.failed_read.get() {
             Some(error) => Err(io::Error::other(error.clone())),
-            None => self.plain.truncate(offset),
+            None => self.file.set_len(offset as u64).map_err(|error| self.failed("ftruncate", &error)),
         }
     }
 
     fn file_size(&self) -> io::Result<usize> {
-        self.plain.file_size()
+        usize::try_from(self.file.metadata()?.len()).map_err(io::Error::other)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.plain.sync()
+        if let Err(error) = self.file.sync_data() {
+            let _ = self.syncs.0.set(self.failed("fdatasync", &error).to_string());
+        }
+        Ok(())
     }
 }
 
-pub(super) struct GuardedReader {
-    plain: <DefaultFileSystem as FileSystem>::Reader,
-    file: Arc<GuardedFile>,
+/// Reads or writes a file from a position of its own.
+pub(super) struct FileCursor {
+    of: Arc<GuardedFile>,
+    offset: u64,
 }
 
-impl GuardedReader {
-    pub(super) fn new(file: Arc<GuardedFile>) -> io::Result<Self> {
-        Ok(GuardedReader { plain: DefaultFileSystem.new_reader(Arc::clone(&file.plain))?, file })
+impl FileCursor {
+    pub(super) fn new(of: Arc<GuardedFile>) -> Self {
+        FileCursor { of, offset: 0 }
     }
 }
 
-impl Read for GuardedReader {
+impl Read for FileCursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.plain.read(buffer).map_err(|error| {
-            // raft-engine's error has only the name of the system call.
-            let cause = io::Error::last_os_error();
-            let text = format!("read {}: {cause}", self.file.path.display());
-            let _ = self.file.failed_read.set(text.clone());
-            io::Error::new(error.kind(), text)
-        })
+        // raft-engine ends each read with an empty one.
+        if buffer.is_empty() {
+            return Ok(0);
+        }
+        let bytes = self.of.file.read_at(buffer, self.offset).map_err(|error| {
+            let error = self.of.failed("read", &error);
+            if error.kind() != io::ErrorKind::Interrupted {
+                let _ = self.of.failed_read.set(error.to_string());
+            }
+            error
+        })?;
+        self.offset += bytes as u64;
+        Ok(bytes)
     }
 }
 
-impl Seek for GuardedReader {
+impl Write for FileCursor {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        self.of.syncs.check()?;
+        let bytes = self.of.file.write_at(buffer, self.offset).map_err(|error| {
+            // By this word raft-engine knows that it should try an emptied file.
+            let call = if error.kind() == io::ErrorKind::StorageFull { "nospace: write" } else { "write" };
+            self.of.failed(call, &error)
+        })?;
+        self.offset += bytes as u64;
+        Ok(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl WriteExt for FileCursor {
+    fn truncate(&mut self, offset: usize) -> io::Result<()> {
+        self.of.truncate(offset)?;
+        self.offset = offset as u64;
+        Ok(())
+    }
+
+    fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
+        self.of.syncs.check()?;
+        tenure_system::allocate(&self.of.file, offset as u64, size as u64)
+    }
+}
+
+impl Seek for FileCursor {
     fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
-        self.plain.seek(position)
+        let offset = match position {
+            SeekFrom::Start(offset) => Some(offset),
+            SeekFrom::Current(by) => self.offset.checked_add_signed(by),
+            SeekFrom::End(by) => self.of.file.metadata()?.len().checked_add_signed(by),
+        };
+        self.offset = offset.ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(self.offset)
     }
 }

@@ -22,14 +22,15 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::thread::JoinHandle;
 
-use raft_engine::env::{DefaultFileSystem, FileSystem, Permission};
+use raft_engine::env::{FileSystem, Permission};
 
-use super::guarded_file::{GuardedFile, GuardedReader};
+use super::guarded_file::{FileCursor, GuardedFile, Syncs};
 
 /// Name of the filled file in the log's directory. raft-engine ignores names that are not its own.
 const SPARE: &str = "spare";
@@ -47,6 +48,7 @@ const BLOCK_BYTES: usize = 4 << 10;
 
 /// raft-engine's file system. See the module's essay.
 pub(super) struct FilledFiles {
+    pub(super) syncs: Syncs,
     spare: PathBuf,
     /// Requests the next spare. Dropped to end the thread.
     wanted: Option<SyncSender<()>>,
@@ -72,7 +74,7 @@ impl FilledFiles {
         let spare = filler.spare.clone();
         let (wanted, asked) = sync_channel(1);
         let thread = tenure_tasks::spawn_thread("log-spare", move || filler.run(&asked))?;
-        let files = FilledFiles { spare, wanted: Some(wanted), thread: Some(thread) };
+        let files = FilledFiles { syncs: Syncs::default(), spare, wanted: Some(wanted), thread: Some(thread) };
         files.want();
         Ok(files)
     }
@@ -153,43 +155,44 @@ impl Filler {
 
 impl FileSystem for FilledFiles {
     type Handle = GuardedFile;
-    type Reader = GuardedReader;
-    type Writer = <DefaultFileSystem as FileSystem>::Writer;
+    type Reader = FileCursor;
+    type Writer = FileCursor;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Self::Handle> {
         let path = path.as_ref();
-        let has_spare = is_of_entries(path) && fs::rename(&self.spare, path).is_ok();
+        self.syncs.check()?;
         if is_of_entries(path) {
+            // Without a spare the file is created empty.
+            let _ = fs::rename(&self.spare, path);
             self.want();
         }
-        let file = if has_spare {
-            DefaultFileSystem.open(path, Permission::ReadWrite)
-        } else {
-            DefaultFileSystem.create(path)
-        }?;
+        let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o644).open(path)?;
         // raft-engine syncs the directory for later files, but not for its first.
         tenure_durable::sync_name(path)?;
-        Ok(GuardedFile::new(file, path))
+        Ok(GuardedFile::new(file, path, self.syncs.clone()))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {
-        Ok(GuardedFile::new(DefaultFileSystem.open(&path, permission)?, path.as_ref()))
+        let file = File::options().read(true).write(permission == Permission::ReadWrite).open(&path)?;
+        Ok(GuardedFile::new(file, path.as_ref(), self.syncs.clone()))
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        DefaultFileSystem.delete(path)
+        self.syncs.check()?;
+        fs::remove_file(path)
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
-        DefaultFileSystem.rename(from, to)
+        self.syncs.check()?;
+        fs::rename(from, to)
     }
 
     fn new_reader(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Reader> {
-        GuardedReader::new(handle)
+        Ok(FileCursor::new(handle))
     }
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Writer> {
-        DefaultFileSystem.new_writer(Arc::clone(&handle.plain))
+        Ok(FileCursor::new(handle))
     }
 }
 

@@ -23,6 +23,7 @@ use crate::modules::Sources;
 /// them; no crate of the product imports tests or benches.
 const CRATES: &[(&str, &[&str])] = &[
     ("libs/durable", &[]),
+    ("libs/system", &[]),
     ("libs/tasks", &[]),
     ("libs/units", &[]),
     ("libs/x509", &[]),
@@ -30,15 +31,16 @@ const CRATES: &[(&str, &[&str])] = &[
     ("libs/kube-data", &[]),
     ("libs/etcd-client", &["libs/x509"]),
     ("storage", &["libs/durable", "libs/tasks"]),
-    ("raft-server", &["libs/durable", "libs/tasks", "storage"]),
+    ("raft-server", &["libs/durable", "libs/system", "libs/tasks", "storage"]),
     ("libs/archive", &["libs/durable", "libs/tasks", "libs/units", "libs/x509", "storage"]),
-    ("cell", &["libs/durable", "libs/tasks", "libs/units", "storage", "libs/archive", "raft-server"]),
+    ("cell", &["libs/durable", "libs/system", "libs/tasks", "libs/units", "storage", "libs/archive", "raft-server"]),
     ("admin/api", &[]),
     ("admin/server", &["libs/tasks", "libs/x509", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
     (
         "etcd-shim",
         &[
             "libs/durable",
+            "libs/system",
             "libs/tasks",
             "libs/units",
             "libs/x509",
@@ -51,7 +53,22 @@ const CRATES: &[(&str, &[&str])] = &[
             "admin/server",
         ],
     ),
-    ("tenure", &["storage", "raft-server", "cell", "admin/server", "etcd-shim"]),
+    (
+        "tenure",
+        &[
+            "libs/durable",
+            "libs/tasks",
+            "libs/x509",
+            "libs/archive",
+            "storage",
+            "raft-server",
+            "cell",
+            "admin/api",
+            "admin/server",
+            "etcd-shim",
+            "provisioner",
+        ],
+    ),
     (
         "provisioner",
         &[
@@ -81,7 +98,8 @@ const FOLDERS: [(&str, &str); 1] = [(
 )];
 
 /// Names that only some files of the product may use.
-const NAMES: [(&[&str], &[&str]); 4] = [
+const NAMES: [(&[&str], &[&str]); 5] = [
+    (&["libc", "linux", "set_tcp_user_timeout"], &["libs/system/", "etcd-shim/src/fatal_signals.rs"]),
     (&["openssl"], &["libs/x509/", "etcd-shim/src/service/auth/jwt.rs"]),
     (&["rocksdb"], &["storage/src/engine/rocks"]),
     (&["raft", "raft_engine"], &["raft-server/"]),

@@ -14,7 +14,6 @@
 //! snapshot for as long as a transfer uses it. A complete snapshot is synced and verified before
 //! raft hears of it.
 
-use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -318,16 +317,9 @@ async fn copy_rest(
         file.write_all(&bytes).await.map_err(AttemptError::write)?;
         *have += bytes.len() as u64;
         let file = Arc::clone(&written);
-        let _ = tenure_tasks::spawn_blocking("fetch-snapshot", move || begin_writeback(&file)).await;
+        let _ = tenure_tasks::spawn_blocking("fetch-snapshot", move || tenure_system::begin_writeback(&file)).await;
     }
     Ok(())
-}
-
-/// Has the disk begin to write what the cache holds of a file. Otherwise the file's sync writes all
-/// of it at once, and syncs of the log wait behind that. That sync also reports any error.
-fn begin_writeback(file: &std::fs::File) {
-    // SAFETY: the descriptor is open while `file` is borrowed, and the call takes no pointer.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// Checks that the disk has space for a directory of this size, and for its other uses.
