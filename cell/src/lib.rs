@@ -51,6 +51,7 @@
 //! | [`membership`] | the members of the cell: joining, changes, calls between members |
 //! | [`archive`] | the backup in an object store |
 //! | [`transfer`] | tenants whose history comes from elsewhere |
+//! | `queue.rs` | the queue under locks and elections |
 //! | `administration.rs`, [`client`] | tenants for operators; a tenant for an embedding program |
 //! | `cell.rs` | the handle of the open cell |
 //! | `config.rs`, [`mod@settings`] | the settings of a cell; how a setting is declared, once |
@@ -80,6 +81,8 @@ pub mod member;
 pub mod membership;
 mod open;
 mod proto;
+#[doc(hidden)]
+pub mod queue;
 pub mod settings;
 mod status;
 mod tenant;

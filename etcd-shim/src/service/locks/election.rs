@@ -13,7 +13,7 @@ use prost::Message as _;
 use tenure_storage::EventKind;
 use tonic::{Response, Status};
 
-use super::queue::{LockQueue, Place, refused, to_proto};
+use super::queue::{queue_for, refused, to_proto};
 use crate::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
     ResignRequest, ResignResponse,
@@ -23,6 +23,7 @@ use crate::service::{Context, Responses, header, respond, wants_leader, while_le
 use tenure_cell::Tenant;
 use tenure_cell::client::{KeyValue, Watcher};
 use tenure_cell::fairness::answer_bytes::{InFlight, Reservation};
+use tenure_cell::queue::{LockQueue, Place};
 
 /// The Election service.
 #[derive(Clone)]
@@ -53,7 +54,7 @@ async fn enter(queue: &LockQueue, request: CampaignRequest) -> Result<Place, Sta
         Ok(Some(_)) => Ok(place),
         refused => {
             let left = queue.leave(key, create_revision).await;
-            Err(refused.err().or(left.err()).unwrap_or_else(not_leader))
+            Err(refused.err().or(left.err()).map_or_else(not_leader, Status::from))
         }
     }
 }
@@ -71,7 +72,7 @@ impl ElectionService {
         request: CampaignRequest,
     ) -> Result<Response<CampaignResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
-        let queue = LockQueue::new(&self.context, &tenant, &request, &request.name)?;
+        let queue = queue_for(&self.context, &tenant, &request, &request.name)?;
         // Copied, so that a waiting call does not keep the whole request in memory.
         let name = Bytes::copy_from_slice(&request.name);
         let place = enter(&queue, request).await?;
@@ -88,7 +89,7 @@ impl ElectionService {
         request: ProclaimRequest,
     ) -> Result<Response<ProclaimResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
-        let queue = LockQueue::new(&self.context, &tenant, &request, b"")?;
+        let queue = queue_for(&self.context, &tenant, &request, b"")?;
         let LeaderKey { key, rev, lease, .. } = given(request.leader)?;
         let revision = queue.write(key, rev, lease, request.value).await?.ok_or_else(not_leader)?;
         Ok(Response::new(ProclaimResponse { header: Some(header(&tenant, revision)) }))
@@ -96,7 +97,7 @@ impl ElectionService {
 
     pub(crate) async fn leader(&self, call: Call, request: LeaderRequest) -> Result<Response<LeaderResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
-        let (leader, revision) = LockQueue::new(&self.context, &tenant, &request, &request.name)?.holder().await?;
+        let (leader, revision) = queue_for(&self.context, &tenant, &request, &request.name)?.holder().await?;
         let leader = leader.ok_or_else(|| refused("election: no leader"))?;
         let leader = LeaderResponse { header: Some(header(&tenant, revision)), kv: Some(to_proto(&leader)) };
         Ok(respond(leader, tenant.reservation(&self.context.in_flight))?)
@@ -109,7 +110,7 @@ impl ElectionService {
     ) -> Result<Response<Responses<LeaderResponse>>, Status> {
         let tenant = self.context.tenant_of(&call)?;
         let insists_on_leader = wants_leader(call.metadata());
-        let queue = LockQueue::new(&self.context, &tenant, &request, &request.name)?;
+        let queue = queue_for(&self.context, &tenant, &request, &request.name)?;
         let in_flight = self.context.in_flight.clone();
         let observed = Observed {
             tenant: tenant.clone(),
@@ -129,7 +130,7 @@ impl ElectionService {
 
     pub(crate) async fn resign(&self, call: Call, request: ResignRequest) -> Result<Response<ResignResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
-        let queue = LockQueue::new(&self.context, &tenant, &request, b"")?;
+        let queue = queue_for(&self.context, &tenant, &request, b"")?;
         let LeaderKey { key, rev, .. } = given(request.leader)?;
         let revision = queue.leave(key, rev).await?;
         Ok(Response::new(ResignResponse { header: Some(header(&tenant, revision)) }))

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use tonic::{Response, Status};
 
-use super::queue::{LockQueue, refused};
+use super::queue::{queue_for, refused};
 use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use crate::service::call::Call;
 use crate::service::{Context, header};
@@ -28,7 +28,7 @@ impl LockService {
     /// Returns when the key of the client's lease holds the lock.
     pub(crate) async fn lock(&self, call: Call, request: LockRequest) -> Result<Response<LockResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
-        let queue = LockQueue::new(&self.context, &tenant, &request, &request.name)?;
+        let queue = queue_for(&self.context, &tenant, &request, &request.name)?;
         let lease = request.lease;
         drop(request);
         let place = queue.join(lease, Bytes::new()).await?;
@@ -36,12 +36,12 @@ impl LockService {
             true => place.revision,
             false => match queue.wait(&place).await {
                 Ok(held) => held.ok_or_else(|| refused("mutex: session is expired"))?,
-                Err(status) => {
+                Err(error) => {
                     // The place is given up before the client gets the error. Otherwise the client
                     // might try again at once, find this place, and hold a lock that is then taken
                     // away.
                     queue.give_up(place.key, place.create_revision).await;
-                    return Err(status);
+                    return Err(error.into());
                 }
             },
         };
@@ -50,7 +50,7 @@ impl LockService {
 
     pub(crate) async fn unlock(&self, call: Call, request: UnlockRequest) -> Result<Response<UnlockResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
-        let revision = LockQueue::new(&self.context, &tenant, &request, b"")?.delete(request.key).await?;
+        let revision = queue_for(&self.context, &tenant, &request, b"")?.delete(request.key).await?;
         Ok(Response::new(UnlockResponse { header: Some(header(&tenant, revision)) }))
     }
 }
