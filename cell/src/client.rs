@@ -29,8 +29,8 @@ use bytes::Bytes;
 use tenure_storage::limits::TXN_DEPTH_MAX;
 use tenure_storage::{
     Command, CreateRefusal, DeleteRangeRequest, Event, EventKind, Fault, KeyRange, LeaseId, Need, Outcome, PutRequest,
-    RangeRequest, Refusal, Reply, RocksEngine, TxnOp, TxnOpReply, TxnRequest, WatchMessage, WatchSpec, WatchStream,
-    key_value,
+    RangeRequest, Refusal, Reply, RocksEngine, TxnOp, TxnOpReply, TxnReply, TxnRequest, WatchMessage, WatchSpec,
+    WatchStream, key_value,
 };
 use tokio::sync::Notify;
 
@@ -124,8 +124,8 @@ pub struct DeleteResult {
 /// The result of reading a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeResult {
-    /// The tenant's revision at the moment of the read. A watch from the next revision misses
-    /// nothing.
+    /// The revision that was read: the newest, unless the request names one. A watch from the next
+    /// revision misses nothing.
     pub revision: i64,
     /// The keys, in key order unless the request set another.
     pub kvs: Vec<KeyValue>,
@@ -164,10 +164,16 @@ pub enum OpResult {
     },
 }
 
-fn op_result(reply: TxnOpReply) -> Result<OpResult, Fault> {
+fn op_results(request: &TxnRequest, reply: TxnReply) -> Result<Vec<OpResult>, ClientError> {
+    let executed = if reply.succeeded { &request.success } else { &request.failure };
+    executed.iter().zip(reply.responses).map(|(op, reply)| op_result(op, reply)).collect()
+}
+
+fn op_result(op: &TxnOp, reply: TxnOpReply) -> Result<OpResult, ClientError> {
     Ok(match reply {
         TxnOpReply::Range { revision, reply } => {
-            let kvs = decode_all(&reply.kvs)?;
+            let TxnOp::Range(request) = op else { return Err(ClientError::MismatchedReply) };
+            let (revision, kvs) = (request.revision.unwrap_or(revision), decode_all(&reply.kvs)?);
             OpResult::Range(RangeResult { revision, kvs, more: reply.more, count: reply.count })
         }
         TxnOpReply::Put { revision, prev_kv } => {
@@ -176,10 +182,10 @@ fn op_result(reply: TxnOpReply) -> Result<OpResult, Fault> {
         TxnOpReply::DeleteRange { revision, deleted, prev_kvs } => {
             OpResult::Delete(DeleteResult { revision, deleted, prev_kvs: decode_all(&prev_kvs)? })
         }
-        TxnOpReply::Txn(reply) => OpResult::Txn {
-            succeeded: reply.succeeded,
-            results: reply.responses.into_iter().map(op_result).collect::<Result<_, _>>()?,
-        },
+        TxnOpReply::Txn(reply) => {
+            let TxnOp::Txn(request) = op else { return Err(ClientError::MismatchedReply) };
+            OpResult::Txn { succeeded: reply.succeeded, results: op_results(request, reply)? }
+        }
     })
 }
 
@@ -236,6 +242,7 @@ impl Client {
             return Err(CellError::Moved.into());
         }
         let permit = self.tenant.permit(Need::Read(&request.range)).await?;
+        let is_single = request.range.is_single();
         let read = move |reader: &tenure_storage::TenantReader<RocksEngine>| {
             let mut stored = Vec::new();
             let summary = reader.range(&request, &mut |kv: &[u8]| {
@@ -244,10 +251,12 @@ impl Client {
             })?;
             Ok::<_, tenure_storage::ReadError>((summary, stored))
         };
-        let (summary, stored) = self.tenant.answered(self.tenant.read(read).await?)?;
+        // As for a network client, one key does not wait behind lists.
+        let found = if is_single { read(self.tenant.reader()) } else { self.tenant.read(read).await? };
+        let (summary, stored) = self.tenant.answered(found)?;
         self.tenant.confirm(permit).await?;
         let kvs = decode_all(&stored)?;
-        Ok(RangeResult { revision: summary.revision, kvs, more: summary.more, count: summary.count })
+        Ok(RangeResult { revision: summary.read_revision, kvs, more: summary.more, count: summary.count })
     }
 
     /// Deletes all keys in a range.
@@ -263,12 +272,11 @@ impl Client {
     /// Evaluates the compares and executes one of the two lists, all in one revision.
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResult, ClientError> {
         check_txn(&request)?;
-        let Outcome { revision, result } = self.tenant.propose(Command::Txn(request)).await?;
+        let Outcome { revision, result } = self.tenant.propose(Command::Txn(request.clone())).await?;
         let Reply::Txn(reply) = result.map_err(CellError::from)? else {
             return Err(ClientError::MismatchedReply);
         };
-        let results = reply.responses.into_iter().map(op_result).collect::<Result<_, _>>()?;
-        Ok(TxnResult { revision, succeeded: reply.succeeded, results })
+        Ok(TxnResult { revision, succeeded: reply.succeeded, results: op_results(&request, reply)? })
     }
 
     /// Drops history before `revision`. Its space is released in the background.
@@ -406,8 +414,17 @@ impl Watcher {
     ///
     /// # Errors
     /// [`WatchError`]. The watch has ended then. It also ends when its tenant is deleted or has
-    /// moved.
+    /// moved, and with [`CellError::NoLeader`] when this member may be missing events.
     pub async fn next(&mut self) -> Result<Vec<WatchEvent>, WatchError> {
+        tokio::select! {
+            biased;
+            events = self.next_even_if_cut_off() => events,
+            () = self.tenant.leader_lost() => Err(CellError::NoLeader.into()),
+        }
+    }
+
+    /// Does the same for a network client, which says by itself whether it requires a leader.
+    pub(crate) async fn next_even_if_cut_off(&self) -> Result<Vec<WatchEvent>, WatchError> {
         loop {
             match self.stream.pop() {
                 Some(WatchMessage::Events { batch, .. }) => {
@@ -423,6 +440,7 @@ impl Watcher {
                     return Err(CellError::from(Refusal::TenantNotFound).into());
                 }
                 None if self.stream.needs_replay() => {
+                    let _turn = self.tenant.replay_turn().await;
                     let stream = Arc::clone(&self.stream);
                     match self.tenant.read(move |_| stream.replay_step()).await {
                         Ok(replayed) => replayed.map_err(|fault| self.tenant.report(fault))?,

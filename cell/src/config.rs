@@ -11,7 +11,7 @@ use tenure_storage::RocksOptions;
 
 use crate::background::auto_compaction::AutoCompaction;
 use crate::background::compare_data::DataChecks;
-use crate::fairness::memory::{ENGINE_BYTES_MIN, MemoryBudget, engine_within, usable_memory_bytes};
+use crate::fairness::memory::{ENGINE_BYTES_MIN, MEMORY_BYTES_MIN, MemoryBudget, engine_within, usable_memory_bytes};
 use crate::ids;
 use crate::member::logins::Users;
 use crate::settings;
@@ -177,6 +177,43 @@ impl CellConfig {
     }
 }
 
+/// Internal. The settings for which the released [`CellConfig`] has no field.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct StartOptions {
+    /// The cluster version does not rise by itself.
+    pub holds_version: bool,
+    /// The memory to divide, in place of all that the process may use.
+    pub memory_bytes: Option<usize>,
+    /// Peer URLs of a cell to which this member adds itself.
+    pub seeds: Vec<String>,
+    /// The crate `tenure` starts the member. Where etcd ignores the settings about members, this
+    /// member follows or refuses them.
+    pub is_embedded: bool,
+}
+
+impl StartOptions {
+    /// The least of `memory_bytes` that a member can keep to.
+    pub const MEMORY_BYTES_MIN: usize = MEMORY_BYTES_MIN;
+
+    /// Returns the sizes of the engine, lowered to its share of `memory_bytes`.
+    pub(crate) fn engine(&self, config: &CellConfig) -> RocksOptions {
+        let mut engine = config.engine.clone();
+        if let Some(bytes) = self.memory_bytes {
+            let share = engine_within(bytes, std::thread::available_parallelism().map_or(1, usize::from));
+            engine.block_cache_bytes = engine.block_cache_bytes.min(share.block_cache_bytes);
+            engine.write_buffer_bytes = engine.write_buffer_bytes.min(share.write_buffer_bytes);
+        }
+        engine
+    }
+
+    /// Returns how the member divides its memory.
+    pub fn memory(&self, config: &CellConfig) -> MemoryBudget {
+        let bytes = self.memory_bytes.into_iter().chain(usable_memory_bytes()).min();
+        MemoryBudget::divide(bytes.unwrap_or(usize::MAX), &self.engine(config))
+    }
+}
+
 settings! {
     /// The two flags that make an [`AutoCompaction`].
     #[derive(Clone, Debug)]
@@ -339,6 +376,14 @@ fn initial_cluster() -> Form<InitialCluster> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_keeps_to_the_memory_that_it_is_given() {
+        for bytes in [MEMORY_BYTES_MIN, 300 << 20, 1 << 30] {
+            let options = StartOptions { memory_bytes: Some(bytes), ..StartOptions::default() };
+            assert!(options.memory(&CellConfig::default()).total() <= bytes);
+        }
+    }
 
     #[test]
     fn the_engine_takes_sizes_with_units() {

@@ -281,6 +281,12 @@ impl DataDir {
         write_whole(&self.path, VERIFIED, &format!("{seconds}\n"))
     }
 
+    /// Internal. Returns whether a member has found that the data at `path` must not be served.
+    #[doc(hidden)]
+    pub fn is_marked(path: &Path) -> bool {
+        [DAMAGED, DIFFERS].iter().any(|mark| path.join(mark).exists())
+    }
+
     /// Returns whether an engine has ever been opened in the directory.
     pub(crate) fn has_state(&self) -> bool {
         !is_empty(&self.state())

@@ -76,6 +76,19 @@ pub enum MembershipError {
     AtLeader { code: i32, text: String },
 }
 
+impl MembershipError {
+    /// Internal. Returns whether the same change may be accepted soon.
+    #[doc(hidden)]
+    pub fn may_pass(&self) -> bool {
+        use MembershipError::*;
+        let passing = [NotEnoughStarted, Unhealthy, TooManyLearners, LearnerNotReady, TransferTimeout];
+        let AtLeader { code, text } = self else { return passing.contains(self) };
+        // The leader tells another member only what it would tell a client.
+        matches!(tonic::Code::from_i32(*code), tonic::Code::Unavailable | tonic::Code::DeadlineExceeded)
+            || passing.iter().any(|error| error.to_string() == *text)
+    }
+}
+
 /// Why a request was refused without asking the store. The texts are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckError {

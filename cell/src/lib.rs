@@ -101,6 +101,8 @@ pub use crate::background::compare_data::DataChecks;
 pub use crate::cell::Cell;
 #[doc(hidden)]
 pub use crate::cluster_version::ClusterVersion;
+#[doc(hidden)]
+pub use crate::config::StartOptions;
 pub use crate::config::{AutoCompactionFlags, CellConfig, ClusterState, EngineFlags, InitialCluster, MemberNames};
 pub use crate::identity::{ids, urls};
 pub use crate::member::comparisons::Agreement;

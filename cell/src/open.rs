@@ -41,7 +41,7 @@ use crate::background::supervision::end_on_failure;
 use crate::background::verify_data::verify_regularly;
 use crate::background::{deleted_tenants, raise_rules, reclaim};
 use crate::cell::Cell;
-use crate::config::{CellConfig, ClusterState, MemberNames};
+use crate::config::{CellConfig, ClusterState, MemberNames, StartOptions};
 use crate::data_dir::{DataDir, DataDirError, First, Identity};
 use crate::error::CellError;
 use crate::fairness::answer_bytes::{InFlight, OpenRequests};
@@ -64,6 +64,7 @@ use crate::member::state_machine::{Background, CellObserver, CellStateMachine, l
 use crate::member::tenant_changes::TenantChanges;
 use crate::membership::addresses::warn_of_peer_urls;
 use crate::membership::bootstrap::{self, Beginning, BootstrapError};
+use crate::membership::join;
 use crate::membership::peer_calls::Answers;
 use crate::tenant_name::{CreateTenantError, DEFAULT_TENANT, check_tenant_name};
 use crate::transfer::moves::resume_stuck;
@@ -152,28 +153,35 @@ impl Cell {
     /// # Errors
     /// [`OpenError`].
     pub async fn begin(config: CellConfig) -> Result<Opening, OpenError> {
-        Cell::begin_holding(config, false).await
+        Cell::begin_with(config, StartOptions::default()).await
     }
 
-    /// Internal. Does the same. With `holds` the cluster version does not rise by itself.
+    /// Internal. Does the same with further settings.
     #[doc(hidden)]
-    pub async fn begin_holding(config: CellConfig, holds: bool) -> Result<Opening, OpenError> {
+    pub async fn begin_with(mut config: CellConfig, options: StartOptions) -> Result<Opening, OpenError> {
         for name in &config.tenants {
             check_tenant_name(name).map_err(CreateTenantError::from)?;
         }
-        let beginning = bootstrap::beginning(&config, &config.peers(bootstrap::nobody())).await?;
-        let for_open = config.clone();
+        config.engine = options.engine(&config);
+        let peers = config.peers(bootstrap::nobody());
+        let joins =
+            !options.seeds.is_empty() && DataDir::identity_in(&config.data_dir, &config.cluster_token)?.is_none();
+        let beginning = match joins {
+            true => join::as_learner(&config.names, &peers, &options.seeds).await.map_err(OpenError::SetUp)?,
+            false => bootstrap::beginning(&config, &peers).await?,
+        };
+        let (for_open, its_options) = (config.clone(), options.clone());
         let runtime = tokio::runtime::Handle::current();
         let (comparisons, to_hash) = Comparisons::new();
         // It reads the disk, which blocks.
         let opened = tenure_tasks::spawn_blocking("open", move || {
-            open_member(&for_open, Hold::new(holds), beginning, comparisons, &runtime)
+            open_member(&for_open, &its_options, beginning, comparisons, &runtime)
         })
         .await;
         let (cell, background, bootstrap) = opened.map_err(|error| OpenError::Panicked(error.to_string()))??;
         cell.start_tasks(&config, &background);
         cell.0.start_task("compare", compare(Arc::downgrade(&cell.0), to_hash, config.data_checks.clone()));
-        Ok(Opening { cell, config, bootstrap })
+        Ok(Opening { cell, config, options, bootstrap })
     }
 
     fn start_tasks(&self, config: &CellConfig, background: &Arc<Background>) {
@@ -227,7 +235,12 @@ impl Cell {
     }
 
     /// Waits until the log is replayed, then brings the cell in line with its settings.
-    async fn set_up(&self, config: &CellConfig, bootstrap: Vec<(u64, Vec<String>)>) -> Result<(), OpenError> {
+    async fn set_up(
+        &self,
+        config: &CellConfig,
+        options: &StartOptions,
+        bootstrap: Vec<(u64, Vec<String>)>,
+    ) -> Result<(), OpenError> {
         // Replaying a long log may take longer than a request, and so may waiting for members to
         // start.
         while let Err(error) = self.0.read_barrier().await {
@@ -242,7 +255,13 @@ impl Cell {
         if config.force_new_cluster {
             self.forget_others().await?;
         }
+        if options.is_embedded {
+            self.follow_settings_if_alone(config, &options.seeds).await.map_err(OpenError::SetUp)?;
+        }
         self.publish(&config.names).await?;
+        if !options.seeds.is_empty() {
+            self.become_voter().await;
+        }
         let quota_bytes = match config.quota_backend_bytes {
             0 => QUOTA_BYTES_DEFAULT,
             given => given,
@@ -331,6 +350,7 @@ impl Cell {
 pub struct Opening {
     cell: Cell,
     config: CellConfig,
+    options: StartOptions,
     bootstrap: Vec<(u64, Vec<String>)>,
 }
 
@@ -358,7 +378,7 @@ impl Opening {
     /// # Errors
     /// See [`Opening::complete`].
     pub async fn complete_after(self, last: impl AsyncFnOnce(&Cell)) -> Result<Cell, OpenError> {
-        let Opening { cell, config, bootstrap } = self;
+        let Opening { cell, config, options, bootstrap } = self;
         let alone = config.initial_cluster.len() <= 1 && config.cluster_state == ClusterState::New;
         let patience = async {
             tokio::time::sleep(START_TIMEOUT).await;
@@ -368,10 +388,11 @@ impl Opening {
             }
         };
         let set_up = tokio::select! {
-            set_up = cell.set_up(&config, bootstrap) => set_up,
+            set_up = cell.set_up(&config, &options, bootstrap) => set_up,
             cause = cell.failed() => Err(OpenError::Failed(cause)),
             () = cell.removed() => Err(OpenError::Removed),
             () = cell.among_strangers() => Err(OpenError::OtherCluster(cell.cluster_id())),
+            error = cell.never_reached(), if !options.seeds.is_empty() => Err(OpenError::SetUp(error)),
             () = patience => Err(OpenError::NoLeader),
         };
         let set_up = match set_up {
@@ -417,7 +438,7 @@ impl CellConfig {
 #[expect(clippy::type_complexity, reason = "named where it is taken apart")]
 fn open_member(
     config: &CellConfig,
-    hold: Hold,
+    options: &StartOptions,
     beginning: Beginning,
     comparisons: Comparisons,
     runtime: &tokio::runtime::Handle,
@@ -430,7 +451,9 @@ fn open_member(
     let RocksOptions { block_cache_bytes: cache_bytes, write_buffer_bytes, background_threads: threads } =
         config.engine;
     tracing::info!(cache_bytes, write_buffer_bytes, threads, "sizes of the engine");
-    let memory = config.memory();
+    let memory = options.memory(config);
+    // What kills a member is the limit of its process, whatever part of that is the member's.
+    let process_bytes = config.memory().memory;
     log_memory(&memory);
     tenure_storage::watch::limit_queued_events(memory.events);
     // The data may be a copy, and is about to become the only one.
@@ -453,7 +476,7 @@ fn open_member(
     let logins = Arc::new(Logins::new(config.users.token_ttl));
     let comparisons = Arc::new(comparisons);
     let deaths =
-        Arc::new(raft::DeathRecord::open(&data_dir.deaths(), circumstances(memory.memory)).map_err(Fault::from)?);
+        Arc::new(raft::DeathRecord::open(&data_dir.deaths(), circumstances(process_bytes)).map_err(Fault::from)?);
     let observer = Arc::new(CellObserver {
         deaths: Arc::clone(&deaths),
         comparisons: Arc::clone(&comparisons),
@@ -481,7 +504,7 @@ fn open_member(
     let applier =
         CellStateMachine { state_machine: state, undelivered, deaths: Arc::clone(&deaths), times: Vec::new() };
     let is_set_up = Arc::new(AtomicBool::new(false));
-    let (of_member, limit_bytes) = (Arc::downgrade(&is_set_up), memory.memory as u64);
+    let (of_member, limit_bytes) = (Arc::downgrade(&is_set_up), process_bytes as u64);
     let is_replaying = move || of_member.upgrade().is_some_and(|is_set_up| !is_set_up.load(Ordering::Acquire));
     tenure_tasks::spawn_thread("replay-memory", move || watch_memory(&deaths, limit_bytes, is_replaying))
         .map_err(OpenError::Threads)?;
@@ -506,7 +529,7 @@ fn open_member(
         health: LastHealth::default(),
         is_verifying: false.into(),
         admin: std::sync::OnceLock::new(),
-        hold,
+        hold: Hold::new(options.holds_version),
         stall: watch::Sender::new(None),
         opened_at: tokio::time::Instant::now(),
         is_set_up,

@@ -8,18 +8,16 @@ mod planted_bug;
 use std::ffi::{CStr, OsString, c_uint};
 use std::process::ExitCode;
 use std::ptr::null_mut;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_cell::fairness::allocator::on_large_response;
 use tenure_cell::fairness::memory::may_keep_freed_pages;
-use tenure_etcd_shim::builder::StartError;
+use tenure_etcd_shim::builder::{StartError, runtime};
 use tenure_etcd_shim::cell::OpenError;
 use tenure_etcd_shim::command_line::{CommandLine, Invocation, parse};
 use tenure_etcd_shim::help::usage;
 use tenure_etcd_shim::logging;
-use tenure_etcd_shim::priority::{SERVING, step_back};
 use tenure_etcd_shim::service::ETCD_VERSION;
 use tenure_etcd_shim::service_manager;
 use tokio::signal::unix::{SignalKind, signal};
@@ -40,14 +38,6 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 // safe way to set an option before the first allocation.
 #[unsafe(export_name = "malloc_conf")]
 static MALLOC_CONF: &[u8] = b"oversize_threshold:0,tcache_gc_incr_bytes:1048576,cache_oblivious:false\0";
-
-/// Tasks that a worker thread polls before it looks for tasks that other threads have woken, such
-/// as those that raft's thread wakes with several replies.
-const GLOBAL_QUEUE_INTERVAL: u32 = 7;
-/// Tasks that a worker thread polls before it looks at the network and for the task that raft's
-/// thread woke with a single reply. The runtime's own value of both intervals is 61, which takes a
-/// millisecond while all threads are busy (decision 0005).
-const EVENT_INTERVAL: u32 = 16;
 
 /// Exit code of a member that its cell has removed for good: starting it again is of no use. The
 /// unit of systemd names it too (`RestartPreventExitStatus=`). A member that is removed while it
@@ -116,7 +106,7 @@ fn start(command_line: CommandLine) -> ExitCode {
     if !may_keep_freed_pages() {
         return_freed_pages_at_once();
     }
-    let runtime = match runtime() {
+    let runtime = match runtime(usize::MAX) {
         Ok(runtime) => runtime,
         Err(error) => return fail(&format!("start threads: {error}")),
     };
@@ -170,24 +160,6 @@ fn set_in_allocator<T: Copy>(name: &CStr, mut value: T) {
     unsafe {
         tikv_jemalloc_sys::mallctl(name.as_ptr(), null_mut(), null_mut(), (&raw mut value).cast(), size_of::<T>())
     };
-}
-
-/// Runtime whose worker threads step back behind the threads that all writes pass. The first
-/// threads that the runtime starts are its workers; threads for blocking calls come later.
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    let workers = std::thread::available_parallelism().map_or(1, usize::from);
-    let started = AtomicUsize::new(0);
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers)
-        .global_queue_interval(GLOBAL_QUEUE_INTERVAL)
-        .event_interval(EVENT_INTERVAL)
-        .on_thread_start(move || {
-            if started.fetch_add(1, Ordering::Relaxed) < workers {
-                step_back(SERVING);
-            }
-        })
-        .enable_all()
-        .build()
 }
 
 /// Raises the soft limit of open files to the hard one. Every connection is an open file, and the

@@ -19,7 +19,7 @@ use tenure_storage::RocksOptions;
 const MIB: usize = 1 << 20;
 
 /// Least memory of a member. One that has less gets the sizes of this much, and may be killed.
-const MEMORY_BYTES_MIN: usize = 256 * MIB;
+pub(crate) const MEMORY_BYTES_MIN: usize = 256 * MIB;
 
 /// With less the engine would write files of a few KiB, or could not cache their indexes.
 pub(crate) const ENGINE_BYTES_MIN: usize = 16 * MIB;
@@ -84,7 +84,7 @@ impl MemoryBudget {
         MemoryBudget::divide(memory, &engine_within(memory, processors))
     }
 
-    fn divide(memory: usize, engine: &RocksOptions) -> Self {
+    pub(crate) fn divide(memory: usize, engine: &RocksOptions) -> Self {
         let program = (memory.max(MEMORY_BYTES_MIN) / 4).min(PROGRAM_BYTES_MAX);
         let engine = engine.block_cache_bytes.saturating_add(engine.write_buffer_bytes.saturating_mul(2));
         let mut left = memory.saturating_sub(program).saturating_sub(engine).max(SHARED_BYTES_MIN);

@@ -164,7 +164,7 @@ pub(crate) async fn beginning(config: &CellConfig, peers: &PeersConfig) -> Resul
 }
 
 /// Returns how this member joins the cell as `own`, one of the cell's members.
-fn joining(found: &CellMembers, own: &CellMember) -> Beginning {
+pub(super) fn joining(found: &CellMembers, own: &CellMember) -> Beginning {
     let members = found.members.iter().map(|member| (member.id, member.peer_urls.clone())).collect();
     Beginning {
         identity: Identity { member_id: own.id, cluster_id: found.cluster_id },
@@ -310,7 +310,7 @@ pub(crate) fn names<'a>(
 ///
 /// # Errors
 /// The reason why each of them failed.
-async fn ask(peers: &PeersConfig, urls: &[&String]) -> Result<CellMembers, String> {
+pub(super) async fn ask(peers: &PeersConfig, urls: &[&String]) -> Result<CellMembers, String> {
     let mut wrong = Vec::new();
     for url in urls {
         match call_url(peers, url, ASK_TIMEOUT).await {
@@ -324,7 +324,7 @@ async fn ask(peers: &PeersConfig, urls: &[&String]) -> Result<CellMembers, Strin
     Err(if wrong.is_empty() { "there is none but its own".to_string() } else { wrong.join("; ") })
 }
 
-fn sorted(urls: &[String]) -> Vec<String> {
+pub(super) fn sorted(urls: &[String]) -> Vec<String> {
     let mut sorted: Vec<String> = urls.iter().map(|url| url.trim_end_matches('/').to_string()).collect();
     sorted.sort_unstable();
     sorted

@@ -2,6 +2,7 @@
 //! other.
 //!
 //! - `bootstrap.rs` decides, before anything is opened, who a starting member is.
+//! - `join.rs` lets a starting member add and promote itself.
 //! - `changes.rs` adds, removes and promotes members, and moves leadership, by etcd's rules.
 //! - `health.rs` asks all members whether they are up.
 //! - `leader_calls.rs` asks the leader, and `peer_calls.rs` answers other members. The messages are
@@ -24,5 +25,6 @@ mod admin_calls;
 pub(crate) mod bootstrap;
 pub(crate) mod changes;
 pub(crate) mod health;
+pub(crate) mod join;
 pub(crate) mod leader_calls;
 pub(crate) mod peer_calls;

@@ -1,10 +1,12 @@
 //! Starts a member from its settings: binds the listeners, opens the store, and serves.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_admin::{AdminService, share};
+use tenure_archive::{Archive, Keep};
 use tenure_raft_server::transport::peers::{self, PeerListener, PeerTls};
 use tenure_storage::{Limit, TenantLimits};
 use tokio::sync::watch;
@@ -39,7 +41,7 @@ use tenure_cell::data_dir::DataDir;
 use tenure_cell::fairness::answer_bytes::InFlight;
 use tenure_cell::member::logins::BCRYPT_COST_DEFAULT;
 use tenure_cell::urls::{check_member_url, is_unspecified};
-use tenure_cell::{Cell, CellConfig, MemberNames, OpenError};
+use tenure_cell::{Cell, CellConfig, MemberNames, OpenError, StartOptions};
 
 /// Name of the socket file in the data directory that serves administrators on this machine.
 pub const ADMIN_SOCKET: &str = "admin.sock";
@@ -80,16 +82,25 @@ impl Builder {
     /// server is compiled once, in this crate.
     #[inline(never)]
     fn boxed_start(self) -> futures::future::BoxFuture<'static, Result<Tenure, StartError>> {
-        Box::pin(self.assemble())
+        Box::pin(async move {
+            let (backup, data_dir) = (self.backup.open()?, self.cell.data_dir.clone());
+            Ok(self.assemble(data_dir, StartOptions::default(), backup).await?.0)
+        })
     }
 
-    async fn assemble(mut self) -> Result<Tenure, StartError> {
+    /// The store reaches its directory by `data_dir`. The socket file keeps the path of the
+    /// settings, because an absolute one may be too long for a socket.
+    pub(super) async fn assemble(
+        mut self,
+        data_dir: PathBuf,
+        options: StartOptions,
+        backup: Option<(Archive, Keep)>,
+    ) -> Result<(Tenure, ListenerServices), StartError> {
         if let (Some(TlsFiles::Files { trusted_ca_file, .. }), Some(issuer)) = (&mut self.tls, &self.issuer) {
             trusted_ca_file.get_or_insert_with(|| issuer.cert_file.clone());
         }
         self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         self.correct_as_etcd();
-        let backup = self.backup.open()?;
         let issuer_file = self.issuer.as_ref().map(|issuer| issuer.cert_file.clone());
         let separation = Arc::new(Separation::new(self.tls.as_ref(), self.peer_tls.as_ref(), issuer_file)?);
         let sharing = if self.shared_cell { Sharing::Always } else { Sharing::AsRecorded };
@@ -97,6 +108,7 @@ impl Builder {
         let mut metrics = Sources { clients: Arc::clone(&clients), ..Sources::default() };
         metrics.rpc.is_extensive = self.extensive_metrics;
         let listeners = self.bind(&separation, &metrics.certificate_files).await?;
+        self.name_chosen_ports(&listeners);
         let addresses = listeners.iter().filter_map(Listener::local_addr).collect();
         let peer_hosts = self.cell.names.peer_urls.iter().filter_map(|url| host_of(url));
         let peer_tls = match self.peer_tls.take() {
@@ -125,7 +137,8 @@ impl Builder {
         if let Some(wal_dir) = &self.wal_dir {
             DataDir::link_log(&self.cell.data_dir, wal_dir).map_err(OpenError::from)?;
         }
-        let opening = Cell::begin_holding(self.cell.clone(), self.hold_cluster_version).await?;
+        let options = StartOptions { holds_version: self.hold_cluster_version, ..options };
+        let opening = Cell::begin_with(CellConfig { data_dir, ..self.cell.clone() }, options.clone()).await?;
         let followed = Arc::new(opening.cell().clone());
         separation.follow(&followed);
         let mut peer_serving = JoinSet::new();
@@ -143,7 +156,7 @@ impl Builder {
             listeners.into_iter().partition(|listener| listener.serves().is_for_operators());
         for_operators.extend(self.bind_admin_socket());
         let open_requests = cell.open_requests();
-        let memory = self.cell.memory();
+        let memory = options.memory(&self.cell);
         let in_flight = InFlight::within(memory.responses, open_requests.clone());
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
         let archiving = Arc::clone(&metrics.archiving);
@@ -201,7 +214,20 @@ impl Builder {
         for listener in for_clients {
             cell.supervisor().needed(&mut serving, "listener", serve(listener, services.clone(), stopping.clone()));
         }
-        Ok(Tenure { cell: followed, addresses, serving, stop, peer_serving })
+        Ok((Tenure { cell: followed, addresses, serving, stop, peer_serving }, services))
+    }
+
+    /// Replaces port 0 by the port that the system chose, in the URLs that clients are told.
+    fn name_chosen_ports(&mut self, listeners: &[Listener]) {
+        for (listen, listener) in self.listen.iter_mut().zip(listeners) {
+            let without_port = listen.url.trim_end_matches('/').strip_suffix(":0");
+            let Some((start, address)) = without_port.zip(listener.local_addr()) else { continue };
+            let chosen = format!("{start}:{}", address.port());
+            if let Some(advertised) = self.advertise_client_urls.iter_mut().find(|url| **url == listen.url) {
+                advertised.clone_from(&chosen);
+            }
+            listen.url = chosen;
+        }
     }
 
     /// Corrects the values that etcd corrects, and logs them. A member that replaces an etcd must
@@ -342,6 +368,6 @@ fn in_order_of_binding<T>(listeners: &[T], url_of: impl Fn(&T) -> &String) -> Ve
     ordered
 }
 
-fn host_of(url: &str) -> Option<String> {
+pub(super) fn host_of(url: &str) -> Option<String> {
     Some(Url::parse(url).ok()?.host_str()?.trim_matches(['[', ']']).to_string())
 }

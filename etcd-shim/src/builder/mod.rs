@@ -23,16 +23,21 @@
 //! clients that connect early wait and are not refused. They are served once the log is replayed.
 //!
 //! `settings.rs` has what can be set, `assembly.rs` starts a member from it, and `running.rs` holds
-//! that member until it stops.
+//! that member until it stops. `embedded.rs` has what the crate `tenure` needs beyond that.
 
 mod advertised;
 mod assembly;
+#[doc(hidden)]
+pub mod embedded;
 mod running;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod threads;
 
 pub use self::assembly::{ADMIN_SOCKET, StartError};
 pub use self::running::Tenure;
 pub use self::settings::Builder;
 pub(crate) use self::settings::Listen;
+#[doc(hidden)]
+pub use self::threads::runtime;

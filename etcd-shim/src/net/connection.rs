@@ -440,6 +440,14 @@ where
     }
 }
 
+/// Serves the admin API to the program that embeds this member, until it closes the stream.
+pub(crate) async fn of_host(services: ListenerServices, stream: tokio::io::DuplexStream) {
+    let caller = AuditedCaller::new(Some("the embedding program"), None, None, None);
+    let (_never, draining) = watch::channel(false);
+    let alive = Alive { _sender: mpsc::channel(1).0, share: None, own: None };
+    administered(&services, stream, caller, &Shown::default(), draining, alive).await;
+}
+
 /// Serves the admin API on one connection.
 async fn administered<S>(
     services: &ListenerServices,

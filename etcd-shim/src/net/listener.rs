@@ -68,6 +68,14 @@ pub struct ListenError {
     error: io::Error,
 }
 
+impl ListenError {
+    /// Internal. Returns whether another socket has the address.
+    #[doc(hidden)]
+    pub fn is_in_use(&self) -> bool {
+        self.error.kind() == io::ErrorKind::AddrInUse
+    }
+}
+
 /// A bound socket, and the terms of its connections.
 pub(crate) struct Listener {
     socket: Socket,
@@ -202,18 +210,16 @@ fn bind_unix(url: &Url) -> io::Result<Socket> {
 /// Binds a socket file, in place of one that a dead server left.
 ///
 /// `mode`: the file's mode; `None`: as this process's umask leaves it. The file must at no moment
-/// be open to anybody else. On Linux it gets the mode of the socket that creates it, so the
-/// socket's mode is set before the file exists. A umask is no way to do this, because it applies to
-/// every thread.
+/// be open to anybody else.
 fn bind_socket_file(path: PathBuf, mode: Option<Mode>) -> io::Result<Socket> {
     if std::os::unix::net::UnixStream::connect(&path).is_err() && path.exists() {
         std::fs::remove_file(&path)?;
     }
     let socket = UnixSocket::new_stream()?;
-    if let Some(mode) = mode {
-        rustix::fs::fchmod(&socket, mode)?;
+    match mode {
+        Some(mode) => tenure_system::bind_with_mode(&socket, &path, mode)?,
+        None => socket.bind(&path)?,
     }
-    socket.bind(&path)?;
     Ok(Socket::Unix(socket.listen(BACKLOG)?, path))
 }
 
@@ -306,14 +312,14 @@ async fn accept(
 /// Has the system check whether the client's machine is still there, also while HTTP/2 does not. A
 /// machine that lost its power sends no sign of it. The system also limits how long sent bytes may
 /// stay unacknowledged.
-fn notice_loss(stream: &TcpStream) -> rustix::io::Result<()> {
+fn notice_loss(stream: &TcpStream) -> io::Result<()> {
     use rustix::net::sockopt;
 
     sockopt::set_tcp_keepidle(stream, PROBE_INTERVAL)?;
     sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(stream, PROBES_MAX)?;
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_user_timeout(stream, u32::try_from(UNANSWERED_MAX.as_millis()).unwrap_or(u32::MAX))
+    tenure_system::limit_unacknowledged(stream, UNANSWERED_MAX)
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@
 
 pub(crate) mod admin_relay;
 mod admission;
-mod connection;
+pub(crate) mod connection;
 mod handshakes;
 pub(crate) mod inline_requests;
 pub(crate) mod io;

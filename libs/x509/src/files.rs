@@ -15,6 +15,9 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 /// # Errors
 /// The system's, or the file has more than 16 MiB.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    if let Some(pem) = crate::memory::read(path) {
+        return Ok(pem.into_bytes());
+    }
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {

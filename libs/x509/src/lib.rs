@@ -27,6 +27,8 @@ pub mod dial;
 mod extensions;
 pub mod files;
 mod keys;
+#[doc(hidden)]
+pub mod memory;
 mod names;
 mod path;
 mod policies;

@@ -151,6 +151,21 @@ pub async fn call_url(config: &PeersConfig, url: &str, timeout: Duration) -> Res
     within(timeout, asked).await
 }
 
+/// Internal. Sends one request to a member, for a caller that is about to join its cluster.
+///
+/// # Errors
+/// Same as [`Peers::call`](super::Peers::call).
+#[doc(hidden)]
+pub async fn call_member(
+    config: &PeersConfig,
+    to: u64,
+    urls: &[String],
+    request: Bytes,
+    timeout: Duration,
+) -> Result<Bytes, CallError> {
+    PeerCaller::default().call(config, to, urls, request, timeout).await
+}
+
 /// Returns whether the member at a URL belongs to another cluster than `config`. `None` if it does
 /// not say.
 pub async fn is_of_other_cluster(config: &PeersConfig, url: &str, timeout: Duration) -> Option<bool> {

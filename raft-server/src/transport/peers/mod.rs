@@ -44,7 +44,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use self::client::{CallError, call_url, is_of_other_cluster};
+pub use self::client::{CallError, call_member, call_url, is_of_other_cluster};
 pub use self::config::{CallFuture, Calls, PeerIdentity, PeerTls, PeersConfig};
 pub use self::group::{PeerTransport, Peers};
 pub use self::reason::CertificateNotes;
