@@ -4,7 +4,7 @@
   test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
   test-clients test-sources fuzz sim sim-backup sim-disasters sim-life sim-undo bench bench-smoke \
   bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
-  bench-restores bench-large bench-inside
+  bench-restores bench-large bench-inside bench-embedded
 
 test-rust: programs needs-nextest
 	$(CARGO) nextest run --locked --workspace
@@ -182,6 +182,10 @@ OBJECTS ?= 10000000
 NODES ?= 100000
 bench-large: build etcd-tools
 	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/large.sh $(OBJECTS) $(NODES)
+
+# Measures the crate `tenure` beside etcd's package `embed`.
+bench-embedded: $(ROCKSDB)
+	benches/embedded.sh
 
 # Measures inspect, diff and a snapshot of a tenant with KEYS keys.
 bench-inside: build etcd-tools

@@ -24,3 +24,8 @@ run_lines embed.md 'cargo add'
 cargo add tempfile
 cp "$checkout/tenure/examples/one_member.rs" src/main.rs
 cargo run
+cargo add --git "$URL" tenure --no-default-features
+cargo run
+
+cd "$checkout"
+cargo package --locked --workspace --exclude=tenure-{benches,features,operator,tests,tidy}

@@ -3,30 +3,76 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tempfile::TempDir;
 use tenure_cell::background::auto_compaction::AutoCompaction;
-use tenure_cell::{ClusterState, ids, urls};
+use tenure_cell::{ClusterState, StartOptions, ids, urls};
+use tenure_etcd_shim::builder::Builder as ServerBuilder;
+use tenure_etcd_shim::builder::embedded::Embedded;
 use tenure_etcd_shim::command_line::{CommandLine, Invocation, parse};
 use tenure_etcd_shim::tls::PeerTlsFiles;
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{End, Error, ErrorKind, Result};
+#[cfg(feature = "hosting")]
+use crate::hosting::{Authority, Backup, settings::HostingSettings};
+use crate::running::SharedMember;
 use crate::store::Tenure;
+
+const FOUNDS_OR_JOINS: &str = "a member founds a cell or joins one: call either cluster or join, once";
 
 /// The settings of a member. [`Tenure::builder`] returns the defaults.
 #[derive(Clone, Debug)]
 #[must_use = "nothing runs before `start`"]
-pub struct Builder(tenure_etcd_shim::builder::Builder);
+pub struct Builder {
+    server: ServerBuilder,
+    options: StartOptions,
+    /// `cluster` or `join` has been called.
+    has_members: bool,
+    forces_new_cell: bool,
+    #[cfg(feature = "hosting")]
+    hosting: HostingSettings,
+}
 
 impl Tenure {
     /// Returns the settings of a member that is alone and has no listener. It keeps its data in
     /// `data_dir`, which is created if it is missing.
     pub fn builder(data_dir: impl AsRef<Path>) -> Builder {
-        Builder(tenure_etcd_shim::Tenure::builder().data_dir(data_dir.as_ref()))
+        Builder::new(tenure_etcd_shim::Tenure::builder().data_dir(data_dir.as_ref()))
+    }
+
+    /// Starts a store for a test. It is a real member, alone in a temporary directory that is
+    /// removed at its end. Its leases follow the real clock, also in a test with paused time.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> tenure::Result<()> {
+    /// let acme = tenure::Tenure::temporary().await?.create_tenant("acme").await?;
+    /// assert!(acme.put_if_absent("color", "red").await?);
+    /// # Ok(()) }
+    /// ```
+    pub async fn temporary() -> Result<Tenure> {
+        let dir = TempDir::with_prefix("tenure-").map_err(|error| Error::ended(End::Fault, error))?;
+        SharedMember::start(Tenure::builder(&dir).settings()?, Some(dir)).await.map(Tenure)
     }
 }
 
 impl Builder {
+    fn new(server: ServerBuilder) -> Self {
+        Builder {
+            server,
+            options: StartOptions::default(),
+            has_members: false,
+            forces_new_cell: false,
+            #[cfg(feature = "hosting")]
+            hosting: Default::default(),
+        }
+    }
+
+    fn with(self, set: impl FnOnce(ServerBuilder) -> ServerBuilder) -> Self {
+        Builder { server: set(self.server), ..self }
+    }
+
     /// Reads the flags of the server `tenured`, such as `["--data-dir=data", "--backup=s3://b"]`.
-    /// They have every setting, including TLS for clients and joining a cell that runs.
+    /// They have every setting, also those for which this builder has no method.
     ///
     /// The defaults are the server's too, so without `--listen-client-urls` the member serves
     /// `http://localhost:2379`. The variables `ETCD_*` and the flags for logging are ignored.
@@ -39,7 +85,7 @@ impl Builder {
         for ignored in warnings.without_effect.into_iter().chain(warnings.unknown_variables.iter().map(|key| &**key)) {
             tracing::warn!(ignored, "this setting has no effect");
         }
-        Ok(Builder(builder))
+        Ok(Builder::new(builder))
     }
 
     /// Makes this member one of several, which together are a *cell*. `members` has the name and
@@ -48,6 +94,10 @@ impl Builder {
     ///
     /// A cell works while most of its members run, so three survive the loss of one. Whoever
     /// reaches these URLs can act as a member, unless you use [`Builder::peer_tls`].
+    ///
+    /// The list founds a cell, and does not change one. To grow a store that is alone, list only
+    /// its own member, and let the others [`join`](Builder::join). **Once they have, start this
+    /// member with `join` too.** If its directory is ever lost, a list of one founds a second cell.
     pub fn cluster(self, name: &str, members: &[(impl AsRef<str>, impl AsRef<str>)]) -> Result<Self> {
         let mut all = Vec::new();
         for (member, url) in members {
@@ -57,32 +107,185 @@ impl Builder {
         let Some((_, own)) = all.iter().find(|(member, _)| member == name).cloned() else {
             return Err(Error::new(ErrorKind::Invalid, format!("{name:?} is not among the members")));
         };
-        let builder = self.0.name(name).peer_listen(&own[0]).bootstrap(own, ids::CLUSTER_TOKEN_DEFAULT);
-        Ok(Builder(builder.initial_cluster(all, ClusterState::New)))
+        if !self.options.seeds.is_empty() {
+            return Err(Error::invalid(FOUNDS_OR_JOINS));
+        }
+        Ok(self.member(name, &own[0]).with(|server| server.initial_cluster(all, ClusterState::New)))
+    }
+
+    /// Adds this member to a cell that runs. It listens for the others on `url`. `seeds` has the
+    /// URL of at least one member, which need not be the leader.
+    ///
+    /// [`start`](Builder::start) returns when the member has caught up as a learner and has got its
+    /// vote. It fails with [`ErrorKind::Unavailable`] if the cell does not add it within 30
+    /// seconds. Keep the call for later starts: they finish an interrupted join, and need no seed.
+    ///
+    /// To replace a lost member, [remove](Tenure::remove_member) that member first.
+    ///
+    /// ```
+    /// # async fn run() -> tenure::Result<()> {
+    /// let m1 = tenure::Tenure::builder("m1").cluster("m1", &[("m1", "http://10.0.0.1:2380")])?;
+    /// let m1 = m1.start().await?;
+    /// // Later, on another machine:
+    /// let m2 = tenure::Tenure::builder("m2");
+    /// let m2 = m2.join("m2", "http://10.0.0.2:2380", &["http://10.0.0.1:2380"])?.start().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn join(mut self, name: &str, url: &str, seeds: &[impl AsRef<str>]) -> Result<Self> {
+        if self.has_members {
+            return Err(Error::invalid(FOUNDS_OR_JOINS));
+        }
+        let others: Vec<&str> = seeds.iter().map(AsRef::as_ref).filter(|seed| *seed != url).collect();
+        if name.is_empty() || others.is_empty() {
+            return Err(Error::invalid("join needs a name, and the URL of another member"));
+        }
+        others.iter().copied().chain([url]).try_for_each(urls::check_member_url).map_err(Error::invalid)?;
+        if urls::is_unspecified(url) || url.ends_with(":0") {
+            return Err(Error::invalid(format!("join as {url:?}: want an address and a port that the others reach")));
+        }
+        self.options.seeds = others.into_iter().map(str::to_string).collect();
+        Ok(self.member(name, url).with(|server| server.initial_cluster(Vec::new(), ClusterState::Existing)))
+    }
+
+    fn member(self, name: &str, url: &str) -> Self {
+        let server =
+            self.server.name(name).peer_listen(url).bootstrap(vec![url.to_string()], ids::CLUSTER_TOKEN_DEFAULT);
+        Builder { server, has_members: true, ..self }
+    }
+
+    /// Removes all other members, and goes on alone with the data of this one. **Writes that only
+    /// the others had are lost,** so use it only when the majority is gone for good, and for one
+    /// start. The revisions of all tenants jump, so that every watcher reads again.
+    ///
+    /// Never start the others' directories again. New members [`join`](Builder::join). With a
+    /// backup, the start waits until the store answers, because that may have later revocations.
+    ///
+    /// ```
+    /// # async fn run(builder: tenure::Builder) -> tenure::Result<()> {
+    /// let survivor = builder.force_new_cell().start().await?;
+    /// assert_eq!(survivor.members().await?.len(), 1);
+    /// # Ok(()) }
+    /// ```
+    pub fn force_new_cell(self) -> Self {
+        Builder { forces_new_cell: true, ..self }
+    }
+
+    /// Sizes the member's caches and buffers for this much memory, which is at least 256 MiB. By
+    /// default they are sized for all that the process may use. What a [`Client`](crate::Client)
+    /// returns is not counted.
+    ///
+    /// ```
+    /// # async fn run(builder: tenure::Builder) -> tenure::Result<()> {
+    /// let store = builder.memory(512 << 20).start().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn memory(mut self, bytes: usize) -> Self {
+        self.options.memory_bytes = Some(bytes);
+        self
+    }
+
+    /// Lets this user's `tenurectl --endpoint unix:DATA_DIR/admin.sock` administer the cell.
+    ///
+    /// ```
+    /// # async fn run(builder: tenure::Builder) -> tenure::Result<()> {
+    /// let store = builder.admin_socket().start().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn admin_socket(self) -> Self {
+        self.with(ServerBuilder::admin_socket)
     }
 
     /// Sets the PEM files for members with `https` URLs: this member's certificate, its key, and
-    /// the CA that must have signed the certificates of the others.
+    /// the CA that must have signed the certificates of the others. A member whose own URL has no
+    /// TLS refuses to start.
     pub fn peer_tls(self, cert: impl AsRef<Path>, key: impl AsRef<Path>, ca: impl AsRef<Path>) -> Self {
         let [cert_file, key_file, ca] = [cert.as_ref(), key.as_ref(), ca.as_ref()].map(Path::to_path_buf);
-        Builder(self.0.peer_tls(PeerTlsFiles::Files { cert_file, key_file, trusted_ca_file: Some(ca), client: None }))
+        self.with(|server| {
+            server.peer_tls(PeerTlsFiles::Files { cert_file, key_file, trusted_ca_file: Some(ca), client: None })
+        })
     }
 
     /// Serves a tenant to etcd's clients on a URL such as `http://127.0.0.1:2379` or `unix:PATH`.
     /// The tenant is created if it is missing. Clients of `default` may also change the members.
     pub fn listen(self, tenant: &str, url: &str) -> Self {
-        Builder(self.0.tenant_listen(tenant, url))
+        self.with(|server| server.tenant_listen(tenant, url))
     }
 
     /// Compacts the revisions that are older than `period`, in every tenant. By default, and with
     /// zero, they stay until [`Client::compact`](crate::Client::compact), and fill the quota.
     pub fn keep_history(self, period: Duration) -> Self {
-        if period.is_zero() { self } else { Builder(self.0.auto_compaction(AutoCompaction::Periodic(period))) }
+        if period.is_zero() {
+            self
+        } else {
+            self.with(|server| server.auto_compaction(AutoCompaction::Periodic(period)))
+        }
     }
 
     /// Opens the data directory, and returns when the member serves. A member of several waits for
-    /// a majority without a time limit, so start them concurrently.
+    /// a majority without a time limit, so start them concurrently. Dropping the future ends the
+    /// member.
     pub async fn start(self) -> Result<Tenure> {
-        self.0.start().await.map(Tenure::new).map_err(Error::of)
+        SharedMember::start(self.settings()?, None).await.map(Tenure)
+    }
+
+    /// Refuses settings that cannot do what they say.
+    fn settings(self) -> Result<Embedded> {
+        if let Some(bytes) = self.options.memory_bytes.filter(|bytes| *bytes < StartOptions::MEMORY_BYTES_MIN) {
+            let least = StartOptions::MEMORY_BYTES_MIN >> 20;
+            return Err(Error::invalid(format!("memory of {bytes} bytes: a member needs at least {least} MiB")));
+        }
+        let mut settings = Embedded::new(self.server, self.options);
+        if self.forces_new_cell {
+            settings.force_new_cell().map_err(Error::invalid)?;
+        }
+        #[cfg(feature = "hosting")]
+        self.hosting.apply_to(&mut settings)?;
+        settings.check_peer_tls().map_err(Error::invalid)?;
+        Ok(settings)
+    }
+}
+
+/// These need the feature `hosting`.
+#[cfg(feature = "hosting")]
+impl Builder {
+    /// Has one authority sign for this member and for its tenants' clients. All members need the
+    /// same one, and `https` URLs. The member signs its own certificates at each start, for the
+    /// hosts of its URLs, and writes no key to a disk. [`Builder::serve`] has an example.
+    pub fn authority(mut self, authority: &Authority) -> Self {
+        self.hosting.authority = Some(authority.clone());
+        self
+    }
+
+    /// Serves all tenants to etcd's clients on one `https` URL. Each client gets the tenant of its
+    /// [credentials](Tenure::credentials). It needs an [`authority`](Builder::authority).
+    ///
+    /// ```
+    /// # async fn run(builder: tenure::Builder) -> tenure::Result<()> {
+    /// let authority = tenure::hosting::Authority::read("secrets")?;
+    /// let store = builder.authority(&authority).serve("https://10.0.0.1:2379").start().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn serve(mut self, url: &str) -> Self {
+        self.hosting.served.push(url.to_string());
+        self.with(|server| server.listen(url).shared_cell())
+    }
+
+    /// Tells clients this URL in place of those of [`Builder::serve`].
+    ///
+    /// ```
+    /// # async fn run(builder: tenure::Builder) -> tenure::Result<()> {
+    /// let builder = builder.serve("https://0.0.0.0:2379").advertise("https://m1.example:2379");
+    /// # Ok(()) }
+    /// ```
+    pub fn advertise(mut self, url: &str) -> Self {
+        self.hosting.advertised.push(url.to_string());
+        self.with(|server| server.advertise_client_url(url))
+    }
+
+    /// Keeps a continuous backup of all tenants, for [`Tenure::restore`]. All members need the same
+    /// one. [`Backup`] has an example.
+    pub fn backup(mut self, backup: Backup) -> Self {
+        self.hosting.backup = Some(backup);
+        self
     }
 }

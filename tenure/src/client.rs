@@ -7,18 +7,21 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{self, BoxStream, Stream, StreamExt as _};
+use futures::TryFutureExt as _;
+use futures::stream::{BoxStream, Stream, StreamExt as _};
 use tenure_cell::Tenant;
-use tenure_cell::client::{DeleteResult, KeyValue, PutResult, RangeResult, TxnResult, WatchEvent, WatchOptions};
-use tenure_cell::error::CellError;
-use tenure_storage::limits::RECLAIM_ROWS_MAX;
-use tenure_storage::{
-    AlarmKind, Command, Compare, DeleteRangeRequest, KeyRange, LeaseId, PutRequest, RangeRequest, Refusal, Reply,
-    TxnOp, TxnRequest,
+use tenure_cell::client::{
+    Client as CellClient, DeleteResult, KeyValue, PutResult, RangeResult, TxnResult, WatchEvent, WatchOptions,
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tenure_cell::error::CellError;
+use tenure_storage::{
+    AlarmKind, Command, Compare, DeleteRangeRequest, KeyRange, LeaseId, PutRequest, RangeRequest, Refusal, TxnOp,
+    TxnRequest,
+};
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Cause, Error, Result};
+use crate::followed::Followed;
+use crate::leases;
 use crate::running::SharedMember;
 
 /// The keys and leases of one tenant. It is cheap to clone, and many tasks may use it at once.
@@ -28,33 +31,51 @@ use crate::running::SharedMember;
 ///
 /// Any call may be cancelled by dropping its future. A cancelled write may still be applied, wholly
 /// or not at all. A call that finds no majority of the members fails after about seven seconds.
+///
+/// A client follows its tenant through a restore. Its watchers end then, and must read again.
 #[derive(Clone)]
 pub struct Client {
-    inner: tenure_cell::client::Client,
-    tenant: Tenant,
-    member: Arc<SharedMember>,
+    pub(crate) tenant: Followed,
+    pub(crate) member: Arc<SharedMember>,
 }
 
 impl Client {
-    pub(crate) fn new(tenant: Tenant, member: Arc<SharedMember>) -> Self {
-        Client { inner: tenure_cell::client::Client::new(tenant.clone()), tenant, member }
+    /// Makes a request of the tenant, on the member.
+    pub(crate) async fn on_tenant<T, F>(&self, request: impl Fn(Tenant) -> F + Send + 'static) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let tenant = self.tenant.clone();
+        self.member.call(|cell| async move { tenant.ask(&cell, request).await }).await
+    }
+
+    /// Does the same through the cell's client.
+    async fn ask<R, T, E, F>(&self, request: R, send: fn(CellClient, R) -> F) -> Result<T>
+    where
+        R: Clone + Send + 'static,
+        T: Send + 'static,
+        E: Cause,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        self.on_tenant(move |tenant| send(CellClient::new(tenant), request.clone()).map_err(Error::of)).await
     }
 
     /// Returns a key with its value, if it exists.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>> {
-        self.member.call(self.inner.get(Bytes::copy_from_slice(key.as_ref()))).await
+        self.ask(Bytes::copy_from_slice(key.as_ref()), |client, key| async move { client.get(key).await }).await
     }
 
     /// Reads a [`KeyRange`], or a [`RangeRequest`] with options. The whole result is in memory, so
     /// read a large range in pages: set a limit, and go on after the last key at the revision of
-    /// the first page.
+    /// the first page. Every page then has that revision, from which a watch misses nothing.
     pub async fn range(&self, range: impl Into<RangeRequest>) -> Result<RangeResult> {
-        self.member.call(self.inner.range(range.into())).await
+        self.ask(range.into(), |client, range| async move { client.range(range).await }).await
     }
 
     /// Reads a range without asking other members. It needs no majority, but may miss new writes.
     pub async fn range_local(&self, range: impl Into<RangeRequest>) -> Result<RangeResult> {
-        self.member.call(self.inner.range_local(range.into())).await
+        self.ask(range.into(), |client, range| async move { client.range_local(range).await }).await
     }
 
     /// Writes a key, without a lease. On return a majority of the members has it on disk.
@@ -64,7 +85,7 @@ impl Client {
 
     /// Writes a key with a lease or other options.
     pub async fn put_with(&self, put: PutRequest) -> Result<PutResult> {
-        self.member.call(self.inner.put_with(put)).await
+        self.ask(put, |client, put| async move { client.put_with(put).await }).await
     }
 
     /// Writes a key unless it exists, and returns whether it wrote.
@@ -79,98 +100,99 @@ impl Client {
     }
 
     /// Deletes a [`KeyRange`], or a [`DeleteRangeRequest`] with options, in one revision. A range
-    /// of more than 250,000 keys is [`ErrorKind::Invalid`].
+    /// of more than 250,000 keys is [`Invalid`](crate::ErrorKind::Invalid).
     pub async fn delete_range(&self, range: impl Into<DeleteRangeRequest>) -> Result<DeleteResult> {
-        self.member.call(self.inner.delete(range.into())).await
+        self.ask(range.into(), |client, range| async move { client.delete(range).await }).await
     }
 
     /// Checks the conditions of a transaction and runs one of its two lists, in one revision. A
     /// list may put a key only once, and may not delete a key that it puts.
     pub async fn txn(&self, txn: TxnRequest) -> Result<TxnResult> {
-        self.member.call(self.inner.txn(txn)).await
+        self.ask(txn, |client, txn| async move { client.txn(txn).await }).await
     }
 
     /// Watches a [`KeyRange`] from now on, or as [`WatchOptions`] say.
     pub fn watch(&self, range: impl Into<WatchOptions>) -> Result<Watcher> {
-        let watching = (self.inner.watch(range.into()).map_err(Error::of)?, Arc::clone(&self.member));
-        let events = stream::try_unfold(watching, |(mut watcher, member)| async move {
-            let events = member.call(watcher.next()).await?;
-            Ok(Some((events, (watcher, member))))
+        let (followed, mut refusal) = (self.tenant.clone(), None);
+        let events = self.member.stream(|cell, feed| {
+            // The watch begins before this call returns, so that it has the caller's next write.
+            let begun = followed.local(&cell).and_then(|tenant| {
+                let watcher = CellClient::new(tenant.clone()).watch(range.into()).map_err(Error::of);
+                Ok((tenant, watcher.inspect_err(|error| refusal = Some(error.clone()))?))
+            });
+            async move {
+                let (tenant, mut watcher) = begun?;
+                loop {
+                    match watcher.next().await {
+                        Ok(events) => feed.send(events).await?,
+                        Err(error) => return Err(followed.explain(&cell, &tenant, Error::of(error)).await),
+                    }
+                }
+            }
         });
-        Ok(Watcher(events.boxed()))
+        refusal.map_or(Ok(Watcher(events)), Err)
     }
 
     /// Grants a lease, which expires unless it is renewed within `ttl`. The TTL is rounded down to
     /// whole seconds, and raised to one and a half election timeouts: two seconds by default.
     pub async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId> {
-        Ok(self.member.call(self.inner.grant_lease(ttl)).await?.id)
+        Ok(self.ask(ttl, |client, ttl| async move { client.grant_lease(ttl).await }).await?.id)
     }
 
     /// Renews a lease once, and returns its TTL.
     pub async fn renew_lease(&self, lease: LeaseId) -> Result<Duration> {
-        match self.member.call(self.tenant.renew_lease(lease)).await? {
-            0 => Err(Error::of(Refusal::LeaseNotFound(lease))),
-            seconds => Ok(Duration::from_secs(seconds.unsigned_abs())),
-        }
+        self.on_tenant(move |tenant| leases::renew(tenant, lease)).await
     }
 
     /// Renews a lease now and after each third of its TTL, until the future is dropped. It returns
     /// only when the lease is lost, or may be because no renewal was confirmed for a whole TTL.
     /// Run it in `select!` beside the work that needs the lease.
     pub async fn keep_alive(&self, lease: LeaseId) -> Error {
+        // The host runs the loop, so that a holder who hangs loses the lease.
         let mut expires = None;
         loop {
-            let (asked, renewal) = (Instant::now(), self.renew_lease(lease));
-            let renewed = match expires {
-                None => Ok(renewal.await),
-                Some(expires) => timeout_at(expires, renewal).await,
-            };
-            match renewed {
-                Ok(Ok(ttl)) => {
-                    expires = Some(asked + ttl);
-                    sleep((ttl / 3).saturating_sub(asked.elapsed())).await;
-                }
-                Ok(Err(error)) if error.kind() == ErrorKind::Unavailable && expires > Some(Instant::now()) => {
-                    sleep(Duration::from_millis(100)).await;
-                }
-                Ok(Err(error)) => return error,
-                Err(_) => return Error::new(ErrorKind::Unavailable, format!("lease {lease} was not renewed in time")),
+            match self.member.call(|cell| leases::renew_and_wait(cell, self.tenant.clone(), lease, expires)).await {
+                Ok(later) => expires = Some(later),
+                Err(lost) => return lost,
             }
         }
     }
 
     /// Ends a lease and deletes its keys, in one revision.
     pub async fn revoke_lease(&self, lease: LeaseId) -> Result<()> {
-        self.member.call(self.inner.revoke_lease(lease)).await
+        self.ask(lease, |client, lease| async move { client.revoke_lease(lease).await }).await
     }
 
     /// Drops the history before `revision`. Its space is freed in the background.
     pub async fn compact(&self, revision: i64) -> Result<()> {
-        self.member.call(self.inner.compact(revision)).await
+        self.ask(revision, |client, revision| async move { client.compact(revision).await }).await
     }
 
     /// Lets the tenant write again after it has reached its quota. First delete and
     /// [compact](Client::compact), or raise the quota. This waits until the compacted history is
-    /// freed, and ends the alarm of a tenant that keeps etcd's rule.
+    /// in the backup and freed, and ends the alarm of a tenant that keeps etcd's rule.
     pub async fn resume_writes(&self) -> Result<()> {
-        self.member
-            .call(async {
-                // The next write would reach the quota again while compacted history still counts.
-                let reclaim = || self.tenant.propose(Command::Reclaim { rows_max: RECLAIM_ROWS_MAX });
-                while matches!(reclaim().await?.result?, Reply::Reclaim { more: true }) {}
-                for alarm in self.tenant.reader().state().alarms.iter().filter(|it| it.kind == AlarmKind::NOSPACE) {
-                    let disarm = Command::Alarm { activate: false, member_id: alarm.member_id, kind: alarm.kind };
-                    self.tenant.propose(disarm).await?.result?;
-                }
-                Ok::<_, CellError>(())
-            })
-            .await
+        self.on_tenant(|tenant| resume_writes(tenant).map_err(Error::of)).await
     }
+}
+
+async fn resume_writes(tenant: Tenant) -> Result<(), CellError> {
+    tenant.read_barrier().await?;
+    if tenant.is_deleted() {
+        return Err(Refusal::TenantNotFound.into());
+    }
+    // The next write would reach the quota again while compacted history still counts.
+    tenant.reclaim(tenant.reader().state().compact_revision).await?;
+    for alarm in tenant.reader().state().alarms.iter().filter(|it| it.kind == AlarmKind::NOSPACE) {
+        let disarm = Command::Alarm { activate: false, member_id: alarm.member_id, kind: alarm.kind };
+        tenant.propose(disarm).await?.result?;
+    }
+    Ok(())
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Client").field(&self.tenant.name()).finish()
+        f.debug_tuple("Client").field(&self.tenant.name).finish()
     }
 }
 
@@ -180,6 +202,10 @@ impl fmt::Debug for Client {
 /// An item has all events of one revision, or of several while the watcher catches up. The stream
 /// ends only after an error. A watcher that is read slowly delays nobody and loses nothing, unless
 /// the revisions that it still needs are compacted.
+///
+/// It ends with [`Unavailable`](crate::ErrorKind::Unavailable) when the member has been cut off for
+/// about five seconds, and with [`Compacted`](crate::ErrorKind::Compacted) when the tenant is
+/// restored. [`Client::mirror`] goes on after both.
 pub struct Watcher(BoxStream<'static, Result<Vec<WatchEvent>>>);
 
 impl Watcher {

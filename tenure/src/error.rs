@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use tenure_cell::client::{ClientError, WatchError};
+use tenure_cell::data_dir::DataDirError;
 use tenure_cell::error::CellError;
 use tenure_cell::{CreateTenantError, OpenError};
 use tenure_etcd_shim::builder::StartError;
@@ -16,6 +17,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Clone, Debug)]
 pub struct Error {
     kind: ErrorKind,
+    end: Option<End>,
     cause: Arc<dyn std::error::Error + Send + Sync>,
 }
 
@@ -33,7 +35,8 @@ pub enum ErrorKind {
     TenantNotFound,
     /// The lease has expired or was revoked, and its keys are gone. Grant a new one.
     LeaseNotFound,
-    /// The revision was compacted. Read the newest state, and watch from its revision.
+    /// The revision was compacted, or the tenant was restored. Read the newest state, and watch
+    /// from its revision.
     Compacted,
     /// The disk is full, or a quota or another limit is reached. Reads and deletes still work. Free
     /// space, or raise the limit. After a tenant's quota was reached, also call
@@ -51,8 +54,27 @@ pub enum ErrorKind {
     /// The program has stopped this member. **A write that was under way may have been applied.**
     Stopped,
     /// This member cannot start or go on: its port or directory is in use, its disk failed, or it
-    /// was removed. **A write may have been applied.** Stop the member and report the text.
+    /// was removed. **A write may have been applied.** [`Error::end`] says which.
     Failed,
+    /// Another tenant has the name. Take another name.
+    TenantExists,
+}
+
+/// Why a member has ended, or did not start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum End {
+    /// The program has stopped it.
+    Stopped,
+    /// It has left its cell, or was removed. It can join again only with an empty directory.
+    Removed,
+    /// Its data fails a checksum, or differs from that of the others. Keep its directory, remove
+    /// the member, and join with an empty one.
+    Damaged,
+    /// Its directory or one of its ports is in use.
+    InUse,
+    /// Anything else, such as a failed disk or a bug. Report the text, and start the member again.
+    Fault,
 }
 
 impl Error {
@@ -61,12 +83,48 @@ impl Error {
         self.kind
     }
 
+    /// Returns why the member has ended or did not start, if this error says that.
+    ///
+    /// ```
+    /// # async fn run(store: tenure::Tenure) -> tenure::Result<()> {
+    /// let why = store.ended().await;
+    /// match why.end() {
+    ///     Some(tenure::End::Stopped | tenure::End::Removed) => {}
+    ///     Some(tenure::End::Damaged) => eprintln!("replace this member: {why}"),
+    ///     _ => eprintln!("start this member again: {why}"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn end(&self) -> Option<End> {
+        self.end
+    }
+
+    /// Returns whether the member or the majority was away, so that a later attempt may succeed.
+    pub(crate) fn may_pass(&self) -> bool {
+        matches!(self.kind, ErrorKind::Unavailable | ErrorKind::Indeterminate)
+    }
+
+    pub(crate) fn ended(end: End, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Error { end: Some(end), ..Error::new(ErrorKind::Failed, cause) }
+    }
+
+    pub(crate) fn removed() -> Self {
+        Error::ended(End::Removed, "this member was removed from its cell")
+    }
+
+    pub(crate) fn invalid(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Error::new(ErrorKind::Invalid, cause)
+    }
+
     pub(crate) fn new(kind: ErrorKind, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Error { kind, cause: cause.into().into() }
+        Error { kind, end: (kind == ErrorKind::Stopped).then_some(End::Stopped), cause: cause.into().into() }
     }
 
     pub(crate) fn of(cause: impl Cause) -> Self {
-        Error::new(cause.kind(), cause)
+        match cause.end() {
+            Some(end) => Error::ended(end, cause),
+            None => Error::new(cause.kind(), cause),
+        }
     }
 }
 
@@ -85,6 +143,23 @@ impl std::error::Error for Error {
 /// An error of a crate below. `From` would make these types a part of this crate's API.
 pub(crate) trait Cause: std::error::Error + Send + Sync + 'static {
     fn kind(&self) -> ErrorKind;
+
+    /// Returns how the member has failed, if it has.
+    fn end(&self) -> Option<End> {
+        None
+    }
+}
+
+impl Cause for tenure_tasks::Panicked {
+    fn kind(&self) -> ErrorKind {
+        ErrorKind::Failed
+    }
+}
+
+impl Cause for tokio::task::JoinError {
+    fn kind(&self) -> ErrorKind {
+        ErrorKind::Failed
+    }
 }
 
 impl Cause for Refusal {
@@ -109,6 +184,7 @@ impl Cause for CellError {
         use CellError::*;
         match self {
             Refused(refusal) => refusal.kind(),
+            Membership(error) if error.may_pass() => ErrorKind::Unavailable,
             TooLarge | Membership(_) => ErrorKind::Invalid,
             Moved => ErrorKind::TenantNotFound,
             NoLeader | TimeoutRead | TooManyRequests => ErrorKind::Unavailable,
@@ -154,8 +230,21 @@ impl Cause for StartError {
         use StartError::*;
         match self {
             Open(OpenError::Tenant(error)) => error.kind(),
+            Open(OpenError::SetUp(error @ CellError::Membership(_))) => error.kind(),
             Url { .. } | NoCertificate(_) | MixedPeers | Tls(_) | Backup(_) => ErrorKind::Invalid,
             Listen(_) | Open(_) => ErrorKind::Failed,
+        }
+    }
+
+    fn end(&self) -> Option<End> {
+        use StartError::*;
+        match self {
+            Listen(error) if error.is_in_use() => Some(End::InUse),
+            Open(OpenError::DataDir(DataDirError::InUse(_))) => Some(End::InUse),
+            Open(OpenError::Removed) => Some(End::Removed),
+            Open(error) if error.is_damage() => Some(End::Damaged),
+            Listen(_) | Open(_) => (self.kind() == ErrorKind::Failed).then_some(End::Fault),
+            Url { .. } | NoCertificate(_) | MixedPeers | Tls(_) | Backup(_) => None,
         }
     }
 }

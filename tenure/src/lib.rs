@@ -29,7 +29,7 @@
 //! ```
 //!
 //! A write is on disk when it returns, and a read sees every write that returned before it. The
-//! store needs a multi-threaded tokio runtime with all drivers, as `#[tokio::main]` makes one.
+//! store has threads of its own, so it works with any async runtime.
 //!
 //! # Read, then watch
 //!
@@ -106,6 +106,10 @@
 //! |---|---|---|
 //! | hold a key while your program lives | [`Client::keep_alive`] | `one_member` |
 //! | survive the loss of a machine | [`Builder::cluster`] | `three_members` |
+//! | grow and shrink a cell | [`Builder::join`], [`Tenure::leave`] | `managed_kubernetes` |
+//! | write a controller | [`Client::mirror`], [`Client::campaign`] | `managed_kubernetes` |
+//! | host control planes, with TLS and a backup | the module `hosting` | `managed_kubernetes` |
+//! | test your program | [`Tenure::temporary`] | |
 //! | create, limit and delete tenants | [`Tenure::create_tenant`] | `tenants` |
 //! | serve etcdctl or a kube-apiserver too | [`Builder::listen`] | |
 //! | drop old revisions, which are kept by default | [`Builder::keep_history`] | |
@@ -117,7 +121,15 @@
 
 mod builder;
 mod client;
+mod election;
 mod error;
+mod followed;
+#[cfg(feature = "hosting")]
+pub mod hosting;
+mod leases;
+mod life;
+mod members;
+mod mirror;
 mod running;
 mod store;
 
@@ -128,7 +140,10 @@ pub use tenure_storage::{Compare, EventKind, KeyRange, LeaseId, PutRequest, TxnO
 
 pub use crate::builder::Builder;
 pub use crate::client::{Client, Watcher};
-pub use crate::error::{Error, ErrorKind, Result};
+pub use crate::election::Leader;
+pub use crate::error::{End, Error, ErrorKind, Result};
+pub use crate::members::{Member, MemberId, Status};
+pub use crate::mirror::{Mirror, Update};
 pub use crate::store::Tenure;
 
 /// The further options of reads, deletes and compares, such as a limit or an order.

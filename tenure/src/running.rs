@@ -1,52 +1,136 @@
-//! The member that all handles share, and its end.
+//! The member that all handles share, and how a call gets from the host to it.
+//!
+//! A call begins on the host's thread, so a get at a member that is alone needs no other. A call
+//! that has to wait becomes a task of the member's runtime. So the host needs no timer and no
+//! runtime.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::Either;
+use futures::stream::{self, BoxStream, StreamExt as _};
+use tempfile::TempDir;
 use tenure_cell::Cell;
 use tenure_cell::error::CellError;
-use tokio::sync::{Mutex, watch};
+use tenure_etcd_shim::builder::embedded::Embedded;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
 
-use crate::error::{Cause, Error, ErrorKind, Result};
+use crate::error::{Error, Result};
+use crate::life::{Life, Parts};
 
+/// Pause before a step is repeated that the member could not take.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Only the host owns this, never a task of the member. Dropping it ends the member.
 pub(crate) struct SharedMember {
-    pub(crate) addresses: Vec<std::net::SocketAddr>,
-    pub(crate) cell: Cell,
-    /// Locked while the member stops, so that a second caller waits too.
-    member: Mutex<Option<tenure_etcd_shim::Tenure>>,
-    stopping: watch::Sender<bool>,
+    pub(crate) life: Arc<Life>,
+}
+
+/// A task of the member that ends when the host drops it.
+struct Task<T>(JoinHandle<Result<T>>);
+
+impl<T> Drop for Task<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Where a task puts the items of a stream.
+pub(crate) struct Feed<T>(mpsc::Sender<T>);
+
+impl<T> Feed<T> {
+    /// Waits while the host has not taken the item before.
+    pub(crate) async fn send(&self, item: T) -> Result<()> {
+        self.0.send(item).await.map_err(|_| Error::of(CellError::Stopped))
+    }
 }
 
 impl SharedMember {
-    pub(crate) fn new(member: tenure_etcd_shim::Tenure) -> Self {
-        let (addresses, cell) = (member.addresses().to_vec(), member.cell().clone());
-        SharedMember { addresses, cell, member: Mutex::new(Some(member)), stopping: watch::Sender::new(false) }
+    pub(crate) async fn start(settings: Embedded, temporary: Option<TempDir>) -> Result<Arc<Self>> {
+        let (serves, started) = oneshot::channel();
+        let member = SharedMember { life: Life::begin(settings, temporary, serves).await? };
+        if started.await.is_err() {
+            member.life.closed.wait().await;
+            return Err(member.ended().await);
+        }
+        Ok(Arc::new(member))
     }
 
-    pub(crate) async fn stop(&self) {
-        self.stopping.send_replace(true);
-        let mut member = self.member.lock().await;
-        match member.take() {
-            Some(member) => member.stop().await,
-            // An earlier call may have been cancelled halfway.
-            None => self.cell.stop().await,
-        }
+    pub(crate) async fn stop(&self, why: Error) {
+        self.life.end_with(why);
+        self.life.closed.wait().await;
     }
 
     pub(crate) async fn ended(&self) -> Error {
-        let mut stopping = self.stopping.subscribe();
-        tokio::select! {
-            biased;
-            cause = self.cell.failed() => Error::new(ErrorKind::Failed, &*cause),
-            () = self.cell.removed() => Error::new(ErrorKind::Failed, "this member was removed from its cell"),
-            _ = stopping.wait_for(|stopping| *stopping) => Error::of(CellError::Stopped),
+        self.life.end.wait().await.clone()
+    }
+
+    /// Runs a call until it returns, the host drops it, or the member ends.
+    pub(crate) async fn call<T, F>(&self, call: impl FnOnce(Cell) -> F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        self.call_with_parts(|parts| call(parts.cell.clone())).await
+    }
+
+    pub(crate) async fn call_with_parts<T, F>(&self, call: impl FnOnce(&Parts) -> F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        // A loop of calls that never wait must not starve the host's other tasks.
+        tokio::task::coop::consume_budget().await;
+        let begun = self.life.enter(|parts| {
+            let mut call = call(parts).boxed();
+            match call.as_mut().now_or_never() {
+                Some(result) => Either::Left(result),
+                None => Either::Right(Task(tenure_tasks::spawn("call", call))),
+            }
+        })?;
+        match begun {
+            Either::Left(result) => result.map_err(|error| self.life.explain(error)),
+            Either::Right(mut task) => self.join(&mut task).await,
         }
     }
 
-    /// Runs a call until the member ends. Otherwise a read would return old state after the end,
-    /// and a watch would wait for ever.
-    pub(crate) async fn call<T, E: Cause>(&self, call: impl Future<Output = Result<T, E>>) -> Result<T> {
+    /// Returns the items that a task of the member feeds, and then the error that ends the task.
+    pub(crate) fn stream<T, F>(self: &Arc<Self>, feed: impl FnOnce(Cell, Feed<T>) -> F) -> BoxStream<'static, Result<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        let (sender, items) = mpsc::channel(1);
+        let task = self.life.enter(|parts| Task(tenure_tasks::spawn("stream", feed(parts.cell.clone(), Feed(sender)))));
+        let stream = stream::try_unfold((task, items, Arc::clone(self)), |(task, mut items, member)| async move {
+            let mut task = task?;
+            match member.unless_ended(items.recv()).await? {
+                Some(item) => Ok(Some((item, (Ok(task), items, member)))),
+                None => member.join(&mut task).await.map(|()| None),
+            }
+        });
+        stream.boxed()
+    }
+
+    async fn join<T>(&self, task: &mut Task<T>) -> Result<T> {
+        let joined = self.unless_ended(&mut task.0).await?;
+        joined.map_err(Error::of).flatten().map_err(|error| self.life.explain(error))
+    }
+
+    /// Waits for something that owns nothing of the member.
+    pub(crate) async fn unless_ended<T>(&self, wait: impl Future<Output = T>) -> Result<T> {
         tokio::select! {
             biased;
             error = self.ended() => Err(error),
-            result = call => result.map_err(Error::of),
+            done = wait => Ok(done),
         }
+    }
+}
+
+impl Drop for SharedMember {
+    fn drop(&mut self) {
+        self.life.abandon();
     }
 }

@@ -12,6 +12,16 @@ func Built(t testing.TB, name string) string {
 	return existing(t, filepath.Join(filepath.Dir(tenuredPath(t)), name))
 }
 
+// Example returns the path of an example of this workspace. No package ships those, so it is
+// cargo's even if TENURED names a shipped server.
+func Example(t testing.TB, name string) string {
+	t.Helper()
+	if target := os.Getenv("CARGO_TARGET_DIR"); target != "" {
+		return existing(t, filepath.Join(target, "debug", "examples", name))
+	}
+	return Built(t, filepath.Join("examples", name))
+}
+
 // Released returns the path of a program of the last release, in the directory TENURE_RELEASED.
 func Released(t testing.TB, name string) string {
 	t.Helper()

@@ -4,12 +4,19 @@
 
 #![allow(clippy::unwrap_used)]
 
-#[path = "../examples/one_member.rs"]
+#[path = "../../examples/one_member.rs"]
 mod one_member;
-#[path = "../examples/tenants.rs"]
+#[path = "../../examples/tenants.rs"]
 mod tenants;
-#[path = "../examples/three_members.rs"]
+#[path = "../../examples/three_members.rs"]
 mod three_members;
+
+mod controllers;
+#[cfg(target_os = "linux")]
+mod guest;
+#[cfg(feature = "hosting")]
+mod hosting;
+mod members;
 
 use std::time::Duration;
 

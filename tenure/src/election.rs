@@ -1,0 +1,234 @@
+//! Elections, on the queue that etcd's clients and the server's own services use.
+//!
+//! Each attempt has a lease of its own, so revoking the lease removes all that the attempt left.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_cell::client::{Client as CellClient, KeyValue, OpResult, TxnResult, WatchOptions};
+use tenure_cell::queue::{LockQueue, Place, QueueError};
+use tenure_cell::{Cell, Tenant};
+use tenure_storage::{KeyRange, LeaseId, TenantId, TxnOp, TxnRequest};
+use tokio::sync::{SetOnce, oneshot};
+use tokio::time::{Instant, sleep};
+
+use crate::client::Client;
+use crate::error::{Error, ErrorKind, Result};
+use crate::followed::Followed;
+use crate::leases::renew_and_wait;
+use crate::running::RETRY_PAUSE;
+
+impl Client {
+    /// Waits until this program leads the election `name`, however long the member is cut off.
+    /// Candidates lead in the order of their arrival, and others see the leader's `value`. If the
+    /// leader dies or its member stops, the next one leads after `ttl`.
+    ///
+    /// `etcdctl elect NAME` and etcd's package `concurrency` take part in the same election.
+    /// Dropping the future withdraws the candidate.
+    ///
+    /// ```
+    /// # async fn run(client: tenure::Client) -> tenure::Result<()> {
+    /// # async fn schedule() {}
+    /// let leader = client.campaign("/scheduler", "m1", std::time::Duration::from_secs(10)).await?;
+    /// tokio::select! {
+    ///     why = leader.lost() => eprintln!("no longer the leader: {why}"),
+    ///     () = schedule() => leader.resign().await?,
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn campaign(&self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) -> Result<Leader> {
+        let [name, value] = [name.as_ref(), value.as_ref()].map(Bytes::copy_from_slice);
+        let (standing, (wanted, withdrawn)) = (Arc::<Standing>::default(), oneshot::channel());
+        self.member.life.enter(|parts| {
+            let (cell, tenant, standing) = (parts.cell.clone(), self.tenant.clone(), Arc::clone(&standing));
+            tenure_tasks::spawn("campaign", Candidate { cell, tenant, name, value, ttl, standing }.run(withdrawn));
+        })?;
+        let win = tokio::select! {
+            biased;
+            error = standing.loss(self) => return Err(error),
+            win = standing.won.wait() => win.clone(),
+        };
+        Ok(Leader { win, standing, _wanted: wanted, client: self.clone() })
+    }
+
+    /// Returns the key and the value of the candidate that leads the election `name`.
+    ///
+    /// ```
+    /// # async fn run(client: tenure::Client) -> tenure::Result<()> {
+    /// if let Some(leader) = client.leader("/scheduler").await? {
+    ///     println!("{:?} schedules", leader.value);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn leader(&self, name: impl AsRef<[u8]>) -> Result<Option<KeyValue>> {
+        let name = Bytes::copy_from_slice(name.as_ref());
+        self.on_tenant(move |tenant| {
+            let queue = LockQueue::new(&tenant, &name);
+            async move { Ok(queue.map_err(of_queue)?.holder().await.map_err(of_queue)?.0) }
+        })
+        .await
+    }
+}
+
+/// The lead of an election, from [`Client::campaign`]. The member keeps it alive, even while your
+/// own task hangs. Dropping it resigns in the background.
+#[must_use = "dropping it resigns"]
+pub struct Leader {
+    win: Win,
+    standing: Arc<Standing>,
+    _wanted: oneshot::Sender<()>,
+    client: Client,
+}
+
+impl Leader {
+    /// Waits until the lead is lost or may be, and returns why: its key was deleted, its lease was
+    /// not renewed in time, the member is cut off or has ended, or the tenant was restored.
+    pub async fn lost(&self) -> Error {
+        self.standing.loss(&self.client).await
+    }
+
+    /// Runs a transaction only if this candidate still leads, and fails otherwise. Fence each of
+    /// the leader's writes in this way, because a paused program learns of its loss too late.
+    ///
+    /// ```
+    /// # async fn run(leader: tenure::Leader) -> tenure::Result<()> {
+    /// use tenure::{Compare, PutRequest, TxnOp, TxnRequest};
+    ///
+    /// let assign = TxnOp::Put(PutRequest::new("/pods/a/node", "n1"));
+    /// leader.txn(TxnRequest::when([Compare::absent("/pods/a/node")]).then(assign)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn txn(&self, mut txn: TxnRequest) -> Result<TxnResult> {
+        let (leads, won_in) = (self.win.place.is_held(), self.win.tenant);
+        txn.compares.push(leads.clone());
+        txn.failure = vec![TxnOp::Txn(TxnRequest { success: txn.failure, ..TxnRequest::when([leads]) })];
+        let mut done = self.client.on_tenant(move |tenant| unless_restored(tenant, won_in, txn.clone())).await?;
+        if !done.succeeded {
+            let Some(OpResult::Txn { succeeded: true, results }) = done.results.pop() else { return Err(deposed()) };
+            done.results = results;
+        }
+        Ok(done)
+    }
+
+    /// Lets the next candidate lead. Call it before you stop the member.
+    pub async fn resign(self) -> Result<()> {
+        match self.client.revoke_lease(self.win.place.lease).await {
+            Err(error) if error.kind() == ErrorKind::LeaseNotFound => Ok(()),
+            revoked => revoked,
+        }
+    }
+}
+
+impl fmt::Debug for Leader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Leader").field(&self.win.place.key).finish()
+    }
+}
+
+#[derive(Clone)]
+struct Win {
+    place: Place,
+    /// A restore gives the tenant another id, and may bring the keys of former candidates back.
+    tenant: TenantId,
+}
+
+async fn unless_restored(tenant: Tenant, won_in: TenantId, txn: TxnRequest) -> Result<TxnResult> {
+    if tenant.id() != won_in {
+        return Err(Error::new(ErrorKind::Compacted, "the lead has ended, because the tenant was restored"));
+    }
+    CellClient::new(tenant).txn(txn).await.map_err(Error::of)
+}
+
+fn deposed() -> Error {
+    Error::new(ErrorKind::LeaseNotFound, "the lead has ended: its key was deleted, or its lease has expired")
+}
+
+/// What a candidate's task tells the host.
+#[derive(Default)]
+struct Standing {
+    won: SetOnce<Win>,
+    lost: SetOnce<Error>,
+}
+
+impl Standing {
+    async fn loss(&self, client: &Client) -> Error {
+        let (Ok(why) | Err(why)) = client.member.unless_ended(self.lost.wait()).await.cloned();
+        client.member.life.explain(why)
+    }
+}
+
+struct Candidate {
+    cell: Cell,
+    tenant: Followed,
+    name: Bytes,
+    value: Bytes,
+    ttl: Duration,
+    standing: Arc<Standing>,
+}
+
+impl Candidate {
+    async fn run(self, mut withdrawn: oneshot::Receiver<()>) {
+        while !self.standing.lost.initialized() {
+            let mut lease = None;
+            let error = tokio::select! {
+                _ = &mut withdrawn => Error::invalid("the candidate has withdrawn"),
+                ended = tenure_tasks::caught("campaign", self.attempt(&mut lease)) => ended.unwrap_or_else(Error::of),
+            };
+            let may_pass = error.may_pass() || matches!(error.kind(), ErrorKind::LeaseNotFound | ErrorKind::Compacted);
+            if self.standing.won.initialized() || !may_pass {
+                let _ = self.standing.lost.set(error);
+            }
+            if let (Some(lease), Ok(tenant)) = (lease, self.tenant.local(&self.cell)) {
+                // Otherwise the lease expires.
+                let _ = tenant.revoke_lease(lease).await;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Waits for the lead and keeps it. Returns what has ended either.
+    async fn attempt(&self, lease: &mut Option<LeaseId>) -> Error {
+        let tenant = match self.tenant.find(&self.cell).await {
+            Ok(tenant) => tenant,
+            Err(error) => return error,
+        };
+        let Err(error) = self.with_new_lease(&tenant, lease).await;
+        self.tenant.explain(&self.cell, &tenant, error).await
+    }
+
+    async fn with_new_lease(&self, tenant: &Tenant, lease: &mut Option<LeaseId>) -> Result<Infallible> {
+        let asked = Instant::now();
+        let granted = CellClient::new(tenant.clone()).grant_lease(self.ttl).await.map_err(Error::of)?;
+        *lease = Some(granted.id);
+        let mut expires = asked + Duration::from_secs(granted.ttl_seconds.unsigned_abs());
+        let keep_alive = async {
+            loop {
+                expires = renew_and_wait(self.cell.clone(), self.tenant.clone(), granted.id, Some(expires)).await?;
+            }
+        };
+        tokio::select! {
+            ended = keep_alive => ended,
+            ended = self.lead(tenant, granted.id) => ended,
+        }
+    }
+
+    async fn lead(&self, tenant: &Tenant, lease: LeaseId) -> Result<Infallible> {
+        let queue = LockQueue::new(tenant, &self.name).map_err(of_queue)?;
+        let place = queue.join(lease.0, self.value.clone()).await.map_err(of_queue)?;
+        if let Some(revision) = queue.wait(&place).await.map_err(of_queue)? {
+            let deletion =
+                WatchOptions { no_put: true, ..WatchOptions::new(KeyRange::key(&place.key)) }.after(revision);
+            let mut watcher = CellClient::new(tenant.clone()).watch(deletion).map_err(Error::of)?;
+            let _ = self.standing.won.set(Win { place, tenant: tenant.id() });
+            watcher.next().await.map_err(Error::of)?;
+        }
+        Err(deposed())
+    }
+}
+
+fn of_queue(QueueError(error): QueueError) -> Error {
+    Error::of(error)
+}

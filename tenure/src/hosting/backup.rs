@@ -1,0 +1,225 @@
+//! The continuous backup, snapshots, and restores from both.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tenure_admin_api::v1::{GetBackupRequest, GetBackupResponse};
+use tenure_cell::archive::BackupSettings;
+use tenure_provisioner::fleet::{AdminRefusal, CellClient};
+use tenure_provisioner::transfer::backup::{BackupReader, Until};
+use tenure_provisioner::transfer::restore::procedure::{FileSource, RestoreOptions, RestoreSource, restore};
+use tenure_provisioner::transfer::snapshot::save_present;
+use tenure_provisioner::transfer::{NewTenant, Progress, ProgressEvent, TransferError};
+use tokio::time::{Instant, sleep};
+
+use crate::error::{Cause, Error, ErrorKind, Result};
+use crate::store::Tenure;
+
+/// How long a restore waits until the backup has a recent moment, and how often it looks.
+const BACKUP_PATIENCE: Duration = Duration::from_secs(30);
+const BACKUP_LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Where a cell keeps its encrypted backup, which is at most ten seconds behind.
+///
+/// ```
+/// # async fn run(builder: tenure::Builder, key: Vec<u8>) -> tenure::Result<()> {
+/// let month = std::time::Duration::from_secs(30 * 86_400);
+/// let backup = tenure::hosting::Backup::new("s3://backups/west", key).retention(month);
+/// let store = builder.backup(backup).start().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+#[must_use = "give it to `Builder::backup`"]
+pub struct Backup {
+    pub(super) settings: BackupSettings,
+    pub(super) key: Vec<u8>,
+}
+
+impl Backup {
+    /// `url` is `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH` or
+    /// `file:///DIRECTORY`. The store's credentials come from its usual variables.
+    ///
+    /// `key` is what `openssl rand -hex 32` prints, and further lines may have former keys. Keep a
+    /// copy elsewhere, because nothing can be restored without it.
+    pub fn new(url: &str, key: impl AsRef<[u8]>) -> Self {
+        Backup { settings: BackupSettings { url: url.into(), ..BackupSettings::default() }, key: key.as_ref().into() }
+    }
+
+    /// Sets how far back a tenant can be restored. The default is seven days.
+    pub fn retention(mut self, retention: Duration) -> Self {
+        self.settings.retention = retention;
+        self
+    }
+}
+
+impl fmt::Debug for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backup").field("retention", &self.settings.retention).finish_non_exhaustive()
+    }
+}
+
+/// The state to which [`Tenure::restore`] takes a tenant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RestorePoint {
+    /// A moment in the backup, rounded down to a whole second.
+    Time(SystemTime),
+    /// A revision in the tenant's own history, or in the backup.
+    Revision(i64),
+    /// A file of [`Tenure::save_snapshot`], or of `etcdctl snapshot save`.
+    Snapshot(PathBuf),
+}
+
+/// The state of the backup, from [`Tenure::backup_status`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupStatus {
+    /// Every write that was acknowledged before is in the backup, unless there is a problem.
+    pub until: SystemTime,
+    /// Why some tenant cannot be restored as of `until`, or why the backup does not go on.
+    pub problem: Option<String>,
+}
+
+impl BackupStatus {
+    fn of(answer: GetBackupResponse) -> Option<Self> {
+        let problem = match answer.uncopied_tenants {
+            _ if !answer.problem.is_empty() => Some(answer.problem),
+            0 => (answer.until_seconds == 0).then(|| "nothing is written yet".to_string()),
+            count => Some(format!("tenants that wait for their copy: {count}")),
+        };
+        let until = UNIX_EPOCH + Duration::from_secs(answer.until_seconds.unsigned_abs());
+        answer.is_writing.then_some(BackupStatus { until, problem })
+    }
+}
+
+/// These need the feature `hosting`.
+impl Tenure {
+    /// Checks the backup in its store. Only the member that leads knows the state, and the others
+    /// return `None`. So call it at every member, about once a minute.
+    ///
+    /// ```
+    /// # async fn run(store: tenure::Tenure) -> tenure::Result<()> {
+    /// if let Some(backup) = store.backup_status().await? {
+    ///     let lag = backup.until.elapsed().unwrap_or_default();
+    ///     assert!(backup.problem.is_none() && lag.as_secs() < 60, "{backup:?}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn backup_status(&self) -> Result<Option<BackupStatus>> {
+        self.administer(|mut cell| async move {
+            let answer =
+                cell.client.get_backup(GetBackupRequest { tenant: String::new(), without_tenants: true }).await;
+            Ok(BackupStatus::of(answer.map_err(|status| failed(TransferError::Backup(status)))?.into_inner()))
+        })
+        .await
+    }
+
+    /// Replaces a tenant's data by an earlier state, in one step. Its credentials and limits stay.
+    /// Its revisions go on rising, and all its watchers and kube-apiservers read again.
+    ///
+    /// **Stop the tenant's kube-controller-manager and operators meanwhile.** They remember what was
+    /// deleted, and would delete restored objects again.
+    ///
+    /// A deleted tenant comes back from the backup too, and needs new credentials. If the call is
+    /// interrupted, the same call goes on from there, at any member.
+    ///
+    /// ```
+    /// # async fn run(store: tenure::Tenure) -> tenure::Result<()> {
+    /// let before = std::time::SystemTime::now() - std::time::Duration::from_secs(600);
+    /// store.restore("acme", tenure::hosting::RestorePoint::Time(before)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn restore(&self, tenant: &str, to: RestorePoint) -> Result<()> {
+        let name = tenant.to_string();
+        self.administer(|cell| async move {
+            let past = |until| RestoreSource::Past { tenant: name.clone(), until, store: None };
+            let (source, replace) = match to {
+                RestorePoint::Time(moment) => (past(Until::Seconds(await_backup(&cell, moment).await?)), false),
+                RestorePoint::Revision(..1) => return Err(Error::invalid("restore: want a revision from 1 on")),
+                RestorePoint::Revision(revision) => (past(Until::Revision(revision)), false),
+                RestorePoint::Snapshot(path) => (file(path), true),
+            };
+            write(cell, NewTenant { name, replace, ..NewTenant::default() }, source).await
+        })
+        .await
+    }
+
+    /// Writes a tenant to a file that `etcdutl snapshot restore` reads too. The file appears only
+    /// when it is whole.
+    ///
+    /// ```
+    /// # async fn run(store: tenure::Tenure) -> tenure::Result<()> {
+    /// store.save_snapshot("acme", "acme.db").await?;
+    /// store.load_snapshot("acme-staging", "acme.db").await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn save_snapshot(&self, tenant: &str, path: impl AsRef<Path>) -> Result<()> {
+        let (tenant, path) = (tenant.to_string(), path.as_ref().to_path_buf());
+        self.administer(
+            |cell| async move { save_present(&cell, &tenant, &path, &Logged).await.map(drop).map_err(failed) },
+        )
+        .await
+    }
+
+    /// Makes a tenant of such a file, or of an etcd's snapshot. If a tenant with data has the name,
+    /// it fails with [`ErrorKind::TenantExists`]: [`Tenure::restore`] replaces that one's data.
+    pub async fn load_snapshot(&self, tenant: &str, path: impl AsRef<Path>) -> Result<()> {
+        let (new, source) = (NewTenant { name: tenant.into(), ..NewTenant::default() }, file(path.as_ref().into()));
+        self.administer(|cell| write(cell, new, source)).await
+    }
+}
+
+/// Logs the warnings that `tenurectl` would print.
+struct Logged;
+
+impl Progress for Logged {
+    fn event(&self, tenant: &str, event: ProgressEvent) {
+        if let ProgressEvent::TransferNotice(notice) = event {
+            tracing::warn!(tenant, "{notice}");
+        }
+    }
+}
+
+fn file(path: PathBuf) -> RestoreSource {
+    RestoreSource::File(FileSource { path, ..FileSource::default() })
+}
+
+async fn write(cell: CellClient, new: NewTenant, source: RestoreSource) -> Result<()> {
+    restore(&cell, RestoreOptions { new, source, keeps_revisions: false }, &Logged).await.map(drop).map_err(failed)
+}
+
+/// Returns an error without the advice that only fits a command line.
+fn failed(error: TransferError) -> Error {
+    if error.status().map(AdminRefusal::of) == Some(AdminRefusal::NoBackup) {
+        return Error::invalid("this cell keeps no backup: see Builder::backup");
+    }
+    if let TransferError::NothingToReplace(name) = error.cause() {
+        return Error::new(ErrorKind::TenantNotFound, format!("no tenant {name:?}: Tenure::load_snapshot makes one"));
+    }
+    if let TransferError::OrFlag { cause, .. } = &error {
+        return Error::new(Cause::kind(&error), cause.to_string());
+    }
+    Error::of(error)
+}
+
+async fn backed_up_seconds(cell: CellClient) -> Result<i64> {
+    Ok(BackupReader::of_cell(cell).await.map_err(|error| failed(error.into()))?.until_seconds)
+}
+
+/// Returns the second of a moment, once the backup has it.
+async fn await_backup(cell: &CellClient, moment: SystemTime) -> Result<i64> {
+    if moment > SystemTime::now() {
+        return Err(Error::invalid("restore: that moment is in the future"));
+    }
+    let seconds = moment.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
+    let deadline = Instant::now() + BACKUP_PATIENCE;
+    while backed_up_seconds(cell.clone()).await? < seconds {
+        if Instant::now() > deadline {
+            let text = "the backup lacks that moment so far: check its store, or see Tenure::backup_status";
+            return Err(Error::new(ErrorKind::Unavailable, text));
+        }
+        sleep(BACKUP_LOOK_PERIOD).await;
+    }
+    Ok(seconds)
+}

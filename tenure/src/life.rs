@@ -1,0 +1,217 @@
+//! The life of a member: on a thread and a runtime of its own, from its start until its directory
+//! is free.
+//!
+//! What must hold: only [`Life::parts`] and the tasks of that runtime own anything of the member.
+//! So no handle or future that the host keeps can hold the directory open.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use parking_lot::{Condvar, Mutex, RwLock};
+use tempfile::TempDir;
+use tenure_cell::Cell;
+use tenure_cell::data_dir::DataDir;
+use tenure_cell::error::CellError;
+use tenure_etcd_shim::builder::embedded::{Embedded, InProcess};
+use tenure_etcd_shim::builder::runtime;
+use tenure_storage::Fault;
+use tokio::runtime::Handle;
+use tokio::sync::{SetOnce, oneshot};
+
+use crate::error::{End, Error, Result};
+
+/// Workers of a member without network clients. The host's own threads do most of a call.
+const WORKERS_WITHOUT_LISTENERS: usize = 2;
+
+/// Longest time for which a drop blocks. A member whose disk hangs goes on closing by itself.
+const DROP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often and after which pause a start is repeated whose directory or port is in use. A child
+/// process of the host holds both between its `fork` and its `exec`.
+const IN_USE_RETRIES: usize = 10;
+const IN_USE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The members of this process that are not closed yet.
+static OPEN: Mutex<Vec<Arc<Life>>> = Mutex::new(Vec::new());
+static ONE_HAS_CLOSED: Condvar = Condvar::new();
+
+/// What calls work with.
+pub(crate) struct Parts {
+    pub(crate) cell: Cell,
+    #[cfg_attr(not(feature = "hosting"), expect(dead_code))]
+    pub(crate) services: InProcess,
+    runtime: Handle,
+}
+
+#[derive(Default)]
+pub(crate) struct Life {
+    data_dir: PathBuf,
+    pub(crate) member_id: OnceLock<u64>,
+    pub(crate) addresses: OnceLock<Vec<SocketAddr>>,
+    /// `None` until the member serves, and after its end.
+    parts: RwLock<Option<Parts>>,
+    /// Why the member has ended. Setting it makes the member close.
+    pub(crate) end: SetOnce<Error>,
+    /// The host has dropped all handles, and waits.
+    abandoned: SetOnce<()>,
+    pub(crate) closed: SetOnce<()>,
+}
+
+impl Life {
+    /// Starts the member's thread, which tells `serves` when the member serves. It removes
+    /// `temporary` at its end.
+    pub(crate) async fn begin(
+        settings: Embedded,
+        temporary: Option<TempDir>,
+        serves: oneshot::Sender<()>,
+    ) -> Result<Arc<Life>> {
+        let life = Arc::new(Life { data_dir: settings.data_dir.clone(), ..Life::default() });
+        for earlier in life.others_in_directory() {
+            if earlier.end.initialized() {
+                earlier.closed.wait().await;
+            }
+        }
+        OPEN.lock().push(Arc::clone(&life));
+        let own = Arc::clone(&life);
+        let thread = tenure_tasks::spawn_thread("tenure", move || {
+            if let Err(panicked) = tenure_tasks::catch("tenure", || own.run(&settings, serves)) {
+                own.end_with(Error::ended(End::Fault, panicked));
+            }
+            drop((settings, temporary));
+            own.release_directory();
+        });
+        thread.inspect_err(|_| life.release_directory()).map_err(no_threads)?;
+        Ok(life)
+    }
+
+    fn others_in_directory(&self) -> Vec<Arc<Life>> {
+        let is_other = |other: &&Arc<Life>| other.data_dir == self.data_dir && !std::ptr::eq(&***other, self);
+        OPEN.lock().iter().filter(is_other).cloned().collect()
+    }
+
+    fn release_directory(&self) {
+        OPEN.lock().retain(|other| !std::ptr::eq(&**other, self));
+        ONE_HAS_CLOSED.notify_all();
+        let _ = self.closed.set(());
+    }
+
+    fn run(&self, settings: &Embedded, serves: oneshot::Sender<()>) {
+        let runtime = match runtime(if settings.has_listeners() { usize::MAX } else { WORKERS_WITHOUT_LISTENERS }) {
+            Ok(runtime) => runtime,
+            Err(error) => return self.end_with(no_threads(error)),
+        };
+        runtime.block_on(async {
+            let started = tokio::select! {
+                biased;
+                _ = self.end.wait() => return,
+                started = start(settings) => started,
+            };
+            match started {
+                Ok((member, services)) => self.serve(member, services, serves).await,
+                Err(error) => self.end_with(self.explain_start(error)),
+            }
+        });
+    }
+
+    fn explain_start(&self, error: Error) -> Error {
+        match error.end() {
+            Some(End::Fault) if DataDir::is_marked(&self.data_dir) => Error::ended(End::Damaged, error),
+            Some(End::InUse) if !self.others_in_directory().is_empty() => {
+                let dir = self.data_dir.display();
+                Error::ended(End::InUse, format!("another member in this program has {dir} open: stop it first"))
+            }
+            Some(_) | None => error,
+        }
+    }
+
+    async fn serve(&self, member: tenure_etcd_shim::Tenure, services: InProcess, serves: oneshot::Sender<()>) {
+        let cell = member.cell().clone();
+        self.member_id.get_or_init(|| cell.member_id());
+        self.addresses.get_or_init(|| member.addresses().to_vec());
+        *self.parts.write() = Some(Parts { cell: cell.clone(), services, runtime: Handle::current() });
+        let _ = serves.send(());
+        tokio::select! {
+            _ = self.end.wait() => {}
+            error = self.failure(&cell) => self.end_with(error),
+        }
+        *self.parts.write() = None;
+        let is_sound = matches!(self.end.wait().await.end(), Some(End::Stopped | End::Removed));
+        if is_sound && !self.abandoned.initialized() {
+            member.stop_hurried_by(self.abandoned.wait().map(drop)).await;
+        } else {
+            // The runtime's end would wait for a compaction.
+            cell.store().stop_compacting();
+        }
+    }
+
+    /// Waits until the member ends by itself.
+    async fn failure(&self, cell: &Cell) -> Error {
+        tokio::select! {
+            biased;
+            cause = cell.failed() => {
+                let is_damaged = Fault::tells_of_damage(&cause) || DataDir::is_marked(&self.data_dir);
+                Error::ended(if is_damaged { End::Damaged } else { End::Fault }, &*cause)
+            }
+            () = cell.removed() => Error::removed(),
+        }
+    }
+
+    /// Ends the member, unless it has ended before.
+    pub(crate) fn end_with(&self, why: Error) {
+        let _ = self.end.set(why);
+    }
+
+    /// Ends the member at once, and blocks until it is closed. The host may be about to exit or to
+    /// remove the directory, and the engine must not be writing then.
+    pub(crate) fn abandon(&self) {
+        let _ = self.abandoned.set(());
+        self.end_with(Error::of(CellError::Stopped));
+        let is_open = |open: &mut Vec<Arc<Life>>| open.iter().any(|other| std::ptr::eq(&**other, self));
+        ONE_HAS_CLOSED.wait_while_for(&mut OPEN.lock(), is_open, DROP_TIMEOUT);
+    }
+
+    /// Runs `work` on this thread, with the timers and the tasks of the member's runtime.
+    pub(crate) fn enter<T>(&self, work: impl FnOnce(&Parts) -> T) -> Result<T> {
+        let parts = self.parts.read();
+        match (self.end.get(), &*parts) {
+            (None, Some(parts)) => {
+                let _entered = parts.runtime.enter();
+                tenure_tasks::catch("call", || work(parts)).map_err(Error::of)
+            }
+            (end, _) => Err(end.cloned().unwrap_or_else(|| Error::of(CellError::Stopped))),
+        }
+    }
+
+    /// Returns the member's end in place of an error that only follows from it.
+    pub(crate) fn explain(&self, error: Error) -> Error {
+        if let Ok(Some(failure)) = self.enter(|parts| self.failure(&parts.cell).now_or_never()) {
+            self.end_with(failure);
+        }
+        self.end.get().cloned().unwrap_or(error)
+    }
+}
+
+async fn start(settings: &Embedded) -> Result<(tenure_etcd_shim::Tenure, InProcess)> {
+    let mut retries = 0..IN_USE_RETRIES;
+    let (member, services) = loop {
+        match settings.start().await.map_err(Error::of) {
+            Err(error) if error.end() == Some(End::InUse) && retries.next().is_some() => {
+                tokio::time::sleep(IN_USE_PAUSE).await;
+            }
+            started => break started?,
+        }
+    };
+    // Otherwise a new store would decide by the rules of the first release for a second, which is
+    // the whole life of a test's store.
+    if member.cell().membership().members.len() == 1 {
+        member.cell().expect_timeline().await;
+    }
+    Ok((member, services))
+}
+
+fn no_threads(error: std::io::Error) -> Error {
+    Error::ended(End::Fault, format!("start threads: {error}"))
+}

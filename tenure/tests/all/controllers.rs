@@ -1,0 +1,118 @@
+//! Lists, mirrors and elections.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tenure::options::RangeRequest;
+use tenure::results::OpResult;
+use tenure::{Client, Compare, ErrorKind, EventKind, KeyRange, Leader, PutRequest, Tenure, TxnOp, TxnRequest, Update};
+
+use crate::{kind, start_two};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+async fn client() -> Client {
+    Tenure::temporary().await.unwrap().client("default").await.unwrap()
+}
+
+#[tokio::test]
+async fn a_later_page_has_the_revision_that_it_has_read() {
+    let client = client().await;
+    let first = client.put("a", "").await.unwrap().revision;
+    client.put("b", "").await.unwrap();
+    let page = RangeRequest { revision: Some(first), ..KeyRange::prefix("").into() };
+    let read = client.range(page.clone()).await.unwrap();
+    assert_eq!((read.revision, read.count), (first, 1));
+    let txn = client.txn(TxnRequest::default().then(TxnOp::Range(page))).await.unwrap();
+    assert_eq!(txn.results, [OpResult::Range(read)]);
+}
+
+#[tokio::test]
+async fn a_get_at_a_member_that_is_alone_waits_for_no_thread() {
+    let client = client().await;
+    client.put("k", "v").await.unwrap();
+    for _ in 0..20 {
+        assert!(client.get("k").now_or_never().unwrap().unwrap().is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_mirror_lists_again_after_a_compaction_and_ends_with_its_tenant() {
+    let store = Tenure::temporary().await.unwrap();
+    let client = store.create_new_tenant("acme").await.unwrap();
+    assert_eq!(kind(store.create_new_tenant("acme").await), ErrorKind::TenantExists);
+    client.put("old", "").await.unwrap();
+    let (mut mirror, mut copy) = (client.mirror(KeyRange::prefix("")), BTreeMap::new());
+    mirror.next().await.unwrap().unwrap().apply_to(&mut copy);
+    // More than the queue of a watcher holds.
+    for _ in 0..24 {
+        client.put("large", vec![0; 1 << 20]).await.unwrap();
+    }
+    client.delete("old").await.unwrap();
+    client.compact(client.put("new", "").await.unwrap().revision).await.unwrap();
+    let mut resets = 0;
+    while !copy.contains_key(&b"new"[..]) {
+        let update = mirror.next().await.unwrap().unwrap();
+        resets += usize::from(matches!(update, Update::Reset(_)));
+        update.apply_to(&mut copy);
+    }
+    client.delete("large").await.unwrap();
+    mirror.next().await.unwrap().unwrap().apply_to(&mut copy);
+    assert_eq!((resets, Vec::from_iter(copy.into_keys())), (1, vec!["new".into()]));
+
+    store.delete_tenant("acme").await.unwrap();
+    store.create_tenant("acme").await.unwrap();
+    assert_eq!(kind(mirror.next().await.unwrap()), ErrorKind::TenantNotFound);
+    assert!(mirror.next().await.is_none());
+}
+
+#[tokio::test]
+async fn all_learn_that_their_member_is_cut_off() {
+    let dir = tempfile::tempdir().unwrap();
+    let (client, other) = start_two(&dir).await;
+    let members = other.members().await.unwrap();
+    let members: Vec<_> = members.iter().map(|member| (&member.name, &member.peer_urls[0])).collect();
+    let leader = client.campaign("e", "", HOUR).await.unwrap();
+    let (mut watcher, mut mirror) = (client.watch(KeyRange::key("k")).unwrap(), client.mirror(KeyRange::key("k")));
+    assert!(matches!(mirror.next().await, Some(Ok(Update::Reset(_)))));
+    other.stop().await;
+    assert_eq!(kind(watcher.next().await.unwrap()), ErrorKind::Unavailable);
+    assert_eq!(leader.lost().await.kind(), ErrorKind::Unavailable);
+    assert_eq!(mirror.next().await.unwrap().unwrap(), Update::Stale);
+
+    let _other = Tenure::builder(dir.path().join("m2")).cluster("m2", &members).unwrap().start().await.unwrap();
+    assert!(matches!(mirror.next().await, Some(Ok(Update::Reset(_)))));
+}
+
+#[tokio::test]
+async fn candidates_lead_in_turn_and_a_former_leader_is_fenced() {
+    let client = client().await;
+    let writes = async |leader: &Leader| {
+        let put = || TxnOp::Put(PutRequest::new("k", ""));
+        let before = client.get("k").await.unwrap();
+        let written = leader.txn(TxnRequest::when([Compare::absent("k")]).then(put()).otherwise(put())).await;
+        assert_eq!(client.get("k").await.unwrap() != before, written.is_ok());
+        written.is_ok_and(|txn| txn.succeeded == before.is_none() && matches!(txn.results[..], [OpResult::Put(_)]))
+    };
+    let first = client.campaign("e", "first", HOUR).await.unwrap();
+    let mut queue = client.watch(KeyRange::prefix("e/")).unwrap();
+    let mut enter = async |value: &'static str| {
+        let mut campaign = client.campaign("e", value, HOUR).boxed();
+        assert!((&mut campaign).now_or_never().is_none());
+        assert_eq!(queue.next().await.unwrap().unwrap()[0].kind, EventKind::Put);
+        campaign
+    };
+    let [withdrawn, second, third] = [enter("withdrawn").await, enter("second").await, enter("third").await];
+    drop(withdrawn);
+    let leading = client.leader("e").await.unwrap().unwrap();
+    assert!(leading.value == "first" && writes(&first).await);
+
+    client.delete(leading.key).await.unwrap();
+    assert_eq!(first.lost().await.kind(), ErrorKind::LeaseNotFound);
+    let second = second.await.unwrap();
+    assert_eq!((writes(&first).await, writes(&second).await), (false, true));
+    drop(second);
+    third.await.unwrap().resign().await.unwrap();
+    assert_eq!(client.leader("e").await.unwrap(), None);
+}

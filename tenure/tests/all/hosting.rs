@@ -1,0 +1,168 @@
+//! Certificates, limits, backups and snapshots.
+
+use std::collections::BTreeMap;
+use std::io::{Read as _, Write as _};
+use std::time::{Duration, SystemTime};
+
+use rustls::pki_types::ServerName;
+use tempfile::TempDir;
+use tenure::hosting::{Authority, Backup, Credentials, Limit, RestorePoint};
+use tenure::{Client, ErrorKind, KeyRange, Tenure, TxnRequest};
+use tenure_x509::dial::{grpc_config, read_own, read_roots};
+
+use crate::kind;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Returns whether a network client gets in with these credentials.
+fn gets_in(credentials: &Credentials) -> bool {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = credentials.write_for_apiserver(&dir).unwrap();
+    let [url, ca, certificate, key] = [0, 1, 2, 3].map(|at| flags[at].split_once('=').unwrap().1);
+    let (Ok(roots), Ok(own)) = (read_roots(ca.as_ref()), read_own(certificate.as_ref(), key.as_ref())) else {
+        panic!("unusable files: {flags:?}")
+    };
+    let mut config = grpc_config(roots, Some(own));
+    config.alpn_protocols.clear();
+    let tls = rustls::ClientConnection::new(config.into(), ServerName::try_from("127.0.0.1").unwrap()).unwrap();
+    let socket = std::net::TcpStream::connect(url.strip_prefix("https://").unwrap()).unwrap();
+    let (mut stream, mut answer) = (rustls::StreamOwned::new(tls, socket), [0; 12]);
+    let _ =
+        stream.write_all(b"GET /version HTTP/1.1\r\nHost: m1\r\n\r\n").and_then(|()| stream.read_exact(&mut answer));
+    &answer == b"HTTP/1.1 200"
+}
+
+async fn value(client: &Client) -> tenure::Bytes {
+    client.get("k").await.unwrap().unwrap().value
+}
+
+async fn with_backup(dir: &TempDir) -> Tenure {
+    let backup = Backup::new(&format!("file://{}/backup", dir.path().display()), "5a".repeat(32));
+    Tenure::builder(dir.path().join("data")).backup(backup).start().await.unwrap()
+}
+
+/// Returns a moment in the backup at which all earlier writes were done.
+async fn backed_up(store: &Tenure) -> SystemTime {
+    let (now, mut look) = (SystemTime::now(), tokio::time::interval(Duration::from_millis(200)));
+    loop {
+        look.tick().await;
+        if let Some(backup) = store.backup_status().await.unwrap().filter(|it| it.problem.is_none() && it.until > now) {
+            return backup.until;
+        }
+    }
+}
+
+#[tokio::test]
+async fn credentials_open_a_tenant_until_it_is_suspended_or_they_are_revoked() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Tenure::builder(dir.path().join("data")).authority(&Authority::generate().unwrap());
+    let store = builder.serve("https://127.0.0.1:0").start().await.unwrap();
+    assert_eq!(kind(store.credentials("acme", HOUR).await), ErrorKind::TenantNotFound);
+    let acme = store.create_new_tenant("acme").await.unwrap();
+    let (first, second) = tokio::try_join!(store.credentials("acme", HOUR), store.credentials("acme", HOUR)).unwrap();
+    assert!(gets_in(&first));
+
+    store.suspend("acme").await.unwrap();
+    assert_eq!((gets_in(&first), kind(acme.put("k", "").await)), (false, ErrorKind::Denied));
+    store.resume("acme").await.unwrap();
+    store.revoke("acme", first.serial()).await.unwrap();
+    assert_eq!([&first, &second].map(gets_in), [false, true]);
+    store.revoke_all("acme").await.unwrap();
+    assert_eq!([&second, &store.credentials("acme", HOUR).await.unwrap()].map(gets_in), [false, true]);
+
+    first.write_for_apiserver(&dir).unwrap();
+    assert_eq!(kind(store.credentials("default", HOUR).await.unwrap().write_for_apiserver(&dir)), ErrorKind::Invalid);
+    assert!(store.metrics().unwrap().contains("tenant=\"acme\""));
+    assert!(rustls::crypto::CryptoProvider::get_default().is_none());
+}
+
+#[tokio::test]
+async fn a_limit_is_set_and_reset() {
+    let store = Tenure::temporary().await.unwrap();
+    let acme = store.create_tenant("acme").await.unwrap();
+    store.set_limit("acme", Limit::Leases, Some(1)).await.unwrap();
+    acme.grant_lease(HOUR).await.unwrap();
+    assert_eq!(kind(acme.grant_lease(HOUR).await), ErrorKind::Exhausted);
+    store.set_limit("acme", Limit::Leases, None).await.unwrap();
+    acme.grant_lease(HOUR).await.unwrap();
+}
+
+#[tokio::test]
+async fn settings_that_cannot_do_what_they_say_are_refused() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::generate().unwrap());
+    authority.write(&dir).unwrap();
+    assert_eq!(kind(Authority::generate().unwrap().write(&dir)), ErrorKind::Invalid);
+    let [data, certificate, key] = ["data", "ca.crt", "ca.key"].map(|name| dir.path().join(name));
+    let plain = || Tenure::builder(&data).cluster("m1", &[("m1", "http://127.0.0.1:0")]).unwrap();
+    for builder in [
+        plain().peer_tls(&certificate, key, &certificate),
+        plain().authority(&authority),
+        Tenure::builder(&data).serve("https://127.0.0.1:0"),
+        Tenure::builder(&data).authority(&authority).serve("http://127.0.0.1:0"),
+        Tenure::builder(&data).authority(&authority).serve("https://0.0.0.0:0"),
+        Tenure::builder(&data).backup(Backup::new("", "5a".repeat(32))),
+    ] {
+        assert!(!format!("{builder:?}").contains("PRIVATE"));
+        assert_eq!(kind(builder.start().await), ErrorKind::Invalid);
+    }
+    assert!(!data.exists());
+}
+
+#[tokio::test]
+async fn a_client_follows_its_tenant_through_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = with_backup(&dir).await;
+    let acme = store.create_tenant("acme").await.unwrap();
+    acme.put("k", "good").await.unwrap();
+    let leader = acme.campaign("e", "", HOUR).await.unwrap();
+    let moment = RestorePoint::Time(backed_up(&store).await);
+    acme.put("k", "bad").await.unwrap();
+    let (mut watcher, mut mirror) = (acme.watch(KeyRange::key("k")).unwrap(), acme.mirror(KeyRange::key("k")));
+    let mut copy = BTreeMap::new();
+    mirror.next().await.unwrap().unwrap().apply_to(&mut copy);
+
+    let reads_meanwhile = async { while value(&acme).await == "bad" {} };
+    tokio::join!(async { store.restore("acme", moment.clone()).await.unwrap() }, reads_meanwhile);
+    assert_eq!(kind(watcher.next().await.unwrap()), ErrorKind::Compacted);
+    assert_eq!(kind(leader.txn(TxnRequest::default()).await), ErrorKind::Compacted, "although its key is back");
+    assert_eq!(leader.lost().await.kind(), ErrorKind::Compacted);
+    mirror.next().await.unwrap().unwrap().apply_to(&mut copy);
+    assert_eq!(copy[&b"k"[..]].value, "good");
+
+    store.delete_tenant("acme").await.unwrap();
+    assert_eq!(kind(acme.get("k").await), ErrorKind::TenantNotFound);
+    store.restore("acme", moment).await.unwrap();
+    assert_eq!(value(&acme).await, "good");
+    assert!(rustls::crypto::CryptoProvider::get_default().is_none());
+}
+
+#[tokio::test]
+async fn resumed_writes_drop_nothing_that_the_backup_lacks() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = with_backup(&dir).await;
+    let acme = store.create_tenant("acme").await.unwrap();
+    backed_up(&store).await;
+    let wanted = acme.put("k", "wanted").await.unwrap().revision;
+    acme.put("k", "later").await.unwrap();
+    acme.compact(acme.put("k", "last").await.unwrap().revision).await.unwrap();
+    acme.resume_writes().await.unwrap();
+    backed_up(&store).await;
+    store.restore("acme", RestorePoint::Revision(wanted)).await.unwrap();
+    assert_eq!(value(&acme).await, "wanted");
+}
+
+#[tokio::test]
+async fn a_snapshot_makes_a_tenant_and_replaces_one_only_in_a_restore() {
+    let (dir, store) = (tempfile::tempdir().unwrap(), Tenure::temporary().await.unwrap());
+    let (file, acme) = (dir.path().join("acme.db"), store.create_tenant("acme").await.unwrap());
+    acme.put("k", "saved").await.unwrap();
+    store.save_snapshot("acme", &file).await.unwrap();
+    acme.put("k", "later").await.unwrap();
+    store.load_snapshot("copy", &file).await.unwrap();
+    assert_eq!(value(&store.client("copy").await.unwrap()).await, "saved");
+    assert_eq!(kind(store.load_snapshot("acme", &file).await), ErrorKind::TenantExists);
+    assert_eq!(kind(store.restore("acme", RestorePoint::Time(SystemTime::now())).await), ErrorKind::Invalid);
+    assert_eq!(kind(store.restore("acem", RestorePoint::Snapshot(file.clone())).await), ErrorKind::TenantNotFound);
+    store.restore("acme", RestorePoint::Snapshot(file)).await.unwrap();
+    assert_eq!(value(&acme).await, "saved");
+}

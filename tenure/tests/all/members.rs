@@ -1,0 +1,122 @@
+//! Cells that grow and shrink.
+
+use tempfile::TempDir;
+use tenure::{Builder, End, ErrorKind, KeyRange, MemberId, Tenure, WatchOptions};
+
+use crate::kind;
+
+struct Machines(TempDir);
+
+impl Machines {
+    fn new() -> Self {
+        Machines(tempfile::tempdir().unwrap())
+    }
+
+    fn url(&self, name: &str) -> String {
+        format!("unix://{}/{name}.sock", self.0.path().display())
+    }
+
+    fn alone(&self, name: &str) -> Builder {
+        Tenure::builder(self.0.path().join(name))
+    }
+
+    fn listing(&self, name: &str, all: &[&str]) -> Builder {
+        self.alone(name).cluster(name, &Vec::from_iter(all.iter().map(|name| (name, self.url(name))))).unwrap()
+    }
+
+    fn joining(&self, name: &str, seed: &str) -> Builder {
+        self.alone(name).join(name, &self.url(name), &[self.url("nobody"), self.url(seed)]).unwrap()
+    }
+}
+
+/// Returns the names of the members, all of which must vote.
+async fn voters(store: &Tenure) -> Vec<String> {
+    store.tenants().await.unwrap();
+    let members = store.members().await.unwrap();
+    assert!(members.iter().all(|member| !member.is_learner), "{members:?}");
+    let mut names = Vec::from_iter(members.into_iter().map(|member| member.name));
+    names.sort();
+    names
+}
+
+#[tokio::test]
+async fn a_store_that_began_alone_grows_to_three_and_shrinks() {
+    let machines = Machines::new();
+    machines.alone("m1").start().await.unwrap().create_tenant("acme").await.unwrap().put("k", "v").await.unwrap();
+    assert_eq!(kind(machines.listing("m1", &["m1", "m2", "m3"]).start().await), ErrorKind::Invalid);
+    assert_eq!(kind(machines.joining("m1", "m2").start().await), ErrorKind::Invalid);
+
+    let m1 = machines.listing("m1", &["m1"]).start().await.unwrap();
+    let (m2, m3) =
+        tokio::try_join!(machines.joining("m2", "m1").start(), machines.joining("m3", "m2").start()).unwrap();
+    assert_eq!(voters(&m3).await, ["m1", "m2", "m3"]);
+
+    m1.leave().await.unwrap();
+    assert_eq!(m1.ended().await.end(), Some(End::Removed));
+    let mut status = m3.status().unwrap();
+    while status.leader.is_none_or(|leader| leader == m1.id()) {
+        status = m3.status_change(&status).await.unwrap();
+    }
+    assert_eq!(machines.listing("m1", &["m1"]).start().await.unwrap_err().end(), Some(End::Removed));
+    for _ in 0..2 {
+        m3.remove_member(m2.id()).await.unwrap();
+    }
+    assert_eq!(m2.ended().await.end(), Some(End::Removed));
+    assert_eq!(kind(m3.remove_member(MemberId(7)).await), ErrorKind::Invalid);
+    assert_eq!(kind(m3.leave().await), ErrorKind::Invalid);
+    m3.stop().await;
+
+    for outdated in [machines.joining("m3", "m2"), machines.listing("m3", &["m1", "m2", "m3"])] {
+        let m3 = outdated.start().await.unwrap();
+        assert_eq!(m3.client("acme").await.unwrap().get("k").await.unwrap().unwrap().value, "v");
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_join_goes_on_under_the_same_id() {
+    // The start fails after the cell has added the member: before it has an identity, and after.
+    for (obstacle, has_identity) in [("m2/LOCK", false), ("m2/log", true)] {
+        let machines = Machines::new();
+        let m1 = machines.listing("m1", &["m1"]).start().await.unwrap();
+        let obstacle = machines.0.path().join(obstacle);
+        match has_identity {
+            false => std::fs::create_dir_all(&obstacle).unwrap(),
+            true => {
+                std::fs::create_dir(obstacle.parent().unwrap()).unwrap();
+                std::os::unix::net::UnixListener::bind(&obstacle).unwrap();
+            }
+        }
+        assert_eq!(kind(machines.joining("m2", "m1").start().await), ErrorKind::Failed);
+        assert_eq!(obstacle.with_file_name("IDENTITY").exists(), has_identity);
+        let learner = m1.members().await.unwrap().into_iter().find(|member| member.is_learner).unwrap();
+        assert!(learner.problem.is_some());
+
+        std::fs::remove_dir(&obstacle).or_else(|_| std::fs::remove_file(&obstacle)).unwrap();
+        let m2 = machines.joining("m2", "m1").start().await.unwrap();
+        assert_eq!(m2.id(), learner.id);
+        assert_eq!(voters(&m1).await, ["m1", "m2"]);
+    }
+}
+
+#[tokio::test]
+async fn a_survivor_forces_a_new_cell_that_others_join() {
+    let machines = Machines::new();
+    assert_eq!(kind(machines.alone("m1").force_new_cell().start().await), ErrorKind::Invalid);
+    let m1 = machines.listing("m1", &["m1"]).start().await.unwrap();
+    let m2 = machines.joining("m2", "m1").start().await.unwrap();
+    let revision = m1.create_tenant("acme").await.unwrap().put("k", "v").await.unwrap().revision;
+    m2.stop().await;
+    std::fs::remove_dir_all(machines.0.path().join("m2")).unwrap();
+    assert_eq!(kind(machines.joining("m2", "m1").start().await), ErrorKind::Invalid, "it must not vote again");
+    let mut status = m1.status().unwrap();
+    while status.problem.is_none() {
+        status = m1.status_change(&status).await.unwrap();
+    }
+    m1.stop().await;
+
+    let _m1 = machines.listing("m1", &["m1"]).force_new_cell().start().await.unwrap();
+    let acme = machines.joining("m2", "m1").start().await.unwrap().client("acme").await.unwrap();
+    assert_eq!(acme.get("k").await.unwrap().unwrap().value, "v");
+    let mut watcher = acme.watch(WatchOptions::new(KeyRange::key("k")).after(revision)).unwrap();
+    assert_eq!(kind(watcher.next().await.unwrap()), ErrorKind::Compacted);
+}
