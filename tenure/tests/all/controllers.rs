@@ -97,6 +97,7 @@ async fn candidates_lead_in_turn_and_a_former_leader_is_fenced() {
     };
     let first = client.campaign("e", "first", HOUR).await.unwrap();
     let mut queue = client.watch(KeyRange::prefix("e/")).unwrap();
+    #[expect(clippy::async_yields_async, reason = "the campaign is begun here and awaited later")]
     let mut enter = async |value: &'static str| {
         let mut campaign = client.campaign("e", value, HOUR).boxed();
         assert!((&mut campaign).now_or_never().is_none());
