@@ -51,7 +51,8 @@ impl Followed {
             return false;
         }
         let (mut changes, reader) = (cell.tenants_changed(), tenant.reader());
-        let is_published = |_: &u64| reader.is_deleted() || reader.is_elsewhere();
+        // The reader counts as deleted before its successor has the name.
+        let is_published = |_: &u64| cell.store().reader(tenant.id()).is_none() || reader.is_elsewhere();
         let _ = timeout(PUBLISH_TIMEOUT, changes.wait_for(is_published)).await;
         self.find(cell).await.is_ok_and(|now| now.id() != tenant.id())
     }
