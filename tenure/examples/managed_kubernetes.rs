@@ -141,7 +141,9 @@ impl ApiServer {
     async fn start(store: &Tenure, member: &str, cluster: &KeyValue) -> Result<Self> {
         let tenant = str::from_utf8(&cluster.key[CLUSTERS.len()..])?;
         let credentials = store.credentials(tenant, Duration::from_hours(365 * 24)).await?;
-        let (dir, mut command) = (Path::new(member).join("clusters").join(tenant), Command::new("kube-apiserver"));
+        let (dir, mut command) = (Path::new(member).join("clusters").join(tenant), Command::new("setpriv"));
+        // Otherwise it would keep its port after a `kill -9` of this process.
+        command.args(["--pdeathsig=KILL", "kube-apiserver"]);
         command.args(credentials.write_for_apiserver(&dir)?).args(str::from_utf8(&cluster.value)?.split_whitespace());
         command.stdin(Stdio::null()).stderr(std::fs::File::create(dir.join("log"))?);
         println!("{tenant} starts, and logs to {}/log", dir.display());

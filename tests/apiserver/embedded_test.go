@@ -107,8 +107,9 @@ func startBinary(t *testing.T, dir, name string, seeds ...string) *oneBinary {
 	defer output.Close()
 	m.cmd = exec.Command(harness.Example(t, "managed_kubernetes"), append([]string{name, m.peerURL, m.clientURL}, seeds...)...)
 	m.cmd.Dir, m.cmd.Stdout, m.cmd.Stderr = dir, output, output
-	m.cmd.Env = slices.Concat(os.Environ(), harness.Tuning(), []string{"PATH=" + filepath.Dir(harness.Tool(t, "kube-apiserver"))})
-	m.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
+	path := "PATH=" + filepath.Dir(harness.Tool(t, "kube-apiserver")) + ":" + os.Getenv("PATH")
+	m.cmd.Env = slices.Concat(os.Environ(), harness.Tuning(), []string{path})
+	m.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	m.input, err = m.cmd.StdinPipe()
 	harness.Must(t, err)
 	harness.Must(t, m.cmd.Start())
@@ -120,10 +121,10 @@ func startBinary(t *testing.T, dir, name string, seeds ...string) *oneBinary {
 	return m
 }
 
-// loseMachine kills the process together with its kube-apiservers.
+// loseMachine kills the process, whose kube-apiservers must end with it.
 func (m *oneBinary) loseMachine() {
 	if m.cmd.ProcessState == nil {
-		_ = syscall.Kill(-m.cmd.Process.Pid, syscall.SIGKILL)
+		_ = m.cmd.Process.Kill()
 		_ = m.cmd.Wait()
 	}
 }
