@@ -367,7 +367,7 @@ impl From<KeyRange> for WatchOptions {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WatchError {
     /// The watch did not begin.
-    #[error("the watch was refused: {0:?}")]
+    #[error("the watch was refused: {}", reason_of(*.0))]
     Refused(CreateRefusal),
     /// History was compacted before the watcher had received it. Read the range again, and watch
     /// from there.
@@ -379,6 +379,10 @@ pub enum WatchError {
     /// The tenant was deleted, or this member cannot read its history.
     #[error(transparent)]
     Cell(#[from] CellError),
+}
+
+fn reason_of(refusal: CreateRefusal) -> String {
+    if refusal == CreateRefusal::TooMany { "the limit of watchers is reached".into() } else { format!("{refusal:?}") }
 }
 
 /// One change of one key.

@@ -493,6 +493,13 @@ fn open_member(
     let known = store.membership();
     let known: Vec<_> = known.members.iter().map(|member| (member.id, member.peer_urls.clone())).collect();
     bootstrap::check_not_another(config, identity, if known.is_empty() { &members } else { &known })?;
+    if config.force_new_cluster && options.is_embedded {
+        // After a crash, the log may have members that the state lacks.
+        let listed = members.iter().chain(&known).filter(|(id, _)| *id != member_id).flat_map(|(_, urls)| urls);
+        let urls = listed.chain(&options.seeds).filter(|url| !config.names.peer_urls.contains(url));
+        join::require_gone(config.peers(bootstrap::nobody()), cluster_id, urls.cloned().collect())
+            .map_err(OpenError::SetUp)?;
+    }
     load_leases(&store, &lessor)?;
     assert!(observer.store.set(store.clone()).is_ok(), "set once");
     let raft_config = raft::Config {

@@ -157,6 +157,9 @@ impl Builder {
     /// the others had are lost,** so use it only when the majority is gone for good, and for one
     /// start. The revisions of all tenants jump, so that every watcher reads again.
     ///
+    /// The start fails while another member answers. That cannot protect one that is only down or
+    /// cut off, so make this call depend on an operator's word.
+    ///
     /// Never start the others' directories again. New members [`join`](Builder::join). With a
     /// backup, the start waits until the store answers, because that may have later revocations.
     ///

@@ -29,6 +29,9 @@ impl Client {
     /// `etcdctl elect NAME` and etcd's package `concurrency` take part in the same election.
     /// Dropping the future withdraws the candidate.
     ///
+    /// Stop such clients before you restore the tenant. A [`Leader`] learns of a restore, but they
+    /// do not watch their own key, and would go on beside the next leader.
+    ///
     /// ```
     /// # async fn run(client: tenure::Client) -> tenure::Result<()> {
     /// # async fn schedule() {}

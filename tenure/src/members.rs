@@ -17,12 +17,18 @@ const REMOVAL_PATIENCE: Duration = Duration::from_secs(15);
 const NEWEST_WITHIN: Duration = Duration::from_secs(1);
 
 /// The id of a member. It prints in hexadecimal, as in `etcdctl member list`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
 impl fmt::Display for MemberId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}", self.0)
+    }
+}
+
+impl fmt::Debug for MemberId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "MemberId({:#x})", self.0)
     }
 }
 
@@ -163,15 +169,16 @@ async fn members(cell: Cell) -> Result<Vec<Member>> {
         // The cell uses an answer again for a moment, also after a change of the members.
         let health = cell.health().await;
         if health.iter().map(|of| &of.member).eq(&cell.membership().members) {
-            return Ok(health.iter().cloned().map(describe).collect());
+            return Ok(health.iter().map(|of| describe(&cell, of.clone())).collect());
         }
         sleep(RETRY_PAUSE).await;
     }
 }
 
-fn describe(MemberHealth { member, state }: MemberHealth) -> Member {
+fn describe(cell: &Cell, MemberHealth { member, state }: MemberHealth) -> Member {
     let tenure_storage::Member { id, name, peer_urls, client_urls, is_learner, .. } = member;
     let problem = match state {
+        MemberState::Up { .. } if id == cell.member_id() => Status::of(cell).problem,
         MemberState::Up { .. } => None,
         MemberState::Down { reason } => Some(reason),
     };
@@ -185,7 +192,10 @@ async fn remove(cell: Cell, id: MemberId) -> Result<()> {
             Err(error) if error.may_pass() && Instant::now() < deadline => sleep(RETRY_PAUSE).await,
             // The leader may have begun one of the attempts.
             Err(error) if error.may_pass() => {
-                let text = format!("remove member {id}: {error}: see Tenure::members for those that are down");
+                let text = format!(
+                    "remove member {id}: {error}: start those that Tenure::members shows as down, or see \
+                     Builder::force_new_cell if the majority is gone for good"
+                );
                 return Err(Error::new(ErrorKind::Indeterminate, text));
             }
             done => return done,

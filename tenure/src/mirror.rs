@@ -114,7 +114,7 @@ impl Source {
 }
 
 /// The [`Update`]s of a range, as a `futures::Stream`. It ends only after an error that does not
-/// pass, such as the deletion of the tenant or the end of the member.
+/// pass, such as the deletion of the tenant, its limit of watchers, or the end of the member.
 pub struct Mirror(BoxStream<'static, Result<Update>>);
 
 impl Mirror {

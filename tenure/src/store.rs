@@ -60,7 +60,7 @@ impl Tenure {
         self.on_tenant(name, delete).await
     }
 
-    /// Returns the names of all tenants, oldest first.
+    /// Returns the names of all tenants, oldest first. A restore makes a tenant the newest.
     pub async fn tenants(&self) -> Result<Vec<String>> {
         self.0.call(|cell| async move { catch_up(&cell).await.map(|()| cell.tenant_names()) }).await
     }

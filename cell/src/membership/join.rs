@@ -7,11 +7,13 @@
 //! What must hold: each step follows from the cell's list of members. So a member that crashed at
 //! any step goes on from there, and is never added twice.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use prost::Message as _;
 use tenure_raft_server::transport::peers::{PeerIdentity, PeersConfig, call_member};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
@@ -117,6 +119,31 @@ fn with_advice(text: String, found: &CellMembers) -> String {
         }
         _ => text,
     }
+}
+
+/// Fails if a member runs at one of `urls`. A host's call that forces a new cell may stay in its
+/// code, and would then remove healthy members at each start. It blocks, and needs a runtime.
+pub(crate) fn require_gone(peers: PeersConfig, cluster_id: u64, urls: BTreeSet<String>) -> Result<(), CellError> {
+    let (tell, told) = oneshot::channel();
+    tenure_tasks::spawn("others-gone", async move {
+        let mut running = Vec::new();
+        for url in urls {
+            if ask(&peers, &[&url]).await.is_ok_and(|found| found.cluster_id == cluster_id) {
+                running.push(url);
+            }
+        }
+        let _ = tell.send(running);
+    });
+    let running = told.blocking_recv().map_err(|_| CellError::Stopped)?;
+    if running.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "force_new_cell would remove the members that run at {}: start without it, or stop them first if the majority \
+         is gone for good",
+        running.join(", ")
+    );
+    Err(refusal(Code::FailedPrecondition, text))
 }
 
 impl Cell {

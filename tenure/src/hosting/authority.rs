@@ -13,7 +13,7 @@ use tenure_x509::sign::{Certified, PrivateKey};
 use crate::error::{Error, Result};
 
 const CERTIFICATE_FILE: &str = "ca.crt";
-const KEY_FILE: &str = "ca.key";
+pub(super) const KEY_FILE: &str = "ca.key";
 
 /// The CA that signs for the members of a cell and for the clients of its tenants. Whoever has its
 /// key can read every tenant. It is cheap to clone.

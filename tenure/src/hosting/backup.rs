@@ -116,7 +116,8 @@ impl Tenure {
     }
 
     /// Replaces a tenant's data by an earlier state, in one step. Its credentials and limits stay.
-    /// Its revisions go on rising, and all its watchers and kube-apiservers read again.
+    /// Its revisions go on rising, and all its watchers and kube-apiservers read again. If the
+    /// data exceeds its quota, it takes no puts until you raise that.
     ///
     /// **Stop the tenant's kube-controller-manager and operators meanwhile.** They remember what was
     /// deleted, and would delete restored objects again.
@@ -146,7 +147,7 @@ impl Tenure {
     }
 
     /// Writes a tenant to a file that `etcdutl snapshot restore` reads too. The file appears only
-    /// when it is whole.
+    /// when it is whole, and replaces any that is there.
     ///
     /// ```
     /// # async fn run(store: tenure::Tenure) -> tenure::Result<()> {
@@ -196,6 +197,10 @@ fn failed(error: TransferError) -> Error {
     }
     if let TransferError::NothingToReplace(name) = error.cause() {
         return Error::new(ErrorKind::TenantNotFound, format!("no tenant {name:?}: Tenure::load_snapshot makes one"));
+    }
+    if let TransferError::OtherUid(_) = error.cause() {
+        let text = "restore: another tenant had the name at that moment: tenurectl tenant restore --as brings it back";
+        return Error::new(ErrorKind::TenantExists, text);
     }
     if let TransferError::OrFlag { cause, .. } = &error {
         return Error::new(Cause::kind(&error), cause.to_string());

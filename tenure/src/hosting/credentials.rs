@@ -8,6 +8,7 @@ use tenure_admin_api::v1::RevokeCredentialsRequest;
 use tenure_provisioner::credentials::{self, CredentialsError};
 
 use super::admin::refused;
+use super::authority::KEY_FILE;
 use crate::error::{Error, Result};
 use crate::store::Tenure;
 
@@ -30,6 +31,9 @@ impl Credentials {
     pub fn write_for_apiserver(&self, dir: impl AsRef<Path>) -> Result<Vec<String>> {
         let dir = std::path::absolute(dir).map_err(Error::invalid)?;
         let text = dir.to_str().ok_or_else(|| Error::invalid(format!("{} is not UTF-8", dir.display())))?;
+        if dir.join(KEY_FILE).exists() {
+            return Err(Error::invalid(format!("{text} has the key of a CA: give the tenant a directory of its own")));
+        }
         // A kube-apiserver reads its files again, and would then serve another tenant's data.
         if dir.join(credentials::CLIENT_CERT).exists() {
             credentials::of_tenant_in(&dir, &self.0.tenant).map_err(Error::invalid)?;
@@ -109,7 +113,8 @@ impl Tenure {
         .await
     }
 
-    /// Refuses one certificate of a tenant from now on, and closes its connections.
+    /// Refuses one certificate of a tenant from now on, and closes its connections. The cell keeps
+    /// no list of certificates, so the call also succeeds for a serial that the tenant never had.
     ///
     /// ```
     /// # async fn run(store: tenure::Tenure, old: tenure::hosting::Credentials) -> tenure::Result<()> {

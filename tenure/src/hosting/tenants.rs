@@ -16,7 +16,7 @@ pub enum Limit {
     StoredBytes,
     /// Leases that exist.
     Leases,
-    /// Open watches, at each member.
+    /// Open watches, at each member. A mirror has one, and so has each candidate of an election.
     Watchers,
     /// Open connections, at each member.
     Connections,

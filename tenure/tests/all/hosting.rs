@@ -70,6 +70,9 @@ async fn credentials_open_a_tenant_until_it_is_suspended_or_they_are_revoked() {
     store.revoke_all("acme").await.unwrap();
     assert_eq!([&second, &store.credentials("acme", HOUR).await.unwrap()].map(gets_in), [false, true]);
 
+    let of_ca = tempfile::tempdir().unwrap();
+    Authority::generate().unwrap().write(&of_ca).unwrap();
+    assert_eq!(kind(first.write_for_apiserver(&of_ca)), ErrorKind::Invalid);
     first.write_for_apiserver(&dir).unwrap();
     assert_eq!(kind(store.credentials("default", HOUR).await.unwrap().write_for_apiserver(&dir)), ErrorKind::Invalid);
     assert!(store.metrics().unwrap().contains("tenant=\"acme\""));
@@ -165,4 +168,18 @@ async fn a_snapshot_makes_a_tenant_and_replaces_one_only_in_a_restore() {
     assert_eq!(kind(store.restore("acem", RestorePoint::Snapshot(file.clone())).await), ErrorKind::TenantNotFound);
     store.restore("acme", RestorePoint::Snapshot(file)).await.unwrap();
     assert_eq!(value(&acme).await, "saved");
+}
+
+/// A watcher is woken before the restored tenant has the name.
+#[tokio::test]
+async fn a_restore_never_looks_like_a_deletion() {
+    let (dir, store) = (tempfile::tempdir().unwrap(), Tenure::temporary().await.unwrap());
+    let (acme, file) = (store.create_tenant("acme").await.unwrap(), dir.path().join("acme.db"));
+    acme.put("k", "v").await.unwrap();
+    store.save_snapshot("acme", &file).await.unwrap();
+    for _ in 0..30 {
+        let leader = acme.campaign("e", "only", HOUR).await.unwrap();
+        store.restore("acme", RestorePoint::Snapshot(file.clone())).await.unwrap();
+        assert_eq!(leader.lost().await.kind(), ErrorKind::Compacted);
+    }
 }

@@ -105,6 +105,10 @@ async fn a_survivor_forces_a_new_cell_that_others_join() {
     let m1 = machines.listing("m1", &["m1"]).start().await.unwrap();
     let m2 = machines.joining("m2", "m1").start().await.unwrap();
     let revision = m1.create_tenant("acme").await.unwrap().put("k", "v").await.unwrap().revision;
+    m1.stop().await;
+    assert_eq!(kind(machines.listing("m1", &["m1"]).force_new_cell().start().await), ErrorKind::Invalid);
+    let m1 = machines.listing("m1", &["m1"]).start().await.unwrap();
+    assert_eq!(voters(&m1).await, ["m1", "m2"]);
     m2.stop().await;
     std::fs::remove_dir_all(machines.0.path().join("m2")).unwrap();
     assert_eq!(kind(machines.joining("m2", "m1").start().await), ErrorKind::Invalid, "it must not vote again");
@@ -112,6 +116,7 @@ async fn a_survivor_forces_a_new_cell_that_others_join() {
     while status.problem.is_none() {
         status = m1.status_change(&status).await.unwrap();
     }
+    assert!(m1.members().await.unwrap().iter().all(|member| member.problem.is_some()));
     m1.stop().await;
 
     let _m1 = machines.listing("m1", &["m1"]).force_new_cell().start().await.unwrap();
