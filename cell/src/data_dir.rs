@@ -102,7 +102,7 @@ pub enum DataDirError {
     InUse(PathBuf),
     #[error("{} is a data directory of etcd, not of tenured", .0.display())]
     OfEtcd(PathBuf),
-    #[error("{} is not empty and is not a data directory of tenured: remove {:?}, or name another --data-dir", .0.display(), stray_in(.0, &linked_log(.0)).ok().flatten().unwrap_or_default())]
+    #[error("{} is not empty and is not a data directory of tenured: remove {:?}, or name another --data-dir (with --config-file: data-dir in that file)", .0.display(), stray_in(.0, &linked_log(.0)).ok().flatten().unwrap_or_default())]
     NotOurs(PathBuf),
     #[error("{} has layout version {version}, which this release does not know", path.display())]
     UnknownVersion { path: PathBuf, version: String },

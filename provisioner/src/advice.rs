@@ -102,7 +102,11 @@ fn of_text(text: &str) -> Option<&'static str> {
             "too many certificates of this tenant are revoked one by one",
             "tenurectl tenant revoke NAME --all, then tenant credentials",
         ),
-        ("another history is arriving", "tenurectl tenant restore NAME --cancel deletes it"),
+        (
+            "another history is arriving",
+            "repeat its command with the same source and --prefix to go on; tenurectl tenant restore NAME --cancel deletes it",
+        ),
+        ("the backup reaches until", "take that moment, or repeat the command if yours was only seconds ago"),
         ("etcdserver: a stored row", "tenurectl tenant restore NAME --at TIME reads only the backup"),
         ("the store of backups", "docs/operations/backup-store.md says what the members need"),
         ("the backup has a damaged", "tenurectl backup list shows which moments can be restored"),

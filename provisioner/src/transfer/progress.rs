@@ -154,7 +154,7 @@ pub enum TransferNotice {
     Retrying(String),
     #[error("{0}: the import begins again")]
     BeginsAgain(FollowError),
-    #[error("the copy has caught up: stop what writes to the etcd, and give the command with --cut-over")]
+    #[error("the copy has caught up: stop what writes the copied keys, and give the command with --cut-over")]
     CaughtUp,
     #[error("the copy has caught up: it ends when nothing is written to the etcd any more")]
     AwaitsSilence,

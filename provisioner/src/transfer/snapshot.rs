@@ -44,6 +44,8 @@ pub struct SavedSnapshot {
     pub seconds: i64,
     /// The newest state was asked for, and the backup knows of a later one that it lacks.
     pub is_older: bool,
+    /// The newest state was asked for, and it is the last one before a deletion.
+    pub is_deleted: bool,
 }
 
 /// Saves a tenant as it is now.
@@ -93,7 +95,8 @@ pub async fn save(
     };
     let end = past.end.take().expect("a history that was sent has an end").end;
     let is_older = until == Until::Newest && past.lacks_later_writes().await?;
-    Ok(SavedSnapshot { seconds: past.facts.seconds, is_older, ..write(spool, end, file, report).await? })
+    let is_deleted = past.facts.is_deleted && !past.facts.newest.has_left() && until == Until::Newest;
+    Ok(SavedSnapshot { seconds: past.facts.seconds, is_older, is_deleted, ..write(spool, end, file, report).await? })
 }
 
 /// Saves what a cell serves, up to a revision.
@@ -163,5 +166,12 @@ async fn write(
     let info =
         verified.map_err(|error| TransferError::File(RestoreError::File(error)).during("verify the snapshot"))?;
     spawn_blocking(|| pending.publish()).await?.map_err(TransferError::Save)?;
-    Ok(SavedSnapshot { revision: info.revision, keys, bytes: info.bytes, seconds: 0, is_older: false })
+    Ok(SavedSnapshot {
+        revision: info.revision,
+        keys,
+        bytes: info.bytes,
+        seconds: 0,
+        is_older: false,
+        is_deleted: false,
+    })
 }

@@ -105,7 +105,7 @@ impl KeySurvey {
         let replaced = if new.replace { retry!(cell, cell.tenant(&new.name).await)? } else { None };
         let own = replaced.map_or(new.limits, |tenant| tenant.limits.unwrap_or_default());
         Ok(KeySurvey {
-            allows_several: allows_several || prefix.is_empty(),
+            allows_several,
             prefix,
             replaces: new.replace,
             quota_bytes: own.stored_bytes.or(cell.status.default_limits.unwrap_or_default().stored_bytes).unwrap_or(0),
@@ -144,8 +144,16 @@ impl KeySurvey {
     /// # Errors
     /// [`TransferError::Prefix`].
     pub(super) fn judge(&self) -> Result<Vec<String>, TransferError> {
-        self.require_one_control_plane()?;
         let mut warnings = Vec::from_iter(self.large.problem());
+        if !self.prefix.is_empty() {
+            self.require_one_control_plane()?;
+        } else if self.control_planes.len() > 1 && !self.allows_several {
+            warnings.push(format!(
+                "the source has the control planes {}, and the tenant's clients can read all of them: --prefix takes \
+                 only one",
+                listed(self.control_planes.iter())
+            ));
+        }
         if self.live_keys.is_empty() && !self.prefix.is_empty() {
             let mut text = format!("--prefix {} selects no key", name(&self.prefix));
             if !self.control_planes.is_empty() {
@@ -210,6 +218,7 @@ mod tests {
     fn a_prefix_selects_one_control_plane() {
         let planes = ["/team1", "/team10", "/team20", "/solo", "/a/x", "/a/y"];
         for (prefix, wanted) in [
+            ("", "Ok([\"the source has the control planes /a/x/, "),
             ("/team1/", "Ok([])"),
             ("/team10", "Ok([])"),
             ("/team1/names", "Ok([])"),

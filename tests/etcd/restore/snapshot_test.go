@@ -72,6 +72,7 @@ func TestSnapshotsOfAFleet(t *testing.T) {
 
 	folder := r.lose("east", east)
 	r.lose("west", west)
+	has(t, r.says(r.withStore("tenant", "snapshot", "gone", "--out", "gone.db")...), `"gone" is deleted`)
 	r.must(r.withStore("tenant", "snapshot", "acme", "--out", "store/")...)
 	holds("store", "acme.db", "late")
 	harness.Must(t, os.RemoveAll(filepath.Join(r.store, folder, "copies")))

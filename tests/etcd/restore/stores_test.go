@@ -25,6 +25,8 @@ func TestOlderCopyOfAFolder(t *testing.T) {
 	folder := r.lose("west", west)
 	west = r.found("west")
 	r.store = old
+	west.saved()
+	harness.Equal(t, "folders in the old store", strings.Count(r.must(r.withStore("backup", "cells", "-o", "json")...), `"folder"`), 1)
 	has(t, r.fails(r.restoring("west")...), `the store of cell "west" has it until`)
 	harness.Equal(t, "tenants after the refusal", west.names(), "default")
 

@@ -37,7 +37,7 @@ pub(super) fn findings(life: &TenantLife<'_>) -> Vec<(String, Finding)> {
 fn of_lost_writes(name: &str, target: &str, lost: LostWrites) -> String {
     let at = moment(lost.seconds * 1_000);
     let (what, step) = match lost.is_deleted {
-        true => (format!("{name:?} was deleted at {at}"), format!("run tenurectl tenant delete {target}")),
+        true => (format!("{name:?} was deleted at {at}"), format!("run tenurectl tenant delete {target} --yes")),
         false => (
             format!("its backup has {name:?} until {at}"),
             format!(

@@ -36,7 +36,7 @@ pub(crate) enum TenantCommands {
         /// Name of the tenant.
         name: String,
         #[command(flatten)]
-        args: RestoreArgs,
+        args: Box<RestoreArgs>,
     },
     /// Migrates a running etcd, kine or tenant of another cell into a tenant.
     ///
@@ -46,7 +46,7 @@ pub(crate) enum TenantCommands {
         /// Name of the tenant.
         name: String,
         #[command(flatten)]
-        args: ImportArgs,
+        args: Box<ImportArgs>,
     },
     /// Saves a tenant, or all, as a snapshot that etcdutl restores.
     ///

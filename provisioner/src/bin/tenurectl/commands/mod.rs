@@ -136,8 +136,8 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             TenantCommands::Create { name, limits, labels } => {
                 tenant::create(target, format, name, &limits, &labels).await
             }
-            TenantCommands::Restore { name, args } => restore::restore(target, format, name, args).await,
-            TenantCommands::Import { name, args } => restore::import(target, format, name, args).await,
+            TenantCommands::Restore { name, args } => restore::restore(target, format, name, *args).await,
+            TenantCommands::Import { name, args } => restore::import(target, format, name, *args).await,
             TenantCommands::Snapshot(args) => snapshot::run(target, format, args).await,
             TenantCommands::Clone { from, name, at_revision, limits, labels } => {
                 let new = restore::new_tenant(&name, &limits, &labels, false)?;

@@ -173,8 +173,9 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
         eprintln!("tenurectl: warning: {name:?} has no keys: check --from and --prefix before a client uses it");
     }
     eprintln!(
-        "tenurectl: {name:?} is open, and nothing may write to the old etcd any more. Next: start the clients with \
-         the flags in DIR/apiserver-flags. If you have no credentials yet: tenurectl tenant credentials {name} --out DIR"
+        "tenurectl: {name:?} is open, and nothing may write its keys in the old etcd any more. Next: start the \
+         clients with the flags in DIR/apiserver-flags. If you have no credentials yet: tenurectl tenant credentials \
+         {name} --out DIR"
     );
     print_tenant(format, &cell.cell, Some(tenant))
 }

@@ -63,6 +63,9 @@ async fn save_all(target: &Target, format: Format, args: &SnapshotArgs, terminal
         }
     }
     print(format, &saved)?;
+    for SavedTenant { name, .. } in saved.iter().filter(|saved| saved.snapshot.is_deleted) {
+        eprintln!("tenurectl: warning: {name:?} is deleted, and the file has its last state");
+    }
     for SavedTenant { name, .. } in saved.iter().filter(|saved| saved.snapshot.is_older) {
         problems.push(format!("{name:?} may have later writes, which this backup lacks"));
     }
@@ -77,11 +80,15 @@ async fn save_all(target: &Target, format: Format, args: &SnapshotArgs, terminal
 
 async fn wanted(target: &Target, args: &SnapshotArgs) -> anyhow::Result<Listing> {
     let store = store::named(&args.backup)?;
-    if let Some(url) = &args.backup.store.backup {
+    if let (Some(url), Some(store)) = (&args.backup.store.backup, &store) {
         if target.cell.is_some() {
             bail!(Mistake("with --backup no cell is asked: name a cell's folder with --backup-cell".to_string()));
         }
         eprintln!("tenurectl: reading the backup in {}, and no cell", tenure_units::without_passwords(url));
+        ensure!(
+            store.folder.is_some() || !store.place.folder_names().await?.is_empty(),
+            "there is no backup: give --backup the value that the members had"
+        );
     }
     match (&args.name, store) {
         (Some(name), store) => {

@@ -31,11 +31,18 @@ pub(crate) async fn list(target: &Target, format: Format, args: &StoreArgs) -> a
         Err(_) if store.is_some() => Vec::new(),
         reached => reached?.reached.into_iter().map(CellClient::from).collect(),
     };
-    let mut evidence = Witnesses { cells, store }.ask::<anyhow::Error>(None).await?;
-    evidence.folders.sort_by_key(|folder| std::cmp::Reverse(folder.until_seconds));
+    let mut witnesses = Witnesses { cells, store };
+    let mut evidence = witnesses.ask::<anyhow::Error>(None).await?;
+    let mut folders = if witnesses.store.is_some() && !witnesses.cells.is_empty() {
+        // The cells' stores may have other folders than the named one, and later copies.
+        witnesses.cells.clear();
+        witnesses.ask::<anyhow::Error>(None).await?.folders
+    } else {
+        evidence.folders.clone()
+    };
+    folders.sort_by_key(|folder| std::cmp::Reverse(folder.until_seconds));
     let unserved: Vec<KnownState> = evidence.lives().iter().filter_map(TenantLife::unserved).collect();
-    let (rows, data): (Vec<_>, Vec<_>) =
-        evidence.folders.iter().map(|folder| describe(&evidence, folder, &unserved)).unzip();
+    let (rows, data): (Vec<_>, Vec<_>) = folders.iter().map(|folder| describe(&evidence, folder, &unserved)).unzip();
     let head = ["FOLDER", "STATE", "LAST WRITE", "TENANTS", "MEMBERS", "ADDRESS", "CA"];
     print_as(format, || output::table(&head, &rows), || Value::Array(data))?;
     evidence.require_folders(None).context("what is printed is not all")?;
@@ -121,11 +128,17 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
     let backup = store::meant(&args.backup, &place, &evidence, Some(&name)).await?;
     let wish = CellWish { at_seconds: args.at, allows_stale: args.allow_stale };
     let planned = plan(&evidence, &name, &backup, wish, &Terminal::default()).await;
-    let planned = planned.map_err(|error| or_flag(error, "say --allow-stale"))?;
+    let planned = planned.map_err(|error| or_flag(error, "say --allow-stale with --backup-cell FOLDER"))?;
     let rehearses =
         is_rehearsal(&witnesses, &evidence, &name, &planned, args.allow_running, &Terminal::default()).await?;
     let going_back =
         if rehearses { GoingBack::default() } else { GoingBack::announce("each restored control plane", args.watch) };
+    if !rehearses {
+        eprintln!(
+            "tenurectl: if this backup is older than an earlier restore or forced start, restart the kube-apiservers \
+             and the kubelets too"
+        );
+    }
     if args.dry_run {
         eprintln!("tenurectl: cell {name:?} would be restored from {}", planned.folders().join(" and "));
         return print_plan(format, &name, &planned);

@@ -57,6 +57,14 @@ pub(crate) async fn meant(
                     Err(error) => return Err(error.into()),
                 }
             }
+            if let Some((name, later)) = in_store.iter().find_map(|name| Some((name, evidence.successor(name, None)?)))
+            {
+                bail!(
+                    "there is no backup of a lost cell at {url}: its folder {name} is continued in {}: see tenurectl \
+                     backup cells",
+                    later.name
+                );
+            }
             bail!(
                 "there is no backup of a lost cell at {url}: want the value of the members' --backup, without a cell's folder"
             )

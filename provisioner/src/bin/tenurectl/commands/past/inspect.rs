@@ -159,6 +159,7 @@ fn text(details: &DetailedInspection, rows: usize) -> String {
     if is_shared {
         parts.insert(1, of_groups("CONTROL PLANE", &details.control_planes));
     }
+    parts.retain(|part| !part.starts_with("HEARTBEATS") || !details.heartbeats.is_empty());
     parts.join("\n")
 }
 
