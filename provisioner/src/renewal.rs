@@ -83,7 +83,14 @@ impl HeldCredentials {
         fleet: &[Reached],
         wish: RenewalWish,
     ) -> anyhow::Result<(String, Renewal)> {
-        let (home, tenant) = match find(chosen.to_vec(), &self.tenant).await {
+        let mut candidates = Vec::new();
+        for cell in chosen {
+            // Each cell has a `default` of its own.
+            if self.tenant != "default" || fleet.len() == 1 || self.is_listed_in(std::slice::from_ref(cell)).await? {
+                candidates.push(cell.clone());
+            }
+        }
+        let (home, tenant) = match find(candidates, &self.tenant).await {
             Ok((home, tenant)) if Residence::of(&tenant).is_served() => (home, tenant),
             Ok(_) | Err(CellsError::NoTenant(_)) => {
                 return Ok((String::new(), Renewal::Never("none of these cells serves it")));

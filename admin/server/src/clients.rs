@@ -17,7 +17,9 @@ impl AdminCalls {
     pub(super) async fn get_member(&self, _: api::GetMemberRequest) -> Result<api::GetMemberResponse, Status> {
         let id = self.cell.member_id();
         let name = self.cell.membership().member(id).map(|own| own.name.clone()).unwrap_or_default();
-        Ok(api::GetMemberResponse { id, name, started_at_ms: self.started_at_ms, ..self.host.member(&self.cell) })
+        let issuer_failure = self.issuer.as_ref().and_then(|issuer| issuer.authority().err());
+        let issuer_failure = issuer_failure.map(|error| error.to_string()).unwrap_or_default();
+        Ok(api::GetMemberResponse { id, name, issuer_failure, ..self.host.member(&self.cell) })
     }
 
     pub(super) async fn list_clients(

@@ -95,7 +95,7 @@ impl IssuerFiles {
     }
 
     /// Reads the CA.
-    fn authority(&self) -> Result<Certified, IssueError> {
+    pub(super) fn authority(&self) -> Result<Certified, IssueError> {
         let key =
             files::private_key(&self.key_file).map_err(|error| unusable(&self.key_file, files::explain(&error)))?;
         let key = PrivateKey::from_der(key.secret_der()).map_err(|_| unusable(&self.key_file, "the key is damaged"))?;

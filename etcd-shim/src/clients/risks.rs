@@ -19,6 +19,9 @@ use super::{CLIENTS_MAX, Clients, REFUSED_MS};
 use crate::known_client::{ClientState, ClientWay, KnownClient, RefusalCause, Refusals};
 use crate::tls::listener::Tls;
 
+/// A client that leaves within this time is a command that has ended, and is not missed.
+const BRIEF_MS: i64 = 10_000;
+
 /// A program that renews certificates has done so before the last fifth of their lives.
 const LAST_PART: i64 = 5;
 
@@ -127,21 +130,22 @@ impl ClientsNow<'_> {
     }
 
     /// Returns whether a client has left, and somebody at its host refuses this member.
-    fn stays_away(&self, client: &KnownClient) -> bool {
+    fn stays_away(&self, client: &KnownClient, state: &ClientState) -> bool {
         let mut same =
             self.clients.iter().filter(|(of, _)| of.id.host == client.id.host && of.id.user() == client.id.user());
         let distrusts = client.id.host.is_some_and(|host| self.distrusting.contains(&host));
-        distrusts && self.is_wanted(client) && same.all(|(_, state)| state.connections == 0)
+        let is_last = same.all(|(_, other)| other.connections == 0 && other.admitted_at_ms <= state.admitted_at_ms);
+        distrusts && is_last && self.is_wanted(client) && state.left_at_ms - state.admitted_at_ms > BRIEF_MS
     }
 
     /// Returns why a client may refuse a certificate that this member has got since it connected.
     fn distrust(&self, client: &KnownClient, state: &ClientState) -> Option<(Risk, String)> {
-        let accepted = state.accepted.as_ref().filter(|_| state.connections > 0 || self.stays_away(client))?;
+        let accepted = state.accepted.as_ref().filter(|_| state.connections > 0 || self.stays_away(client, state))?;
         let shown = self.tls?.own_certificate().filter(|shown| shown != accepted)?;
         if let Ok(called) = state.called.parse::<Authority>() {
             let host = called.host().trim_matches(['[', ']']);
             if Certificate::read(accepted).ok()?.is_for(host) && !Certificate::read(&shown).ok()?.is_for(host) {
-                return Some((Risk::CannotReconnect, format!("the member's new certificate does not name {host}")));
+                return Some((Risk::HostNotNamed, format!("the member's new certificate does not name {host}")));
             }
         }
         if issuer_of(accepted) == issuer_of(&shown) {

@@ -1,12 +1,12 @@
 //! Internal. Tries a cell's stable address as a client would.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustls::CertificateError;
-use tenure_x509::Roots;
 use tenure_x509::dial::{Dialer, grpc_config};
 use tenure_x509::files::certificates_of;
+use tenure_x509::{Roots, verifier_of_servers};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -25,21 +25,22 @@ pub async fn failure_at(url: &str, address: &str, ca_pem: &str) -> Option<Addres
     let dialer = |url: &str| Dialer::new(url.strip_prefix("https://")?);
     let (server, named) = (dialer(url)?, dialer(address)?);
     let roots = Roots::new(certificates_of(ca_pem).unwrap_or_default()).ok()?;
-    let handshake = async {
-        let stream = server.plain().await?;
-        if !roots.is_empty() {
-            named.tls_over(stream, Arc::new(grpc_config(roots, None))).await?;
-        }
-        std::io::Result::Ok(())
-    };
-    let error =
-        tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|late| Err(late.into())).err()?;
-    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
+    let (has_ca, verdict) = (!roots.is_empty(), Arc::new(OnceLock::new()));
+    // The handshake goes on whatever the verdict, because a member would take an alert for a client
+    // that distrusts it. Nothing is sent over the connection.
+    let (mut config, noted) = (grpc_config(Roots::new([]).ok()?, None), Arc::clone(&verdict));
+    config.dangerous().set_certificate_verifier(verifier_of_servers(move |leaf, between, name, now| {
+        noted.get_or_init(|| roots.verify_server(leaf, between, name, now));
+        Ok(())
+    }));
+    let handshake = async { named.tls_over(server.plain().await?, Arc::new(config)).await };
+    let ended = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|late| Err(late.into()));
+    match verdict.get() {
+        None => ended.err().map(|error| AddressFailure::NoMember(error.to_string())),
+        Some(Err(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }))) => {
             Some(AddressFailure::NotNamed)
         }
-        // With TLS 1.2 a member refuses a client without a certificate within the handshake.
-        Some(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired)) => None,
-        Some(_) | None => Some(AddressFailure::NoMember(error.to_string())),
+        Some(Err(error)) if has_ca => Some(AddressFailure::NoMember(error.to_string())),
+        Some(_) => None,
     }
 }

@@ -25,8 +25,10 @@ pub struct SeenClient {
     pub seen: api::KnownClient,
     /// The names of the members at which it is connected.
     pub connected_at: BTreeSet<String>,
-    /// The ids of the members that it has reached.
-    pub(super) reached: BTreeSet<u64>,
+    /// Its connections at each member that it has reached, by the member's id.
+    pub(super) reached: BTreeMap<u64, u64>,
+    /// The names of the members that refuse it, or would.
+    refused_by: BTreeSet<String>,
 }
 
 impl SeenClient {
@@ -51,20 +53,25 @@ impl SeenClient {
 
     /// Returns the risk in words that follow the client.
     pub fn risk(&self) -> String {
-        let reason = &self.seen.reason;
+        let mut reason = self.seen.reason.clone();
+        if !self.connected_at.is_subset(&self.refused_by) {
+            let members = Vec::from_iter(self.refused_by.clone()).join(", ");
+            reason += &format!(" (only at {members}: compare the files, flags and clocks of the members)");
+        }
         match self.seen.risk() {
             Risk::None => String::new(),
             Risk::LacksNextCa => "has credentials from before the cell's next CA".to_string(),
             Risk::OldCa => "has a certificate of the cell's old CA".to_string(),
             Risk::UntriedCa => "has not connected since a member got a certificate of another CA".to_string(),
             Risk::EndsSoon => format!("has a certificate that ends {}", moment(self.seen.not_after_ms)),
-            Risk::CannotReconnect => format!("cannot connect again, because {reason}"),
+            Risk::CannotReconnect | Risk::HostNotNamed => format!("cannot connect again, because {reason}"),
             Risk::Refused => format!("is refused, because {reason}"),
         }
     }
 
     fn add(&mut self, member: &api::GetMemberResponse, said: api::KnownClient) {
-        self.reached.insert(member.id);
+        self.reached.insert(member.id, said.connections);
+        self.refused_by.extend((said.risk() >= Risk::CannotReconnect).then(|| member.name.clone()));
         self.connected_at.extend((said.connections > 0).then(|| member.name.clone()));
         let rank = |of: &api::KnownClient| (of.risk, of.connections > 0, !of.called.is_empty(), of.admitted_at_ms);
         let mut other = said;

@@ -117,7 +117,10 @@ impl AccessChange<'_> {
                 "They use the address that the cell would give up. Set both addresses, renew the credentials, and \
                  restart the clients first"
             }
-            Self::DeadAddress => "Their next credentials would name that address. Make it lead to the members first",
+            Self::DeadAddress => {
+                "Their next credentials would name that address. First make it lead to the members, and add its host \
+                 to their certificates with tenurectl cell init --add-members"
+            }
             Self::Trust { .. } => {
                 "The new CAs do not accept their certificates. To go from one CA of the tenant's own to the next, put \
                  both into --file until the clients have new certificates. The cell's CA cannot count beside those, so \

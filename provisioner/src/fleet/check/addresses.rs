@@ -3,24 +3,28 @@
 //! No member sees a client's list of endpoints. But a client has the address of each member that it
 //! has reached, and credentials name the addresses that the cell had when it signed them.
 
+use futures::future::join_all;
 use tenure_admin_api::v1::get_cell_response::Member;
 use tenure_admin_api::v1::known_client::Way;
 
-use super::clients::{LIST, RENEW};
+use super::clients::{ADD_HOST, LIST, RENEW};
 use super::finding::Finding;
 use super::report::CellReport;
-use crate::fleet::address::failure_at;
+use crate::fleet::address::{AddressFailure, failure_at};
 use crate::fleet::census::{SeenClient, some_of};
 use crate::fleet::hosted::OBJECT_NAME_LABEL;
 
 /// A client with this many connections has one to each member that it knows.
 const SPREAD_CONNECTIONS: u64 = 8;
 
-/// Time in which gRPC's clients are back at a member that has restarted.
-const RETURN_MS: i64 = 180_000;
-
 pub(super) async fn findings(cell: &CellReport) -> Vec<Finding> {
-    let mut all = of_credentials(cell);
+    let of_members = join_all(cell.status.members.iter().map(|member| of_member_url(cell, member))).await;
+    let mut all = Vec::from_iter(of_members.into_iter().flatten());
+    // New credentials would name a wrong address too, so that is to be mended first.
+    if all.is_empty() {
+        all = of_credentials(cell);
+        all.extend(of_missing_clients(cell));
+    }
     for url in &cell.stable_urls {
         all.extend(of_stable_url(cell, url).await);
     }
@@ -31,14 +35,57 @@ pub(super) async fn findings(cell: &CellReport) -> Vec<Finding> {
     all
 }
 
-/// The network may keep this machine from an address that works, so a failure is only a note.
+/// Tries the new address of a member, unless a client has come by it.
+async fn of_member_url(cell: &CellReport, member: &Member) -> Option<Finding> {
+    let url_of = |of: &Member| of.client_urls.iter().find(|url| url.starts_with("https://")).cloned();
+    let (url, ca_pem) = (url_of(member)?, &cell.status.ca_pem);
+    let is_up = cell.members.iter().any(|answering| answering.id == member.id);
+    if !is_up || since_ms(cell, member) == 0 || cell.census.clients.iter().any(|client| client.has_called([&url])) {
+        return None;
+    }
+    let failure = failure_at(&url, &url, ca_pem).await?;
+    let others = Vec::from_iter(cell.status.members.iter().filter(|other| other.id != member.id).filter_map(url_of));
+    // The network may keep this machine from all members.
+    let others_work = join_all(others.iter().map(|url| failure_at(url, url, ca_pem))).await.contains(&None);
+    let what = format!(
+        "member {:?} tells clients {url}, which fails although other members' addresses work: {failure}. Correct its \
+         --advertise-client-urls or its certificate",
+        member.name
+    );
+    others_work.then(|| Finding::problem("member", what, cell.command("cell status")))
+}
+
+/// The network may keep this machine from an address that works. So silence there is a problem only
+/// if clients came by that address, and all have gone.
 async fn of_stable_url(cell: &CellReport, url: &String) -> Option<Finding> {
-    if cell.census.clients.iter().any(|client| client.is_connected() && client.has_called([url])) {
+    let clients = || cell.census.clients.iter().filter(|client| client.seen.way() != Way::Proxied);
+    if clients().any(|client| client.is_connected() && client.has_called([url])) {
         return None;
     }
     let failure = failure_at(url, url, &cell.status.ca_pem).await?;
-    let what = format!("credentials name {url}, by which no client is connected, and which fails from here: {failure}");
-    Some(Finding::note("address", what, cell.command("cell access")))
+    // A cell does not see what the clients call that it proxies.
+    let users = Vec::from_iter(clients().filter(|client| client.has_called([url]) || client.seen.called.is_empty()));
+    let have_gone = !users.is_empty() && !users.iter().any(|client| client.is_connected());
+    let (is_problem, step) = match failure {
+        AddressFailure::NotNamed => (true, ADD_HOST),
+        AddressFailure::NoMember(_) => (have_gone, "Look at its load balancer or DNS record"),
+    };
+    let what = format!("credentials name {url}, which fails from here: {failure}. {step}");
+    Some(Finding { kind: "address", is_problem, what, remedy: cell.command("cell access") })
+}
+
+/// Notes the tenants that are older than all present addresses, and that no client has reached.
+fn of_missing_clients(cell: &CellReport) -> Option<Finding> {
+    let changed_ms = cell.status.members.iter().map(|member| since_ms(cell, member)).min()?;
+    let older = cell.served().filter(|of| of.name != "default" && of.created_at_ms < changed_ms).map(|of| &of.name);
+    let missing = Vec::from_iter(
+        older.filter(|name| cell.unconnected.contains_key(*name) && cell.census.clients_of(name).is_empty()),
+    );
+    let what = format!(
+        "all members have new addresses, and have seen no client of: {}. Restart those clients with their new flags",
+        some_of(&missing)
+    );
+    (!missing.is_empty()).then(|| Finding::note("address", what, cell.command(LIST)))
 }
 
 /// Finds the clients that lack members. It is a problem if one more loss would cut a client off.
@@ -79,12 +126,13 @@ fn of_credentials(cell: &CellReport) -> Vec<Finding> {
         let Some(newest) = cell.unconnected.get(&tenant.name) else { continue };
         let seen = cell.census.clients_of(&tenant.name);
         judge(format!("{:?}, which has no connection now,", tenant.name), has_former, &|member| {
-            newest.not_before_ms >= since_ms(cell, member) || seen.iter().any(|of| of.reached.contains(&member.id))
+            newest.not_before_ms >= since_ms(cell, member) || seen.iter().any(|of| of.reached.contains_key(&member.id))
         });
     }
     let finding = |(is_problem, clients): (bool, Vec<String>)| {
         let what = format!(
-            "the members have changed, and {}. {RENEW}, and restart the clients, before another member goes",
+            "the members have changed, and {}. {RENEW}, and restart the clients, before another member goes. \
+             After a member's restart, give the clients two minutes to return",
             some_of(&clients)
         );
         (!clients.is_empty()).then(|| Finding { kind: "address", is_problem, what, remedy: cell.command(LIST) })
@@ -99,13 +147,36 @@ fn since_ms(cell: &CellReport, member: &Member) -> i64 {
 
 fn knows(cell: &CellReport, client: &SeenClient, member: &Member) -> bool {
     let since_ms = since_ms(cell, member);
-    if since_ms == 0 || client.reached.contains(&member.id) {
-        return true;
+    let most = client.reached.values().copied().max().unwrap_or(0);
+    let spreads = client.connected_at.len() > 1 || most >= SPREAD_CONNECTIONS;
+    if since_ms == 0 {
+        true
+    } else if spreads && cell.members.iter().any(|answering| answering.id == member.id) {
+        // A kube-apiserver reads a new certificate while it runs, and keeps its old addresses. And
+        // a few connections may be those of an etcdctl with the same files.
+        client.reached.get(&member.id).is_some_and(|here| here * SPREAD_CONNECTIONS > most)
+    } else {
+        client.reached.contains_key(&member.id) || client.seen.not_before_ms >= since_ms
     }
-    // A kube-apiserver reads a new certificate while it runs, and keeps its old addresses. It is
-    // found out because it stays away from a member that has been up for long enough.
-    let spreads = client.connected_at.len() > 1 || client.seen.connections >= SPREAD_CONNECTIONS;
-    let started_ms = cell.members.iter().find(|of| of.id == member.id).map(|of| of.started_at_ms);
-    let would_have_come = started_ms.is_some_and(|at_ms| at_ms <= since_ms || cell.status.now_ms - at_ms > RETURN_MS);
-    client.seen.not_before_ms >= since_ms && !(spreads && would_have_come)
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_admin_api::v1::GetMemberResponse;
+
+    use super::*;
+
+    #[test]
+    fn a_new_certificate_does_not_hide_that_a_kube_apiserver_stays_away() {
+        let new = Member { id: 2, client_urls: vec!["https://new:2379".to_string()], ..Member::default() };
+        let mut cell = CellReport::default();
+        cell.members.push(GetMemberResponse { id: 2, ..Default::default() });
+        cell.census.addresses_since_ms.insert(new.client_urls[0].clone(), 1_000);
+        for (at_old, at_new, wanted) in [(62, 0, false), (62, 1, false), (62, 60, true), (1, 0, true)] {
+            let mut client = SeenClient::default();
+            client.seen.not_before_ms = 2_000;
+            client.reached.extend([(1, at_old), (2, at_new)]);
+            assert_eq!(knows(&cell, &client, &new), wanted, "{at_old} {at_new}");
+        }
+    }
 }

@@ -16,6 +16,9 @@ use crate::fleet::members::is_crowded;
 /// Only the administrator knows where the credentials are, so this is no remedy.
 pub(super) const RENEW: &str = "Renew the credentials with tenurectl tenant rotate --all --out DIR";
 
+pub(super) const ADD_HOST: &str =
+    "Add that host to the members' certificates with tenurectl cell init --add-members, as in certificates.md";
+
 pub(super) const LIST: &str = "tenant clients";
 
 pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Finding> {
@@ -33,6 +36,7 @@ pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Finding> {
         .flatten(),
     );
     all.extend(cell.members.iter().filter_map(|member| of_connections(cell, member)));
+    all.extend(cell.members.iter().filter_map(|member| of_issuer(cell, member)));
     all
 }
 
@@ -55,6 +59,7 @@ fn of_risks(cell: &CellReport) -> Vec<Finding> {
                  back or its certificate is revoked"
                     .to_string(),
             ),
+Risk::HostNotNamed => ("certificate", format!("{ADD_HOST}. Restart nothing until then")),
             Risk::LacksNextCa => ("certificate", format!("{RENEW} --force, and restart the clients, before that CA signs")),
             Risk::None | Risk::OldCa | Risk::UntriedCa | Risk::EndsSoon | Risk::CannotReconnect => (
                 "certificate",
@@ -139,6 +144,14 @@ fn of_older_members(cell: &CellReport) -> Option<Finding> {
          checked only if the cell was added with their endpoints"
     );
     (count > 0).then(|| Finding::note("member", what, cell.command("cell status")))
+}
+
+fn of_issuer(cell: &CellReport, GetMemberResponse { name, issuer_failure, .. }: &GetMemberResponse) -> Option<Finding> {
+    let what = format!(
+        "member {name:?} cannot sign certificates: {issuer_failure}. Its --issuer-key-file must have the key of the \
+         first CA in its --issuer-cert-file"
+    );
+    (!issuer_failure.is_empty()).then(|| Finding::problem("member", what, cell.command("cell status")))
 }
 
 fn of_connections(cell: &CellReport, member: &GetMemberResponse) -> Option<Finding> {

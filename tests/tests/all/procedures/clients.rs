@@ -1,5 +1,6 @@
 //! What `tenurectl` says of real clients, and which changes it refuses for their sake.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -47,6 +48,19 @@ impl Site {
     fn assert_member_list_fits(&self, plane: &Plane) {
         let list: Value = serde_json::from_str(&self.http(plane, "POST /v3/cluster/member/list")).unwrap();
         assert_eq!(list["members"][0]["clientURLs"], json!(plane.address.endpoints));
+    }
+
+    /// Starts a load balancer in front of the first member.
+    fn balance(&self, address: SocketAddr) {
+        let (listener, member) =
+            (self.runtime.block_on(tokio::net::TcpListener::bind(address)).unwrap(), self.cells[0].all[0].client);
+        self.runtime.spawn(async move {
+            while let (Ok((mut from, _)), Ok(mut to)) =
+                (listener.accept().await, tokio::net::TcpStream::connect(member).await)
+            {
+                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+            }
+        });
     }
 
     /// Renews all credentials, and returns the result for each directory.
@@ -114,15 +128,7 @@ fn no_change_shuts_out_a_connected_client() {
     site.spares(&format!("tenant trusted-ca acme --file {}", site.cells[1].path("ca.crt").display()));
     assert!(site.gets_in(&plane));
 
-    let (listener, member) =
-        (site.runtime.block_on(tokio::net::TcpListener::bind(balancer)).unwrap(), site.cells[0].all[0].client);
-    site.runtime.spawn(async move {
-        while let (Ok((mut from, _)), Ok(mut to)) =
-            (listener.accept().await, tokio::net::TcpStream::connect(member).await)
-        {
-            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
-        }
-    });
+    site.balance(balancer);
     site.must(&format!("cell access west --address {balancer}"));
     assert_eq!(site.rotate_all(), ["renewed"]);
     let mut planes = [plane, site.start("acme")];
@@ -137,6 +143,30 @@ fn no_change_shuts_out_a_connected_client() {
     site.must("cell remove west");
     site.spares("tenant revoke acme --all");
     site.must("tenant revoke acme --all --allow-lockout");
+}
+
+#[test]
+fn an_address_that_the_members_certificate_lacks_is_a_problem() {
+    let site = Site::new(&[1]);
+    let _plane = site.host("acme", "west");
+    let balancer = SocketAddr::from(([127, 0, 0, 3], site.cells[0].all[0].client.port()));
+    site.balance(balancer);
+    let line = format!("cell access --address {balancer}");
+    site.spares(&line);
+    site.must(&format!("{line} --allow-lockout"));
+    site.await_problem("Add that host to the members' certificates");
+    assert_eq!(site.data("tenant clients")[0]["refusals"]["distrust"], 0);
+}
+
+#[test]
+fn a_renewal_tells_the_default_tenants_of_two_cells_apart() {
+    let site = Site::new(&[1, 1]);
+    for cell in ["east", "west"] {
+        site.must(&format!("tenant credentials default --cell {cell} --out credentials/{cell}"));
+    }
+    let said = site.must("tenant rotate --all --force --out credentials");
+    assert!(said.contains("east  default  credentials/east  renewed"), "{said}");
+    assert!(said.contains("west  default  credentials/west  renewed"), "{said}");
 }
 
 #[test]
@@ -161,6 +191,7 @@ fn check_guards_each_step_to_a_new_ca() {
     for file in ["m/server.key", "m/server.crt", "ca.key"] {
         std::fs::copy(site.path("next").join(file), cell.path(file)).unwrap();
     }
+    site.await_problem("cannot sign certificates");
     install(&[&new, &old]);
     site.await_problem("has not connected since a member got a certificate of another CA");
     assert!(site.gets_in(&plane));

@@ -43,9 +43,14 @@ async fn check_address(target: &Target, cell: &mut Reached, urls: &[String]) -> 
     if !dropped.is_empty() {
         lockout::ask(target, &cell.cell, AccessChange::DropAddress(&dropped)).await?;
     }
+    let are_pods = cell.status.members.iter().flat_map(|of| &of.client_urls).all(|url| url.contains(".svc"));
     for url in urls.iter().filter(|url| !kept.contains(url)) {
-        let Some(AddressFailure::NoMember(why)) = failure_at(url, url, &cell.status.ca_pem).await else { continue };
-        let failure = format!("no member answers at {url} from here ({why})");
+        let failure = match failure_at(url, url, &cell.status.ca_pem).await {
+            None => continue,
+            // The operator adds the host to its members' certificates once the address is set.
+            Some(AddressFailure::NotNamed) if are_pods => continue,
+            Some(failure) => format!("{url} fails from here ({failure})"),
+        };
         lockout::ask(target, &cell.cell, AccessChange::DeadAddress).await.with_context(|| failure.clone())?;
         // The operator hands the address to its tenants' clients at once.
         let tenants = cell.tenants(api::ListTenantsRequest::default()).await?;
@@ -59,8 +64,7 @@ async fn check_address(target: &Target, cell: &mut Reached, urls: &[String]) -> 
     Ok(())
 }
 
-/// Warns of members whose certificates lack an address. That is no reason to refuse it, because the
-/// operator renews the certificates only once the address is set.
+/// Warns of members whose certificates lack an address.
 async fn warn_of_certificates(status: &api::GetCellResponse, address: &str) {
     let lacks = async |member: &api::get_cell_response::Member| {
         let url = member.client_urls.iter().find(|url| url.starts_with("https://"))?;

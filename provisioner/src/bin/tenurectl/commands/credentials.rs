@@ -1,6 +1,7 @@
 //! Commands that issue, renew and revoke certificates, and set the CA that a tenant trusts.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use serde_json::json;
@@ -9,9 +10,10 @@ use tenure_provisioner::advice;
 use tenure_provisioner::cells::{Reached, find};
 use tenure_provisioner::credentials::{self, CA_CERT, Credentials, FLAGS};
 use tenure_provisioner::fleet::Residence;
-use tenure_provisioner::fleet::census::some_of;
+use tenure_provisioner::fleet::census::{Census, some_of};
 use tenure_provisioner::fleet::hosted::OBJECT_NAME_LABEL;
 use tenure_provisioner::fleet::lockout::{AccessChange, left_behind};
+use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::fleet::occupant::only_a_record;
 use tenure_provisioner::fleet::placement::{has_left, is_remnant_of};
 use tenure_provisioner::output::{self, Format};
@@ -104,6 +106,8 @@ pub(crate) async fn rotate(
         let is_proxied = certificates_of(&ca_pem).unwrap_or_default().iter().all(|old| new.contains(old));
         let when = if is_proxied { "when it suits you" } else { "now, because no known cell proxies the old ones" };
         eprintln!("tenurectl: the tenant has other addresses: restart its clients with the new flags {when}");
+    } else if flags.contains("--etcd-servers") && issued.endpoints.iter().any(|url| !flags.contains(url)) {
+        eprintln!("tenurectl: the cell has new members: restart the tenant's clients with the new flags");
     }
     if !revoke_old {
         eprintln!("tenurectl: when nobody uses the old one any more: tenurectl tenant revoke {name} --serial {old}");
@@ -227,7 +231,17 @@ fn report(issued: &Credentials, dir: &Path) {
 
 pub(crate) async fn revoke_one(target: &Target, format: Format, name: String, serial: String) -> anyhow::Result<()> {
     let (mut cell, _) = target.tenant(&name).await?;
+    let asked = async { Census::of(&Members::of(&cell.cell).await?, &name).await };
+    // Nothing may hold a revocation up.
+    let before =
+        tokio::time::timeout(Duration::from_secs(2), asked).await.ok().and_then(Result::ok).unwrap_or_default();
     let tenant = revoke(&mut cell, name, serial).await?;
+    let revoked = tenant.as_ref().map_or(&[][..], |tenant| &tenant.revoked_serials);
+    let closed =
+        Vec::from_iter(before.clients.iter().filter(|of| of.is_connected() && revoked.contains(&of.seen.serial)));
+    if !closed.is_empty() {
+        eprintln!("tenurectl: this closes the connections of {}", some_of(&closed));
+    }
     print_tenant(format, &cell.cell, tenant)
 }
 

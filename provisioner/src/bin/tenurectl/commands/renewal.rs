@@ -102,7 +102,9 @@ pub(super) async fn rotate_all(
         for job in jobs.iter_mut().filter(|job| job.is_due()) {
             // By its old certificate `check` tells a client that has not restarted.
             let revokes = revoke_old && matches!(job.need, Ok(Renewal::Due(_)));
-            match rotate(target, Format::Table, &job.tenant, job.args(to), revokes).await {
+            let home =
+                chosen.iter().find(|home| home.cell.name == job.cell).context("the tenant's cell is not chosen")?;
+            match rotate(&target.narrowed(&home.cell), Format::Table, &job.tenant, job.args(to), revokes).await {
                 Ok(()) if to.format.is_some() => print("---\n")?,
                 Ok(()) => {}
                 Err(error) => {

@@ -68,10 +68,21 @@ async fn home_in_any(target: &Target, name: &str) -> anyhow::Result<Reached> {
         Err(CellsError::NoTenant(_)) => match place(reached.clone())? {
             // Whoever names one cell means it, drained or not.
             only if reached.len() == 1 => Ok(only),
-            _ => Ok(choose(reached, Order::FewestBytes).await?),
+            _ => Ok(choose(without_lockouts(target, reached, name).await, Order::FewestBytes).await?),
         },
         Err(error) => Err(error.into()),
     }
+}
+
+/// Leaves out the cells whose clients a new tenant would shut out, unless that leaves none.
+async fn without_lockouts(target: &Target, all: Vec<Reached>, name: &str) -> Vec<Reached> {
+    let mut safe = Vec::new();
+    for cell in &all {
+        if super::lockout::ask_before_adding(target, cell, name).await.is_ok() {
+            safe.push(cell.clone());
+        }
+    }
+    if safe.is_empty() { all } else { safe }
 }
 
 /// With `--cell`, another cell that does not answer causes a warning only.
