@@ -95,7 +95,8 @@ func TestRetire(t *testing.T) {
 	has(t, f.fails(retire...), "--keep-backup")
 	f.must("cell", "remove", "b")
 	f.must("cell", "add", "b", "--endpoint", "unix:"+b.sockets[0]+",unix:"+b.sockets[0]+"-gone")
-	has(t, f.fails(append(retire, "--keep-backup")...), "a member may have clients")
+	// All members have answered, so the other endpoint is a former member's.
+	f.must(append(retire, "--keep-backup")...)
 	a.Kill()
 	has(t, f.fails(append(retire, "--keep-backup")...), `cell "a" may proxy clients to it`)
 }

@@ -90,6 +90,7 @@ fn the_socket_of_any_member_answers_for_the_cell() {
     site.must(&format!("cell add west {}", Site::flags_of(&site.cells[0])));
     site.cells[0].all[2].stop();
     site.await_problem(r#"no answer from member "m3""#);
+    assert!(site.data("cell retire west")["needs"].to_string().contains("a member may have clients"));
 }
 
 #[test]
