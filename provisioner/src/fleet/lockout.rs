@@ -163,9 +163,10 @@ mod tests {
     #[test]
     fn a_renewal_reaches_only_the_clients_of_this_machine() {
         for (serial, host, is_out) in [("0a", "127.0.0.1", false), ("0a", "", true), ("0b", "", false)] {
-            let seen = KnownClient { serial: serial.into(), host: host.into(), ..KnownClient::default() };
+            let mut client = SeenClient::default();
+            client.seen = KnownClient { serial: serial.into(), host: host.into(), ..KnownClient::default() };
             let change = AccessChange::RevokeRenewed { tenant: "acme", serial: "0a", stable_urls: &[] };
-            assert_eq!(change.shuts_out(&SeenClient { seen, ..SeenClient::default() }), is_out, "{serial} {host}");
+            assert_eq!(change.shuts_out(&client), is_out, "{serial} {host}");
         }
     }
 }
