@@ -109,7 +109,8 @@ func (o *operator) rotate(t *testing.T, acme *controlPlane) {
 
 	w := startWriter(t, acme)
 	w.waitForMore(t, 50)
-	o.run(t, "tenurectl tenant rotate acme --revoke-old --out acme")
+	// The client with the copy is shut out on purpose.
+	o.run(t, "tenurectl tenant rotate acme --revoke-old --out acme --allow-lockout")
 	w.waitForMore(t, harness.ByTier(50, 200))
 	eventually(t, "an end of the old certificate", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
