@@ -44,11 +44,11 @@ func TestManagedKubernetes(t *testing.T) {
 	at := max(0, slices.IndexFunc(all, func(m *oneBinary) bool { return strings.Contains(members, m.name+": leader") }))
 	lost, leaving, last := all[at], all[(at+2)%3], all[(at+1)%3]
 	lost.loseMachine()
-	harness.Await(t, "the moment to pass", func() bool { return time.Now().Unix() > moment })
+	harness.Await(t, "the moment to pass", func() bool { return time.Now().Unix() > moment+spareSeconds })
 	addMap(t, acme, "bad")
 	addMap(t, globex, "later")
 
-	leaving.command(t, fmt.Sprint("restore acme ", moment))
+	leaving.restore(t, "acme", moment)
 	expectMaps(t, acme, "good")
 	expectMaps(t, globex, "later own")
 
@@ -192,4 +192,23 @@ func expectMaps(t *testing.T, cp *controlPlane, want string) {
 		}
 		return nil
 	})
+}
+
+// A member on a busy machine leaves out the seconds that it comes too late for.
+const spareSeconds = 8
+
+// restore takes the first second from the moment on that the backup has.
+func (m *oneBinary) restore(t *testing.T, tenant string, moment int64) {
+	t.Helper()
+	for second := moment; ; second++ {
+		_, err := fmt.Fprintln(m.input, "restore", tenant, second)
+		harness.Must(t, err)
+		said := m.await(t, "done\n|failed: .*\n")
+		if strings.HasSuffix(said, "done\n") {
+			return
+		}
+		if second == moment+spareSeconds || !strings.Contains(said, "take another moment") {
+			t.Fatalf("restore %s to %d: %s", tenant, second, said)
+		}
+	}
 }
