@@ -119,8 +119,8 @@ impl Tenure {
     /// Its revisions go on rising, and all its watchers and kube-apiservers read again. If the
     /// data exceeds its quota, it takes no puts until you raise that.
     ///
-    /// **Stop the tenant's kube-controller-manager and operators meanwhile.** They remember what was
-    /// deleted, and would delete restored objects again.
+    /// **Stop the tenant's kube-controller-manager and operators meanwhile.** They remember what
+    /// was deleted, and would delete restored objects again.
     ///
     /// A deleted tenant comes back from the backup too, and needs new credentials. If the call is
     /// interrupted, the same call goes on from there, at any member.

@@ -117,7 +117,8 @@ impl Tenure {
     /// no list of certificates, so the call also succeeds for a serial that the tenant never had.
     ///
     /// ```
-    /// # async fn run(store: tenure::Tenure, old: tenure::hosting::Credentials) -> tenure::Result<()> {
+    /// # use tenure::hosting::Credentials;
+    /// # async fn run(store: tenure::Tenure, old: Credentials) -> tenure::Result<()> {
     /// store.revoke("acme", old.serial()).await?;
     /// # Ok(()) }
     /// ```
