@@ -195,7 +195,7 @@ func changesByHand(c *cluster) {
 	}
 	c.awaitField("tenant/handled", ".status.usage['keys','revision']", "^1 5$")
 
-	c.sh("tenurectl cell init --out ~/own --member m=127.0.0.1; tenurectl tenant trusted-ca %s --file ~/own/ca.crt", name)
+	c.sh("tenurectl cell init --out ~/own --member m=127.0.0.1; tenurectl tenant trusted-ca %s --file ~/own/ca.crt --allow-lockout", name)
 	c.awaitProblem("tenant/handled", "ForeignCa", "--of-cell")
 	c.sh("tenurectl tenant delete %s --yes", name)
 	c.awaitProblem("tenant/handled", "Lost", name)
