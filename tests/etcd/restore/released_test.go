@@ -3,6 +3,7 @@ package restore
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -81,6 +82,10 @@ func described(t testing.TB, list string) []string {
 	harness.Must(t, json.Unmarshal([]byte(list), &tenants))
 	var lines []string
 	for _, tenant := range tenants {
+		// A cell notes the addresses of its members in labels of `default`.
+		maps.DeleteFunc(tenant.Labels, func(name string, _ any) bool {
+			return tenant.Name == "default" && strings.HasPrefix(name, "tenure.dev/address-")
+		})
 		lines = append(lines, fmt.Sprintf("%+v", tenant))
 	}
 	return lines
