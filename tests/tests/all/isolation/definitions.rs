@@ -75,7 +75,7 @@ fn files(extension: &str) -> Vec<PathBuf> {
         for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            if path.is_dir() && !name.starts_with('.') && !["target", "tests"].contains(&name) {
+            if path.is_dir() && !path.is_symlink() && !name.starts_with('.') && !["target", "tests"].contains(&name) {
                 dirs.push(path);
             } else if path.extension().is_some_and(|ends| ends == extension) {
                 found.push(path);
