@@ -78,14 +78,18 @@ func measureCost(t *testing.T, c costCase, length time.Duration) (of cost) {
 		}
 	}
 	after := s.usage()
-	of.seen = l.take()
+	// On a busy machine a short test may not have had an answer yet.
+	harness.Await(t, "writes and reads", func() bool {
+		of.seen.add(l.take())
+		return len(of.seen.Writes) > 0 && len(of.seen.Reads) > 0
+	})
 	each := planes * after.at.Sub(before.at).Seconds()
 	of.millicores = (after.cpuSeconds - before.cpuSeconds) * 1e3 / each
 	of.diskOperations = (after.diskOperations - before.diskOperations) / each
 	of.diskKiB = (after.diskKiB - before.diskKiB) / each
 	of.seen.mustHaveNoFailure(t)
 	l.settle().mustHaveNoFailure(t)
-	if len(of.seen.Writes) == 0 || len(of.seen.Reads) == 0 || of.millicores <= 0 || of.memoryMiB <= 0 || of.storedMiB <= 0 {
+	if of.millicores <= 0 || of.memoryMiB <= 0 || of.storedMiB <= 0 {
 		t.Errorf("a figure is missing: %.1f millicores, %.1f MiB, %d writes", of.millicores, of.memoryMiB, len(of.seen.Writes))
 	}
 	return of

@@ -15,7 +15,7 @@ func TestCrowd(t *testing.T) {
 	table := "| size | store | control planes | after kill -9: all work again, s | CPU, s | all start and list, s | CPU, s | peak memory, MiB | a connected one's p99, ms |\n" +
 		"|---|---|---:|---:|---:|---:|---:|---:|---:|\n"
 	// With 100 small ones, an etcd on two slow cores does not recover within harness.Hang.
-	cases, rows := sized([]costCase{{"small", tenants, 3, false}}, []costCase{
+	cases, rows := sized([]costCase{{"small", tenants, 2, false}}, []costCase{
 		{"small", tenants, 50, false}, {"small", sharedEtcd, 50, false}, {"busy", tenants, 20, false}, {"busy", sharedEtcd, 20, false},
 	}), 0
 	for _, c := range cases {

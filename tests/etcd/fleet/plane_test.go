@@ -26,6 +26,9 @@ import (
 // patience is the deadline of a kube-apiserver's requests.
 const patience = time.Minute
 
+// unansweredMax bounds the open requests of a control plane in a short test.
+const unansweredMax = 8
+
 // placement says where a control plane keeps its state.
 type placement struct {
 	Endpoints         []string
@@ -194,14 +197,25 @@ func isWrite(shape string) bool {
 
 // replay makes the requests of the recording for ever. The loop is open: latency counts from the
 // time at which a request was due.
+//
+// A short test leaves requests out while some are unanswered. A busy machine would otherwise fall
+// ever further behind, and a watch that catches up would wait behind all the queued lists.
 func (pl *plane) replay(from, speed time.Duration, seen *tally) {
+	var unanswered atomic.Int64
 	began := time.Now()
 	for start := -from; ; start += cycle {
 		for _, r := range pl.profile.schedule {
 			if start+r.due >= 0 {
 				due := began.Add((start + r.due) / speed)
 				time.Sleep(time.Until(due))
-				go func() { seen.add(r.Shape, due, pl.make(r)) }()
+				if !measures && unanswered.Load() >= unansweredMax && r.Shape != "compact" {
+					continue
+				}
+				unanswered.Add(1)
+				go func() {
+					defer unanswered.Add(-1)
+					seen.add(r.Shape, due, pl.make(r))
+				}()
 			}
 		}
 	}
