@@ -8,8 +8,8 @@ use tenure_admin_api::{ADMIN_URI, READ_ONLY_ADMIN_URI, TENANT_URI_PREFIX};
 use tenure_cell::{DEFAULT_TENANT, now_ms};
 use tenure_storage::limits::TRUSTED_CA_BYTES_MAX;
 use tenure_storage::{AccessCommand, IssuedCertificate, ReadError};
-use tenure_x509::Roots;
 use tenure_x509::files::certificates_of;
+use tenure_x509::{Certificate, Roots};
 use tokio::time::sleep;
 use tonic::Status;
 
@@ -180,6 +180,7 @@ impl AdminCalls {
         let tenant = self.tenant(&request.tenant).await?;
         let certificates = trusted_ca(&request.ca_pem)?;
         if !is_restored {
+            check_named(tenant.name(), &certificates)?;
             self.check_ca(tenant.name(), &certificates)
                 .map_err(|what| Status::invalid_argument(format!("ca_pem: {what}")))?;
         }
@@ -194,7 +195,11 @@ impl AdminCalls {
         if certificates.is_empty() {
             return Ok(());
         }
-        check_usable(certificates).and_then(|()| self.host.check_separate(&self.cell, tenant, certificates))
+        let (authorities, clients): (Vec<_>, Vec<_>) = certificates.iter().cloned().partition(is_ca);
+        if !clients.is_empty() && !self.cell.store().rules().are_contained() {
+            return Err("a client's certificate counts only from cluster version 9: finish the upgrade".to_string());
+        }
+        check_usable(&authorities).and_then(|()| self.host.check_separate(&self.cell, tenant, certificates))
     }
 }
 
@@ -204,7 +209,24 @@ fn check_usable(authorities: &[Bytes]) -> Result<(), String> {
     roots.check_all_may_sign().and_then(|()| roots.check_not_all_expired())
 }
 
-/// Parses the CAs that a tenant is to trust. Returns them as DER.
+/// Checks that each certificate which is no CA is that of a client of this tenant.
+fn check_named(tenant: &str, certificates: &[Bytes]) -> Result<(), Status> {
+    let uri = format!("{TENANT_URI_PREFIX}{tenant}");
+    let is_client = |der: &Bytes| Certificate::read(der).is_ok_and(|client| client.uris().any(|of| of == uri));
+    if certificates.iter().all(|der| is_ca(der) || is_client(der)) {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(format!(
+        "ca_pem: want certificates of CAs (basic constraints CA:TRUE), or of clients with the URI SAN {uri}"
+    )))
+}
+
+fn is_ca(der: &Bytes) -> bool {
+    x509_parser::parse_x509_certificate(der).is_ok_and(|(_, certificate)| certificate.is_ca())
+}
+
+/// Parses the CAs that a tenant is to trust, and the certificates of clients that count beside
+/// those until the clients have new ones. Returns them as DER.
 fn trusted_ca(pem: &str) -> Result<Vec<Bytes>, Status> {
     let wrong = |what: String| Status::invalid_argument(format!("ca_pem: {what}"));
     let certificates = certificates_of(pem).map_err(|error| wrong(error.to_string()))?;
@@ -215,12 +237,7 @@ fn trusted_ca(pem: &str) -> Result<Vec<Bytes>, Status> {
     if certificates.iter().map(Bytes::len).sum::<usize>() > TRUSTED_CA_BYTES_MAX {
         return Err(wrong(format!("want up to {TRUSTED_CA_BYTES_MAX} bytes of certificates")));
     }
-    let is_ca = |der: &Bytes| {
-        let parsed = x509_parser::parse_x509_certificate(der).ok();
-        let constraints = parsed.and_then(|(_, of)| Some(of.basic_constraints().ok()??.value.ca));
-        constraints == Some(true)
-    };
-    if !certificates.iter().all(is_ca) {
+    if !certificates.is_empty() && !certificates.iter().any(is_ca) {
         return Err(wrong("want certificates of CAs (basic constraints CA:TRUE)".to_string()));
     }
     Ok(certificates)

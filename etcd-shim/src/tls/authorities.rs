@@ -5,7 +5,7 @@
 //! (`OU=tenure-tenant, CN=<name>`). Two rules follow:
 //!
 //! - If that tenant has CAs of its own, one of them must have signed the certificate. The cell's CA
-//!   does not count then.
+//!   does not count then. Beside its CAs a tenant may trust single certificates of clients.
 //! - The cell's CA must have signed all other certificates. These include one that names another
 //!   `tenure://` identity beside the tenant, such as an administrator's, and one that names none.
 //!

@@ -93,7 +93,11 @@ impl Tls {
         if let Some(profile) = profile.filter(|profile| !profile.trusted_ca.is_empty()) {
             let own = roots_of(&profile.trusted_ca)?;
             let mut signers = signers_by(&own)?;
-            let signer = signers.last().ok_or(CertificateError::UnknownIssuer)?.to_vec();
+            let signer = match signers.last() {
+                Some(key) => key.to_vec(),
+                // The tenant trusts this very certificate.
+                None => Certificate::read(leaf)?.key_digest().to_vec(),
+            };
             signers.retain(|key| !own.has_key(key));
             return Ok((signer, self.separation.foreign(signers)));
         }

@@ -155,15 +155,17 @@ impl Separation {
     /// # Errors
     /// One of them is the cell's, or is signed by a CA of the cell or of another tenant.
     pub(crate) fn check_for_tenant(&self, cell: &Cell, tenant: &str, authorities: &[Bytes]) -> Result<(), String> {
-        for ca in parsed(authorities) {
+        for der in authorities {
+            let Ok(ca) = Certificate::read(der) else { continue };
             let of_other = || {
                 // Only its own key has signed a self-signed CA, so most CAs need no search.
-                let mut others = (!ca.is_signed_by(&ca)).then(|| of_tenants(cell)).into_iter().flatten();
+                let mut others =
+                    (may_sign(der) && !ca.is_signed_by(&ca)).then(|| of_tenants(cell)).into_iter().flatten();
                 let has_signed = |der: &Bytes| Certificate::read(der).is_ok_and(|signer| ca.is_signed_by(&signer));
                 let (other, _) = others.find(|(other, der)| other != tenant && has_signed(der))?;
                 Some(format!("is signed by the CA of tenant {other}"))
             };
-            if let Some(what) = self.tie_to_cell(&ca).or_else(of_other) {
+            if let Some(what) = self.tie_to_cell(der).or_else(of_other) {
                 return Err(format!(
                     "{:?} {what}: give the tenant a self-signed CA that serves it alone",
                     ca.subject()
@@ -174,19 +176,19 @@ impl Separation {
     }
 
     /// Returns how a CA belongs to the cell's, if it does.
-    fn tie_to_cell(&self, ca: &Certificate) -> Option<String> {
-        let of_cell = self.of_cell.as_ref()?.current();
+    fn tie_to_cell(&self, der: &[u8]) -> Option<String> {
+        let (ca, of_cell) = (Certificate::read(der).ok()?, self.of_cell.as_ref()?.current());
         if of_cell.all.iter().any(|of| of.key_digest() == ca.key_digest()) {
             return Some("is a CA of the cell".to_string());
         }
-        let signer = of_cell.all.iter().find(|of| ca.is_signed_by(of))?;
+        let signer = of_cell.all.iter().find(|of| ca.is_signed_by(of) && may_sign(der))?;
         Some(format!("is signed by the cell's CA {:?}", signer.subject()))
     }
 
     /// Logs each tenant whose CA belongs to the cell's.
     pub(crate) fn warn_of_tenants(&self, cell: &Cell) {
         for (tenant, der) in of_tenants(cell) {
-            if let Some(what) = Certificate::read(&der).ok().and_then(|ca| self.tie_to_cell(&ca)) {
+            if let Some(what) = self.tie_to_cell(&der) {
                 tracing::warn!(
                     tenant,
                     "the tenant's own CA {what}: shut it out of the cell before you replace it or delete the tenant \
@@ -227,6 +229,11 @@ fn relied_on(own: &[Vec<Certificate>], trusted: &[Vec<Certificate>]) -> BTreeSet
     let unclear: Vec<_> = unclear.flatten().map(Certificate::key_digest).collect();
     keys.extend(unclear);
     keys
+}
+
+/// Tells a tenant's CA from a client's certificate that the tenant trusts beside its CAs.
+fn may_sign(der: &[u8]) -> bool {
+    x509_parser::parse_x509_certificate(der).map_or(true, |(_, certificate)| certificate.is_ca())
 }
 
 /// Parses certificates. One that cannot be read vouches for nobody, so it is left out.

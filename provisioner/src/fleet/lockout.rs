@@ -31,6 +31,8 @@ pub enum AccessChange<'a> {
     DeadAddress,
     /// The tenant trusts only the CAs in this PEM text.
     Trust { tenant: &'a str, ca_pem: &'a str },
+    /// The tenant returns to the cell's CAs, which are in this PEM text.
+    TrustCell { tenant: &'a str, ca_pem: &'a str },
     /// A certificate is revoked whose successor is only in a directory of this machine.
     RevokeRenewed { tenant: &'a str, serial: &'a str, stable_urls: &'a [String] },
     /// All certificates are revoked, and only the cells with these ids get new ones for proxying.
@@ -76,6 +78,7 @@ impl AccessChange<'_> {
         match self {
             Self::Share | Self::DropAddress(_) | Self::DeadAddress => "",
             Self::Trust { tenant, .. }
+            | Self::TrustCell { tenant, .. }
             | Self::RevokeRenewed { tenant, .. }
             | Self::RevokeAll { tenant, .. }
             | Self::Move { tenant } => tenant,
@@ -88,7 +91,7 @@ impl AccessChange<'_> {
             Self::Share => seen.way() == Way::Nameless,
             Self::DropAddress(urls) => client.has_called(urls),
             Self::DeadAddress => seen.way() == Way::Direct,
-            Self::Trust { ca_pem, .. } => !is_signed(&seen.chain, ca_pem),
+            Self::Trust { ca_pem, .. } | Self::TrustCell { ca_pem, .. } => !is_signed(&seen.chain, ca_pem),
             // A balancer hides where its clients are.
             Self::RevokeRenewed { serial, stable_urls, .. } => {
                 seen.serial == serial && (!is_this_machine(&seen.host) || client.has_called(stable_urls))
@@ -122,9 +125,13 @@ impl AccessChange<'_> {
                  to their certificates with tenurectl cell init --add-members"
             }
             Self::Trust { .. } => {
-                "The new CAs do not accept their certificates. To go from one CA of the tenant's own to the next, put \
-                 both into --file until the clients have new certificates. The cell's CA cannot count beside those, so \
-                 for that step say --allow-lockout, and give the clients their new files at once"
+                "The new CAs do not accept their certificates. Add each client's present client.crt to --file, or the \
+                 tenant's former own CA. Then restart the clients with new certificates, and repeat the command with \
+                 the new CA alone"
+            }
+            Self::TrustCell { .. } => {
+                "The cell signs for a tenant only after this step, so the clients need a pause. Stop them, repeat the \
+                 command, and start them with the files of tenurectl tenant credentials"
             }
             Self::RevokeRenewed { .. } => {
                 "They run on other machines, which do not have the new files yet. Leave --revoke-old out, copy the \

@@ -11,6 +11,7 @@ use tenure_tests::cluster::free_address;
 use tenure_tests::requests;
 use tenure_tests::server::Server;
 use tenure_x509::dial::{Dialer, read_own, read_roots};
+use tenure_x509::sign::{Bearer, Certified, DAY_SECONDS, PrivateKey};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::site::{Plane, Site};
@@ -144,6 +145,37 @@ fn no_change_shuts_out_a_connected_client() {
     site.must("cell remove west");
     site.spares("tenant revoke acme --all");
     site.must("tenant revoke acme --all --allow-lockout");
+}
+
+#[test]
+fn a_tenant_gets_its_own_ca_while_its_client_runs() {
+    let site = Site::new(&[1]);
+    let (mut old, _other) = (site.host("acme", "west"), site.host("globex", "west"));
+    let now_seconds = tenure_cell::now_ms() / 1_000;
+    let ca = Certified::new_ca(&[("CN", "own")], PrivateKey::generate().unwrap(), now_seconds).unwrap();
+    let write = |file: &str, text: &str| std::fs::write(site.path(file), text).unwrap();
+    let held = |tenant: &str| std::fs::read_to_string(site.path(&format!("credentials/{tenant}/client.crt"))).unwrap();
+    write("own.crt", &ca.pem);
+    write("both.crt", &(held("acme") + &ca.pem));
+    write("foreign.crt", &(held("acme") + &held("globex") + &ca.pem));
+    site.must("tenant rotate acme --out credentials/acme");
+    assert!(!site.run("tenant trusted-ca acme --file foreign.crt").status.success());
+
+    site.must("tenant trusted-ca acme --file both.crt");
+    assert!(site.gets_in(&old));
+    assert!(!site.gets_in(&site.start("acme")), "no other certificate of the cell's CA counts");
+    old.disconnect();
+    site.reconnect(&mut old);
+    site.spares("tenant trusted-ca acme --file own.crt");
+
+    let own = ca.sign(Bearer::Client { uri: "tenure://tenant/acme", user: "acme" }, now_seconds, DAY_SECONDS).unwrap();
+    write("credentials/acme/client.crt", &own.pem);
+    write("credentials/acme/client.key", &own.key.pem().unwrap());
+    let new = site.start("acme");
+    site.spares("tenant trusted-ca acme --of-cell");
+    old.disconnect();
+    site.wait("the old client has left", || site.run("tenant trusted-ca acme --file own.crt").status.success());
+    assert!(site.gets_in(&new) && !site.gets_in(&old));
 }
 
 #[test]

@@ -31,6 +31,12 @@ pub(super) struct Plane {
     _files: TempDir,
 }
 
+impl Plane {
+    pub(super) fn disconnect(&mut self) {
+        self.connections.clear();
+    }
+}
+
 impl Site {
     /// Starts cells of these sizes. The administrator knows each by its first member alone.
     pub(super) fn new(sizes: &[usize]) -> Self {

@@ -260,7 +260,8 @@ pub(crate) enum TenantCommands {
     TrustedCa {
         /// Name of the tenant.
         name: String,
-        /// PEM file with the certificate of the CA, or of several; at most 32 KiB.
+        /// PEM file with the certificate of the CA, or of several; at most 32 KiB. A client's
+        /// certificate in the file counts too, so that the client can change its CA later.
         #[arg(long, required_unless_present = "of_cell")]
         file: Option<PathBuf>,
         /// Returns to the cell's CA.

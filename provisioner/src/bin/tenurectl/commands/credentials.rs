@@ -309,9 +309,12 @@ pub(crate) async fn set_trusted_ca(
     if has_left(&tenant) {
         return Err(only_a_record(&cell.cell, &tenant).into());
     }
-    let trusted = if ca_pem.is_empty() { &cell.status.ca_pem } else { &ca_pem };
+    let change = match file {
+        Some(_) => AccessChange::Trust { tenant: &name, ca_pem: &ca_pem },
+        None => AccessChange::TrustCell { tenant: &name, ca_pem: &cell.status.ca_pem },
+    };
     if certificates_of(&ca_pem).ok() != certificates_of(&tenant.trusted_ca_pem).ok() {
-        lockout::ask(target, &cell.cell, AccessChange::Trust { tenant: &name, ca_pem: trusted }).await?;
+        lockout::ask(target, &cell.cell, change).await?;
     }
     let request = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
     let answer = cell.client.set_trusted_ca(request.clone()).await.map_err(|status| cell.cell.call_error(status))?;
