@@ -16,8 +16,8 @@ use super::census::{Census, SeenClient};
 use super::error::CellsError;
 use super::members::Members;
 
-/// A client that has not come back after so many looks is taken for one that has ended.
-const RETURN_LOOKS: u32 = 10;
+/// Looks for a client whose connections were closed. A kube-apiserver is back at once.
+const RETURN_LOOKS: u32 = 75;
 const RETURN_PAUSE: Duration = Duration::from_millis(200);
 
 /// A change in one cell.
@@ -50,27 +50,36 @@ pub async fn shut_out_by(cell: &Cell, change: AccessChange<'_>) -> Result<(Vec<S
     Ok((clients, older_members + members.unanswered.len()))
 }
 
-/// Watches the clients of a certificate that was revoked for its `successor`. Returns those that
-/// come back with the revoked one, because they read other files.
+/// Watches the clients that were `connected` with a certificate that is now revoked. Returns those
+/// that are not back with its `successor`, because they may read other files.
 pub async fn left_behind(
-    cell: &Cell,
-    tenant: &str,
-    revoked: &str,
+    members: &Members,
+    connected: &[SeenClient],
     successor: &str,
 ) -> Result<Vec<SeenClient>, CellsError> {
-    let members = Members::of(cell).await?;
+    let Some(SeenClient { tenant, seen: revoked, .. }) = connected.first() else { return Ok(Vec::new()) };
+    let mut missing = Vec::new();
     for _ in 0..RETURN_LOOKS {
-        let clients = Census::of(&members, tenant).await?.clients;
-        let old = || clients.iter().filter(|client| client.seen.serial == revoked);
-        let refused = Vec::from_iter(old().filter(|client| client.seen.refusal_cause == "revoked").cloned());
-        let is_back =
-            |old: &SeenClient| clients.iter().any(|of| of.seen.serial == successor && of.seen.host == old.seen.host);
-        if !refused.is_empty() || old().all(is_back) {
+        tokio::time::sleep(RETURN_PAUSE).await;
+        let now = Census::of(members, tenant).await?.clients;
+        let refused = now.iter().filter(|of| of.seen.serial == revoked.serial && of.seen.refusal_cause == "revoked");
+        let refused = Vec::from_iter(refused.cloned());
+        missing = connected.iter().filter(|before| !is_back(before, &now, successor)).cloned().collect();
+        if !refused.is_empty() || missing.is_empty() {
             return Ok(refused);
         }
-        tokio::time::sleep(RETURN_PAUSE).await;
     }
-    Ok(Vec::new())
+    Ok(missing)
+}
+
+/// Programs on one host may share a certificate, so their connections are counted. A tenth may be
+/// missing, because a kube-apiserver opens some connections only for a moment.
+fn is_back(before: &SeenClient, now: &[SeenClient], successor: &str) -> bool {
+    let connections = |serial: &str| -> u64 {
+        let same = now.iter().filter(|of| of.seen.serial == serial && of.seen.host == before.seen.host);
+        same.map(|of| of.seen.connections).sum()
+    };
+    connections(&before.seen.serial) == 0 && connections(successor) * 10 >= before.seen.connections * 9
 }
 
 impl AccessChange<'_> {
@@ -166,6 +175,18 @@ mod tests {
     use tenure_admin_api::v1::KnownClient;
 
     use super::*;
+
+    #[test]
+    fn one_program_of_a_host_does_not_come_back_for_another() {
+        let client = |serial: &str, connections| SeenClient {
+            seen: KnownClient { serial: serial.into(), connections, ..KnownClient::default() },
+            ..SeenClient::default()
+        };
+        for (old, new, wanted) in [(0, 0, false), (0, 60, false), (1, 119, false), (0, 119, true)] {
+            let now = [client("0a", old), client("0b", new)];
+            assert_eq!(is_back(&client("0a", 120), &now, "0b"), wanted, "{old} {new}");
+        }
+    }
 
     #[test]
     fn a_renewal_reaches_only_the_clients_of_this_machine() {

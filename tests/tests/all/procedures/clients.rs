@@ -8,8 +8,8 @@ use tenure_etcd_shim::proto::etcdserverpb::PutResponse;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::free_address;
-use tenure_tests::requests;
 use tenure_tests::server::Server;
+use tenure_tests::{requests, small_or_full};
 use tenure_x509::dial::{Dialer, read_own, read_roots};
 use tenure_x509::sign::{Bearer, Certified, DAY_SECONDS, PrivateKey};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -176,6 +176,20 @@ fn a_tenant_gets_its_own_ca_while_its_client_runs() {
     old.disconnect();
     site.wait("the old client has left", || site.run("tenant trusted-ca acme --file own.crt").status.success());
     assert!(site.gets_in(&new) && !site.gets_in(&old));
+}
+
+#[test]
+fn a_renewal_fails_if_a_client_stays_away() {
+    // The command waits for 15 seconds.
+    if small_or_full(true, false) {
+        return;
+    }
+    let site = Site::new(&[1]);
+    let idle = site.host("acme", "west");
+    let output = site.run("tenant rotate acme --out credentials/acme --revoke-old");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains(r#"not back with the new certificate: user "acme""#), "{said}");
+    assert!(!site.gets_in(&idle));
 }
 
 #[test]

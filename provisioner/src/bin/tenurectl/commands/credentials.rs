@@ -120,17 +120,24 @@ pub(crate) async fn rotate(
              tenurectl tenant revoke {name} --serial {old}"
         )
     };
+    let mut watched = None;
+    if !target.allow_lockout {
+        let members = Members::of(&cell.cell).await.with_context(undone)?;
+        let mut connected = Census::of(&members, name).await.with_context(undone)?.clients;
+        connected.retain(|client| client.is_connected() && client.seen.serial == old);
+        watched = Some((members, connected));
+    }
     revoke(&mut cell, name.to_string(), old.clone()).await.with_context(undone)?;
     eprintln!("tenurectl: certificate {old} is revoked");
-    if !target.allow_lockout {
-        let out = left_behind(&cell.cell, name, &old, &issued.serial).await?;
-        if !out.is_empty() {
-            bail!(
-                "shut out, because it does not read the files in {}: {}. Give it those files, and restart it",
-                dir.display(),
-                some_of(&out)
-            );
-        }
+    let Some((members, connected)) = watched else { return Ok(()) };
+    let out = left_behind(&members, &connected, &issued.serial).await?;
+    if !out.is_empty() {
+        bail!(
+            "not back with the new certificate: {}. A client that does not read the files in {} again is shut out: \
+             give it those files, and restart it",
+            some_of(&out),
+            dir.display()
+        );
     }
     Ok(())
 }
