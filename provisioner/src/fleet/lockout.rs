@@ -3,6 +3,7 @@
 //! Only side effects count. A client whose certificate an administrator revokes by its serial
 //! number is shut out on purpose.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
@@ -11,7 +12,6 @@ use tenure_admin_api::v1::known_client::{Risk, Way};
 use tenure_x509::files::certificates_of;
 use tenure_x509::{Purpose, Roots};
 
-use super::cell::Cell;
 use super::census::{Census, SeenClient};
 use super::error::CellsError;
 use super::members::Members;
@@ -29,6 +29,11 @@ pub enum AccessChange<'a> {
     DropAddress(&'a [String]),
     /// The cell gets an address at which it does not answer, and which all credentials will name.
     DeadAddress,
+    /// The members show certificates of a CA that credentials have had since this time.
+    SignWithNextCa { offered_at_ms: i64 },
+    /// The members trust the CAs of `next_pem` in place of those of `present_pem`. A client that
+    /// last got in before `renewed_at_ms` is taken to have newer files than its connections show.
+    DropCa { present_pem: &'a str, next_pem: &'a str, renewed_at_ms: i64 },
     /// The tenant trusts only the CAs in this PEM text.
     Trust { tenant: &'a str, ca_pem: &'a str },
     /// The tenant returns to the cell's CAs, which are in this PEM text.
@@ -43,9 +48,15 @@ pub enum AccessChange<'a> {
 
 /// Returns the connected clients that would not get in after a change, and the number of members
 /// that cannot tell.
-pub async fn shut_out_by(cell: &Cell, change: AccessChange<'_>) -> Result<(Vec<SeenClient>, usize), CellsError> {
-    let members = Members::of(cell).await?;
-    let Census { mut clients, older_members, .. } = Census::of(&members, change.tenant()).await?;
+pub async fn shut_out_by(members: &Members, change: AccessChange<'_>) -> Result<(Vec<SeenClient>, usize), CellsError> {
+    let Census { mut clients, older_members, .. } = Census::of(members, change.tenant()).await?;
+    if let AccessChange::DropCa { renewed_at_ms, .. } = change {
+        // Members send chains for only one tenant at a time.
+        clients.retain(|client| client.is_connected() && client.seen.admitted_at_ms >= renewed_at_ms);
+        for tenant in BTreeSet::from_iter(std::mem::take(&mut clients).into_iter().map(|client| client.tenant)) {
+            clients.extend(Census::of(members, &tenant).await?.clients);
+        }
+    }
     clients.retain(|client| client.is_connected() && change.shuts_out(client));
     Ok((clients, older_members + members.unanswered.len()))
 }
@@ -85,7 +96,11 @@ fn is_back(before: &SeenClient, now: &[SeenClient], successor: &str) -> bool {
 impl AccessChange<'_> {
     fn tenant(&self) -> &str {
         match self {
-            Self::Share | Self::DropAddress(_) | Self::DeadAddress => "",
+            Self::Share
+            | Self::DropAddress(_)
+            | Self::DeadAddress
+            | Self::SignWithNextCa { .. }
+            | Self::DropCa { .. } => "",
             Self::Trust { tenant, .. }
             | Self::TrustCell { tenant, .. }
             | Self::RevokeRenewed { tenant, .. }
@@ -100,6 +115,17 @@ impl AccessChange<'_> {
             Self::Share => seen.way() == Way::Nameless,
             Self::DropAddress(urls) => client.has_called(urls),
             Self::DeadAddress => seen.way() == Way::Direct,
+            Self::SignWithNextCa { offered_at_ms } => {
+                // A member reports only a client's worst risk, which may hide the lack of that CA.
+                let may_lack = seen.risk() == Risk::LacksNextCa || seen.risk() >= Risk::EndsSoon;
+                let sees_members = seen.way() != Way::Proxied && !seen.serial.is_empty();
+                sees_members && (may_lack || seen.not_before_ms < offered_at_ms)
+            }
+            Self::DropCa { present_pem, next_pem, renewed_at_ms } => {
+                seen.admitted_at_ms >= renewed_at_ms
+                    && is_signed(&seen.chain, present_pem)
+                    && !is_signed(&seen.chain, next_pem)
+            }
             Self::Trust { ca_pem, .. } | Self::TrustCell { ca_pem, .. } => !is_signed(&seen.chain, ca_pem),
             // A balancer hides where its clients are.
             Self::RevokeRenewed { serial, stable_urls, .. } => {
@@ -132,6 +158,14 @@ impl AccessChange<'_> {
             Self::DeadAddress => {
                 "Their next credentials would name that address. First make it lead to the members, and add its host \
                  to their certificates with tenurectl cell init --add-members"
+            }
+            Self::SignWithNextCa { .. } => {
+                "They may not trust the new CA yet. First restart them with renewed credentials, which have both CAs \
+                 once the members do"
+            }
+            Self::DropCa { .. } => {
+                "Their certificates are of a CA that would no longer count. Keep that CA until the new one signs, and \
+                 until the clients have connected with renewed credentials"
             }
             Self::Trust { .. } => {
                 "The new CAs do not accept their certificates. Add each client's present client.crt to --file, or the \

@@ -147,9 +147,9 @@ page_certificates() {
   cell; acme; next
   cp -r cell/m1 .; next 5
   for i in 1 2 3; do cp old-first.crt "machines/m$i/etc/tenure/ca.crt"; done
-  next; acme_is_whole
+  next 2; acme_is_whole
   for i in 1 2 3; do CA=next installed "m$i" "$NET.0.$i"; cp new-first.crt "$MACHINE/etc/tenure/ca.crt"; done
-  next
+  next; await eval "${BLOCKS[NEXT++]}"
   for i in 1 2 3; do cp next/ca.crt "machines/m$i/etc/tenure/ca.crt"; done
   next; acme_is_whole; tenurectl cell status
 }

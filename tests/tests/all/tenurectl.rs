@@ -264,6 +264,7 @@ const WITHOUT_DATA: &[&str] = &[
     "cell add",
     "cell discover",
     "cell relay",
+    "cell check-ca",
     "cell remove",
     "cell restore",
     "cell drain",

@@ -231,9 +231,19 @@ fn check_guards_each_step_to_a_new_ca() {
         *plane = site.start("acme");
         site.await_green();
     };
+    let may_install = |authorities: &[&str]| {
+        std::fs::write(site.path("asked.crt"), authorities.concat()).unwrap();
+        let output = site.run("cell check-ca --file asked.crt");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_ne!(output.status.success(), said.contains(r#"user "acme" of "acme""#), "{said}");
+        output.status.success()
+    };
+    assert!(may_install(&[&old, &new]) && !may_install(&[&new, &old]));
     install(&[&old, &new]);
     site.await_problem("from before the cell's next CA");
+    assert!(!may_install(&[&new, &old]));
     renew(&mut plane);
+    assert!(may_install(&[&new, &old]));
 
     for file in ["m/server.key", "m/server.crt", "ca.key"] {
         std::fs::copy(site.path("next").join(file), cell.path(file)).unwrap();
@@ -245,6 +255,7 @@ fn check_guards_each_step_to_a_new_ca() {
     site.await_problem("has a certificate of the cell's old CA");
 
     // The last step comes too early.
+    assert!(!may_install(&[&new]));
     install(&[&new]);
     site.await_problem("cannot connect again, because the CA of its certificate is not trusted");
     renew(&mut plane);

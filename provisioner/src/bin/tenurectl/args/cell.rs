@@ -88,6 +88,16 @@ pub(crate) enum CellCommands {
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
     },
+    /// Checks that a new ca.crt on the members would shut out no connected client.
+    ///
+    /// The command changes nothing. If there are such clients, it names them and exits with 1.
+    CheckCa {
+        #[command(flatten)]
+        cell: CellName,
+        /// PEM file with the CAs that the members are to trust. The first one is to sign.
+        #[arg(long)]
+        file: PathBuf,
+    },
     /// Ends an upgrade by raising a cluster version that is held.
     ///
     /// All members must be up and run the new release. The older release then no longer starts,

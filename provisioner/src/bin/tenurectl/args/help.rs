@@ -34,6 +34,7 @@ pub(super) const TASKS: &[(&str, &[&str])] = &[
         "Fill and empty cells",
         &["cell capacity", "cell cordon", "cell uncordon", "cell drain", "cell retire", "cell remove"],
     ),
+    ("Replace a cell's CA", &["cell check-ca"]),
     ("Reach cells in Kubernetes", &["cell discover", "cell relay"]),
     ("Upgrade cells", &["cell finalize", "cell downgrade"]),
     ("Set up your shell", &["completion"]),

@@ -4,6 +4,7 @@ use anyhow::Context as _;
 use tenure_provisioner::cells::{Cell, Reached};
 use tenure_provisioner::fleet::census::some_of;
 use tenure_provisioner::fleet::lockout::{AccessChange, shut_out_by};
+use tenure_provisioner::fleet::members::Members;
 
 use crate::target::Target;
 
@@ -18,7 +19,7 @@ pub(super) async fn ask(target: &Target, cell: &Cell, change: AccessChange<'_>) 
     if target.allow_lockout {
         return Ok(());
     }
-    let asked = shut_out_by(cell, change).await;
+    let asked = async { shut_out_by(&Members::of(cell).await?, change).await }.await;
     let (clients, unasked) = asked.context("ask whom this would shut out, which --allow-lockout skips")?;
     if !clients.is_empty() {
         let whom = format!("connected clients of cell {:?}: {}", cell.name, some_of(&clients));

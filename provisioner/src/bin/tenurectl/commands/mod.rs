@@ -12,6 +12,7 @@ pub(crate) mod exit;
 mod going_back;
 mod lockout;
 mod moves;
+mod next_ca;
 mod object_names;
 mod past;
 mod placement;
@@ -118,6 +119,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             CellCommands::Certificates { cell, tenant } => {
                 access::certificates(&cell.choose(target)?, format, tenant).await
             }
+            CellCommands::CheckCa { cell, file } => next_ca::check(&cell.choose(target)?, &file).await,
             CellCommands::Finalize { cell } => cluster_version::finalize(&cell.choose(target)?, format).await,
             CellCommands::Downgrade { cell, to } => cluster_version::downgrade(&cell.choose(target)?, format, to).await,
             CellCommands::Drain { name, to_cell, how } => {
