@@ -22,6 +22,7 @@ mod jobs;
 mod kept;
 mod link;
 mod listings;
+mod lockout;
 mod objects;
 mod pki;
 mod planes;

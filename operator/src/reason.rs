@@ -85,6 +85,9 @@ reasons! {
     Lost: STALLED =>
         "No Cell has the tenant. The operator puts no empty tenant in its place. \
          [Undelete or restore the tenant](../operations/continuous-backup.md) under its name.";
+    WouldShutOut: STALLED =>
+        "A move or a change of addresses waits for the clients that the message names. Restart them with the present \
+         Secret, or set the annotation in the message.";
     NotMoved: STALLED => "Allow the move, or set `spec.cell` to where the tenant is.";
     Moved: STALLED =>
         "Add the Cell that serves the tenant. If the tenant was deleted, `tenurectl check` says how to delete its \

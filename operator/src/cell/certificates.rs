@@ -11,8 +11,8 @@ use tenure_x509::files::certificates_of;
 use tenure_x509::sign::{Bearer, Certified, DAY_SECONDS, PrivateKey, SKEW_SECONDS};
 
 use super::authority::{CaStage, next_issuer};
-use super::clients;
 use super::scope::ManagedScope;
+use super::{addresses, clients};
 use crate::api::cell::CellObjectStatus;
 use crate::context::{now_seconds, set_condition};
 use crate::objects::{MANAGER, apply, delete_own, get_own, merge, tls_secret};
@@ -46,7 +46,7 @@ pub(super) async fn issuer(
     let mut awaited = "the members are getting the CAs".to_string();
     if let Some(waiting) = stage.filter(|_| next.pem == present.pem) {
         let is_late = waiting == CaStage::Trusting && present.end_seconds() < now_seconds() + LAST_SECONDS;
-        match clients::awaited(cell, status, &present.pem, waiting, is_late).await {
+        match clients::awaited(cell, status, (&present.pem, &wanted.pem), waiting, is_late).await {
             Ok(None) => (next, stage) = next_issuer(&wanted, present, true, now_seconds())?,
             Ok(Some(what)) | Err(Problem { message: what, .. }) => awaited = what,
         }
@@ -102,8 +102,12 @@ fn check_signs(ca: &Certified) -> Result<(), String> {
 }
 
 /// Signs the certificates that are missing or due. Members read them without a restart. Returns
-/// the one that they show to clients.
-pub(super) async fn renew(cell: ManagedScope<'_>, ca: &Certified, address: &[String]) -> Result<Certified, Problem> {
+/// the one that they show to clients, and why it keeps hosts that the spec has dropped.
+pub(super) async fn renew(
+    cell: ManagedScope<'_>,
+    ca: &Certified,
+    address: &[String],
+) -> Result<(Certified, Option<Problem>), Problem> {
     let (secrets, names) = (cell.operator.own_api::<Secret>(), cell.names);
     // `localhost` and its address are for `kubectl port-forward`.
     let mut hosts = vec![format!("*.{}", names.service_host("members")), "localhost".to_string()];
@@ -112,6 +116,17 @@ pub(super) async fn renew(cell: ManagedScope<'_>, ca: &Certified, address: &[Str
     let further = of_address.map(|(host, _)| host.trim_matches(['[', ']']).to_string());
     let further = further.chain(["127.0.0.1".to_string()]);
     hosts.extend(further.chain(cell.spec.server_names.iter().flatten().cloned()).collect::<BTreeSet<_>>());
+    let (wanted, mut objection) = (Bearer::Server { name: "member", hosts: &hosts }, None);
+    let present = get_own(&secrets, &names.of("server"), cell.object).await?;
+    if let Some(present) =
+        present.and_then(|secret| certified_in(&secret).ok()).filter(|of| !of.is_for(wanted, &ca.pem))
+    {
+        let next = ca.sign(wanted, now_seconds() - SKEW_SECONDS, LIFE_SECONDS)?;
+        if let Some((needed, why)) = addresses::needed_hosts(cell, &present, &next).await {
+            hosts.extend(needed);
+            objection = Some(why);
+        }
+    }
     let bearers = [
         Bearer::Server { name: "member", hosts: &hosts },
         Bearer::Peer { name: "member", hosts: &hosts[..1] },
@@ -129,7 +144,7 @@ pub(super) async fn renew(cell: ManagedScope<'_>, ca: &Certified, address: &[Str
         apply(&secrets, found, tls_secret(&name, &entries), cell.object).await?;
         all.push(certified);
     }
-    Ok(all.remove(0))
+    Ok((all.remove(0), objection))
 }
 
 /// Deletes all Secrets that can be made again from the CA.

@@ -1,7 +1,8 @@
 //! What a cell's clients are given, and whether they have it.
 //!
 //! A kube-apiserver reads its CAs only when it starts, and a server cannot see which ones a client
-//! has. So the pods that mount a tenant's Secret tell, or else a person does.
+//! has. So the pods that mount a tenant's Secret tell, or else a person does. The members are asked
+//! last, because they also see the clients that have a copy of a Secret.
 
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use kube::core::Object;
 use kube::{Api, ResourceExt as _};
 use serde_json::Value;
 use tenure_provisioner::connect::is_relayed;
+use tenure_provisioner::fleet::lockout::AccessChange;
 use tenure_provisioner::fleet::members::Members;
 use tenure_x509::dial::Dialer;
 use tenure_x509::files::{certificates_of, only_certificates};
@@ -24,8 +26,8 @@ use crate::api::schema::short_hash;
 use crate::api::tenant::{TenantObject, TenantObjectStatus};
 use crate::context::{CLIENTS_AT_RISK, READY, now_seconds, time_of};
 use crate::link::{CellLink, ONCE};
-use crate::planes;
 use crate::problem::Problem;
+use crate::{lockout, planes};
 
 /// Annotation of a `Cell` by which a person confirms one stage for all clients.
 const CONFIRMED_ANNOTATION: &str = "tenure.dev/clients-ready";
@@ -33,6 +35,9 @@ const CONFIRMED_ANNOTATION: &str = "tenure.dev/clients-ready";
 /// So many resyncs pass before pods count as having a changed Secret. That is three minutes by
 /// default, and a kubelet takes up to one and a half.
 const MOUNT_RESYNCS: i64 = 3;
+
+/// A member that signs may have a clock that is behind the operator's by this much.
+const CLOCK_LAG_SECONDS: i64 = 2;
 
 /// The most clients that a condition names.
 const NAMED_MAX: usize = 5;
@@ -72,12 +77,12 @@ async fn shows(link: &CellLink, endpoints: &[String], server: &Certified) -> Opt
     Some(stream.get_ref().1.peer_certificates()?.first() == certificates_of(&server.pem).ok()?.first())
 }
 
-/// Returns what a stage still waits for. `bundle` has the CAs of that stage. With `is_late` clients
-/// that have not restarted do not count.
+/// Returns what a stage still waits for. `bundle` has the CAs of that stage, and `wanted` those
+/// after the last one. With `is_late` clients that have not restarted do not count.
 pub(super) async fn awaited(
     cell: ManagedScope<'_>,
     status: &CellObjectStatus,
-    bundle: &str,
+    (bundle, wanted): (&str, &str),
     stage: CaStage,
     is_late: bool,
 ) -> Result<Option<String>, Problem> {
@@ -151,8 +156,23 @@ pub(super) async fn awaited(
             lagging.join(", ")
         )));
     }
-    let is_mounted = now_seconds() >= newest + MOUNT_RESYNCS * cell.operator.resync.as_secs().cast_signed();
-    Ok((!is_mounted).then(|| "pods are getting the changed Secrets".to_string()))
+    let resync_seconds = cell.operator.resync.as_secs().cast_signed();
+    let mounted_seconds = newest + MOUNT_RESYNCS * resync_seconds;
+    if now_seconds() < mounted_seconds {
+        return Ok(Some("pods are getting the changed Secrets".to_string()));
+    }
+    let change = match stage {
+        CaStage::Trusting if is_late => return Ok(None),
+        CaStage::Trusting => {
+            AccessChange::SignWithNextCa { offered_at_ms: (published.0.as_second() - CLOCK_LAG_SECONDS) * 1_000 }
+        }
+        // An open connection keeps its certificate, so only a late one shows that files are old.
+        CaStage::Renewing => {
+            let renewed_at_ms = (mounted_seconds - resync_seconds) * 1_000;
+            AccessChange::DropCa { present_pem: bundle, next_pem: wanted, renewed_at_ms }
+        }
+    };
+    lockout::ask_cell(cell.operator, cell.object, change, &hash).await.map(|()| None)
 }
 
 fn mounts(pod: &Pod, secret: Option<&String>) -> bool {

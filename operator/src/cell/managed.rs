@@ -12,7 +12,7 @@ use super::scope::ManagedScope;
 use super::steps::SurveyedCell;
 use super::survey::{CLAIM_ANNOTATION, MEMBER_ANNOTATION, Survey, members_of, revision_of};
 use super::survivor::{self, SURVIVOR_ANNOTATION};
-use super::{certificates, clients, founding, hindrance, report, successor, workload};
+use super::{addresses, certificates, clients, founding, hindrance, report, successor, workload};
 use crate::api::amount;
 use crate::api::cell::{CLIENT_PORT, CellObjectStatus, ClientSettings, FOUNDED, ListedMember};
 use crate::context::{is_false, set_condition};
@@ -50,8 +50,9 @@ async fn advance_surveyed(
 ) -> Result<(CellLink, Option<Problem>), Problem> {
     let (is_marked, address) = (!survey.used().is_empty(), status.address.clone());
     let ca = &certificates::issuer(cell, status, is_marked).await?;
-    let server = certificates::renew(cell, ca, address.as_deref().unwrap_or_default()).await?;
-    workload::apply_surroundings(cell, &ca.pem).await?;
+    let (server, of_hosts) = certificates::renew(cell, ca, address.as_deref().unwrap_or_default()).await?;
+    let of_service = addresses::needed_service(cell, address.as_deref().unwrap_or_default()).await?;
+    workload::apply_surroundings(cell, &ca.pem, of_service.is_some()).await?;
 
     let answer = report::ask(cell.operator, cell.object, status).await;
     let members = match answer.as_ref().map(|(link, health)| (link, members_of(health, cell.names))) {
@@ -114,7 +115,7 @@ async fn advance_surveyed(
         return Err(step.unwrap_or(Problem::new(Reason::Founding, "the members' volume claims are missing")));
     }
     let unpublished = Problem::new(Reason::UpdatingCertificates, "the members are getting their certificates");
-    Ok((link, step.or((!is_published).then_some(unpublished))))
+    Ok((link, step.or((!is_published).then_some(unpublished)).or(of_service).or(of_hosts)))
 }
 
 /// Puts what Kubernetes knows of the pods before the errors of the network.

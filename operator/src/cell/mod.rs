@@ -13,6 +13,7 @@
 //! The volumes and the CA outlive the object. A new object of its name serves their data again.
 //! The volume of a damaged member outlives its claim too, until a person deletes it.
 
+mod addresses;
 mod authority;
 mod census;
 mod certificates;

@@ -30,9 +30,16 @@ fn locate(cell: ManagedScope<'_>, manifest: &Value) -> (Api<DynamicObject>, Stri
     (api, manifest["metadata"]["name"].as_str().unwrap_or_default().to_string())
 }
 
-pub(super) async fn apply_surroundings(cell: ManagedScope<'_>, ca_pem: &str) -> Result<(), Problem> {
+pub(super) async fn apply_surroundings(
+    cell: ManagedScope<'_>,
+    ca_pem: &str,
+    keeps_client_service: bool,
+) -> Result<(), Problem> {
     for wanted in manifests::surroundings(cell, ca_pem) {
         let (api, name) = locate(cell, &wanted);
+        if keeps_client_service && name == cell.names.of("client") {
+            continue;
+        }
         let found = get_own(&api, &name, cell.object).await?;
         apply(&api, found, wanted, cell.object).await?;
     }

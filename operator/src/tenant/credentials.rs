@@ -181,7 +181,10 @@ impl Destination<'_> {
                 ca_pem = present;
             }
         }
-        let kept = old.filter(|old| {
+        // A further CA brings a new certificate, by which members tell who has that CA.
+        let known = cas_in(&found.as_ref().and_then(|secret| pem_in(secret, "ca.crt").ok()).unwrap_or_default());
+        let has_all_cas = cas_in(&ca_pem).iter().all(|ca| known.contains(ca));
+        let kept = old.filter(|_| has_all_cas).filter(|old| {
             let is_revoked = is_too_old(old) || tenant.revoked_serials.iter().any(|serial| old.has_serial(serial));
             // A member signs with a new CA a little before all members do.
             let signers = signer.map_or([&*ca_pem, &link.status.ca_pem], |ca| [&*ca.pem; 2]);

@@ -6,6 +6,7 @@ use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use serde_json::json;
 use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::lockout::AccessChange;
 use tenure_provisioner::fleet::placement::has_left;
 use tenure_provisioner::fleet::{CellClient, PROTECTED_LABEL, Residence};
 use tenure_provisioner::transfer::Silent;
@@ -20,10 +21,10 @@ use crate::api::amount::{check_within, limits_of};
 use crate::api::tenant::{NAME_ANNOTATION, ReportedUsage, Suspender, TenantObject, TenantObjectStatus};
 use crate::context::{Operator, READY, set_condition, write_status};
 use crate::jobs::{JobProgress, JobState, TenantWork};
-use crate::kept;
 use crate::objects::merge;
 use crate::problem::Problem;
 use crate::reason::Reason;
+use crate::{kept, lockout};
 
 /// One reconcile of a `Tenant`.
 pub(super) struct TenantScope<'a> {
@@ -184,8 +185,8 @@ impl TenantScope<'_> {
                     let remedy = format!("to cancel it, set spec.cell to {} or to a third Cell", home.cell.name);
                     Problem::new(why.reason, format!("the move waits for Cell {to}: {remedy}; {}", why.message))
                 })?;
-                let link = link.patient();
-                let job = jobs.ensure(&self.object, work, |progress| leave(home, link, tenant.name, progress));
+                let (link, object) = (link.patient(), self.object.clone());
+                let job = jobs.ensure(&self.object, work, |progress| leave(home, link, object, progress));
                 self.report(job, Problem::new(Reason::Moving, format!("the tenant moves to Cell {to}")))?;
                 Err(Problem::new(Reason::Outdated, "the tenant has moved"))
             }
@@ -286,8 +287,16 @@ impl TenantScope<'_> {
 }
 
 /// Moves a tenant as it is now, because the job may have been queued for long.
-async fn leave(mut from: CellClient, mut to: CellClient, name: String, progress: JobProgress) -> Result<(), Problem> {
+async fn leave(
+    mut from: CellClient,
+    mut to: CellClient,
+    object: TenantObject,
+    progress: JobProgress,
+) -> Result<(), Problem> {
+    let name = object.name_in_cell();
     if let Some(tenant) = from.tenant(&name).await?.filter(|tenant| Residence::of(tenant).is_served()) {
+        lockout::ask(&from, &object, AccessChange::Move { tenant: &name }, &format!("leave-{}", from.cell.name))
+            .await?;
         move_tenant(&mut from, &mut to, &tenant, MoveOptions::default(), &progress).await?;
     }
     Ok(())

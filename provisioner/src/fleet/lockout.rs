@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tenure_admin_api::v1::known_client::{Risk, Way};
 use tenure_x509::files::certificates_of;
-use tenure_x509::{Purpose, Roots};
+use tenure_x509::{Certificate, Purpose, Roots};
 
 use super::census::{Census, SeenClient};
 use super::error::CellsError;
@@ -29,6 +29,8 @@ pub enum AccessChange<'a> {
     DropAddress(&'a [String]),
     /// The cell gets an address at which it does not answer, and which all credentials will name.
     DeadAddress,
+    /// The members show the `next` certificate, which may lack hosts of the `present` one.
+    DropHosts { present: &'a Certificate, next: &'a Certificate },
     /// The members show certificates of a CA that credentials have had since this time.
     SignWithNextCa { offered_at_ms: i64 },
     /// The members trust the CAs of `next_pem` in place of those of `present_pem`. A client that
@@ -99,6 +101,7 @@ impl AccessChange<'_> {
             Self::Share
             | Self::DropAddress(_)
             | Self::DeadAddress
+            | Self::DropHosts { .. }
             | Self::SignWithNextCa { .. }
             | Self::DropCa { .. } => "",
             Self::Trust { tenant, .. }
@@ -115,6 +118,11 @@ impl AccessChange<'_> {
             Self::Share => seen.way() == Way::Nameless,
             Self::DropAddress(urls) => client.has_called(urls),
             Self::DeadAddress => seen.way() == Way::Direct,
+            Self::DropHosts { present, next } => {
+                let host = seen.called.rsplit_once(':').map_or(seen.called.as_str(), |(host, _)| host);
+                let host = host.trim_matches(['[', ']']);
+                seen.way() != Way::Proxied && present.is_for(host) && !next.is_for(host)
+            }
             Self::SignWithNextCa { offered_at_ms } => {
                 // A member reports only a client's worst risk, which may hide the lack of that CA.
                 let may_lack = seen.risk() == Risk::LacksNextCa || seen.risk() >= Risk::EndsSoon;
@@ -158,6 +166,10 @@ impl AccessChange<'_> {
             Self::DeadAddress => {
                 "Their next credentials would name that address. First make it lead to the members, and add its host \
                  to their certificates with tenurectl cell init --add-members"
+            }
+            Self::DropHosts { .. } => {
+                "They call a host that the members' certificate would no longer name. First restart them with another \
+                 address"
             }
             Self::SignWithNextCa { .. } => {
                 "They may not trust the new CA yet. First restart them with renewed credentials, which have both CAs \

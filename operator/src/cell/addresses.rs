@@ -1,0 +1,46 @@
+//! Asks before a managed cell gives up an address that its spec no longer has.
+
+use k8s_openapi::api::core::v1::Service;
+use tenure_provisioner::fleet::lockout::AccessChange;
+use tenure_x509::Certificate;
+use tenure_x509::files::certificates_of;
+use tenure_x509::sign::Certified;
+
+use super::scope::ManagedScope;
+use crate::lockout;
+use crate::problem::Problem;
+
+/// Returns the hosts of the members' `present` certificate that the `next` lacks, if they have to
+/// stay, and why.
+pub(super) async fn needed_hosts(
+    cell: ManagedScope<'_>,
+    present: &Certified,
+    next: &Certified,
+) -> Option<(Vec<String>, Problem)> {
+    let read = |of: &Certified| Certificate::read(certificates_of(&of.pem).ok()?.first()?).ok();
+    let (present, next) = (&read(present)?, &read(next)?);
+    let dropped = Vec::from_iter(present.hosts().into_iter().filter(|host| !next.hosts().contains(host)));
+    if dropped.is_empty() {
+        return None;
+    }
+    Some((dropped, objection(cell, AccessChange::DropHosts { present, next }).await?))
+}
+
+/// Returns why the clients' Service has to stay open to the outside of the cluster.
+pub(super) async fn needed_service(cell: ManagedScope<'_>, address: &[String]) -> Result<Option<Problem>, Problem> {
+    let is_open = |type_: Option<&String>| type_.is_some_and(|type_| type_ != "ClusterIP");
+    let outside = Vec::from_iter(address.iter().filter(|url| !url.contains(".svc")).cloned());
+    if outside.is_empty() || is_open(cell.spec.client_service.as_ref().and_then(|wanted| wanted.type_.as_ref())) {
+        return Ok(None);
+    }
+    let present = cell.operator.own_api::<Service>().get_opt(&cell.names.of("client")).await?;
+    if !is_open(present.and_then(|service| service.spec?.type_).as_ref()) {
+        return Ok(None);
+    }
+    Ok(objection(cell, AccessChange::DropAddress(&outside)).await)
+}
+
+async fn objection(cell: ManagedScope<'_>, change: AccessChange<'_>) -> Option<Problem> {
+    let name = format!("generation-{}", cell.object.metadata.generation.unwrap_or(0));
+    lockout::ask_cell(cell.operator, cell.object, change, &name).await.err()
+}
