@@ -190,3 +190,9 @@ bench-embedded: $(ROCKSDB)
 # Measures inspect, diff and a snapshot of a tenant with KEYS keys.
 bench-inside: build etcd-tools
 	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/inside.sh $(KEYS)
+
+# Has Prometheus evaluate the alerts. Debian's package starts a server, so it is not installed here.
+.PHONY: test-alerts
+test-alerts:
+	@command -v promtool >/dev/null || { echo "tenure: install promtool first, which comes with Prometheus" >&2; exit 1; }
+	promtool test rules tests/alerts.yaml

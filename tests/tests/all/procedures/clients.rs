@@ -51,17 +51,19 @@ impl Site {
         assert_eq!(list["members"][0]["clientURLs"], json!(plane.address.endpoints));
     }
 
-    /// Starts a load balancer in front of the first member.
-    fn balance(&self, address: SocketAddr) {
+    /// Starts a load balancer in front of the first member. Its connections end with it.
+    fn balance(&self, address: SocketAddr) -> tokio::task::AbortHandle {
         let (listener, member) =
             (self.runtime.block_on(tokio::net::TcpListener::bind(address)).unwrap(), self.cells[0].all[0].client);
-        self.runtime.spawn(async move {
+        let balancer = self.runtime.spawn(async move {
+            let mut connections = tokio::task::JoinSet::new();
             while let (Ok((mut from, _)), Ok(mut to)) =
                 (listener.accept().await, tokio::net::TcpStream::connect(member).await)
             {
-                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+                connections.spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
             }
         });
+        balancer.abort_handle()
     }
 
     /// Renews all credentials, and returns the result for each directory.
@@ -203,6 +205,32 @@ fn an_address_that_the_members_certificate_lacks_is_a_problem() {
     site.must(&format!("{line} --allow-lockout"));
     site.await_problem("Add that host to the members' certificates");
     assert_eq!(site.data("tenant clients")[0]["refusals"]["distrust"], 0);
+}
+
+#[test]
+fn a_dead_balancer_is_a_problem() {
+    let site = Site::new(&[1]);
+    let (address, _claim) = free_address();
+    let balancer = site.balance(address);
+    site.must(&format!("cell access --address {address}"));
+    let plane = site.host("acme", "west");
+    site.await_green();
+    balancer.abort();
+    site.await_problem("Look at its load balancer");
+    assert!(!site.gets_in(&plane));
+}
+
+#[test]
+fn a_wrong_advertised_url_is_a_problem() {
+    if small_or_full(true, false) {
+        return;
+    }
+    let mut site = Site::new(&[3]);
+    let (wrong, _claim) = free_address();
+    site.cells[0].restart_with(2, &format!("--advertise-client-urls https://{wrong}"));
+    site.await_problem(&format!(r#"member "m3" tells clients https://{wrong}, which fails"#));
+    site.cells[0].restart_with(2, "");
+    site.await_green();
 }
 
 #[test]

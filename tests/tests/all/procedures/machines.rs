@@ -108,6 +108,12 @@ impl Machines {
         self.start("existing");
     }
 
+    /// Restarts one member with further flags.
+    pub(super) fn restart_with(&mut self, at: usize, flags: &str) {
+        self.all[at].stop();
+        self.all[at].start(self.dir.path(), flags);
+    }
+
     /// Adds a voter at a new address.
     pub(super) fn add(&mut self) {
         let (new, count) = (Machine::new(self.all.len() + self.former.len() + 1), self.all.len() + 1);

@@ -1,0 +1,59 @@
+# Cases for `make test-alerts`. Time begins at 0, and a sample's value is the number of alerts.
+rule_files: [../deploy/prometheus/alerts.yaml]
+tests:
+  - name: certificates with 6, 29 and 31 days left
+    interval: 1m
+    input_series:
+      - series: tenure_client_certificate_not_after_seconds{job="tenure",instance="m1",tenant="acme"}
+        values: 518400+0x70
+      - series: tenure_client_certificate_not_after_seconds{job="tenure",instance="m2",tenant="acme"}
+        values: 518400+0x70
+      - series: tenure_client_certificate_not_after_seconds{job="tenure",instance="m1",tenant="globex"}
+        values: 2505600+0x70
+      - series: tenure_client_certificate_not_after_seconds{job="tenure",instance="m1",tenant="initech"}
+        values: 2678400+0x70
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"Tenure(Client|Conn).*"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"Tenure(Client|Conn).*"})
+        eval_time: 61m
+        exp_samples:
+          - {labels: '{alertname="TenureClientCertificateEnds"}', value: 2}
+          - {labels: '{alertname="TenureClientCertificateEndsSoon"}', value: 1}
+  - name: a client that keeps trying, and one that has tried once
+    interval: 1m
+    input_series:
+      - series: tenure_clients_refused{job="tenure",instance="m1",tenant="acme",cause="expired"}
+        values: 1+0x10
+      - series: tenure_clients_refused{job="tenure",instance="m2",tenant="acme",cause="expired"}
+        values: 1+0x10
+      - series: tenure_clients_refused{job="tenure",instance="m1",tenant="globex",cause="expired"}
+        values: 1+0x5 stale
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"Tenure(Client|Conn).*"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"Tenure(Client|Conn).*"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="TenureClientsRefused"}', value: 1}
+  - name: one of two members is above 80 %
+    interval: 1m
+    input_series:
+      - series: tenure_client_connections{job="tenure",instance="m1"}
+        values: 801+0x10
+      - series: tenure_client_connections{job="tenure",instance="m2"}
+        values: 800+0x10
+      - series: tenure_client_connections_max{job="tenure",instance="m1"}
+        values: 1000+0x10
+      - series: tenure_client_connections_max{job="tenure",instance="m2"}
+        values: 1000+0x10
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"Tenure(Client|Conn).*"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"Tenure(Client|Conn).*"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="TenureConnectionsAlmostUsedUp"}', value: 1}
