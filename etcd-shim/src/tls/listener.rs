@@ -95,8 +95,16 @@ impl Tls {
             let mut signers = signers_by(&own)?;
             let signer = match signers.last() {
                 Some(key) => key.to_vec(),
-                // The tenant trusts this very certificate.
-                None => Certificate::read(leaf)?.key_digest().to_vec(),
+                // The tenant trusts this very certificate, which must not escape the cell's rules.
+                None => {
+                    if certificate.not_before_ms < profile.signed_from_ms()
+                        && !is_of_former_cell(profile, certificate, leaf)
+                    {
+                        return Err(CertificateError::Revoked.into());
+                    }
+                    self.filter.check(leaf, between)?;
+                    Certificate::read(leaf)?.key_digest().to_vec()
+                }
             };
             signers.retain(|key| !own.has_key(key));
             return Ok((signer, self.separation.foreign(signers)));

@@ -182,7 +182,7 @@ impl AccessChange<'_> {
             Self::Trust { .. } => {
                 "The new CAs do not accept their certificates. Add each client's present client.crt to --file, or the \
                  tenant's former own CA. Then restart the clients with new certificates, and repeat the command with \
-                 the new CA alone"
+                 the new CA alone. If a client.crt was renewed since its client connected, restart that client first"
             }
             Self::TrustCell { .. } => {
                 "The cell signs for a tenant only after this step, so the clients need a pause. Stop them, repeat the \
@@ -202,6 +202,11 @@ impl AccessChange<'_> {
             }
         }
     }
+}
+
+/// Tells a tenant's CA from a client's certificate that the tenant trusts beside its CAs.
+pub fn is_ca(der: &CertificateDer<'static>) -> bool {
+    Roots::new([der.clone()]).is_ok_and(|one| one.check_all_may_sign().is_ok())
 }
 
 fn is_signed(chain: &[Vec<u8>], ca_pem: &str) -> bool {

@@ -18,6 +18,7 @@ use crate::fleet::census::Census;
 use crate::fleet::error::CellsError;
 use crate::fleet::features::{CellFeatures, cell_status, empty_if_unknown};
 use crate::fleet::hosted::{STOPPED_LABEL, stopped_because};
+use crate::fleet::lockout::is_ca;
 use crate::fleet::members::{Members, connections, is_without_backup};
 use crate::fleet::placement::{CellPlacement, has_left};
 use crate::fleet::residence::Residence;
@@ -336,7 +337,16 @@ impl CellReport {
             );
         }
         let own = certificates_of(&tenant.trusted_ca_pem).unwrap_or_default();
-        if let Some(ends) = own.iter().filter_map(|der| end_ms(der)).max().and_then(|end| self.ends(end)) {
+        if !own.iter().all(is_ca) {
+            let what = format!(
+                "{name:?} trusts single certificates beside its CA. Once its clients have new ones, and before a \
+                 downgrade, give the CA alone to tenurectl tenant trusted-ca --file"
+            );
+            self.findings.push(Finding::note("certificate", what, self.command(&format!("tenant clients {name}"))));
+        }
+        if let Some(ends) =
+            own.iter().filter(|der| is_ca(der)).filter_map(|der| end_ms(der)).max().and_then(|end| self.ends(end))
+        {
             let what = format!("the CA of {name:?} {ends}: give the next one to tenurectl tenant trusted-ca --file");
             self.add("certificate", what, &format!("tenant get {name}"));
         }

@@ -12,13 +12,14 @@ use tenure_provisioner::credentials::{self, CA_CERT, Credentials, FLAGS};
 use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::census::{Census, some_of};
 use tenure_provisioner::fleet::hosted::OBJECT_NAME_LABEL;
-use tenure_provisioner::fleet::lockout::{AccessChange, left_behind};
+use tenure_provisioner::fleet::lockout::{AccessChange, is_ca, left_behind};
 use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::fleet::occupant::only_a_record;
 use tenure_provisioner::fleet::placement::{has_left, is_remnant_of};
 use tenure_provisioner::output::{self, Format};
 use tenure_provisioner::transfer::moves::forwarding::remnants;
 use tenure_x509::files::{certificates_of, explain, only_certificates, read_pem};
+use tenure_x509::sign::by_holder;
 
 use crate::args::{AdminCredentialsArgs, CredentialsArgs, moment};
 use crate::commands::lockout;
@@ -323,9 +324,12 @@ pub(crate) async fn set_trusted_ca(
     if certificates_of(&ca_pem).ok() != certificates_of(&tenant.trusted_ca_pem).ok() {
         lockout::ask(target, &cell.cell, change).await?;
     }
-    let request = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
+    let mut request = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
     let answer = cell.client.set_trusted_ca(request.clone()).await.map_err(|status| cell.cell.call_error(status))?;
     // Version 0.1.0 leaves the verdict to the cell that proxies, which has to know the CA too.
+    // Version 0.3.0 takes no client's certificate.
+    let each = by_holder(&request.ca_pem).unwrap_or_default().into_iter().map(|(_, pem)| pem);
+    request.ca_pem = each.filter(|pem| certificates_of(pem).is_ok_and(|one| one.iter().all(is_ca))).collect();
     let mut failures = Vec::new();
     for mut other in fleet.into_iter().filter(|other| other.cell.name != cell.cell.name) {
         let set = async {
