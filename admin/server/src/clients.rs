@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use tenure_admin_api::OBJECT_NAME_LABEL;
 use tenure_admin_api::v1 as api;
-use tenure_admin_api::v1::known_client::{Risk, Way};
+use tenure_admin_api::v1::known_client::Risk;
 use tenure_cell::Tenant;
 use tenure_x509::{Certificate, files};
 use tonic::Status;
@@ -19,7 +19,8 @@ impl AdminCalls {
         let name = self.cell.membership().member(id).map(|own| own.name.clone()).unwrap_or_default();
         let issuer_failure = self.issuer.as_ref().and_then(|issuer| issuer.authority().err());
         let issuer_failure = issuer_failure.map(|error| error.to_string()).unwrap_or_default();
-        Ok(api::GetMemberResponse { id, name, issuer_failure, ..self.host.member(&self.cell) })
+        let issuer_written_at_ms = self.issuer.as_ref().and_then(CaReplacement::of).map_or(0, |of| of.written_at_ms);
+        Ok(api::GetMemberResponse { id, name, issuer_failure, issuer_written_at_ms, ..self.host.member(&self.cell) })
     }
 
     pub(super) async fn list_clients(
@@ -91,11 +92,6 @@ impl CaReplacement {
             let lacks_next = self.others.iter().any(is_next) && client.not_before_ms < self.written_at_ms;
             return lacks_next.then_some(Risk::LacksNextCa);
         }
-        if let Some(signer) = self.others.iter().find(|ca| leaf.is_signed_by(ca)) {
-            return (!is_next(signer)).then_some(Risk::OldCa);
-        }
-        // A certificate of a tenant's own CA is not renewed, so only a restart shows a new ca.crt.
-        let has_run_since = client.way() != Way::Proxied && client.connected_since_ms < self.written_at_ms;
-        (has_run_since && self.others.iter().any(is_next)).then_some(Risk::LacksNextCa)
+        self.others.iter().any(|ca| !is_next(ca) && leaf.is_signed_by(ca)).then_some(Risk::OldCa)
     }
 }

@@ -27,17 +27,16 @@ pub(super) async fn needed_hosts(
 }
 
 /// Returns why the clients' Service has to stay open to the outside of the cluster.
-pub(super) async fn needed_service(cell: ManagedScope<'_>, address: &[String]) -> Result<Option<Problem>, Problem> {
-    let is_open = |type_: Option<&String>| type_.is_some_and(|type_| type_ != "ClusterIP");
-    let outside = Vec::from_iter(address.iter().filter(|url| !url.contains(".svc")).cloned());
-    if outside.is_empty() || is_open(cell.spec.client_service.as_ref().and_then(|wanted| wanted.type_.as_ref())) {
-        return Ok(None);
-    }
+pub(super) async fn needed_service(cell: ManagedScope<'_>) -> Result<Option<Problem>, Problem> {
+    // Each type has the addresses of those before it.
+    let reach =
+        |type_: Option<String>| ["NodePort", "LoadBalancer"].iter().position(|of| Some(*of) == type_.as_deref());
     let present = cell.operator.own_api::<Service>().get_opt(&cell.names.of("client")).await?;
-    if !is_open(present.and_then(|service| service.spec?.type_).as_ref()) {
+    let wanted = cell.spec.client_service.as_ref().and_then(|wanted| wanted.type_.clone());
+    if reach(wanted) >= reach(present.and_then(|service| service.spec?.type_)) {
         return Ok(None);
     }
-    Ok(objection(cell, AccessChange::DropAddress(&outside)).await)
+    Ok(objection(cell, AccessChange::CloseService).await)
 }
 
 async fn objection(cell: ManagedScope<'_>, change: AccessChange<'_>) -> Option<Problem> {

@@ -158,17 +158,19 @@ pub(super) async fn awaited(
     }
     let resync_seconds = cell.operator.resync.as_secs().cast_signed();
     let mounted_seconds = newest + MOUNT_RESYNCS * resync_seconds;
-    if now_seconds() < mounted_seconds {
+    let watched_seconds = if stage == CaStage::Renewing { resync_seconds } else { 0 };
+    if now_seconds() < mounted_seconds + watched_seconds {
         return Ok(Some("pods are getting the changed Secrets".to_string()));
     }
     let change = match stage {
         CaStage::Trusting if is_late => return Ok(None),
-        CaStage::Trusting => {
-            AccessChange::SignWithNextCa { offered_at_ms: (published.0.as_second() - CLOCK_LAG_SECONDS) * 1_000 }
-        }
+        CaStage::Trusting => AccessChange::SignWithNextCa {
+            present_pem: bundle,
+            offered_at_ms: (published.0.as_second() - CLOCK_LAG_SECONDS) * 1_000,
+        },
         // An open connection keeps its certificate, so only a late one shows that files are old.
         CaStage::Renewing => {
-            let renewed_at_ms = (mounted_seconds - resync_seconds) * 1_000;
+            let renewed_at_ms = mounted_seconds * 1_000;
             AccessChange::DropCa { present_pem: bundle, next_pem: wanted, renewed_at_ms }
         }
     };

@@ -51,7 +51,7 @@ async fn advance_surveyed(
     let (is_marked, address) = (!survey.used().is_empty(), status.address.clone());
     let ca = &certificates::issuer(cell, status, is_marked).await?;
     let (server, of_hosts) = certificates::renew(cell, ca, address.as_deref().unwrap_or_default()).await?;
-    let of_service = addresses::needed_service(cell, address.as_deref().unwrap_or_default()).await?;
+    let of_service = addresses::needed_service(cell).await?;
     workload::apply_surroundings(cell, &ca.pem, of_service.is_some()).await?;
 
     let answer = report::ask(cell.operator, cell.object, status).await;

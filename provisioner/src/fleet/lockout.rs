@@ -29,10 +29,12 @@ pub enum AccessChange<'a> {
     DropAddress(&'a [String]),
     /// The cell gets an address at which it does not answer, and which all credentials will name.
     DeadAddress,
+    /// The cell can be reached only from inside its Kubernetes cluster, or at another address.
+    CloseService,
     /// The members show the `next` certificate, which may lack hosts of the `present` one.
     DropHosts { present: &'a Certificate, next: &'a Certificate },
     /// The members show certificates of a CA that credentials have had since this time.
-    SignWithNextCa { offered_at_ms: i64 },
+    SignWithNextCa { present_pem: &'a str, offered_at_ms: i64 },
     /// The members trust the CAs of `next_pem` in place of those of `present_pem`. A client that
     /// last got in before `renewed_at_ms` is taken to have newer files than its connections show.
     DropCa { present_pem: &'a str, next_pem: &'a str, renewed_at_ms: i64 },
@@ -52,9 +54,9 @@ pub enum AccessChange<'a> {
 /// that cannot tell.
 pub async fn shut_out_by(members: &Members, change: AccessChange<'_>) -> Result<(Vec<SeenClient>, usize), CellsError> {
     let Census { mut clients, older_members, .. } = Census::of(members, change.tenant()).await?;
-    if let AccessChange::DropCa { renewed_at_ms, .. } = change {
+    if matches!(change, AccessChange::SignWithNextCa { .. } | AccessChange::DropCa { .. }) {
         // Members send chains for only one tenant at a time.
-        clients.retain(|client| client.is_connected() && client.seen.admitted_at_ms >= renewed_at_ms);
+        clients.retain(SeenClient::is_connected);
         for tenant in BTreeSet::from_iter(std::mem::take(&mut clients).into_iter().map(|client| client.tenant)) {
             clients.extend(Census::of(members, &tenant).await?.clients);
         }
@@ -101,6 +103,7 @@ impl AccessChange<'_> {
             Self::Share
             | Self::DropAddress(_)
             | Self::DeadAddress
+            | Self::CloseService
             | Self::DropHosts { .. }
             | Self::SignWithNextCa { .. }
             | Self::DropCa { .. } => "",
@@ -118,16 +121,20 @@ impl AccessChange<'_> {
             Self::Share => seen.way() == Way::Nameless,
             Self::DropAddress(urls) => client.has_called(urls),
             Self::DeadAddress => seen.way() == Way::Direct,
+            Self::CloseService => {
+                let is_inside = [".svc", "localhost", "127.0.0.1"].iter().any(|part| seen.called.contains(part));
+                seen.way() != Way::Proxied && !seen.called.is_empty() && !is_inside
+            }
             Self::DropHosts { present, next } => {
                 let host = seen.called.rsplit_once(':').map_or(seen.called.as_str(), |(host, _)| host);
                 let host = host.trim_matches(['[', ']']);
                 seen.way() != Way::Proxied && present.is_for(host) && !next.is_for(host)
             }
-            Self::SignWithNextCa { offered_at_ms } => {
-                // A member reports only a client's worst risk, which may hide the lack of that CA.
-                let may_lack = seen.risk() == Risk::LacksNextCa || seen.risk() >= Risk::EndsSoon;
-                let sees_members = seen.way() != Way::Proxied && !seen.serial.is_empty();
-                sees_members && (may_lack || seen.not_before_ms < offered_at_ms)
+            Self::SignWithNextCa { present_pem, offered_at_ms } => {
+                // The cell's certificates come with its CAs. Other clients can only show a restart.
+                let is_of_cell = is_signed(&seen.chain, present_pem);
+                let started_ms = if is_of_cell { seen.not_before_ms } else { seen.connected_since_ms };
+                seen.way() != Way::Proxied && !seen.serial.is_empty() && started_ms < offered_at_ms
             }
             Self::DropCa { present_pem, next_pem, renewed_at_ms } => {
                 seen.admitted_at_ms >= renewed_at_ms
@@ -159,7 +166,7 @@ impl AccessChange<'_> {
                  clients a listener of their own, with --tenant-listen default=URL in place of --listen-client-urls \
                  URL, or use another cell"
             }
-            Self::DropAddress(_) => {
+            Self::DropAddress(_) | Self::CloseService => {
                 "They use the address that the cell would give up. Set both addresses, renew the credentials, and \
                  restart the clients first"
             }
@@ -172,12 +179,12 @@ impl AccessChange<'_> {
                  address"
             }
             Self::SignWithNextCa { .. } => {
-                "They may not trust the new CA yet. First restart them with renewed credentials, which have both CAs \
-                 once the members do"
+                "They may not trust the new CA yet. Once the members have both CAs, renew the credentials, or copy \
+                 both CAs into the ca.crt of a tenant with its own CA. Then restart the clients"
             }
             Self::DropCa { .. } => {
                 "Their certificates are of a CA that would no longer count. Keep that CA until the new one signs, and \
-                 until the clients have connected with renewed credentials"
+                 until the clients have restarted with renewed credentials"
             }
             Self::Trust { .. } => {
                 "The new CAs do not accept their certificates. Add each client's present client.crt to --file, or the \

@@ -117,6 +117,17 @@ impl Members {
         self.described.iter().filter(|member| is_crowded(member))
     }
 
+    /// Internal. Returns each text of CAs that members have, with the time when the last got it.
+    #[doc(hidden)]
+    pub fn authorities(&self) -> BTreeMap<&str, i64> {
+        let mut all = BTreeMap::new();
+        for (member, described) in self.reached.iter().zip(&self.described) {
+            let since_ms = all.entry(member.status.ca_pem.as_str()).or_insert(0);
+            *since_ms = described.issuer_written_at_ms.max(*since_ms);
+        }
+        all
+    }
+
     /// Returns each member that answers, with what messages call it.
     pub(super) fn titled(&self) -> Vec<(String, Reached)> {
         let title = |(member, described): (&Reached, &api::GetMemberResponse)| match described.name.as_str() {

@@ -85,10 +85,7 @@ func TestCellSparesClients(t *testing.T) {
 	m.awaitObjection("cell/main", "Stalled", "would no longer name")
 	harness.Must(t, start().Close())
 
-	m.addMain("copied")
-	m.sh("tenurectl cell access --address %s", host)
-	m.awaitReason("cell/main", "Progressing", "Settled")
-	cell("")
+	cell("serverNames: [" + host + "]")
 	override := m.awaitObjection("cell/main", "Stalled", "would give up")
 	harness.Equal(t, "type", m.field("-n copied service/tenure-main-client", ".spec.type"), "NodePort")
 	m.sh("%s", override)

@@ -90,7 +90,8 @@ pub(crate) enum CellCommands {
     },
     /// Checks that a new ca.crt on the members would shut out no connected client.
     ///
-    /// The command changes nothing. If there are such clients, it names them and exits with 1.
+    /// If there are such clients, the command names them and exits with 1. It installs nothing, but
+    /// renews the forwarding records if other cells proxy clients to this one.
     CheckCa {
         #[command(flatten)]
         cell: CellName,

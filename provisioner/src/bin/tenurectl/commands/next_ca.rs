@@ -3,12 +3,15 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
-use tenure_provisioner::fleet::census::some_of;
+use tenure_admin_api::v1::known_client::Way;
+use tenure_provisioner::cells::Reached;
+use tenure_provisioner::fleet::census::{Census, some_of};
 use tenure_provisioner::fleet::lockout::{AccessChange, shut_out_by};
 use tenure_provisioner::fleet::members::Members;
 use tenure_x509::files::{certificates_of, explain, only_certificates, read_pem};
 use tenure_x509::{Certificate, KeyDigest, Roots};
 
+use crate::commands::renewal::renew_records;
 use crate::target::{Mistake, Target};
 
 pub(super) async fn check(target: &Target, file: &Path) -> anyhow::Result<()> {
@@ -19,14 +22,13 @@ pub(super) async fn check(target: &Target, file: &Path) -> anyhow::Result<()> {
     let signer = Roots::new(certificates_of(&next_pem)?.into_iter().take(1)).map_err(|why| mistake(why.to_string()))?;
     signer.check_all_may_sign().and_then(|()| signer.check_not_all_expired()).map_err(mistake)?;
 
-    let cell = target.only_cell().await?.cell;
-    let (members, name) = (Members::of(&cell).await?, &cell.name);
+    let cell = target.only_cell().await?;
+    let (members, name) = (Members::of(&cell.cell).await?, &cell.cell.name);
     ensure!(members.unanswered.is_empty(), "not all members can be asked: {}", some_of(&members.unanswered));
     // Members differ while a step is half done.
-    let mut present = Vec::from_iter(members.reached().iter().map(|member| member.status.ca_pem.as_str()));
-    present.dedup();
-    ensure!(!present.contains(&""), "a member of cell {name:?} has no --issuer-cert-file, so its CAs are not known");
-    for change in present.iter().flat_map(|present_pem| changes(present_pem, &next_pem)) {
+    let present = members.authorities();
+    ensure!(!present.contains_key(""), "a member of cell {name:?} has no --issuer-cert-file, so its CAs are not known");
+    for change in present.iter().flat_map(|(present_pem, since_ms)| changes(present_pem, *since_ms, &next_pem)) {
         let (clients, unasked) = shut_out_by(&members, change).await?;
         if !clients.is_empty() {
             let (whom, advice) = (some_of(&clients), change.advice());
@@ -34,19 +36,42 @@ pub(super) async fn check(target: &Target, file: &Path) -> anyhow::Result<()> {
         }
         ensure!(unasked == 0, "{unasked} members of cell {name:?} are too old to know their clients: upgrade them");
     }
+    prepare_proxies(target, &cell, &members, &next_pem).await.with_context(|| format!("do not install {path} yet"))?;
     eprintln!("tenurectl: {path} shuts out no client that is connected to cell {name:?}");
     Ok(())
 }
 
+/// A cell that proxies clients has this cell's CAs and a certificate of it in a forwarding record.
+/// Members do not see how old those are, so the records are renewed.
+async fn prepare_proxies(target: &Target, cell: &Reached, members: &Members, next_pem: &str) -> anyhow::Result<()> {
+    let mut proxied = Census::of(members, "").await?.clients;
+    proxied.retain(|client| client.is_connected() && client.seen.way() == Way::Proxied);
+    if proxied.is_empty() {
+        return Ok(());
+    }
+    let trusts = |one: &str, other: &str| keys_of(other).first().is_some_and(|signer| keys_of(one).contains(signer));
+    ensure!(
+        members.authorities().keys().all(|present| trusts(present, next_pem) && trusts(next_pem, present)),
+        "it skips a step of certificates.md, which would shut out the proxies of {}",
+        some_of(&proxied)
+    );
+    let mut fleet = target.beside(cell).await;
+    // A proxy of an older release does not say which cell it is.
+    let is_reached = |id: u64| fleet.iter().any(|other| id == 0 || id == other.status.cluster_id);
+    proxied.retain(|client| !is_reached(client.seen.proxy_cluster_id));
+    ensure!(proxied.is_empty(), "first run tenurectl cell add for the cells that proxy {}", some_of(&proxied));
+    fleet.push(cell.clone());
+    renew_records(target, &fleet).await
+}
+
 /// Returns what changes at a member. The first CA of a file signs.
-fn changes<'a>(present_pem: &'a str, next_pem: &'a str) -> Vec<AccessChange<'a>> {
+fn changes<'a>(present_pem: &'a str, since_ms: i64, next_pem: &'a str) -> Vec<AccessChange<'a>> {
     let mut all = vec![AccessChange::DropCa { present_pem, next_pem, renewed_at_ms: 0 }];
     let (present, next) = (keys_of(present_pem), keys_of(next_pem));
     match present.iter().position(|key| Some(key) == next.first()) {
         Some(0) => {}
-        // The members know since when they have had that CA, and report who lacks it.
-        Some(_) => all.push(AccessChange::SignWithNextCa { offered_at_ms: 0 }),
-        None => all.push(AccessChange::SignWithNextCa { offered_at_ms: i64::MAX }),
+        Some(_) => all.push(AccessChange::SignWithNextCa { present_pem, offered_at_ms: since_ms }),
+        None => all.push(AccessChange::SignWithNextCa { present_pem, offered_at_ms: i64::MAX }),
     }
     all
 }

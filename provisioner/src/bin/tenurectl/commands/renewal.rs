@@ -146,7 +146,7 @@ fn check_secrets(jobs: &[Job<'_>], to: &CredentialsArgs) -> anyhow::Result<()> {
 }
 
 /// A forwarding record has the addresses, the CAs and a certificate of the tenant's cell too.
-async fn renew_records(target: &Target, fleet: &[Reached]) -> anyhow::Result<()> {
+pub(super) async fn renew_records(target: &Target, fleet: &[Reached]) -> anyhow::Result<()> {
     let mut names = BTreeSet::new();
     for mut cell in fleet.iter().cloned() {
         let tenants = cell.tenants(api::ListTenantsRequest::default()).await?.into_iter();
