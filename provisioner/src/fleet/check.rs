@@ -11,6 +11,7 @@ mod behind;
 mod clients;
 mod finding;
 mod hold;
+mod operated;
 mod report;
 
 use futures::future::join_all;

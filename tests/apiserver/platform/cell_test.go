@@ -246,13 +246,14 @@ func TestPodSettings(t *testing.T) {
 	harness.FullOnly(t, "TestTenants runs a managed cell too")
 	m := startManaged(startCluster(t).startKubelet(), "settings", 1)
 	m.put(m.etcd("load"), "a")
-	m.sh(`kubectl create priorityclass high --value=1000
-		kubectl -n settings create serviceaccount own; kubectl -n settings create configmap extra --from-literal=a=b`)
+	m.sh(`kubectl create priorityclass high --value=1000; kubectl -n settings create configmap extra --from-literal=a=b`)
 	m.set(`"podLabels": {"team": "red"}, "podAnnotations": {"note": "blue"}, "priorityClassName": "high", "serviceAccountName": "own",
 		"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "rack"}]}},
 		"topologySpreadConstraints": [{"maxSkew": 2, "topologyKey": "row", "whenUnsatisfiable": "ScheduleAnyway"}],
 		"extraVolumes": [{"name": "extra", "configMap": {"name": "extra"}}], "extraVolumeMounts": [{"name": "extra", "mountPath": "/etc/tenure/extra"}],
 		"clientService": {"type": "NodePort", "labels": {"team": "red"}}`)
+	m.awaitField("cell/main", "..message", `tenure-main-0 has no pod: FailedCreate: .*"own" not found`)
+	m.sh("kubectl -n settings create serviceaccount own")
 	m.awaitField("-n settings pods -l team=red", ".items[*].metadata.name", "^tenure-main-0$")
 	m.awaitSettled(1)
 	for path, want := range map[string]string{
@@ -268,6 +269,8 @@ func TestPodSettings(t *testing.T) {
 	harness.Equal(t, "the Service", m.field("-n settings services -l team=red", ".items[*].spec.type"), "NodePort")
 	harness.Equal(t, "keys", m.keys(m.etcd("load"), ""), "a")
 
+	m.addMain("settings")
+	m.refused("set spec.managed.backup of the Cell main", "tenurectl check")
 	m.awaitReason("cell/main", "MembersAgree", "Compared")
 	metrics, _ := fetch("http://" + addressOf(m.leader("settings")+".settings") + ":8080/metrics")
 	harness.Equal(t, "leaders", total(metrics, `tenure_operator_is_leader`), 1)

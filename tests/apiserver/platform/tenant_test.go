@@ -152,6 +152,7 @@ func badObjects(c *cluster) {
 		c.awaitProblem(fmt.Sprint("tenant/bad", number), bad[1], bad[2])
 	}
 	c.tenant("bad0", "limits: {storedBytes: 100}", "Full")
+	c.await("1", "(tenurectl check || true) | grep -c 'raise spec.limits.storedBytes of the Tenant default/bad0'")
 	c.tenant("bad0", "limits: {storedBytes: 100}, labels: {tenure.dev/when-full: alarm}", "Full")
 	if _, err := c.etcd("bad0").Put(harness.Context(c.t), "a", strings.Repeat("x", 500)); err == nil {
 		c.t.Error("the limit does not hold")

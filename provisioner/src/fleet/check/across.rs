@@ -4,6 +4,7 @@ use tenure_admin_api::v1 as api;
 use tenure_archive::summary::StayEnd;
 
 use super::finding::Finding;
+use super::operated::tenant_object;
 use super::report::CellReport;
 use crate::fleet::Residence;
 use crate::fleet::life::{Newest, TenantLife};
@@ -40,7 +41,7 @@ pub(super) fn findings(namesakes: &[TenantLife<'_>], cells: &[CellReport], is_wh
         } else if !residence.has_left() {
             continue;
         } else if let Some(home) = served.find(|home| is_remnant_of(own.tenant, home.tenant)) {
-            [old_data(own, home), forwarding(own, home, cells), proxied_clients(own)]
+            [old_data(own, home), forwarding(own, home, cells), proxied_clients(own, home)]
         } else {
             [(!is_held).then(|| without_home(own, cells, is_whole)).flatten(), None, None]
         };
@@ -146,11 +147,14 @@ fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> O
     Some(Finding { kind: "forwarding", is_problem, what, remedy: home.settle() })
 }
 
-fn proxied_clients(record: Holding<'_>) -> Option<Finding> {
+fn proxied_clients(record: Holding<'_>, home: Holding<'_>) -> Option<Finding> {
     let (name, count) = (&record.tenant.name, connections(record.tenant));
     let what =
         format!("{count} connections of {name:?} are proxied to its cell, until its clients restart with new flags");
-    let remedy = format!("tenurectl tenant credentials {name} --out {name}-credentials --force");
+    let (what, remedy) = match tenant_object(home.tenant) {
+        Some(object) => (format!("{what}, which are in the Secret of the Tenant {object}"), home.command("clients")),
+        None => (what, format!("tenurectl tenant credentials {name} --out {name}-credentials --force")),
+    };
     (count > 0).then(|| Finding::note("forwarding", what, remedy))
 }
 

@@ -7,8 +7,9 @@ use futures::future::join_all;
 use tenure_admin_api::v1::get_cell_response::Member;
 use tenure_admin_api::v1::known_client::Way;
 
-use super::clients::{ADD_HOST, LIST, RENEW};
+use super::clients::LIST;
 use super::finding::Finding;
+use super::operated::CellChange;
 use super::report::CellReport;
 use crate::fleet::address::{AddressFailure, failure_at};
 use crate::fleet::census::{SeenClient, some_of};
@@ -67,8 +68,8 @@ async fn of_stable_url(cell: &CellReport, url: &String) -> Option<Finding> {
     let users = Vec::from_iter(clients().filter(|client| client.has_called([url]) || client.seen.called.is_empty()));
     let have_gone = !users.is_empty() && !users.iter().any(|client| client.is_connected());
     let (is_problem, step) = match failure {
-        AddressFailure::NotNamed => (true, ADD_HOST),
-        AddressFailure::NoMember(_) => (have_gone, "Look at its load balancer or DNS record"),
+        AddressFailure::NotNamed => (true, CellChange::AddHost.advice(&cell.status)),
+        AddressFailure::NoMember(_) => (have_gone, "Look at its load balancer or DNS record".to_string()),
     };
     let what = format!("credentials name {url}, which fails from here: {failure}. {step}");
     Some(Finding { kind: "address", is_problem, what, remedy: cell.command("cell access") })
@@ -131,9 +132,10 @@ fn of_credentials(cell: &CellReport) -> Vec<Finding> {
     }
     let finding = |(is_problem, clients): (bool, Vec<String>)| {
         let what = format!(
-            "the members have changed, and {}. {RENEW}, and restart the clients, before another member goes. \
+            "the members have changed, and {}. {}, and restart the clients, before another member goes. \
              After a member's restart, give the clients two minutes to return",
-            some_of(&clients)
+            some_of(&clients),
+            cell.renewal()
         );
         (!clients.is_empty()).then(|| Finding { kind: "address", is_problem, what, remedy: cell.command(LIST) })
     };

@@ -8,16 +8,11 @@ use tenure_admin_api::v1::GetMemberResponse;
 use tenure_admin_api::v1::known_client::Risk;
 
 use super::finding::Finding;
+use super::operated::CellChange;
 use super::report::CellReport;
 use crate::fleet::census::{SeenClient, some_of};
 use crate::fleet::life::{Evidence, has_ca_of};
 use crate::fleet::members::is_crowded;
-
-/// Only the administrator knows where the credentials are, so this is no remedy.
-pub(super) const RENEW: &str = "Renew the credentials with tenurectl tenant rotate --all --out DIR";
-
-pub(super) const ADD_HOST: &str =
-    "Add that host to the members' certificates with tenurectl cell init --add-members, as in certificates.md";
 
 pub(super) const LIST: &str = "tenant clients";
 
@@ -51,6 +46,7 @@ fn of_risks(cell: &CellReport) -> Vec<Finding> {
     for client in at_risk {
         by_risk.entry(client.seen.risk()).or_default().push(with_risk(client));
     }
+    let (renew, add_host) = (cell.renewal(), CellChange::AddHost.advice(&cell.status));
     let finding = |(risk, clients): (Risk, Vec<String>)| {
         let (kind, step) = match risk {
             Risk::Refused => (
@@ -59,12 +55,12 @@ fn of_risks(cell: &CellReport) -> Vec<Finding> {
                  back or its certificate is revoked"
                     .to_string(),
             ),
-Risk::HostNotNamed => ("certificate", format!("{ADD_HOST}. Restart nothing until then")),
-            Risk::LacksNextCa => ("certificate", format!("{RENEW} --force, and restart the clients, before that CA signs")),
+            Risk::HostNotNamed => ("certificate", format!("{add_host}. Restart nothing until then")),
+            Risk::LacksNextCa => ("certificate", format!("{renew} --force, and restart the clients, before that CA signs")),
             Risk::None | Risk::OldCa | Risk::UntriedCa | Risk::EndsSoon | Risk::CannotReconnect => (
                 "certificate",
                 format!(
-                    "{RENEW}. A connection keeps its certificate, so once a client has the new files, restart it or \
+                    "{renew}. A connection keeps its certificate, so once a client has the new files, restart it or \
                      revoke the old certificate"
                 ),
             ),
@@ -82,15 +78,16 @@ fn of_absent(cell: &CellReport) -> Option<Finding> {
     };
     let absent = cell.census.clients.iter().filter(|of| !of.is_connected() && of.seen.risk() == Risk::EndsSoon);
     let absent = Vec::from_iter(absent.filter(is_last).map(with_risk));
-    let what = format!("not connected now, but seen within a day: {}. {RENEW}", some_of(&absent));
+    let what = format!("not connected now, but seen within a day: {}. {}", some_of(&absent), cell.renewal());
     (!absent.is_empty()).then(|| Finding::note("certificate", what, cell.command(LIST)))
 }
 
 /// Nobody may use these certificates, so they are a problem only where members cannot tell.
 fn of_unseen(cell: &CellReport) -> Option<Finding> {
     let what = format!(
-        "the certificate {}. {RENEW} or tenurectl cell admin-credentials, or revoke what is unused",
-        some_of(&cell.unseen_ends)
+        "the certificate {}. {} or tenurectl cell admin-credentials, or revoke what is unused",
+        some_of(&cell.unseen_ends),
+        cell.renewal()
     );
     let (is_problem, remedy) = (cell.census.older_members > 0, cell.command("cell certificates"));
     (!cell.unseen_ends.is_empty()).then_some(Finding { kind: "certificate", is_problem, what, remedy })
@@ -131,8 +128,9 @@ fn of_lost_ca(cell: &CellReport, evidence: &Evidence) -> Option<Finding> {
         cell.unconnected.iter().filter(|(name, newest)| newest.not_before_ms / 1_000 <= lost_seconds && is_away(name));
     let lost = Vec::from_iter(lost.map(|(name, _)| format!("{name:?}")));
     let what = format!(
-        "no client gets in, because all credentials are of a CA that the cell has lost: {}. {RENEW}, and restart the clients",
-        some_of(&lost)
+        "no client gets in, because all credentials are of a CA that the cell has lost: {}. {}, and restart the clients",
+        some_of(&lost),
+        cell.renewal()
     );
     (!lost.is_empty()).then(|| Finding::problem("certificate", what, cell.command("cell certificates")))
 }

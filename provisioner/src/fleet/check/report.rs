@@ -13,6 +13,7 @@ use tonic::Code;
 use super::backups;
 use super::finding::Finding;
 use super::hold;
+use super::operated::{self, CellChange, tenant_object};
 use crate::fleet::cell::{Cell, Reached};
 use crate::fleet::census::Census;
 use crate::fleet::error::CellsError;
@@ -97,10 +98,14 @@ impl CellReport {
         format!("tenurectl {command} --cell {}", shell_word(&self.name))
     }
 
+    pub(super) fn renewal(&self) -> &'static str {
+        operated::renewal(self.tenants.as_deref().unwrap_or_default())
+    }
+
     /// Adds a problem for each way in which the members' settings of the backup differ.
     fn add_settings(&mut self, differences: impl IntoIterator<Item = String>) {
         for difference in differences {
-            let what = format!("{difference}: give all members the same --backup, --backup-retention and key file");
+            let what = format!("{difference}: {}", CellChange::AlignBackup.advice(&self.status));
             self.add("backup", what, "cell status");
         }
     }
@@ -127,8 +132,9 @@ impl CellReport {
             } else if member.is_learner && voters % 2 == 0 {
                 // A replacement that was left half done: with this vote one more member could fail.
                 let what = format!(
-                    "member {:?} has no vote yet, so the cell has only {voters} voters: run etcdctl member promote {:x}",
-                    member.name, member.id
+                    "member {:?} has no vote yet, so the cell has only {voters} voters: {}",
+                    member.name,
+                    CellChange::Promote(member.id).advice(&self.status)
                 );
                 self.add("learner", what, "cell status");
             }
@@ -173,8 +179,11 @@ impl CellReport {
         self.placement = CellPlacement::of(tenants.iter().find(|tenant| tenant.name == "default").cloned());
         if self.placement.is_reached_by(&self.status) || self.status.tenants >= self.status.tenants_max {
             let remedy = format!("tenurectl cell capacity {}", shell_word(&self.name));
-            let what = "it is at its capacity, and gets no new tenants until --tenants or --stored-bytes raises that";
-            self.note("capacity", what.to_string(), remedy);
+            let what = format!(
+                "it is at its capacity, and gets no new tenants until {}",
+                CellChange::RaiseCapacity.advice(&self.status)
+            );
+            self.note("capacity", what, remedy);
         }
         for restore in member.restores().await? {
             if restore.source == STOPPED_LABEL.as_bytes() {
@@ -238,7 +247,7 @@ impl CellReport {
             let (name, tenants) = (&member.name, member.differing_tenants.join(", "));
             let what = format!("member {name:?} has other data of {tenants} than {reports} of {voters} voters");
             let step = match reports > voters / 2 {
-                true => format!("run etcdctl member remove {id:x}"),
+                true => CellChange::Remove(id).advice(&self.status),
                 false => "etcdctl get --consistency=s at each member shows which is right".to_string(),
             };
             self.add(DIFFERS, format!("{what}: {step}, as in members-differ.md"), "cell status");
@@ -255,8 +264,8 @@ impl CellReport {
             let ends = if seconds == 0 { "cannot be used" } else { &ends };
             let what = format!("a certificate in {file} of {title} {ends}");
             let step = match authorities.iter().any(|ca| end_ms(ca) == Some(seconds * 1_000)) {
-                true => "that is a CA, so follow \"Replace the CA\" in certificates.md",
-                false => "renew it with tenurectl cell init --add-members, as in certificates.md",
+                true => CellChange::ReplaceCa.advice(&self.status),
+                false => CellChange::RenewCertificate.advice(&self.status),
             };
             self.add("certificate", format!("{what}: {step}"), "cell status");
         }
@@ -290,8 +299,8 @@ impl CellReport {
         match members.backup().await {
             Err(error) if is_without_backup(&error) => {
                 self.backup_until_seconds = None;
-                let what = "it keeps no backup: start each member with --backup and --backup-key-file";
-                self.add("no-backup", what.to_string(), "cell status");
+                let what = format!("it keeps no backup: {}", CellChange::StartBackup.advice(&self.status));
+                self.add("no-backup", what, "cell status");
             }
             Err(error) => self.add("backup", error.to_string(), "backup status"),
             Ok(state) => {
@@ -312,6 +321,10 @@ impl CellReport {
         let (name, stored_bytes) = (&tenant.name, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
         let filler = filler(member, tenant).await.unwrap_or_else(|error| format!("its keys are unknown: {error}"));
         let what = format!("{name:?} stores {} of {}, and {filler}", bytes(stored_bytes), bytes(limit));
+        if let Some(object) = tenant_object(tenant) {
+            let what = format!("{what}: raise spec.limits.storedBytes of the Tenant {object}");
+            return self.add("limit", what, &format!("tenant usage {name}"));
+        }
         self.add(
             "limit",
             what,
