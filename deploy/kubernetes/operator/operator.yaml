@@ -131,6 +131,7 @@ spec:
         - name: operator
           image: "tenure:0.3.0"
           command: [tenure-operator]
+          terminationMessagePolicy: FallbackToLogsOnError
           args:
             - --listen=0.0.0.0:8080
             - --resync-seconds=60

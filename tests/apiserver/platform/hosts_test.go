@@ -61,6 +61,7 @@ func (c *cluster) setUpUser(store, user, role string) (refusal error) {
 
 // planeComesBack creates a plane of Kamaji again, with another UID, and obeys the Tenant.
 func planeComesBack(c *cluster) {
+	harness.FullOnly(c.t, "the operator's own tests judge such planes")
 	c.defineKamaji()
 	create := func(name, spec string) {
 		c.sh("%s", applying(fmt.Sprintf("{apiVersion: kamaji.clastix.io/v1alpha1, kind: TenantControlPlane, metadata: {name: %s}, spec: {%s}}", name, spec)))

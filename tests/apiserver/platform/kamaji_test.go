@@ -126,8 +126,9 @@ func (c *cluster) setUsers(store, names string) {
 	c.sh(`kubectl patch datastore %s --type=merge -p '{"status": {"usedBy": [%s]}}'`, store, names)
 }
 
-// startControlPlane does what Kamaji does for a new TenantControlPlane.
-func (c *cluster) startControlPlane(s dataStore, rangeEnd string) *apiserver {
+// startControlPlane does what Kamaji does for a new TenantControlPlane. In the small tier the
+// plane's certificate writes the keys of ConfigMaps, because a kube-apiserver takes long to start.
+func (c *cluster) startControlPlane(s dataStore, rangeEnd string) (createMap func(name string), kill func()) {
 	ctx, dir := harness.Context(c.t), c.t.TempDir()
 	harness.Must(c.t, errorOf(s.root.AuthStatus(ctx)))
 	harness.Equal(c.t, "user", errorOf(s.root.UserGet(ctx, schema)), rpctypes.ErrUserNotFound)
@@ -141,9 +142,14 @@ func (c *cluster) startControlPlane(s dataStore, rangeEnd string) *apiserver {
 		writeFiles(dir, map[string]string{"ca.crt": s.caPEM, "server.crt": certificate, "server.key": key}),
 	))
 	harness.Equal(c.t, "roles", fmt.Sprint(must(s.root.UserGet(ctx, schema)).Roles), "["+schema+"]")
-	return c.startApiserver("--etcd-compaction-interval=0", "--etcd-prefix=/"+schema,
+	if !harness.Full {
+		client := c.dial(s.endpoints, s.caPEM, certificate, key)
+		return func(name string) { c.put(client, "/"+schema+"/configmaps/kube-system/"+name) }, func() { _ = client.Close() }
+	}
+	plane := c.startApiserver("--etcd-compaction-interval=0", "--etcd-prefix=/"+schema,
 		"--etcd-servers=https://"+strings.Join(s.endpoints, ",https://"),
 		"--etcd-cafile="+dir+"/ca.crt", "--etcd-certfile="+dir+"/server.crt", "--etcd-keyfile="+dir+"/server.key")
+	return func(name string) { c.sh("%s create configmap %s", plane.kubectl(), name) }, plane.kill
 }
 
 // suspendedAndLost checks that Kamaji itself always gets in, and its control plane does not.
@@ -195,9 +201,11 @@ func kamaji(c *cluster) {
 	c.tenant("namesake", "kamaji: {dataStoreName: globex}", "NameTaken")
 	c.sh("kubectl delete tenant namesake")
 	acme, globex := c.dataStore("default-acme"), c.dataStore("globex")
+	createInAcme, killAcme := c.startControlPlane(acme, clientv3.GetPrefixRangeEnd("/"+schema+"/"))
 	// Older releases of Kamaji end the permitted range with a backslash and a zero.
-	ofAcme, ofGlobex := c.startControlPlane(acme, clientv3.GetPrefixRangeEnd("/"+schema+"/")), c.startControlPlane(globex, `\0`)
-	c.sh("%s create configmap of-acme; %s create configmap of-globex", ofAcme.kubectl(), ofGlobex.kubectl())
+	createInGlobex, _ := c.startControlPlane(globex, `\0`)
+	createInAcme("of-acme")
+	createInGlobex("of-globex")
 	const maps = "/" + schema + "/configmaps/kube-system/of-"
 	harness.Equal(c.t, "acme's keys", c.keys(acme.root, maps), maps+"acme")
 	harness.Equal(c.t, "globex's keys", c.keys(globex.root, maps), maps+"globex")
@@ -236,7 +244,7 @@ func kamaji(c *cluster) {
 	harness.Await(c.t, "a compaction", func() bool { return errorOf(acme.root.Get(c.t.Context(), "a", old)) == rpctypes.ErrCompacted })
 
 	// Kamaji deletes a control plane.
-	ofAcme.kill()
+	killAcme()
 	ctx := harness.Context(c.t)
 	harness.Must(c.t, errors.Join(
 		errorOf(acme.root.RoleDelete(ctx, schema)),
@@ -248,7 +256,8 @@ func kamaji(c *cluster) {
 	c.await("", "kubectl get tenant/acme datastore/default-acme --ignore-not-found")
 	harness.Equal(c.t, "Secrets for Kamaji", strings.Count(c.field("-n tenants secrets", ".items[*].metadata.name"), "kamaji-"), 2)
 	harness.Must(c.t, errorOf(globex.root.UserGet(ctx, schema)))
-	c.sh("%s delete configmap of-globex", ofGlobex.kubectl())
+	createInGlobex("later")
+	harness.Equal(c.t, "globex's keys", c.keys(globex.root, maps), maps+"globex")
 }
 
 // outsideAddress gives the cell an address, which must not restart Kamaji's planes.

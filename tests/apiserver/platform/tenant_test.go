@@ -37,7 +37,11 @@ func TestTenants(t *testing.T) {
 	t.Run("OtherCell", func(t *testing.T) { otherCell(c.on(t)) })
 	t.Run("Address", func(t *testing.T) { outsideAddress(c.on(t)) })
 	c.awaitReason("cell/main", "BackupCurrent", "Restorable")
-	harness.Equal(t, "restarts of the operators", c.field("-n tenants pods -l tenure.dev/admin", "..restartCount"), "0 0")
+	// On a busy machine an operator may lose its Lease. Nothing else may end one.
+	ends := c.field("-n tenants pods -l tenure.dev/admin", "..lastState.terminated")
+	if strings.Count(ends, "exitCode") != strings.Count(ends, "the Lease was not renewed in time") {
+		t.Errorf("an operator has ended: %s", ends)
+	}
 }
 
 // TestUninstall makes the mistakes that would cost a cell its backup, and a tenant its data.

@@ -52,6 +52,7 @@ spec:
         - name: operator
           image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
           command: [tenure-operator]
+          terminationMessagePolicy: FallbackToLogsOnError
           args:
             - --listen=0.0.0.0:8080
             - --resync-seconds={{ .Values.operator.resyncSeconds }}
