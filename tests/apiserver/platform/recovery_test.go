@@ -118,6 +118,7 @@ func TestLostCluster(t *testing.T) {
 	m.sh("%s", blocks("operations/operator-recovery.md", "sh bootstrap")[0])
 	check()
 	harness.Equal(t, "the restore's objects", strings.Contains(m.sh("kubectl -n lost get pods,secrets -o name"), "restore"), false)
+	harness.Equal(t, "its certificates", m.sh("tenurectl cell certificates --cell beside | awk '/read-only-admin/ {print $NF}' | uniq"), "revoked")
 
 	t.Log("only the volumes, with the field still set")
 	m.awaitReason("cell/main", "BackupCurrent", "Restorable")

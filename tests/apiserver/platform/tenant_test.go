@@ -78,6 +78,7 @@ func renewal(c *cluster) {
 	original := certificate()
 	spec += ", expirationSeconds: 15}"
 	c.tenant("brief", spec, "Active")
+	c.awaitField("events --field-selector involvedObject.name=brief", ".items[*].reason", "ShortLife")
 	serials := map[string]bool{}
 	c.eventually(func() error {
 		c.mount("brief")

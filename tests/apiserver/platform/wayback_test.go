@@ -12,6 +12,7 @@ import (
 )
 
 // TestWayBack upgrades the chart of the last release as the manual says, and has Helm roll it back.
+// After a second upgrade the Cell's field releases the hold.
 func TestWayBack(t *testing.T) {
 	commit := filepath.Base(os.Getenv("TENURE_RELEASED"))
 	if commit == "." || commit == "99702b7" {
@@ -35,4 +36,18 @@ func TestWayBack(t *testing.T) {
 		m.sh("(tenurectl check || true) | grep 'cell finalize'")
 		follow("sh rollback", ":released")
 	})
+	m.underLoad("forth", []*clientv3.Client{m.etcd("plain")}, func() {
+		follow("sh upgrade", ":next")
+		held := m.clusterVersion()
+		m.sh("helm upgrade tenure deploy/helm/tenure -n returned --reuse-values --set cell.managed.holdClusterVersion=false")
+		m.awaitSettled(3)
+		harness.Await(t, "a higher cluster version", func() bool { return m.clusterVersion() > held })
+	})
+	harness.Equal(t, "check reminds of the hold", strings.Contains(m.sh("tenurectl check || true"), "is held"), false)
+}
+
+func (m managed) clusterVersion() int {
+	metrics, isRead := fetch("http://tenure-main-0.tenure-main-members." + m.namespace + ".svc:2381/metrics")
+	harness.Equal(m.t, "the metrics are read", isRead, true)
+	return total(metrics, "tenure_cell_rules")
 }
