@@ -75,7 +75,7 @@ pub(super) fn tenant_object(tenant: &api::Tenant) -> Option<String> {
 
 /// Returns the name of a managed cell's `Cell`. Every release of the operator names the members and
 /// their Service after that object.
-fn cell_object(status: &api::GetCellResponse) -> Option<&str> {
+pub(super) fn cell_object(status: &api::GetCellResponse) -> Option<&str> {
     status.members.iter().find_map(|member| {
         let (cell, _) = member.name.strip_prefix("tenure-")?.rsplit_once('-')?;
         let own = format!("https://{}.tenure-{cell}-members.", member.name);

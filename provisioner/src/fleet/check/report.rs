@@ -13,7 +13,7 @@ use tonic::Code;
 use super::backups;
 use super::finding::Finding;
 use super::hold;
-use super::operated::{self, CellChange, tenant_object};
+use super::operated::{self, CellChange, cell_object, tenant_object};
 use crate::fleet::cell::{Cell, Reached};
 use crate::fleet::census::Census;
 use crate::fleet::error::CellsError;
@@ -128,7 +128,12 @@ impl CellReport {
         let voters = self.status.members.iter().filter(|of| !of.is_learner).count();
         for member in self.status.members.clone() {
             if let Some(health) = member.health.filter(|health| !health.is_up) {
-                self.add("member", format!("member {:?} is down: {}", member.name, health.reason), "cell status");
+                let mut what = format!("member {:?} is down: {}", member.name, health.reason);
+                what.extend(
+                    cell_object(&self.status)
+                        .map(|cell| format!("; kubectl describe cell {cell} has the state of its pod")),
+                );
+                self.add("member", what, "cell status");
             } else if member.is_learner && voters % 2 == 0 {
                 // A replacement that was left half done: with this vote one more member could fail.
                 let what = format!(

@@ -250,7 +250,17 @@ pub(crate) async fn revoke_one(target: &Target, format: Format, name: String, se
     if !closed.is_empty() {
         eprintln!("tenurectl: this closes the connections of {}", some_of(&closed));
     }
+    tenant.iter().for_each(warn_of_mounts);
     print_tenant(format, &cell.cell, tenant)
+}
+
+fn warn_of_mounts(tenant: &api::Tenant) {
+    if tenant.labels.contains_key(OBJECT_NAME_LABEL) {
+        eprintln!(
+            "tenurectl: a pod with a revoked certificate is shut out until the operator has renewed the Tenant's Secret \
+             and the kubelet has brought it, which can take three minutes: see operator-certificates.md"
+        );
+    }
 }
 
 async fn revoke(cell: &mut Reached, name: String, serial: String) -> anyhow::Result<Option<api::Tenant>> {
@@ -280,6 +290,7 @@ pub(crate) async fn revoke_all(
     let request = api::RevokeCredentialsRequest { tenant: name.clone(), all: true, before_ms, ..Default::default() };
     match cell.client.revoke_credentials(request).await {
         Ok(answer) => {
+            warn_of_mounts(&tenant);
             // The certificates by which earlier cells proxy clients are revoked too.
             settle_records(target, &cell, &name).await;
             print_tenant(format, &cell.cell, answer.into_inner().tenant)

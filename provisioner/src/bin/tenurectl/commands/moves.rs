@@ -6,6 +6,7 @@ use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{CellsError, Reached};
+use tenure_provisioner::fleet::hosted::OBJECT_NAME_LABEL;
 use tenure_provisioner::fleet::lockout::AccessChange;
 use tenure_provisioner::fleet::occupant::only_a_record;
 use tenure_provisioner::fleet::placement::{has_left, how_to_open};
@@ -66,9 +67,13 @@ pub(super) async fn run(
     let moved = move_tenant(&mut from.into(), &mut to, &tenant, options, &Terminal::default()).await;
     let Moved { tenant, pause } = moved.with_context(|| format!("move {name:?} to {to_cell:?}"))?;
     warn_of_quota(&tenant);
+    let renewal = match tenant.labels.contains_key(OBJECT_NAME_LABEL) {
+        true => "wait until its Tenant shows the new cell".to_string(),
+        false => format!("tenurectl tenant rotate {name} --out DIR"),
+    };
     eprintln!(
         "tenurectl: {name:?} is served by {to_cell:?}; its writes waited {} ms. Cell {old:?} passes its clients on until they have \
-         its new address: tenurectl tenant rotate {name} --out DIR, then restart them with its flags when it suits you",
+         its new address: {renewal}, then restart them with its flags when it suits you",
         pause.as_millis()
     );
     settle_records(target, &to, name).await;
