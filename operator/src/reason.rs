@@ -43,7 +43,8 @@ reasons! {
     Draining, ClientsRemain, Forwarding: PASSING => "Wait, or move or restart what the message names. See [Moves](#moves).";
     CellNotFound, NoCell: PASSING => "Create or open the Cell, or choose another.";
     CellUnreachable: PASSING =>
-        "[Look at the cell](../operations/status.md). A new cell has this reason until two members run.";
+        "[Look at the cell](../operations/status.md). A new cell has this reason until two members run. A serving cell \
+         may have it for a minute after a node of the cluster's DNS has died.";
     CellNotFounded, Founding: PASSING =>
         "Look at the Cell. A new Cell with a backup waits until it has listed the store.";
     CellInUse, DataStoreInUse: PASSING => "The deletion waits. Delete, move or restart what the message names.";

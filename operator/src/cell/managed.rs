@@ -123,7 +123,7 @@ async fn with_hindrances(cell: ManagedScope<'_>, survey: &Survey, unreachable: P
     let ordinals = Vec::from_iter(0..cell.spec.voters().max(survey.pods.len()));
     match hindrance::explain(cell, survey, &ordinals, unreachable.reason).await {
         Some(Problem { reason, message }) => {
-            Problem::new(reason, format!("no majority answers: {message}; {}", unreachable.message))
+            Problem::new(reason, format!("the operator does not get through: {message}; {}", unreachable.message))
         }
         None => unreachable,
     }
