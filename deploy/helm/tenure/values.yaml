@@ -43,6 +43,11 @@ cell:
   managed:
     members: 3
     storage: {size: 100Gi}
+    # docs/start/platform.md makes the two Secrets.
+    # backup:
+    #   url: s3://acme-backups/cells
+    #   keySecretName: backup-key
+    #   credentialsSecretName: backup-store
     # Set this with an upgrade, so that `helm rollback` can take the upgrade back.
     # holdClusterVersion: true
 

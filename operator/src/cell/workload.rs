@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Secret};
 use kube::api::{
     ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Preconditions, PropagationPolicy, TypeMeta,
 };
+use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
@@ -110,11 +111,14 @@ pub(super) async fn apply_set(
     if found.as_ref().is_some_and(|set| set.metadata.deletion_timestamp.is_some()) {
         return Ok(None);
     }
+    let old_hash = old.template.metadata.and_then(|of| of.annotations?.remove(BACKUP_ANNOTATION));
+    if old_hash.is_some() && spec.backup.is_none() {
+        let message = "the members now restart without a backup: if that is a mistake, set spec.managed.backup again";
+        cell.operator.event(cell.object, EventType::Warning, "SwitchingBackupOff", message).await;
+    }
     // Pods could not start without those Secrets.
     let backup_hash = match backup_hash(cell).await {
-        Err(_) if found.is_some() && !is_changed => {
-            old.template.metadata.and_then(|of| of.annotations?.remove(BACKUP_ANNOTATION))
-        }
+        Err(_) if found.is_some() && !is_changed => old_hash,
         hash => hash?,
     };
     let resources = match &spec.resources {

@@ -60,7 +60,12 @@ func TestUninstall(t *testing.T) {
 	const release = " tenure deploy/helm/tenure -n gone --set " + values
 	c.refused("would switch off the backup", "helm uninstall tenure -n gone; helm install"+release)
 	c.sh("kubectl get priorityclass tenure-critical; helm install%s; helm upgrade%s", release+backup, release)
-	c.awaitField("events -A --field-selector type=Warning", ".items[*].reason", "BackupSwitchedOff")
+	c.awaitField("events -A --field-selector type=Warning", ".items[*].reason", "SwitchingBackupOff.*BackupSwitchedOff")
+	for name, value := range must(c.secret("gone", "s3")) {
+		c.sh("echo %s=%s >> ~/store.env", name, value)
+	}
+	local := strings.NewReplacer("-n tenure", "-n gone", "--namespace tenure", "-n gone", "acme-backups/cells", "backups/main")
+	c.sh("%s", local.Replace(blocks("start/platform.md", "sh backup")[0]))
 
 	c.sh("kubectl delete crd tenants.tenure.dev")
 	harness.Equal(t, "keys", c.keys(client, ""), "a")
