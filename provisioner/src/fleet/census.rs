@@ -113,7 +113,7 @@ pub struct Census {
     pub tenants: BTreeMap<String, api::TenantClients>,
     /// Refused connections since the members' starts, by cause.
     pub refusals: BTreeMap<String, u64>,
-    pub(super) distrusting_hosts: BTreeSet<String>,
+    pub distrusting_hosts: BTreeSet<String>,
     pub(super) addresses_since_ms: BTreeMap<String, i64>,
     /// Members that run version 0.3.0 or older, which does not know its clients.
     pub older_members: usize,

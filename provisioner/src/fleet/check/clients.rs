@@ -16,6 +16,9 @@ use crate::fleet::members::is_crowded;
 
 pub(super) const LIST: &str = "tenant clients";
 
+/// A refused client that still runs tries again within this time.
+const TRYING_MS: i64 = 300_000;
+
 pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Finding> {
     let mut all = of_risks(cell);
     all.extend(
@@ -23,6 +26,7 @@ pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Finding> {
             of_absent(cell),
             of_unseen(cell),
             of_outlived(cell),
+            of_revoked(cell),
             of_distrust(cell),
             of_lost_ca(cell, evidence),
             of_older_members(cell),
@@ -104,6 +108,20 @@ fn of_outlived(cell: &CellReport) -> Option<Finding> {
         some_of(&outlived)
     );
     (!outlived.is_empty()).then(|| Finding::note("certificate", what, cell.command(LIST)))
+}
+
+/// A revocation is taken for intended, but it may have hit a client that missed its renewal.
+fn of_revoked(cell: &CellReport) -> Option<Finding> {
+    let is_trying = |client: &&SeenClient| {
+        client.seen.refusal_cause == "revoked" && cell.status.now_ms - client.seen.refused_at_ms < TRYING_MS
+    };
+    let trying = Vec::from_iter(cell.census.clients.iter().filter(is_trying));
+    let what = format!(
+        "refused within five minutes for a revoked certificate: {}. If such a client should get in, restart it with \
+         the tenant's present credentials",
+        some_of(&trying)
+    );
+    (!trying.is_empty()).then(|| Finding::note("refused", what, cell.command(LIST)))
 }
 
 /// These hosts may be strangers.

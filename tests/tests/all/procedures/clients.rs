@@ -192,6 +192,7 @@ fn a_renewal_fails_if_a_client_stays_away() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && said.contains(r#"not back with the new certificate: user "acme""#), "{said}");
     assert!(!site.gets_in(&idle));
+    site.wait("a note", || site.data("check").to_string().contains("for a revoked certificate"));
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn row(cell: &Cell, client: &SeenClient) -> Vec<String> {
     } else if seen.refused_at_ms > seen.admitted_at_ms {
         format!("last refused {}: {}", moment(seen.refused_at_ms), seen.refusal_cause)
     } else {
-        format!("last connected {}", moment(seen.admitted_at_ms))
+        format!("last got in {}", moment(seen.admitted_at_ms))
     };
     let (way, members) =
         (seen.way().as_str_name().to_lowercase(), Vec::from_iter(client.connected_at.clone()).join(","));

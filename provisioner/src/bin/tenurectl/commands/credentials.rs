@@ -110,6 +110,16 @@ pub(crate) async fn rotate(
     } else if flags.contains("--etcd-servers") && issued.endpoints.iter().any(|url| !flags.contains(url)) {
         eprintln!("tenurectl: the cell has new members: restart the tenant's clients with the new flags");
     }
+    let known = certificates_of(&ca_pem).unwrap_or_default();
+    let has_next_ca =
+        !has_moved && certificates_of(&issued.ca_pem).is_ok_and(|all| all.iter().any(|ca| !known.contains(ca)));
+    if !revoke_old && has_next_ca {
+        eprintln!(
+            "tenurectl: ca.crt has a new CA: restart the tenant's clients. Do not revoke certificate {old} before \
+             that, because it shows who has not restarted"
+        );
+        return Ok(());
+    }
     if !revoke_old {
         eprintln!("tenurectl: when nobody uses the old one any more: tenurectl tenant revoke {name} --serial {old}");
         return Ok(());

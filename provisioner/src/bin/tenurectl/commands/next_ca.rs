@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use tenure_admin_api::v1::known_client::Way;
 use tenure_provisioner::cells::Reached;
-use tenure_provisioner::fleet::census::{Census, some_of};
+use tenure_provisioner::fleet::census::{Census, SeenClient, some_of};
 use tenure_provisioner::fleet::lockout::{AccessChange, shut_out_by};
 use tenure_provisioner::fleet::members::Members;
 use tenure_x509::files::{certificates_of, explain, only_certificates, read_pem};
@@ -36,15 +36,31 @@ pub(super) async fn check(target: &Target, file: &Path) -> anyhow::Result<()> {
         }
         ensure!(unasked == 0, "{unasked} members of cell {name:?} are too old to know their clients: upgrade them");
     }
-    prepare_proxies(target, &cell, &members, &next_pem).await.with_context(|| format!("do not install {path} yet"))?;
+    let Census { clients, distrusting_hosts, .. } = Census::of(&members, "").await?;
+    if !distrusting_hosts.is_empty() {
+        eprintln!(
+            "tenurectl: warning: clients at these hosts refuse the members' certificate already: {}. If they are \
+             yours, restart them with the present ca.crt",
+            some_of(&Vec::from_iter(distrusting_hosts))
+        );
+    }
+    prepare_proxies(target, &cell, &members, clients, &next_pem)
+        .await
+        .with_context(|| format!("do not install {path} yet"))?;
     eprintln!("tenurectl: {path} shuts out no client that is connected to cell {name:?}");
     Ok(())
 }
 
 /// A cell that proxies clients has this cell's CAs and a certificate of it in a forwarding record.
 /// Members do not see how old those are, so the records are renewed.
-async fn prepare_proxies(target: &Target, cell: &Reached, members: &Members, next_pem: &str) -> anyhow::Result<()> {
-    let mut proxied = Census::of(members, "").await?.clients;
+async fn prepare_proxies(
+    target: &Target,
+    cell: &Reached,
+    members: &Members,
+    clients: Vec<SeenClient>,
+    next_pem: &str,
+) -> anyhow::Result<()> {
+    let mut proxied = clients;
     proxied.retain(|client| client.is_connected() && client.seen.way() == Way::Proxied);
     if proxied.is_empty() {
         return Ok(());

@@ -102,6 +102,12 @@ pub(super) async fn rotate_all(
         for job in jobs.iter_mut().filter(|job| job.is_due()) {
             // By its old certificate `check` tells a client that has not restarted.
             let revokes = revoke_old && matches!(job.need, Ok(Renewal::Due(_)));
+            if revoke_old && !revokes {
+                let dir = job.dir.display();
+                eprintln!(
+                    "tenurectl: the old certificate of {dir} is not revoked, because its clients must restart first"
+                );
+            }
             let home =
                 chosen.iter().find(|home| home.cell.name == job.cell).context("the tenant's cell is not chosen")?;
             match rotate(&target.narrowed(&home.cell), Format::Table, &job.tenant, job.args(to), revokes).await {
