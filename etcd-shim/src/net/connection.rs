@@ -43,7 +43,7 @@ use tenure_cell::fairness::turn_budget::TurnBudget;
 use tenure_cell::fairness::usage::TenantUse;
 use tenure_storage::Transit;
 use tenure_x509::reason_of;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, Ready};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::{Code, Status};
@@ -153,11 +153,25 @@ pub(crate) enum ClientStream {
 }
 
 impl ClientStream {
-    async fn readable(&self) -> io::Result<()> {
+    async fn readable(&self) -> io::Result<Ready> {
         match self {
-            ClientStream::Tcp(stream) => stream.readable().await,
-            ClientStream::Unix(stream) => stream.readable().await,
+            ClientStream::Tcp(stream) => stream.ready(Interest::READABLE).await,
+            ClientStream::Unix(stream) => stream.ready(Interest::READABLE).await,
         }
+    }
+
+    /// Returns whether the client has closed its side, even if its last bytes are still unread.
+    fn has_left(&self) -> bool {
+        let ready = tokio::task::unconstrained(self.readable()).now_or_never();
+        ready.is_some_and(|ready| ready.is_ok_and(Ready::is_read_closed))
+    }
+
+    /// Waits until the TLS handshake can begin. Returns false if the client is silent or has left.
+    async fn awaits_handshake(&self, terms: &Terms, services: &ListenerServices) -> bool {
+        let peers_serve = services.http.cell.has_serving_peer();
+        terms.handshakes.has_spoken(self.readable()).await
+            && !self.has_left()
+            && terms.handshakes.may_begin(|| self.has_left(), peers_serve).await
     }
 }
 
@@ -191,8 +205,8 @@ pub(crate) async fn connection(
     draining: Draining,
     alive: Alive,
 ) {
-    if terms.tls.is_some() && !Box::pin(terms.handshakes.has_spoken(stream.readable())).await {
-        return tracing::debug!("a client that says nothing");
+    if terms.tls.is_some() && !Box::pin(stream.awaits_handshake(terms, services)).await {
+        return tracing::debug!("a client that says nothing, or has left");
     }
     match stream {
         ClientStream::Tcp(stream) => {
@@ -590,4 +604,26 @@ fn http2(executor: Alive, limits: &ConnectionLimits, window_bytes: u32) -> http2
         .max_pending_accept_reset_streams(UNSEEN_RESETS_MAX)
         .max_local_error_reset_streams(STREAM_ERRORS_MAX);
     builder
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_is_seen_to_leave_behind_its_unread_hello() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let stream = ClientStream::Tcp(listener.accept().await.unwrap().0);
+        client.write_all(b"hello").await.unwrap();
+        stream.readable().await.unwrap();
+        assert!(!stream.has_left());
+        drop(client);
+        while !stream.has_left() {
+            tokio::task::yield_now().await;
+        }
+    }
 }

@@ -8,6 +8,7 @@
 //! (`slots.rs`). Then clients get less time, so that a silent crowd cannot keep others out. A
 //! client takes a place only once it has spoken, and loses it if it leaves its hello unfinished
 //! while others wait. Time in which a client waits for this member does not count against it.
+//! A client that has left meanwhile costs no handshake, and no part of the pace.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,12 +17,19 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures::poll;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
+
+use crate::net::lobby::Lobby;
+use crate::net::roll::ReturnPace;
 
 /// Time that a client gets to finish its TLS handshake. A kube-apiserver that starts is busy, and
 /// gives up by itself after 20 s.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The same for a client that has sent its hello, while its place is of use to nobody else. On
+/// starved cores a whole crowd answers late, and would only begin anew if it were cut off.
+const AMPLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The same without a free slot: for a client that has sent no hello, and for one that has.
 const SILENT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,6 +40,8 @@ const PLACES: usize = 4_096;
 
 /// The handshakes of one listener.
 pub(crate) struct Handshakes {
+    lobby: Lobby,
+    pace: Mutex<ReturnPace>,
     places: Semaphore,
     /// One permit for each step that is ready to run.
     steps: Semaphore,
@@ -45,7 +55,8 @@ impl Handshakes {
     pub(crate) fn new() -> Arc<Self> {
         let steps = Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from));
         let (places, entrance) = (Semaphore::new(PLACES), Semaphore::new(1));
-        Arc::new(Handshakes { places, steps, entrance, is_crowded: AtomicBool::new(false) })
+        let (lobby, pace) = (Lobby::new(), Mutex::new(ReturnPace::new(false)));
+        Arc::new(Handshakes { lobby, pace, places, steps, entrance, is_crowded: AtomicBool::new(false) })
     }
 
     /// Waits until a client's socket is readable. Returns false if that took too long.
@@ -56,6 +67,27 @@ impl Handshakes {
                 return false;
             }
         }
+        true
+    }
+
+    /// Paces the handshakes for a while from now on, because the member has just started.
+    pub(super) async fn begin_pace(&self) {
+        *self.pace.lock().await = ReturnPace::new(true);
+    }
+
+    /// Waits until a client's handshake can begin. Returns false if the client has left.
+    pub(super) async fn may_begin(&self, has_left: impl Fn() -> bool, peers_serve: impl Future<Output = bool>) -> bool {
+        let turn = self.lobby.turn().await;
+        // The crowd stays in the lobby, so these two plain queues are short.
+        drop(self.places.acquire().await);
+        drop(self.entrance.acquire().await);
+        let mut pace = self.pace.lock().await;
+        pace.wait(peers_serve).await;
+        if has_left() {
+            return false;
+        }
+        pace.spend();
+        turn.used();
         true
     }
 
@@ -73,6 +105,7 @@ impl Handshakes {
             drop(turn);
             let patience = match (self.is_crowded.load(Ordering::Relaxed), has_hello.load(Ordering::Relaxed)) {
                 (false, false) if self.places.available_permits() == 0 => SILENT_TIMEOUT,
+                (false, true) if self.places.available_permits() > 0 => AMPLE_TIMEOUT,
                 (false, _) => HANDSHAKE_TIMEOUT,
                 (true, false) => SILENT_TIMEOUT,
                 (true, true) => CROWDED_TIMEOUT,
@@ -113,7 +146,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_clients_make_room_only_when_no_slot_is_free() {
         let handshakes = Handshakes::new();
-        let cases = [(false, 2), (true, 2), (true, 20), (true, 32)];
+        let cases = [(false, 2), (true, 2), (true, 200), (true, 302)];
         for (is_crowded, wanted) in [(false, [true, true, true, false]), (true, [false, true, false, false])] {
             handshakes.is_crowded.store(is_crowded, Ordering::Relaxed);
             assert_eq!(join_all(cases.map(|(hello, seconds)| gets_in(&handshakes, hello, seconds))).await, wanted);
@@ -164,5 +197,37 @@ mod tests {
         let before_request = tokio::spawn(async move { done.load(Ordering::Relaxed) }).await.unwrap();
         assert!(before_request <= 2 * threads, "{before_request} handshakes went first");
         assert!(join_all(crowd).await.into_iter().all(|ended| ended.unwrap().is_some()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_that_have_left_take_no_part_of_the_pace() {
+        let (handshakes, began) = (Handshakes::new(), Instant::now());
+        handshakes.begin_pace().await;
+        for _ in 0..10_000 {
+            assert!(!handshakes.may_begin(|| true, async { true }).await);
+        }
+        assert!(handshakes.may_begin(|| false, async { true }).await);
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+
+    // The member manages one handshake a second, and five clients come in that time.
+    #[tokio::test(start_paused = true)]
+    async fn impatient_clients_keep_getting_in_at_an_overloaded_member() {
+        let (handshakes, patience) = (Handshakes::new(), Duration::from_secs(20));
+        handshakes.places.forget_permits(PLACES - 1);
+        let mut clients = Vec::new();
+        for _ in 0..1_000 {
+            let (handshakes, came) = (Arc::clone(&handshakes), Instant::now());
+            clients.push(tokio::spawn(async move {
+                let has_left = || came.elapsed() > patience;
+                if handshakes.may_begin(has_left, async { false }).await {
+                    handshakes.run(async { sleep(Duration::from_secs(1)).await }, &AtomicBool::new(true)).await;
+                }
+                !has_left()
+            }));
+            sleep(Duration::from_millis(200)).await;
+        }
+        let got_in = join_all(clients).await.into_iter().flatten().filter(|got_in| *got_in).count();
+        assert!(got_in >= 100, "{got_in} got in within 200 s");
     }
 }

@@ -33,7 +33,7 @@ use url::Url;
 use crate::http::services::Serves;
 use crate::net::connection::{Alive, ClientStream, connection};
 use crate::net::handshakes::Handshakes;
-use crate::net::roll::{Departures, ReturnPace};
+use crate::net::roll::Departures;
 use crate::net::slots::{ConnectionSlot, ListenerSlots};
 use crate::net::terms::{ListenerServices, Terms};
 use crate::net::when_woken::when_woken;
@@ -239,19 +239,17 @@ pub(crate) enum Stop {
 pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut stop: watch::Receiver<Stop>) {
     let mut slots = services.slots.of_listener(listener.serves());
     let (cell, mut departures) = (services.http.cell.clone(), Departures::new());
-    let mut pace = ReturnPace::new(listener.terms.tls.is_some() && !listener.serves().is_for_operators());
+    if !listener.serves().is_for_operators() {
+        listener.terms.handshakes.begin_pace().await;
+    }
     let (sender, mut ended) = mpsc::channel(1);
     let alive = Alive { _sender: sender, share: None, own: None };
     let Listener { socket, terms } = listener;
     let shared = Arc::new((Arc::new(terms), services));
     loop {
-        let next = async {
-            pace.wait(cell.has_serving_peer()).await;
-            accept(&socket, &mut slots, &shared.0.handshakes).await
-        };
         let accepted = tokio::select! {
             _ = stop.wait_for(|stop| *stop > Stop::NotYet) => break,
-            accepted = next => accepted,
+            accepted = accept(&socket, &mut slots, &shared.0.handshakes) => accepted,
         };
         match accepted {
             Ok((stream, slot)) => {

@@ -2,8 +2,9 @@
 //!
 //! Life of a connection:
 //!
-//! 1. `listener.rs` accepts it when a slot is free (`slots.rs`), and slowly in a roll (`roll.rs`).
-//! 2. `secure.rs` does the TLS handshake. `handshakes.rs` says when, and for how long.
+//! 1. `listener.rs` accepts it when a slot is free (`slots.rs`).
+//! 2. `secure.rs` does the TLS handshake. `handshakes.rs` says when, and for how long. A crowd
+//!    waits in `lobby.rs`, and gets in slowly in a roll (`roll.rs`).
 //! 3. `admission.rs` decides which tenant the connection belongs to, and whether that tenant
 //!    accepts it.
 //! 4. `connection.rs` runs the HTTP library on the socket, which is wrapped by the streams in
@@ -34,6 +35,7 @@ pub(crate) mod io;
 mod known;
 pub(crate) mod limits;
 pub(crate) mod listener;
+mod lobby;
 mod pass_on;
 mod refused_stream;
 mod roll;

@@ -38,7 +38,7 @@ fn time_per_connection() -> Duration {
     Duration::from_secs(1) / PER_PROCESSOR.saturating_mul(u32::try_from(processors).unwrap_or(u32::MAX))
 }
 
-/// Paces the connections that a listener with TLS accepts after the member's start.
+/// Paces the handshakes of a listener after the member's start.
 pub(super) struct ReturnPace {
     each: Duration,
     /// `None`: the pace has ended.
@@ -48,19 +48,19 @@ pub(super) struct ReturnPace {
 }
 
 impl ReturnPace {
-    pub(super) fn new(has_handshakes: bool) -> Self {
+    pub(super) fn new(is_paced: bool) -> Self {
         let now = Instant::now();
-        let (until, due) = (has_handshakes.then(|| now + RETURN_WITHIN), now.checked_sub(SAVED_MAX).unwrap_or(now));
+        let (until, due) = (is_paced.then(|| now + RETURN_WITHIN), now.checked_sub(SAVED_MAX).unwrap_or(now));
         ReturnPace { each: time_per_connection(), until, due, ask_at: now }
     }
 
-    /// Waits until the next connection may be accepted.
+    /// Waits until the next handshake may begin.
     pub(super) async fn wait(&mut self, peers_serve: impl Future<Output = bool>) {
         let now = Instant::now();
         if self.until.is_none_or(|until| now >= until) {
             return;
         }
-        self.due = self.due.max(now.checked_sub(SAVED_MAX).unwrap_or(now)) + self.each;
+        self.due = self.due.max(now.checked_sub(SAVED_MAX).unwrap_or(now));
         if self.due <= now {
             return;
         }
@@ -72,6 +72,11 @@ impl ReturnPace {
             self.ask_at = now + ASK_PERIOD;
         }
         sleep_until(self.due).await;
+    }
+
+    /// Counts a handshake that begins.
+    pub(super) fn spend(&mut self) {
+        self.due += self.each;
     }
 }
 
@@ -139,6 +144,7 @@ mod tests {
         let began = Instant::now();
         for _ in 0..Duration::from_secs(10).as_nanos() / pace.each.as_nanos() {
             pace.wait(async { began.elapsed() < peers_serve_for }).await;
+            pace.spend();
         }
         (began.elapsed() + 2 * SAVED_MAX).as_secs()
     }
