@@ -89,6 +89,18 @@ impl Cell {
         self.0.is_set_up.load(Ordering::Acquire)
     }
 
+    /// Internal. Tells probes and the other members that this member is about to stop.
+    #[doc(hidden)]
+    pub fn announce_stop(&self) {
+        self.0.is_stopping.send_replace(true);
+    }
+
+    /// Internal. Returns whether a stop was announced, as a value that can be awaited.
+    #[doc(hidden)]
+    pub fn stopping(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.0.is_stopping.subscribe()
+    }
+
     /// Returns the id of the leader, as this member knows it; 0 if there is none.
     pub fn leader_id(&self) -> u64 {
         self.0.leader_id()

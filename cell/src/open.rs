@@ -538,6 +538,7 @@ fn open_member(
         admin: std::sync::OnceLock::new(),
         hold: Hold::new(options.holds_version),
         stall: watch::Sender::new(None),
+        is_stopping: watch::Sender::new(false),
         opened_at: tokio::time::Instant::now(),
         is_set_up,
         was_forced: config.force_new_cluster,

@@ -87,6 +87,8 @@ pub(crate) struct Inner {
     pub(crate) hold: Hold,
     /// The work that this member fails at, as of the last look.
     pub(crate) stall: watch::Sender<Option<raft::Stall>>,
+    /// Set once the member is about to stop. It still serves.
+    pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) is_set_up: Arc<AtomicBool>,
     pub(crate) opened_at: Instant,
     /// This member has its turn to verify its files, or asks for it.

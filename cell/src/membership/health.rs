@@ -70,6 +70,19 @@ impl Cell {
         };
         answers.any(|answer| std::future::ready(serves(answer))).await
     }
+
+    /// Internal. Returns whether all other voters serve, and none is about to stop.
+    #[doc(hidden)]
+    pub async fn do_all_peers_serve(&self) -> bool {
+        let membership = self.0.store.membership();
+        let others = membership.members.iter().filter(|member| !member.is_learner && member.id != self.member_id());
+        let answers = join_all(others.map(|member| self.0.ask_state(member.id))).await;
+        let serves = |answer: &Answer| match answer {
+            Answer::State(state) => state.stall.is_empty() && state.serving_ms > 0,
+            Answer::Nothing | Answer::Missing => false,
+        };
+        answers.iter().all(serves)
+    }
 }
 
 impl Inner {
@@ -120,7 +133,8 @@ impl Inner {
         let status = self.raft.status();
         // A member that fetches a snapshot is catching up, which its indexes show.
         let stall = self.raft.stall().filter(|stall| *stall != Stall::Snapshot);
-        let serving = self.retention.set_up_at.get().map(Instant::elapsed).unwrap_or_default();
+        let serves_since = self.retention.set_up_at.get().filter(|_| !*self.is_stopping.borrow());
+        let serving = serves_since.map(Instant::elapsed).unwrap_or_default();
         PeerAnswer {
             serving_ms: u64::try_from(serving.as_millis()).unwrap_or(u64::MAX),
             applied_index: status.applied_index,

@@ -26,7 +26,7 @@ spec:
     spec:
       serviceAccountName: tenure
       automountServiceAccountToken: false
-      # tenured hands leadership over, lets requests finish for up to 7 s, and flushes its state.
+      # tenured sends its clients away within 22 s, hands leadership over, and flushes its state.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -76,6 +76,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # Time for kube-proxy to drop a deleted pod. Older images would refuse it as a flag.
+            - {name: ETCD_SHUTDOWN_DELAY, value: 5s}
             # For `kubectl exec … tenurectl`. With an emptyDir, `kubectl drain` refuses the pod.
             - {name: TMPDIR, value: /var/lib/tenure}
           ports:

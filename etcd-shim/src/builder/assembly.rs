@@ -182,6 +182,7 @@ impl Builder {
             slots: ConnectionSlots::of(&memory, for_clients.len(), for_operators.len()).shown_by(&clients),
             turns: cell.turns(),
             limits: self.connections,
+            shutdown_delay: self.shutdown_delay,
             refused: Arc::default(),
             refused_administration: Arc::default(),
         };
@@ -214,7 +215,8 @@ impl Builder {
         for listener in for_clients {
             cell.supervisor().needed(&mut serving, "listener", serve(listener, services.clone(), stopping.clone()));
         }
-        Ok((Tenure { cell: followed, addresses, serving, stop, peer_serving }, services))
+        let shutdown_delay = self.shutdown_delay;
+        Ok((Tenure { cell: followed, addresses, serving, stop, peer_serving, shutdown_delay }, services))
     }
 
     /// Replaces port 0 by the port that the system chose, in the URLs that clients are told.

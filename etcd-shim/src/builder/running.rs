@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use super::settings::Builder;
 use crate::net::listener::Stop;
+use crate::net::roll::time_for_balancers;
 use tenure_cell::Cell;
 use tenure_cell::client::Client;
 
@@ -26,6 +27,7 @@ pub struct Tenure {
     pub(super) stop: watch::Sender<Stop>,
     /// Serves other members.
     pub(super) peer_serving: JoinSet<()>,
+    pub(super) shutdown_delay: Option<Duration>,
 }
 
 impl Tenure {
@@ -60,7 +62,8 @@ impl Tenure {
 
     /// Stops as [`Tenure::stop`] does. When `hurry` ends, requests that still run are cut at once.
     pub async fn stop_hurried_by(mut self, hurry: impl Future<Output = ()>) {
-        self.stop.send_replace(Stop::Drain);
+        self.cell.announce_stop();
+        let delay = time_for_balancers(&self.cell, self.shutdown_delay);
         let served = async { while self.serving.join_next().await.is_some() {} };
         tokio::pin!(served);
         let removed = async {
@@ -73,8 +76,16 @@ impl Tenure {
                 () = removed => {}
             }
         };
+        let drained = async {
+            if !delay.is_zero() {
+                tracing::info!(?delay, "fail /readyz, and serve on until load balancers have noticed");
+                let _ = tokio::time::timeout(delay, self.cell.removed()).await;
+            }
+            self.stop.send_replace(Stop::Drain);
+            served.as_mut().await;
+        };
         tokio::select! {
-            () = &mut served => {}
+            () = drained => {}
             () = hurry => {
                 tracing::info!("cut the requests that still run");
                 self.stop.send_replace(Stop::Cut);

@@ -33,6 +33,11 @@ settings! {
         pub(crate) peer_listen: Vec<String> = Vec::new(),
         #[flags(visit)]
         pub(crate) connections: ConnectionLimits,
+        /// Time for which a stopping member fails /readyz and still takes new clients, so that a
+        /// load balancer notices first. Default: 5s in a cell with an address of `tenurectl cell
+        /// access`, else 0. A member that is alone never waits.
+        #[flag(Clients, "shutdown-delay", optional_period())]
+        pub(crate) shutdown_delay: Option<Duration> = None,
         /// Domain of the cell. A TLS client that calls the server NAME.DOMAIN gets tenant NAME,
         /// unless its certificate names a tenant.
         #[flag(Clients, "cell-domain", domain())]
@@ -93,6 +98,10 @@ pub(crate) struct Listen {
 fn domain() -> Form<Option<String>> {
     let read = |text: &str| Ok(Some(text.to_ascii_lowercase()).filter(|domain| !domain.is_empty()));
     Form { kind: FlagKind::Text, read, show: |_| String::new() }
+}
+
+fn optional_period() -> Form<Option<Duration>> {
+    Form { kind: period().kind, read: |text| (period().read)(text).map(Some), show: |_| String::new() }
 }
 
 /// As in etcd, 0 and less are the default.

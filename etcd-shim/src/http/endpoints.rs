@@ -53,6 +53,7 @@ impl Check {
             Check::NonLearner if cell.raft_status().is_learner => Err("not supported for learner".to_string()),
             Check::DataCorruption | Check::NonLearner => Ok(()),
             Check::SerializableRead => local_read(tenant),
+            Check::LinearizableRead if *cell.stopping().borrow() => Err("the member is stopping".to_string()),
             Check::LinearizableRead => {
                 // A member that cannot write may still confirm a read, and one that has long failed
                 // to confirm any need not keep the probe waiting.

@@ -66,6 +66,7 @@ use crate::net::io::send_rate::{Receiver, SendRate};
 use crate::net::limits::ConnectionLimits;
 use crate::net::pass_on::{ClientOrigin, let_in, pass_on};
 use crate::net::refused_stream::{NotProcessed, unless_of_other_cell};
+use crate::net::roll::can_clients_wait;
 use crate::net::secure::{check_signers, secure};
 use crate::net::terms::{ListenerServices, Terms};
 use crate::net::when_woken::when_woken;
@@ -166,12 +167,14 @@ impl ClientStream {
         ready.is_some_and(|ready| ready.is_ok_and(Ready::is_read_closed))
     }
 
-    /// Waits until the TLS handshake can begin. Returns false if the client is silent or has left.
-    async fn awaits_handshake(&self, terms: &Terms, services: &ListenerServices) -> bool {
-        let peers_serve = services.http.cell.has_serving_peer();
+    /// Waits until the TLS handshake can begin. Returns false if the client is silent or has left,
+    /// or if the listener stops.
+    async fn awaits_handshake(&self, terms: &Terms, services: &ListenerServices, draining: &Draining) -> bool {
+        let peers_serve = can_clients_wait(&services.http.cell, services.shutdown_delay);
+        let is_in_vain = || self.has_left() || *draining.borrow();
         terms.handshakes.has_spoken(self.readable()).await
-            && !self.has_left()
-            && terms.handshakes.may_begin(|| self.has_left(), peers_serve).await
+            && !is_in_vain()
+            && terms.handshakes.may_begin(is_in_vain, peers_serve).await
     }
 }
 
@@ -205,7 +208,7 @@ pub(crate) async fn connection(
     draining: Draining,
     alive: Alive,
 ) {
-    if terms.tls.is_some() && !Box::pin(stream.awaits_handshake(terms, services)).await {
+    if terms.tls.is_some() && !Box::pin(stream.awaits_handshake(terms, services, &draining)).await {
         return tracing::debug!("a client that says nothing, or has left");
     }
     match stream {

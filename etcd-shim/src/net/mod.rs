@@ -38,7 +38,7 @@ pub(crate) mod listener;
 mod lobby;
 mod pass_on;
 mod refused_stream;
-mod roll;
+pub(crate) mod roll;
 mod secure;
 pub(crate) mod slots;
 pub(crate) mod terms;

@@ -20,8 +20,9 @@ const SAVED_MAX: Duration = Duration::from_millis(250);
 /// Time after the start for which handshakes are paced. A gRPC client tries again within it.
 const RETURN_WITHIN: Duration = Duration::from_secs(150);
 
-/// Time between two questions whether other members serve.
-const ASK_PERIOD: Duration = Duration::from_secs(1);
+/// Time between two questions whether other members serve. The clients of a member that stops
+/// wait this long at most.
+const ASK_PERIOD: Duration = Duration::from_millis(250);
 
 /// Longest time over which a stop is spread. With [`DRAIN_TIMEOUT`] it is well within the 30 s that
 /// systemd and Kubernetes allow.
@@ -32,6 +33,27 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The connections of a listener leave in so many groups.
 const GROUPS: u32 = 64;
+
+/// Default of `--shutdown-delay` in a cell that has one address. With the 17 s that connections may
+/// take to leave, it is within the 30 s that systemd and Kubernetes allow.
+const BALANCER_DELAY: Duration = Duration::from_secs(5);
+
+/// Returns how long the ports stay open once the member is unready. Zero: there is no balancer.
+pub(crate) fn time_for_balancers(cell: &Cell, shutdown_delay: Option<Duration>) -> Duration {
+    match shutdown_delay {
+        _ if cell.raft_status().voters <= 1 => Duration::ZERO,
+        Some(delay) => delay,
+        None if cell.store().access().client_urls.is_empty() => Duration::ZERO,
+        None => BALANCER_DELAY,
+    }
+}
+
+/// Returns whether new clients have a working connection to another member. Behind a balancer, the
+/// clients of any member that stops or fails come here without one.
+pub(super) async fn can_clients_wait(cell: &Cell, shutdown_delay: Option<Duration>) -> bool {
+    let has_balancer = !time_for_balancers(cell, shutdown_delay).is_zero();
+    (!has_balancer || cell.do_all_peers_serve().await) && cell.has_serving_peer().await
+}
 
 fn time_per_connection() -> Duration {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -156,7 +178,7 @@ mod tests {
         sleep(RETURN_WITHIN).await;
         assert_eq!(seconds_of_a_crowd(&mut pace, always).await, 0);
         assert_eq!(seconds_of_a_crowd(&mut ReturnPace::new(true), Duration::ZERO).await, 0);
-        assert_eq!(seconds_of_a_crowd(&mut ReturnPace::new(true), Duration::from_millis(2_500)).await, 3);
+        assert_eq!(seconds_of_a_crowd(&mut ReturnPace::new(true), Duration::from_millis(3_000)).await, 3);
         assert_eq!(seconds_of_a_crowd(&mut ReturnPace::new(false), always).await, 0);
     }
 

@@ -5,6 +5,7 @@
 //! It is the same for all listeners of a member.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tenure_cell::fairness::task_turns::Turns;
 
@@ -42,6 +43,7 @@ pub(crate) struct ListenerServices {
     pub(crate) sharing: Sharing,
     pub(crate) turns: Arc<Turns>,
     pub(crate) limits: ConnectionLimits,
+    pub(crate) shutdown_delay: Option<Duration>,
     /// Limits the log lines about refused connections.
     pub(crate) refused: Arc<LogLimit>,
     /// Limits the lines of the audit log about refused administrators.
