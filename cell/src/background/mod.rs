@@ -15,7 +15,8 @@
 //! - `deleted_tenants.rs` releases the space of deleted tenants;
 //! - `stalls.rs` announces that the member makes no progress;
 //! - `supervision.rs` ends the member when one of these tasks has panicked;
-//! - `verify_data.rs` looks for rot.
+//! - `verify_data.rs` looks for rot;
+//! - `watch_progress.rs` keeps idle watches ahead of compactions.
 //!
 //! What must hold: a task does one bounded step at a time, so that no tenant waits long for
 //! another. A task holds the cell only while it acts (`Weak`), so it does not keep a dropped cell
@@ -40,3 +41,4 @@ pub(crate) mod reclaim;
 pub(crate) mod stalls;
 pub(crate) mod supervision;
 pub(crate) mod verify_data;
+pub(crate) mod watch_progress;

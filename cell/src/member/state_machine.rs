@@ -39,6 +39,7 @@ pub(crate) struct Background {
     pub(crate) reclaimer: Reclaimer,
     pub(crate) deliveries: Deliveries,
     pub(crate) short_of_space: Rotation,
+    pub(crate) compacted: Rotation,
 }
 
 /// The state machine that raft-server drives.
@@ -83,6 +84,7 @@ impl Observer for CellObserver {
 
     fn reclaim_pending(&self, tenant: TenantId) {
         self.background.reclaimer.add(tenant);
+        self.background.compacted.add(tenant);
     }
 
     fn reclaimed(&self, tenant: TenantId) {

@@ -355,6 +355,12 @@ impl<E: Engine> TenantReader<E> {
         write::for_each_attached(&self.engine.view(), self.tenant.id, id, visit)
     }
 
+    /// Internal. Has progress sent to all watchers that want periodic progress. Reads memory only.
+    #[doc(hidden)]
+    pub fn notify_progress(&self) {
+        self.tenant.hub.owe_progress();
+    }
+
     /// Opens one client's watch stream. `waker` is called, from any thread, when
     /// [`WatchStream::pop`] may return a message or a replay step is due. It must do no more than
     /// signal.

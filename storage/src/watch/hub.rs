@@ -224,6 +224,7 @@ impl Hub {
                 synced_of_all,
                 ahead: BTreeSet::new(),
                 notified: BTreeSet::new(),
+                is_due_to_all: false,
                 due_from: None,
                 last_message_to_all: 0,
                 next_id: 0,
@@ -306,6 +307,15 @@ impl Hub {
         self.tell_progress(id);
     }
 
+    /// Marks progress as due to all watchers that want it, in every stream. The streams send it.
+    pub(crate) fn owe_progress(&self) {
+        for stream in self.state.lock().streams.values_mut().filter(|stream| !stream.notified.is_empty()) {
+            (stream.due_from, stream.is_due_to_all) = (Some(i64::MIN), true);
+            stream.queue.owes_progress.store(true, Ordering::Relaxed);
+            stream.queue.wake();
+        }
+    }
+
     /// Sends progress to some watchers, up to the delivered revision. Returns true if it is due to
     /// more of them and the queue has capacity.
     pub(super) fn tell_progress(&self, id: StreamId) -> bool {
@@ -315,18 +325,19 @@ impl Hub {
     fn send_some_progress(&self, id: StreamId) -> Option<bool> {
         let mut state = self.state.lock();
         let revision = state.delivered;
-        let HubStream { notified, watchers, queue, due_from, .. } = state.streams.get_mut(&id)?;
+        let HubStream { notified, watchers, queue, due_from, is_due_to_all, .. } = state.streams.get_mut(&id)?;
         for (visited, watch_id) in notified.range((*due_from)?..).enumerate() {
             if visited == WATCH_CLOSE_STEP || queue.is_full() {
                 *due_from = Some(*watch_id);
                 return Some(!queue.is_full());
             }
             let watcher = watchers.get_mut(watch_id)?;
-            if !std::mem::take(&mut watcher.sent_since_tick) && watcher.has_all_up_to(revision) {
+            let is_idle = !std::mem::take(&mut watcher.sent_since_tick);
+            if (is_idle || *is_due_to_all) && watcher.has_all_up_to(revision) {
                 watcher.last_message = queue.push(WatchMessage::Progress { watch_id: *watch_id, revision });
             }
         }
-        *due_from = None;
+        (*due_from, *is_due_to_all) = (None, false);
         queue.owes_progress.store(false, Ordering::Relaxed);
         Some(false)
     }

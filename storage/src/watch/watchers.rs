@@ -26,6 +26,8 @@ pub(super) struct HubStream {
     pub(super) ahead: BTreeSet<(i64, i64)>,
     /// Watchers that want periodic progress.
     pub(super) notified: BTreeSet<i64>,
+    /// True if progress is due even to watchers that were sent events in this period.
+    pub(super) is_due_to_all: bool,
     /// First watcher to which progress of the last tick is still due.
     pub(super) due_from: Option<i64>,
     /// Number of the last message that concerns all watchers, counted as in

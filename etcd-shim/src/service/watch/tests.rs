@@ -409,3 +409,20 @@ async fn periodic_progress_goes_to_those_who_asked() {
         told_of_it += usize::from(revision(&progress) == at);
     }
 }
+
+#[tokio::test]
+async fn a_compaction_leaves_an_idle_watch_resumable() {
+    let cell = TestCell::open().await;
+    let tenant = cell.tenant("default");
+    let mut client = Client::connect(&tenant);
+    client.watch(of("a/")).await;
+    client.watch(WatchCreateRequest { progress_notify: true, ..of("b/") }).await;
+    // An event earlier in the period does not replace this progress.
+    put(&tenant, "b/1", "x").await;
+    client.next().await;
+    let at = put(&tenant, "c/1", "x").await;
+    tenant.propose(Command::Compact { revision: at }).await.unwrap().result.unwrap();
+    let progress = tokio::time::timeout(PROGRESS_PERIOD_DEFAULT / 4, client.next()).await.unwrap();
+    assert_eq!((progress.watch_id, revision(&progress), progress.events.len()), (1, at, 0));
+    client.assert_quiet().await;
+}
