@@ -13,9 +13,9 @@ pub const TXN_REPLY_BYTES_MAX: usize = 64 << 20;
 /// Cost of one key in a reply, in addition to its bytes.
 pub const TXN_REPLY_KEY_BYTES: usize = 64;
 
-/// Rows that a txn may have visited when it starts its next operation or compare: about a second of
-/// apply time. A single range over more rows still completes. A txn with many such ranges is
-/// refused, because all tenants would wait for it.
+/// Rows that a txn may visit: about a second of apply time. A txn that needs more is refused,
+/// because all tenants would wait for it. Below cluster version 9, a range or a compare that has
+/// begun still completes.
 pub const TXN_ROWS_MAX: u64 = 2_000_000;
 
 /// Bytes of a value or a key that count as the work of one further row. Without this, a tenant

@@ -92,6 +92,7 @@ impl Registry {
             pending.overlay.put(Family::Meta, meta::arriving_profile_key(id), profile.encode());
         }
         self.arrivals.insert(id, arrival);
+        self.arrived_event_bytes.insert(id, 0);
         pending.notices.push(Notice::Arrivals);
         Ok(Reply::Arrival { id, after, began: true })
     }
@@ -106,12 +107,17 @@ impl Registry {
         }
         let mut row = arrival.tenant.clone();
         pending.overlay.begin();
-        let written = write_all(&mut Writer::new(&mut pending.overlay, id, &mut row, self.cell.rules, false), piece)?;
+        let mut writer = Writer::new(&mut pending.overlay, id, &mut row, self.cell.rules, false);
+        let written = write_all(&mut writer, piece)?;
+        let added_event_bytes = writer.added_event_bytes;
         if let Err(refusal) = written {
             pending.overlay.roll_back();
             return Ok(Err(refusal));
         }
         pending.overlay.keep();
+        if let Some(bytes) = self.arrived_event_bytes.get_mut(&id) {
+            *bytes = bytes.saturating_add_signed(added_event_bytes);
+        }
         (arrival.tenant, arrival.after) = (row, piece.last());
         pending.overlay.put(Family::Meta, meta::arrival_key(id), arrival.encode());
         pending.notices.push(Notice::Arrivals);
@@ -300,10 +306,11 @@ impl Registry {
         &mut self,
         pending: &mut Pending<R>,
         id: TenantId,
-        tenant: Registered,
+        mut tenant: Registered,
         auth_row: Option<Bytes>,
     ) {
         self.arrivals.remove(&id);
+        tenant.event_bytes = self.arrived_event_bytes.remove(&id);
         pending.overlay.delete(Family::Meta, meta::arrival_key(id));
         pending.overlay.delete(Family::Meta, meta::arriving_profile_key(id));
         if *tenant.profile != Profile::default() {
@@ -327,6 +334,7 @@ impl Registry {
         let Some(ArrivalRow { tenant, after, .. }) = self.arrivals.remove(&id) else {
             return Err(ArrivalRefusal::NotFound.into());
         };
+        self.arrived_event_bytes.remove(&id);
         self.clear_tenant(pending, id, tenant.name);
         pending.notices.push(Notice::Arrivals);
         Ok(Reply::Arrival { id, after, began: false })

@@ -113,9 +113,31 @@ impl<E: Engine> StateMachine<E> {
     pub fn open(engine: Arc<E>, observer: Arc<dyn Observer>) -> Result<Self, Fault> {
         let registry = Registry::load(&engine.view())?;
         let shared = Arc::new(StoreShared::new(&registry.cell));
-        let machine = StateMachine { store: Store { engine, shared }, observer, registry, to_skip: BTreeSet::new() };
+        let mut machine =
+            StateMachine { store: Store { engine, shared }, observer, registry, to_skip: BTreeSet::new() };
         machine.show_registry();
+        machine.count_events();
         Ok(machine)
+    }
+
+    /// Counts the events of a state that was just loaded, so that no command has to. A fault is
+    /// left to the tenant's next event, where it is blamed on that tenant.
+    fn count_events(&mut self) {
+        let view = self.store.engine.view();
+        let count = |tenant: &TenantId| {
+            let counted = space::count_event_bytes(&view, *tenant);
+            counted.inspect_err(|fault| tracing::warn!(%tenant, %fault, "count the tenant's events")).ok()
+        };
+        let count_if_needed = |(id, Registered { profile, .. }): (&TenantId, &Registered)| {
+            let (_, headroom) = self.registry.quota_of(profile);
+            if headroom.is_some() && profile.stopped_because().is_none() { count(id) } else { None }
+        };
+        let counts: Vec<_> = self.registry.tenants.iter().map(count_if_needed).collect();
+        for (tenant, bytes) in self.registry.tenants.values_mut().zip(counts) {
+            tenant.event_bytes = bytes;
+        }
+        let of_arrivals = self.registry.arrivals.keys().filter_map(|id| Some((*id, count(id)?)));
+        self.registry.arrived_event_bytes = of_arrivals.collect();
     }
 
     /// Publishes the whole registry to readers and to the observer.
@@ -224,6 +246,7 @@ impl<E: Engine> StateMachine<E> {
         self.show_registry();
         drop(replacing);
         self.observer.state_replaced();
+        self.count_events();
         Ok(())
     }
 

@@ -31,6 +31,8 @@ pub(super) struct Registry {
     pub(super) retired: BTreeSet<TenantId>,
     /// Tenants whose history arrives, and which nobody can use yet.
     pub(super) arrivals: BTreeMap<TenantId, ArrivalRow>,
+    /// [`Registered::event_bytes`] of the arrivals, where it is known.
+    pub(super) arrived_event_bytes: BTreeMap<TenantId, u64>,
     pub(super) membership: Membership,
     pub(super) defaults: Arc<TenantLimits>,
     pub(super) access: Access,
@@ -59,7 +61,7 @@ impl Default for CellRow {
 
 impl Registered {
     pub(super) fn new(row: TenantRow) -> Self {
-        Registered { row, profile: Arc::default(), is_profile_stand_in: false, auth: None, event_bytes: None }
+        Registered { row, profile: Arc::default(), is_profile_stand_in: false, auth: None, event_bytes: Some(0) }
     }
 
     /// Returns true if no key was ever written, so that clients have read nothing.
@@ -114,7 +116,7 @@ impl Registry {
                 let row = registry.decoded(id, TenantRow::decode(stored()));
                 let row = row.map_or_else(|| tenant_stand_in(stored()), Ok)?;
                 registry.names.insert(row.name.clone(), id);
-                registry.tenants.insert(id, Registered::new(row));
+                registry.tenants.insert(id, Registered { event_bytes: None, ..Registered::new(row) });
             }
             // This row follows the tenant's own row, and those of the cell.
             if let Some(id) = meta::decode_profile_key(key).filter(|id| !registry.retired.contains(id)) {

@@ -21,8 +21,9 @@ pub(super) struct Space<'a, R> {
     pub(super) reader: &'a R,
     pub(super) tenant: TenantId,
     pub(super) usage: Usage,
-    /// Bytes of its live events. They are counted when one is written, and then kept up to date.
-    /// So the number is the same on all members, although it is not stored.
+    /// Bytes of its live events. They are counted when the state is loaded, and then kept up to
+    /// date. So the number is the same on all members, although it is not stored. `None`: the
+    /// tenant then had no headroom, was stopped or was unreadable. Its next event counts them.
     pub(super) event_bytes: &'a mut Option<u64>,
 }
 
@@ -37,7 +38,6 @@ impl<R: Reader> Space<'_, R> {
         let size_bytes = db_size_bytes(&self.usage).saturating_add(cost_bytes);
         let mut has_event = false;
         for_each_put(command, &mut |put| has_event |= resource_of(&put.key) == EVENTS);
-        // Counted at the first event, so that no flood has to be counted at once.
         if has_event && self.event_bytes()? > headroom.event_share_bytes() && size_bytes >= headroom.near_bytes() {
             return Ok(Some(SpaceCause::Events));
         }
@@ -87,7 +87,7 @@ fn for_each_put_of(txn: &TxnRequest, visit: &mut impl FnMut(&PutRequest)) {
 }
 
 /// Sums the live events under every prefix. It seeks past the other resources.
-fn count_event_bytes<R: Reader>(reader: &R, tenant: TenantId) -> Result<u64, Fault> {
+pub(super) fn count_event_bytes<R: Reader>(reader: &R, tenant: TenantId) -> Result<u64, Fault> {
     let with_slash = KeyRange::HalfOpen { start: Bytes::from_static(b"/"), end: Bytes::from_static(b"0") };
     let bounds = head::bounds(tenant, &with_slash);
     let mut cursor = reader.cursor(Family::Head, &bounds.lower, &bounds.upper)?;

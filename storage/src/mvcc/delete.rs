@@ -7,13 +7,16 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use super::bounded::Bounded;
 use super::read;
 use super::write::{Step, Writer, visit_attached};
 use crate::engine::{Family, Reader};
 use crate::error::{Fault, Refusal};
 use crate::key::head::Head;
 use crate::key::lease::{self, Grant};
-use crate::limits::{DELETE_STEP_BYTES, SHARED_REVOKE_BYTES_MAX, TXN_REPLY_BYTES_MAX, delete_memory_bytes};
+use crate::limits::{
+    DELETE_STEP_BYTES, SHARED_REVOKE_BYTES_MAX, TXN_REPLY_BYTES_MAX, TXN_ROWS_MAX, delete_memory_bytes,
+};
 use crate::types::{DeleteRangeRequest, KeyRange, LeaseId};
 
 /// How far a revoke has come.
@@ -59,7 +62,7 @@ impl<R: Reader> Writer<'_, R> {
     /// Deletes every key in the range. Returns their number, and their last versions if requested.
     /// If the delete is refused, nothing has changed.
     pub(crate) fn delete_range(&mut self, delete: &DeleteRangeRequest) -> Step<(u64, Vec<Bytes>)> {
-        let Some(mut doomed) = self.first_step(delete)? else { return Ok(Err(Refusal::TxnTooLarge)) };
+        let Some(mut doomed) = self.first_step(delete, TXN_ROWS_MAX)? else { return Ok(Err(Refusal::TxnTooLarge)) };
         let (mut deleted, mut prev_kvs) = (0, Vec::new());
         loop {
             for (key, live) in &doomed.keys {
@@ -81,10 +84,12 @@ impl<R: Reader> Writer<'_, R> {
     }
 
     /// Measures the whole delete, and returns its first keys. `None`: it exceeds a bound.
-    fn first_step(&self, delete: &DeleteRangeRequest) -> Result<Option<Doomed>, Fault> {
+    fn first_step(&self, delete: &DeleteRangeRequest, rows_max: u64) -> Result<Option<Doomed>, Fault> {
         let (mut doomed, mut keys, mut reply_bytes) = (Doomed::default(), 0, 0usize);
         let mut fits = true;
-        read::live_heads(self.overlay, self.tenant, &delete.range, &mut |key, live| {
+        // Deleted keys have rows until they are compacted, and no other bound counts those.
+        let reader = Bounded::new(&*self.overlay, self.rules, self.overlay.visited_rows() + rows_max);
+        read::live_heads(&reader, self.tenant, &delete.range, &mut |key, live| {
             let _ = doomed.offer(key, live);
             keys += 1;
             if delete.prev_kv {
@@ -93,7 +98,7 @@ impl<R: Reader> Writer<'_, R> {
             fits = reply_bytes <= TXN_REPLY_BYTES_MAX && self.may_delete(keys, doomed.memory_bytes + reply_bytes);
             Ok(stop_if(!fits))
         })?;
-        Ok(fits.then_some(doomed))
+        Ok((fits && !reader.is_exceeded()).then_some(doomed))
     }
 
     /// Removes a lease, and its keys in ascending order in the same revision. Nobody could be
@@ -142,5 +147,30 @@ impl<R: Reader> Writer<'_, R> {
             next = doomed.continues_at();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::{Engine, MemoryEngine};
+    use crate::key::meta::TenantRow;
+    use crate::mvcc::overlay::Overlay;
+    use crate::rules::Rules;
+    use crate::types::{PutRequest, TenantId};
+
+    #[test]
+    fn deleted_keys_count_as_rows_unless_the_rules_are_older() {
+        for (rules, is_bounded) in [(Rules::NEWEST, true), (Rules::LOWEST, false)] {
+            let (engine, all) = (MemoryEngine::new(), DeleteRangeRequest::from(KeyRange::prefix("k")));
+            let (mut overlay, mut row) = (Overlay::new(engine.view()), TenantRow::new("t".to_string()));
+            let mut writer = Writer::new(&mut overlay, TenantId(1), &mut row, rules, false);
+            for number in 0..20 {
+                writer.put(&PutRequest::new(format!("k{number}"), "v")).unwrap().unwrap();
+            }
+            writer.delete_range(&all).unwrap().unwrap();
+            assert!(writer.first_step(&all, 30).unwrap().is_some());
+            assert_eq!(writer.first_step(&all, 10).unwrap().is_none(), is_bounded);
+        }
     }
 }

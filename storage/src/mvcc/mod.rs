@@ -17,6 +17,7 @@
 //! 4. Nothing that a read at or above the compact revision needs is ever removed.
 
 pub(crate) mod arrive;
+mod bounded;
 pub(crate) mod compact;
 pub(crate) mod delete;
 pub(crate) mod hash;

@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use super::bounded::Bounded;
 use super::overlay::Overlay;
 use super::read::{self, KeysAt};
 use super::write::{Step, Writer, accept};
@@ -58,18 +59,21 @@ impl Bounds {
     }
 }
 
-fn plan<R: Reader>(overlay: &Overlay<R>, tenant: TenantId, txn: &TxnRequest, bounds: &Bounds) -> Step<Plan> {
+fn plan<R: Reader>(reader: &Bounded<'_, R>, tenant: TenantId, txn: &TxnRequest, bounds: &Bounds) -> Step<Plan> {
     let mut succeeded = true;
     for compare in &txn.compares {
-        if bounds.is_used_up(overlay) {
+        if bounds.is_used_up(reader.overlay) {
             return Ok(Err(Refusal::TxnTooLarge));
         }
-        succeeded = succeeded && holds(overlay, tenant, compare)?;
+        succeeded = succeeded && holds(reader, tenant, compare)?;
+    }
+    if reader.is_exceeded() {
+        return Ok(Err(Refusal::TxnTooLarge));
     }
     let mut nested = Vec::new();
     for op in branch(txn, succeeded) {
         if let TxnOp::Txn(inner) = op {
-            nested.push(accept!(plan(overlay, tenant, inner, bounds)));
+            nested.push(accept!(plan(reader, tenant, inner, bounds)));
         }
     }
     Ok(Ok(Plan { succeeded, nested }))
@@ -186,9 +190,10 @@ fn run<R: Reader>(writer: &mut Writer<'_, R>, txn: &TxnRequest, plan: &Plan, bou
         }
         responses.push(match op {
             TxnOp::Range(request) => {
+                let reader = Bounded::new(writer.overlay, writer.rules, bounds.rows_end);
                 let left = &mut bounds.reply_bytes_left;
-                let keys = KeysAt { reader: &*writer.overlay, tenant: writer.tenant, at: read_at(request) };
-                let Some(reply) = keys.range_collected(request, left)? else {
+                let keys = KeysAt { reader: &reader, tenant: writer.tenant, at: read_at(request) };
+                let Some(reply) = keys.range_collected(request, left)?.filter(|_| !reader.is_exceeded()) else {
                     return Ok(Err(Refusal::TxnTooLarge));
                 };
                 TxnOpReply::Range { revision: writer.revision_so_far(), reply }
@@ -225,7 +230,8 @@ pub(crate) fn txn<R: Reader>(writer: &mut Writer<'_, R>, txn: &TxnRequest) -> St
 }
 
 fn txn_within<R: Reader>(writer: &mut Writer<'_, R>, txn: &TxnRequest, mut bounds: Bounds) -> Step<TxnReply> {
-    let plan = accept!(plan(writer.overlay, writer.tenant, txn, &bounds));
+    let reader = Bounded::new(writer.overlay, writer.rules, bounds.rows_end);
+    let plan = accept!(plan(&reader, writer.tenant, txn, &bounds));
     accept!(check(writer, txn, &plan));
     let usage = writer.row.usage;
     writer.overlay.begin();
@@ -341,5 +347,26 @@ mod tests {
         assert_eq!(txn_within(&mut writer, &request, bounds).unwrap(), Err(Refusal::TxnTooLarge));
         assert!(writer.finish().events.is_empty());
         assert_eq!(row, before);
+    }
+
+    #[test]
+    fn a_single_count_or_compare_ends_at_the_bound_unless_the_rules_are_older() {
+        let count = TxnOp::Range(RangeRequest { count_only: true, ..RangeRequest::new(everything()) });
+        let compare =
+            Compare { range: everything(), result: CompareResult::Greater, target: CompareTarget::Version(0) };
+        let counts = TxnRequest { success: vec![count], ..TxnRequest::default() };
+        let compares = TxnRequest { compares: vec![compare], ..TxnRequest::default() };
+        let engine = MemoryEngine::new();
+        let (mut overlay, mut row) = (Overlay::new(engine.view()), TenantRow::new("t".to_string()));
+        filled(&mut overlay, &mut row, false);
+        for request in [counts, compares] {
+            for (rules, wanted) in [(Rules::NEWEST, (Some(Refusal::TxnTooLarge), 11)), (Rules::LOWEST, (None, 101))] {
+                let before = overlay.visited_rows();
+                let bounds = Bounds { reply_bytes_left: TXN_REPLY_BYTES_MAX, rows_end: before + 10 };
+                let reply =
+                    txn_within(&mut Writer::new(&mut overlay, TENANT, &mut row, rules, false), &request, bounds);
+                assert_eq!((reply.unwrap().err(), overlay.visited_rows() - before), wanted);
+            }
+        }
     }
 }

@@ -3,9 +3,11 @@
 use proptest::prelude::*;
 use tenure_storage::profile::WHEN_FULL_LABEL;
 use tenure_storage::{
-    AlarmKind, Command, KeyRange, LeaseId, PutRequest, Refusal, Rules, TenantCommand, TenantId, TxnOp, TxnRequest,
+    AlarmKind, ArrivalCommand, Command, KeyRange, LeaseId, Pieces, PutRequest, Refusal, Rules, TenantCommand, TenantId,
+    TxnOp, TxnRequest,
 };
 
+use crate::arrivals::begin;
 use crate::cell::Cell;
 
 const LIMIT: u64 = 600_000;
@@ -208,6 +210,37 @@ fn events_beyond_their_share_are_refused_first_and_alone() {
     assert!(plane.takes(put("/registry/secrets/shop/large", 250_000)));
     assert!(plane.takes(put("/registry/events/shop/new", 1_000)), "they are within their share again");
     assert!(!plane.has_alarm());
+}
+
+// One member sums the events as they arrive, and another counts them when it starts.
+#[test]
+fn members_agree_on_the_events_that_have_arrived() {
+    let mut from = Plane::shared();
+    for number in 0..80 {
+        assert!(from.takes(put(&format!("/registry/events/old/{}", number % 60), 1_000)));
+    }
+    assert!(from.takes(delete("/registry/events/old/1")));
+    assert!(from.takes(put("/registry/secrets/shop/large", 300_000)));
+    let taken = [0, 1, 2, 3].map(|restart_at| {
+        let mut to = Plane::shared();
+        let (id, at) = to.cell.arrive(TenantId(0), begin("initech", None)).unwrap();
+        let mut pieces = Pieces::new(from.cell.reader(from.id).history().unwrap(), at);
+        let writes = std::iter::from_fn(|| pieces.next_piece().unwrap()).map(ArrivalCommand::Write).collect();
+        let open = vec![ArrivalCommand::Open { end: pieces.end().unwrap(), relist: false }];
+        for (place, commands) in [writes, open, Vec::new()].into_iter().enumerate() {
+            if place == restart_at {
+                to.cell.restart();
+            }
+            for command in commands {
+                to.cell.arrive(id, command).unwrap();
+            }
+        }
+        to.id = id;
+        let taken = to.fill("/registry/events/new/").len();
+        assert!(to.takes(put("/registry/secrets/shop/small", 2_000)), "the share has refused, and not the limit");
+        taken
+    });
+    assert!(taken[0] > 0 && taken == [taken[0]; 4], "{taken:?}");
 }
 
 #[test]
