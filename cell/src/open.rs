@@ -40,7 +40,7 @@ use crate::background::stalls::announce_stalls;
 use crate::background::supervision::end_on_failure;
 use crate::background::verify_data::verify_regularly;
 use crate::background::watch_progress::notify_after_compactions;
-use crate::background::{deleted_tenants, raise_rules, reclaim};
+use crate::background::{census, deleted_tenants, raise_rules, reclaim};
 use crate::cell::Cell;
 use crate::config::{CellConfig, ClusterState, MemberNames, StartOptions};
 use crate::data_dir::{DataDir, DataDirError, First, Identity};
@@ -193,6 +193,7 @@ impl Cell {
         member.start_task("cluster-version", raise_rules::raise(weak()));
         member.start_task("stalls", announce_stalls(weak(), member.election_timeout));
         member.start_task("peer-urls", warn_of_peer_urls(weak(), config.clone()));
+        member.start_task("census", census::keep(weak()));
         member.start_task("disk-watch", watch_disk(weak()));
         member.start_task("stuck-moves", resume_stuck(weak()));
         member.start_task("labelled-compaction", compact_labelled(weak()));
@@ -399,7 +400,7 @@ impl Opening {
         };
         let set_up = match set_up {
             Ok(()) => tokio::select! {
-                () = last(&cell) => Ok(()),
+                _ = futures::future::join(last(&cell), census::take_at_start(Arc::downgrade(&cell.0))) => Ok(()),
                 cause = cell.failed() => Err(OpenError::Failed(cause)),
             },
             failed => failed,

@@ -74,6 +74,8 @@ pub use crate::mvcc::txn::is_read_only;
 pub use crate::piece::{HistoryEnd, NamedLeases, PastChange, Piece, PieceError};
 pub use crate::quota::{put_cost, quota_cost};
 pub use crate::rules::Rules;
+#[doc(hidden)]
+pub use crate::store::CensusStep;
 pub use crate::store::{
     AppliedCounts, Arrival, Capture, CapturedTenant, FormerNames, HashKv, Journal, LeaseChange, RangeSummary, RowsFrom,
     SpaceCause, Store, TenantReader, TenantState,

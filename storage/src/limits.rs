@@ -231,3 +231,9 @@ pub const REMEMBERED_RANGE_BYTES_MAX: usize = 4 << 10;
 pub const COUNTER_CHANGES_MAX: usize = 64;
 
 const _: () = assert!(WATCH_REPLAY_BYTES_MAX <= WATCH_QUEUE_BYTES_MAX, "a replayed response fits the queue");
+
+/// Keys from which a tenant has a census. Fewer are counted by reading in a tenth of a second.
+pub(crate) const CENSUS_KEYS_MIN: u64 = 250_000;
+
+/// Tenants that have a census, of about 2 MiB each. The smaller ones beyond them count by reading.
+pub(crate) const CENSUSES_MAX: usize = 16;

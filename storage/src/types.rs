@@ -509,8 +509,8 @@ pub(crate) struct Changes {
 /// The keys of a large delete that have no event. Their watchers read the revision from the engine.
 pub(crate) struct Untold {
     pub(crate) deletes: u64,
-    lowest: Bytes,
-    highest: Bytes,
+    pub(crate) lowest: Bytes,
+    pub(crate) highest: Bytes,
 }
 
 impl Untold {

@@ -11,6 +11,7 @@
 //!
 //! The others look after this member itself:
 //!
+//! - `census.rs` counts the keys of large tenants ahead of their lists;
 //! - `disk_watch.rs` moves leadership away while the disk is full;
 //! - `deleted_tenants.rs` releases the space of deleted tenants;
 //! - `stalls.rs` announces that the member makes no progress;
@@ -29,6 +30,7 @@
 //! [`Cell::begin`](crate::Cell::begin) starts all tasks.
 
 pub mod auto_compaction;
+pub(crate) mod census;
 pub(crate) mod compare_data;
 pub(crate) mod deleted_tenants;
 pub(crate) mod disk_watch;

@@ -11,6 +11,8 @@
 //!   list, and once a minute for the number of objects of each resource. A range that had to be
 //!   counted twice gets a counter, which apply updates from then on.
 //!
+//! A large tenant also has a census (`census.rs`), which makes any other count cheap.
+//!
 //! Life of a live counter: a read that is about to count a range for the second time *arms* a
 //! counter ([`Counts::arm`]), and only then takes its view of the engine. From then on, the writer
 //! announces every key that is created or deleted ([`Counts::announce`]), before the change is in
@@ -30,16 +32,19 @@
 //!
 //! All of this is memory of one process. Counters of members may differ, but counts do not.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use parking_lot::Mutex;
 
+use super::census::{Census, count_first};
+use crate::engine::{Engine, Reader};
 use crate::error::Fault;
 use crate::key_value::KeyValue;
 use crate::limits::{
     COUNTED_ROWS_MIN, COUNTER_CHANGES_MAX, COUNTER_MATCHES_MAX, COUNTERS_MAX, COUNTERS_PER_TENANT_MAX,
     COUNTING_RANGES_MAX, PAGE_COUNTS_MAX, REMEMBERED_RANGE_BYTES_MAX,
 };
+use crate::mvcc::read::{KeysAt, tenant_row};
 use crate::types::{Changes, Event, EventKind, KeyRange, TenantId};
 use crate::watch::RangeIndex;
 
@@ -48,6 +53,18 @@ use crate::watch::RangeIndex;
 pub(crate) struct Counts {
     pages: Mutex<Pages>,
     live: Mutex<Live>,
+    /// Held during a step of a census, so that no other step changes or replaces its spans.
+    stepping: Mutex<()>,
+}
+
+/// Internal. What follows a step of a census.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CensusStep {
+    More,
+    /// The census cannot begin in the middle of a write.
+    Later,
+    Done,
 }
 
 /// An armed counter, to be settled with the count. If it is dropped instead, the counter is
@@ -131,6 +148,9 @@ impl Counts {
         let mut live = self.live.lock();
         live.writing = true;
         for (tenant, revision, changes) in revisions {
+            if let Some(census) = live.censuses.get_mut(&tenant) {
+                announce_to(census, revision, changes)?;
+            }
             match changes.untold {
                 None => live.announce(tenant, revision, &changes.events)?,
                 Some(_) => live.forget(tenant),
@@ -150,6 +170,69 @@ impl Counts {
         let mut live = self.live.lock();
         *live = Live { writing: true, ids: live.ids, ..Live::default() };
     }
+}
+
+impl Counts {
+    /// Drops the censuses of all other tenants.
+    pub(super) fn keep_censuses(&self, tenants: &[TenantId]) {
+        self.live.lock().censuses.retain(|tenant, _| tenants.contains(tenant));
+    }
+
+    /// Counts one span of a tenant's census, which it begins if there is none.
+    pub(super) fn step_census(&self, engine: &impl Engine, tenant: TenantId) -> Result<CensusStep, Fault> {
+        let _alone = self.stepping.lock();
+        let mut live = self.live.lock();
+        if live.writing && !live.censuses.contains_key(&tenant) {
+            return Ok(CensusStep::Later);
+        }
+        let Some(span) = live.censuses.entry(tenant).or_insert_with(Census::new).plan() else {
+            return Ok(CensusStep::Done);
+        };
+        drop(live);
+        let view = engine.view();
+        let Some(row) = tenant_row(&view, tenant)? else { return Ok(CensusStep::Done) };
+        let counted = count_first(&view, tenant, &span)?;
+        if let Some(census) = self.live.lock().censuses.get_mut(&tenant) {
+            census.record(&span, row.revision, counted);
+        }
+        Ok(CensusStep::More)
+    }
+
+    /// Counts a range with the tenant's census. `None`: no census knows any part of the range.
+    pub(super) fn by_census(&self, keys: &KeysAt<'_, impl Reader>, range: &KeyRange) -> Result<Option<u64>, Fault> {
+        let first_run = |range: &KeyRange| self.live.lock().censuses.get(&keys.tenant)?.first_run(range, keys.at);
+        let (mut count, mut rest) = (None, range.clone());
+        while let Some(run) = first_run(&rest) {
+            let before = keys.count_keys(&KeyRange::HalfOpen { start: rest.start().clone(), end: run.start })?;
+            *count.get_or_insert(0) += before + run.keys;
+            let (KeyRange::Single(start) | KeyRange::From(start) | KeyRange::HalfOpen { start, .. }) = &mut rest;
+            *start = run.end;
+        }
+        count.map(|count| Ok(count + keys.count_keys(&rest)?)).transpose()
+    }
+}
+
+fn announce_to(census: &mut Census, revision: i64, changes: &Changes) -> Result<(), Fault> {
+    for event in &changes.events {
+        if let Some(added) = keys_added_by(event)? {
+            census.change(revision, &event.key, added);
+        }
+    }
+    if let Some(untold) = &changes.untold {
+        census.lose(revision, untold);
+    }
+    Ok(())
+}
+
+/// Returns 1 for a creation, -1 for a delete, and `None` for an update.
+fn keys_added_by(event: &Event) -> Result<Option<i64>, Fault> {
+    Ok(match event.kind {
+        EventKind::Delete => Some(-1),
+        EventKind::Put => {
+            let kv = KeyValue::decode(&event.kv)?;
+            (kv.create_revision == kv.mod_revision && kv.version == 1).then_some(1)
+        }
+    })
 }
 
 /// Returns true if a range takes more memory than its count is worth.
@@ -210,6 +293,7 @@ struct Live {
     clock: VecDeque<(usize, u64)>,
     /// Ranges that were counted by reading, the newest last.
     counted: VecDeque<(TenantId, KeyRange)>,
+    censuses: BTreeMap<TenantId, Census>,
 }
 
 /// Counters of one tenant, found by key and by range.
@@ -321,16 +405,7 @@ impl Live {
                 self.forget(tenant);
                 return Ok(());
             }
-            let change = match event.kind {
-                EventKind::Delete => -1,
-                EventKind::Put => {
-                    let kv = KeyValue::decode(&event.kv)?;
-                    if kv.create_revision != kv.mod_revision || kv.version != 1 {
-                        continue;
-                    }
-                    1
-                }
-            };
+            let Some(change) = keys_added_by(event)? else { continue };
             of.index.covering(&event.key, |slot| {
                 let counter = self.slots[slot].as_mut().expect("a counter in the index is there");
                 counter.change(revision, change);

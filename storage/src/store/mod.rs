@@ -7,9 +7,11 @@
 //!
 //! `tenant` and `shared` hold what `apply` has published in memory. It serves headers, quotas and
 //! metrics ([`TenantReader::state`]), and lags the engine by one batch at most. `counts` remembers
-//! the counts of ranges. `capture` is the read side of the backup.
+//! the counts of ranges, with a `census` of each large tenant.
+//! `capture` is the read side of the backup.
 
 mod capture;
+mod census;
 mod counts;
 mod reader;
 mod shared;
@@ -22,6 +24,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 pub use self::capture::{Capture, CapturedTenant, FormerNames, Journal, LeaseChange, RowsFrom};
+pub use self::counts::CensusStep;
 pub use self::reader::{HashKv, RangeSummary, TenantReader};
 pub(crate) use self::shared::StoreShared;
 pub(crate) use self::tenant::StoredTenant;
@@ -30,6 +33,7 @@ use crate::engine::{Engine, Family, Pacing};
 use crate::error::Fault;
 use crate::headroom::{Headroom, Rank};
 use crate::key;
+use crate::limits::{CENSUS_KEYS_MIN, CENSUSES_MAX};
 use crate::mvcc::read::{self, KeysAt, Sink};
 use crate::quota::db_size_bytes;
 use crate::rules::Rules;
@@ -55,6 +59,28 @@ impl<E: Engine> Store<E> {
     /// Returns the tenant with this name, if it exists.
     pub fn tenant_id(&self, name: &str) -> Option<TenantId> {
         self.shared.tenants.read().by_name.get(name).copied()
+    }
+
+    /// Internal. Returns the tenants that are worth a census, the largest first, and drops the
+    /// censuses of all others. Reads memory only.
+    #[doc(hidden)]
+    pub fn choose_censuses(&self) -> Vec<TenantId> {
+        let sizes = self.states().into_iter().map(|(tenant, state)| (state.usage.live_keys, tenant));
+        let mut large: Vec<_> = sizes.filter(|(keys, _)| *keys >= CENSUS_KEYS_MIN).collect();
+        large.retain(|(_, id)| self.reader(*id).is_some_and(|tenant| tenant.profile().stopped_because().is_none()));
+        large.sort_unstable();
+        let chosen: Vec<_> = large.into_iter().rev().take(CENSUSES_MAX).map(|(_, tenant)| tenant).collect();
+        self.shared.counts.keep_censuses(&chosen);
+        chosen
+    }
+
+    /// Internal. Reads a few thousand rows for a tenant's census, if the census needs that.
+    ///
+    /// # Errors
+    /// Those of any read.
+    #[doc(hidden)]
+    pub fn step_census(&self, tenant: TenantId) -> Result<CensusStep, Fault> {
+        self.shared.counts.step_census(&*self.engine, tenant)
     }
 
     /// Returns all tenants, in the order of their creation.

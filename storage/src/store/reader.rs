@@ -249,7 +249,9 @@ impl<E: Engine> TenantReader<E> {
             false => Count::Unwanted,
             true => counts.get(tenant, at, &request.range).map_or(Count::Exact, Count::Known),
         };
-        let found = KeysAt { reader: &view, tenant, at }.range(request, count, sink)?;
+        let keys = KeysAt { reader: &view, tenant, at };
+        let by_census = if count == Count::Exact { counts.by_census(&keys, &request.range)? } else { None };
+        let found = keys.range(request, by_census.map_or(count, Count::Known), sink)?;
         let was_counted = count == Count::Exact && (found.more || request.count_only) && !request.range.is_single();
         if was_counted && at == row.revision {
             counts.settle(armed, tenant, at, &request.range, found.count);
