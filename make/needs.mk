@@ -1,7 +1,7 @@
 # Checks what the machine must have, and installs what is missing.
 
 .PHONY: needs needs-arm64 needs-skopeo needs-linters needs-nextest needs-deny needs-semver-checks \
-  needs-container needs-go needs-fuzz needs-mdbook
+  needs-container needs-go needs-fuzz needs-mdbook needs-haproxy
 
 # Installs what the build needs beside Rust: a C++ compiler for RocksDB, libclang for its bindings,
 # the system's OpenSSL, and Perl to compile that of the optimized programs.
@@ -20,6 +20,9 @@ needs-arm64: needs
 
 needs-skopeo:
 	@command -v skopeo >/dev/null || make/install.sh skopeo
+
+needs-haproxy:
+	@command -v haproxy >/dev/null || [ -x /usr/sbin/haproxy ] || make/install.sh haproxy
 
 needs-linters:
 	@shellcheck --version >/dev/null 2>&1 && mypy --version >/dev/null 2>&1 || make/install.sh 'shellcheck mypy' 'ShellCheck python3-mypy'

@@ -146,7 +146,7 @@ COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(
 bench-fleet: build etcd-tools
 	$(FLEET) 'TestCosts/$(ARGS)'
 
-bench-crowd: build etcd-tools
+bench-crowd: build etcd-tools needs-haproxy
 	$(FLEET) 'TestCrowd/$(ARGS)'
 
 bench-progress: build etcd-tools

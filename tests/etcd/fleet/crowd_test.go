@@ -59,8 +59,8 @@ func TestCrowd(t *testing.T) {
 // No request to Tenure may fail while each of three members is stopped on purpose and started
 // again. The next one is stopped when the clients are back, as the manual asks.
 func TestCrowdInARoll(t *testing.T) {
-	table := "| store | control planes | restarted member | stop, s | until the clients are back, s | writes | failed requests | p99 ms: during the stop | afterwards |\n" +
-		"|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
+	table := "| store | control planes | restarted member | stop, s | until the clients are back, s | writes | failed requests | rebuilt caches | p99 ms: during the stop | afterwards |\n" +
+		"|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n"
 	usual := sized(2, 100)
 	planes := harness.Number(t, "TENURE_FLEET_PLANES", usual)
 	// Fifty control planes share a heap here, which real ones do not. A collection of that heap
@@ -70,11 +70,16 @@ func TestCrowdInARoll(t *testing.T) {
 	stores, rolled := sized([]hosting{tenants}, []hosting{tenants, sharedEtcd}), 0
 	for _, store := range stores {
 		t.Run(string(store), func(t *testing.T) {
-			table += roll(t, store, planes)
+			table += roll(t, store, planes, false)
+			rolled++
+		})
+		t.Run(string(store)+oneAddress, func(t *testing.T) {
+			harness.FullOnly(t, "it needs HAProxy, and a restart of each member")
+			table += roll(t, store, planes, true)
 			rolled++
 		})
 	}
-	publish(t, rolled == len(stores) && planes == usual, "docs/reference/measurements.md", "roll", table+origin())
+	publish(t, rolled == 2*len(stores) && planes == usual, "docs/reference/measurements.md", "roll", table+origin())
 }
 
 // awaitClients waits until the members have about as many connections as before a restart.
@@ -82,12 +87,17 @@ func (s *store) awaitClients(before usage) {
 	harness.Await(s.t, "the clients", func() bool { return s.usage().files > sized(0.5, 0.98)*before.files })
 }
 
+const oneAddress = ", one address"
+
 // roll returns a row for each restarted member.
-func roll(t *testing.T, store hosting, planes int) (rows string) {
-	s := newStore(t, store, 3)
+func roll(t *testing.T, store hosting, planes int, hasBalancer bool) (rows string) {
+	s, name, restarts := newStore(t, store, 3), string(store), sized(1, 3)
+	if hasBalancer {
+		s.hasBalancer, name, restarts = true, name+oneAddress, 3
+	}
 	l := startLoad(t, s.settings("small", 0, planes))
 	var seen window
-	for i, member := range s.members[:sized(1, 3)] {
+	for i, member := range s.members[:restarts] {
 		seen.add(l.take())
 		before := s.usage()
 		status := member.Terminate().ExitCode()
@@ -98,9 +108,10 @@ func roll(t *testing.T, store hosting, planes int) (rows string) {
 		member.Start()
 		s.awaitClients(before)
 		back, starting := time.Now(), l.take()
-		row := fmt.Sprintf("| %s | %d | %d | %.1f | %.1f | %d | %d | %.0f | %.0f |\n", store, planes, i+1,
+		row := fmt.Sprintf("| %s | %d | %d | %.1f | %.1f | %d | %d | %d | %.0f | %.0f |\n", name, planes, i+1,
 			stopped.Sub(before.at).Seconds(), back.Sub(stopped).Seconds(), len(stopping.Writes)+len(starting.Writes),
-			stopping.Failed+starting.Failed, quantile(stopping.Writes, 0.99), quantile(starting.Writes, 0.99))
+			stopping.Failed+starting.Failed, stopping.RebuiltCaches+starting.RebuiltCaches,
+			quantile(stopping.Writes, 0.99), quantile(starting.Writes, 0.99))
 		t.Log(row)
 		rows += row
 		seen.add(stopping)
@@ -109,6 +120,10 @@ func roll(t *testing.T, store hosting, planes int) (rows string) {
 	if store == tenants {
 		seen.add(l.settle())
 		seen.mustHaveNoFailure(t)
+		// A short test compacts so often that a watch on a busy machine may really fall behind.
+		if measures {
+			harness.Equal(t, "rebuilt caches", seen.RebuiltCaches, 0)
+		}
 	}
 	return rows
 }

@@ -42,11 +42,13 @@ type window struct {
 	Writes, Reads, Lists []time.Duration
 	Failed               int
 	FirstError           string
+	RebuiltCaches        int64
 }
 
 func (w *window) add(more window) {
 	w.Writes, w.Reads = append(w.Writes, more.Writes...), append(w.Reads, more.Reads...)
 	w.Lists = append(w.Lists, more.Lists...)
+	w.RebuiltCaches += more.RebuiltCaches
 	w.Failed, w.FirstError = w.Failed+more.Failed, cmp.Or(w.FirstError, more.FirstError)
 }
 
@@ -129,6 +131,7 @@ func serveLoad(encoded string) {
 		taken := seen.window
 		seen.window = window{}
 		seen.Unlock()
+		taken.RebuiltCaches = rebuiltCaches.Swap(0)
 		check(json.NewEncoder(os.Stdout).Encode(taken))
 	}
 }

@@ -146,6 +146,9 @@ func (r *resource) start() {
 	}
 }
 
+// rebuiltCaches counts the watches of this process that had to list again.
+var rebuiltCaches atomic.Int64
+
 // watch follows the events. After a compaction it goes on from a list, as a watch cache does.
 func (r *resource) watch() {
 	for {
@@ -160,6 +163,7 @@ func (r *resource) watch() {
 			}
 			if response.CompactRevision != 0 {
 				r.hasGap.Store(true)
+				rebuiltCaches.Add(1)
 				r.seen.Store(insist(r.client, r.directory, clientv3.WithPrefix()).Header.Revision)
 			}
 		}

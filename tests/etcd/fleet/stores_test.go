@@ -28,6 +28,7 @@ type store struct {
 	hosting      hosting
 	size         int
 	hasCloudDisk bool
+	hasBalancer  bool
 	members      []*harness.Server
 	endpoints    []string
 }
@@ -49,7 +50,7 @@ func (s *store) ctl(args ...string) string {
 }
 
 func (s *store) startCluster() {
-	var peers, cluster, admins, variables []string
+	var peers, cluster, admins, probed, variables []string
 	for i := range s.size {
 		peers = append(peers, "https://"+harness.FreeAddress(s.t))
 		cluster = append(cluster, fmt.Sprintf("m%d=%s", i, peers[i]))
@@ -75,6 +76,10 @@ func (s *store) startCluster() {
 				"--issuer-cert-file", ca, "--issuer-key-file", s.file("cell/ca.key"),
 				"--backup", harness.S3Place, "--backup-key-file", s.file("backup.key"))
 		}
+		if s.hasBalancer {
+			probed = append(probed, harness.FreeAddress(s.t))
+			member.Flags = append(member.Flags, "--listen-metrics-urls", "http://"+probed[i])
+		}
 		member.AddVariables(variables...)
 		if s.hasCloudDisk {
 			faults := member.AddFaults()
@@ -90,6 +95,9 @@ func (s *store) startCluster() {
 	if s.hosting == tenants {
 		s.ctl("cell", "add", "c", "--endpoint", strings.Join(admins, ","), "--cacert", ca,
 			"--cert", s.file("cell/admin.crt"), "--key", s.file("cell/admin.key"))
+	}
+	if s.hasBalancer {
+		s.startBalancer(probed)
 	}
 }
 
