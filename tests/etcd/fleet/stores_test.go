@@ -70,6 +70,10 @@ func (s *store) startCluster() {
 			"--peer-client-cert-auth", "--peer-trusted-ca-file", ca,
 			"--peer-cert-file", s.file("cell/m/peer.crt"), "--peer-key-file", s.file("cell/m/peer.key"))
 		member.Flags = []string{"--data-dir", member.DataDir}
+		if !measures {
+			// A busy machine holds members up for seconds. That must cost no leader and no request.
+			member.Flags = append(member.Flags, "--election-timeout", "5000")
+		}
 		if s.hosting == tenants {
 			admins = append(admins, "https://"+harness.FreeAddress(s.t))
 			member.Flags = append(member.Flags, "--shared-cell", "--listen-admin-urls", admins[i],
