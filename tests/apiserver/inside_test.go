@@ -25,7 +25,8 @@ func (c customer) prints(script string, patterns ...string) string {
 // TestLookingInside asks what happened in a control plane, and applies what tenant show prints.
 func TestLookingInside(t *testing.T) {
 	t.Parallel()
-	c := startCustomer(t)
+	// inspect counts the writes since the last compaction.
+	c := startCustomer(t, "--etcd-compaction-interval=0")
 	c.sh(`kubectl apply -f testdata/baskets.yaml; kubectl wait --for condition=established crd/baskets.example.com
 		kubectl apply -f testdata/shop.yaml; kubectl config set-context --current --namespace shop
 		kubectl create configmap sh.helm.release.v1.web.v1 --from-literal release=password1

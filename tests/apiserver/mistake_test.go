@@ -36,14 +36,14 @@ type customer struct {
 	shell *harness.Customer
 }
 
-func startCustomer(t *testing.T) customer {
+func startCustomer(t *testing.T, moreFlags ...string) customer {
 	shell := harness.StartCustomer(t)
 	endpoint := shell.Cell.Endpoints["acme"]
 	flags := []string{
 		"--etcd-servers=" + endpoint, "--etcd-prefix=" + customerPrefix, "--authorization-mode=RBAC",
 		"--encryption-provider-config=" + harness.File(t, encryption),
 	}
-	plane := startControlPlaneWith(t, "acme", "acme", flags, etcdClient(t, endpoint))
+	plane := startControlPlaneWith(t, "acme", "acme", append(flags, moreFlags...), etcdClient(t, endpoint))
 	shell.StartControllers(t, plane.config.Host)
 	return customer{t, plane, shell}
 }
