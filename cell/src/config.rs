@@ -94,9 +94,8 @@ settings! {
         /// that has lost its majority for good.
         #[flag(Cluster, "force-new-cluster", switch())]
         pub force_new_cluster: bool = false,
-        /// With --force-new-cluster: raises the revision of every tenant by at least a billion and
-        /// marks all before it as compacted, so that clients which know later revisions read
-        /// everything again.
+        /// With --force-new-cluster: raises the revision of every tenant and marks all before it as
+        /// compacted, so that clients which know later revisions read everything again.
         #[flag(Cluster, "force-new-cluster-bump-revision", switch())]
         pub force_new_cluster_bump_revision: bool = false,
         /// Refuses changes of members that would endanger the quorum.

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use tenure_archive::going_back::{raise_commands, revision_rise};
+use tenure_archive::going_back::{TenantRevisions, raise_commands};
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::{PeerIdentity, Peers, PeersConfig};
 use tenure_storage::apply::QUOTA_BYTES_DEFAULT;
@@ -286,7 +286,11 @@ impl Cell {
     async fn fork(&self, raises: bool) -> Result<(), CellError> {
         // This member is alone, so the rules rise and the first timeline comes within a second.
         while self.know_timeline().await.is_err() {}
-        let raise = Vec::from_iter(raise_commands(revision_rise(now_ms())).filter(|_| raises));
+        let store = &self.0.store;
+        let revisions =
+            |(id, name)| Some((name, TenantRevisions { present: store.reader(id)?.revision(), backed_up: 0 }));
+        let tenants = store.tenants().into_iter().filter_map(revisions).collect();
+        let raise = if raises { raise_commands(store.rules(), now_ms(), tenants) } else { Vec::new() };
         for command in [self.0.fork(true)].into_iter().chain(raise) {
             self.0.propose(TenantId(0), command.into()).await?.result?;
         }

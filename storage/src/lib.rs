@@ -46,6 +46,8 @@ pub mod limits;
 mod mvcc;
 pub mod piece;
 mod quota;
+#[doc(hidden)]
+pub mod rise;
 pub mod rules;
 mod store;
 mod tenant;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_archive::going_back::{BEHIND_BACKUP_LABEL, LostWrites};
 use tenure_archive::writer::Leader;
-use tenure_storage::{CellTimeline, Engine, Fault, LifeCommand, Profile, RocksEngine, TenantCommand, TenantId};
+use tenure_storage::{CellTimeline, Engine, Fault, LifeCommand, Profile, RocksEngine, Rules, TenantCommand, TenantId};
 
 use crate::administration::now_ms;
 use crate::error::CellError;
@@ -74,6 +74,10 @@ impl Leader for CellLeader {
 
     fn now_ms(&self) -> i64 {
         now_ms()
+    }
+
+    fn rules(&self) -> Rules {
+        self.cell.upgrade().map_or(Rules::LOWEST, |cell| cell.store.rules())
     }
 
     async fn mark_behind(&self, name: &str, lost: LostWrites) -> Result<(), String> {

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::StreamExt as _;
+use tenure_storage::rise::raised_revision;
 use tenure_storage::{CellRecord, Profile, Revision, TenantPhase, Transit, next_second_ms};
 use tokio::sync::OnceCell;
 
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
-use crate::going_back::revision_rise;
 use crate::location::BackupPlace;
 use crate::source_name::SourceName;
 use crate::v1::cell_archive::CellArchive;
@@ -79,7 +79,7 @@ impl PastFacts {
     /// its clients have to read everything again, whichever revision they have seen.
     pub fn come_back(&self, past: &mut PastEnd, raises: bool, now_ms: i64) {
         if raises {
-            let raised = past.end.revision.max(self.newest_revision).saturating_add(revision_rise(now_ms));
+            let raised = raised_revision(past.end.revision.max(self.newest_revision), now_ms);
             (past.end.revision, past.end.compact_revision) = (raised, raised);
         }
         // Neither its own certificates open it, nor those of a later tenant of its name. If it has

@@ -5,9 +5,9 @@ use tenure_storage::{CellRecord, HistoryEnd, PastChange, Piece, Profile};
 
 use crate::error::ArchiveError;
 
-/// The least that a tenant's revision rises by when it goes back in time and no live tenant tells
-/// how far its clients have come. etcd's guide to recovery names the same.
-pub const RAISED_REVISIONS: u32 = 1_000_000_000;
+/// The least that a tenant's revision rises by when it goes back in time, and neither a live tenant
+/// nor the clock tells how far its clients have come. etcd's guide to recovery names the same.
+pub const RAISED_REVISIONS: u32 = tenure_storage::rise::RISE_BEYOND_THE_CLOCK;
 
 /// Seconds by which two timelines of one cell may overlap, because clocks differ.
 pub const OVERLAP_SECONDS: i64 = 5;

@@ -20,6 +20,7 @@ use crate::key::meta;
 use crate::limits::{ARRIVING_REVISION_MAX, ISSUED_CERTIFICATES_MAX};
 use crate::mvcc::compact;
 use crate::mvcc::write::Step;
+use crate::rise::raised_revision;
 use crate::tenant::access::IssuedCertificate;
 use crate::tenant::lineage;
 use crate::tenant::profile::Profile;
@@ -89,7 +90,14 @@ impl Registry {
             }
             LifeCommand::Raise { by } => {
                 for id in self.served() {
-                    self.raise_revision(pending, id, by);
+                    self.raise_revision(pending, id, by.into());
+                }
+            }
+            LifeCommand::RaiseToClock { now_ms, known } => {
+                for id in self.served() {
+                    let row = &self.tenants[&id].row;
+                    let highest = known.get(&*row.name).map_or(row.revision, |lost| row.revision.max(*lost));
+                    self.raise_revision(pending, id, raised_revision(highest, now_ms) - row.revision);
                 }
             }
             LifeCommand::Adopt { records, are_later } => {
@@ -116,10 +124,10 @@ impl Registry {
     }
 
     /// Makes all clients of a tenant read everything again.
-    pub(super) fn raise_revision<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId, by: u32) {
+    pub(super) fn raise_revision<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId, by: i64) {
         let Some(tenant) = self.tenants.get_mut(&id).filter(|_| !self.undecodable.contains(&id)) else { return };
         let row = &mut tenant.row;
-        row.revision = row.revision.max(ARRIVING_REVISION_MAX.min(row.revision.saturating_add(i64::from(by))));
+        row.revision = row.revision.max(ARRIVING_REVISION_MAX.min(row.revision.saturating_add(by)));
         row.compact_revision = row.revision;
         pending.dirty.insert(id);
         pending.notices.push(Notice::Raised { tenant: id, revision: row.revision });

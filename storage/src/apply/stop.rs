@@ -28,7 +28,7 @@ impl Registry {
     pub(super) fn begin_skipping<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId) {
         let index = self.cell.applied_index;
         self.set_skip(pending, id, SkipRow { index, has_ended: false });
-        self.raise_revision(pending, id, SKIPPED_REVISIONS);
+        self.raise_revision(pending, id, SKIPPED_REVISIONS.into());
         self.stop(pending, id, index);
     }
 

@@ -1,5 +1,7 @@
 //! Commands of a tenant's life beyond its cell: timelines, the backup, and restores from it.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::codec::{Decoder, Encoder};
@@ -51,6 +53,9 @@ pub enum LifeCommand {
     /// Takes the cell back to older rules, and records that they must not rise by themselves. Only
     /// releases that know rules 9 can read it.
     LowerRules { number: u32 },
+    /// Raises the revision of every tenant to that of the clock, and above the one that `known` has
+    /// for its name. It needs rules 9.
+    RaiseToClock { now_ms: i64, known: BTreeMap<String, i64> },
 }
 
 /// A part of a cell's own state, as its backup has it.
@@ -115,6 +120,15 @@ impl LifeCommand {
                 w.u8(7);
                 w.varint(u64::from(*by));
             }
+            LifeCommand::RaiseToClock { now_ms, known } => {
+                w.u8(13);
+                w.i64(*now_ms);
+                w.varint(known.len() as u64);
+                for (name, revision) in known {
+                    w.bytes(name.as_bytes());
+                    w.i64(*revision);
+                }
+            }
             LifeCommand::Adopt { records, are_later } => {
                 w.u8(8);
                 w.varint(records.len() as u64);
@@ -160,6 +174,10 @@ impl LifeCommand {
             },
             11 => LifeCommand::Compare,
             12 => LifeCommand::LowerRules { number: r.varint_u32()? },
+            13 => LifeCommand::RaiseToClock {
+                now_ms: r.i64()?,
+                known: BTreeMap::from_iter(r.list(|r| Ok((r.string()?, r.i64()?)))?),
+            },
             _ => return Err(r.corrupt("life command kind, or one of a later release")),
         })
     }

@@ -219,3 +219,13 @@ fn members_compare_leases_users_and_the_profile_too() {
         assert_ne!(compared(one), compared(other), "{one:?}");
     }
 }
+
+#[test]
+fn a_tenant_that_is_ahead_of_the_clock_takes_no_other_along() {
+    let (mut cell, now_ms) = (Cell::new(), 1_800_000_000_000);
+    let tenants = ["ahead", "usual"].map(|name| cell.create(name));
+    let clock = tenure_storage::rise::clock_revision(now_ms);
+    let known = [("ahead".to_string(), 2 * clock), ("usual".to_string(), 77)].into();
+    cell.apply(TenantId(0), LifeCommand::RaiseToClock { now_ms, known }.into()).result.unwrap();
+    assert_eq!(tenants.map(|id| cell.reader(id).state().compact_revision), [3 * clock + 1_000_000_000, clock]);
+}

@@ -1,8 +1,6 @@
 package restore
 
 import (
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -97,24 +95,40 @@ func TestRehearsal(t *testing.T) {
 	harness.Equal(t, "the value", get(t, acme, "key"), "value")
 }
 
-// TestRepeatedRestore loses a restored cell whose backup has not reached the store.
+// TestRepeatedRestore goes back in every way, each time to data that lacks the ways before.
 func TestRepeatedRestore(t *testing.T) {
 	r := newRegion(t)
 	west := r.found("west")
 	acme := west.host("acme", "value")
+	r.must("tenant", "snapshot", "acme", "--out", "acme.db")
 	r.lose("west", west)
+	oldStore := copyOf(t, r.store)
 	var known int64
-	for range 2 {
-		west = r.found("west")
-		r.must(r.restoring("west")...)
-		written, err := acme.client(t).Put(harness.Context(t), "key", "other")
+	writeAfter := func(way string) {
+		written, err := acme.client(t).Put(harness.Context(t), "key", way)
 		harness.Must(t, err)
 		if written.Header.Revision <= known {
-			t.Errorf("revision %d is given out after %d", written.Header.Revision, known)
+			t.Errorf("after %s, revision %d is given out after %d", way, written.Header.Revision, known)
 		}
 		known = written.Header.Revision
-		harness.Must(t, os.RemoveAll(filepath.Join(r.store, r.lose("west", west))))
 	}
+	restore := func() {
+		west = r.found("west")
+		r.must(r.restoring("west")...)
+		writeAfter("a restore of the cell")
+	}
+
+	restore()
+	west.saved()
+	west.Kill()
+	west.Flags = []string{"--force-new-cluster", "--force-new-cluster-bump-revision"}
+	west.Start()
+	writeAfter("a forced start")
+	r.lose("west", west)
+	putBack(t, oldStore, r.store)
+	restore()
+	r.must("tenant", "restore", "acme", "--from", "acme.db", "--replace", "--bump-revision", "auto", "--mark-compacted")
+	writeAfter("a restore of the snapshot")
 }
 
 // TestPastInAFolderWithoutACell gives no command a flag for the folder of the tenant's first cell.

@@ -99,6 +99,10 @@ impl Leader for SimLeader {
         self.cell.lock().store().timeline()
     }
 
+    fn rules(&self) -> Rules {
+        self.cell.lock().store().rules()
+    }
+
     fn tenant(&self, name: &str) -> Option<(Arc<Profile>, i64)> {
         let store = self.cell.lock().store().clone();
         store.reader(store.tenant_id(name)?).map(|tenant| (tenant.profile(), tenant.revision()))

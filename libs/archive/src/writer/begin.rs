@@ -13,7 +13,7 @@ use super::round::BackupWriter;
 use super::session::{Leader, Session, WriteError};
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
-use crate::going_back::{LostWrites, raise_commands, revision_rise};
+use crate::going_back::{LostWrites, TenantRevisions, raise_commands};
 use crate::keys::random;
 use crate::v2::folder::ALL_PLACES;
 use crate::v2::head::FolderHead;
@@ -139,9 +139,13 @@ async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L) -> Result<(),
         try_join_all(marks).await.map_err(WriteError::Cell)?;
     }
     // A restore or an earlier forced start may have raised the revisions that the cell has lost.
-    let all = ahead.iter().flat_map(|head| head.tenants.values());
-    let lost = all.filter_map(|of| Some(of.revision - leader.tenant(&of.name)?.1)).max().unwrap_or(0);
-    for raise in raise_commands(lost.saturating_add(revision_rise(leader.now_ms()))) {
+    let mut tenants = BTreeMap::new();
+    for listed in ahead.iter().flat_map(|head| head.tenants.values()) {
+        let Some((_, present)) = leader.tenant(&listed.name) else { continue };
+        let revisions = tenants.entry(listed.name.clone()).or_insert(TenantRevisions { present, backed_up: 0 });
+        revisions.backed_up = revisions.backed_up.max(listed.revision);
+    }
+    for raise in raise_commands(leader.rules(), leader.now_ms(), tenants) {
         propose(raise).await?;
     }
     // The cell passes through the folders that it did not know, because former ones are in the

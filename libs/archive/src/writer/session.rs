@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tenure_storage::engine::Reader;
-use tenure_storage::{CellTimeline, Fault, LifeCommand, Profile, TenantId};
+use tenure_storage::{CellTimeline, Fault, LifeCommand, Profile, Rules, TenantId};
 use tokio::time::Instant;
 
 use super::keeper::{Keeper, Known, Uncopied};
@@ -31,6 +31,12 @@ pub trait Leader: Send + Sync + 'static {
     #[doc(hidden)]
     fn now_ms(&self) -> i64 {
         0
+    }
+
+    /// Internal. Returns the rules in force.
+    #[doc(hidden)]
+    fn rules(&self) -> Rules {
+        Rules::LOWEST
     }
 
     /// Internal. Labels the cell's tenant of this name as one that is behind its backup.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tenure_admin_api::v1 as api;
 use tenure_archive::going_back::BEHIND_BACKUP_LABEL;
 use tenure_storage::HistoryEnd;
+use tenure_storage::rise::raised_revision;
 
 use super::plan::{RestoreFacts, RestorePlace, RestorePlan, plan_restore};
 use super::unpack::unpack;
@@ -85,7 +86,15 @@ pub struct FileSource {
     pub selection: KeySelection,
     pub allows_unreadable_values: bool,
     pub allows_several_control_planes: bool,
-    pub bump_revision: Option<u64>,
+    pub bump_revision: Option<RevisionBump>,
+}
+
+/// How far the revision of a file is raised.
+#[derive(Clone, Copy, Debug)]
+pub enum RevisionBump {
+    By(u64),
+    /// As far as a restore from the backup raises it.
+    Auto,
 }
 
 /// Where a restore goes.
@@ -132,7 +141,7 @@ pub async fn prepare<F: RestoreFleet>(
     let report = Reporter(progress, &options.new.name);
     let (home, source) = match &options.source {
         RestoreSource::File(source) => {
-            options.keeps_revisions |= source.bump_revision.is_some();
+            options.keeps_revisions |= matches!(source.bump_revision, Some(RevisionBump::By(_)));
             of_file(fleet, source, &options.new, report).await?
         }
         RestoreSource::Past { tenant, until, store } => {
@@ -204,12 +213,11 @@ async fn of_file<F: RestoreFleet>(
     let open = async {
         let unpacked = unpack(path, spool.as_deref(), &new.name, report.0).await;
         let unpacked = unpacked.map_err(|error| TransferError::Unpack(error.to_string()))?;
-        let file = check_file(unpacked.path(), selection.clone(), source.allows_unreadable_values, &new.name, report.0)
-            .await?;
-        Ok((file.end(source.bump_revision)?, file))
+        check_file(unpacked.path(), selection.clone(), source.allows_unreadable_values, &new.name, report.0).await
     };
-    let (end, file) = open.await.map_err(|error| in_file(path, error))?;
+    let file = open.await.map_err(|error| in_file(path, error))?;
     let mut home = home(fleet, &new.name, new.replace).await?;
+    let end = bumped_end(&file, source.bump_revision, &mut home.cell).await.map_err(|error| in_file(path, error))?;
     let new = NewTenant { replace: home.replaced.is_some(), ..new.clone() };
     let survey =
         KeySurvey::begin(&mut home.cell, &new, selection.prefix.clone(), source.allows_several_control_planes).await?;
@@ -218,6 +226,23 @@ async fn of_file<F: RestoreFleet>(
         report.notice(TransferNotice::WillNotWork(warning));
     }
     Ok((home, FoundSource::File { path: path.clone(), file, end }))
+}
+
+async fn bumped_end(
+    file: &FileHistory,
+    bump: Option<RevisionBump>,
+    cell: &mut CellClient,
+) -> Result<HistoryEnd, TransferError> {
+    let added = match bump {
+        None => None,
+        Some(RevisionBump::By(number)) => Some(number),
+        Some(RevisionBump::Auto) => {
+            let now_ms = retry!(cell.get_cell(api::GetCellRequest {}))?.now_ms;
+            let revision = file.info().revision;
+            Some(raised_revision(revision, now_ms).abs_diff(revision))
+        }
+    };
+    Ok(file.end(added)?)
 }
 
 /// Finds a tenant as it was, to be restored in its place or beside it.

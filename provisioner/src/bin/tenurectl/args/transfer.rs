@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use tenure_provisioner::selection::KeySelection;
+use tenure_provisioner::transfer::restore::procedure::RevisionBump;
 
 use super::backup::{BackupArgs, StoreArgs};
 use super::going_back::WatchArgs;
@@ -158,8 +159,9 @@ pub(crate) struct RestoreArgs {
     #[arg(long, conflicts_with = "bump_revision", hide_short_help = true)]
     pub(crate) keep_revisions: bool,
     /// Raises the revision by this number, for clients that know later revisions than the file has.
-    #[arg(long, value_name = "NUMBER", requires = "mark_compacted", hide_short_help = true)]
-    pub(crate) bump_revision: Option<u64>,
+    /// `auto` takes a number from the clock, which also covers earlier restores.
+    #[arg(long, value_name = "NUMBER", value_parser = revision_bump, requires = "mark_compacted", hide_short_help = true)]
+    pub(crate) bump_revision: Option<RevisionBump>,
     /// With --bump-revision: marks everything before the new revision as compacted, so that clients
     /// read everything again.
     #[arg(long, requires = "bump_revision", hide_short_help = true)]
@@ -197,4 +199,11 @@ pub(crate) struct SnapshotArgs {
     pub(crate) at: AtArgs,
     #[command(flatten)]
     pub(crate) backup: BackupArgs,
+}
+
+fn revision_bump(text: &str) -> Result<RevisionBump, &'static str> {
+    match text {
+        "auto" => Ok(RevisionBump::Auto),
+        number => number.parse().map(RevisionBump::By).map_err(|_| "give `auto`, or a number such as 1000000000"),
+    }
 }

@@ -133,12 +133,6 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
         is_rehearsal(&witnesses, &evidence, &name, &planned, args.allow_running, &Terminal::default()).await?;
     let going_back =
         if rehearses { GoingBack::default() } else { GoingBack::announce("each restored control plane", args.watch) };
-    if !rehearses {
-        eprintln!(
-            "tenurectl: if this backup is older than an earlier restore or forced start, restart the kube-apiservers \
-             and the kubelets too"
-        );
-    }
     if args.dry_run {
         eprintln!("tenurectl: cell {name:?} would be restored from {}", planned.folders().join(" and "));
         return print_plan(format, &name, &planned);
