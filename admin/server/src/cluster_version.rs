@@ -22,6 +22,7 @@ impl AdminCalls {
         &self,
         request: api::DowngradeCellRequest,
     ) -> Result<ClusterVersionResponse, Status> {
+        self.check_only_cas_are_trusted().await?;
         self.cell.downgrade(request.version).await.map(response)
     }
 }

@@ -201,6 +201,22 @@ impl AdminCalls {
         }
         check_usable(&authorities).and_then(|()| self.host.check_separate(&self.cell, tenant, certificates))
     }
+
+    /// The release before would shut out a client whose certificate its tenant trusts singly.
+    pub(super) async fn check_only_cas_are_trusted(&self) -> Result<(), Status> {
+        self.cell.read_barrier().await?;
+        let store = self.cell.store();
+        for (id, name) in store.tenants() {
+            let Some(profile) = store.reader(id).map(|tenant| tenant.profile()) else { continue };
+            if !profile.has_left() && !profile.trusted_ca.iter().all(is_ca) {
+                return Err(Status::failed_precondition(format!(
+                    "{name:?} still trusts single certificates, which the older release refuses: restart its clients \
+                     with certificates of its CA, and give that CA alone to tenurectl tenant trusted-ca {name} --file"
+                )));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Checks that clients can get in by these CAs: all may sign, and not all have expired.
