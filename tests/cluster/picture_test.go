@@ -53,13 +53,13 @@ func TestWholePicture(t *testing.T) {
 	c.set("allowMoves=true")
 	c.sh(`sed "s/@VERSION@/$VERSION/" tests/cluster/testdata/second-cell.yaml | kubectl create -f -`)
 	c.awaitSettled("second")
-	underLoad("moves", planes, t.Errorf, func() {
-		for move := range harness.ByTier(1, 11) {
-			cell := []string{"second", "main"}[move%2]
+	for move := range harness.ByTier(1, 11) {
+		cell := []string{"second", "main"}[move%2]
+		underLoad("move to "+cell, planes, t.Errorf, func() {
 			c.sh(`kubectl -n acme patch tenant store --type=merge -p '{"spec": {"cell": %q}}'`, cell)
 			c.await("^"+cell+"$", "kubectl -n acme get tenant store -o jsonpath='{.status.cell}{.status.operation}'")
-		}
-	})
+		})
+	}
 	checkApplication("move")
 
 	c.sh("tenurectl cell discover")
