@@ -24,6 +24,9 @@ import (
 // install installs the chart in a namespace that allows only restricted pods.
 func (c *cluster) install(namespace, values string) {
 	c.t.Helper()
+	// Helm 4 waits for its CRDs only with --wait, and some cells get their Secrets later.
+	c.sh("kubectl apply --server-side --field-manager=helm -f deploy/kubernetes/operator/crds.yaml")
+	c.awaitDefinitions()
 	c.sh(`kubectl create namespace %s
 		kubectl label namespace %[1]s pod-security.kubernetes.io/enforce=restricted
 		helm install tenure deploy/helm/tenure -n %[1]s --set operator.resyncSeconds=2,%s`, namespace, values)

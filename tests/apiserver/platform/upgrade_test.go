@@ -21,7 +21,7 @@ func TestUpgrade(t *testing.T) {
 	m := managed{startCluster(t).startKubelet(), "upgraded"}
 	m.apply(standIn("kamaji.clastix.io", "v1alpha1", "DataStore", "Cluster"))
 	m.sh(`git archive %s deploy | tar -x -C ~
-		helm install tenure ~/deploy/helm/tenure -n upgraded --create-namespace \
+		helm install tenure ~/deploy/helm/tenure -n upgraded --create-namespace --wait --timeout 10m \
 		  --set image.tag=released,operator.resyncSeconds=2,cell.managed.minReadySeconds=2,cell.managed.storage.size=7Gi`, commit)
 	m.awaitSettled(3)
 	m.externalCell("far", "upgraded")

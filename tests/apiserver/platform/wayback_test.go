@@ -20,7 +20,7 @@ func TestWayBack(t *testing.T) {
 	}
 	m := managed{startCluster(t).startKubelet(), "returned"}
 	m.sh(`git archive %s deploy | tar -x -C ~
-		helm install tenure ~/deploy/helm/tenure -n returned --create-namespace \
+		helm install tenure ~/deploy/helm/tenure -n returned --create-namespace --wait --timeout 10m \
 		  --set image.tag=released,operator.resyncSeconds=2,cell.managed.minReadySeconds=2,cell.managed.storage.size=7Gi`, commit)
 	m.awaitSettled(3)
 	m.addMain("returned")
