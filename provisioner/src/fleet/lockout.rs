@@ -236,9 +236,10 @@ mod tests {
 
     #[test]
     fn one_program_of_a_host_does_not_come_back_for_another() {
-        let client = |serial: &str, connections| SeenClient {
-            seen: KnownClient { serial: serial.into(), connections, ..KnownClient::default() },
-            ..SeenClient::default()
+        let client = |serial: &str, connections| {
+            let mut client = SeenClient::default();
+            (client.seen.serial, client.seen.connections) = (serial.into(), connections);
+            client
         };
         for (old, new, wanted) in [(0, 0, false), (0, 60, false), (1, 119, false), (0, 119, true)] {
             let now = [client("0a", old), client("0b", new)];
