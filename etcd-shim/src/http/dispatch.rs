@@ -198,12 +198,12 @@ impl GrpcIs {
 
     fn grpc(self, request: &Request<Incoming>) -> bool {
         let is_http2 = request.version() == http::Version::HTTP_2;
-        let content_type = request.headers().get(http::header::CONTENT_TYPE);
-        let says_grpc = content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+        let content_type = || request.headers().get(http::header::CONTENT_TYPE);
+        let says_grpc = || content_type().is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
         match self {
             GrpcIs::Nothing => false,
             GrpcIs::Http2 => is_http2,
-            GrpcIs::Http2WithContentType => is_http2 && says_grpc,
+            GrpcIs::Http2WithContentType => is_http2 && says_grpc(),
         }
     }
 }

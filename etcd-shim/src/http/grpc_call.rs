@@ -32,22 +32,22 @@ where
     B::Error: Into<StdError> + Send + 'static,
 {
     let timeout = request.headers().get(GRPC_TIMEOUT).map(timeout).transpose();
-    if let Some(refusal) = refuse(&request).or_else(|| Some(refuse_timeout(timeout.as_ref().err()?))) {
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    if let Some(refusal) = refuse(&request, content_type).or_else(|| Some(refuse_timeout(timeout.as_ref().err()?))) {
         running.end(Status::from_header_map(refusal.headers()).map_or(Code::Unknown, |status| status.code()));
         return refusal;
     }
+    // The response repeats the type of the request, and has the usual one already.
+    let content_type = content_type.filter(|value| *value != "application/grpc").cloned();
     // As in etcd, only a client that sends gzip gets gzip. Every client says that it understands
     // it.
-    if request.headers().get(GRPC_ENCODING).is_none_or(|encoding| encoding != "gzip") {
-        request.headers_mut().remove(GRPC_ACCEPT_ENCODING);
-        if let Some(context) = request.extensions_mut().get_mut::<CallContext>() {
-            context.takes_rest = true;
-        }
+    let sends_gzip = find_header(request.headers(), "grpc-encoding").is_some_and(|encoding| encoding == "gzip");
+    if let Some(context) = request.extensions_mut().get_mut::<CallContext>() {
+        context.takes_rest = !sends_gzip;
     }
     let uri = request.uri().clone();
-    let content_type = request.headers().get(header::CONTENT_TYPE).cloned();
     let deadline = timeout.ok().flatten().and_then(|timeout| Instant::now().checked_add(timeout));
-    let answer = router.call(request);
+    let answer = router.answer(request, sends_gzip);
     let response = match deadline {
         None => answer.await,
         Some(deadline) if deadline <= Instant::now() => Ok(deadline_exceeded().into_http()),
@@ -66,8 +66,6 @@ where
     response
 }
 
-const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
-const GRPC_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// Parses a timeout of gRPC: up to eight digits and a unit.
@@ -103,7 +101,7 @@ fn refuse_timeout(error: &str) -> Response<Body> {
 }
 
 /// Refuses requests that must not reach a service.
-fn refuse<B>(request: &Request<B>) -> Option<Response<Body>> {
+fn refuse<B>(request: &Request<B>, content_type: Option<&HeaderValue>) -> Option<Response<Body>> {
     if request.method() != Method::POST {
         return Some(http_refusal(
             StatusCode::METHOD_NOT_ALLOWED,
@@ -113,7 +111,7 @@ fn refuse<B>(request: &Request<B>) -> Option<Response<Body>> {
             )),
         ));
     }
-    let content_type = request.headers().get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
+    let content_type = content_type.map_or(&b""[..], HeaderValue::as_bytes);
     if !is_grpc(content_type) {
         let text = format!("invalid gRPC request content-type {:?}", String::from_utf8_lossy(content_type));
         return Some(http_refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, Status::invalid_argument(text)));

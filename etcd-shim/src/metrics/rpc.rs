@@ -19,7 +19,7 @@ use tonic::Code;
 use crate::metrics::durations::RequestDurations;
 use crate::metrics::text::{buckets, family, metric};
 use crate::process::log_limit::LogLimit;
-use crate::wire::headers::find_header;
+use crate::wire::headers::{find_header, service_and_method};
 use tenure_cell::Cell;
 use tenure_cell::fairness::usage::TenantUse;
 
@@ -241,7 +241,7 @@ impl RpcMetrics {
     /// Counts the beginning of a call. `path` is that of its HTTP request. Returns `None` for a
     /// method that does not exist, which is not counted.
     pub(crate) fn begin(&self, tenant: TenantId, path: &str) -> Option<RunningCall> {
-        let (service, name) = path.strip_prefix('/')?.split_once('/')?;
+        let (service, name) = service_and_method(path)?;
         let method = METHODS.iter().position(|(known, method, _)| *method == name && *known == service)?;
         let traffic = Traffic { counters: self.of(tenant), method };
         traffic.method().started.fetch_add(1, Ordering::Relaxed);

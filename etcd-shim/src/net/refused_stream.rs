@@ -12,6 +12,7 @@ use tenure_storage::Refusal;
 use tonic::{Code, Status};
 
 use crate::identity::ConnectionIdentity;
+use crate::wire::headers::find_header;
 
 /// The error for a request that was not processed. The HTTP library sends the reason in it.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +47,7 @@ pub(crate) async fn unless_of_other_cell<B>(
 /// Returns the status of a response without a message, which has its status in the headers.
 fn refusal_in<B>(response: &Response<B>) -> Option<Status> {
     // Other responses, which are nearly all, have no such header.
-    response.headers().contains_key("grpc-message").then(|| Status::from_header_map(response.headers()))?
+    find_header(response.headers(), "grpc-message").and_then(|_| Status::from_header_map(response.headers()))
 }
 
 /// Locks and elections keep only the text of an error, and not its code.

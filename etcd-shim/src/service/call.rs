@@ -69,7 +69,8 @@ impl CallContext {
         if let (1, Some(client)) = (self.number, &self.identity.client) {
             client.state.lock().called = shortened(called().unwrap_or_default());
         }
-        if matches!(request.uri().path().rsplit('/').next(), Some("MemberList" | "list")) {
+        let path = request.uri().path();
+        if path.ends_with("/MemberList") || path.ends_with("/list") {
             self.called = called().map(Into::into);
         }
     }

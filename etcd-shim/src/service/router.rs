@@ -33,6 +33,7 @@ use crate::service::locks::election::ElectionService;
 use crate::service::locks::lock::LockService;
 use crate::service::maintenance::MaintenanceService;
 use crate::service::watch::WatchService;
+use crate::wire::headers::service_and_method;
 
 /// How much larger than the largest allowed request a message may be. etcd's number, for what
 /// surrounds the request in its message.
@@ -80,7 +81,6 @@ impl Router {
                 $server::new(Grpc($service))
                     .max_decoding_message_size(receive_bytes_max)
                     .accept_compressed(CompressionEncoding::Gzip)
-                    .send_compressed(CompressionEncoding::Gzip)
             };
         }
         Router(Arc::new(Servers {
@@ -109,19 +109,35 @@ impl Router {
         B: http_body::Body + Send + 'static,
         B::Error: Into<StdError> + Send + 'static,
     {
+        self.answer(request, true)
+    }
+
+    /// The same. Only with `may_compress` does a client that understands gzip get gzip.
+    pub(crate) fn answer<B>(&self, request: Request<B>, may_compress: bool) -> BoxFuture<Response<Body>, Infallible>
+    where
+        B: http_body::Body + Send + 'static,
+        B::Error: Into<StdError> + Send + 'static,
+    {
         let servers = &*self.0;
-        let service =
-            request.uri().path().strip_prefix('/').and_then(|path| path.split_once('/')).map(|(name, _)| name);
-        match service {
-            Some(kv_server::SERVICE_NAME) => servers.kv.clone().call(request),
-            Some(watch_server::SERVICE_NAME) => servers.watch.clone().call(request),
-            Some(lease_server::SERVICE_NAME) => servers.lease.clone().call(request),
-            Some(cluster_server::SERVICE_NAME) => servers.cluster.clone().call(request),
-            Some(maintenance_server::SERVICE_NAME) => servers.maintenance.clone().call(request),
-            Some(auth_server::SERVICE_NAME) => servers.auth.clone().call(request),
-            Some(lock_server::SERVICE_NAME) => servers.lock.clone().call(request),
-            Some(election_server::SERVICE_NAME) => servers.election.clone().call(request),
-            Some(health_server::SERVICE_NAME) => servers.health.clone().call(request),
+        macro_rules! call {
+            ($server:expr) => {{
+                let mut server = $server.clone();
+                if may_compress {
+                    server = server.send_compressed(CompressionEncoding::Gzip);
+                }
+                server.call(request)
+            }};
+        }
+        match service_and_method(request.uri().path()).map(|(service, _)| service) {
+            Some(kv_server::SERVICE_NAME) => call!(servers.kv),
+            Some(watch_server::SERVICE_NAME) => call!(servers.watch),
+            Some(lease_server::SERVICE_NAME) => call!(servers.lease),
+            Some(cluster_server::SERVICE_NAME) => call!(servers.cluster),
+            Some(maintenance_server::SERVICE_NAME) => call!(servers.maintenance),
+            Some(auth_server::SERVICE_NAME) => call!(servers.auth),
+            Some(lock_server::SERVICE_NAME) => call!(servers.lock),
+            Some(election_server::SERVICE_NAME) => call!(servers.election),
+            Some(health_server::SERVICE_NAME) => call!(servers.health),
             Some(_) | None => Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http()))),
         }
     }

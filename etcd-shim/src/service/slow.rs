@@ -80,11 +80,11 @@ impl Timing {
 
     pub(crate) fn log_if_slow(&mut self, identity: &ConnectionIdentity, arrived: Instant) {
         let Some(client) = &identity.client else { return };
-        self.enter(Stage::Other);
-        let took = self.since - arrived;
+        let took = arrived.elapsed();
         if took <= client.slow_log.threshold || WAITING.contains(&self.method) {
             return;
         }
+        self.enter(Stage::Other);
         let Some(left_out) = client.slow_log.limit.line(self.since) else { return };
         let (key, range_end) = self.keys.clone().unwrap_or_default();
         let [other_ms, confirm_ms, read_ms, commit_ms] = self.spent.map(milliseconds);
