@@ -41,8 +41,11 @@ async fn a_failed_sync_ends_the_member_and_acknowledges_nothing() {
         // SAFETY: both descriptors stay open, and the call takes no pointer.
         assert_eq!(unsafe { libc::dup3(null.as_raw_fd(), of_log, libc::O_CLOEXEC) }, of_log);
     }
-    assert_eq!(kind(client.put("k", "lost").await), ErrorKind::Failed);
+    // The write may learn that it is dropped before the member has said why it ends.
+    let under_way = kind(client.put("k", "lost").await);
+    assert!([ErrorKind::Failed, ErrorKind::Indeterminate].contains(&under_way), "{under_way:?}");
     let why = store.ended().await;
+    assert_eq!(kind(client.put("k", "late").await), ErrorKind::Failed);
     assert!(why.end() == Some(End::Fault) && why.to_string().contains("fdatasync"), "{why:?}");
     assert_eq!(start(&dir).await.1.get("k").await.unwrap().unwrap().value, "durable");
 }
