@@ -290,7 +290,7 @@ impl Cell {
         let revisions =
             |(id, name)| Some((name, TenantRevisions { present: store.reader(id)?.revision(), backed_up: 0 }));
         let tenants = store.tenants().into_iter().filter_map(revisions).collect();
-        let raise = if raises { raise_commands(store.rules(), now_ms(), tenants) } else { Vec::new() };
+        let raise = if raises { raise_commands(store.rules(), now_ms(), tenants).collect() } else { Vec::new() };
         for command in [self.0.fork(true)].into_iter().chain(raise) {
             self.0.propose(TenantId(0), command.into()).await?.result?;
         }

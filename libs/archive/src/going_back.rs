@@ -19,15 +19,19 @@ pub struct TenantRevisions {
 }
 
 /// Returns the commands that raise all tenants of a cell above what their clients can know.
-pub fn raise_commands(rules: Rules, now_ms: i64, tenants: BTreeMap<String, TenantRevisions>) -> Vec<LifeCommand> {
+pub fn raise_commands(
+    rules: Rules,
+    now_ms: i64,
+    tenants: BTreeMap<String, TenantRevisions>,
+) -> Box<dyn Iterator<Item = LifeCommand> + Send> {
     if rules.are_contained() {
         let known = tenants.into_iter().map(|(name, revisions)| (name, revisions.backed_up)).collect();
-        return vec![LifeCommand::RaiseToClock { now_ms, known }];
+        return Box::new(std::iter::once(LifeCommand::RaiseToClock { now_ms, known }));
     }
     // Older rules can only add one number to all tenants, which takes some beyond the clock.
     let rise_of =
         |tenant: &TenantRevisions| raised_revision(tenant.present.max(tenant.backed_up), now_ms) - tenant.present;
-    additions(tenants.values().map(rise_of).max().unwrap_or(RAISED_REVISIONS.into())).collect()
+    Box::new(additions(tenants.values().map(rise_of).max().unwrap_or(RAISED_REVISIONS.into())))
 }
 
 /// Returns the commands that raise all revisions by `rise`, and at least by 1. The remainder comes
@@ -66,7 +70,8 @@ mod tests {
     #[test]
     fn a_held_cell_gets_only_commands_that_the_release_before_can_read() {
         let lost = BTreeMap::from([("acme".to_string(), TenantRevisions { present: 5, backed_up: 12 })]);
-        assert_eq!(raise_commands(Rules::LOWEST, 0, lost), [LifeCommand::Raise { by: RAISED_REVISIONS + 7 }]);
+        let commands = Vec::from_iter(raise_commands(Rules::LOWEST, 0, lost));
+        assert_eq!(commands, [LifeCommand::Raise { by: RAISED_REVISIONS + 7 }]);
     }
 
     #[test]
