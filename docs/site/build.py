@@ -50,8 +50,8 @@ def chapters() -> tuple[list[str], str]:
     """Returns all pages, and mdBook's list of chapters.
 
     A section of the index is a part. A row that begins with a topic in place of a link is a group.
-    The README of a folder, such as that of the decisions, has its folder's pages below it. Any
-    other page that can be reached comes last.
+    The README of a folder has its folder's pages below it. Any other page that can be reached
+    comes last.
     """
     pages = [HOME, INDEX]
     summary = ["# Summary\n", entry(HOME), entry(INDEX)]

@@ -1,5 +1,6 @@
-//! Has `tenured` record which command aborts it (decision 0031). This is a module of the program,
-//! because a library must not install handlers for the whole process.
+//! Has `tenured` record which command aborts it (docs/design/replication.md, "Fatal commands").
+//! This is a module of the program, because a library must not install handlers for the whole
+//! process.
 
 use std::ffi::c_int;
 use std::ptr::null_mut;

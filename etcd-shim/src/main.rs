@@ -29,10 +29,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Options of the allocator. Responses of many megabytes are made and freed many times a second. By
 /// default the allocator returns blocks of 8 MiB and more to the operating system at once and has
-/// them mapped anew, which was a third of the CPU of a large list (decision 0003). With the first
-/// option it keeps them for its usual ten seconds. With the second a thread trims its cache after
-/// each MiB that it allocates, and not after every few requests. With the third a block of 16 KiB,
-/// as each connection and the engine's cache have them, takes no further page.
+/// them mapped anew, which was a third of the CPU of a large list (docs/design/replication.md, "The
+/// cost of a request"). With the first option it keeps them for its usual ten seconds. With the
+/// second a thread trims its cache after each MiB that it allocates, and not after every few
+/// requests. With the third a block of 16 KiB, as each connection and the engine's cache have them,
+/// takes no further page.
 // SAFETY: the allocator reads a pointer to a C string under this name, once, before `main`. The
 // first word of a reference to a slice is that pointer, and the bytes end with a zero. There is no
 // safe way to set an option before the first allocation.

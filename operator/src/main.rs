@@ -1,4 +1,4 @@
-//! `tenure-operator`: cells and tenants as Kubernetes objects (docs/decisions/0017-operator.md).
+//! `tenure-operator`: cells and tenants as Kubernetes objects (docs/design/operator.md).
 //!
 //! The process waits until it leads, and then runs two controllers (`process`). Each reads one
 //! object (`api`), asks its cell (`link`), does what is missing (`cell`, `tenant`), and writes the

@@ -1,5 +1,5 @@
 //! The headroom above a tenant's quota, in which a full control plane stays alive
-//! (docs/decisions/0029-full-tenants.md).
+//! (docs/design/tenants.md, "Full tenants").
 //!
 //! etcd refuses every write once its store is full. Here each write has a [`Rank`], and a higher
 //! rank may bring the tenant to a higher size. So a flood of one rank leaves room for the ranks

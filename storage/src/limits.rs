@@ -108,7 +108,7 @@ pub const WATCH_MATCHES_MAX: usize = 65_536;
 
 /// Rows of history that one reclaim step visits. A step takes about a millisecond of apply time,
 /// and a write may have to wait that long. The price of small steps is one log entry for each
-/// (decision 0003).
+/// (docs/design/replication.md, "The cost of a request").
 pub const RECLAIM_ROWS_MAX: u32 = 200;
 
 /// A reclaim step also ends with the row that brings its keys to this many bytes.

@@ -26,7 +26,7 @@
 //!
 //! What must hold: every call leaves exactly one line in the audit log. The private key of a client
 //! or an administrator never reaches the server. `LetTenantGo` alone carries a key: the one with
-//! which this cell proxies the clients of a moved tenant (docs/decisions/0014-moves.md).
+//! which this cell proxies the clients of a moved tenant (docs/design/tenants.md, "Moves").
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

@@ -92,7 +92,7 @@ pub struct ClientTraffic {
     pub used: Arc<TenantUse>,
 }
 
-/// When a cell counts as shared (docs/decisions/0016-shared-cells.md). In one that does not, a
+/// When a cell counts as shared (docs/design/tenants.md, "Shared cells"). In one that does not, a
 /// certificate of the cell's CA that names nobody is `default`, as an etcd would let it in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sharing {

@@ -1,4 +1,5 @@
-//! The cell's timeline, and the folders of the backup that belong to it (decision 0022).
+//! The cell's timeline, and the folders of the backup that belong to it (docs/design/backup.md,
+//! "Timelines").
 
 use tenure_archive::folder_name;
 use tenure_storage::LifeCommand;

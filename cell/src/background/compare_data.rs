@@ -1,4 +1,5 @@
-//! The task by which members compare their data, one tenant at a time (decision 0023).
+//! The task by which members compare their data, one tenant at a time (docs/design/storage.md,
+//! "Comparisons").
 //!
 //! Life of a comparison:
 //!

@@ -1,4 +1,5 @@
-//! The task by which a member finds rot in data that nobody reads (decision 0026).
+//! The task by which a member finds rot in data that nobody reads (docs/design/storage.md, "Damaged
+//! files").
 //!
 //! Twice in each period of `--corrupt-check-time` it reads the log, takes a copy of the state by
 //! hard links, and checks every block of that copy. So damage is found within one period, the

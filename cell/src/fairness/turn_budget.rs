@@ -3,7 +3,8 @@
 //! Turns are short, so that other tasks get theirs. [`fairly`](super::task_turns::fairly) begins a
 //! turn before it polls the task, and ends it after that. Code that polls requests on the
 //! connection's task asks here whether there is time for another one. The limit on bytes is for
-//! programs that embed a cell. Tenure's listeners do not use it (decision 0005).
+//! programs that embed a cell. Tenure's listeners do not use it (docs/design/fairness.md,
+//! "Processors").
 //!
 //! A budget belongs to one task. Its fields are atomic only because the task may move between
 //! threads.

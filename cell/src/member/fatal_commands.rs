@@ -1,5 +1,6 @@
-//! What a member adds to raft-server's handling of commands that end members (decision 0031): the
-//! tenants' names, and the evidence for a kill for memory.
+//! What a member adds to raft-server's handling of commands that end members
+//! (docs/design/replication.md, "Fatal commands"): the tenants' names, and the evidence for a kill
+//! for memory.
 //!
 //! The kernel's kill for memory looks like `kill -9`, and no handler runs. So a thread watches the
 //! memory while the member replays its log. No client is served then, so growth is that of `apply`.

@@ -9,7 +9,7 @@ use tenure_cell::fairness::thread_priority::{SERVING, step_back};
 const GLOBAL_QUEUE_INTERVAL: u32 = 7;
 /// Tasks that a worker thread polls before it looks at the network and for the task that raft's
 /// thread woke with a single reply. The runtime's own value of both intervals is 61, which takes a
-/// millisecond while all threads are busy (decision 0005).
+/// millisecond while all threads are busy (docs/design/fairness.md, "Processors").
 const EVENT_INTERVAL: u32 = 16;
 
 /// Internal. Returns a runtime with a worker for each processor, up to `workers_max`. The workers

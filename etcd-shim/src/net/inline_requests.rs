@@ -33,7 +33,8 @@
 //!
 //! Left out: polling the connection a second time in the same turn, after a request has been
 //! answered. The connection has been woken anyway. Other requests may have come by the time it is
-//! polled, and that is worth more than saving the way through the runtime's queue (decision 0003).
+//! polled, and that is worth more than saving the way through the runtime's queue
+//! (docs/design/replication.md, "The cost of a request").
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -189,7 +190,7 @@ impl Driver {
         // Kept requests come before the connection, which then writes their responses. With each
         // response, the library wakes both the connection and the request. Without the flag, the
         // task would be polled once more for nothing, and another thread woken to check for more
-        // work (decision 0003).
+        // work (docs/design/replication.md, "The cost of a request").
         self.woken.is_polled_next.store(true, Ordering::Relaxed);
         self.poll_kept(&mut task);
         self.woken.is_polled_next.swap(false, Ordering::AcqRel);

@@ -2,7 +2,7 @@
 //!
 //! etcd's verdicts are those of Go's `crypto/x509`. rustls and OpenSSL each refuse chains that Go
 //! takes, and take chains that Go refuses. So one verifier here applies Go's rules
-//! (docs/decisions/0015-certificates.md). OpenSSL checks its signatures, and rustls speaks TLS.
+//! (docs/design/tenants.md, "Certificates"). OpenSSL checks its signatures, and rustls speaks TLS.
 //!
 //! Life of a handshake:
 //!

@@ -1,4 +1,4 @@
-//! A tenant as a DataStore of Kamaji (docs/decisions/0018-kamaji.md).
+//! A tenant as a DataStore of Kamaji (docs/design/operator.md, "Kamaji").
 //!
 //! Kamaji wants the key of a CA. It gets one that only this tenant trusts. The Secrets that it
 //! reads are in the operator's namespace: Kamaji needs them to delete a control plane, also while

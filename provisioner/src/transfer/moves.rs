@@ -1,4 +1,4 @@
-//! Moves a tenant to another cell while it serves (docs/decisions/0014-moves.md).
+//! Moves a tenant to another cell while it serves (docs/design/tenants.md, "Moves").
 //!
 //! The history is written to the new cell, and then what came since, until little is missing. The
 //! tenant's writes wait only for the rest.

@@ -1,4 +1,5 @@
-//! Commands that end members: finding such a command, and getting past it (decision 0031).
+//! Commands that end members: finding such a command, and getting past it
+//! (docs/design/replication.md, "Fatal commands").
 //!
 //! All members apply the same log, so a bug that one command meets ends all of them, at every
 //! start. Life of such a *fatal command*:

@@ -1,4 +1,5 @@
-//! Health is progress: which work of a member stands still, and what follows (decision 0025).
+//! Health is progress: which work of a member stands still, and what follows
+//! (docs/design/replication.md, "Health").
 //!
 //! This module only counts ticks. Raft's thread tells it how far each kind of work has come, and
 //! carries out what it answers (`node/health.rs`).

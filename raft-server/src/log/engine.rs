@@ -98,8 +98,8 @@ impl EngineLog {
         let config = Config {
             dir: dir.to_owned(),
             recovery_mode: RecoveryMode::TolerateTailCorruption,
-            // By measurement, compression costs more CPU than the saved bytes are worth (decision
-            // 0002).
+            // By measurement, compression costs more CPU than the saved bytes are worth
+            // (docs/design/replication.md, "The raft log").
             batch_compression_threshold: ReadableSize(0),
             target_file_size: ReadableSize((flush_bytes / FILES_PER_FLUSH).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX)),
             // Emptied files are kept for reuse while they and the files in use have no more than

@@ -1,9 +1,9 @@
 //! The raft log: the promises of this member, on disk, with the newest part in memory.
 //!
 //! A [`LogStore`] keeps entries and a few small records durably. There are two: [`EngineLog`] on
-//! the `raft-engine` crate (decision 0002 has the reasons), and [`MemoryLog`], its model in tests.
-//! [`Log`] puts the *tail* in front of a store: the newest entries in memory, where raft, the apply
-//! thread and peers that keep up find them.
+//! the `raft-engine` crate (docs/design/replication.md, "The raft log", has the reasons), and
+//! [`MemoryLog`], its model in tests. [`Log`] puts the *tail* in front of a store: the newest
+//! entries in memory, where raft, the apply thread and peers that keep up find them.
 //!
 //! Life of an entry:
 //!

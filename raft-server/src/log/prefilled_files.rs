@@ -6,7 +6,7 @@
 //! sync waits for them after the write of the data: two of a block each on ext4, and a commit of
 //! the journal if there is one. A file that was written before needs none of that. raft-engine
 //! reuses emptied files, so a log that has used all its files once is fast. This module makes it
-//! fast from the first entry on (decision 0002).
+//! fast from the first entry on (docs/design/replication.md, "The raft log").
 //!
 //! Life of a file: a thread of this module fills the file [`SPARE`] beside the log, syncs it and
 //! sleeps. When raft-engine needs a file for entries and has no emptied one, it gets the spare,
@@ -43,7 +43,8 @@ const OF_ENTRIES: &str = "raftlog";
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// Bytes of one write. The system's cache keeps the bytes of one write together, up to megabytes,
-/// and each small write to them later pays for all of them (decision 0002).
+/// and each small write to them later pays for all of them (docs/design/replication.md, "The raft
+/// log").
 const BLOCK_BYTES: usize = 4 << 10;
 
 /// raft-engine's file system. See the module's essay.

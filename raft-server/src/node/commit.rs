@@ -1,4 +1,4 @@
-//! How followers learn what they may apply (decision 0020).
+//! How followers learn what they may apply (docs/design/replication.md, "Writes").
 //!
 //! A write at a follower takes two round trips in plain raft: command, entry, acknowledgement,
 //! commit index. In a group of three, the leader and that follower are a quorum. So the leader

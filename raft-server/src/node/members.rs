@@ -1,4 +1,5 @@
-//! Changes of members, one at a time (decision 0008), and changes of the leader.
+//! Changes of members, one at a time (docs/design/replication.md, "Changes of members"), and
+//! changes of the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,7 +41,7 @@ impl<R: Send + 'static> Node<R> {
         let change_of_one = ConfChangeV2 {
             // One member changes at a time, so no joint configuration is needed. None is wanted
             // either: leaving it takes a quorum of the old members, which may need the one that is
-            // being removed (decision 0008).
+            // being removed (docs/design/replication.md, "Changes of members").
             transition: ConfChangeTransition::Auto,
             changes: vec![single].into(),
             context: frame::encode([(&command, None)].into_iter()).into(),

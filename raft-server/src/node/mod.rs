@@ -36,8 +36,8 @@
 //!
 //! A sole voter writes its log on this thread. If it has no learners either, it applies small
 //! batches here too, and its reads need no round. No messages of other voters wait here, so it can
-//! spare two changes of threads for each sync (decision 0003). Meanwhile the next batch fills, as
-//! it would anyway.
+//! spare two changes of threads for each sync (docs/design/replication.md, "The cost of a
+//! request"). Meanwhile the next batch fills, as it would anyway.
 //!
 //! # What must hold
 //!

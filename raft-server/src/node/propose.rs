@@ -16,7 +16,7 @@ use crate::proposals::waiting::{Proposal, ProposalBatch, Waiter};
 use crate::transport::PeerMessage;
 
 /// Least round trip of a member that is far. Nearer ones answer so soon that waiting for them makes
-/// larger batches at little cost (decision 0020).
+/// larger batches at little cost (docs/design/replication.md, "Writes").
 const FAR: Duration = Duration::from_micros(800);
 
 /// Factor for `inflight_batches_max` while the others are far.

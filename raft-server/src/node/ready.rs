@@ -98,7 +98,8 @@ impl<R: Send + 'static> Node<R> {
 
     /// Has entries applied that are committed, and durable here. The apply thread does it, or this
     /// thread if there are few bytes and this member is alone in the group. Then no messages of
-    /// others wait for this thread, and the callers are spared a change of threads (decision 0003).
+    /// others wait for this thread, and the callers are spared a change of threads
+    /// (docs/design/replication.md, "The cost of a request").
     fn let_apply(&mut self, commit_index: u64, bytes: usize) -> Result<(), Fault> {
         if let Some(applier) = &self.applier
             && bytes <= APPLY_HERE_BYTES_MAX

@@ -55,7 +55,7 @@ pub(crate) fn send_reads(readers: Vec<ReadSender>, applied_index: u64) {
 }
 
 /// Begins a round after the tasks that are ready on this thread: the readers that those bring share
-/// it. A round for each reader is more work for all members (decision 0006).
+/// it. A round for each reader is more work for all members (docs/design/replication.md, "Reads").
 async fn begin_later<R: Send + 'static>(reads: Arc<Reads<R>>) {
     behind_ready_tasks().await;
     reads.begin_round();

@@ -93,8 +93,8 @@
 //!
 //! Leader leases, which need no round: a leader that stood still (SIGSTOP, a virtual machine that
 //! moves) would answer from a lease that ran out meanwhile. Asking a quorum without the leader for
-//! its newest index: such a read may wait for entries that are never committed. Decision 0006 has
-//! the figures.
+//! its newest index: such a read may wait for entries that are never committed.
+//! docs/design/replication.md, "Reads", has the design.
 
 pub(crate) mod exchange;
 pub(crate) mod messages;

@@ -18,7 +18,7 @@ pub(crate) const RETRY_TICKS: usize = 2;
 
 /// Rounds that a follower has under way at most. With a single one, readers that come meanwhile
 /// wait for its end before their own round begins. More rounds are more messages for the same
-/// readers. For a leader a second one is too many already (decision 0006).
+/// readers. For a leader a second one is too many already (docs/design/replication.md, "Reads").
 const ASKED_ROUNDS_MAX: usize = 2;
 
 /// Channel for the read point: the applied index at which the read may look.

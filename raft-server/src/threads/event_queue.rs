@@ -3,8 +3,8 @@
 //! The queue is a crossbeam channel. The sleeping is our own, because several events that come
 //! together shall wake the thread once. Before it sleeps, the thread lets others run and polls
 //! again, [`LOOKS`] times: the events that they send meanwhile make one batch. A thread that sleeps
-//! at once is woken by the first proposal of many, and syncs the disk for that one alone (decision
-//! 0006).
+//! at once is woken by the first proposal of many, and syncs the disk for that one alone
+//! (docs/design/replication.md, "The cost of a request").
 //!
 //! While events are rare, the thread sleeps at once, because no batch would come together. Also, an
 //! event does not wake a thread that has yielded, and an engine compaction that got its processor

@@ -5,9 +5,10 @@
 //!
 //! A single reply needs no second thread. But for each task that is woken from outside, tokio wakes
 //! a sleeping worker. That one wakes another, and both contend for the lock of the I/O driver. It
-//! was a fifth of the CPU of one client's put (decision 0003). So a single reply goes into a list,
-//! and a byte into a pipe that the runtime polls like its sockets. The worker that waits for I/O
-//! wakes up, sends the reply, and polls the task that received it.
+//! was a fifth of the CPU of one client's put (docs/design/replication.md, "The cost of a
+//! request"). So a single reply goes into a list, and a byte into a pipe that the runtime polls
+//! like its sockets. The worker that waits for I/O wakes up, sends the reply, and polls the task
+//! that received it.
 //!
 //! What must hold: a reply is sent, or dropped together with its sender, which notifies the waiting
 //! task. A single reply is sent even if the runtime or the member ends first, or if the pipe fails:

@@ -1,4 +1,4 @@
-//! Stopping a tenant whose command ends members (decision 0031).
+//! Stopping a tenant whose command ends members (docs/design/replication.md, "Fatal commands").
 //!
 //! A stopped tenant is suspended, and has the [`STOPPED_LABEL`]. So backups, restores and earlier
 //! releases need nothing new for a stopped tenant.

@@ -1,4 +1,5 @@
-//! The order to stop a tenant whose command ends members (decision 0031).
+//! The order to stop a tenant whose command ends members (docs/design/replication.md, "Fatal
+//! commands").
 
 use bytes::Bytes;
 

@@ -2,9 +2,9 @@
 //!
 //! Some file systems tell the disk at once which blocks are free (`mount -o discard`, the default
 //! of many images). The removal of a file of 64 MiB then keeps the disk busy for 50 ms. No sync
-//! completes meanwhile, not even that of the raft log, for which every write waits (decision 0007).
-//! The engine removes such files whenever it has rewritten them, and many in a row after a deletion
-//! or a defragmentation.
+//! completes meanwhile, not even that of the raft log, for which every write waits
+//! (docs/design/storage.md, "Removed files"). The engine removes such files whenever it has
+//! rewritten them, and many in a row after a deletion or a defragmentation.
 //!
 //! So each of the engine's files gets a second name in the directory [`REMOVED`]. A file that the
 //! engine removes keeps that name. It is then truncated piece by piece, until it is small enough to

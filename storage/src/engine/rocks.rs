@@ -681,7 +681,8 @@ impl Reader for RocksView {
     }
 }
 
-/// The raft log in RocksDB that decision 0002 rejected. It stays because version 0.1.0 exports it.
+/// The raft log in RocksDB that docs/design/replication.md rejects. It stays because version 0.1.0
+/// exports it.
 #[doc(hidden)]
 pub struct RocksLog {
     db: DB,

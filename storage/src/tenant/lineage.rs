@@ -1,7 +1,8 @@
 //! Identity of a tenant and of a cell: what tells one history from another.
 //!
 //! Names, ids and revisions come again after a deletion, a forced cell or a restore. A UID does
-//! not. A timeline changes wherever a history can fork, as in PostgreSQL (decision 0022).
+//! not. A timeline changes wherever a history can fork, as in PostgreSQL (docs/design/backup.md,
+//! "Timelines").
 //!
 //! `apply` has no randomness. So a command gives the cell a random timeline, and all later UIDs and
 //! timelines are hashes of it.

@@ -341,7 +341,7 @@ fn folders_open_with_an_essay() {
 
 #[test]
 fn references_lead_somewhere() {
-    none("files, decisions and headings that are referred to exist", &references::broken(&tree::read(&root())));
+    none("files and headings that are referred to exist", &references::broken(&tree::read(&root())));
 }
 
 /// Task pages are read during incidents. A rare case belongs in a table, not in one more sentence.

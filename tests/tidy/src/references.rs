@@ -1,4 +1,4 @@
-//! What comments and documents refer to: files, decisions, headings.
+//! What comments and documents refer to: files and headings.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +16,13 @@ struct Line<'a> {
 
 /// Everything that is referred to and does not exist.
 pub(crate) fn broken(texts: &[Text]) -> Vec<String> {
-    let paths: Vec<&str> = texts.iter().map(|text| text.path.as_str()).collect();
     let mut broken = Vec::new();
     for text in texts {
         let lines = prose(text);
         for (at, line) in lines.iter().enumerate() {
             // A reference may go on in the next line.
             let next = lines.get(at + 1).map_or("", |next| next.text.trim_start_matches(['/', '!', '#', ' ']));
-            let missing = files(&line.text, next, text, texts).into_iter().chain(decisions(&line.text, &paths));
+            let missing = files(&line.text, next, text, texts).into_iter();
             broken.extend(missing.map(|missing| format!("{}:{}: {missing}", line.path, line.number)));
         }
         if text.has_extension(&["md"]) {
@@ -103,22 +102,6 @@ fn find<'a>(name: &str, from: &Text, texts: &'a [Text]) -> Option<&'a Text> {
     exact.or_else(|| texts.iter().find(|text| text.path.ends_with(&below)))
 }
 
-/// Numbers behind the word "decision" that no document of docs/decisions has.
-fn decisions(line: &str, paths: &[&str]) -> Vec<String> {
-    let words: Vec<&str> = line.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
-    let is_number = |word: &&str| word.len() == 4 && word.chars().all(|c| c.is_ascii_digit());
-    let mut missing = Vec::new();
-    for (at, _) in words.iter().enumerate().filter(|(_, word)| matches!(**word, "decision" | "decisions" | "Decision"))
-    {
-        for number in words[at + 1..].iter().take_while(|word| is_number(word) || **word == "and") {
-            if *number != "and" && !paths.iter().any(|path| path.starts_with(&format!("docs/decisions/{number}-"))) {
-                missing.push(format!("there is no decision {number}"));
-            }
-        }
-    }
-    missing
-}
-
 /// Targets of a document's links, with their lines; links to other sites are left out.
 fn links(text: &Text) -> Vec<(usize, String)> {
     let mut links = Vec::new();
@@ -180,20 +163,19 @@ fn a_reference_to_nothing_is_found() {
     let source = "\
 // See guide.md, \"Two words\", and docs/guide.md, \"Three\n\
 // words\".\n\
-// gone.rs does it (decision 0001), as decisions 0001 and 0002 say.\n\
+// gone.rs does it.\n\
 fn f() { \"also_gone.rs\"; }\n";
     let guide = "<a id=\"old\"></a>[f](#old)\n# Guide\n## Two words\n[a](#two-words) [b](#three) [c](other.md) [d](https://x.org/y) [e](../a)\n```\n# Three words\n```\n";
-    let texts = [text("a/b.rs", source), text("docs/guide.md", guide), text("docs/decisions/0001-one.md", "# One\n")];
+    let texts = [text("a/b.rs", source), text("docs/guide.md", guide)];
     assert_eq!(
         broken(&texts),
         [
             "a/b.rs:1: docs/guide.md has no heading \"Three words\"",
             "a/b.rs:3: there is no file gone.rs",
-            "a/b.rs:3: there is no decision 0002",
             "docs/guide.md:4: there is no file other.md",
             "docs/guide.md:4: docs/guide.md has no heading #three",
             "docs/guide.md:4: the link other.md leads nowhere",
         ]
     );
-    assert_eq!(unlinked(&texts), ["docs/guide.md", "docs/decisions/0001-one.md"]);
+    assert_eq!(unlinked(&texts), ["docs/guide.md"]);
 }

@@ -1,4 +1,4 @@
-//! Where a tenant is, and what its newest state is (docs/decisions/0028-one-resolver.md).
+//! Where a tenant is, and what its newest state is (docs/design/backup.md, "The resolver").
 //!
 //! Nothing central records that. So a command gathers [`Evidence`] from all cells and from all
 //! folders of their stores, and the evidence gives each UID's [`TenantLife`].

@@ -1,5 +1,5 @@
 //! Writes objects of an earlier moment back into a live tenant, each as a new revision.
-//! docs/decisions/0024-undo.md has the reasons for the rules and for the order.
+//! docs/design/backup.md, "Undo", has the reasons for the rules and for the order.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -42,7 +42,7 @@ pub(super) fn open_files_max() -> u16 {
 
 pub(super) fn database_options(options: &RocksOptions) -> Options {
     // Otherwise each file reserves space for the longest possible file, and releases the rest at
-    // once when it is complete (decision 0007).
+    // once when it is complete (docs/design/storage.md, "Removed files").
     let no_room_ahead = Options::default().get_options_from_string("allow_fallocate=false");
     let mut db = no_room_ahead.expect("RocksDB has such an option");
     db.create_if_missing(true);

@@ -1,5 +1,5 @@
 //! Tells a history that arrives whether clients write too, and whether the engine gets behind
-//! (decision 0012).
+//! (docs/design/tenants.md, "Transfers").
 //!
 //! What must hold: without an arrival the thread sleeps.
 

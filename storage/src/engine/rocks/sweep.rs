@@ -1,5 +1,5 @@
 //! Decides when the rows of reclaimed versions are swept out of the way of lists
-//! (docs/decisions/0030-sweeps.md).
+//! (docs/design/storage.md, "Sweeps").
 //!
 //! RocksDB deletes a row by adding a tombstone. A list steps over both until an engine compaction
 //! drops them, which may take days. So the engine counts the removed rows of each folder of keys,

@@ -3,7 +3,7 @@
 //! Each flush adds a file to level 0 of a family, and reads have to look at all of those. So writes
 //! must wait when compactions do not keep up. RocksDB's own delay grows at each flush, once for
 //! each family that is behind. It soon reaches rates at which requests time out. This delay depends
-//! on the number of files alone, and has a bound (decision 0021).
+//! on the number of files alone, and has a bound (docs/design/storage.md, "The write throttle").
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
