@@ -1,7 +1,7 @@
 //! The manual's lists of flags and metrics are made of what the programs print. After an intended
 //! change, `UPDATE_GOLDENFILES=1 make t P=tests F=reference` writes them anew.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command};
@@ -18,9 +18,17 @@ const FLAGS: &str = "# Flags
 
 This is what `--help` prints for [tenured](#tenured), [tenurectl](#tenurectl) and \
 [tenure-operator](#tenure-operator). [Settings](../operations/settings.md) has the other ways to configure a member, \
-and [Where Tenure differs from etcd](compatibility.md#flags) the flags of etcd that have no effect. The options under \
-`tenurectl` hold for all its commands.
+and [Where Tenure differs from etcd](compatibility.md#flags) the flags of etcd that have no effect.
+
+The options under `tenurectl` hold for all its commands. An option that only some commands share is explained at the \
+first of them. The argument `<NAME>` is the name of the tenant or the cell, unless a table says more.
 ";
+
+/// Meanings of the argument `<NAME>` that the top of the page gives for all commands.
+const PLAIN_NAMES: [&str; 2] = ["Name of the tenant", "Name of the cell"];
+
+/// A meaning of up to this length is repeated, because a link would be no quicker to read.
+const REPEATED_BYTES_MAX: usize = 60;
 
 const METRICS: &str = "# Metrics
 
@@ -32,11 +40,14 @@ This is what `/metrics` describes. [Alerts](../operations/alerts.md) says which 
 - `grpc_server_handling_seconds` needs `--metrics=extensive`.
 ";
 
+/// The name and the meaning of a flag, an argument, a subcommand or an exit code.
+type Entry = (String, String);
+
 #[test]
 fn flags_are_those_of_the_programs() {
     let mut page = FLAGS.to_string();
     for name in ["tenured", "tenurectl", "tenure-operator"] {
-        describe(&mut page, &[name], &[]);
+        describe(&mut page, &[name], &[], &mut BTreeMap::new());
     }
     compare("flags.md", &page);
 }
@@ -97,7 +108,8 @@ fn compare(name: &str, page: &str) {
 }
 
 /// Appends the help of a command and of all its subcommands, without the entries that it inherits.
-fn describe(page: &mut String, command: &[&str], inherited: &[(String, String)]) {
+/// `homes` has, for each entry so far, the link to the command that explains the entry.
+fn describe(page: &mut String, command: &[&str], inherited: &[Entry], homes: &mut BTreeMap<Entry, String>) {
     let output = Command::new(program(command[0])).args(&command[1..]).arg("--help").env_clear().output().unwrap();
     assert!(output.status.success(), "{command:?}: {output:?}");
     *page += &format!("\n{} {}\n", if command.len() == 1 { "##" } else { "###" }, command.join(" "));
@@ -105,6 +117,8 @@ fn describe(page: &mut String, command: &[&str], inherited: &[(String, String)])
     let (help, usage) = cut_block(&help, "Usage:");
     let (help, examples) = cut_block(&help, "Examples:");
     let (mut known, mut subcommands) = (inherited.to_vec(), Vec::new());
+    let here = link(command[0], &command[1..].join(" "));
+    let mut follows_links = false;
     for (text, mut entries) in sections(&help) {
         // Flags begin with a dash, arguments with a bracket, and exit codes with a digit.
         if entries.first().is_some_and(|(name, _)| name.starts_with(char::is_alphabetic)) {
@@ -112,10 +126,8 @@ fn describe(page: &mut String, command: &[&str], inherited: &[(String, String)])
                 subcommands.extend(Some(name.to_string()).filter(|name| !subcommands.contains(name)));
             }
             if command.len() == 1 {
-                *page += &format!("\n| {} | |\n|---|---|\n", text.trim_end_matches(':'));
-                page.extend(entries.iter().map(|(name, text)| {
-                    format!("| [`{name}`](#{}-{}) | {} |\n", command[0], name.replace(' ', "-"), escaped(text))
-                }));
+                let links: Vec<String> = entries.iter().map(|(name, _)| link(command[0], name)).collect();
+                *page += &format!("\n- **{text}** {}\n", links.join(", "));
             }
         } else if text == "Usage:" {
             *page += &format!("\n```text\n{}\n```\n", usage.lines().map(str::trim).collect::<Vec<_>>().join("\n"));
@@ -123,22 +135,58 @@ fn describe(page: &mut String, command: &[&str], inherited: &[(String, String)])
             let lines: Vec<_> = examples.lines().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
             *page += &format!("\n```sh\n{}\n```\n", lines.join("\n").trim());
         } else if entries.is_empty() {
-            *page += &format!("\n{}\n", escaped(&text));
+            // A note on shared options stands once, where those options are explained.
+            let paragraph = format!("\n{}\n", escaped(&text));
+            if !(follows_links && page.contains(paragraph.as_str())) {
+                *page += &paragraph;
+            }
         } else {
             entries.retain(|entry| !inherited.contains(entry) && !entry.0.ends_with("--help"));
-            if !entries.is_empty() {
-                *page += &match text.strip_suffix(':').filter(|title| title.len() < 20) {
-                    Some(title) => format!("\n| {title} | meaning |\n|---|---|\n"),
-                    None => format!("\n{}\n\n| | meaning |\n|---|---|\n", escaped(&text)),
-                };
+            entries.retain(|entry| !(entry.0 == "<NAME>" && PLAIN_NAMES.contains(&entry.1.as_str())));
+            let (own, shared): (Vec<Entry>, Vec<Entry>) =
+                entries.iter().cloned().partition(|entry| !homes.contains_key(entry));
+            *page += &table(&text, &own);
+            *page += &links_to_homes(&shared, homes);
+            follows_links = !shared.is_empty();
+            for entry in own.into_iter().filter(|entry| entry.1.len() > REPEATED_BYTES_MAX) {
+                homes.insert(entry, here.clone());
             }
-            page.extend(entries.iter().map(|(name, text)| format!("| `{name}` | {} |\n", escaped(text))));
             known.extend(entries.into_iter().filter(|(name, _)| name.starts_with('-')));
         }
     }
     for name in subcommands {
-        describe(page, &[command, &[&name]].concat(), &known);
+        describe(page, &[command, &[&name]].concat(), &known, homes);
     }
+}
+
+/// Returns a link to the heading of a program's subcommand, such as `tenant create`.
+fn link(program_name: &str, subcommand: &str) -> String {
+    format!("[`{subcommand}`](#{program_name}-{})", subcommand.replace(' ', "-"))
+}
+
+/// Returns a table of the entries, or nothing if there are none.
+fn table(heading: &str, entries: &[Entry]) -> String {
+    if entries.is_empty() {
+        return String::new();
+    }
+    let mut table = match heading.strip_suffix(':').filter(|title| title.len() < 20) {
+        Some(title) => format!("\n| {title} | meaning |\n|---|---|\n"),
+        None => format!("\n{}\n\n| | meaning |\n|---|---|\n", escaped(heading)),
+    };
+    table.extend(entries.iter().map(|(name, text)| format!("| `{name}` | {} |\n", escaped(text))));
+    table
+}
+
+/// Names the entries, in one line for each command that explains some of them.
+fn links_to_homes(entries: &[Entry], homes: &BTreeMap<Entry, String>) -> String {
+    let mut by_home: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for entry in entries {
+        let without_value = entry.0.split(" <").next().unwrap();
+        by_home.entry(homes[entry].as_str()).or_default().push(format!("`{without_value}`"));
+    }
+    let mut lines = String::new();
+    lines.extend(by_home.iter().map(|(home, names)| format!("\nAs for {home}: {}.\n", names.join(", "))));
+    lines
 }
 
 /// Takes out what follows a heading, up to the next line that is not indented. Returns the rest of
@@ -152,8 +200,8 @@ fn cut_block(help: &str, heading: &str) -> (String, String) {
 }
 
 /// Splits a help into paragraphs, each with the indented entries that follow it.
-fn sections(help: &str) -> Vec<(String, Vec<(String, String)>)> {
-    let mut sections: Vec<(String, Vec<(String, String)>)> = Vec::new();
+fn sections(help: &str) -> Vec<(String, Vec<Entry>)> {
+    let mut sections: Vec<(String, Vec<Entry>)> = Vec::new();
     let append = |text: &mut String, more: &str| *text = format!("{text} {more}").trim().to_string();
     for (line, before) in help.lines().zip([""].into_iter().chain(help.lines())) {
         let (words, indent) = (line.trim(), line.len() - line.trim_start().len());
