@@ -4,11 +4,11 @@
 #![cfg(test)]
 #![allow(clippy::unwrap_used, reason = "a test ends where something is not as it should be")]
 
+mod budgets;
 mod code;
 mod facts;
 mod imports;
 mod modules;
-mod paragraphs;
 mod references;
 mod tree;
 
@@ -344,10 +344,10 @@ fn references_lead_somewhere() {
     none("files and headings that are referred to exist", &references::broken(&tree::read(&root())));
 }
 
-/// Task pages are read during incidents. A rare case belongs in a table, not in one more sentence.
+/// Task pages are read during incidents. Make room by removing repetition, not by denser sentences.
 #[test]
-fn paragraphs_of_task_pages_are_short() {
-    none("a paragraph of a task page has at most 80 words", &paragraphs::too_long(&tree::read(&root())));
+fn manual_keeps_its_budgets() {
+    none("the manual keeps its budgets of words", &budgets::exceeded(&tree::read(&root())));
 }
 
 #[test]
