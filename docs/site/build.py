@@ -21,6 +21,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 HOME = "README.md"
 INDEX = "docs/README.md"
+# Notes for readers of the code. They are no chapters, so a link to one shows it as plain text.
+OFF_SITE = ("docs/etcd-behaviour.md",)
 PICTURES = (".png", ".svg")
 # The target of an inline link, or of a reference's definition.
 LINK = re.compile(r"(?:(?<=\]\()|(?<=\]: ))(?![a-z]+:)([^\s()#`]+)(#[^\s)]*)?(?=\)|$)", re.MULTILINE)
@@ -34,11 +36,16 @@ def resolve(page: str, target: str) -> str:
     return posixpath.normpath(posixpath.join(posixpath.dirname(page), target))
 
 
+def is_page(path: str) -> bool:
+    return path.endswith(".md") and path not in OFF_SITE
+
+
 def linked_pages(page: str, text: str, whole_only: bool = False) -> Iterator[str]:
     """Yields the pages that a text of `page` links to. `whole_only` skips links to a heading."""
     for target, heading in LINK.findall(text):
-        if target.endswith(".md") and not (whole_only and heading) and (ROOT / resolve(page, target)).is_file():
-            yield resolve(page, target)
+        path = resolve(page, target)
+        if is_page(path) and not (whole_only and heading) and (ROOT / path).is_file():
+            yield path
 
 
 def entry(page: str) -> str:
@@ -50,8 +57,7 @@ def chapters() -> tuple[list[str], str]:
     """Returns all pages, and mdBook's list of chapters.
 
     A section of the index is a part. A row that begins with a topic in place of a link is a group.
-    The README of a folder has its folder's pages below it. Any other page that can be reached
-    comes last.
+    Any other page that can be reached comes last.
     """
     pages = [HOME, INDEX]
     summary = ["# Summary\n", entry(HOME), entry(INDEX)]
@@ -59,10 +65,6 @@ def chapters() -> tuple[list[str], str]:
     def add(page: str, indent: str) -> None:
         pages.append(page)
         summary.append(f"{indent}- {entry(page)}")
-        folder, name = posixpath.split(page)
-        for child in linked_pages(page, read(page)) if name == "README.md" else []:
-            if child not in pages and posixpath.dirname(child) == folder:
-                add(child, f"{indent}  ")
 
     index = read(INDEX)
     for line in index[index.index("\n## ") :].splitlines():
@@ -95,7 +97,7 @@ def copy_page(page: str, source: Path) -> None:
 
     def copy_target(link: re.Match[str]) -> str:
         path = resolve(page, link[1])
-        if path.endswith(".md") or not (ROOT / path).is_file():
+        if is_page(path) or not (ROOT / path).is_file():
             return link[0]
         if path.endswith(PICTURES):
             write(source / path, (ROOT / path).read_bytes())
