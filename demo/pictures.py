@@ -71,12 +71,14 @@ def main() -> None:
         finally:
             demo.terminate()
 
-    step = next(part for part in re.split(r"\n(?=# )", output) if part.startswith(STEP))
+    steps = [part for part in re.split(r"\n(?=# )", output) if re.match(r"# \d", part)]
+    transcript = "\n".join(steps).strip()
+    step = next(part for part in steps if part.startswith(STEP))
     (DOCS / "images/demo.svg").write_text(draw(step.strip().splitlines()), encoding="utf-8")
     page = DOCS / "start/demo.md"
     before, begin, rest = page.read_text(encoding="utf-8").partition("<!-- demo: output -->\n")
     after = rest[rest.index("<!-- end -->") :]
-    page.write_text(f"{before}{begin}```text\n{output.strip()}\n```\n{after}", encoding="utf-8")
+    page.write_text(f"{before}{begin}```text\n{transcript}\n```\n{after}", encoding="utf-8")
 
 
 if __name__ == "__main__":
