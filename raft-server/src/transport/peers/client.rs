@@ -10,7 +10,7 @@ use tonic::{Code, Request, Status};
 
 use super::codec::RawCodec;
 use super::config::{PeerIdentity, PeersConfig};
-use super::link::Link;
+use super::link::{Link, PeerExecutor};
 use crate::transport::wire;
 
 pub(super) const MESSAGES: &str = "/tenure.peer.v1.Peer/Messages";
@@ -47,7 +47,11 @@ pub enum CallError {
 }
 
 pub(super) async fn connect(config: &PeersConfig, url: &str) -> Result<Link, CallError> {
-    Link::open(config, url).await.map_err(|why| CallError::Unreachable(format!("connect to {url}: {why}")))
+    connect_on(config, url, PeerExecutor::Runtime).await
+}
+
+pub(super) async fn connect_on(config: &PeersConfig, url: &str, executor: PeerExecutor) -> Result<Link, CallError> {
+    Link::open(config, url, executor).await.map_err(|why| CallError::Unreachable(format!("connect to {url}: {why}")))
 }
 
 /// Returns a request that names both ends.

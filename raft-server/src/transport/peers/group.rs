@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use tenure_tasks::Supervisor;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::client::{CallError, PeerCaller};
 use super::config::{Calls, PeersConfig};
 use super::fetch;
-use super::registry::{Peer, PeerQueue, PeerRegistry, QUEUE_MESSAGES_MAX};
+use super::registry::{Peer, PeerRegistry};
 use super::stats::PeerStats;
 use super::stream::{PeerStream, probe};
 use crate::snapshot::SnapshotOffer;
@@ -122,20 +122,14 @@ impl Peers {
     }
 
     pub(super) fn begin(&self, id: u64, urls: Vec<String>) -> Arc<Peer> {
-        let mut receivers = Vec::new();
-        let queues = std::array::from_fn(|_| {
-            let (sender, receiver) = mpsc::channel(QUEUE_MESSAGES_MAX);
-            let bytes = Arc::new(AtomicUsize::new(0));
-            receivers.push((receiver, Arc::clone(&bytes)));
-            PeerQueue { sender, bytes }
-        });
         let stats = Arc::new(PeerStats::default());
         let urls = watch::Sender::new(urls);
         let mut tasks: Vec<AbortHandle> = Vec::new();
-        for (receiver, bytes) in receivers {
-            let stream = PeerStream::new(Arc::downgrade(&self.0), id, urls.subscribe(), receiver, bytes, &stats);
+        let queues = std::array::from_fn(|_| {
+            let (stream, queue) = PeerStream::new(&self.0, id, urls.subscribe(), &stats);
             tasks.push(self.0.supervisor.needed_on(&self.0.runtime, "peer-stream", stream.run()).abort_handle());
-        }
+            queue
+        });
         let probe = probe(Arc::downgrade(&self.0), id, urls.subscribe(), Arc::clone(&stats));
         tasks.push(self.0.supervisor.needed_on(&self.0.runtime, "peer-probe", probe).abort_handle());
         Arc::new(Peer {

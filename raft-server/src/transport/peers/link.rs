@@ -8,7 +8,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
+use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, ReadBuf};
@@ -28,17 +29,29 @@ use tonic::codegen::BoxFuture;
 
 use super::config::{PeerTls, PeersConfig};
 use super::reason::{CLOSED, CertificateNotes, SPEAKS_TLS, TIMED_OUT, in_words};
+use crate::threads::shared_task::SharedTask;
 
 /// Bytes on their way on one stream, enough for a link with some delay.
 pub(super) const WINDOW_BYTES: u32 = 8 << 20;
 
 /// Starts the tasks of HTTP/2. A panic breaks one stream or connection, which is opened again.
 #[derive(Clone)]
-pub(super) struct PeerExecutor;
+pub(super) enum PeerExecutor {
+    Runtime,
+    /// For the connection of a stream, so that senders can drive it.
+    Shared(Weak<SharedTask>),
+}
 
-impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for PeerExecutor {
+impl<F: Future<Output: Send> + Send + 'static> Executor<F> for PeerExecutor {
     fn execute(&self, work: F) {
-        tenure_tasks::spawn("peer-request", work);
+        match self {
+            PeerExecutor::Runtime => drop(tenure_tasks::spawn("peer-request", work)),
+            PeerExecutor::Shared(task) => {
+                if let Some(task) = task.upgrade() {
+                    task.add("peer-request", work);
+                }
+            }
+        }
     }
 }
 
@@ -65,8 +78,8 @@ impl Link {
     ///
     /// # Errors
     /// The reason, in words.
-    pub(super) async fn open(config: &PeersConfig, url: &str) -> Result<Link, String> {
-        let opened = tokio::time::timeout(config.timeout, Self::open_at_leisure(config, url)).await;
+    pub(super) async fn open(config: &PeersConfig, url: &str, executor: PeerExecutor) -> Result<Link, String> {
+        let opened = tokio::time::timeout(config.timeout, Self::open_at_leisure(config, url, executor)).await;
         opened.unwrap_or_else(|_| Err(TIMED_OUT.to_owned()))
     }
 
@@ -75,7 +88,7 @@ impl Link {
         self.requests.is_closed() || self.closed.has_changed().is_err()
     }
 
-    async fn open_at_leisure(config: &PeersConfig, url: &str) -> Result<Link, String> {
+    async fn open_at_leisure(config: &PeersConfig, url: &str, executor: PeerExecutor) -> Result<Link, String> {
         let (scheme, rest) = url.split_once(':').unwrap_or_default();
         let secure = ["https", "unixs"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
         let file = matches!(scheme, "unix" | "unixs").then(|| rest.strip_prefix("//").unwrap_or(rest));
@@ -105,7 +118,7 @@ impl Link {
             end: Arc::clone(&end),
             _open: open,
         };
-        let (requests, connection) = http2::Builder::new(PeerExecutor)
+        let (requests, connection) = http2::Builder::new(executor.clone())
             .timer(TokioTimer::new())
             .keep_alive_interval(config.timeout / 2)
             .keep_alive_timeout(config.timeout)
@@ -116,7 +129,7 @@ impl Link {
             .handshake(TokioIo::new(socket))
             .await
             .map_err(|error| end.get().cloned().unwrap_or_else(|| with_sources(&error)))?;
-        tenure_tasks::spawn("peer-connection", async move {
+        executor.execute(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "a connection to a peer ended");
             }

@@ -6,8 +6,9 @@
 //! receivers (`registry`). Two streams of frames (`wire`) go to each other member, each on a
 //! connection of its own (`link`). One carries heartbeats, votes and read rounds, the other entries
 //! and commands, so a heartbeat never waits for a megabyte. One task for each stream connects,
-//! sends what is queued, and connects again after pauses that grow (`stream`). The server at the
-//! other end gives the messages to its member (`server`), which sorts them in
+//! sends what is queued, and connects again after pauses that grow (`stream`). The sender of a
+//! small message writes it to the socket itself, if the connection is idle. The server at the other
+//! end gives the messages to its member (`server`), which sorts them in
 //! [`Handle::deliver_all`](crate::Handle::deliver_all).
 //!
 //! Two more kinds of requests exist: calls, whose meaning the layer above defines ([`Calls`]), and

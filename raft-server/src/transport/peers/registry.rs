@@ -16,6 +16,7 @@ use super::client;
 use super::config::{Calls, PeersConfig};
 use super::stats::{PeerStats, heartbeats_late_after};
 use crate::log::entry_bytes;
+use crate::threads::shared_task::SharedTask;
 use crate::transport::directory::Directory;
 use crate::transport::{Local, PeerMessage};
 
@@ -26,6 +27,10 @@ pub const QUEUE_MESSAGES_MAX: usize = 4_096;
 /// Upper limit on the bytes of those messages. Further messages are dropped likewise. By default
 /// twice what raft has on its way to one member.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
+
+/// Upper limit on the bytes that a sender writes to the socket itself. More would keep raft's
+/// thread from its own work for longer than waking the runtime does.
+const SENT_HERE_BYTES_MAX: usize = 8 << 10;
 
 /// The other members, with everything that the tasks for them share.
 pub(super) struct PeerRegistry {
@@ -53,8 +58,11 @@ impl PeerRegistry {
 
     pub(super) fn send(&self, messages: impl IntoIterator<Item = PeerMessage>) {
         let (members, late_after) = (self.members.read(), heartbeats_late_after(self.config.timeout));
+        let mut turns = Vec::new();
         for message in messages {
             let Some(peer) = members.get(&message.to()) else { continue };
+            let queue = peer.queue_for(&message);
+            turns.extend(queue.connection.try_turn().map(|turn| (queue, turn)));
             let has_entries = is_append(&message);
             if !peer.send(message, late_after, self.queue_bytes_max.load(Ordering::Relaxed))
                 && has_entries
@@ -63,6 +71,11 @@ impl PeerRegistry {
                 // Otherwise raft would consider them sent, and continue with the entries after
                 // them.
                 local.report_unreachable(peer.id);
+            }
+        }
+        for (queue, turn) in turns {
+            if queue.bytes.load(Ordering::Relaxed) <= SENT_HERE_BYTES_MAX {
+                turn.poll();
             }
         }
     }
@@ -110,9 +123,13 @@ impl Peer {
         }
     }
 
+    fn queue_for(&self, message: &PeerMessage) -> &PeerQueue {
+        &self.queues[usize::from(is_bulk(message))]
+    }
+
     /// Queues a message. Returns whether there was capacity for it.
     pub(super) fn send(&self, message: PeerMessage, late_after: Duration, bytes_max: usize) -> bool {
-        let queue = &self.queues[usize::from(is_bulk(&message))];
+        let queue = self.queue_for(&message);
         let bytes = size(&message);
         let heartbeat = heartbeat_term(&message);
         if let Some(term) = heartbeat {
@@ -132,6 +149,8 @@ impl Peer {
 pub(super) struct PeerQueue {
     pub(super) sender: mpsc::Sender<PeerMessage>,
     pub(super) bytes: Arc<AtomicUsize>,
+    /// The futures of the connection, which empty this queue into the socket.
+    pub(super) connection: Arc<SharedTask>,
 }
 
 /// Returns the leader's term, if the message is a heartbeat.

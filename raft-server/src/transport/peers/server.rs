@@ -176,7 +176,7 @@ where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
 {
     let service = hyper::service::service_fn(move |request: HttpRequest<hyper::body::Incoming>| service.call(request));
-    hyper::server::conn::http2::Builder::new(PeerExecutor)
+    hyper::server::conn::http2::Builder::new(PeerExecutor::Runtime)
         .timer(TokioTimer::new())
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(2 * WINDOW_BYTES)

@@ -2,23 +2,26 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
 
 use super::client::{
-    CALL, CallError, MEMBERS_HEADER, MESSAGES, OTHER_CLUSTER, REMOVED, connect, connect_any, named, ready, unary,
+    CALL, CallError, MEMBERS_HEADER, MESSAGES, OTHER_CLUSTER, REMOVED, connect_any, connect_on, named, ready, unary,
 };
 use super::codec::RawCodec;
 use super::config::PeersConfig;
-use super::link::Link;
+use super::link::{Link, PeerExecutor};
 use super::reason::CLOSED;
-use super::registry::{PeerRegistry, size};
+use super::registry::{PeerQueue, PeerRegistry, QUEUE_MESSAGES_MAX, size};
 use super::stats::PeerStats;
+use crate::threads::shared_task::SharedTask;
 use crate::transport::{PeerMessage, wire};
 
 /// Log line for a member without a connection.
@@ -45,21 +48,32 @@ pub(super) struct PeerStream {
     registry: Weak<PeerRegistry>,
     to: u64,
     urls: watch::Receiver<Vec<String>>,
-    queue: mpsc::Receiver<PeerMessage>,
-    queue_bytes: Arc<AtomicUsize>,
+    /// Outlives each connection, whose request reads it.
+    queue: Arc<Mutex<Frames>>,
+    connection: Arc<SharedTask>,
     stats: Arc<PeerStats>,
 }
 
 impl PeerStream {
+    /// Returns a stream, and the queue that feeds it.
     pub(super) fn new(
-        registry: Weak<PeerRegistry>,
+        registry: &Arc<PeerRegistry>,
         to: u64,
         urls: watch::Receiver<Vec<String>>,
-        queue: mpsc::Receiver<PeerMessage>,
-        queue_bytes: Arc<AtomicUsize>,
         stats: &Arc<PeerStats>,
-    ) -> Self {
-        PeerStream { registry, to, urls, queue, queue_bytes, stats: Arc::clone(stats) }
+    ) -> (Self, PeerQueue) {
+        let (sender, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
+        let bytes = Arc::new(AtomicUsize::new(0));
+        let connection = Arc::new(SharedTask::new(registry.runtime.clone()));
+        let stream = PeerStream {
+            registry: Arc::downgrade(registry),
+            to,
+            urls,
+            queue: Arc::new(Mutex::new(Frames { messages, bytes: Arc::clone(&bytes), stats: Arc::clone(stats) })),
+            connection: Arc::clone(&connection),
+            stats: Arc::clone(stats),
+        };
+        (stream, PeerQueue { sender, bytes, connection })
     }
 
     /// Connects and sends until the task is aborted.
@@ -74,6 +88,8 @@ impl PeerStream {
                 "" => CallError::Unreachable("it has no peer URL".to_owned()),
                 url => self.connected(&registry, url).await,
             };
+            // So that the broken connection takes no further message.
+            self.connection.clear();
             self.stats.set_connected(false);
             let is_stranger = matches!(&error, CallError::Refused(status) if status.message() == OTHER_CLUSTER);
             self.stats.other_cluster.store(is_stranger, Ordering::Relaxed);
@@ -92,7 +108,7 @@ impl PeerStream {
                 pause = PAUSE_MIN;
             }
             drop(registry);
-            self.drop_queued();
+            self.queue.lock().drop_all();
             // A new URL is tried at once.
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -122,8 +138,9 @@ impl PeerStream {
     }
 
     /// Sends until the connection breaks, and returns the reason.
-    async fn connected(&mut self, registry: &PeerRegistry, url: &str) -> CallError {
-        let link = match connect(&registry.config, url).await {
+    async fn connected(&self, registry: &PeerRegistry, url: &str) -> CallError {
+        let executor = PeerExecutor::Shared(Arc::downgrade(&self.connection));
+        let link = match connect_on(&registry.config, url, executor).await {
             Ok(link) => link,
             Err(error) => return error,
         };
@@ -131,18 +148,15 @@ impl PeerStream {
             Ok(grpc) => grpc,
             Err(error) => return error,
         };
-        // The queue stays here: the tasks of a broken connection may hold what they have taken for
-        // longer than the next connection waits.
-        let (frames, mut body) = mpsc::channel(1);
-        let request = announcing(registry, self.to, futures::stream::poll_fn(move |context| body.poll_recv(context)));
+        let queue = Arc::clone(&self.queue);
+        let frames = futures::stream::poll_fn(move |context| queue.lock().poll_next(context));
+        let request = announcing(registry, self.to, frames);
         let mut urls = self.urls.clone();
         let greeted = greet(&registry.config, link, self.to, Arc::clone(&self.stats));
         let ended = grpc.client_streaming(request, PathAndQuery::from_static(MESSAGES), RawCodec);
         let answer = tokio::select! {
             answer = ended => answer,
-            _ = futures::future::join(greeted, self.pump(frames)) => {
-                return CallError::Unreachable("the member is forgotten".to_owned());
-            }
+            ((), never) = futures::future::join(greeted, self.connection.run()) => match never {},
             _ = urls.wait_for(|urls| !urls.iter().any(|of_member| of_member == url)) => {
                 return CallError::Unreachable("the member has another URL now".to_owned());
             }
@@ -153,23 +167,43 @@ impl PeerStream {
             Err(status) => CallError::Refused(status),
         }
     }
+}
 
-    /// Sends the queued messages frame by frame, each when the previous one is on its way.
-    async fn pump(&mut self, frames: mpsc::Sender<Bytes>) {
-        loop {
-            let Ok(room) = frames.reserve().await else {
-                // The stream has ended, and has its own error.
-                return std::future::pending().await;
-            };
-            let Some(frame) = next_frame(&mut self.queue, &self.queue_bytes).await else { return };
-            self.stats.sent_bytes.fetch_add(frame.len() as u64, Ordering::Relaxed);
-            room.send(frame);
+/// Closes the connection of an aborted stream, because its queue may live longer.
+impl Drop for PeerStream {
+    fn drop(&mut self) {
+        self.connection.clear();
+    }
+}
+
+/// The receiving end of a [`PeerQueue`].
+struct Frames {
+    messages: mpsc::Receiver<PeerMessage>,
+    bytes: Arc<AtomicUsize>,
+    stats: Arc<PeerStats>,
+}
+
+impl Frames {
+    /// Returns the messages that are there as one frame.
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let Some(first) = std::task::ready!(self.messages.poll_recv(context)) else { return Poll::Ready(None) };
+        let mut bytes = size(&first);
+        let mut messages = vec![first];
+        while messages.len() < FRAME_MESSAGES_MAX && bytes < FRAME_BYTES_MAX {
+            // `try_recv` would wait for a sender that is halfway through its message.
+            let Poll::Ready(Some(message)) = self.messages.poll_recv(context) else { break };
+            bytes += size(&message);
+            messages.push(message);
         }
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        let frame = wire::encode(&messages);
+        self.stats.sent_bytes.fetch_add(frame.len() as u64, Ordering::Relaxed);
+        Poll::Ready(Some(frame))
     }
 
-    fn drop_queued(&mut self) {
-        while let Ok(message) = self.queue.try_recv() {
-            self.queue_bytes.fetch_sub(size(&message), Ordering::Relaxed);
+    fn drop_all(&mut self) {
+        while let Ok(message) = self.messages.try_recv() {
+            self.bytes.fetch_sub(size(&message), Ordering::Relaxed);
             self.stats.sent_failures.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -195,19 +229,6 @@ async fn greet(config: &PeersConfig, link: Link, to: u64, stats: Arc<PeerStats>)
         stats.set_reached();
         stats.note_round_trip(began.elapsed());
     }
-}
-
-/// Waits for messages, and returns those that are there as one frame.
-async fn next_frame(queue: &mut mpsc::Receiver<PeerMessage>, queue_bytes: &AtomicUsize) -> Option<Bytes> {
-    let mut messages = vec![queue.recv().await?];
-    let mut bytes = size(messages.first()?);
-    while messages.len() < FRAME_MESSAGES_MAX && bytes < FRAME_BYTES_MAX {
-        let Ok(message) = queue.try_recv() else { break };
-        bytes += size(&message);
-        messages.push(message);
-    }
-    queue_bytes.fetch_sub(bytes, Ordering::Relaxed);
-    Some(wire::encode(&messages))
 }
 
 /// Measures the round trip to a member, on a connection of its own. Also announces the members'
