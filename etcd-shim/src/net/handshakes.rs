@@ -27,8 +27,8 @@ use crate::net::roll::ReturnPace;
 /// gives up by itself after 20 s.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same for a client that has sent its hello, while its place is of use to nobody else. On
-/// starved cores a whole crowd answers late, and would only begin anew if it were cut off.
+/// The same before a client's first byte and after its hello, while it is in nobody's way. On
+/// starved cores a whole crowd speaks late, and would only begin anew if it were cut off.
 const AMPLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The same without a free slot: for a client that has sent no hello, and for one that has.
@@ -63,7 +63,7 @@ impl Handshakes {
     pub(crate) async fn has_spoken(&self, readable: impl Future) -> bool {
         let (mut readable, began) = (pin!(readable), Instant::now());
         while timeout(SILENT_TIMEOUT, readable.as_mut()).await.is_err() {
-            if self.is_crowded.load(Ordering::Relaxed) || began.elapsed() >= HANDSHAKE_TIMEOUT {
+            if self.is_crowded.load(Ordering::Relaxed) || began.elapsed() >= AMPLE_TIMEOUT {
                 return false;
             }
         }
@@ -164,7 +164,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_client_is_given_up_sooner_when_no_slot_is_free() {
         let handshakes = Handshakes::new();
-        for (is_crowded, wanted) in [(false, HANDSHAKE_TIMEOUT), (true, SILENT_TIMEOUT)] {
+        for (is_crowded, wanted) in [(false, AMPLE_TIMEOUT), (true, SILENT_TIMEOUT)] {
             handshakes.is_crowded.store(is_crowded, Ordering::Relaxed);
             let began = Instant::now();
             assert!(!handshakes.has_spoken(std::future::pending::<()>()).await);
