@@ -128,11 +128,10 @@ impl<E: Engine> StateMachine<E> {
             let counted = space::count_event_bytes(&view, *tenant);
             counted.inspect_err(|fault| tracing::warn!(%tenant, %fault, "count the tenant's events")).ok()
         };
-        let count_if_needed = |(id, Registered { profile, .. }): (&TenantId, &Registered)| {
-            let (_, headroom) = self.registry.quota_of(profile);
-            if headroom.is_some() && profile.stopped_because().is_none() { count(id) } else { None }
+        let count_unless_stopped = |(id, Registered { profile, .. }): (&TenantId, &Registered)| {
+            if profile.stopped_because().is_none() { count(id) } else { None }
         };
-        let counts: Vec<_> = self.registry.tenants.iter().map(count_if_needed).collect();
+        let counts: Vec<_> = self.registry.tenants.iter().map(count_unless_stopped).collect();
         for (tenant, bytes) in self.registry.tenants.values_mut().zip(counts) {
             tenant.event_bytes = bytes;
         }

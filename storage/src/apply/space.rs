@@ -23,7 +23,7 @@ pub(super) struct Space<'a, R> {
     pub(super) usage: Usage,
     /// Bytes of its live events. They are counted when the state is loaded, and then kept up to
     /// date. So the number is the same on all members, although it is not stored. `None`: the
-    /// tenant then had no headroom, was stopped or was unreadable. Its next event counts them.
+    /// tenant was stopped or unreadable then. Its next event counts them.
     pub(super) event_bytes: &'a mut Option<u64>,
 }
 
