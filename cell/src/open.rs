@@ -39,7 +39,7 @@ use crate::background::leadership::follow_leadership;
 use crate::background::stalls::announce_stalls;
 use crate::background::supervision::end_on_failure;
 use crate::background::verify_data::verify_regularly;
-use crate::background::watch_progress::notify_after_compactions;
+use crate::background::watch_progress;
 use crate::background::{census, deleted_tenants, raise_rules, reclaim};
 use crate::cell::Cell;
 use crate::config::{CellConfig, ClusterState, MemberNames, StartOptions};
@@ -197,7 +197,7 @@ impl Cell {
         member.start_task("disk-watch", watch_disk(weak()));
         member.start_task("stuck-moves", resume_stuck(weak()));
         member.start_task("labelled-compaction", compact_labelled(weak()));
-        member.start_task("watch-progress", notify_after_compactions(weak(), Arc::clone(background)));
+        member.start_task("watch-progress", watch_progress::notify(weak(), Arc::clone(background)));
         let compacts_all = config.auto_compaction.is_some();
         member.start_task("early-compaction", compact_early(weak(), Arc::clone(background), compacts_all));
         if let Some(kept) = config.auto_compaction {

@@ -19,7 +19,7 @@ use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::Peers;
 use tenure_storage::{
     Copier, Fault, LeaseId, Membership, Observer, Outcome, Profile, RocksEngine, StateMachine, Store, TenantChange,
-    TenantId, TenantPhase, TenantReader,
+    TenantId, TenantPhase, TenantReader, Transit,
 };
 
 use crate::fairness::answer_bytes::{InFlight, Reservation};
@@ -39,7 +39,7 @@ pub(crate) struct Background {
     pub(crate) reclaimer: Reclaimer,
     pub(crate) deliveries: Deliveries,
     pub(crate) short_of_space: Rotation,
-    pub(crate) compacted: Rotation,
+    pub(crate) owed_progress: Rotation,
 }
 
 /// The state machine that raft-server drives.
@@ -84,7 +84,7 @@ impl Observer for CellObserver {
 
     fn reclaim_pending(&self, tenant: TenantId) {
         self.background.reclaimer.add(tenant);
-        self.background.compacted.add(tenant);
+        self.background.owed_progress.add(tenant);
     }
 
     fn reclaimed(&self, tenant: TenantId) {
@@ -113,6 +113,7 @@ impl Observer for CellObserver {
             TenantChange::Profile => {
                 self.follow_phase(tenant);
                 self.follow_stop(tenant);
+                self.follow_move(tenant);
             }
             TenantChange::Deleted => {
                 self.lessor.forget(tenant);
@@ -251,6 +252,14 @@ impl CellObserver {
                 self.follow_phase(tenant);
             }
             Err(error) => self.failure.report(&error.to_string()),
+        }
+    }
+
+    /// Has progress sent to the watchers of a tenant that is about to leave.
+    fn follow_move(&self, tenant: TenantId) {
+        let Some(reader) = self.store.get().and_then(|store| store.reader(tenant)) else { return };
+        if matches!(reader.profile().transit, Some(Transit::Paused { .. })) {
+            self.background.owed_progress.add(tenant);
         }
     }
 

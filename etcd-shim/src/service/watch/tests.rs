@@ -426,3 +426,21 @@ async fn a_compaction_leaves_an_idle_watch_resumable() {
     assert_eq!((progress.watch_id, revision(&progress), progress.events.len()), (1, at, 0));
     client.assert_quiet().await;
 }
+
+// The client may be between two connections at the next compaction.
+#[tokio::test]
+async fn an_idle_watch_gets_progress_before_a_stop_and_before_a_move() {
+    for is_move in [false, true] {
+        let cell = TestCell::open().await;
+        let tenant = cell.tenant(if is_move { "other" } else { "default" });
+        let mut client = Client::connect(&tenant);
+        client.watch(WatchCreateRequest { progress_notify: true, ..of("b/") }).await;
+        let at = put(&tenant, "c/1", "x").await;
+        match is_move {
+            true => cell.context().cell.pause_tenant(&tenant, 1).await.unwrap(),
+            false => cell.context().cell.announce_stop(),
+        }
+        let progress = tokio::time::timeout(PROGRESS_PERIOD_DEFAULT / 4, client.next()).await.unwrap();
+        assert_eq!((revision(&progress), progress.events.len()), (at, 0));
+    }
+}
