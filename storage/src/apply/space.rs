@@ -110,3 +110,24 @@ pub(super) fn count_event_bytes<R: Reader>(reader: &R, tenant: TenantId) -> Resu
     }
     Ok(bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{Envelope, MemoryEngine, NoObserver, StateMachine, TenantCommand};
+
+    // A label or a quota may give the tenant headroom later, and no command may have to count then.
+    #[test]
+    fn a_start_counts_the_events_of_a_tenant_without_headroom() {
+        let engine = Arc::new(MemoryEngine::new());
+        let open = || StateMachine::open(Arc::clone(&engine), Arc::new(NoObserver)).unwrap();
+        let create = Envelope::new(TenantId(0), 1, Command::Tenant(TenantCommand::create("acme")));
+        let put = Envelope::new(TenantId(1), 1, Command::Put(PutRequest::new("/registry/events/a", "x")));
+        let mut machine = open();
+        machine.apply(vec![(1, vec![create.encode(), put.encode()])]).unwrap();
+        machine.flush().unwrap();
+        assert!(open().registry.tenants[&TenantId(1)].event_bytes > Some(0));
+    }
+}
