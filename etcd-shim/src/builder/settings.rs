@@ -38,8 +38,8 @@ settings! {
         /// access`, else 0. A member that is alone never waits.
         #[flag(Clients, "shutdown-delay", optional_period())]
         pub(crate) shutdown_delay: Option<Duration> = None,
-        /// Domain of the cell. A TLS client that calls the server NAME.DOMAIN gets tenant NAME,
-        /// unless its certificate names a tenant.
+        /// Domain of the cell. A TLS client that calls the server NAME.DOMAIN gets tenant NAME.
+        /// It is refused if its certificate names another tenant.
         #[flag(Clients, "cell-domain", domain())]
         pub(crate) cell_domain: Option<String> = None,
         /// Makes the cell a shared one before it has a second tenant: client certificates that name
@@ -200,7 +200,7 @@ impl Builder {
     }
 
     /// Sets the domain of the cell. A TLS client that calls the server `NAME.DOMAIN` gets tenant
-    /// `NAME`, unless its certificate names a tenant. By default there is no such domain.
+    /// `NAME`. It is refused if its certificate names another tenant. The default is no domain.
     pub fn cell_domain(mut self, domain: impl Into<String>) -> Self {
         self.cell_domain = Some(domain.into());
         self
