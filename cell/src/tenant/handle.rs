@@ -166,6 +166,16 @@ impl Tenant {
         let _ = stall.wait_for(|stall| stall.is_some() && self.0.cell.raft.stall().is_some()).await;
     }
 
+    /// Internal. Returns when this member knows a leader, or when [`Tenant::leader_lost`] does.
+    #[doc(hidden)]
+    pub async fn election_over(&self) {
+        let mut leadership = self.0.cell.raft.leadership();
+        tokio::select! {
+            _ = leadership.wait_for(|now| now.leader_id != 0) => {}
+            () = self.leader_lost() => {}
+        }
+    }
+
     /// Returns how many bytes this tenant may store; negative if there is no limit.
     pub fn quota_bytes(&self) -> i64 {
         self.0.parts.reader.quota_bytes()

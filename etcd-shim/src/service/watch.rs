@@ -106,6 +106,13 @@ impl WatchService {
         call: Call,
         request: Streaming<WatchRequest>,
     ) -> Result<Response<WatchResponses<Streaming<WatchRequest>>>, Status> {
+        // An open watch lives through an election, and so does one that has just lost its member.
+        // A refusal would make its kube-apiserver rebuild the cache.
+        if wants_leader(call.metadata())
+            && let Some(tenant) = call.identity().and_then(|identity| identity.tenant_in(&self.context.cell))
+        {
+            Box::pin(tenant.election_over()).await;
+        }
         let tenant = self.context.tenant_of(&call)?;
         let options = Options {
             progress_period: self.progress_period,
