@@ -143,7 +143,10 @@ func (r *recording) see(c *call, message []byte) {
 	if len(r.phases) == 0 {
 		return
 	}
-	r.connections[c.connection] = true
+	// etcd's client opens a connection for each status, and closes it at once.
+	if of.Shape != "status" {
+		r.connections[c.connection] = true
+	}
 	now := r.phases[len(r.phases)-1]
 	at := slices.IndexFunc(now.Requests, func(known *requests) bool { return known.kind == of })
 	if at < 0 {
