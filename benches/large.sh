@@ -6,8 +6,11 @@
 # renewal. Five watchers follow each of the two resources. One client lists a page of 10,000 pods a
 # second, and the history of the round before is compacted meanwhile. Tenure keeps a backup in a
 # directory, and has a second tenant. etcd has a second prefix in its place.
+#
+# A first page has 10,000 of all objects, and the number of the others. It is timed once before the
+# rounds, and once after a kill, as soon as the server is healthy again.
 set -euo pipefail
-objects=${1:-10000000} nodes=${2:-100000} rounds=${ROUNDS:-3} seconds=${SECONDS_OF_A_ROUND:-20}
+objects=${1:-10000000} nodes=${2:-100000} rounds=${ROUNDS:-2} seconds=${SECONDS_OF_A_ROUND:-20}
 pods=$((objects * 3 / 10)) url=127.0.0.1:24111 dir=$(mktemp -d)
 trap 'kill -9 $(jobs -p) 2>/dev/null || true; wait 2>/dev/null; rm -rf "$dir"' EXIT
 cd "$dir"
@@ -34,11 +37,22 @@ list_ms() {
   echo $((($(cpu_ms) - before) / 10))
 }
 
+now_ms() { date +%s%3N; }
+
+first_page_ms() {
+  local began
+  began=$(now_ms)
+  ctl get --prefix /registry/ --limit 10000 -w protobuf > /dev/null || return
+  echo $(($(now_ms) - began))
+}
+
+stop() { kill -9 $server && wait $server 2> /dev/null || true; }
+
 start() {
   local flags=(--data-dir data --quota-backend-bytes $((64 << 30)) "--"{listen,advertise}"-client-urls=http://$url")
   quiet_url=$url
   if [ "$1" = tenured ]; then
-    mkdir backup && printf '%064d' 7 > key && quiet_url=127.0.0.1:24112
+    mkdir -p backup && printf '%064d' 7 > key && quiet_url=127.0.0.1:24112
     flags+=(--backup "file://$dir/backup" --backup-key-file key --tenant-listen "quiet=http://$quiet_url")
   else
     flags+=("--"{listen,initial-advertise}"-peer-urls=http://127.0.0.1:24113" --initial-cluster default=http://127.0.0.1:24113)
@@ -73,10 +87,11 @@ round() {
 }
 
 measure() { # PROGRAM NAME
-  local server quiet_url new_ms cpu written compacted next
+  local server quiet_url new_ms cpu written compacted next first_ms row killed start_ms again_ms
   start "$1"
   fill > /dev/null
-  new_ms=$(list_ms) cpu=$(cpu_ms) written=$(written_bytes) compacted=$(revision)
+  new_ms=$(list_ms) first_ms=$(first_page_ms)
+  cpu=$(cpu_ms) written=$(written_bytes) compacted=$(revision)
   echo 5 > "/proc/$server/clear_refs"
   for number in $(seq "$rounds"); do
     next=$(revision)
@@ -85,7 +100,7 @@ measure() { # PROGRAM NAME
   done
   ctl compact --physical "$(revision)" > /dev/null
   rest
-  jq -rn --arg name "$2" --slurpfile leases leases.json --slurpfile pods pods.json --slurpfile quiet quiet.json \
+  row=$(jq -rn --arg name "$2" --slurpfile leases leases.json --slurpfile pods pods.json --slurpfile quiet quiet.json \
     --slurpfile pages pages.json --argjson cpu $(($(cpu_ms) - cpu)) --argjson written $(($(written_bytes) - written)) \
     --arg memory "$(memory_mib VmHWM)" --arg lists "$new_ms; $(list_ms)" '
     def rate: (map(.operations) | add) / (map(.seconds) | add) | round;
@@ -93,13 +108,19 @@ measure() { # PROGRAM NAME
     ($leases + $pods | map(.operations) | add) as $writes
     | [$name, ($leases | rate), ($pods | rate), ($leases | p99), ($quiet | p99), ($cpu * 1000 / $writes | round),
        ($written / $writes | round), $memory, ($pages | map(.latency.max_us) | max / 1000 | round), $lists, ($leases + $pods + $quiet + $pages | map(.errors) | add)]
-    | "| " + join(" | ") + " |"'
-  kill -9 $server && wait $server 2> /dev/null || true
+    | join(" | ")')
+  stop
+  killed=$(now_ms)
+  start "$1"
+  start_ms=$(($(now_ms) - killed)) again_ms=$(first_page_ms)
+  echo "| $row | $first_ms | $start_ms | $again_ms |"
+  stop
   rm -rf "${dir:?}"/*
 }
 
 echo "| $objects objects | renewals/s | pod changes/s | p99 ms: renewals | quiet tenant | a write: CPU µs | disk bytes |" \
-  "peak memory, MiB | slowest page, ms | CPU ms for a list of the leases: new; aged | failed |"
-echo '|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|'
+  "peak memory, MiB | slowest page, ms | CPU ms for a list of the leases: new; aged | failed |" \
+  "first page, ms | restart, ms | first page after it, ms |"
+echo '|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|'
 measure tenured Tenure
 [ -n "${WITHOUT_ETCD:-}" ] || measure etcd etcd
