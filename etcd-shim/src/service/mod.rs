@@ -106,17 +106,21 @@ pub struct Context {
 }
 
 impl Context {
+    fn tenant_of_connection(&self, call: &Call) -> Result<Tenant, Status> {
+        let tenant = call
+            .identity()
+            .and_then(|identity| identity.tenant_in(&self.cell))
+            .ok_or_else(|| Status::permission_denied("etcdserver: permission denied"))?;
+        Ok(tenant.for_client(claim(call)))
+    }
+
     /// Does the same as [`Context::tenant_of`], for calls that a member without a vote may answer
     /// too (docs/etcd-behaviour.md, "Learners").
     ///
     /// # Errors
     /// As [`Context::tenant_of`].
     pub(crate) fn tenant_of_any(&self, call: &Call) -> Result<Tenant, Status> {
-        let tenant = call
-            .identity()
-            .and_then(|identity| identity.tenant_in(&self.cell))
-            .ok_or_else(|| Status::permission_denied("etcdserver: permission denied"))?;
-        let tenant = tenant.for_client(claim(call));
+        let tenant = self.tenant_of_connection(call)?;
         if wants_leader(call.metadata()) && !tenant.is_led() {
             return Err(CellError::NoLeader.into());
         }

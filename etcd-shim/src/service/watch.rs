@@ -106,14 +106,13 @@ impl WatchService {
         call: Call,
         request: Streaming<WatchRequest>,
     ) -> Result<Response<WatchResponses<Streaming<WatchRequest>>>, Status> {
-        // An open watch lives through an election, and so does one that has just lost its member.
-        // A refusal would make its kube-apiserver rebuild the cache.
-        if wants_leader(call.metadata())
-            && let Some(tenant) = call.identity().and_then(|identity| identity.tenant_in(&self.context.cell))
-        {
+        let tenant = self.context.tenant_of_connection(&call)?;
+        self.context.check_voter()?;
+        // A new watch ends for the lack of a leader only when an open one does. A refusal during an
+        // election would make a kube-apiserver rebuild its cache.
+        if wants_leader(call.metadata()) {
             Box::pin(tenant.election_over()).await;
         }
-        let tenant = self.context.tenant_of(&call)?;
         let options = Options {
             progress_period: self.progress_period,
             response_bytes_max: self.context.limits.max_request_bytes.saturating_add(FRAGMENT_OVERHEAD_BYTES),
