@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures looking into a tenant with KEYS keys of 256 bytes, for docs/reference/measurements.md.
+# Measures looking into a tenant with KEYS keys of 256 bytes.
 # `make bench-inside KEYS=1000000` builds the programs that it needs and runs it.
 #
 # The cell has one member and a backup in a directory. The diff covers 10,000 updates, which is an

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures restores, imports, clones and moves of a tenant, for docs/reference/measurements.md.
+# Measures restores, imports, clones and moves of a tenant.
 # `make bench-transfers KEYS=1000000` builds the programs that it needs and runs it.
 #
 # KEYS keys of 1 KiB travel, and 50 other tenants of the cell make 1,000 puts a second together. The

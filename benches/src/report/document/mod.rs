@@ -55,19 +55,19 @@ const TABLES: [(&str, Render); 20] = [
     ("tenfold", capacity::tenfold),
 ];
 
-/// The section whose tables a run prints, and the pages need not have.
-const PRINTED_ONLY: &str = "fleet";
+/// The tables that the pages must have: where the figures are from, and where etcd is better.
+const REQUIRED: [&str; 3] = ["run", "slower", "larger"];
 
 const BEGIN: &str = "<!-- bench: ";
 const BEGIN_END: &str = " -->\n";
 const END: &str = "<!-- end -->";
 const PAGES: &str = "<!-- bench pages: ";
 
-/// Checks that a page and those that it names have a place for each table, so that a long run does
-/// not end with an error.
+/// Checks that a page and those that it names have valid places, so that a long run does not end
+/// with an error.
 ///
 /// # Errors
-/// If a page cannot be read, or has a place for an unknown table, or a table has no place.
+/// If a page cannot be read, or has a place for an unknown table, or none for a required one.
 pub fn check(page: &Path) -> anyhow::Result<()> {
     filled(page, &Value::Null, None).map(drop)
 }
@@ -111,8 +111,7 @@ fn filled(first: &Path, report: &Value, only: Option<&str>) -> anyhow::Result<Ve
         pages.push((page, text));
     }
     let has_place = |name: &&str| pages.iter().any(|(_, text)| text.contains(&format!("{BEGIN}{name}{BEGIN_END}")));
-    let wanted = TABLES.iter().map(|(name, _)| *name).filter(|name| !is_in(name, PRINTED_ONLY));
-    let missing: Vec<&str> = wanted.filter(|name| !has_place(name)).collect();
+    let missing: Vec<&str> = REQUIRED.into_iter().filter(|name| !has_place(name)).collect();
     ensure!(missing.is_empty(), "{} has no place for the tables {}", first.display(), missing.join(", "));
     Ok(pages)
 }
@@ -204,8 +203,8 @@ mod tests {
         });
         let read = |page: usize| std::fs::read_to_string(&pages[page]).unwrap();
         let report = serde_json::from_str(REPORT).unwrap();
-        write_only(&pages[0], &report, Some("tenfold")).unwrap();
-        assert!(read(1).contains(&tables(&report, "tenfold")));
+        write_only(&pages[0], &report, Some("round-trips")).unwrap();
+        assert!(read(1).contains(&tables(&report, "round-trips")));
         write(&pages[0], &report).unwrap();
         assert!(read(0).contains(&tables(&report, "noisy")));
     }
