@@ -2,7 +2,7 @@
 # tests run, and generated files.
 
 .PHONY: programs cell-programs prebuilt rocksdb env tools kubernetes-tools kubernetes etcd-tools \
-  helm etcd manifests pictures headline next
+  helm etcd kine manifests pictures headline next
 
 programs: rocksdb
 	$(CARGO) build --locked --workspace --bins --examples
@@ -48,10 +48,12 @@ KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 tools: etcd-tools kubernetes-tools
 
 # Go's compiler and linker otherwise spend much of their time collecting garbage.
-etcd etcd-tools helm kubernetes kubernetes-tools lint: export GOGC = 400
+etcd etcd-tools helm kine kubernetes kubernetes-tools lint: export GOGC = 400
 
-kubernetes-tools: helm kubernetes
-	$(if $(TENURE_FULL),GOBIN=$(abspath $(TENURE_TOOLS)) go install github.com/k3s-io/kine@v0.17.6)
+kubernetes-tools: helm kubernetes $(if $(TENURE_FULL),kine)
+
+kine: needs-go
+	GOBIN=$(abspath $(TENURE_TOOLS)) go install github.com/k3s-io/kine@v0.17.6
 
 kubernetes: needs-go prebuilt
 	@mkdir -p $(TENURE_TOOLS)
@@ -82,8 +84,8 @@ manifests: programs helm
 pictures: needs-go cell-programs kubernetes
 	PATH="$(CELL_PATH):$$PATH" python3 -B demo/pictures.py
 
-# Copies the main figures of docs/benchmarks.md into the README and docs/start/comparison.md. It
-# also removes the lines below tables that repeat the page's commit.
+# Copies the main figures of docs/benchmarks.md into the README. It also removes the lines below
+# tables that repeat the page's commit.
 headline: needs-go
 	UPDATE_GOLDENFILES=1 go test -C tests/etcd ./fleet -count=1 -run 'TestHeadline|TestOneCommit'
 

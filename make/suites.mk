@@ -140,10 +140,10 @@ bench-smoke: build etcd
 COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(TENURE_TOOLS)/etcd --dir target/bench \
   --document docs/benchmarks.md
 
-# Measure recorded control planes with etcd's own client (tests/etcd/fleet), and write their tables
-# in docs/benchmarks.md. ARGS selects rows: make bench-fleet ARGS=small/Tenure. The soak draws its
-# figures in target/bench/soak.svg.
-bench-fleet: build etcd-tools
+# Measure recorded control planes with etcd's own client (tests/etcd/fleet). The first two write
+# their tables in docs/benchmarks.md. ARGS selects rows: make bench-fleet ARGS=small/Tenure. The
+# soak draws its figures in target/bench/soak.svg.
+bench-fleet: build etcd-tools kine needs-haproxy needs-postgres
 	$(FLEET) 'TestCosts/$(ARGS)'
 
 bench-crowd: build etcd-tools needs-haproxy
@@ -155,7 +155,7 @@ bench-progress: build etcd-tools
 bench-age: build etcd-tools
 	$(FLEET) TestAge
 
-soak: build etcd-tools
+soak: build etcd-tools needs-haproxy
 	mkdir -p target/bench
 	TENURE_FLEET_OUT=$(abspath target/bench) $(FLEET) TestSoak
 

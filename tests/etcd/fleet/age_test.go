@@ -54,7 +54,7 @@ func TestAge(t *testing.T) {
 	harness.FullOnly(t, "the tests of storage have the sweeps")
 	table := "| writing neighbours | between compactions | live keys | Tenure, µs: new | aged | etcd: new | aged |\n" +
 		"|---:|---|---:|---:|---:|---:|---:|\n"
-	cases, measured := sized([]int{1}, []int{0, 20}), 0
+	cases := sized([]int{1}, []int{0, 20})
 	for _, neighbours := range cases {
 		costs := map[hosting][]listCosts{}
 		for _, h := range sized([]hosting{tenants}, []hosting{tenants, sharedEtcd}) {
@@ -67,10 +67,9 @@ func TestAge(t *testing.T) {
 			if ours.agedMicros > min(1.5*ours.newMicros, etcd.agedMicros) {
 				t.Errorf("a list after %s costs too much beside %d neighbours", of.name, neighbours)
 			}
-			measured++
 		}
 	}
-	publish(t, measured == len(cases)*len(histories()), "docs/reference/measurements.md", "age", table+origin())
+	fmt.Printf("\n%s%s", table, origin())
 }
 
 // listCosts is the member's CPU for one list.
@@ -161,7 +160,7 @@ func (s *agingStore) newResource(live int) *agingResource {
 	at := s.place(s.planes, 1)[0]
 	s.planes++
 	r := &agingResource{store: s.store, directory: at.Prefix + "/objects/", live: live}
-	r.client = at.connect(at.credentials())
+	r.client = at.connect(at.credentials(), 0)
 	s.t.Cleanup(func() { _ = r.client.Close() })
 	r.write(live, func(i int) clientv3.Op { return r.put(i) })
 	return r

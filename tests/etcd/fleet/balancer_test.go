@@ -15,7 +15,9 @@ import (
 
 // balancerSettings has the probe that docs/operations/tenants.md advises. HAProxy tries no other
 // member when one refuses a connection, so that it hides no closed port.
-const balancerSettings = `defaults
+const balancerSettings = `global
+  nbthread 1
+defaults
   mode tcp
   retries 0
   timeout connect 1m
@@ -43,7 +45,10 @@ func (s *store) startBalancer(probed []string) {
 		host, port, _ := strings.Cut(probed[i], ":")
 		settings += fmt.Sprintf("  server m%d %s addr %s port %s\n", i, strings.TrimPrefix(url, "https://"), host, port)
 	}
-	harness.Prepare(s.t, path, "-db", "-f", harness.File(s.t, settings)).Launch()
+	// The processes share the port. With 20,000 open files, one carries fewer than 10,000 clients.
+	for range sized(1, 5) {
+		harness.Prepare(s.t, path, "-db", "-f", harness.File(s.t, settings)).Launch()
+	}
 	s.endpoints = []string{"https://" + address}
 	if s.hosting == tenants {
 		s.ctl("cell", "access", "--address", address, "--allow-lockout")

@@ -15,12 +15,13 @@ type costCase struct {
 	hasCloudDisk bool
 }
 
-// Fewer control planes have an etcd each, because their cost does not depend on their number.
+// The stores are compared at a size that two cores carry for each of them. Fewer control planes have
+// an etcd each, because their cost does not depend on their number. The last rows are full cells.
 var costCases = sized(
 	[]costCase{{"small", tenants, 2, true}, {"small", sharedEtcd, 2, false}}[:harness.ByTier(1, 2)],
 	[]costCase{
-		{"small", tenants, 50, false}, {"small", sharedEtcd, 50, false}, {"small", ownEtcds, 10, false},
-		{"medium", tenants, 25, true},
+		{"full", tenants, 20, false}, {"full", sharedEtcd, 20, false}, {"full", kines, 20, false}, {"full", ownEtcds, 5, false},
+		{"full", tenants, 60, false}, {"small", tenants, 250, false}, {"medium", tenants, 25, true},
 	})
 
 // cost is that of one control plane, summed over three members.
@@ -55,20 +56,22 @@ func TestCosts(t *testing.T) {
 	publish(t, isWhole, "docs/benchmarks.md", "costs", table+origin())
 }
 
-// measureCost replays two cycles, unless another length is given. Memory and disk space are means
+// measureCost replays two minutes, unless another length is given. The control planes are at
+// different places of the cycle, so together they cover all of it. Memory and disk space are means
 // over the second half.
 func measureCost(t *testing.T, c costCase, length time.Duration) (of cost) {
 	s := newStore(t, c.hosting, 3)
-	s.hasCloudDisk = c.hasCloudDisk
+	// A balancer's probes would outnumber the requests to the etcd of one control plane.
+	s.hasCloudDisk, s.hasBalancer = c.hasCloudDisk, harness.Full && c.hosting != ownEtcds
 	settings := s.settings(c.profile, 0, c.planes)
 	settings.IsAged = harness.Full
 	l := startLoad(t, settings)
 	if length == 0 {
-		length = sized(cycle/10, 2*cycle) / settings.Speed
+		length = sized(cycle/10, 2*time.Minute) / settings.Speed
 	}
-	time.Sleep(length / 40)
+	time.Sleep(length / 12)
 	l.take()
-	const samples = 20
+	const samples = 8
 	before, planes := s.usage(), float64(c.planes)
 	for sample := range samples {
 		time.Sleep(length / samples)

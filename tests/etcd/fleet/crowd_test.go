@@ -14,9 +14,9 @@ import (
 func TestCrowd(t *testing.T) {
 	table := "| size | store | control planes | after kill -9: all work again, s | CPU, s | all start and list, s | CPU, s | peak memory, MiB | a connected one's p99, ms |\n" +
 		"|---|---|---:|---:|---:|---:|---:|---:|---:|\n"
-	// With 100 small ones, an etcd on two slow cores does not recover within harness.Hang.
+	// With twice as many, an etcd on two slow cores may not recover within harness.Hang.
 	cases, rows := sized([]costCase{{"small", tenants, 2, false}}, []costCase{
-		{"small", tenants, 50, false}, {"small", sharedEtcd, 50, false}, {"busy", tenants, 20, false}, {"busy", sharedEtcd, 20, false},
+		{"full", tenants, 10, false}, {"full", sharedEtcd, 10, false},
 	}), 0
 	for _, c := range cases {
 		t.Run(c.profile+"/"+string(c.hosting), func(t *testing.T) {
@@ -31,7 +31,7 @@ func TestCrowd(t *testing.T) {
 			restarted := s.usage()
 
 			l.end()
-			settings.Starting = planesOfProcess
+			settings.Starting = c.planes
 			// One more control plane is connected meanwhile. It is faster, so that it has a p99.
 			beside := s.settings("small", c.planes, 1)
 			beside.Speed = 20
@@ -56,30 +56,28 @@ func TestCrowd(t *testing.T) {
 	publish(t, rows == len(cases), "docs/benchmarks.md", "crowd", table+origin())
 }
 
+// rolledPlanes is as many full control planes as two cores bring through a roll. Half of all
+// connections make their handshakes within 10 s, and both ends of those run here.
+var rolledPlanes = sized(2, 20)
+
 // No request to Tenure may fail while each of three members is stopped on purpose and started
 // again. The next one is stopped when the clients are back, as the manual asks.
 func TestCrowdInARoll(t *testing.T) {
-	table := "| store | control planes | restarted member | stop, s | until the clients are back, s | writes | failed requests | rebuilt caches | p99 ms: during the stop | afterwards |\n" +
-		"|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n"
-	usual := sized(2, 100)
-	planes := harness.Number(t, "TENURE_FLEET_PLANES", usual)
-	// Fifty control planes share a heap here, which real ones do not. A collection of that heap
+	table := "| store | control planes | restarted member | stop, s | writes | failed requests | rebuilt caches | p99 ms: during the stop | afterwards |\n" +
+		"|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
+	planes := harness.Number(t, "TENURE_FLEET_PLANES", rolledPlanes)
+	// Twenty control planes share a heap here, which real ones do not. A collection of that heap
 	// would hold up all of them at once.
 	t.Setenv("GOGC", sized("100", "off"))
-	t.Setenv("GOMEMLIMIT", "6GiB")
+	t.Setenv("GOMEMLIMIT", "8GiB")
 	stores, rolled := sized([]hosting{tenants}, []hosting{tenants, sharedEtcd}), 0
 	for _, store := range stores {
 		t.Run(string(store), func(t *testing.T) {
-			table += roll(t, store, planes, false)
-			rolled++
-		})
-		t.Run(string(store)+oneAddress, func(t *testing.T) {
-			harness.FullOnly(t, "it needs HAProxy, and a restart of each member")
-			table += roll(t, store, planes, true)
+			table += roll(t, store, planes)
 			rolled++
 		})
 	}
-	publish(t, rolled == 2*len(stores) && planes == usual, "docs/reference/measurements.md", "roll", table+origin())
+	publish(t, rolled == len(stores) && planes == rolledPlanes, "docs/benchmarks.md", "roll", table+origin())
 }
 
 // awaitClients waits until the members have about as many connections as before a restart.
@@ -87,17 +85,14 @@ func (s *store) awaitClients(before usage) {
 	harness.Await(s.t, "the clients", func() bool { return s.usage().files > sized(0.5, 0.98)*before.files })
 }
 
-const oneAddress = ", one address"
-
-// roll returns a row for each restarted member.
-func roll(t *testing.T, store hosting, planes int, hasBalancer bool) (rows string) {
-	s, name, restarts := newStore(t, store, 3), string(store), sized(1, 3)
-	if hasBalancer {
-		s.hasBalancer, name, restarts = true, name+oneAddress, 3
-	}
-	l := startLoad(t, s.settings("small", 0, planes))
+// roll returns a row for each restarted member. The small tier has no balancer, so there the
+// clients have all members' addresses.
+func roll(t *testing.T, store hosting, planes int) (rows string) {
+	s := newStore(t, store, 3)
+	s.hasBalancer = harness.Full
+	l := startLoad(t, s.settings(sized("small", "full"), 0, planes))
 	var seen window
-	for i, member := range s.members[:restarts] {
+	for i, member := range s.members[:harness.ByTier(1, 3)] {
 		seen.add(l.take())
 		before := s.usage()
 		status := member.Terminate().ExitCode()
@@ -107,9 +102,11 @@ func roll(t *testing.T, store hosting, planes int, hasBalancer bool) (rows strin
 		stopped, stopping := time.Now(), l.take()
 		member.Start()
 		s.awaitClients(before)
-		back, starting := time.Now(), l.take()
-		row := fmt.Sprintf("| %s | %d | %d | %.1f | %.1f | %d | %d | %d | %.0f | %.0f |\n", name, planes, i+1,
-			stopped.Sub(before.at).Seconds(), back.Sub(stopped).Seconds(), len(stopping.Writes)+len(starting.Writes),
+		// The balancer needs a probe to notice the member, and late answers belong to this row.
+		time.Sleep(sized(0, 5*time.Second))
+		starting := l.take()
+		row := fmt.Sprintf("| %s | %d | %d | %.1f | %d | %d | %d | %.0f | %.0f |\n", store, planes, i+1,
+			stopped.Sub(before.at).Seconds(), len(stopping.Writes)+len(starting.Writes),
 			stopping.Failed+starting.Failed, stopping.RebuiltCaches+starting.RebuiltCaches,
 			quantile(stopping.Writes, 0.99), quantile(starting.Writes, 0.99))
 		t.Log(row)

@@ -12,19 +12,18 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// TestHeadline checks that the pages which compare Tenure with etcd have the present figures of
-// docs/benchmarks.md. `make headline` rewrites them.
+// TestHeadline checks that the README has the present figures of docs/benchmarks.md.
+// `make headline` rewrites them.
 func TestHeadline(t *testing.T) {
+	const page = "README.md"
 	table := headline(t)
-	for _, page := range []string{"README.md", "docs/start/comparison.md"} {
-		before, old, after := cutPage(t, page, "fleet: headline")
-		switch {
-		case old == table:
-		case os.Getenv("UPDATE_GOLDENFILES") != "":
-			harness.Must(t, os.WriteFile(root+page, []byte(before+table+after), 0o644))
-		default:
-			t.Errorf("%s has other figures than docs/benchmarks.md. Run make headline, for:\n%s", page, table)
-		}
+	before, old, after := cutPage(t, page, "fleet: headline")
+	switch {
+	case old == table:
+	case os.Getenv("UPDATE_GOLDENFILES") != "":
+		harness.Must(t, os.WriteFile(root+page, []byte(before+table+after), 0o644))
+	default:
+		t.Errorf("%s has other figures than docs/benchmarks.md. Run make headline, for:\n%s", page, table)
 	}
 }
 
@@ -48,23 +47,17 @@ func TestOneCommit(t *testing.T) {
 }
 
 func headline(t *testing.T) string {
-	costs := func(column string) (ours, shared, own float64) {
-		of := func(store string) float64 { return figure(t, "fleet: costs", column, "small", store) }
-		return of("Tenure"), of("shared etcd"), of("an etcd each")
+	costs := func(what, column string) string {
+		of := func(store hosting) float64 { return figure(t, "fleet: costs", column, "full", string(store)) }
+		return fmt.Sprintf("| %s | **%.1f** | %.1f | %.1f | %.1f |\n", what, of(tenants), of(sharedEtcd), of(ownEtcds), of(kines))
 	}
 	noisyMillis := func(server string) float64 { return figure(t, "bench: noisy", "together", server) / 1000 }
-	crowd := func(column, store string) float64 { return figure(t, "fleet: crowd", column, "small", store) }
-	const recovery = "after kill -9: all work again, s"
 
-	table := "| | Tenure | one shared etcd | an etcd for each |\n|---|---:|---:|---:|\n"
-	ours, shared, own := costs("each: millicores")
-	table += fmt.Sprintf("| CPU for a control plane of 5 nodes, millicores | **%.1f** | %.1f | %.1f |\n", ours, shared, own)
-	ours, shared, own = costs("memory, MiB")
-	table += fmt.Sprintf("| memory for that control plane, MiB | **%.0f** | %.0f | %.0f |\n", ours, shared, own)
-	table += fmt.Sprintf("| p99 of a write while a neighbour floods the server, ms | **%.1f** | %.0f | not measured |\n",
+	table := "| | Tenure | one shared etcd | an etcd for each | kine on PostgreSQL |\n|---|---:|---:|---:|---:|\n"
+	table += costs("CPU for a control plane with 5 nodes, 100 CRDs and two kube-apiservers, millicores", "each: millicores")
+	table += costs("memory for that control plane, MiB", "memory, MiB")
+	table += fmt.Sprintf("| p99 of a write while a neighbour floods the server, ms | **%.1f** | %.0f | not measured | not measured |\n",
 		noisyMillis("tenured"), noisyMillis("etcd"))
-	table += fmt.Sprintf("| time until %.0f control planes work again after a crash, s | **%.0f** | %.0f | not measured |\n",
-		crowd("control planes", "Tenure"), crowd(recovery, "Tenure"), crowd(recovery, "shared etcd"))
 	return table
 }
 

@@ -20,8 +20,8 @@ import (
 // loadVariable makes this program replay control planes. It has their loadSettings.
 const loadVariable = "TENURE_FLEET_LOAD"
 
-// planesOfProcess keeps a process below 20,000 open files.
-const planesOfProcess = 50
+// connectionsOfProcess keeps a process well below 20,000 open files.
+const connectionsOfProcess = 10_500
 
 type loadSettings struct {
 	Profile    string
@@ -152,7 +152,8 @@ type loadProcess struct {
 func startLoad(t *testing.T, s loadSettings) *load {
 	l := &load{t: t}
 	t.Cleanup(l.end)
-	for part := range slices.Chunk(s.Placements, planesOfProcess) {
+	connections := readProfile(s.Profile).Connections * max(len(s.Placements[0].Endpoints), 1)
+	for part := range slices.Chunk(s.Placements, connectionsOfProcess/connections) {
 		s.Placements = part
 		cmd := exec.Command(must(os.Executable()))
 		cmd.Env, cmd.Stderr = append(os.Environ(), loadVariable+"="+string(must(json.Marshal(s)))), os.Stderr

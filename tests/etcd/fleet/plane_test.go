@@ -3,14 +3,12 @@ package fleet
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log"
 	"math"
 	"math/rand/v2"
-	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,7 +16,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"tenure.dev/tests/harness"
 )
@@ -29,26 +26,8 @@ const patience = time.Minute
 // unansweredMax bounds the open requests of a control plane in a short test.
 const unansweredMax = 8
 
-// placement says where a control plane keeps its state.
-type placement struct {
-	Endpoints         []string
-	CA, Cert, Key     string
-	Prefix            string
-	LeavesCompactions bool
-}
-
-func (at placement) credentials() *tls.Config {
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(must(os.ReadFile(at.CA)))
-	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{must(tls.LoadX509KeyPair(at.Cert, at.Key))}}
-}
-
-func (at placement) connect(credentials *tls.Config) *clientv3.Client {
-	return must(clientv3.New(clientv3.Config{
-		Endpoints: at.Endpoints, Logger: zap.NewNop(), TLS: credentials,
-		DialKeepAliveTime: 30 * time.Second, DialKeepAliveTimeout: 10 * time.Second,
-	}))
-}
+// settlingMax bounds the resources of a control plane that settle at once.
+const settlingMax = 16
 
 // plane is one replayed control plane.
 type plane struct {
@@ -63,13 +42,11 @@ type plane struct {
 type resource struct {
 	recordedResource
 	name, directory string
-	client          *clientv3.Client
-	watching        context.Context
-	// The revisions of the newest acknowledged write, and of the newest event.
-	written, seen atomic.Int64
-	// owed is the acknowledged writes less the events. It says nothing once the watch has a gap.
-	owed   atomic.Int64
-	hasGap atomic.Bool
+	// Each kube-apiserver has a client for each version of the resource, and a cache if it watches.
+	clients []*clientv3.Client
+	caches  []*cache
+	// The revision of the newest acknowledged write, and the number of those writes.
+	written, writes atomic.Int64
 
 	sync.Mutex
 	// resting has the objects that no open request changes.
@@ -90,17 +67,24 @@ func raise(number *atomic.Int64, to int64) {
 // startPlane connects, lists each resource and watches it. It creates the objects that are missing.
 func startPlane(p *profile, at placement) *plane {
 	credentials := at.credentials()
-	connect := func() *clientv3.Client { return at.connect(credentials) }
 	pl := &plane{placement: at, profile: p, resources: map[string]*resource{}}
 	var starting sync.WaitGroup
+	spare := p.Connections
 	for name, recorded := range p.Resources {
-		r := &resource{recordedResource: recorded, name: name, directory: at.Prefix + "/" + name + "/", client: connect()}
-		r.watching = clientv3.WithRequireLeader(context.Background())
-		pl.resources[name] = r
-		starting.Go(r.start)
+		r := &resource{recordedResource: recorded, name: name, directory: at.Prefix + "/" + name + "/"}
+		for number := range max(r.Watches, 1) {
+			r.clients = append(r.clients, at.connect(credentials, number))
+		}
+		pl.resources[name], spare = r, spare-len(r.clients)
+		if at.Sidecars != nil {
+			// A kine opens a connection to its database for each open request.
+			r.start(at.putsMax())
+		} else {
+			starting.Go(func() { r.start(at.putsMax()) })
+		}
 	}
-	for range p.Connections - len(p.Resources) {
-		client := connect()
+	for number := range spare {
+		client := at.connect(credentials, number)
 		pl.spare = append(pl.spare, client)
 		starting.Go(func() { insist(client, "health") })
 	}
@@ -122,54 +106,34 @@ func insist(client *clientv3.Client, key string, options ...clientv3.OpOption) *
 	}
 }
 
-func (r *resource) start() {
-	list := insist(r.client, r.directory, clientv3.WithPrefix())
+func (r *resource) start(putsMax int) {
+	list := insist(r.clients[0], r.directory, clientv3.WithPrefix())
 	revision := list.Header.Revision
 	for _, kv := range list.Kvs {
 		r.resting = append(r.resting, object{string(kv.Key), kv.ModRevision, kv.Lease != 0})
 	}
 	for len(list.Kvs) == 0 && len(r.resting) < r.Keys {
-		// etcd allows 128 operations in a transaction.
-		puts := make([]clientv3.Op, min(100, r.Keys-len(r.resting)))
+		puts := make([]clientv3.Op, min(putsMax, r.Keys-len(r.resting)))
 		for i := range puts {
 			key := r.newKey()
 			puts[i] = clientv3.OpPut(key, value(r.name, key, r.ValueBytes))
 		}
-		revision = must(r.client.Txn(context.Background()).Then(puts...).Commit()).Header.Revision
+		isNew := clientv3.Compare(clientv3.ModRevision(string(puts[0].KeyBytes())), "=", 0)
+		revision = must(r.clients[0].Txn(context.Background()).If(isNew).Then(puts...).Commit()).Header.Revision
 		for _, put := range puts {
 			r.resting = append(r.resting, object{string(put.KeyBytes()), revision, false})
 		}
 	}
-	r.seen.Store(revision)
-	if r.Watches > 0 {
-		go r.watch()
-	}
-}
-
-// rebuiltCaches counts the watches of this process that had to list again.
-var rebuiltCaches atomic.Int64
-
-// watch follows the events. After a compaction it goes on from a list, as a watch cache does.
-func (r *resource) watch() {
-	for {
-		events := r.client.Watch(r.watching, r.directory, clientv3.WithPrefix(), clientv3.WithRev(r.seen.Load()+1),
-			clientv3.WithPrevKV(), clientv3.WithProgressNotify())
-		for response := range events {
-			for _, event := range response.Events {
-				r.owed.Add(-1)
-				if before := r.seen.Swap(event.Kv.ModRevision); before >= event.Kv.ModRevision {
-					log.Fatalf("%s: an event of revision %d after %d", r.directory, event.Kv.ModRevision, before)
-				}
-			}
-			if response.CompactRevision != 0 {
-				r.hasGap.Store(true)
-				rebuiltCaches.Add(1)
-				r.seen.Store(insist(r.client, r.directory, clientv3.WithPrefix()).Header.Revision)
-			}
+	for number, client := range r.clients[:r.Watches] {
+		if number > 0 {
+			insist(client, r.directory, clientv3.WithPrefix())
 		}
-		time.Sleep(time.Second)
+		r.caches = append(r.caches, startCache(client, r.directory, revision))
 	}
 }
+
+// client returns the client of any kube-apiserver.
+func (r *resource) client() *clientv3.Client { return r.clients[rand.IntN(len(r.clients))] }
 
 func (r *resource) newKey() string {
 	digits := max(r.KeyBytes-len(r.directory), 12)
@@ -183,13 +147,27 @@ func offset(number int) time.Duration {
 	return time.Duration(part * float64(cycle))
 }
 
-// age makes the writes and compactions of the two cycles before an offset, without pauses. The
-// history then has its usual length, and each later compaction has a whole cycle to remove.
+// age makes as many versions as the two cycles before an offset do, and their compactions. The
+// history then has its usual size, and each later compaction has a whole cycle to remove. The
+// versions are of a few keys that nobody watches, so that one transaction can have many.
 func (pl *plane) age(from time.Duration) {
+	var puts []clientv3.Op
+	var revision int64
+	key := func(number int) string { return fmt.Sprintf("%s/aged/%d", pl.Prefix, number) }
 	for start := -from - 2*cycle; start < 0; start += cycle {
 		for _, r := range pl.profile.schedule {
-			if due := start + r.due; due >= -2*cycle && due < 0 && (isWrite(r.Shape) || r.Shape == "compact") {
+			switch due := start + r.due; {
+			case due < -2*cycle || due >= 0:
+			case r.Shape == "compact":
 				check(pl.make(r))
+			case r.ValueBytes > 0:
+				puts = append(puts, clientv3.OpPut(key(len(puts)), value(r.Resource, key(len(puts)), r.ValueBytes)))
+			}
+			if len(puts) == pl.putsMax() {
+				isUnchanged := clientv3.Compare(clientv3.ModRevision(key(0)), "=", revision)
+				txn := pl.spare[0].Txn(context.Background()).If(isUnchanged).Then(puts...).Else(clientv3.OpGet(key(0)))
+				revision, puts = must(txn.Commit()).Header.Revision, nil
+				raise(&pl.revision, revision)
 			}
 		}
 	}
@@ -234,7 +212,7 @@ func (pl *plane) make(req request) (err error) {
 		return pl.write(ctx, r, req)
 	case "grant":
 		var granted *clientv3.LeaseGrantResponse
-		if granted, err = r.client.Grant(ctx, 3660); err == nil {
+		if granted, err = r.client().Grant(ctx, 3660); err == nil {
 			pl.lease.Store(int64(granted.ID))
 		}
 	case "get":
@@ -243,19 +221,20 @@ func (pl *plane) make(req request) (err error) {
 			key = r.resting[0].key
 		}
 		r.Unlock()
-		_, err = r.client.Get(ctx, key)
+		_, err = r.client().Get(ctx, key)
 	case "list":
-		_, err = r.client.Get(ctx, r.directory, clientv3.WithPrefix(), clientv3.WithLimit(req.Limit))
+		_, err = r.client().Get(ctx, r.directory, clientv3.WithPrefix(), clientv3.WithLimit(req.Limit))
 	case "keys":
-		_, err = r.client.Get(ctx, r.directory, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+		_, err = r.client().Get(ctx, r.directory, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	case "count":
-		_, err = r.client.Get(ctx, r.directory, clientv3.WithPrefix(), clientv3.WithCountOnly())
+		_, err = r.client().Get(ctx, r.directory, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	case "progress":
 		// It fails while the watch reconnects, and a kube-apiserver then just asks again.
-		_ = r.client.RequestProgress(r.watching)
+		_ = r.client().RequestProgress(watching)
 	case "status":
 		// A member that is down has no status, which is no failure of the control plane.
-		_, _ = pl.spare[0].Status(ctx, pl.Endpoints[rand.IntN(len(pl.Endpoints))])
+		endpoints := pl.spare[0].Endpoints()
+		_, _ = pl.spare[0].Status(ctx, endpoints[rand.IntN(len(endpoints))])
 	case "compact":
 		// Up to the revision of a cycle ago.
 		if revision := pl.compact.Swap(pl.revision.Load()); !pl.LeavesCompactions && revision > 0 {
@@ -287,14 +266,14 @@ func (pl *plane) write(ctx context.Context, r *resource, req request) error {
 	if deletes {
 		change = clientv3.OpDelete(o.key)
 	}
-	response, err := r.client.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(o.key), "=", o.revision)).
+	response, err := r.client().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(o.key), "=", o.revision)).
 		Then(change).Else(clientv3.OpGet(o.key)).Commit()
 	switch {
 	case err != nil && deletes:
 		return err
 	case err != nil:
 	case response.Succeeded:
-		r.owed.Add(1)
+		r.writes.Add(1)
 		o.revision = response.Header.Revision
 		raise(&r.written, o.revision)
 		raise(&pl.revision, o.revision)
@@ -318,21 +297,26 @@ func (pl *plane) write(ctx context.Context, r *resource, req request) error {
 	return err
 }
 
-// settle returns when each resource has taken a write, and its watch has the events of all writes
+// settle returns when each resource has taken a write, and its caches have the events of all writes
 // that were acknowledged.
 func (pl *plane) settle() {
 	var all sync.WaitGroup
+	few := make(chan bool, settlingMax)
 	for _, r := range pl.resources {
 		all.Go(func() {
-			isWritten := false
+			few <- true
+			defer func() { <-few }()
+			var written, writes int64
+			lags := func(c *cache) bool { return !c.has(written, writes) }
 			for range harness.Attempts(harness.Hang) {
-				isWritten = isWritten || pl.make(request{Shape: "update", Resource: r.name}) == nil
-				hasEvents := r.seen.Load() >= r.written.Load() && (r.owed.Load() <= 0 || r.hasGap.Load())
-				if isWritten && (r.Watches == 0 || hasEvents) {
+				if written == 0 && pl.make(request{Shape: "update", Resource: r.name}) == nil {
+					writes, written = r.writes.Load(), r.written.Load()
+				}
+				if written > 0 && !slices.ContainsFunc(r.caches, lags) {
 					return
 				}
 			}
-			log.Fatalf("%s: written %v, %d events are missing", r.directory, isWritten, r.owed.Load())
+			log.Fatalf("%s takes no write, or events are missing up to revision %d", r.directory, written)
 		})
 	}
 	all.Wait()

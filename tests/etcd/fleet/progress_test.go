@@ -32,7 +32,7 @@ func TestProgress(t *testing.T) {
 		}
 		table += "\n"
 	}
-	publish(t, true, "docs/benchmarks.md", "progress", table+origin())
+	fmt.Printf("\n%s%s", table, origin())
 }
 
 type watchedFollower struct {

@@ -17,19 +17,25 @@ import (
 type series struct {
 	name   string
 	values []float64
-	// growthMax is the factor by which the last quarter may exceed the third; 0: any.
+	// growthMax is the factor by which the last quarter may exceed the first and the third; 0: any.
+	// The first counts too, because buffers and files that a restart has emptied fill again.
 	growthMax float64
 }
 
-// A fleet runs with compactions and a backup, while tenants come and go. After a quarter of the
+// A fleet runs behind one address with a backup, while tenants come and go. After a quarter of the
 // time each member is restarted. No request may fail. Memory, files, disk space and the median
 // latencies of writes and of lists must level off.
 func TestSoak(t *testing.T) {
 	harness.FullOnly(t, "TestCosts runs the same load, and seconds show no growth")
-	planes, visitors, steps := sized(2, 100), sized(1, 3), sized(8, 240)
+	planes := harness.Number(t, "TENURE_FLEET_PLANES", rolledPlanes)
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(4, 7200))) * time.Second
+	steps := max(8, int(length/(30*time.Second)))
 	s := newStore(t, tenants, 3)
-	l := startLoad(t, s.settings("small", 0, planes))
+	s.hasBalancer = true
+	profile := sized("small", "full")
+	settings := s.settings(profile, 0, planes)
+	settings.IsAged = true
+	l := startLoad(t, settings)
 	all := []*series{
 		{name: "memory, MiB", growthMax: 1.1}, {name: "open files", growthMax: 1.1}, {name: "disk space, MiB", growthMax: 1.25},
 		{name: "writes, p50 ms", growthMax: 1.5}, {name: "writes, p99 ms"}, {name: "reads, p99 ms"},
@@ -42,13 +48,11 @@ func TestSoak(t *testing.T) {
 			if visiting != nil {
 				visiting.settle().mustHaveNoFailure(t)
 				visiting.end()
-				for plane := next - visitors; plane < next; plane++ {
-					s.ctl("tenant", "delete", tenantName(plane), "--yes")
-				}
+				s.ctl("tenant", "delete", tenantName(next-1), "--yes")
 			}
-			visiting, next = startLoad(t, s.settings("small", next, visitors)), next+visitors
+			visiting, next = startLoad(t, s.settings(profile, next, 1)), next+1
 		}
-		if member := (step - steps/4) / 4; step == steps/4+4*member && member >= 0 && member < sized(1, s.size) {
+		if member := (step - steps/4) / 2; step == steps/4+2*member && member >= 0 && member < sized(1, s.size) {
 			before := s.usage()
 			harness.Equal(t, "exit status", s.members[member].Terminate().ExitCode(), 0)
 			s.members[member].Start()
@@ -70,9 +74,9 @@ func TestSoak(t *testing.T) {
 	s.ctl("backup", "verify")
 
 	for _, of := range all {
-		third, last := mean(of.values[steps/2:steps*3/4]), mean(of.values[steps*3/4:])
-		t.Logf("%s: %.1f in the third quarter, %.1f in the last", of.name, third, last)
-		if measures && of.growthMax > 0 && last > third*of.growthMax {
+		first, third, last := mean(of.values[:steps/4]), mean(of.values[steps/2:steps*3/4]), mean(of.values[steps*3/4:])
+		t.Logf("%s: %.1f in the first quarter, %.1f in the third, %.1f in the last", of.name, first, third, last)
+		if measures && of.growthMax > 0 && last > max(first, third)*of.growthMax {
 			t.Errorf("%s does not level off", of.name)
 		}
 	}

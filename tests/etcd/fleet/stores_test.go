@@ -19,6 +19,7 @@ const (
 	tenants    hosting = "Tenure"
 	sharedEtcd hosting = "shared etcd"
 	ownEtcds   hosting = "an etcd each"
+	kines      hosting = "kine on PostgreSQL"
 )
 
 // store is the servers of a fleet. All connections have mutual TLS, and a cell keeps a backup.
@@ -31,6 +32,7 @@ type store struct {
 	hasBalancer  bool
 	members      []*harness.Server
 	endpoints    []string
+	postgres     *postgres
 }
 
 // newStore makes certificates for clusters of this many members. They start with their first use.
@@ -110,6 +112,10 @@ func tenantName(plane int) string { return fmt.Sprint("t", plane) }
 // place makes room for this many control planes, whose numbers begin at first.
 func (s *store) place(first, count int) (all []placement) {
 	for plane := first; plane < first+count; plane++ {
+		if s.hosting == kines {
+			all = append(all, s.startKines(tenantName(plane)))
+			continue
+		}
 		if s.members == nil || s.hosting == ownEtcds {
 			s.startCluster()
 		}

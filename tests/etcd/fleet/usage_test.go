@@ -20,7 +20,7 @@ type usage struct {
 	at         time.Time
 	cpuSeconds float64
 	// memoryMiB leaves out files in memory, because etcd maps its file while RocksDB reads through the
-	// page cache. peakMiB has the mapped ones.
+	// page cache. peakMiB has the mapped ones. Memory that processes share counts once.
 	memoryMiB, peakMiB float64
 	files              float64
 	// The writes of all disks of the machine.
@@ -42,13 +42,29 @@ func field(text, label string, place int) float64 {
 	return number
 }
 
+// processes returns the directories in /proc of the members, and of their children.
+func (s *store) processes() (dirs []string) {
+	isMember := map[float64]bool{}
+	for _, member := range s.members {
+		isMember[float64(member.Pid())] = true
+	}
+	for _, path := range must(filepath.Glob("/proc/[0-9]*/stat")) {
+		if stat := read(path); isMember[field("pid: "+stat, "pid:", 1)] || isMember[field(stat, ")", 2)] {
+			dirs = append(dirs, filepath.Dir(path)+"/")
+		}
+	}
+	return dirs
+}
+
 func (s *store) usage() usage {
 	u := usage{at: time.Now()}
-	for _, member := range s.members {
-		dir := fmt.Sprintf("/proc/%d/", member.Pid())
-		stat := read(dir + "stat")
-		u.cpuSeconds += (field(stat, ")", 12) + field(stat, ")", 13)) / 100
-		u.memoryMiB += field(read(dir+"status"), "RssAnon:", 1) / 1024
+	for _, dir := range s.processes() {
+		stat, memory := read(dir+"stat"), read(dir+"smaps_rollup")
+		// Its own time, and that of its children that have ended.
+		for place := 12; place <= 15; place++ {
+			u.cpuSeconds += field(stat, ")", place) / 100
+		}
+		u.memoryMiB += (field(memory, "Pss_Anon:", 1) + field(memory, "Pss_Shmem:", 1)) / 1024
 		u.peakMiB += field(read(dir+"status"), "VmHWM:", 1) / 1024
 		files, _ := os.ReadDir(dir + "fd")
 		u.files += float64(len(files))
