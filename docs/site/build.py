@@ -102,8 +102,9 @@ def copy_page(page: str, source: Path) -> None:
         if path.endswith(PICTURES):
             write(source / path, (ROOT / path).read_bytes())
             return link[0]
-        write(source / f"{path}.txt", read(path).encode("utf-8-sig"))
-        return f"{link[1]}.txt"
+        # mdBook would take a name with ".md" in it for that of a page.
+        write(source / f"{path.removesuffix('.md')}.txt", read(path).encode("utf-8-sig"))
+        return f"{link[1].removesuffix('.md')}.txt"
 
     write(source / page, LINK.sub(copy_target, read(page)).encode())
 

@@ -22,8 +22,8 @@ pub(crate) fn broken(texts: &[Text]) -> Vec<String> {
         for (at, line) in lines.iter().enumerate() {
             // A reference may go on in the next line.
             let next = lines.get(at + 1).map_or("", |next| next.text.trim_start_matches(['/', '!', '#', ' ']));
-            let missing = files(&line.text, next, text, texts).into_iter();
-            broken.extend(missing.map(|missing| format!("{}:{}: {missing}", line.path, line.number)));
+            let missing = files(&line.text, next, text, texts);
+            broken.extend(missing.into_iter().map(|missing| format!("{}:{}: {missing}", line.path, line.number)));
         }
         if text.has_extension(&["md"]) {
             let missing =
