@@ -15,7 +15,7 @@ type costCase struct {
 	hasCloudDisk bool
 }
 
-// The stores are compared at a size that two cores carry for each of them. Fewer control planes have
+// The stores are compared at a size that two cores carry for all. Fewer control planes have
 // an etcd each, because their cost does not depend on their number. The last rows are full cells.
 var costCases = sized(
 	[]costCase{{"small", tenants, 2, true}, {"small", sharedEtcd, 2, false}}[:harness.ByTier(1, 2)],

@@ -30,6 +30,9 @@ func TestSoak(t *testing.T) {
 	planes := harness.Number(t, "TENURE_FLEET_PLANES", rolledPlanes)
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(4, 7200))) * time.Second
 	steps := max(8, int(length/(30*time.Second)))
+	// At this rate the engine's usual cache takes most of an hour to fill, which looks like a leak.
+	t.Setenv("ETCD_ENGINE_CACHE_BYTES", fmt.Sprint(16*mib))
+	t.Setenv("ETCD_ENGINE_WRITE_BUFFER_BYTES", fmt.Sprint(16*mib))
 	s := newStore(t, tenants, 3)
 	s.hasBalancer = true
 	profile := sized("small", "full")
