@@ -17,8 +17,7 @@ import (
 type series struct {
 	name   string
 	values []float64
-	// growthMax is the factor by which the last quarter may exceed the first and the third; 0: any.
-	// The first counts too, because buffers and files that a restart has emptied fill again.
+	// growthMax is the factor by which the last quarter may exceed the third; 0: any.
 	growthMax float64
 }
 
@@ -77,9 +76,9 @@ func TestSoak(t *testing.T) {
 	s.ctl("backup", "verify")
 
 	for _, of := range all {
-		first, third, last := mean(of.values[:steps/4]), mean(of.values[steps/2:steps*3/4]), mean(of.values[steps*3/4:])
-		t.Logf("%s: %.1f in the first quarter, %.1f in the third, %.1f in the last", of.name, first, third, last)
-		if measures && of.growthMax > 0 && last > max(first, third)*of.growthMax {
+		third, last := mean(of.values[steps/2:steps*3/4]), mean(of.values[steps*3/4:])
+		t.Logf("%s: %.1f in the third quarter, %.1f in the last", of.name, third, last)
+		if measures && of.growthMax > 0 && last > third*of.growthMax {
 			t.Errorf("%s does not level off", of.name)
 		}
 	}
