@@ -19,6 +19,7 @@ use bytes::Bytes;
 
 use super::pending::{Notice, Pending};
 use super::registry::{Registered, Registry};
+use super::space::EventBytes;
 use super::tenants::next_second_ms;
 use crate::command::ArrivalCommand;
 use crate::command::reply::Reply;
@@ -92,7 +93,7 @@ impl Registry {
             pending.overlay.put(Family::Meta, meta::arriving_profile_key(id), profile.encode());
         }
         self.arrivals.insert(id, arrival);
-        self.arrived_event_bytes.insert(id, 0);
+        self.arrived_event_bytes.insert(id, EventBytes::default());
         pending.notices.push(Notice::Arrivals);
         Ok(Reply::Arrival { id, after, began: true })
     }
@@ -116,7 +117,7 @@ impl Registry {
         }
         pending.overlay.keep();
         if let Some(bytes) = self.arrived_event_bytes.get_mut(&id) {
-            *bytes = bytes.saturating_add_signed(added_event_bytes);
+            bytes.add(added_event_bytes);
         }
         (arrival.tenant, arrival.after) = (row, piece.last());
         pending.overlay.put(Family::Meta, meta::arrival_key(id), arrival.encode());
@@ -310,7 +311,7 @@ impl Registry {
         auth_row: Option<Bytes>,
     ) {
         self.arrivals.remove(&id);
-        tenant.event_bytes = self.arrived_event_bytes.remove(&id);
+        tenant.event_bytes = self.arrived_event_bytes.remove(&id).unwrap_or_default();
         pending.overlay.delete(Family::Meta, meta::arrival_key(id));
         pending.overlay.delete(Family::Meta, meta::arriving_profile_key(id));
         if *tenant.profile != Profile::default() {

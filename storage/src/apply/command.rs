@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use super::pending::{Notice, Pending};
-use super::space::Space;
+use super::space::{EventBytes, Space};
 use super::tenants::check_transit;
 use crate::command::reply::Reply;
 use crate::command::{ALONE, Command};
@@ -31,8 +31,7 @@ pub(super) struct Quota<'a> {
     pub(super) member_id: u64,
     /// `None`: etcd's rule holds, with its alarm.
     pub(super) headroom: Option<Headroom>,
-    /// See [`Space::event_bytes`].
-    pub(super) event_bytes: &'a mut Option<u64>,
+    pub(super) event_bytes: &'a mut EventBytes,
     /// Set when the command is refused by the rule of the headroom.
     pub(super) lacked: Option<SpaceCause>,
 }
@@ -218,9 +217,7 @@ impl<R: Reader> Execution<'_, R> {
     fn change<T>(&mut self, run: impl FnOnce(&mut Writer<'_, R>) -> Step<T>) -> Step<T> {
         let mut writer = Writer::new(&mut self.pending.overlay, self.tenant, self.row, self.rules, self.capture_prev);
         let reply = accept!(run(&mut writer));
-        if let Some(bytes) = self.quota.event_bytes {
-            *bytes = bytes.saturating_add_signed(writer.added_event_bytes);
-        }
+        self.quota.event_bytes.add(writer.added_event_bytes);
         let changes = writer.finish();
         if !changes.events.is_empty() {
             let revision = self.row.revision;
@@ -263,8 +260,8 @@ impl<R: Reader> Execution<'_, R> {
         let is_refused = match self.quota.headroom {
             _ if cost_bytes == 0 => false,
             Some(headroom) => {
-                let event_bytes = &mut *self.quota.event_bytes;
-                // A member that has counted the events before reads fewer rows.
+                let event_bytes = &*self.quota.event_bytes;
+                // These rows do not count towards the bound of the command, in any release.
                 let lack =
                     |reader: &_| Space { reader, tenant, usage, event_bytes }.lack(headroom, command, cost_bytes);
                 self.quota.lacked = self.pending.overlay.uncounted(lack)?;

@@ -120,22 +120,13 @@ impl<E: Engine> StateMachine<E> {
         Ok(machine)
     }
 
-    /// Counts the events of a state that was just loaded, so that no command has to. A fault is
-    /// left to the tenant's next event, where it is blamed on that tenant.
+    /// Counts the events of a state that was just loaded, so that no command has to.
     fn count_events(&mut self) {
         let view = self.store.engine.view();
-        let count = |tenant: &TenantId| {
-            let counted = space::count_event_bytes(&view, *tenant);
-            counted.inspect_err(|fault| tracing::warn!(%tenant, %fault, "count the tenant's events")).ok()
-        };
-        let count_unless_stopped = |(id, Registered { profile, .. }): (&TenantId, &Registered)| {
-            if profile.stopped_because().is_none() { count(id) } else { None }
-        };
-        let counts: Vec<_> = self.registry.tenants.iter().map(count_unless_stopped).collect();
-        for (tenant, bytes) in self.registry.tenants.values_mut().zip(counts) {
-            tenant.event_bytes = bytes;
+        for (id, tenant) in &mut self.registry.tenants {
+            tenant.event_bytes = space::EventBytes::count(&view, *id);
         }
-        let of_arrivals = self.registry.arrivals.keys().filter_map(|id| Some((*id, count(id)?)));
+        let of_arrivals = self.registry.arrivals.keys().map(|id| (*id, space::EventBytes::count(&view, *id)));
         self.registry.arrived_event_bytes = of_arrivals.collect();
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::space::EventBytes;
 use crate::engine::{Cursor, Family, Reader};
 use crate::error::Fault;
 use crate::headroom::Headroom;
@@ -31,8 +32,8 @@ pub(super) struct Registry {
     pub(super) retired: BTreeSet<TenantId>,
     /// Tenants whose history arrives, and which nobody can use yet.
     pub(super) arrivals: BTreeMap<TenantId, ArrivalRow>,
-    /// [`Registered::event_bytes`] of the arrivals, where it is known.
-    pub(super) arrived_event_bytes: BTreeMap<TenantId, u64>,
+    /// [`Registered::event_bytes`] of the arrivals.
+    pub(super) arrived_event_bytes: BTreeMap<TenantId, EventBytes>,
     pub(super) membership: Membership,
     pub(super) defaults: Arc<TenantLimits>,
     pub(super) access: Access,
@@ -49,8 +50,7 @@ pub(super) struct Registered {
     pub(super) is_profile_stand_in: bool,
     /// `None` if the tenant never had users or roles.
     pub(super) auth: Option<Arc<Auth>>,
-    /// See [`Space::event_bytes`](super::space::Space::event_bytes).
-    pub(super) event_bytes: Option<u64>,
+    pub(super) event_bytes: EventBytes,
 }
 
 impl Default for CellRow {
@@ -61,7 +61,13 @@ impl Default for CellRow {
 
 impl Registered {
     pub(super) fn new(row: TenantRow) -> Self {
-        Registered { row, profile: Arc::default(), is_profile_stand_in: false, auth: None, event_bytes: Some(0) }
+        Registered {
+            row,
+            profile: Arc::default(),
+            is_profile_stand_in: false,
+            auth: None,
+            event_bytes: EventBytes::default(),
+        }
     }
 
     /// Returns true if no key was ever written, so that clients have read nothing.
@@ -116,7 +122,7 @@ impl Registry {
                 let row = registry.decoded(id, TenantRow::decode(stored()));
                 let row = row.map_or_else(|| tenant_stand_in(stored()), Ok)?;
                 registry.names.insert(row.name.clone(), id);
-                registry.tenants.insert(id, Registered { event_bytes: None, ..Registered::new(row) });
+                registry.tenants.insert(id, Registered::new(row));
             }
             // This row follows the tenant's own row, and those of the cell.
             if let Some(id) = meta::decode_profile_key(key).filter(|id| !registry.retired.contains(id)) {

@@ -16,21 +16,50 @@ use crate::types::{KeyRange, PutRequest, TenantId, TxnOp, TxnRequest, Usage};
 /// Rows that are passed one by one before a seek is cheaper.
 const STEPS_BEFORE_SEEK: usize = 8;
 
+/// The bytes of a tenant's live events. They are counted when the state is loaded, and then kept up
+/// to date. So no command counts, and the number is the same on all members although it is not
+/// stored.
+pub(super) struct EventBytes(Result<u64, Box<Fault>>);
+
+impl Default for EventBytes {
+    fn default() -> Self {
+        EventBytes(Ok(0))
+    }
+}
+
+impl EventBytes {
+    /// A fault fails the tenant's next event, as if that command had read the row.
+    pub(super) fn count<R: Reader>(reader: &R, tenant: TenantId) -> Self {
+        let counted = count_event_bytes(reader, tenant).map_err(Box::new);
+        EventBytes(counted.inspect_err(|fault| tracing::warn!(%tenant, %fault, "count the tenant's events")))
+    }
+
+    pub(super) fn add(&mut self, added_bytes: i64) {
+        if let Ok(bytes) = &mut self.0 {
+            *bytes = bytes.saturating_add_signed(added_bytes);
+        }
+    }
+
+    fn get(&self) -> Result<u64, Fault> {
+        self.0.as_ref().copied().map_err(|fault| match &**fault {
+            Fault::Corrupt { what, key } => Fault::Corrupt { what, key: key.clone() },
+            other => Fault::Engine(format!("count the events: {other}")),
+        })
+    }
+}
+
 /// What a tenant holds.
 pub(super) struct Space<'a, R> {
     pub(super) reader: &'a R,
     pub(super) tenant: TenantId,
     pub(super) usage: Usage,
-    /// Bytes of its live events. They are counted when the state is loaded, and then kept up to
-    /// date. So the number is the same on all members, although it is not stored. `None`: the
-    /// tenant was stopped or unreadable then. Its next event counts them.
-    pub(super) event_bytes: &'a mut Option<u64>,
+    pub(super) event_bytes: &'a EventBytes,
 }
 
 impl<R: Reader> Space<'_, R> {
     /// Returns why there is no space for the command. Both branches of a txn count, as in etcd.
     pub(super) fn lack(
-        &mut self,
+        &self,
         headroom: Headroom,
         command: &Command,
         cost_bytes: u64,
@@ -38,7 +67,7 @@ impl<R: Reader> Space<'_, R> {
         let size_bytes = db_size_bytes(&self.usage).saturating_add(cost_bytes);
         let mut has_event = false;
         for_each_put(command, &mut |put| has_event |= resource_of(&put.key) == EVENTS);
-        if has_event && self.event_bytes()? > headroom.event_share_bytes() && size_bytes >= headroom.near_bytes() {
+        if has_event && self.event_bytes.get()? > headroom.event_share_bytes() && size_bytes >= headroom.near_bytes() {
             return Ok(Some(SpaceCause::Events));
         }
         if size_bytes < headroom.ceiling_bytes(Rank::Growth) {
@@ -58,13 +87,6 @@ impl<R: Reader> Space<'_, R> {
         let new_bytes = (2 * put.key.len() + put.value.len()) as u64 + VERSION_OVERHEAD_BYTES;
         let growth_bytes = live.map(|live| new_bytes.saturating_sub(live.size_bytes));
         Ok(headroom.put_ceiling_bytes(put, growth_bytes, &self.usage))
-    }
-
-    fn event_bytes(&mut self) -> Result<u64, Fault> {
-        match *self.event_bytes {
-            Some(bytes) => Ok(bytes),
-            None => Ok(*self.event_bytes.insert(count_event_bytes(self.reader, self.tenant)?)),
-        }
     }
 }
 
@@ -87,7 +109,7 @@ fn for_each_put_of(txn: &TxnRequest, visit: &mut impl FnMut(&PutRequest)) {
 }
 
 /// Sums the live events under every prefix. It seeks past the other resources.
-pub(super) fn count_event_bytes<R: Reader>(reader: &R, tenant: TenantId) -> Result<u64, Fault> {
+fn count_event_bytes<R: Reader>(reader: &R, tenant: TenantId) -> Result<u64, Fault> {
     let with_slash = KeyRange::HalfOpen { start: Bytes::from_static(b"/"), end: Bytes::from_static(b"0") };
     let bounds = head::bounds(tenant, &with_slash);
     let mut cursor = reader.cursor(Family::Head, &bounds.lower, &bounds.upper)?;
@@ -116,18 +138,47 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::engine::{Batch, Engine as _};
     use crate::{Envelope, MemoryEngine, NoObserver, StateMachine, TenantCommand};
+
+    const ACME: TenantId = TenantId(1);
+
+    /// Returns a state whose only tenant has one event, and no headroom.
+    fn with_an_event() -> StateMachine<MemoryEngine> {
+        let create = Envelope::new(TenantId(0), 1, Command::Tenant(TenantCommand::create("acme")));
+        let put = Envelope::new(ACME, 1, Command::Put(PutRequest::new("/registry/events/a", "x")));
+        let mut machine = StateMachine::open(Arc::new(MemoryEngine::new()), Arc::new(NoObserver)).unwrap();
+        machine.apply(vec![(1, vec![create.encode(), put.encode()])]).unwrap();
+        machine.flush().unwrap();
+        machine
+    }
+
+    fn after_a_start(machine: &StateMachine<MemoryEngine>) -> Result<u64, Fault> {
+        let started = StateMachine::open(Arc::clone(&machine.store.engine), Arc::new(NoObserver)).unwrap();
+        started.registry.tenants[&ACME].event_bytes.get()
+    }
 
     // A label or a quota may give the tenant headroom later, and no command may have to count then.
     #[test]
     fn a_start_counts_the_events_of_a_tenant_without_headroom() {
-        let engine = Arc::new(MemoryEngine::new());
-        let open = || StateMachine::open(Arc::clone(&engine), Arc::new(NoObserver)).unwrap();
-        let create = Envelope::new(TenantId(0), 1, Command::Tenant(TenantCommand::create("acme")));
-        let put = Envelope::new(TenantId(1), 1, Command::Put(PutRequest::new("/registry/events/a", "x")));
-        let mut machine = open();
-        machine.apply(vec![(1, vec![create.encode(), put.encode()])]).unwrap();
-        machine.flush().unwrap();
-        assert!(open().registry.tenants[&TenantId(1)].event_bytes > Some(0));
+        assert!(after_a_start(&with_an_event()).unwrap() > 0);
+    }
+
+    #[test]
+    fn the_events_of_a_stopped_tenant_are_counted_too() {
+        let mut machine = with_an_event();
+        let tenant = machine.registry.tenants.get_mut(&ACME).unwrap();
+        let kept = std::mem::take(&mut tenant.event_bytes).get().unwrap();
+        tenant.profile = Arc::new(tenant.profile.stopped("a bug".to_string()));
+        machine.count_events();
+        assert_eq!(machine.registry.tenants[&ACME].event_bytes.get().unwrap(), kept);
+    }
+
+    #[test]
+    fn an_undecodable_event_fails_no_start_and_stays_the_fault_of_its_tenant() {
+        let (machine, mut batch) = (with_an_event(), Batch::default());
+        batch.put(Family::Head, head::encode_key(ACME, b"/registry/events/b"), Bytes::new());
+        machine.store.engine.write(&batch).unwrap();
+        assert!(after_a_start(&machine).unwrap_err().is_undecodable());
     }
 }
