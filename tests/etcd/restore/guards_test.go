@@ -213,6 +213,12 @@ func TestCleanUps(t *testing.T) {
 	})).run("backup", "verify", "acme")
 	c.run("tenant", "get", second)
 
+	c.through(at("GetBackup response", func() error {
+		c.stderr("tenant", "delete", first, "--yes")
+		c.stderr("tenant", "create", first)
+		return nil
+	})).refusedWith("is not verified", "backup", "verify", first)
+
 	// The restore is cancelled, and another one has its name when it fails.
 	c.through(at("RestoreFromBackup", func() error {
 		c.stderr("tenant", "restore", "globex", "--cancel")

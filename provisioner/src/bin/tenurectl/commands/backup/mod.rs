@@ -214,6 +214,25 @@ async fn cells_of(target: &Target, name: &str, at: Option<i64>) -> anyhow::Resul
     Ok((home, Some(past.backup().clone())))
 }
 
+/// Returns the tenants of which the backup has only an earlier timeline.
+async fn newer_than_backup(
+    cell: &mut CellClient,
+    backup: &BackupReader,
+    names: &[String],
+) -> anyhow::Result<Vec<String>> {
+    let mut newer = Vec::new();
+    for name in names {
+        let Some(now) = cell.tenant(name).await?.and_then(|tenant| tenant.lineage) else { continue };
+        // The verification reports why a tenant's backup cannot be read.
+        let Ok(past) = backup.past(name, Until::Seconds(backup.until_seconds)).await else { continue };
+        let backed_up = past.facts.newest.lineage(name).timeline;
+        if u64::from_str_radix(&now.timeline, 16).is_ok_and(|timeline| timeline != backed_up) {
+            newer.push(name.clone());
+        }
+    }
+    Ok(newer)
+}
+
 /// Restores tenants under other names, and shows how they compare with the present ones.
 pub(super) async fn verify(
     target: &Target,
@@ -237,6 +256,8 @@ pub(super) async fn verify(
         (None, None) => BackupReader::of_cell(cell.clone()).await?,
     };
     let seconds = at.unwrap_or(backup.until_seconds);
+    let is_of_the_present = at.is_none() && args.store.backup.is_none();
+    let newer = if is_of_the_present { newer_than_backup(&mut cell, &backup, &names).await? } else { Vec::new() };
     let all = verify::verify(&mut cell, &backup, names, seconds, &Terminal::default()).await?;
     let name = &cell.cell.name;
     let result = |of: &Verified| match of.comparison {
@@ -255,6 +276,13 @@ pub(super) async fn verify(
         || output::table(&["CELL", "TENANT", "REVISION", "KEYS", "RESULT"], &all.iter().map(row).collect::<Vec<_>>()),
         || json!({ "cell": name, "at": time(seconds), "tenants": Value::Array(all.iter().map(data).collect()) }),
     )?;
+    if let Some(of) = all.iter().find(|of| of.comparison != Comparison::Equal && newer.contains(&of.tenant)) {
+        bail!(
+            "{:?} is not verified, because the backup ends before the tenant was restored or created again: repeat \
+             this in a few seconds, or see whether tenurectl backup status shows a problem",
+            of.tenant
+        );
+    }
     match all.iter().find(|of| of.comparison == Comparison::Different) {
         None => Ok(()),
         Some(of) => bail!("what is restored of {:?} is not what the tenant had", of.tenant),
