@@ -119,8 +119,9 @@ pub(super) async fn log(
     print_all(reading.format, &selection, Details::Managers, wanted)?;
     if !gaps.is_empty() {
         bail!(
-            "what is printed is not all: no known cell's backup has the changes from {}, because of a restore, an \
-             import, a gap or their age: tenurectl backup list shows what there is",
+            "what is printed is not all: no known cell's backup has the changes from {}, because of a restore, a \
+             move, an import, a gap or their age. The printed lines are right: give a --from after that time, or see \
+             tenurectl backup list for what there is",
             gaps.join(", and from ")
         );
     }
