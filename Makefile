@@ -8,7 +8,9 @@ export CARGO_TARGET_DIR ?= $(CACHE)/target
 export TENURE_TOOLS = $(CACHE)/bin
 # The programs under test. tenurectl and tenure-operator lie beside tenured.
 export TENURED = $(CARGO_TARGET_DIR)/debug/tenured
-RELEASE = $(CARGO_TARGET_DIR)/release
+# The optimized programs. PACKAGED=1 selects those of the packages, as in `make bench PACKAGED=1`.
+RELEASE = $(if $(PACKAGED),$(PACKAGES_TARGET)/$(shell rustc --print host-tuple),$(CARGO_TARGET_DIR))/release
+PACKAGES_TARGET = $(abspath $(CACHE))/packages-target
 CELL_PATH = $(abspath $(dir $(TENURED))):$(abspath $(TENURE_TOOLS))
 # RocksDB is built once and by itself (storage/rocksdb.sh). Each version of it, and each change of
 # its settings, has a directory of its own.
@@ -74,7 +76,6 @@ test: programs tools
 RELEASED = 99702b7
 LAST_RELEASE = a7ff6df
 SHIPPED = $(abspath $(CACHE))/shipped
-# The released programs come first, because their builds replace what `dist` has compiled.
 ## Runs every suite at full counts, beside a real etcd and with faults, on the shipped programs.
 test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_RELEASE)/tenured programs
 	$(MAKE) dist ARCHITECTURES=$(NATIVE)
@@ -111,8 +112,7 @@ audit: needs-deny
 	make/audit.sh
 
 ## Builds optimized programs.
-build: $(ROCKSDB)
-	cargo build --release --locked --workspace --exclude tenure-features
+build: $(if $(PACKAGED),packaged-programs,optimized-programs)
 
 # An amd64 machine also builds for arm64.
 DIST ?= dist
@@ -124,9 +124,8 @@ BUILDS_CROSS = $(filter $(CROSS),$(ARCHITECTURES))
 export ARM64_GLIBC := $(abspath $(CACHE))/arm64-glibc/$(shell dpkg-query -W -f '$${Version}' libc6:amd64 2>/dev/null)
 ## Makes the tarballs, the Debian packages, the images and the chart in dist/. Needs Debian.
 dist: $(if $(BUILDS_CROSS),needs-arm64 $(ARM64_GLIBC) $(ARM64_ROCKSDB_LIB_DIR)/librocksdb.a) \
-  $(if $(filter $(NATIVE),$(ARCHITECTURES)),$(ROCKSDB))
-	CARGO_TARGET_DIR=$(abspath $(CACHE))/dist-target ARM64_ROCKSDB_LIB_DIR=$(ARM64_ROCKSDB_LIB_DIR) \
-	  deploy/packaging/dist.sh $(DIST) $(ARCHITECTURES)
+  $(if $(filter $(NATIVE),$(ARCHITECTURES)),packaged-rocksdb)
+	$(PACKAGING) ARM64_ROCKSDB_LIB_DIR=$(ARM64_ROCKSDB_LIB_DIR) deploy/packaging/dist.sh $(DIST) $(ARCHITECTURES)
 
 MDBOOK_PACKAGES = mdbook@0.5.2 mdbook-mermaid@0.17.0
 MDBOOK = $(abspath $(CACHE))/mdbook/$(shell echo $(MDBOOK_PACKAGES) | cksum | cut -d ' ' -f 1)
@@ -134,4 +133,4 @@ MDBOOK = $(abspath $(CACHE))/mdbook/$(shell echo $(MDBOOK_PACKAGES) | cksum | cu
 docs: needs-mdbook
 	PATH="$(MDBOOK)/bin:$$PATH" docs/site/build.py target/site
 
-include make/programs.mk make/suites.mk make/needs.mk
+include make/programs.mk make/guided.mk make/suites.mk make/needs.mk

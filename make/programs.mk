@@ -1,8 +1,8 @@
 # What the other targets are made from: Tenure's programs, RocksDB, the programs of others that the
 # tests run, and generated files.
 
-.PHONY: programs cell-programs prebuilt rocksdb env tools kubernetes-tools kubernetes etcd-tools \
-  helm etcd kine manifests pictures headline next
+.PHONY: programs cell-programs optimized-programs prebuilt rocksdb env tools kubernetes-tools \
+  kubernetes etcd-tools helm etcd kine manifests pictures headline next
 
 programs: rocksdb
 	$(CARGO) build --locked --workspace --bins --examples
@@ -10,11 +10,14 @@ programs: rocksdb
 cell-programs: rocksdb
 	$(CARGO) build $(SHARED) -p tenure-etcd-shim -p tenure-provisioner --bins
 
+optimized-programs: $(ROCKSDB)
+	cargo build --release --locked --workspace --exclude tenure-features
+
 # The programs of a released commit, as its own `make dist` compiles them. A release with today's
 # version of RocksDB links today's library.
 $(CACHE)/released/%/tenured: | $(ROCKSDB)
 	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $*
-	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE) \
+	$(MAKE) -C $(CACHE)/before dist PGO_PROFILE= DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE) \
 	  ROCKSDB_VERSION=$$($(PRINT_ROCKSDB_CRATE) $(CACHE)/before/Cargo.lock)-$(ROCKSDB_SETTINGS)
 	mkdir -p $(@D) && tar -x -f $(CACHE)/before/dist/tenure-*-linux-*.tar.gz -C $(@D) --strip-components 1
 

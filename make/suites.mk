@@ -72,7 +72,7 @@ BEFORE ?= HEAD~1
 test-packages: needs-container dist
 	@for tool in umoci skopeo docker-registry; do command -v $$tool >/dev/null || { echo "tenure: install $$tool first" >&2; exit 1; }; done
 	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $$(git rev-parse $(BEFORE))
-	$(MAKE) -C $(CACHE)/before dist DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE)
+	$(MAKE) -C $(CACHE)/before dist PGO_PROFILE= DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE)
 	tests/systemd/packages.sh $(DIST) $(CACHE)/before/dist
 
 # Installs the programs with `cargo install --git`, and builds a program with a git dependency.

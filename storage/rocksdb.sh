@@ -4,6 +4,9 @@
 # headers again. This script compiles the files in groups. `make` uses the result, plain cargo does
 # not. CXXFLAGS and Rust's target-cpu have no effect here. A second argument, such as aarch64, names
 # another machine than this one.
+#
+# With TENURE_PGO=record the library counts what it runs, into files named *.gcda. With a directory
+# as the value, the counts in that directory guide the compiler (deploy/README.md).
 set -euo pipefail
 
 into=$1
@@ -27,6 +30,8 @@ work=$(mktemp -d "$into/work.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
 cp "$rocksdb/build_version.cc" "$work"
+# Messages and counts name source files. The result must not depend on where those are.
+ln -s "$rocksdb/rocksdb" "$work/rocksdb"
 sources=$(tr -d '\r' < "$rocksdb/rocksdb_lib_sources.txt" | grep '\.cc$' | grep -v '^util/build_version.cc$')
 mapfile -t files <<< "$sources"
 for at in "${!files[@]}"; do
@@ -35,9 +40,7 @@ done
 
 compile=(
   "$compiler" -std=c++20 -O3 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
-  -I "$rocksdb/rocksdb/include" -I "$rocksdb/rocksdb" -I "$rocksdb" -I "$lz4/liblz4/lib" -I "$zstd/zstd/lib"
-  # Messages name source files. The result must not depend on where those are.
-  "-ffile-prefix-map=$rocksdb=."
+  -I rocksdb/include -I rocksdb -I "$lz4/liblz4/lib" -I "$zstd/zstd/lib"
   -DNDEBUG -DLZ4 -DZSTD -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -D_GNU_SOURCE -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX
   -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
 )
@@ -46,6 +49,15 @@ if [ "$machine" = aarch64 ]; then
   # A char is signed as on amd64, where the tests run.
   compile+=(-march=armv8-a+crc+crypto -fsigned-char)
 fi
+case ${TENURE_PGO:-} in
+  '') ;;
+  record) compile+=(-fprofile-generate) ;;
+  *)
+    cp "$TENURE_PGO"/*.gcda "$work"
+    # Threads count without locks. A function that never ran is optimized as usual.
+    compile+=(-fprofile-use -fprofile-correction -fprofile-partial-training)
+    ;;
+esac
 # As many jobs as the processors and the free memory allow.
 jobs=$(($(sed -n 's/^MemAvailable: *\([0-9]*\).*/\1/p' /proc/meminfo) / group_kib))
 jobs=$((jobs < 1 ? 1 : jobs < $(nproc) ? jobs : $(nproc)))

@@ -12,7 +12,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The programs need a glibc as new as that of their build, so this is the oldest Debian.
     container: rust:1-bookworm
-    timeout-minutes: 180
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v5
         with:

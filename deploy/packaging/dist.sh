@@ -4,8 +4,8 @@
 # The directory itself has only the machine's architecture, so that a pattern such as *.deb matches
 # one file. Another architecture and the image for all architectures have subdirectories.
 #
-# One commit gives the same bytes wherever the versions of Rust and of Debian's packages are the
-# same: every file has the commit's time and the owner root, and archives are sorted.
+# One commit and one profile give the same bytes wherever the versions of Rust and of Debian's
+# packages are the same: every file has the commit's time and the owner root, and archives are sorted.
 set -euo pipefail
 export LC_ALL=C TZ=UTC
 umask 022
@@ -139,12 +139,18 @@ for architecture in "${!programs_of[@]}"; do
   tarball
   debian_package
   image
+  # `make profile` builds into the same place.
+  if grep -q __llvm_profile_write_file "$work/image-$architecture"/usr/local/bin/*; then
+    echo "tenure: a profile was being recorded meanwhile: run make dist again" >&2
+    exit 1
+  fi
 done
 multiarch_image
 chart
+[ -z "${TENURE_PGO:-}" ] || install -D -m 0644 -t "$made/pgo" "$TENURE_PGO/profile.tar.gz"
 (cd "$made" && find . -type f -printf '%P\n' | sort | xargs sha256sum > ../SHA256SUMS)
 mkdir -p "$out"
-rm -f "$out"/{.,arm64,multiarch}/{tenure-*.tar.gz,tenure_*.deb,tenure-*.oci.tar,tenure-chart-*.tgz}
+rm -f "$out"/{.,arm64,multiarch}/{tenure-*.tar.gz,tenure_*.deb,tenure-*.oci.tar,tenure-chart-*.tgz} "$out/pgo/profile.tar.gz"
 cp -r "$made"/* "$work/SHA256SUMS" "$out"
 echo "In $out:"
 cat "$out/SHA256SUMS"

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PROGRAMS = ["-p", "tenure-etcd-shim", "-p", "tenure-provisioner", "-p", "tenure-operator"]
+BENCHMARKS = "tenure-benches"
 TARGETS = ["--target=x86_64-unknown-linux-gnu", "--target=aarch64-unknown-linux-gnu"]
 
 # Crates with the sources of a C library. Its version follows the plus in theirs.
@@ -50,7 +51,9 @@ def cargo(*arguments: str) -> str:
 
 def shipped_crates() -> list[Crate]:
     """Returns the crates of others that the programs and the image are made of, on either architecture."""
-    tree = cargo("tree", *PROGRAMS, *TARGETS, "--edges=normal", "--prefix=none")
+    # compile.sh selects the benchmarks too, which turns on features of the programs' crates.
+    trees = cargo("tree", *PROGRAMS, "-p", BENCHMARKS, *TARGETS, "--edges=normal", "--prefix=none", "--no-dedupe")
+    tree = "\n".join(of_root for of_root in trees.split("\n\n") if not of_root.startswith(BENCHMARKS))
     linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
     locked = tomllib.loads(Path("Cargo.lock").read_text())["package"]
     checksums = {(of["name"], of["version"]): of.get("checksum") for of in locked}
