@@ -21,7 +21,7 @@ var costCases = sized(
 	[]costCase{{"small", tenants, 2, true}, {"small", sharedEtcd, 2, false}}[:harness.ByTier(1, 2)],
 	[]costCase{
 		{"full", tenants, 20, false}, {"full", sharedEtcd, 20, false}, {"full", kines, 20, false}, {"full", ownEtcds, 5, false},
-		{"full", tenants, 60, false}, {"small", tenants, 250, false}, {"medium", tenants, 25, true},
+		{"full", tenants, 75, false}, {"small", tenants, 250, false}, {"medium", tenants, 25, true},
 	})
 
 // cost is that of one control plane, summed over three members.
