@@ -262,6 +262,7 @@ pub(super) async fn verify(
     let name = &cell.cell.name;
     let result = |of: &Verified| match of.comparison {
         Comparison::Equal => "equal to the tenant",
+        _ if newer.contains(&of.tenant) => "not verified: the backup is older than the tenant",
         Comparison::Different => "DIFFERENT from the tenant",
         Comparison::TenantGone => "restored; the tenant is gone",
         Comparison::Compacted => "restored; the tenant has compacted that revision",
