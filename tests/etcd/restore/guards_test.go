@@ -213,11 +213,13 @@ func TestCleanUps(t *testing.T) {
 	})).run("backup", "verify", "acme")
 	c.run("tenant", "get", second)
 
-	c.through(at("GetBackup response", func() error {
+	printed, failure := c.through(at("GetBackup response", func() error {
 		c.stderr("tenant", "delete", first, "--yes")
 		c.stderr("tenant", "create", first)
 		return nil
-	})).refusedWith("is not verified", "backup", "verify", first)
+	})).command("backup", "verify", first).CombinedOutput()
+	harness.Equal(t, "the verification of a former tenant fails", failure != nil, true)
+	has(t, string(printed), "the backup is older than the tenant", "repeat this")
 
 	// The restore is cancelled, and another one has its name when it fails.
 	c.through(at("RestoreFromBackup", func() error {
