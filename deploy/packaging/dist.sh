@@ -5,7 +5,8 @@
 # one file. Another architecture and the image for all architectures have subdirectories.
 #
 # One commit and one profile give the same bytes wherever the versions of Rust and of Debian's
-# packages are the same: every file has the commit's time and the owner root, and archives are sorted.
+# packages are the same: every file has the commit's time and the owner root, and archives are
+# sorted.
 set -euo pipefail
 export LC_ALL=C TZ=UTC
 umask 022

@@ -3,8 +3,8 @@
 # what they run, and write those counts into DIRECTORY when they end.
 #
 # Rust's compiler makes code that never runs here small rather than fast. So the load has each kind
-# of work whose speed matters. The longest part has a fleet's usual rate, at which few requests share
-# a batch.
+# of work whose speed matters. The longest part has a fleet's usual rate, at which few requests
+# share a batch.
 set -euo pipefail
 programs=$(realpath "$1") counts=$(realpath "$2") work=$(mktemp -d)
 members=() tenants=(t1 t2 t3 t4 t5 t6)

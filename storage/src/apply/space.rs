@@ -43,7 +43,9 @@ impl EventBytes {
     fn get(&self) -> Result<u64, Fault> {
         self.0.as_ref().copied().map_err(|fault| match &**fault {
             Fault::Corrupt { what, key } => Fault::Corrupt { what, key: key.clone() },
-            other => Fault::Engine(format!("count the events: {other}")),
+            Fault::Io(_) | Fault::Engine(_) | Fault::Rules { .. } | Fault::Outdated { .. } => {
+                Fault::Engine(format!("count the events: {fault}"))
+            }
         })
     }
 }
