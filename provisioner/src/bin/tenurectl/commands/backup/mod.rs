@@ -15,6 +15,7 @@ use tenure_archive::{SurveyedTenant, Until, short_retention};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::output::{self, Format};
+use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::backup::BackupReader;
 use tenure_provisioner::transfer::locate::{WantedPast, locate};
 use tenure_provisioner::transfer::restore::procedure::RestoreFleet as _;
@@ -223,8 +224,8 @@ async fn newer_than_backup(
     let mut newer = Vec::new();
     for name in names {
         let Some(now) = cell.tenant(name).await?.and_then(|tenant| tenant.lineage) else { continue };
-        // The verification reports why a tenant's backup cannot be read.
-        let Ok(past) = backup.past(name, Until::Seconds(backup.until_seconds)).await else { continue };
+        let past = backup.past(name, Until::Seconds(backup.until_seconds)).await;
+        let past = past.map_err(|error| TransferError::Verify(name.clone(), error.into()))?;
         let backed_up = past.facts.newest.lineage(name).timeline;
         if u64::from_str_radix(&now.timeline, 16).is_ok_and(|timeline| timeline != backed_up) {
             newer.push(name.clone());
