@@ -17,6 +17,8 @@ pgo=${TENURE_PGO:-}
 if [ "$architecture" != "$(dpkg --print-architecture)" ]; then
   compiler=aarch64-linux-gnu-g++
   target=aarch64-unknown-linux-gnu
+  # The check of the checkout below must cover the build scripts, which targets would share.
+  export CARGO_TARGET_DIR=$CARGO_TARGET_DIR/$architecture
   # A profile fits only the architecture on which it was recorded.
   pgo=
   export ROCKSDB_LIB_DIR=$ARM64_ROCKSDB_LIB_DIR
