@@ -1,6 +1,7 @@
 package platform
 
 import (
+	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -291,15 +292,15 @@ func otherCell(c *cluster) {
 	c.await("1", `tenurectl tenant get %s --cell far -o json | grep -c '"keys": 0'`, name)
 
 	// This tenurectl knows only the new cell, as in a pod. So the operator must renew the record.
-	const certificate = `.data.tls\.crt`
-	revoked := c.field("secret/leaver-etcd", certificate)
 	c.sh(`cd; tenurectl tenant revoke %s --all --config none.json --cacert ca.crt --cert tls.crt --key tls.key \
 		--endpoint https://tenure-main-0.tenure-main-members.tenants.svc:2382`, name)
-	harness.Await(c.t, "a new certificate", func() bool { return c.field("secret/leaver-etcd", certificate) != revoked })
-	files := must(c.secret("default", "leaver-etcd"))
-	old = c.dial(old.Endpoints(), files["ca.crt"], files["tls.crt"], files["tls.key"])
+	// Each attempt reads the Secret, because the move has caused a new certificate too.
 	c.eventually(func() error {
-		_, err := old.Get(harness.Context(c.t), "a")
+		files := must(c.secret("default", "leaver-etcd"))
+		old = c.dial(old.Endpoints(), files["ca.crt"], files["tls.crt"], files["tls.key"])
+		attempt, cancel := context.WithTimeout(c.t.Context(), 3*time.Second)
+		defer cancel()
+		_, err := old.Get(attempt, "a")
 		return err
 	})
 
