@@ -128,4 +128,5 @@ func forms(c *cluster) {
 	life := func(leaf *x509.Certificate) time.Duration { return leaf.NotAfter.Sub(leaf.NotBefore) }
 	harness.Equal(c.t, "life", life(tlsOf("", client["tls.crt"], client["tls.key"]).Certificates[0].Leaf), 365*24*time.Hour)
 	harness.Equal(c.t, "keys", c.keys(c.dial([]string{shift["endpoint"]}, ca["tls.crt"], client["tls.crt"], client["tls.key"]), ""), "a")
+	c.sh("kubectl delete tenant capi")
 }

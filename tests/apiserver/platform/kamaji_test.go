@@ -258,6 +258,7 @@ func kamaji(c *cluster) {
 	harness.Must(c.t, errorOf(globex.root.UserGet(ctx, schema)))
 	createInGlobex("later")
 	harness.Equal(c.t, "globex's keys", c.keys(globex.root, maps), maps+"globex")
+	c.sh("kubectl delete tenant acme-copy")
 }
 
 // outsideAddress gives the cell an address, which must not restart Kamaji's planes.

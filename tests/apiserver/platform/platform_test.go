@@ -73,6 +73,8 @@ func suspensions(c *cluster) {
 	c.sh("kubectl label namespace late tenure.dev/suspended-")
 	c.awaitReason("-n late tenant/newcomer", "Ready", "Active")
 	harness.Equal(c.t, "labels", len(c.stored()["newcomer"].Labels), 2)
+	c.sh("tenurectl tenant resume %[1]s; tenurectl tenant unprotect %[1]s", c.field("-n late tenant/stuck", ".status.nameInCell"))
+	c.sh("kubectl -n late delete tenant newcomer; kubectl delete tenant unlucky restless")
 }
 
 // whileStateChanges takes a Tenant through all states, again and again, until `during` returns.

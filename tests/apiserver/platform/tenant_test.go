@@ -25,6 +25,7 @@ func TestTenants(t *testing.T) {
 	harness.Equal(t, "priorities", c.field("-n tenants pods", "..priority"), "1000000000 1000000000 1000000000")
 	harness.Equal(t, "the member's class", c.field("-n tenants pod/tenure-main-0", ".status.qosClass"), "Guaranteed")
 
+	// The parts delete their Tenants, because the operator looks at each one every two seconds.
 	t.Run("Renewal", func(t *testing.T) { renewal(c.on(t)) })
 	t.Run("Sources", func(t *testing.T) { sources(c.on(t)) })
 	t.Run("BadObjects", func(t *testing.T) { badObjects(c.on(t)) })
@@ -101,6 +102,7 @@ func renewal(c *cluster) {
 		_, err := c.try("%s --request-timeout=3s create configmap after-$RANDOM", hosted.kubectl())
 		return err
 	})
+	c.sh("kubectl delete tenant brief")
 }
 
 func sources(c *cluster) {
@@ -136,6 +138,7 @@ func sources(c *cluster) {
 	// The audit log shows that the tenant was deleted by its id.
 	c.await("", `grep -h DeleteTenant ~/*.log | grep %s | grep -E '\bid=[0-9]+' >&2`, name)
 	copied("undeleted", ofBackup, "a b")
+	c.sh("kubectl delete tenant restored clone early compacted undeleted")
 }
 
 func badObjects(c *cluster) {
@@ -169,7 +172,7 @@ func badObjects(c *cluster) {
 		c.t.Error("the limit does not hold")
 	}
 	c.awaitProblem("tenant/bad0", "Alarm", "NOSPACE")
-	c.sh("kubectl delete tenant bad{0..%d}", len(cases)-1)
+	c.sh("kubectl delete tenant bad{0..%d} %s", len(cases)-1, longest)
 	harness.Equal(c.t, "version of their Secret", c.field("secret/theirs", ".metadata.resourceVersion"), theirs)
 
 	c.apply(object("Cell", "bad", `external: {endpoints: ["https://`+harness.FreeAddress(c.t)+`"], secretName: bad}`))
@@ -214,6 +217,7 @@ func changesByHand(c *cluster) {
 	c.sh("tenurectl tenant create %s", name)
 	c.awaitReason("tenant/handled", "Ready", "Active")
 	c.put(c.etcd("handled"), "a")
+	c.sh("kubectl delete tenant handled")
 }
 
 // adoption creates objects again whose data is still in the cell.
@@ -226,7 +230,7 @@ func adoption(c *cluster) {
 	c.apply(object("Tenant", "kept, namespace: other, annotations: {tenure.dev/name-in-cell: "+name+"}", "labels: {tenure.dev/namespace: default}"))
 	c.awaitProblem("-n other tenant/kept", "Lost", name)
 	c.awaitReason("-n other tenant/kept", "Stalled", "Lost")
-	c.tenant("kept", "source: {tenant: brief}", "Ambiguous")
+	c.tenant("kept", "source: {tenant: waiting}", "Ambiguous")
 	c.sh("kubectl delete tenant kept; kubectl -n other delete tenant kept")
 	c.tenant("kept", "", "Active")
 	harness.Equal(c.t, "keys", c.keys(c.etcd("kept"), ""), "a")
@@ -242,8 +246,9 @@ func adoption(c *cluster) {
 	c.tenant("by-hand", "", "Active")
 	harness.Equal(c.t, "name", c.field("tenant/by-hand", ".status.nameInCell"), "earlier")
 	c.sh("tenurectl tenant delete earlier --yes; tenurectl tenant create earlier")
-	c.awaitLooks("tenants", "Tenant", 20)
+	c.awaitLooks("tenants", "Tenant", 2*len(strings.Fields(c.field("tenants -A", ".items[*].metadata.name"))))
 	c.awaitProblem("tenant/by-hand", "Lost", "earlier")
+	c.sh("kubectl delete tenant by-hand kept waiting")
 }
 
 // otherCell follows a tenant to a cell that is then lost.
