@@ -35,7 +35,7 @@ if [ "${TENURE_FULL:-}" = 1 ]; then
 else
   # Most tests wait for timers, but cells lose their leaders beside too many other tests.
   test_packages apiserver apiserver -p 3 -parallel 3 -timeout 40m <<< "$apiserver" &
-  grep '/restore$' <<< "$etcd" | test_packages restore etcd -parallel 4 -timeout 40m &
+  grep '/restore$' <<< "$etcd" | test_packages restore etcd -parallel 5 -timeout 40m &
   grep -v '/restore$' <<< "$etcd" | test_packages etcd etcd -p 2 -parallel 3 -timeout 40m
   wait
 fi

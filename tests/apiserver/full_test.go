@@ -26,6 +26,7 @@ type fullPlane struct {
 // TestFullTenant fills a tenant three times. The controller manager must keep its leadership, the
 // node must stay ready, and nobody but the tenant's owner acts.
 func TestFullTenant(t *testing.T) {
+	harness.FullOnly(t, "the tests of storage and TestTenants fill tenants too")
 	const limit = 12 << 20
 	t.Parallel()
 	customer := harness.StartCustomer(t)

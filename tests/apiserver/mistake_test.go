@@ -83,6 +83,7 @@ func (c customer) objects(except string) map[string]unstructured.Unstructured {
 
 // TestDeletedNamespace follows the page "A customer deleted something".
 func TestDeletedNamespace(t *testing.T) {
+	harness.FullOnly(t, "TestRecipes brings a namespace back too")
 	t.Parallel()
 	c := startCustomer(t)
 	c.sh(`kubectl apply -f testdata/baskets.yaml; kubectl wait --for condition=established crd/baskets.example.com

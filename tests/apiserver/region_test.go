@@ -76,6 +76,7 @@ func (r *region) awaitBackups() {
 // "Disaster recovery". Each cell proxies a tenant that has moved to the other. The kube-apiserver
 // knows only its tenant's first cell, and is not restarted.
 func TestLostRegion(t *testing.T) {
+	harness.FullOnly(t, "TestPages runs the same page, and TestRegionInBothOrders loses two cells")
 	t.Parallel()
 	r := newRegion(t)
 	r.sh("openssl rand -hex 32 > backup.key")

@@ -19,7 +19,7 @@ use crate::transport::PeerMessage;
 
 /// Seeds of `make test`, and of `make test-release`, which sets `TENURE_FULL`. `TENURE_SIM_SEEDS`
 /// overrides both; 0 means without end.
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 60;
 const SEEDS_FULL: u64 = 2_000;
 
 /// Seeds that found a mistake which no other test covers, with a description. A seed stands for its

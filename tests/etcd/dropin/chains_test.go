@@ -124,7 +124,7 @@ func drawnChains(t *testing.T) (all []chain) {
 	t.Log("seed", seed)
 	dice := rand.New(rand.NewPCG(uint64(seed), 0))
 	plain, names, policies := plainTraits(), slices.Concat(nameTraits(), constraintTraits()), policyTraits()
-	for range harness.Number(t, "TENURE_CHAINS", harness.ByTier(200, 3000)) {
+	for range harness.Number(t, "TENURE_CHAINS", harness.ByTier(60, 3000)) {
 		// Traits of one theme meet each other more often.
 		theme := dice.IntN(3)
 		draw := func() (traits []trait) {

@@ -12,6 +12,7 @@ import (
 // All control planes must get through when they come at once: after their one member was killed,
 // and when all kube-apiservers start and list together.
 func TestCrowd(t *testing.T) {
+	harness.FullOnly(t, "TestCrowdInARoll restarts a member under the same load")
 	table := "| size | store | control planes | after kill -9: all work again, s | CPU, s | all start and list, s | CPU, s | peak memory, MiB | a connected one's p99, ms |\n" +
 		"|---|---|---:|---:|---:|---:|---:|---:|---:|\n"
 	// With twice as many, an etcd on two slow cores may not recover within harness.Hang.

@@ -39,9 +39,11 @@ fn run(seed: u64) -> Result<(), String> {
 fn seeds() -> Range<u64> {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let first = number("TENURE_SIM_FIRST").unwrap_or(0);
-    first
-        ..first
-            .saturating_add(number("TENURE_SIM_SEEDS").map_or(200, |seeds| if seeds == 0 { u64::MAX } else { seeds }))
+    let of_tier = if std::env::var("TENURE_FULL").as_deref() == Ok("1") { 200 } else { 60 };
+    match number("TENURE_SIM_SEEDS").unwrap_or(of_tier) {
+        0 => first..u64::MAX,
+        count => first..first.saturating_add(count),
+    }
 }
 
 #[test]
