@@ -57,6 +57,8 @@ func TestWayBack(t *testing.T) {
 		harness.Output(t, c.tenurectl("cell", "downgrade"))
 		said, _ := c.tenurectl("cell", "finalize").CombinedOutput()
 		harness.Equal(t, string(said), strings.Contains(string(said), "runs an older release"), true)
+		said, _ = c.tenurectl("check").Output()
+		harness.Equal(t, string(said), strings.Contains(string(said), "or older, except "+strconv.Quote(c.cell.Members[2].Name)+"."), true)
 
 		etcd, added := etcdClient(t, c.cell.Members[0].Endpoint()), c.cell.NewMember()
 		eventually(t, "a further member", func(ctx context.Context) error {

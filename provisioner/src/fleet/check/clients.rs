@@ -154,12 +154,15 @@ fn of_lost_ca(cell: &CellReport, evidence: &Evidence) -> Option<Finding> {
 }
 
 fn of_older_members(cell: &CellReport) -> Option<Finding> {
-    let count = cell.census.older_members;
+    let upgraded = cell.members.iter().filter(|member| member.id != 0);
+    let upgraded = Vec::from_iter(upgraded.map(|member| format!("{:?}", member.name)));
+    // An older member relays no call, so only the members that answer are known.
+    let except = if upgraded.is_empty() { String::new() } else { format!(", except {}", upgraded.join(", ")) };
     let what = format!(
-        "{count} of its members run version 0.3.0 or older. Their clients are not known, and their settings are \
-         checked only if the cell was added with their endpoints"
+        "the members that answer run version 0.3.0 or older{except}. The clients of an older member are not known, \
+         and its settings are checked only if the cell was added with its endpoint"
     );
-    (count > 0).then(|| Finding::note("member", what, cell.command("cell status")))
+    (cell.census.older_members > 0).then(|| Finding::note("member", what, cell.command("cell status")))
 }
 
 fn of_issuer(cell: &CellReport, GetMemberResponse { name, issuer_failure, .. }: &GetMemberResponse) -> Option<Finding> {

@@ -26,7 +26,7 @@ pub(super) async fn finding(members: &Members, cell: &str, now_ms: i64) -> Resul
         kind: "held",
         is_problem: now_ms - since_ms >= WEEK_MS,
         what: format!(
-            "cluster version {version} is held since {}: {step}, or go back as in upgrade.md",
+            "cluster version {version} is held since {}: {step}, or go back as in docs/operations/upgrade.md",
             moment(since_ms)
         ),
         remedy: format!("tenurectl cell {command} --cell {}", shell_word(cell)),
