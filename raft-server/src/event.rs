@@ -35,13 +35,7 @@ pub(crate) enum NodeEvent<R> {
         offer: SnapshotOffer,
         complete: bool,
     },
-    Change {
-        change: MembersChange,
-        /// Index of the change that was the newest when this one was decided.
-        seen: u64,
-        command: Bytes,
-        reply: ChangeReply<R>,
-    },
+    Change(ChangeRequest<R>),
     /// Leadership is to be handed to this member. 0: to the member that has the most entries.
     Transfer(u64),
     /// Messages to this member are not delivered.
@@ -59,8 +53,21 @@ pub enum MembersChange {
     Remove(u64),
 }
 
-/// Receiver of the outcome of a change of members: first whether it was proposed, then its reply.
-pub(crate) type ChangeReply<R> = oneshot::Sender<Result<PendingProposal<R>, ChangeError>>;
+/// A caller's request for a change of members.
+pub(crate) struct ChangeRequest<R> {
+    pub(crate) change: MembersChange,
+    /// Index of the change that was the newest when this one was decided.
+    pub(crate) seen: u64,
+    pub(crate) command: Bytes,
+    /// Receives the outcome: first whether the change was proposed, then its reply.
+    pub(crate) reply: oneshot::Sender<Result<PendingProposal<R>, ChangeError>>,
+}
+
+impl<R> ChangeRequest<R> {
+    pub(crate) fn refuse(self, error: ChangeError) {
+        let _ = self.reply.send(Err(error));
+    }
+}
 
 /// Notice of the apply thread to raft's thread. The indexes themselves are in the status; a notice
 /// only says that one has changed.

@@ -9,7 +9,7 @@ use tenure_storage::Fault;
 use tokio::sync::{oneshot, watch};
 
 use crate::error::{ChangeError, ProposeError, ReadError};
-use crate::event::{MembersChange, NodeEvent};
+use crate::event::{ChangeRequest, MembersChange, NodeEvent};
 use crate::metrics::Metrics;
 use crate::position::Position;
 use crate::proposals::pending::PendingProposal;
@@ -317,7 +317,7 @@ impl<R: Send + 'static> Handle<R> {
     /// See [`ChangeError`].
     pub async fn change_members(&self, change: MembersChange, seen: u64, command: Bytes) -> Result<R, ChangeError> {
         let (reply, receiver) = oneshot::channel();
-        let event = NodeEvent::Change { change, seen, command, reply };
+        let event = NodeEvent::Change(ChangeRequest { change, seen, command, reply });
         self.shared.events.try_send(event).map_err(|_| ChangeError::Propose(ProposeError::QueueFull))?;
         let proposed = receiver.await.unwrap_or(Err(ChangeError::Propose(ProposeError::Stopped)))?;
         Ok(proposed.await?)

@@ -202,6 +202,7 @@ pub(crate) fn assemble<S: StateMachine>(
         outbox: Default::default(),
         unsaved: LogWrite::default(),
         conf: Conf::default(),
+        waiting_change: None,
         read_floor: None,
         again: false,
         sending: Sending::default(),

@@ -86,7 +86,7 @@ impl<R: Send + 'static> Node<R> {
             NodeEvent::Installed => self.on_installed(),
             NodeEvent::SnapshotMade(made) => self.on_snapshot_made(made)?,
             NodeEvent::Fetched { offer, complete } => self.on_fetched(offer, complete),
-            NodeEvent::Change { change, seen, command, reply } => self.on_change(change, seen, command, reply),
+            NodeEvent::Change(request) => self.on_change(request),
             NodeEvent::Transfer(to) => self.transfer(to),
             NodeEvent::Unreachable(id) => {
                 self.raw.report_unreachable(id);
@@ -171,6 +171,7 @@ impl<R: Send + 'static> Node<R> {
     /// Does everything that the last events made possible.
     pub(crate) fn settle(&mut self) -> Result<(), Fault> {
         self.notice_new_term();
+        self.advance_change();
         self.propose_batches();
         self.tell_commit();
         self.vouch();

@@ -4,53 +4,76 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
 use tokio::sync::oneshot;
 
 use super::state::Node;
 use crate::error::ChangeError;
-use crate::event::{ChangeReply, MembersChange};
+use crate::event::{ChangeRequest, MembersChange};
 use crate::proposals::frame;
 use crate::proposals::pending::PendingProposal;
 use crate::proposals::waiting::{Proposal, Waiter};
 
 impl<R: Send + 'static> Node<R> {
-    pub(super) fn on_change(&mut self, change: MembersChange, seen: u64, command: Bytes, reply: ChangeReply<R>) {
-        let refuse = |reply: ChangeReply<R>, error| drop(reply.send(Err(error)));
+    pub(super) fn on_change(&mut self, request: ChangeRequest<R>) {
+        match self.waiting_change {
+            Some(_) => request.refuse(ChangeError::UnderWay),
+            None => self.waiting_change = Some(request),
+        }
+    }
+
+    /// Proposes the waiting change once this leader has applied its whole log. Otherwise a fatal
+    /// command could precede the change. The quorum would then include a member to which a blocked
+    /// leader can give no snapshot.
+    pub(super) fn advance_change(&mut self) {
+        let Some(request) = self.waiting_change.take().filter(|request| !request.reply.is_closed()) else { return };
+        // Not raft's applied index, which a blocked member advances without applying.
+        let applied_index = self.shared.status.applied_index.load(Ordering::Acquire);
+        match self.check_change(&request) {
+            Err(error) => request.refuse(error),
+            Ok(()) if applied_index < self.raw.raft.raft_log.last_index() => self.waiting_change = Some(request),
+            Ok(()) => self.propose_change(request),
+        }
+    }
+
+    fn check_change(&self, request: &ChangeRequest<R>) -> Result<(), ChangeError> {
         let raft = &self.raw.raft;
         if !self.is_leader() || raft.lead_transferee.is_some() {
             let leader = (raft.leader_id != 0 && raft.leader_id != self.config.id).then_some(raft.leader_id);
-            return refuse(reply, ChangeError::NotLeader { leader });
+            return Err(ChangeError::NotLeader { leader });
         }
         let is_under_way = raft.has_pending_conf() || !self.conf.state.voters_outgoing.is_empty();
-        if is_under_way || self.conf.index != seen {
-            return refuse(reply, ChangeError::UnderWay);
+        if is_under_way || self.conf.index != request.seen {
+            return Err(ChangeError::UnderWay);
         }
-        let (kind, node_id) = match change {
+        // A leader hands over first. The only voter cannot.
+        if request.change == MembersChange::Remove(self.config.id) {
+            return Err(ChangeError::Invalid);
+        }
+        Ok(())
+    }
+
+    fn propose_change(&mut self, request: ChangeRequest<R>) {
+        let mut single = ConfChangeSingle::default();
+        (single.change_type, single.node_id) = match request.change {
             MembersChange::AddVoter(id) => (ConfChangeType::AddNode, id),
             MembersChange::AddLearner(id) => (ConfChangeType::AddLearnerNode, id),
             MembersChange::Remove(id) => (ConfChangeType::RemoveNode, id),
         };
-        // A leader hands over first. The only voter cannot.
-        if change == MembersChange::Remove(self.config.id) {
-            return refuse(reply, ChangeError::Invalid);
-        }
-        let mut single = ConfChangeSingle::default();
-        (single.change_type, single.node_id) = (kind, node_id);
         let change_of_one = ConfChangeV2 {
             // One member changes at a time, so no joint configuration is needed. None is wanted
             // either: leaving it takes a quorum of the old members, which may need the one that is
             // being removed (docs/design/replication.md, "Changes of members").
             transition: ConfChangeTransition::Auto,
             changes: vec![single].into(),
-            context: frame::encode([(&command, None)].into_iter()).into(),
+            context: frame::encode([(&request.command, None)].into_iter()).into(),
             ..ConfChangeV2::default()
         };
         if let Err(error) = self.raw.propose_conf_change(Vec::new(), change_of_one) {
-            tracing::warn!(%error, ?change, "propose a change of members");
-            return refuse(reply, ChangeError::Invalid);
+            tracing::warn!(%error, change = ?request.change, "propose a change of members");
+            return request.refuse(ChangeError::Invalid);
         }
+        let ChangeRequest { command, reply, .. } = request;
         let (sender, receiver) = oneshot::channel();
         self.shared.metrics.proposals_pending.fetch_add(1, Ordering::Relaxed);
         // In another term it would be an ordinary command, without raft's change.

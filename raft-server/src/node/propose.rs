@@ -53,6 +53,8 @@ impl<R: Send + 'static> Node<R> {
         let batches_max = self.config.inflight_batches_max * if self.is_far { FAR_BATCHES_FACTOR } else { 1 };
         let has_room = self.underway.len() < batches_max
             && self.shared.waiting.bytes() < self.config.inflight_bytes_max as u64
+            // Under a steady load the log would never be applied to its end.
+            && self.waiting_change.is_none()
             // During a transfer of leadership raft would drop the batch.
             && self.raw.raft.lead_transferee.is_none();
         let is_awaited = |index: &u64| !self.is_far || *index > self.raw.raft.raft_log.persisted;

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::apply_thread::{ApplyHere, ApplySignal};
 use crate::config::Config;
 use crate::error::ReadError;
-use crate::event::NodeEvent;
+use crate::event::{ChangeRequest, NodeEvent};
 use crate::fatal::Tenants;
 use crate::fatal::verdict::Inquiry;
 use crate::health::Health;
@@ -55,6 +55,8 @@ pub(crate) struct Node<R> {
     /// Changes that raft wants saved without a sync. They go with the next write.
     pub(crate) unsaved: LogWrite,
     pub(crate) conf: Conf,
+    /// The change of members that is proposed next, before any batch; see [`Node::advance_change`].
+    pub(crate) waiting_change: Option<ChangeRequest<R>>,
     /// The term in which reads may need no round, and the applied index from which on they need
     /// none.
     pub(crate) read_floor: Option<Position>,

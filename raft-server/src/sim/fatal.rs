@@ -17,6 +17,7 @@ use super::bug::Bug;
 use super::planted::{Death, FATAL_TEXT};
 use super::violation::Violation;
 use super::world::{Run, World};
+use crate::event::MembersChange;
 
 const CULPRIT: TenantId = TenantId(2);
 
@@ -29,15 +30,7 @@ pub(super) fn run(seed: u64, dir: &Path) -> Result<Run, Violation> {
     let mut world = World::drawn(seed, Bug::None, dir);
     let mut members = world.alive();
     members.shuffle(&mut rng);
-    // The first write creates the neighbour.
-    world.settle()?;
-    world.write(members[0]);
-    world.settle()?;
-    for command in [Command::Tenant(TenantCommand::create("culprit")), put("<kept>")] {
-        ask(&mut world, members[0], command);
-        rounds(&mut world, &mut rng, 10)?;
-    }
-    world.settle()?;
+    create_tenants(&mut world, &mut rng, members[0])?;
 
     let weak = &members[..rng.random_range(1..=members.len())];
     let death = [Death::Panic, Death::Abort, Death::Panic, Death::Abort, Death::Kill][rng.random_range(0..5)];
@@ -74,6 +67,18 @@ pub(super) fn run(seed: u64, dir: &Path) -> Result<Run, Violation> {
         assert!(has_survivor || is_stopped(CULPRIT) != resumes, "a skip stops its tenant once");
     }
     world.verdict()
+}
+
+fn create_tenants(world: &mut World, rng: &mut StdRng, member: u64) -> Result<(), Violation> {
+    // The first write creates the neighbour.
+    world.settle()?;
+    world.write(member);
+    world.settle()?;
+    for command in [Command::Tenant(TenantCommand::create("culprit")), put("<kept>")] {
+        ask(world, member, command);
+        rounds(world, rng, 10)?;
+    }
+    world.settle()
 }
 
 /// Sends one fatal command, while a member may be away. The others must serve again without it.
@@ -137,4 +142,27 @@ fn rows(store: &Store<MemoryEngine>) -> Vec<u8> {
 
 fn has(store: &Store<MemoryEngine>, key: &str) -> bool {
     rows(store).windows(key.len()).any(|window| window == key.as_bytes())
+}
+
+/// The new voter is empty, and the order that skips the command would need its vote.
+#[test]
+fn a_sole_voter_gets_past_a_fatal_command_whenever_a_voter_is_added() -> Result<(), Violation> {
+    for delay in 0..8 {
+        let dir = tempfile::tempdir().expect("a directory for snapshots");
+        let mut rng = StdRng::seed_from_u64(0);
+        let mut world = World::new(StdRng::seed_from_u64(0), 1, Bug::None, dir.path(), None);
+        create_tenants(&mut world, &mut rng, 1)?;
+        world.propose_change(1, MembersChange::AddLearner(2));
+        world.lose(2);
+        rounds(&mut world, &mut rng, 10)?;
+
+        world.disks.values().for_each(|disk| disk.weakness.lock().death = Some(Death::Panic));
+        ask(&mut world, 1, put(FATAL_TEXT));
+        rounds(&mut world, &mut rng, delay)?;
+        world.propose_change(1, MembersChange::AddVoter(2));
+        world.settle()?;
+        assert!(!has(&world.lives[&2].store, FATAL_TEXT), "after {delay} rounds");
+        world.verdict()?;
+    }
+    Ok(())
 }

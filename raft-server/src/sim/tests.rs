@@ -498,3 +498,32 @@ fn who_is_removed_hears_of_it_when_that_is_on_the_disk() {
     rounds(&mut world, &[1, 2], &|world| leader(world, &[1, 2]).is_some());
     write(&mut world, stays, &[1, 2]);
 }
+
+/// Between members that are far, some batch is always under way.
+#[test]
+fn steady_writes_do_not_hold_a_change_of_members_back() {
+    let dir = tempfile::tempdir().expect("a directory for snapshots");
+    let (mut world, leader) = led_at_distance(3, dir.path(), Some(FAR_ROUND_TRIP));
+    write_in_a_row(&mut world, leader, 5);
+    world.propose_change(leader, MembersChange::AddLearner(4));
+    write_in_a_row(&mut world, leader, 10);
+    assert_eq!(world.lives[&leader].conf().state.learners, [4]);
+    without_ticks(&mut world, 20);
+    assert!((0..world.writes_requested()).all(|number| world.is_answered(number)));
+}
+
+#[test]
+fn a_waiting_change_of_members_is_not_made_once_its_caller_has_left() {
+    let dir = tempfile::tempdir().expect("a directory for snapshots");
+    let (mut world, leader) = led(3, dir.path());
+    without_ticks(&mut world, 10);
+    world.life(leader).disk_hangs = true;
+    write_in_a_row(&mut world, leader, 1);
+    world.propose_change(leader, MembersChange::AddLearner(4));
+    without_ticks(&mut world, 5);
+    world.changes.clear();
+    world.life(leader).disk_hangs = false;
+    write(&mut world, leader, &[1, 2, 3]);
+    without_ticks(&mut world, 10);
+    assert!(world.lives[&leader].conf().state.learners.is_empty());
+}

@@ -21,7 +21,7 @@ use super::member::Life;
 use super::planted::is_death;
 use super::violation::Violation;
 use super::watcher::Watcher;
-use crate::event::{MembersChange, NodeEvent};
+use crate::event::{ChangeRequest, MembersChange, NodeEvent};
 use crate::proposals::pending::PendingProposal;
 use crate::snapshot::SnapshotOffer;
 use crate::transport::{FetchEnd, Local, PeerMessage};
@@ -111,7 +111,7 @@ pub(super) struct World {
     /// A leader that is to be removed, and hands over first.
     leaving: Option<u64>,
     /// Pending outcomes of changes of members.
-    changes: Vec<oneshot::Receiver<ChangeProposed>>,
+    pub(super) changes: Vec<oneshot::Receiver<ChangeProposed>>,
     wire: VecDeque<PeerMessage>,
     fetches: BTreeMap<u64, SnapshotOffer>,
     /// Pairs of members whose messages are lost, for `cut_steps` more steps.
@@ -734,7 +734,7 @@ impl World {
         self.changes.push(outcome);
         let command = Envelope::new(TenantId(0), leader, Command::Members(self.record_of(leader, change)));
         let seen = self.lives[&leader].handle().conf_index();
-        let event = NodeEvent::Change { change, seen, command: command.encode(), reply };
+        let event = NodeEvent::Change(ChangeRequest { change, seen, command: command.encode(), reply });
         if self.lives[&leader].handle().shared().events.try_send(event).is_err() {
             return;
         }
