@@ -30,7 +30,9 @@ HAS_PREBUILT = $(shell ls $(PREBUILT)/whole 2>/dev/null)
 RPATH = -Clink-arg=-Wl,-rpath,$(PREBUILT)/lib
 export PATH := $(PATH):$(PREBUILT)/bin:$(abspath $(CACHE))/cargo-tools/bin
 # Cargo in the dev profile. It links the system's OpenSSL, because compiling one takes minutes.
-DEV_VARIABLES = $(if $(HAS_PREBUILT),env -u ROCKSDB_STATIC ROCKSDB_LIB_DIR=$(PREBUILT)/lib RUSTFLAGS="$$RUSTFLAGS $(RPATH)") OPENSSL_NO_VENDOR=1
+# EXTRA_CFLAGS is for jemalloc, whose defaults take almost twice as long to compile.
+DEV_VARIABLES = $(if $(HAS_PREBUILT),env -u ROCKSDB_STATIC ROCKSDB_LIB_DIR=$(PREBUILT)/lib RUSTFLAGS="$$RUSTFLAGS $(RPATH)") \
+  OPENSSL_NO_VENDOR=1 EXTRA_CFLAGS="-g0 -fno-unroll-loops"
 CARGO = $(DEV_VARIABLES) cargo
 # Tools are not optimized, because that would take minutes and save seconds.
 CARGO_INSTALL = CARGO_TARGET_DIR=$(CACHE)/tools-target cargo install --locked --debug \
