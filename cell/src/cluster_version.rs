@@ -39,6 +39,7 @@ pub struct ClusterVersion {
     pub is_held: bool,
     /// 0: it is not held, or that is not known.
     pub held_since_ms: i64,
+    pub is_lowered: bool,
 }
 
 /// The rules in force, and what each member says of its own.
@@ -75,7 +76,13 @@ impl RulesPoll {
         let is_held = self.is_held();
         let times = self.answers.iter().map(|(_, answer)| answer.ahead_since_ms);
         let held_since_ms = times.filter(|ms| is_held && *ms > 0).min().unwrap_or(0);
-        ClusterVersion { version: self.rules.number(), known_version: self.known(), is_held, held_since_ms }
+        ClusterVersion {
+            version: self.rules.number(),
+            known_version: self.known(),
+            is_held,
+            held_since_ms,
+            is_lowered: self.is_lowered,
+        }
     }
 
     fn check_all_answer(&self) -> Result<(), Status> {

@@ -28,6 +28,6 @@ impl AdminCalls {
 }
 
 fn response(of: ClusterVersion) -> ClusterVersionResponse {
-    let ClusterVersion { version, known_version, is_held, held_since_ms, .. } = of;
-    ClusterVersionResponse { version, known_version, is_held, held_since_ms }
+    let ClusterVersion { version, known_version, is_held, held_since_ms, is_lowered, .. } = of;
+    ClusterVersionResponse { version, known_version, is_held, held_since_ms, is_lowered }
 }

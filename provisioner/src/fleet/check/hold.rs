@@ -12,15 +12,21 @@ use crate::output::{moment, shell_word};
 const WEEK_MS: i64 = 7 * 86_400_000;
 
 pub(super) async fn finding(members: &Members, cell: &str, now_ms: i64) -> Result<Option<Finding>, CellsError> {
-    let Some(ClusterVersionResponse { is_held: true, version, known_version, held_since_ms }) =
+    let Some(ClusterVersionResponse { is_held: true, version, known_version, held_since_ms, is_lowered }) =
         ask(members, VersionCall::Get).await?
     else {
         return Ok(None);
     };
     let since_ms = if held_since_ms == 0 { now_ms } else { held_since_ms };
-    let (step, command) = match known_version > version {
-        true => (format!("finalize the upgrade to get version {known_version}"), "finalize"),
-        false => ("upgrade the other members".to_string(), "status"),
+    let finalize = format!("tenurectl cell finalize --cell {}", shell_word(cell));
+    let status = format!("tenurectl cell status --cell {}", shell_word(cell));
+    let (step, remedy) = if is_lowered {
+        // Only the administrator knows whether the cell is on its way back, or is upgraded again.
+        (format!("undo the downgrade with {finalize} if you want the newer release after all"), status)
+    } else if known_version > version {
+        (format!("finalize the upgrade to get version {known_version}"), finalize)
+    } else {
+        ("upgrade the other members".to_string(), status)
     };
     Ok(Some(Finding {
         kind: "held",
@@ -29,6 +35,6 @@ pub(super) async fn finding(members: &Members, cell: &str, now_ms: i64) -> Resul
             "cluster version {version} is held since {}: {step}, or go back as in docs/operations/upgrade.md",
             moment(since_ms)
         ),
-        remedy: format!("tenurectl cell {command} --cell {}", shell_word(cell)),
+        remedy,
     }))
 }

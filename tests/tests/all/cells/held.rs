@@ -37,10 +37,14 @@ fn refused(member: &Member, command: &str, why: &str) {
     assert!(printed.is_null() && said.contains(why), "{printed} {said}");
 }
 
+fn finding(member: &Member) -> Option<Value> {
+    let (reports, _) = tenurectl(member, "check");
+    reports[0]["findings"].as_array()?.iter().find(|finding| finding["kind"] == "held").cloned()
+}
+
 /// Returns whether `check` takes the hold for a problem. `None`: it finds no hold.
 fn reminder(member: &Member) -> Option<bool> {
-    let (reports, _) = tenurectl(member, "check");
-    reports[0]["findings"].as_array()?.iter().find(|finding| finding["kind"] == "held")?["is_problem"].as_bool()
+    finding(member)?["is_problem"].as_bool()
 }
 
 async fn reaches(member: &Member, rules: Rules) {
@@ -99,7 +103,9 @@ async fn a_lowered_version_needs_all_members_and_outlasts_them() {
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.start_all();
     for member in &cluster.members {
-        until("the hold", async || reminder(member)).await;
+        let hold = until("the hold", async || finding(member)).await;
+        assert!(hold["what"].as_str().unwrap().contains("undo the downgrade"), "{hold}");
+        assert!(!hold["remedy"].as_str().unwrap().contains("finalize"), "{hold}");
     }
     change(&cluster.members[0], "cell finalize", Rules::NEWEST);
 }
