@@ -5,6 +5,7 @@
 //! - A voter that is up is stopped or removed only while all voters are sound and none is missing.
 //! - A new member is a learner until it has caught up. There is one at a time.
 //! - A volume is deleted only after the cell has removed the member whose data it has.
+//! - A replacement takes one new volume, because a node may have no second one.
 //! - A voter's volume is given up for another size or class only while all voters are sound.
 //! - Being down is no reason to replace a member. Its data must be gone or damaged, or given up by
 //!   a person.
@@ -24,6 +25,8 @@ pub(super) struct SeatMember {
     pub(super) id: u64,
     pub(super) is_leader: bool,
     pub(super) is_learner: bool,
+    /// It has run at some time.
+    pub(super) has_started: bool,
     pub(super) is_up: bool,
     pub(super) is_caught_up: bool,
 }
@@ -75,7 +78,7 @@ pub(super) enum SeatStep {
     LeaveDamaged,
     AddLearner,
     Promote,
-    /// Deletes an outdated pod that does not serve.
+    /// Deletes a pod that does not serve.
     Recreate,
     /// Evicts a pod that serves.
     Restart,
@@ -87,6 +90,11 @@ pub(super) enum SeatStep {
 impl Seat {
     fn is_down(&self) -> bool {
         self.member.is_some_and(|member| !member.is_up)
+    }
+
+    /// Returns whether the member has run, and is down now.
+    fn has_gone_down(&self) -> bool {
+        self.member.is_some_and(|member| member.has_started && !member.is_up)
     }
 
     fn is_learner(&self) -> bool {
@@ -103,8 +111,9 @@ impl Seat {
     }
 
     fn loses_data(&self) -> bool {
+        // If the member has never run, the pod's refusal concerns the seat's former member.
         self.volume.is_some_and(|volume| volume.is_ending || volume.is_lost)
-            || self.is_down() && self.pod.is_some_and(|pod| pod.has_no_data)
+            || self.has_gone_down() && self.pod.is_some_and(|pod| pod.has_no_data)
     }
 
     pub(super) fn is_damaged(&self) -> bool {
@@ -121,6 +130,19 @@ impl Seat {
         self.member
             .zip(self.volume)
             .is_some_and(|(member, volume)| volume.member != Some(member.id) || (member.is_up && !volume.is_own_mark))
+    }
+
+    /// Returns whether the volume may be a new one, which Kubernetes has made before the member of
+    /// the former volume was removed. Without a mark the volume stays for that member's successor.
+    fn may_have_new_volume(&self) -> bool {
+        let is_blank = self.volume.is_some_and(|volume| volume.member.is_none() && !volume.is_lost);
+        is_blank && self.has_gone_down() && !self.is_damaged()
+    }
+
+    /// Returns whether the pod has failed as a member that is removed by now. A new pod starts
+    /// without the kubelet's back-off, and without that member's last words.
+    fn has_failed_as_former_member(&self) -> bool {
+        self.member.is_none() && self.pod.is_some_and(|pod| pod.has_no_data && !pod.is_ending)
     }
 
     fn is_unfit(&self) -> bool {
@@ -165,15 +187,17 @@ pub(super) fn next_step(seats: &[Seat], wanted: usize) -> Option<(SeatStep, usiz
     };
     let to_replace = (0..seats.len()).filter(|at| seats[*at].is_damaged() || is_vacated(*at)).count();
     let are_others_sound = seats.iter().all(|seat| seat.member.is_none() || seat.is_damaged() || seat.is_sound());
+    let needs_mark = |at: usize, seat: &Seat| seat.is_unmarked() && (at >= wanted || !seat.may_have_new_volume());
 
     // These take no vote away that the cell has.
-    let harmless = first(SeatStep::MarkVolume, &|_, seat| seat.is_unmarked())
+    let harmless = first(SeatStep::MarkVolume, &needs_mark)
         .or(first(SeatStep::Clear, &|_, seat| seat.has_remains() && !seat.is_ending()))
         .or(first(SeatStep::GiveUpVolume, &|_, seat| seat.is_unfit() && seat.is_learner()))
         .or(first(SeatStep::Remove, &|at, seat| {
             (is_spare(seat) || seat.is_learner()) && (seat.loses_data() || at >= wanted)
         }))
         .or(first(SeatStep::Recreate, &|_, seat| seat.is_outdated() && is_spare(seat)))
+        .or(first(SeatStep::Recreate, &|_, seat| seat.has_failed_as_former_member()))
         .or(first(SeatStep::Promote, &|_, seat| seat.member.is_some_and(|of| of.is_learner && of.is_caught_up)))
         .or(first(SeatStep::LeaveDamaged, &|_, seat| seat.is_damaged() && to_replace > 1))
         .or(first(SeatStep::RemoveDamaged, &|_, seat| seat.is_damaged() && are_others_sound && has_majority))
@@ -211,11 +235,19 @@ mod tests {
         last_id: u64,
         /// The volumes that are damaged, of which only a start of their member tells.
         rotten: [bool; 5],
+        /// The volumes on which a member has run.
+        used: [bool; 5],
         /// Damaged members that the plan has removed.
         replaced: usize,
     }
 
     impl ModelCell {
+        fn new() -> Self {
+            let mut seats = [Seat::default(); 5];
+            seats[0].member = Some(SeatMember::default());
+            ModelCell { seats, wanted: 3, last_id: 0, rotten: [false; 5], used: [false; 5], replaced: 0 }
+        }
+
         /// Returns how many voters are up, and how many there are.
         fn votes(&self) -> (usize, usize) {
             let voters = self.seats.iter().filter(|seat| seat.member.is_some() && !seat.is_learner());
@@ -232,15 +264,17 @@ mod tests {
                     seat.pod = None;
                 }
                 (None, member) if seat.volume.is_some_and(|volume| volume.is_ending) => {
-                    self.rotten[at] = false;
+                    (self.rotten[at], self.used[at]) = (false, false);
                     seat.volume = member.map(|_| SeatVolume::default());
-                    seat.pod = member.map(|_| SeatPod { has_no_data: true, ..SeatPod::default() });
+                    seat.pod = member.map(|_| SeatPod::default());
                 }
                 (None, Some(_)) => {
                     (seat.pod, seat.volume) = (Some(SeatPod::default()), Some(seat.volume.unwrap_or_default()))
                 }
                 (Some(pod), _) if self.rotten[at] => pod.is_damaged = true,
-                (Some(pod), Some(member)) if !pod.has_no_data => {
+                (Some(pod), Some(member)) if member.has_started && !self.used[at] => pod.has_no_data = true,
+                (Some(pod), Some(member)) if !pod.has_no_data || !member.has_started => {
+                    (pod.has_no_data, member.has_started, self.used[at]) = (false, true, true);
                     pod.is_steady = member.is_caught_up && !member.is_learner;
                     (member.is_caught_up, member.is_up, pod.is_running) = (member.is_up, true, true);
                 }
@@ -310,7 +344,7 @@ mod tests {
                     seat.member = None;
                 }
                 SeatStep::AddLearner => {
-                    assert!(seat.volume.is_none(), "a new member starts on an old volume");
+                    assert!(!self.used[at], "a new member starts on an old volume");
                     self.last_id += 1;
                     seat.member = Some(SeatMember { id: self.last_id, is_learner: true, ..SeatMember::default() });
                 }
@@ -337,9 +371,7 @@ mod tests {
         let mut replaced = 0;
         for seed in 0..1_000 {
             let mut random = StdRng::seed_from_u64(seed);
-            let mut cell =
-                ModelCell { seats: [Seat::default(); 5], wanted: 3, last_id: 0, rotten: [false; 5], replaced: 0 };
-            cell.seats[0].member = Some(SeatMember::default());
+            let mut cell = ModelCell::new();
             for round in 0..1_500 {
                 if round < 400 && random.random_ratio(1, 10) {
                     cell.disturb(&mut random);
@@ -358,6 +390,41 @@ mod tests {
             replaced += cell.replaced;
         }
         assert!(replaced > 100, "only {replaced} damaged members were replaced");
+    }
+
+    #[test]
+    fn a_replacement_takes_one_volume_however_late_the_operator_looks() {
+        for seed in 0..100 {
+            let (mut random, mut cell) = (StdRng::seed_from_u64(seed), ModelCell::new());
+            for round in 0..2_000 {
+                if round == 1_000 {
+                    cell.seats[1].volume.as_mut().unwrap().is_unfit = true;
+                }
+                cell.pass_time(random.random_range(0..3));
+                if random.random_ratio(1, 10) {
+                    cell.take_step();
+                }
+                let is_deleted = cell.seats[1].volume.is_some_and(|volume| volume.is_ending && !volume.is_unfit);
+                assert!(!is_deleted, "seed {seed}: the new volume is deleted");
+            }
+            assert_eq!((next_step(&cell.seats, 3), cell.last_id), (None, 3), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_learner_is_not_removed_for_the_refusal_of_the_former_member() {
+        let refused = down(SeatPod { has_no_data: true, ..SeatPod::default() });
+        for (has_started, step) in [(false, SeatStep::Wait), (true, SeatStep::Remove)] {
+            let member = Some(SeatMember { is_learner: true, has_started, ..SeatMember::default() });
+            assert_eq!(next_step(&[sound(), Seat { member, ..refused }, sound()], 3), Some((step, 1)));
+        }
+    }
+
+    #[test]
+    fn a_new_volume_is_not_marked_for_a_learner_that_has_run_on_another() {
+        let member = Some(SeatMember { is_learner: true, has_started: true, ..SeatMember::default() });
+        let renewed = Seat { member, pod: Some(SeatPod::default()), volume: Some(SeatVolume::default()) };
+        assert_eq!(next_step(&[sound(), renewed, sound()], 3), Some((SeatStep::Wait, 1)));
     }
 
     fn sound() -> Seat {

@@ -182,8 +182,9 @@ pub(super) fn members_of(
         };
         let health = member.health.clone().unwrap_or_default();
         let is_near = health.entries_behind.is_none_or(|behind| behind <= ENTRIES_BEHIND_MAX);
-        let is_caught_up = health.is_up && is_near && !member.name.is_empty();
-        Ok((at, SeatMember { id, is_leader, is_learner, is_up: health.is_up, is_caught_up }))
+        let has_started = !member.name.is_empty();
+        let is_caught_up = health.is_up && is_near && has_started;
+        Ok((at, SeatMember { id, is_leader, is_learner, has_started, is_up: health.is_up, is_caught_up }))
     };
     cell.members.iter().map(seated).collect()
 }
