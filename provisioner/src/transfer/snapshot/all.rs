@@ -45,11 +45,7 @@ pub async fn list(
             .retain(|folder| folder.name == *named || (former.contains(&folder.name) && folder.unreadable.is_empty()));
     }
     let mut listing = Listing { tenants: Vec::new(), problems: problems(&evidence, store.is_some()) };
-    // A cell's store may also have the tenants of another fleet.
-    let is_meant = |life: &&TenantLife<'_>| {
-        store.is_some() || life.stays.iter().any(|state| evidence.owner(&state.folder).is_some())
-    };
-    for state in evidence.lives().iter().filter(is_meant).flat_map(|life| states_at(life, seconds)) {
+    for state in listed_states(&evidence, store.is_some(), seconds) {
         let owner = evidence.owner(&state.folder).and_then(|cell| witnesses.cell(&cell.name));
         listing.tenants.push(ListedTenant {
             name: state.stay.name,
@@ -85,6 +81,16 @@ fn problems(evidence: &Evidence, is_of_store: bool) -> Vec<String> {
     cells.chain(folders.map(|folder| format!("the folder {}: {}", folder.name, folder.unreadable))).collect()
 }
 
+/// Returns the stays to save. Only the folders decide, because a cell tells that it has deleted a
+/// tenant before the backup tells when.
+fn listed_states(evidence: &Evidence, is_of_store: bool, seconds: Option<i64>) -> Vec<KnownState> {
+    // A cell's store may also have the tenants of another fleet.
+    let is_meant =
+        |life: &&TenantLife<'_>| is_of_store || life.stays.iter().any(|state| evidence.owner(&state.folder).is_some());
+    let of_folders = Evidence { cells: Vec::new(), folders: evidence.folders.clone() };
+    of_folders.lives().iter().filter(is_meant).flat_map(|life| states_at(life, seconds)).collect()
+}
+
 /// Returns the stay that has a tenant at a second, or at its end. Two cells may have served it.
 fn states_at(life: &TenantLife<'_>, seconds: Option<i64>) -> Vec<KnownState> {
     let newest = life.newest();
@@ -99,4 +105,24 @@ fn states_at(life: &TenantLife<'_>, seconds: Option<i64>) -> Vec<KnownState> {
     }
     states.retain(|state| !state.stay.is_shredded && (life.name != "default" || state.stay.revision > 1));
     states
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_archive::summary::{FolderSummary, Stay};
+
+    use super::*;
+    use crate::fleet::life::CellEvidence;
+
+    #[test]
+    fn a_tenant_is_listed_until_the_backup_has_its_deletion() {
+        for (end, listed) in [(StayEnd::Open, 1), (StayEnd::Deleted, 0)] {
+            let stay = Stay { name: "gone".into(), end: end.into(), until_seconds: 100, ..Stay::default() };
+            let folder =
+                FolderSummary { name: "west".into(), until_seconds: 100, stays: vec![stay], ..Default::default() };
+            let cell = CellEvidence { folder: Some("west".into()), now_seconds: 102, ..Default::default() };
+            let evidence = Evidence { cells: vec![cell], folders: vec![folder] };
+            assert_eq!(listed_states(&evidence, false, Some(100)).len(), listed, "{end:?}");
+        }
+    }
 }
