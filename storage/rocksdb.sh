@@ -32,11 +32,32 @@ trap 'rm -rf "$work"' EXIT
 cp "$rocksdb/build_version.cc" "$work"
 # Messages and counts name source files. The result must not depend on where those are.
 ln -s "$rocksdb/rocksdb" "$work/rocksdb"
-sources=$(tr -d '\r' < "$rocksdb/rocksdb_lib_sources.txt" | grep '\.cc$' | grep -v '^util/build_version.cc$')
+sources=$(tr -d '\r' < "$rocksdb/rocksdb_lib_sources.txt" | grep '\.cc$' | grep -v -e '^util/build_version.cc$' -e '^util/crc32c.cc$')
 mapfile -t files <<< "$sources"
 for at in "${!files[@]}"; do
   echo "#include \"${files[at]}\"" >> "$work/group$((at * groups / ${#files[@]})).cc"
 done
+
+# Every value in a blob file has a CRC. On amd64 RocksDB uses the processor's instructions for it only
+# if the whole library requires them. So the CRC is compiled twice, and chosen at run time.
+if [ "$machine" = x86_64 ]; then
+  printf '%s\n' '#define crc32c crc32c_sse42' '#include "util/crc32c.cc"' > "$work/crc_sse42.cpp"
+  cat > "$work/crc.cc" <<'END'
+#include "util/crc32c.h"
+#define Extend ExtendPortably
+#include "util/crc32c.cc"
+#undef Extend
+namespace rocksdb::crc32c_sse42 {
+uint32_t Extend(uint32_t crc, const char* data, size_t size);
+}
+uint32_t rocksdb::crc32c::Extend(uint32_t crc, const char* data, size_t size) {
+  bool has_instructions = __builtin_cpu_supports("sse4.2") && __builtin_cpu_supports("pclmul");
+  return has_instructions ? crc32c_sse42::Extend(crc, data, size) : ExtendPortably(crc, data, size);
+}
+END
+else
+  echo '#include "util/crc32c.cc"' > "$work/crc.cc"
+fi
 
 compile=(
   "$compiler" -std=c++20 -O3 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
@@ -62,6 +83,7 @@ esac
 jobs=$(($(sed -n 's/^MemAvailable: *\([0-9]*\).*/\1/p' /proc/meminfo) / group_kib))
 jobs=$((jobs < 1 ? 1 : jobs < $(nproc) ? jobs : $(nproc)))
 echo "building RocksDB for $machine, once: ${#files[@]} files in $groups groups, $jobs at a time"
+[ "$machine" != x86_64 ] || (cd "$work" && "${compile[@]}" -msse4.2 -mpclmul -c crc_sse42.cpp)
 (cd "$work" && printf '%s\0' ./*.cc | xargs -0 -n 1 -P "$jobs" "${compile[@]}" -c)
 LC_ALL=C
 ar rcsD "$work/librocksdb.a" "$work"/*.o
