@@ -129,7 +129,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator
-          image: "tenure:0.4.0"
+          image: "tenure:0.5.0"
           command: [tenure-operator]
           terminationMessagePolicy: FallbackToLogsOnError
           args:

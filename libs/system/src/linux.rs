@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd as _};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -41,6 +42,12 @@ pub fn allocate(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     }
     let error = io::Error::last_os_error();
     if error.raw_os_error() == Some(libc::EOPNOTSUPP) { Ok(()) } else { Err(error) }
+}
+
+/// Opens a file for reads from the disk itself, and not from the system's cache. Buffers, offsets
+/// and lengths must be multiples of 4 KiB. A file system without such reads gives `InvalidInput`.
+pub fn open_uncached(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_DIRECT).open(path)
 }
 
 /// Has the disk begin to write what the cache holds of a file. Otherwise the file's sync writes all

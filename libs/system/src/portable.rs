@@ -25,6 +25,11 @@ pub fn space(path: &Path) -> io::Result<Space> {
     })
 }
 
+/// Reads may come from the cache.
+pub fn open_uncached(path: &Path) -> io::Result<File> {
+    File::open(path)
+}
+
 /// Each write finds its own space.
 pub fn allocate(_file: &File, _offset: u64, _bytes: u64) -> io::Result<()> {
     Ok(())

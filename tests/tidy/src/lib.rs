@@ -30,7 +30,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("libs/etcd-file", &[]),
     ("libs/kube-data", &[]),
     ("libs/etcd-client", &["libs/x509"]),
-    ("storage", &["libs/durable", "libs/tasks"]),
+    ("storage", &["libs/durable", "libs/system", "libs/tasks"]),
     ("raft-server", &["libs/durable", "libs/system", "libs/tasks", "storage"]),
     ("libs/archive", &["libs/durable", "libs/tasks", "libs/units", "libs/x509", "storage"]),
     ("cell", &["libs/durable", "libs/system", "libs/tasks", "libs/units", "storage", "libs/archive", "raft-server"]),
