@@ -1,4 +1,4 @@
-//! Joins the small writes of one turn of a connection into one system call.
+//! Joins the writes of one turn of a connection into one system call.
 //!
 //! The HTTP/2 library writes out what it has collected before each frame of a KiB or more, and
 //! writes such a frame in two parts. Each write is a system call and a packet: three of each for
@@ -19,9 +19,9 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Most bytes that are held. A larger piece is written at once, which costs no more than copying
-/// it.
-const HELD_BYTES_MAX: usize = 8 << 10;
+/// Most bytes that are held: three whole frames of HTTP/2, which go out together with the fourth.
+/// Copying a frame costs far less than a system call of its own.
+const HELD_BYTES_MAX: usize = 50 << 10;
 
 /// Largest buffer that an idle connection keeps.
 const KEPT_BYTES_MAX: usize = 1 << 10;
@@ -198,6 +198,12 @@ mod tests {
         let large = HELD_BYTES_MAX + 1;
         assert_eq!(noted(usize::MAX, &[100, large, large, 10]).await, [100 + large, large, 10, 4]);
         assert_eq!(noted(usize::MAX, &[HELD_BYTES_MAX, 1]).await, [HELD_BYTES_MAX + 1, 4]);
+    }
+
+    #[tokio::test]
+    async fn four_frames_of_a_large_response_are_one_write() {
+        let frame = 9 + (16 << 10);
+        assert_eq!(noted(usize::MAX, &[frame; 8]).await, [4 * frame, 4 * frame, 4]);
     }
 
     #[tokio::test]
