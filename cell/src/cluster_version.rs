@@ -6,7 +6,7 @@
 //! What must hold: once [`Cell::downgrade`] has returned, no member applies an entry of the newer
 //! rules again. Each member has made its state durable beyond them, so it neither replays them nor
 //! needs them from a leader. A member that is added later begins with a snapshot that knows it,
-//! which is later still. So the logs need no truncation.
+//! which is later still. So the logs need no truncation. No member has blob files either.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use futures::future::{join_all, try_join_all};
 use prost::Message as _;
 use tenure_storage::limits::EMPTY_TENANT_BYTES;
 use tenure_storage::{Command, LifeCommand, Member, Rules, TenantId};
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use crate::cell::Cell;
@@ -25,6 +26,11 @@ use crate::proto::{FlushAsked, PeerAnswer, PeerCall, RulesAsked};
 
 /// Time that a member may take to make its state durable.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// The part of that time for which a member waits until its blob files are emptied, and the time
+/// between two looks at them.
+const BLOB_FILES_PATIENCE: Duration = Duration::from_secs(10);
+const BLOB_FILES_LOOK: Duration = Duration::from_millis(50);
 
 /// Obstacles that a member names. The next attempt names further ones.
 const OBSTACLES_MAX: usize = 10;
@@ -135,13 +141,13 @@ impl Cell {
     /// that release can start on each member's data. A repeated call completes an interrupted one.
     #[doc(hidden)]
     pub async fn downgrade(&self, number: Option<u32>) -> Result<ClusterVersion, Status> {
-        let (number, newest) = (number.unwrap_or(Rules::LOWEST.number()), Rules::NEWEST.number());
+        let (number, newest) = (number.unwrap_or(Rules::OF_RELEASE_BEFORE.number()), Rules::NEWEST.number());
         if number >= newest {
             return Err(Status::invalid_argument(format!("version {number}: want a cluster version below {newest}")));
         }
         self.0.read_barrier().await?;
         let poll = self.0.poll_rules().await?;
-        poll.check_downgrade(number, &self.0.obstacles())?;
+        poll.check_downgrade(number, &self.0.obstacles(number))?;
         // The version has never risen, so even a member that is down has nothing of the newer
         // rules.
         if poll.is_held() && !poll.is_lowered && poll.rules.number() <= number {
@@ -157,11 +163,11 @@ impl Cell {
         // second makes that durable on all of them.
         for _ in 0..2 {
             let poll = self.poll_all().await?;
-            let newer = poll.answers.iter().filter(|(_, answer)| answer.rules_newest >= newest);
+            let newer = poll.answers.iter().filter(|(_, answer)| answer.rules_newest > number);
             try_join_all(newer.map(|(member, _)| self.0.ask_to_flush(member))).await?;
         }
         let poll = self.poll_all().await?;
-        poll.check_downgrade(number, &self.0.obstacles())?;
+        poll.check_downgrade(number, &self.0.obstacles(number))?;
         let is_rising = !poll.is_held() && poll.known() > number;
         if is_rising || poll.rules.number() > number { Err(changed_meanwhile()) } else { Ok(poll.version()) }
     }
@@ -203,8 +209,12 @@ impl Inner {
         }
     }
 
-    /// Returns what the release before could not serve, each with its remedy.
-    fn obstacles(&self) -> Vec<String> {
+    /// Returns what the release of the cluster version `number` could not serve, each with its
+    /// remedy.
+    fn obstacles(&self, number: u32) -> Vec<String> {
+        if Rules::of_number(number).is_some_and(Rules::are_contained) {
+            return Vec::new();
+        }
         let of_tenant = |(id, name): (TenantId, String)| {
             let tenant = self.store.reader(id)?;
             (self.store.is_too_full_to_lower(&tenant) && !tenant.profile().has_left()).then(|| {
@@ -218,13 +228,23 @@ impl Inner {
     }
 
     async fn ask_to_flush(&self, member: &Member) -> Result<PeerAnswer, Status> {
-        if member.id == self.identity().member_id {
-            return Ok(self.flush().await?);
+        let name = named(member);
+        let answer = if member.id == self.identity().member_id {
+            self.flush().await?
+        } else {
+            self.ask_peer(member.id, Call::Flush(FlushAsked {}), FLUSH_TIMEOUT).await.ok_or_else(|| {
+                Status::unavailable(format!("{name} is not ready for the older release yet: repeat the command"))
+            })?
+        };
+
+        if answer.leftover_blob_bytes > 0 {
+            let mib = answer.leftover_blob_bytes.div_ceil(1 << 20);
+            return Err(Status::failed_precondition(format!(
+                "{name} is still rewriting {mib} MiB of large values for the older release: repeat the command in \
+                 a minute. If that number does not fall, the member's log says why"
+            )));
         }
-        self.ask_peer(member.id, Call::Flush(FlushAsked {}), FLUSH_TIMEOUT).await.ok_or_else(|| {
-            let member = named(member);
-            Status::unavailable(format!("{member} is not ready for the older release yet: repeat the command"))
-        })
+        Ok(answer)
     }
 
     /// Answers [`FlushAsked`].
@@ -236,7 +256,12 @@ impl Inner {
         let store = self.store.clone();
         let flushed = tenure_tasks::spawn_blocking("flush", move || store.make_durable()).await;
         flushed.map_err(|_| CellError::Stopped)?.map_err(|fault| self.report(fault))?;
-        Ok(PeerAnswer::default())
+
+        let deadline = Instant::now() + BLOB_FILES_PATIENCE;
+        while self.store.leftover_blob_bytes() > 0 && Instant::now() < deadline {
+            sleep(BLOB_FILES_LOOK).await;
+        }
+        Ok(PeerAnswer { leftover_blob_bytes: self.store.leftover_blob_bytes(), ..PeerAnswer::default() })
     }
 
     async fn ask_peer(&self, id: u64, call: Call, within: Duration) -> Option<PeerAnswer> {

@@ -64,8 +64,16 @@ impl Rules {
     /// ends members is stopped, and a full tenant can finish its deletions.
     const CONTAINED: Rules = Rules(9);
 
+    /// Large values lie in RocksDB's blob files, which the release before would neither verify nor
+    /// clean up.
+    const WITH_BLOB_FILES: Rules = Rules(10);
+
     /// Newest rules that this release knows.
-    pub const NEWEST: Rules = Rules::CONTAINED;
+    pub const NEWEST: Rules = Rules::WITH_BLOB_FILES;
+
+    /// Internal. Newest rules that the release before knows.
+    #[doc(hidden)]
+    pub const OF_RELEASE_BEFORE: Rules = Rules::CONTAINED;
 
     /// Internal. Oldest rules to which a cell can be lowered.
     #[doc(hidden)]
@@ -119,6 +127,10 @@ impl Rules {
     #[doc(hidden)]
     pub fn are_contained(self) -> bool {
         self >= Rules::CONTAINED
+    }
+
+    pub(crate) fn have_blob_files(self) -> bool {
+        self >= Rules::WITH_BLOB_FILES
     }
 
     fn are_bounded(self) -> bool {

@@ -177,6 +177,8 @@ func (c *releasedCell) underControlPlane(change func()) {
 func (c *releasedCell) createDuring(change func()) (created []creation) {
 	create := func() {
 		begun, wanted := time.Now(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("at-", time.Now().UnixNano())}}
+		// From cluster version 10 on, such an object lies in a blob file.
+		wanted.Data = map[string]string{"large": strings.Repeat(wanted.Name, 400)}
 		object, err := c.cp.core.CoreV1().ConfigMaps("default").Create(c.t.Context(), wanted, metav1.CreateOptions{})
 		if err != nil {
 			c.t.Errorf("a write failed: %v", err)

@@ -2,6 +2,7 @@
 
 use tenure_admin_api::v1::{self as api, ClusterVersionResponse};
 use tenure_cell::ClusterVersion;
+use tenure_storage::Rules;
 use tonic::Status;
 
 use crate::service::AdminCalls;
@@ -22,7 +23,10 @@ impl AdminCalls {
         &self,
         request: api::DowngradeCellRequest,
     ) -> Result<ClusterVersionResponse, Status> {
-        self.check_only_cas_are_trusted().await?;
+        let older = request.version.map_or(Some(Rules::OF_RELEASE_BEFORE), Rules::of_number);
+        if older.is_some_and(|older| !older.are_contained()) {
+            self.check_only_cas_are_trusted().await?;
+        }
         self.cell.downgrade(request.version).await.map(response)
     }
 }

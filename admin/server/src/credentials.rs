@@ -202,7 +202,7 @@ impl AdminCalls {
         check_usable(&authorities).and_then(|()| self.host.check_separate(&self.cell, tenant, certificates))
     }
 
-    /// The release before would shut out a client whose certificate its tenant trusts singly.
+    /// Version 0.3.0 would shut out a client whose certificate its tenant trusts singly.
     pub(super) async fn check_only_cas_are_trusted(&self) -> Result<(), Status> {
         self.cell.read_barrier().await?;
         let store = self.cell.store();

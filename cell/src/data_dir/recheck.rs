@@ -13,8 +13,16 @@ use tenure_raft_server::EngineLog;
 use tenure_storage::{Fault, RocksEngine};
 
 /// What RocksDB and raft-engine say of wrong bytes, in lower case.
-const WRONG_BYTES: [&str; 4] =
-    ["checksum mismatch", "checksum expected", "truncated block read", "bad table magic number"];
+const WRONG_BYTES: [&str; 8] = [
+    "checksum mismatch",
+    "checksum expected",
+    "truncated block read",
+    "bad table magic number",
+    "crc mismatch",
+    "magic number mismatch",
+    "mismatch when reading blob",
+    "failed to read data from blob file",
+];
 
 /// Ends the mark while the data is read. A kubelet kills a start that takes too long. The next one
 /// then refuses at once, so that the operator still learns of the damage.

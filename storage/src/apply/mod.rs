@@ -112,6 +112,7 @@ impl<E: Engine> StateMachine<E> {
     /// A [`Fault`], if the engine cannot be read or holds data that this release does not know.
     pub fn open(engine: Arc<E>, observer: Arc<dyn Observer>) -> Result<Self, Fault> {
         let registry = Registry::load(&engine.view())?;
+        engine.use_blob_files(registry.cell.rules.have_blob_files())?;
         let shared = Arc::new(StoreShared::new(&registry.cell));
         let mut machine =
             StateMachine { store: Store { engine, shared }, observer, registry, to_skip: BTreeSet::new() };
@@ -233,6 +234,7 @@ impl<E: Engine> StateMachine<E> {
         drop(journal);
         self.store.shared.counts.written();
         self.registry = Registry::load(&self.store.engine.view())?;
+        self.store.engine.use_blob_files(self.registry.cell.rules.have_blob_files())?;
         self.show_registry();
         drop(replacing);
         self.observer.state_replaced();
@@ -420,6 +422,7 @@ impl<E: Engine> StateMachine<E> {
         let arrival = notices.iter().any(|notice| matches!(notice, Notice::Arrivals));
         self.store.engine.note_writers(Writers { arrival, clients: !dirty.is_empty() });
         counts.written();
+        self.store.engine.use_blob_files(self.registry.cell.rules.have_blob_files())?;
         if needs_flush {
             self.store.engine.flush()?;
         }

@@ -7,6 +7,9 @@ use bytes::Bytes;
 
 use super::packed::{PackedRows, RowChange};
 
+/// A stored version of this size is *large*: an engine may keep it apart from its key.
+pub(super) const LARGE_VALUE_BYTES: u64 = 4 << 10;
+
 /// A column family. The names are persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
@@ -52,12 +55,15 @@ pub struct Batch {
 pub(crate) struct Removed {
     pub(crate) rows: u64,
     pub(crate) bytes: u64,
+    /// The part of `bytes` that large versions had.
+    pub(crate) large_bytes: u64,
 }
 
 impl Removed {
     pub(super) fn add(&mut self, more: Removed) {
         self.rows += more.rows;
         self.bytes += more.bytes;
+        self.large_bytes += more.large_bytes;
     }
 }
 
@@ -100,7 +106,8 @@ impl Batch {
     /// Notes that a version of this size is deleted, whose rows in kv and head begin with `folder`.
     /// It only tells an engine where to clean up.
     pub(crate) fn note_removed(&mut self, folder: Vec<u8>, bytes: u64) {
-        self.removed.entry(folder).or_default().add(Removed { rows: 1, bytes });
+        let large_bytes = if bytes >= LARGE_VALUE_BYTES { bytes } else { 0 };
+        self.removed.entry(folder).or_default().add(Removed { rows: 1, bytes, large_bytes });
     }
 
     #[cfg(feature = "rocksdb")]

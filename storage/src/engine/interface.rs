@@ -62,7 +62,8 @@ pub trait Cursor {
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault>;
 
     /// Returns true if a seek is likely to be cheaper than a step, because the last step had to
-    /// pass many deleted rows. The answer differs between members.
+    /// pass many deleted rows, or because a step may load a large value. The answer differs between
+    /// members.
     fn prefers_seek(&self) -> bool {
         false
     }
@@ -83,6 +84,15 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// Same as [`Reader::get`].
     fn latest(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault>;
+
+    /// Internal. Does the same, and lends the value to `read`, which spares a copy.
+    ///
+    /// # Errors
+    /// Same as [`Reader::get`].
+    #[doc(hidden)]
+    fn read_latest<T>(&self, family: Family, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Fault> {
+        Ok(self.latest(family, key)?.map(|value| read(&value)))
+    }
 
     /// Writes the batch atomically. It is visible on return, but not durable. The call is slower
     /// while the engine's compactions are behind.
@@ -146,6 +156,28 @@ pub trait Engine: Send + Sync + 'static {
     /// Interrupts [`Engine::compact`] and [`Engine::give_back`]. They return soon and leave their
     /// work unfinished, which does no harm. For an engine that is flushed and no longer written to.
     fn stop_compacting(&self);
+
+    /// Internal. Says whether large values are kept in files of their own. If not, such files are
+    /// emptied in the background. No read sees a difference. Cheap if nothing changes.
+    ///
+    /// # Errors
+    /// Same as [`Engine::write`].
+    #[doc(hidden)]
+    fn use_blob_files(&self, _is_wanted: bool) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    /// Internal. Returns the bytes of the files of large values.
+    #[doc(hidden)]
+    fn blob_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Internal. Returns whether a flush is writing to the disk now.
+    #[doc(hidden)]
+    fn is_flushing(&self) -> bool {
+        false
+    }
 
     /// Says whose changes the last batch had. It changes only how fast a history arrives.
     fn note_writers(&self, _: Writers) {}

@@ -63,6 +63,11 @@ impl<A: Engine, B: Engine> Engine for Mirror<A, B> {
         self.1.stop_compacting();
     }
 
+    fn use_blob_files(&self, is_wanted: bool) -> Result<(), Fault> {
+        self.0.use_blob_files(is_wanted)?;
+        self.1.use_blob_files(is_wanted)
+    }
+
     fn disk_bytes(&self) -> u64 {
         self.0.disk_bytes()
     }

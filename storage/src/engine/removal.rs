@@ -239,7 +239,7 @@ impl Rounds {
         };
         for entry in fs::read_dir(&self.base)? {
             let entry = entry?;
-            if is_table(&entry) {
+            if is_data_file(&entry) {
                 add(OsString::new(), &entry);
             } else if entry.file_name().to_string_lossy().starts_with(self.prefix) && entry.file_type()?.is_dir() {
                 let mut prefix = entry.file_name();
@@ -251,7 +251,7 @@ impl Rounds {
                 };
                 for inner in inners {
                     let inner = inner?;
-                    if is_table(&inner) {
+                    if is_data_file(&inner) {
                         add(prefix.clone(), &inner);
                     }
                 }
@@ -272,8 +272,8 @@ pub(super) fn free_bytes(dir: &Path) -> io::Result<u64> {
 }
 
 /// Returns true for the large files, which the engine writes only once.
-fn is_table(entry: &DirEntry) -> bool {
-    Path::new(&entry.file_name()).extension().is_some_and(|extension| extension == "sst")
+fn is_data_file(entry: &DirEntry) -> bool {
+    Path::new(&entry.file_name()).extension().is_some_and(|extension| extension == "sst" || extension == "blob")
 }
 
 /// Gives a file a second name, if it still exists and the name is free.
@@ -404,16 +404,18 @@ mod tests {
     #[test]
     fn removed_files_go() {
         let dir = tempfile::tempdir().unwrap();
-        let table = dir.path().join("1.sst");
-        fs::write(&table, vec![7; 5 << 20]).unwrap();
         let remover = start(&Supervisor::default(), dir.path(), "db-", Arc::default()).unwrap();
-        let second = dir.path().join(REMOVED).join("1.sst");
-        while !second.exists() {
-            std::thread::yield_now();
-        }
-        fs::remove_file(&table).unwrap();
-        while second.exists() {
-            std::thread::yield_now();
+        for name in ["1.sst", "2.blob"] {
+            let file = dir.path().join(name);
+            fs::write(&file, vec![7; 5 << 20]).unwrap();
+            let second = dir.path().join(REMOVED).join(name);
+            while !second.exists() {
+                std::thread::yield_now();
+            }
+            fs::remove_file(&file).unwrap();
+            while second.exists() {
+                std::thread::yield_now();
+            }
         }
         drop(remover);
     }

@@ -2,12 +2,14 @@
 //!
 //! There is no write-ahead log, because the raft log is replayed instead. So a flush must cover all
 //! families together (`atomic_flush`), or a crash could leave half a batch. Older data is
-//! compressed with lz4, and on the bottom level with zstd.
+//! compressed with lz4, and on the bottom level with zstd. Large values lie in blob files (`blobs`).
 //!
 //! A snapshot from another member replaces the whole database. The new database is opened beside
 //! the old one, and then a small file that names the current database is replaced. Open views
 //! continue on the old database until they are dropped.
 
+mod blobs;
+mod collector;
 mod cursor;
 mod options;
 mod pacing;
@@ -25,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, DBCompressionType, FlushOptions,
@@ -33,6 +36,8 @@ use rocksdb::{
 use self_cell::self_cell;
 use tenure_tasks::Supervisor;
 
+use self::blobs::BlobFile;
+use self::collector::{Collected, Collector, drop_all_garbage};
 use self::cursor::RocksCursor;
 pub use self::options::RocksOptions;
 use self::options::{database_options, families, memtable_bytes};
@@ -40,7 +45,7 @@ use self::pacing::Pacer;
 use self::rewrite::{PieceSize, RangePiece, WriteGate};
 use self::sweep::{Sweeper, Swept};
 use self::throttle::{FILES_OF_BULK, Throttle};
-use self::verify::{QUICKLY, SLOWLY, open_copy, verify};
+use self::verify::{QUICKLY, SLOWLY, find_blob_files, open_copy, verify};
 use super::batch::{Batch, Family};
 use super::interface::{Engine, IsRight, Pacing, Reader, Writers};
 use super::removal::{self, REMOVED};
@@ -66,6 +71,10 @@ pub struct RocksEngine {
     throttle: Throttle,
     pacer: Pacer,
     sweeper: Sweeper,
+    collector: Collector,
+    tended: TendedDatabase,
+    /// Calls of [`Engine::compact`] that have left garbage in blob files.
+    failed_collections: AtomicU64,
     /// Worker that flushes on request.
     flusher: Worker,
     /// Worker that is asked for a round before files are created.
@@ -79,6 +88,8 @@ pub struct RocksEngine {
 struct Database {
     db: DB,
     gate: WriteGate,
+    /// `None` until the cluster version is known. Meanwhile blob files are neither made nor emptied.
+    uses_blob_files: Mutex<Option<bool>>,
     // After `db` in this order, so that RocksDB closes the files before they are removed.
     files: Files,
 }
@@ -113,6 +124,9 @@ const STOPPED: &str = "Shutdown in progress";
 
 /// RocksDB's property with the sequence number of the oldest snapshot. 0 = there is none.
 const OLDEST_VIEW: &CStr = c"rocksdb.oldest-snapshot-sequence";
+
+/// RocksDB's property with the bytes of a family's current blob files.
+const BLOB_BYTES: &CStr = c"rocksdb.live-blob-file-size";
 
 /// Time that a cleared range's files wait for earlier views, and interval at which the views are
 /// checked.
@@ -152,7 +166,7 @@ impl RocksEngine {
         let supervisor = Supervisor::default();
         let remover = Arc::new(removal::start(&supervisor, dir, NAME_PREFIX, Arc::clone(&kept_free_bytes))?);
         let paced = Arc::clone(&current);
-        let swept = SweptDatabase {
+        let tended = TendedDatabase {
             current: Arc::clone(&current),
             base: dir.to_path_buf(),
             remover: Arc::clone(&remover),
@@ -161,7 +175,10 @@ impl RocksEngine {
         };
         Ok(RocksEngine {
             pacer: Pacer::start(&supervisor, move || paced.load().level0_files())?,
-            sweeper: Sweeper::start(&supervisor, swept)?,
+            sweeper: Sweeper::start(&supervisor, tended.clone())?,
+            collector: Collector::start(&supervisor, tended.clone())?,
+            tended,
+            failed_collections: AtomicU64::new(0),
             flusher: start_flusher(&supervisor, Arc::clone(&current), Arc::clone(&remover))?,
             current,
             base: dir.to_path_buf(),
@@ -214,7 +231,8 @@ impl RocksEngine {
         let pauses = self.throttle.pauses(written_bytes, || current.level0_files());
         pauses.take_while(|_| !self.is_stopped.load(Ordering::Acquire)).for_each(std::thread::sleep);
         current.gate.pass(batch, || current.db.write_opt(writes, &self.no_wal)).map_err(fault)?;
-        self.sweeper.note(batch, written_bytes);
+        self.sweeper.note(batch, written_bytes, current.uses_blob_files() == Some(true));
+        self.collector.note_reclaimed(batch.removed().values().map(|removed| removed.large_bytes).sum());
         Ok(())
     }
 
@@ -241,7 +259,8 @@ impl RocksEngine {
     /// which writes to the newest files, and those are never removed. It is cleared once more
     /// afterwards. Keys that a crash in between brings back are cleared by the next attempt. No
     /// reader sees them, because the rows of [`Family::Meta`], by which a tenant exists, are not
-    /// removed this way.
+    /// removed this way. Neither are tables that may point to blob files, because RocksDB would go
+    /// on taking those values for live.
     fn drop_files(&self, lower: &[u8], upper: &[u8], patience: Duration) -> Result<(), Fault> {
         let current = self.current();
         let cleared = cleared(lower, upper);
@@ -262,8 +281,11 @@ impl RocksEngine {
         if self.is_stopped.load(Ordering::Acquire) {
             return Ok(());
         }
-        for family in Family::ALL.into_iter().filter(|family| *family != Family::Meta) {
-            current.db.delete_file_in_range_cf(current.handle(family), lower, upper).map_err(fault)?;
+        for family in Family::ALL {
+            let may_have_pointers = family == Family::Kv && self.blob_bytes() > 0;
+            if family != Family::Meta && !may_have_pointers {
+                current.db.delete_file_in_range_cf(current.handle(family), lower, upper).map_err(fault)?;
+            }
         }
         self.write(&cleared)
     }
@@ -309,8 +331,9 @@ fn start_flusher(
     Ok(worker?)
 }
 
-/// The current database, for the thread that sweeps.
-struct SweptDatabase {
+/// The current database, for the threads that sweep and collect.
+#[derive(Clone)]
+struct TendedDatabase {
     current: Arc<ArcSwap<Database>>,
     base: PathBuf,
     remover: Arc<Worker>,
@@ -321,7 +344,7 @@ struct SweptDatabase {
 /// The files of a flush take about this much, however few rows they have.
 const FLUSH_BYTES_MIN: u64 = 256 << 10;
 
-impl Swept for SweptDatabase {
+impl Swept for TendedDatabase {
     fn is_behind(&self) -> bool {
         let current = self.current.load_full();
         current.level0_files() >= FILES_OF_BULK
@@ -387,9 +410,55 @@ impl Swept for SweptDatabase {
     }
 }
 
+impl Collected for TendedDatabase {
+    fn blob_files(&self) -> Result<Vec<BlobFile>, Fault> {
+        let current = self.current.load_full();
+        // Describing all files takes RocksDB's lock for a while.
+        if current.of_kv(BLOB_BYTES) == 0 {
+            return Ok(Vec::new());
+        }
+        blobs::list(&current.db, current.handle(Family::Kv))
+    }
+
+    fn table_bytes(&self) -> u64 {
+        self.current.load_full().of_kv(c"rocksdb.live-sst-files-size")
+    }
+
+    /// A rewrite may use a part of the reserve. Otherwise a full disk could not get rid of its
+    /// garbage.
+    fn room_bytes(&self) -> u64 {
+        let needed_bytes = self.kept_free_bytes.load(Ordering::Relaxed) / 2;
+        removal::free_bytes(&self.base).unwrap_or(0).saturating_sub(needed_bytes)
+    }
+
+    fn forbids_blob_files(&self) -> bool {
+        self.current.load_full().uses_blob_files() == Some(false)
+    }
+
+    fn find_garbage(&self) {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+
+        self.remover.ask();
+        let current = self.current.load_full();
+        current.db.compact_range_cf_opt(current.handle(Family::Kv), None::<&[u8]>, None::<&[u8]>, &options);
+    }
+
+    fn rewrite_oldest(&self, share: f64) {
+        self.remover.ask();
+        let current = self.current.load_full();
+        blobs::rewrite_oldest(&current.db, current.handle(Family::Kv), share);
+    }
+}
+
 impl Database {
     fn new(db: DB, name: String) -> Self {
-        Database { db, gate: WriteGate::default(), files: Files { name, superseded_in: OnceLock::new() } }
+        let files = Files { name, superseded_in: OnceLock::new() };
+        Database { db, gate: WriteGate::default(), uses_blob_files: Mutex::new(None), files }
+    }
+
+    fn uses_blob_files(&self) -> Option<bool> {
+        *self.uses_blob_files.lock()
     }
 
     /// Returns the batch in RocksDB's form.
@@ -434,6 +503,11 @@ impl Database {
         Family::ALL.map(|family| self.db.property_int_value_cf(self.handle(family), name).ok().flatten().unwrap_or(0))
     }
 
+    /// Returns a property of the family kv.
+    fn of_kv(&self, name: &CStr) -> u64 {
+        self.db.property_int_value_cf(self.handle(Family::Kv), name).ok().flatten().unwrap_or(0)
+    }
+
     /// Returns the sequence number of the oldest view.
     fn oldest_view(&self) -> Result<Option<u64>, Fault> {
         let oldest = self.db.property_int_value(OLDEST_VIEW).map_err(fault)?;
@@ -469,7 +543,13 @@ fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fault> {
     let cache = Cache::new_lru_cache_opts(&of_cache);
     // The engine's threads keep the priority of the process. With a lower one they would wait for
     // every busy program of the machine, and writes stop when flushes or compactions fall behind.
-    DB::open_cf_descriptors(&database_options(options), dir, families(&cache, options)).map_err(fault)
+    let db = DB::open_cf_descriptors(&database_options(options), dir, families(&cache, options)).map_err(fault)?;
+
+    // An engine compaction that is due could remove a file between the list and its check.
+    db.disable_file_deletions().map_err(fault)?;
+    find_blob_files(&db, dir)?;
+    db.enable_file_deletions().map_err(fault)?;
+    Ok(db)
 }
 
 /// Returns the name of the current database's directory inside the base directory.
@@ -530,6 +610,12 @@ impl Engine for RocksEngine {
         self.current.load().get(family, key, &self.latest)
     }
 
+    fn read_latest<T>(&self, family: Family, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Fault> {
+        let current = self.current.load();
+        let value = current.db.get_pinned_cf_opt(current.handle(family), key, &self.latest).map_err(fault)?;
+        Ok(value.map(|value| read(&value)))
+    }
+
     fn write(&self, batch: &Batch) -> Result<(), Fault> {
         let current = self.current();
         self.commit(&current, batch, current.writes_of(batch))
@@ -559,13 +645,19 @@ impl Engine for RocksEngine {
     }
 
     fn compact(&self) -> Result<(), Fault> {
-        self.rewrite(None)
+        self.rewrite(None)?;
+        if let Err(error) = drop_all_garbage(&self.tended, &|| !self.is_stopped.load(Ordering::Acquire)) {
+            tracing::warn!(%error, "free the space of large values");
+            self.failed_collections.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn give_back(&self, lower: &[u8], upper: &[u8]) -> Result<(), Fault> {
         let (bytes, file_bytes) = (self.file_bytes(lower, upper), self.options.write_buffer_bytes as u64);
         let given_back = if bytes < file_bytes / PART_OF_FILE {
             let cleared = self.write(&cleared(lower, upper));
+            self.collector.note_cleared_range();
             cleared.map(|()| self.leave(bytes.max(file_bytes.div_ceil(CLEARED_IN_MEMORY))))
         } else {
             let dropped = self.drop_files(lower, upper, VIEWS_PATIENCE);
@@ -583,6 +675,31 @@ impl Engine for RocksEngine {
         self.current().db.cancel_all_background_work(false);
     }
 
+    fn use_blob_files(&self, is_wanted: bool) -> Result<(), Fault> {
+        let current = self.current.load();
+        let before = current.uses_blob_files();
+        if before == Some(is_wanted) {
+            return Ok(());
+        }
+
+        // A database is opened without blob files.
+        if before.unwrap_or(false) != is_wanted {
+            let option = [("enable_blob_files", if is_wanted { "true" } else { "false" })];
+            current.db.set_options_cf(current.handle(Family::Kv), &option).map_err(fault)?;
+        }
+        *current.uses_blob_files.lock() = Some(is_wanted);
+        self.collector.look();
+        Ok(())
+    }
+
+    fn blob_bytes(&self) -> u64 {
+        self.current().of_kv(BLOB_BYTES)
+    }
+
+    fn is_flushing(&self) -> bool {
+        self.current().of_kv(c"rocksdb.num-immutable-mem-table") > 0
+    }
+
     fn note_writers(&self, writers: Writers) {
         self.pacer.note(writers);
     }
@@ -597,7 +714,7 @@ impl Engine for RocksEngine {
 
     fn failed_jobs(&self) -> u64 {
         let errors = self.current().db.property_int_value(rocksdb::properties::BACKGROUND_ERRORS);
-        errors.ok().flatten().unwrap_or(0)
+        errors.ok().flatten().unwrap_or(0) + self.failed_collections.load(Ordering::Relaxed)
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -605,7 +722,8 @@ impl Engine for RocksEngine {
         let size = |family| {
             current.db.property_int_value_cf(current.handle(family), rocksdb::properties::TOTAL_SST_FILES_SIZE)
         };
-        Family::ALL.into_iter().filter_map(|family| size(family).ok().flatten()).sum()
+        let table_bytes: u64 = Family::ALL.into_iter().filter_map(|family| size(family).ok().flatten()).sum();
+        table_bytes + current.of_kv(c"rocksdb.total-blob-file-size")
     }
 
     /// The copy's files are hard links. They take no space until the originals are removed.
@@ -730,6 +848,8 @@ impl RocksLog {
     }
 }
 
+#[cfg(test)]
+mod blob_tests;
 #[cfg(test)]
 mod sweep_tests;
 #[cfg(test)]

@@ -297,6 +297,13 @@ impl<E: Engine> Store<E> {
         self.engine.flush()
     }
 
+    /// Internal. Returns the bytes of blob files that the rules in force do not have. The engine
+    /// empties such files by itself.
+    #[doc(hidden)]
+    pub fn leftover_blob_bytes(&self) -> u64 {
+        if self.rules().have_blob_files() { 0 } else { self.engine.blob_bytes() }
+    }
+
     /// Rewrites the engine's files without deleted data. Takes long, but blocks no reader or
     /// writer. Must not be called on an async thread.
     ///
@@ -309,6 +316,12 @@ impl<E: Engine> Store<E> {
     /// Returns how the engine writes its files now. Reads memory only.
     pub fn pacing(&self) -> Pacing {
         self.engine.pacing()
+    }
+
+    /// Internal. Returns whether the engine flushes now. Reads memory only.
+    #[doc(hidden)]
+    pub fn is_flushing(&self) -> bool {
+        self.engine.is_flushing()
     }
 
     /// Returns the result of [`Engine::tenant_write_rate`]. Reads memory only.

@@ -196,8 +196,9 @@ impl<E: Engine> TenantReader<E> {
         self.range_with(request, false, sink)
     }
 
-    /// Returns the newest version of a single key, and the revision at which it was read. This is
-    /// the most frequent read, and takes two look-ups but no view. `None`: a view has to decide.
+    /// Passes the newest version of a single key to `sink`, and returns the revision at which it was
+    /// read. This is the most frequent read, and takes two look-ups but no view. `None`: a view has
+    /// to decide.
     ///
     /// Why it is correct: the published revision is read first, so everything up to it is in the
     /// engine. The key's newest version is read afterwards. If that version is not above the
@@ -207,7 +208,7 @@ impl<E: Engine> TenantReader<E> {
     /// A view decides if the key has no version, if its version is newer, or if the version is gone
     /// when it is looked up. It also decides if an earlier view has shown a revision that is not
     /// published yet, so that no client is given an older revision afterwards.
-    fn newest_of(&self, request: &RangeRequest) -> Result<Option<(i64, Bytes)>, Fault> {
+    fn read_newest(&self, request: &RangeRequest, sink: &mut dyn Sink) -> Result<Option<i64>, Fault> {
         let KeyRange::Single(key) = &request.range else { return Ok(None) };
         if request.revision.is_some() || request.count_only || request.has_revision_filter() {
             return Ok(None);
@@ -221,8 +222,10 @@ impl<E: Engine> TenantReader<E> {
         if head.tombstone || is_newer || self.is_deleted() {
             return Ok(None);
         }
-        let stored = engine.latest(Family::Kv, &version::encode(tenant, key, head.at, false))?;
-        Ok(stored.map(|stored| (revision, stored)))
+
+        let version_key = version::encode(tenant, key, head.at, false);
+        let delivered = engine.read_latest(Family::Kv, &version_key, |stored| read::deliver(request, stored, sink))?;
+        Ok(delivered.transpose()?.map(|()| revision))
     }
 
     fn range_with(
@@ -231,8 +234,7 @@ impl<E: Engine> TenantReader<E> {
         count_wanted: bool,
         sink: &mut dyn Sink,
     ) -> Result<RangeSummary, ReadError> {
-        if let Some((revision, stored)) = self.newest_of(request)? {
-            read::deliver(request, &stored, sink)?;
+        if let Some(revision) = self.read_newest(request, sink)? {
             return Ok(RangeSummary { revision, read_revision: revision, count: 1, more: false, rest: None });
         }
         let (counts, tenant) = (&self.shared.counts, self.tenant.id);

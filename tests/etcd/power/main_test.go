@@ -133,7 +133,13 @@ func dial(t *testing.T, url, credentials string) *clientv3.Client {
 // ledger has the revision of each write that was acknowledged, by its key.
 type ledger map[string]int64
 
-func valueOf(key string) string { return strings.Repeat(key, 20) }
+// valueOf returns a small value, or for every fifth key one that goes into a blob file.
+func valueOf(key string) string {
+	if strings.HasSuffix(key, "0") || strings.HasSuffix(key, "5") {
+		return strings.Repeat(key, 2000)
+	}
+	return strings.Repeat(key, 20)
+}
 
 // put writes a key that the ledger does not have.
 func (l ledger) put(ctx context.Context, client *clientv3.Client) error {

@@ -358,7 +358,7 @@ impl CellReport {
         if !own.iter().all(is_ca) {
             let what = format!(
                 "{name:?} trusts single certificates beside its CA. Once its clients have new ones, and before a \
-                 downgrade, give the CA alone to tenurectl tenant trusted-ca --file"
+                 downgrade to 0.3.0, give the CA alone to tenurectl tenant trusted-ca --file"
             );
             self.findings.push(Finding::note("certificate", what, self.command(&format!("tenant clients {name}"))));
         }

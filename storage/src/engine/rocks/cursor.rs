@@ -2,6 +2,7 @@
 
 use rocksdb::{DBRawIterator, PerfContext, PerfMetric};
 
+use crate::engine::batch::LARGE_VALUE_BYTES;
 use crate::engine::interface::Cursor;
 use crate::error::Fault;
 
@@ -70,6 +71,8 @@ impl Cursor for RocksCursor<'_> {
     }
 
     fn prefers_seek(&self) -> bool {
-        self.preferred_seeks > 0
+        // The next row is likely to be an older version of the same size, and a step would load it.
+        let is_large = self.entry().is_some_and(|(_, value)| value.len() as u64 >= LARGE_VALUE_BYTES);
+        self.preferred_seeks > 0 || is_large
     }
 }

@@ -6,12 +6,18 @@ use rocksdb::{
 };
 
 use super::throttle::{FILES_DELAYED, FILES_STOPPED};
-use crate::engine::batch::Family;
+use crate::engine::batch::{Family, LARGE_VALUE_BYTES};
 
 /// Files in level 0 at which that level is compacted. RocksDB's default is 4. The early flushes of
 /// sweeps add up to half as many again, and their rewritten rows fill some more. That must not make
 /// this compaction more frequent.
 pub(super) const LEVEL0_FILES_DUE: u16 = 7;
+
+/// Size of the blob files that an engine compaction writes. A flush writes smaller ones.
+const BLOB_FILE_BYTES: u64 = 64 << 20;
+
+/// Bytes of a file that go to the disk together.
+const WRITTEN_PIECE_BYTES: u64 = 512 << 10;
 
 /// Memory and threads of one engine.
 #[derive(Clone, Debug)]
@@ -43,8 +49,13 @@ pub(super) fn open_files_max() -> u16 {
 pub(super) fn database_options(options: &RocksOptions) -> Options {
     // Otherwise each file reserves space for the longest possible file, and releases the rest at
     // once when it is complete (docs/design/storage.md, "Removed files").
-    let no_room_ahead = Options::default().get_options_from_string("allow_fallocate=false");
-    let mut db = no_room_ahead.expect("RocksDB has such an option");
+    let no_room_ahead = "allow_fallocate=false";
+    // A blob file is verified by the checksum of the whole file.
+    let file_checksums = "file_checksum_gen_factory=FileChecksumGenCrc32cFactory";
+    // A file's next piece waits for the disk, so that a sync of the log waits behind one at most.
+    let one_piece_at_a_time = "strict_bytes_per_sync=true";
+    let db = Options::default().get_options_from_string([no_room_ahead, file_checksums, one_piece_at_a_time].join(";"));
+    let mut db = db.expect("RocksDB has such options");
     db.create_if_missing(true);
     db.create_missing_column_families(true);
     db.set_atomic_flush(true);
@@ -55,7 +66,8 @@ pub(super) fn database_options(options: &RocksOptions) -> Options {
     db.set_max_total_wal_size(1 << 20);
     // Writes files to the disk continuously, and not all at once when they are synced, because the
     // log's syncs would wait for that.
-    db.set_bytes_per_sync(1 << 20);
+    db.set_bytes_per_sync(WRITTEN_PIECE_BYTES);
+    db.set_writable_file_max_buffer_size(WRITTEN_PIECE_BYTES);
     // Lets the kernel read ahead. A backup gets each value by its key, and would wait for the disk
     // once a block. The kernel does not read ahead of reads that do not follow each other.
     db.set_advise_random_on_open(false);
@@ -115,6 +127,12 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
         // again when that view ends. So files are small in a small database.
         cf.set_target_file_size_base(write_buffer_bytes as u64 / 8);
         cf.set_target_file_size_multiplier(3);
+
+        // Blob files are switched on later, by the cluster version.
+        cf.set_min_blob_size(LARGE_VALUE_BYTES);
+        cf.set_blob_file_size(BLOB_FILE_BYTES);
+        cf.set_blob_compression_type(DBCompressionType::Lz4);
+        cf.set_blob_cache(cache);
     } else {
         // A flush brings few rows to these families, and a file of 64 MiB has millions. A
         // compaction of level 0 rewrites each file that it touches in the level below. So the files

@@ -117,15 +117,17 @@ impl Sweeper {
         Ok(Sweeper { litter, worker: Worker::start(supervisor, "sweep", move |asked| run(&shared, &database, asked))? })
     }
 
-    /// Counts a batch that was written.
-    pub(super) fn note(&self, batch: &Batch, written_bytes: u64) {
+    /// Counts a batch that was written. Values in blob files do not count, because the tables have
+    /// only their pointers, and a sweep would copy their neighbours.
+    pub(super) fn note(&self, batch: &Batch, written_bytes: u64, uses_blob_files: bool) {
         let mut litter = self.litter.lock();
         litter.credit.earn(written_bytes);
         let mut has_news = false;
         for (prefix, removed) in batch.removed() {
             let folder = litter.folder(prefix.clone());
             let was_waiting = folder.waits_since().is_some();
-            folder.removed.add(*removed);
+            let in_blob_files = if uses_blob_files { removed.large_bytes } else { 0 };
+            folder.removed.add(Removed { rows: removed.rows, bytes: removed.bytes - in_blob_files, large_bytes: 0 });
             folder.last = Some(Instant::now());
             has_news |= !was_waiting && folder.waits_since().is_some();
         }
@@ -270,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_piece_needs_credit_unless_its_removed_rows_have_earned_its_cost() {
-        let removed = Removed { rows: 9_000, bytes: 9_000_000 };
+        let removed = Removed { rows: 9_000, bytes: 9_000_000, large_bytes: 0 };
         for (rewrite_bytes, tombstones, verdict) in [
             (1, 50, Verdict::Leave),
             (1, 51, Verdict::Rewrite),
@@ -296,15 +298,16 @@ mod tests {
     #[test]
     fn many_small_folders_do_not_displace_a_littered_one() {
         let mut litter = Litter { credit: Credit { rewrite_bytes: 0, unused_bytes: 0 }, folders: BTreeMap::new() };
-        litter.put_off(vec![u8::MAX], Removed { rows: ROWS_MIN, bytes: 0 });
-        (0..3 * FOLDERS_MAX).for_each(|name| litter.put_off(name.to_be_bytes().into(), Removed { rows: 1, bytes: 0 }));
+        litter.put_off(vec![u8::MAX], Removed { rows: ROWS_MIN, bytes: 0, large_bytes: 0 });
+        (0..3 * FOLDERS_MAX)
+            .for_each(|name| litter.put_off(name.to_be_bytes().into(), Removed { rows: 1, bytes: 0, large_bytes: 0 }));
         assert!(litter.folders.len() <= FOLDERS_MAX && litter.folders.contains_key(&[u8::MAX][..]));
     }
 
     #[test]
     fn a_sweep_waits_for_enough_rows_and_for_the_end_of_their_reclaim() {
         let began = Instant::now();
-        let folder = |rows, last| Folder { removed: Removed { rows, bytes: 0 }, last };
+        let folder = |rows, last| Folder { removed: Removed { rows, bytes: 0, large_bytes: 0 }, last };
         let folders = [(b'a', 200, Some(began)), (b'b', 900, Some(began)), (b'c', 199, Some(began)), (b'd', 900, None)];
         let folders = folders.map(|(name, rows, last)| (vec![name], folder(rows, last))).into();
         let mut litter = Litter { credit: Credit { rewrite_bytes: 0, unused_bytes: 0 }, folders };

@@ -81,14 +81,8 @@ fn rows_of(reader: &impl Reader) -> Vec<(Vec<u8>, Vec<u8>)> {
     rows
 }
 
-fn swept(engine: &RocksEngine) -> SweptDatabase {
-    SweptDatabase {
-        current: Arc::clone(&engine.current),
-        base: engine.base.clone(),
-        remover: Arc::clone(&engine.remover),
-        kept_free_bytes: Arc::clone(&engine.kept_free_bytes),
-        memtable_bytes: 0,
-    }
+fn swept(engine: &RocksEngine) -> TendedDatabase {
+    TendedDatabase { memtable_bytes: 0, ..engine.tended.clone() }
 }
 
 #[test]

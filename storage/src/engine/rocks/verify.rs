@@ -3,15 +3,23 @@
 //! RocksDB checks the checksum of every block of every table file, indexes and filters included. A
 //! scan of the keys would skip blocks, and would find others in a cache. The rocksdb crate has no
 //! function for this check, so this file calls RocksDB's C API.
+//!
+//! That check leaves out blob files, so this file compares each with the checksum in the manifest.
+//! RocksDB's own function for that would read from the system's cache, and all tables once more.
 
 use std::ffi::{CStr, c_char};
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 use std::ptr::null_mut;
+use std::time::{Duration, Instant};
 
 use librocksdb_sys as ffi;
 use rocksdb::{AsRawPtr as _, Cache, DB, Options};
 
+use super::blobs::{self, BlobFile};
 use super::options::{RocksOptions, database_options, families_of_copy};
+use crate::engine::batch::Family;
 use crate::error::Fault;
 
 /// Cache of a copy, of which few blocks are read twice.
@@ -26,6 +34,10 @@ const FAIRNESS: i32 = 10;
 /// Bytes a second for a copy that somebody waits for, and for a check in the background.
 pub(super) const QUICKLY: i64 = 512 << 20;
 pub(super) const SLOWLY: i64 = 16 << 20;
+
+/// Bytes of a blob file that are read at once, and the alignment that a direct read needs.
+const PIECE_BYTES: usize = 1 << 20;
+const ALIGNMENT: usize = 4 << 10;
 
 /// Opens a database for reading only, which changes none of its files.
 pub(super) fn open_copy(dir: &Path, database: &Options) -> Result<DB, Fault> {
@@ -43,11 +55,75 @@ pub(super) fn verify(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
     // The system's cache would hide what the disk has lost.
     let mut direct = options.clone();
     direct.set_use_direct_reads(true);
-    match open_copy(dir, &direct) {
+    let copy = match open_copy(dir, &direct) {
         // Some file systems have no direct reads. Any other error comes again.
-        Err(fault) if !Fault::tells_of_failed_read(&fault.to_string()) => verify_blocks(&open_copy(dir, &options)?),
-        copy => verify_blocks(&copy?),
+        Err(fault) if !Fault::tells_of_failed_read(&fault.to_string()) => open_copy(dir, &options)?,
+        copy => copy?,
+    };
+    verify_blocks(&copy)?;
+
+    for file in find_blob_files(&copy, dir)? {
+        verify_blob_file(&file, dir, bytes_per_second)?;
     }
+    Ok(())
+}
+
+/// Returns the blob files of the database in `dir`, and checks that none is missing or cut short.
+/// RocksDB makes that check only for its tables.
+pub(super) fn find_blob_files(db: &DB, dir: &Path) -> Result<Vec<BlobFile>, Fault> {
+    let family = db.cf_handle(Family::Kv.name()).expect("every family was opened");
+    let files = blobs::list(db, family)?;
+    for file in &files {
+        let path = file.path_in(dir);
+        match std::fs::metadata(&path) {
+            Ok(found) if found.len() > file.bytes => {}
+            Ok(_) => return Err(damage("blob file is too short", &path)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(damage("blob file is missing", &path)),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(files)
+}
+
+fn verify_blob_file(file: &BlobFile, dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
+    let path = file.path_in(dir);
+    let read = match tenure_system::open_uncached(&path).and_then(|file| checksum_of(file, bytes_per_second)) {
+        // Some file systems have no direct reads.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            File::open(&path).and_then(|file| checksum_of(file, bytes_per_second))
+        }
+        read => read,
+    };
+
+    let checksum = read.map_err(|error| Fault::Engine(format!("IO error: read {}: {error}", path.display())))?;
+    if checksum == file.checksum { Ok(()) } else { Err(damage("blob file checksum mismatch", &path)) }
+}
+
+fn checksum_of(mut file: File, bytes_per_second: i64) -> io::Result<u32> {
+    let mut buffer = vec![0; PIECE_BYTES + ALIGNMENT];
+    let padding = buffer.as_ptr().align_offset(ALIGNMENT);
+    let piece = &mut buffer[padding..padding + PIECE_BYTES];
+
+    let mut checksum = 0;
+    let mut left_bytes = file.metadata()?.len();
+    while left_bytes > 0 {
+        let began = Instant::now();
+        let bytes = file.read(piece)?;
+        if bytes == 0 {
+            break;
+        }
+        checksum = crc32c::crc32c_append(checksum, &piece[..bytes]);
+        left_bytes = left_bytes.saturating_sub(bytes as u64);
+
+        let due = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
+        std::thread::sleep(due.saturating_sub(began.elapsed()));
+    }
+    Ok(checksum)
+}
+
+/// Returns a fault that counts as damage, as RocksDB's own do.
+fn damage(what: &str, path: &Path) -> Fault {
+    Fault::Engine(format!("Corruption: {what}: {}", path.display()))
 }
 
 fn limit_reads(options: &mut Options, bytes_per_second: i64) {

@@ -1,4 +1,4 @@
-//! A bit flips in a table file of the state. The member that has it stops, and no other member
+//! A bit flips in a table or a blob file of the state. The member that has it stops, and no other member
 //! or copy takes the damage over.
 
 use std::os::unix::fs::FileExt as _;
@@ -14,12 +14,12 @@ use tenure_tests::wait::until;
 
 const DAMAGED: &str = "tenured: this member's data is damaged";
 
-/// Writes keys, and has them flushed into table files.
+/// Writes small and large values, and has them flushed into tables and blob files.
 async fn fill(member: &Member) {
     let mut client = Client::new(member.client);
     for number in 0..100 {
-        let _: pb::PutResponse =
-            answer(&mut client, "/etcdserverpb.KV/Put", &put(format!("key{number}"), noise(number, 4 << 10))).await;
+        let value = noise(number, if number % 2 == 0 { 1 << 10 } else { 20 << 10 });
+        let _: pb::PutResponse = answer(&mut client, "/etcdserverpb.KV/Put", &put(format!("key{number}"), value)).await;
     }
     let _: pb::DefragmentResponse =
         answer(&mut client, "/etcdserverpb.Maintenance/Defragment", &pb::DefragmentRequest::default()).await;
@@ -40,6 +40,10 @@ fn rot_state(data_dir: &Path) {
     flip_a_bit(&data_dir.join("state"), "sst", |bytes| bytes.len() / 2);
 }
 
+fn rot_blob(data_dir: &Path) {
+    flip_a_bit(&data_dir.join("state"), "blob", |bytes| bytes.len() / 2);
+}
+
 fn rot_log(data_dir: &Path) {
     let in_a_value = |bytes: &[u8]| bytes.windows(5).position(|key| key == b"key50").unwrap() + 100;
     flip_a_bit(&data_dir.join("log"), "raftlog", in_a_value);
@@ -53,6 +57,15 @@ fn tenured(arguments: &[&str], directory: &Path) -> (Option<i32>, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_stops_before_its_snapshot_spreads_the_damage() {
+    rot_does_not_spread(rot_state).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_stops_before_its_snapshot_spreads_a_damaged_large_value() {
+    rot_does_not_spread(rot_blob).await;
+}
+
+async fn rot_does_not_spread(rot: fn(&Path)) {
     let dir = tempfile::tempdir().unwrap();
     let flags = ["--snapshot-count=20", "--snapshot-catchup-entries=5", "--election-timeout=2000"];
     let mut cluster = Cluster::start(3, dir.path(), &flags);
@@ -60,7 +73,7 @@ async fn a_leader_stops_before_its_snapshot_spreads_the_damage() {
     let away = (leader + 1) % 3;
     cluster.members[away].kill();
     fill(&cluster.members[leader]).await;
-    rot_state(&cluster.members[leader].data_dir);
+    rot(&cluster.members[leader].data_dir);
 
     cluster.members[away].start();
     let failure = cluster.members[leader].failure();
@@ -74,7 +87,7 @@ async fn a_leader_stops_before_its_snapshot_spreads_the_damage() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cell_of_one_finds_rot_that_nobody_reads() {
-    for rot in [rot_state, rot_log] {
+    for rot in [rot_state, rot_blob, rot_log] {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster = Cluster::start(1, dir.path(), &[]);
         let member = &mut cluster.members[0];
@@ -118,6 +131,9 @@ async fn a_copy_counts_only_once_it_is_verified() {
     rot_log(&copy);
     refused("its log");
     rot_log(&copy);
+    rot_blob(&copy);
+    refused("its state");
+    rot_blob(&copy);
     rot_state(&copy);
     refused("its state");
     let refusal = member.refusal(&["--force-new-cluster=true"]);

@@ -70,7 +70,7 @@ async fn an_upgrade_is_held_until_it_is_finalized() {
     member.start();
     until("the reminder", async || reminder(member).unwrap().then_some(())).await;
 
-    change(member, "cell downgrade", Rules::LOWEST);
+    change(member, "cell downgrade --to 8", Rules::LOWEST);
     change(member, "cell finalize", Rules::NEWEST);
     assert_eq!(reminder(member), None);
     until("the next hold counts anew", async || (!ahead.exists()).then_some(())).await;
@@ -89,7 +89,7 @@ async fn a_lowered_version_needs_all_members_and_outlasts_them() {
     refused(first, "cell downgrade --to 7", "tenurectl cell drain");
     refused(first, "cell downgrade --to 1000", "want a cluster version below");
     tenurectl(first, "tenant create full --stored-bytes 1000");
-    let (_, said) = tenurectl(first, "cell downgrade");
+    let (_, said) = tenurectl(first, "cell downgrade --to 8");
     let (_, remedy) = said.trim().split_once("above its limit: run tenurectl ").expect(&said);
     tenurectl(first, remedy.trim_end_matches(" (FailedPrecondition)"));
     assert!(third.stop());
@@ -97,8 +97,9 @@ async fn a_lowered_version_needs_all_members_and_outlasts_them() {
     reaches(first, Rules::NEWEST).await;
     third.start();
     for member in [third, second] {
-        change(member, "cell downgrade", Rules::LOWEST);
+        change(member, "cell downgrade", Rules::OF_RELEASE_BEFORE);
     }
+    change(first, "cell downgrade --to 8", Rules::LOWEST);
 
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.start_all();

@@ -165,7 +165,9 @@ fn a_tenant_gets_its_own_ca_while_its_client_runs() {
 
     site.must("tenant trusted-ca acme --file both.crt");
     assert!(site.gets_in(&old));
-    assert!(String::from_utf8_lossy(&site.run("cell downgrade west").stderr).contains("trusts single certificates"));
+    assert!(
+        String::from_utf8_lossy(&site.run("cell downgrade west --to 8").stderr).contains("trusts single certificates")
+    );
     assert!(!site.gets_in(&site.start("acme")), "no other certificate of the cell's CA counts");
     old.disconnect();
     site.reconnect(&mut old);

@@ -1,0 +1,230 @@
+//! Tests of large values in RocksDB's blob files.
+
+use std::os::unix::fs::FileExt as _;
+
+use super::tests::incompressible;
+use super::*;
+use crate::engine::Cursor;
+
+const VALUE_BYTES: usize = 100_000;
+
+fn open(dir: &Path) -> RocksEngine {
+    let engine = RocksEngine::open(dir, &RocksOptions::default()).unwrap();
+    engine.use_blob_files(true).unwrap();
+    engine
+}
+
+fn key(tenant: u8, number: u32) -> Vec<u8> {
+    [&[tenant][..], &number.to_be_bytes()].concat()
+}
+
+/// Writes large values to files.
+fn fill(engine: &RocksEngine, tenant: u8, count: u32) {
+    for number in 0..count {
+        let mut batch = Batch::default();
+        batch.put(Family::Kv, key(tenant, number), incompressible(number, VALUE_BYTES));
+        engine.write(&batch).unwrap();
+    }
+    engine.flush().unwrap();
+}
+
+/// Deletes the values of a fill as a reclaim does, except for every `kept`-th.
+fn reclaim(engine: &RocksEngine, tenant: u8, count: u32, kept: u32) {
+    let mut batch = Batch::default();
+    for number in (0..count).filter(|number| number % kept != 0) {
+        batch.delete(Family::Kv, key(tenant, number));
+        batch.note_removed(vec![tenant], VALUE_BYTES as u64);
+    }
+    engine.write(&batch).unwrap();
+}
+
+fn assert_has(engine: &RocksEngine, tenant: u8, numbers: impl Iterator<Item = u32>) {
+    let view = engine.view();
+    let mut cursor = view.cursor(Family::Kv, &[tenant], &[tenant + 1]).unwrap();
+    for number in numbers {
+        assert!(cursor.entry() == Some((&key(tenant, number), &incompressible(number, VALUE_BYTES))), "{number}");
+        cursor.advance().unwrap();
+    }
+    assert!(cursor.entry().is_none());
+}
+
+fn blob_paths(dir: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|kind| kind == "blob")).collect()
+}
+
+/// Asks the collector until the blob files have no more than so many values.
+fn collect_down_to(engine: &RocksEngine, values: u64) {
+    let began = Instant::now();
+    while engine.blob_bytes() > values * (VALUE_BYTES as u64 + 200) {
+        assert!(began.elapsed().as_secs() < 180, "{} bytes stay", engine.blob_bytes());
+        engine.collector.look();
+        std::thread::yield_now();
+    }
+}
+
+#[test]
+fn blob_files_come_and_go_with_the_cluster_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    engine.use_blob_files(false).unwrap();
+    fill(&engine, 1, 10);
+    engine.compact().unwrap();
+    assert_eq!(blob_paths(dir.path()).len(), 0);
+
+    engine.use_blob_files(true).unwrap();
+    fill(&engine, 2, 10);
+    assert_eq!(blob_paths(dir.path()).len(), 1);
+    assert!(engine.disk_bytes() > 20 * VALUE_BYTES as u64);
+
+    // A restart does not forget the files of a version that was lowered just before.
+    drop(engine);
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    engine.use_blob_files(false).unwrap();
+    collect_down_to(&engine, 0);
+    assert_has(&engine, 1, 0..10);
+    assert_has(&engine, 2, 0..10);
+}
+
+#[test]
+fn an_engine_compaction_copies_no_large_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    fill(&engine, 1, 10);
+    let before = blob_paths(dir.path());
+
+    engine.rewrite(Some((&[0], &[9]))).unwrap();
+    assert_eq!(blob_paths(dir.path()), before);
+    assert!(engine.disk_bytes() < 11 * VALUE_BYTES as u64);
+}
+
+#[test]
+fn reclaimed_values_leave_the_disk_without_further_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    fill(&engine, 1, 1_000);
+    reclaim(&engine, 1, 1_000, 50);
+    collect_down_to(&engine, 20);
+    assert_has(&engine, 1, (0..1_000).step_by(50));
+}
+
+#[test]
+fn a_defragmentation_leaves_no_garbage_and_a_view_keeps_its_values() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    fill(&engine, 1, 10);
+    let view = engine.view();
+    reclaim(&engine, 1, 10, 2);
+    engine.compact().unwrap();
+    assert_eq!(view.get(Family::Kv, &key(1, 1)).unwrap(), Some(incompressible(1, VALUE_BYTES)));
+
+    drop(view);
+    engine.compact().unwrap();
+    assert!(engine.blob_bytes() < 6 * VALUE_BYTES as u64, "{}", engine.blob_bytes());
+    assert_has(&engine, 1, (0..10).step_by(2));
+}
+
+#[test]
+fn a_full_disk_frees_its_garbage_unless_not_one_file_fits() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    fill(&engine, 1, 10);
+    reclaim(&engine, 1, 10, 2);
+
+    engine.keep_free(u64::MAX >> 1);
+    engine.compact().unwrap();
+    assert_eq!(engine.failed_jobs(), 1);
+
+    engine.keep_free(removal::free_bytes(dir.path()).unwrap() / 4 * 5);
+    engine.compact().unwrap();
+    assert!(engine.blob_bytes() < 6 * VALUE_BYTES as u64, "{}", engine.blob_bytes());
+}
+
+/// The tables of such a tenant may be tiny, or large enough to be dropped unread.
+#[test]
+fn the_values_of_a_deleted_tenant_leave_the_disk() {
+    for small_rows in [0, 1_000] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = RocksOptions { write_buffer_bytes: 1 << 20, ..RocksOptions::default() };
+        let engine = RocksEngine::open(dir.path(), &options).unwrap();
+        engine.use_blob_files(true).unwrap();
+        fill(&engine, 1, 3);
+        fill(&engine, 2, 30);
+        let mut batch = Batch::default();
+        (100..100 + small_rows).for_each(|row| batch.put(Family::Kv, key(2, row), incompressible(row, 1_000)));
+        engine.write(&batch).unwrap();
+        engine.rewrite(Some((&[0], &[9]))).unwrap();
+
+        engine.write(&cleared(&[2], &[3])).unwrap();
+        engine.give_back(&[2], &[3]).unwrap();
+        collect_down_to(&engine, 3);
+        assert_has(&engine, 1, 0..3);
+    }
+}
+
+#[test]
+fn a_list_loads_no_older_version_of_a_large_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    (1..=3).for_each(|object| fill(&engine, object, 5));
+
+    let view = engine.view();
+    let mut cursor = view.cursor(Family::Kv, &[1], &[4]).unwrap();
+    for object in 1..=3 {
+        assert!(cursor.prefers_seek());
+        cursor.seek(&[object + 1]).unwrap();
+    }
+    let cached_bytes = engine.current().of_kv(c"rocksdb.block-cache-usage");
+    assert_eq!(cached_bytes / VALUE_BYTES as u64, 3);
+}
+
+#[test]
+fn damage_anywhere_in_a_blob_file_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(&dir.path().join("state"));
+    fill(&engine, 1, 30);
+    let copy = dir.path().join("copy");
+    engine.checkpoint(&copy, Family::Kv, &key(1, 0)).unwrap();
+    drop(engine);
+    verify(&copy, QUICKLY).unwrap();
+
+    let [path] = &blob_paths(&copy)[..] else { panic!("one blob file") };
+    let sound = std::fs::read(path).unwrap();
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    for at in [0, 40, sound.len() / 2, sound.len() - 1] {
+        file.write_all_at(&[sound[at] ^ 1], at as u64).unwrap();
+        assert!(verify(&copy, QUICKLY).unwrap_err().is_damage(), "at {at}");
+        file.write_all_at(&sound[at..=at], at as u64).unwrap();
+    }
+
+    let is_refused = || RocksEngine::open(&copy, &RocksOptions::default()).is_err_and(|fault| fault.is_damage());
+    file.set_len(sound.len() as u64 / 2).unwrap();
+    assert!(verify(&copy, QUICKLY).unwrap_err().is_damage() && is_refused());
+    std::fs::remove_file(path).unwrap();
+    assert!(verify(&copy, QUICKLY).unwrap_err().is_damage() && is_refused());
+}
+
+#[test]
+fn a_read_of_a_rotten_value_is_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    fill(&engine, 1, 1);
+    let file = std::fs::File::options().write(true).open(&blob_paths(dir.path())[0]).unwrap();
+    file.write_all_at(b"rot", VALUE_BYTES as u64 / 2).unwrap();
+    assert!(engine.latest(Family::Kv, &key(1, 0)).unwrap_err().is_damage());
+}
+
+#[test]
+fn a_copy_brings_its_large_values_to_another_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let [sender, receiver] = ["sender", "receiver"].map(|name| open(&dir.path().join(name)));
+    fill(&sender, 1, 10);
+    fill(&receiver, 2, 10);
+    let copy = dir.path().join("copy");
+    sender.checkpoint(&copy, Family::Kv, &key(1, 0)).unwrap();
+    drop(sender);
+
+    receiver.replace(&copy, &|_| Ok(())).unwrap();
+    assert_has(&receiver, 1, 0..10);
+    assert_eq!(blob_paths(&dir.path().join("receiver")).len(), 0, "the replaced files are gone");
+}
