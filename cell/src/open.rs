@@ -515,8 +515,14 @@ fn open_member(
     };
     let open_requests = OpenRequests::default();
     let undelivered = InFlight::within(memory.results, open_requests.clone());
-    let applier =
-        CellStateMachine { state_machine: state, undelivered, deaths: Arc::clone(&deaths), times: Vec::new() };
+    let turns = Arc::<Turns>::default();
+    let applier = CellStateMachine {
+        state_machine: state,
+        undelivered,
+        deaths: Arc::clone(&deaths),
+        costs: Vec::new(),
+        turns: Arc::clone(&turns),
+    };
     let is_set_up = Arc::new(AtomicBool::new(false));
     let (of_member, limit_bytes) = (Arc::downgrade(&is_set_up), process_bytes as u64);
     let is_replaying = move || of_member.upgrade().is_some_and(|is_set_up| !is_set_up.load(Ordering::Acquire));
@@ -525,7 +531,6 @@ fn open_member(
     data_dir.adopt_layout()?;
     let (raft, server) = raft::start(memory.size_raft(raft_config), applier, peers.transport())?;
     peers.attach(&raft);
-    let turns = Arc::<Turns>::default();
     let inner = Inner {
         retention: Retention::default(),
         server: Mutex::new(Some(server)),

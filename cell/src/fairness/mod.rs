@@ -5,7 +5,8 @@
 //! | threads that serve connections | tenants that are not quiet wait for a turn | [`task_turns`] |
 //! | threads for reading | the tenant that had the least time reads next | `read_pool.rs` |
 //! | processors | threads that writes need run before those that read | [`thread_priority`] |
-//! | idle processors | a loud tenant rests while quiet ones are active | `pace.rs` |
+//! | idle processors | a loud tenant rests while modest ones are active | `pace.rs` |
+//! | the log and `apply` | noisy writers share one small window | `write_pace.rs`, `write_window.rs` |
 //! | memory | one division among all buffers, lanes and caches | [`memory`] |
 //! | memory for requests and responses | a budget for each tenant, and for all | [`answer_bytes`] |
 //! | freed memory of large responses | one arena for all reading threads | [`allocator`] |
@@ -26,6 +27,7 @@
 
 pub mod allocator;
 pub mod answer_bytes;
+mod last_active;
 pub mod limits;
 pub mod memory;
 pub(crate) mod pace;
@@ -36,3 +38,5 @@ pub mod task_turns;
 pub mod thread_priority;
 pub mod turn_budget;
 pub mod usage;
+pub(crate) mod write_pace;
+pub(crate) mod write_window;

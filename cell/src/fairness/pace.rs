@@ -1,13 +1,13 @@
-//! The pace of a loud tenant while quiet tenants are at work (docs/design/fairness.md, "The pace").
+//! The pace of a loud tenant while modest tenants are at work (docs/design/fairness.md, "The pace").
 //!
 //! Turns order the tasks of tenants, but a flood still keeps every processor busy. A quiet tenant's
 //! request then waits for the kernel at each change of threads. So a tenant has an *allowance* of
 //! thread time: the member's processors, less those that other requests need to find idle. A tenant
 //! that has used [`BURST`] more than its allowance rests between its turns.
 //!
-//! What must hold: only time beside an active quiet tenant counts. No rest is longer than
-//! [`REST_MAX`], and nothing is refused. A tenant for which an operator has set a rate to `none`
-//! is not paced.
+//! What must hold: a tenant rests only for time that it took beside an active modest tenant. Other
+//! time only uses up its burst. No rest is longer than [`REST_MAX`], and nothing is refused. A
+//! tenant for which an operator has set a rate to `none` is not paced.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -23,14 +23,19 @@ const RESERVED_PROCESSORS: f64 = 1.8;
 /// Least allowance, in processors.
 const PROCESSORS_MIN: f64 = 0.2;
 
-/// Thread time beyond the allowance that costs no rest: a list of some thousand objects. It is also
-/// the most that a tenant can owe.
-const BURST: Duration = Duration::from_millis(25);
+/// Thread time beyond the allowance that costs no rest: a list of some thousand objects of 20 KB.
+const BURST: Duration = Duration::from_millis(250);
+
+/// Most thread time that a tenant can owe beyond its burst.
+const DEBT_MAX: Duration = Duration::from_millis(25);
 
 const REST_MAX: Duration = Duration::from_millis(20);
 
-/// Time for which a quiet tenant counts as active after a turn. So a rare probe slows nobody.
+/// Time for which a modest tenant counts as active after a turn. So a rare probe slows nobody.
 const ACTIVE_FOR: Duration = Duration::from_millis(20);
+
+/// Time for which a tenant counts as a noisy writer after such a write.
+const FLOODS_FOR: Duration = Duration::from_secs(1);
 
 /// Most that one turn is charged. The kernel has interrupted a turn that took longer.
 const TURN_CHARGE_MAX: Duration = Duration::from_millis(1);
@@ -66,11 +71,20 @@ impl Allowance {
     }
 }
 
+/// Whether a tenant's time holds up a tenant that the pace protects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Company {
+    Alone,
+    BesideModest,
+}
+
 /// One tenant's use of its allowance.
 #[derive(Debug, Default)]
 pub(super) struct TenantPace {
     /// When the tenant will have earned all that it has used.
     earned_at_ns: AtomicU64,
+    /// Until when the tenant counts as a noisy writer.
+    floods_until_ns: AtomicU64,
     is_exempt: AtomicBool,
     pub(super) rests: AtomicU64,
     /// The line of its tasks, once it was paced. The limits on connections and streams bound it.
@@ -91,13 +105,17 @@ impl TenantPace {
         self.is_exempt.load(Ordering::Relaxed)
     }
 
-    pub(super) fn charge_turn(&self, allowance: &Allowance, time: Duration, now: Instant) {
-        self.charge(allowance, time.min(TURN_CHARGE_MAX), now);
+    pub(super) fn charge_turn(&self, allowance: &Allowance, time: Duration, company: Company, now: Instant) {
+        self.charge(allowance, time.min(TURN_CHARGE_MAX), company, now);
     }
 
-    pub(super) fn charge(&self, allowance: &Allowance, time: Duration, now: Instant) {
+    pub(super) fn charge(&self, allowance: &Allowance, time: Duration, company: Company, now: Instant) {
+        let ahead_max = match company {
+            Company::Alone => BURST,
+            Company::BesideModest => BURST + DEBT_MAX,
+        };
         let (now_ns, cost_ns) = (allowance.ns(now), allowance.earned_in_ns(time));
-        let latest_ns = now_ns + allowance.earned_in_ns(2 * BURST);
+        let latest_ns = now_ns + allowance.earned_in_ns(ahead_max);
         let charged = |at_ns: u64| Some(at_ns.max(now_ns).saturating_add(cost_ns).min(latest_ns));
         let _ = self.earned_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
     }
@@ -116,7 +134,18 @@ impl TenantPace {
     /// Returns whether the tenant's tasks have to line up. That begins before its rests do, so that
     /// no task passes the line after a rest.
     pub(super) fn is_loud(&self, allowance: &Allowance, now: Instant) -> bool {
-        !self.ahead(allowance, BURST / 2, now).is_zero()
+        !self.ahead(allowance, BURST - DEBT_MAX / 2, now).is_zero()
+    }
+
+    /// Notes that the tenant has proposed a write as a noisy writer.
+    pub(super) fn note_flood(&self, allowance: &Allowance, now: Instant) {
+        self.floods_until_ns.store(allowance.ns(now + FLOODS_FOR), Ordering::Relaxed);
+    }
+
+    /// Returns whether one of the paces would hold the tenant back. Such a tenant may use little
+    /// because it is held back, and must not hold the other floods back in turn.
+    pub(super) fn is_noisy(&self, allowance: &Allowance, now: Instant) -> bool {
+        self.is_loud(allowance, now) || allowance.ns(now) < self.floods_until_ns.load(Ordering::Relaxed)
     }
 
     fn rest(&self, allowance: &Allowance, now: Instant) -> Duration {
@@ -149,7 +178,7 @@ mod tests {
         let (turn, mut now, mut turns) = (Duration::from_micros(100), allowance.started, 0);
         while now < allowance.started + Duration::from_secs(10) {
             now += pace.rest(&allowance, now) + turn / processors;
-            pace.charge_turn(&allowance, turn, now);
+            pace.charge_turn(&allowance, turn, Company::BesideModest, now);
             turns += 1;
         }
         turns
@@ -157,18 +186,28 @@ mod tests {
 
     #[test]
     fn a_flood_gets_all_processors_but_the_reserve() {
-        assert_eq!([1, 2, 4, 16].map(|processors| turns_of_a_flood(processors) / 1_000), [20, 20, 220, 1_420]);
+        assert_eq!([1, 2, 4, 16].map(|processors| turns_of_a_flood(processors) / 1_000), [22, 22, 222, 1_422]);
     }
 
     #[test]
     fn a_burst_is_free_and_a_long_read_is_soon_forgiven() {
         let (allowance, pace) = (Allowance::of(2), TenantPace::default());
         let now = allowance.started;
-        pace.charge_turn(&allowance, Duration::from_secs(1), now);
-        pace.charge(&allowance, BURST - TURN_CHARGE_MAX, now);
+        pace.charge_turn(&allowance, Duration::from_secs(1), Company::BesideModest, now);
+        pace.charge(&allowance, BURST - TURN_CHARGE_MAX, Company::BesideModest, now);
         assert_eq!(pace.rest(&allowance, now), Duration::ZERO);
-        pace.charge(&allowance, Duration::from_secs(60), now);
+        pace.charge(&allowance, Duration::from_secs(60), Company::BesideModest, now);
         assert_eq!(pace.rest(&allowance, now), REST_MAX);
         assert!(!pace.is_loud(&allowance, now + Duration::from_millis(200)));
+    }
+
+    #[test]
+    fn a_flood_that_was_alone_owes_nothing_and_has_no_burst_left() {
+        let (allowance, pace) = (Allowance::of(2), TenantPace::default());
+        let now = allowance.started;
+        pace.charge(&allowance, Duration::from_secs(60), Company::Alone, now);
+        assert_eq!(pace.rest(&allowance, now), Duration::ZERO);
+        pace.charge(&allowance, TURN_CHARGE_MAX, Company::BesideModest, now);
+        assert!(pace.rest(&allowance, now) > Duration::ZERO);
     }
 }

@@ -10,7 +10,7 @@
 //!   queueing, Goyal, Vin and Cheng 1996). Each tenant has a *tag*, which is the thread time that
 //!   it has had. A tenant that was idle starts at the tag of the others. Time is charged and not
 //!   bytes, because a count of a million keys returns ten bytes.
-//! - One tenant may run reads on half of the threads. While there are other, quiet tenants
+//! - One tenant may run reads on half of the threads. While there are other, modest tenants
 //!   (`task_turns.rs`), it may run only as many as half of the processors, because every other
 //!   thread of this member needs those too.
 //! - One tenant may have `TENANT_QUEUED_MAX` reads waiting, and all together `QUEUED_MAX`. At
@@ -30,7 +30,6 @@ use tenure_tasks::Supervisor;
 use tokio::sync::oneshot;
 
 use crate::error::CellError;
-use crate::fairness::recent_cpu::slot_of;
 use crate::fairness::task_turns::Turns;
 use crate::fairness::thread_priority::{READING, step_back};
 
@@ -58,7 +57,7 @@ struct Shared {
     turns: Arc<Turns>,
     /// Reads of one tenant that may run at the same time.
     tenant_running_max: usize,
-    /// The same while there are other, quiet tenants.
+    /// The same while there are other, modest tenants.
     tenant_running_beside_quiet_max: usize,
 }
 
@@ -212,7 +211,7 @@ impl Shared {
 
     /// Returns how many reads of a tenant may run now.
     fn running_max(&self, tenant: TenantId) -> usize {
-        if self.turns.has_quiet_beside(slot_of(tenant), Instant::now()) {
+        if self.turns.has_modest_beside(tenant, Instant::now()) {
             self.tenant_running_beside_quiet_max
         } else {
             self.tenant_running_max

@@ -7,8 +7,6 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tenure_storage::TenantId;
-
 /// Time after which half of the used time is forgotten.
 const HALF_LIFE: Duration = Duration::from_millis(50);
 
@@ -18,14 +16,9 @@ const HALF_LIFE: Duration = Duration::from_millis(50);
 pub(crate) const LEVELS: usize = 5;
 pub(crate) const QUIET_NS: u64 = 400_000;
 
-/// Slots that tell tenants apart where it matters which one is quiet: see
-/// `Turns::has_quiet_beside`.
-pub(crate) const QUIET_SLOTS: usize = 16;
-
-/// Returns the slot of a tenant: see `TenantUse::slot`.
-pub(crate) fn slot_of(tenant: TenantId) -> usize {
-    tenant.0 as usize % QUIET_SLOTS
-}
+/// The highest class that the paces protect. It ends at 8 % of a processor, which are about a
+/// thousand requests a second.
+pub(crate) const MODEST_LEVEL: u8 = 2;
 
 /// The time that a tenant has used lately. Many threads add to it at the same time.
 #[derive(Debug, Default)]

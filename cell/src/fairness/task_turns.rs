@@ -35,12 +35,16 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tenure_storage::TenantId;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::fairness::pace::Allowance;
-use crate::fairness::recent_cpu::{LEVELS, QUIET_SLOTS};
+use crate::fairness::last_active::LastActive;
+use crate::fairness::pace::{Allowance, Company};
+use crate::fairness::recent_cpu::{LEVELS, MODEST_LEVEL};
 use crate::fairness::turn_budget::TurnBudget;
 use crate::fairness::usage::TenantUse;
+use crate::fairness::write_pace::{WRITER_ACTIVE_FOR, WritePace};
+use crate::fairness::write_window::{InWindow, WriteWindow};
 
 /// Time for which others are held back after a quiet tenant did something.
 const HELD_FOR: Duration = Duration::from_secs(1);
@@ -62,8 +66,11 @@ pub struct Turns {
     /// Last time that a quiet tenant did something, in milliseconds since `started`, plus one.
     /// 0: never.
     quiet_at_ms: AtomicU64,
-    /// The same for each [`TenantUse::slot`].
-    quiet_by_slot: [AtomicU64; QUIET_SLOTS],
+    /// Modest tenants that had a turn, and those that wrote through this member.
+    modest_turns: LastActive,
+    modest_writes: LastActive,
+    pub(crate) writes: WritePace,
+    window: WriteWindow,
     held: Mutex<Held>,
 }
 
@@ -104,13 +111,15 @@ fn processors() -> usize {
 
 impl Turns {
     fn with_places(places: usize) -> Self {
-        let quiet_by_slot = std::array::from_fn(|_| AtomicU64::new(0));
         Turns {
             places,
             allowance: Allowance::of(processors()),
             started: Instant::now(),
             quiet_at_ms: AtomicU64::new(0),
-            quiet_by_slot,
+            modest_turns: LastActive::default(),
+            modest_writes: LastActive::default(),
+            writes: WritePace::default(),
+            window: WriteWindow::default(),
             held: Mutex::default(),
         }
     }
@@ -120,44 +129,75 @@ impl Turns {
     }
 
     /// Returns whether a task of a tenant of this class may become ready without a place. Notes the
-    /// time if the tenant is quiet.
+    /// time if the tenant is quiet or modest.
     fn lets_in(&self, used: &TenantUse, level: u8, now: Instant) -> bool {
+        if self.is_modest(used, level, now) {
+            self.modest_turns.note(used.tenant(), now);
+        }
+
         let now_ms = self.ms(now);
         let quiet_at_ms = self.quiet_at_ms.load(Ordering::Relaxed);
         if level == 0 {
-            for at_ms in [&self.quiet_at_ms, &self.quiet_by_slot[used.slot()]] {
-                if at_ms.load(Ordering::Relaxed) != now_ms + 1 {
-                    at_ms.store(now_ms + 1, Ordering::Relaxed);
-                }
+            if quiet_at_ms != now_ms + 1 {
+                self.quiet_at_ms.store(now_ms + 1, Ordering::Relaxed);
             }
             return true;
         }
         !lately(quiet_at_ms, now_ms, HELD_FOR)
     }
 
-    /// Returns whether a quiet tenant of another slot did something lately.
-    pub(crate) fn has_quiet_beside(&self, slot: usize, now: Instant) -> bool {
-        self.had_quiet_within(HELD_FOR, slot, now)
+    /// Returns whether the paces protect a tenant of this class.
+    fn is_modest(&self, used: &TenantUse, level: u8, now: Instant) -> bool {
+        level <= MODEST_LEVEL && !used.pace.is_noisy(&self.allowance, now)
     }
 
-    fn had_quiet_within(&self, time: Duration, slot: usize, now: Instant) -> bool {
-        let now_ms = self.ms(now);
-        let is_recent = |at_ms: &AtomicU64| lately(at_ms.load(Ordering::Relaxed), now_ms, time);
-        let mut by_slot = self.quiet_by_slot.iter().enumerate();
-        is_recent(&self.quiet_at_ms) && by_slot.any(|(other, at_ms)| other != slot && is_recent(at_ms))
+    /// Returns whether another tenant, which is modest, did something lately.
+    pub(crate) fn has_modest_beside(&self, tenant: TenantId, now: Instant) -> bool {
+        self.modest_turns.has_other_than(tenant, HELD_FOR, now)
     }
 
-    /// Returns whether a tenant's time counts against its allowance now.
-    fn paces(&self, used: &TenantUse, now: Instant) -> bool {
-        !used.pace.is_exempt() && self.had_quiet_within(self.allowance.active_for, used.slot(), now)
+    /// Returns whether a tenant's time holds up a modest tenant now.
+    fn company(&self, used: &TenantUse, now: Instant) -> Company {
+        if used.pace.is_exempt() {
+            return Company::Alone;
+        }
+
+        let has_neighbour = self.modest_turns.has_other_than(used.tenant(), self.allowance.active_for, now)
+            || self.modest_writes.has_other_than(used.tenant(), WRITER_ACTIVE_FOR, now);
+        if has_neighbour { Company::BesideModest } else { Company::Alone }
     }
 
     /// Charges a tenant for the time of a reading thread.
     pub(crate) fn charge_read(&self, used: &TenantUse, time: Duration) {
         let now = Instant::now();
-        if self.paces(used, now) {
-            used.pace.charge(&self.allowance, time, now);
+        used.pace.charge(&self.allowance, time, self.company(used, now), now);
+    }
+
+    /// Notes a client's write. Returns whether the write must wait for the window of noisy writers.
+    pub(crate) fn paces_write(&self, used: &TenantUse) -> bool {
+        let now = Instant::now();
+        if !self.writes.is_noisy(used.tenant(), now) {
+            if self.is_modest(used, used.recent().level(now), now) {
+                self.modest_writes.note(used.tenant(), now);
+            }
+            return false;
         }
+
+        used.pace.note_flood(&self.allowance, now);
+        let has_neighbour = self.writes.has_modest_writer_beside(used.tenant(), now)
+            || self.company(used, now) == Company::BesideModest;
+        has_neighbour && !used.pace.is_exempt()
+    }
+
+    /// Waits until such a write may be proposed.
+    pub(crate) async fn line_up_write<'a>(
+        &'a self,
+        used: &'a TenantUse,
+        cost_bytes: usize,
+        is_flushing: impl Fn() -> bool,
+    ) -> InWindow<'a> {
+        used.pace.rests.fetch_add(1, Ordering::Relaxed);
+        self.window.enter(&used.write_lines, cost_bytes, is_flushing).await
     }
 
     /// Takes a place for a task that needs nothing else to become ready. If none is free, the task
@@ -330,7 +370,8 @@ impl Turn {
         let before = woken.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, change);
         let place = (before == Ok(PLACED)).then(|| Place(&woken.turns));
         let (turns, pace, mut own) = (&woken.turns, &woken.used.pace, Context::from_waker(&self.waker));
-        let is_paced = turns.paces(&woken.used, began);
+        let company = turns.company(&woken.used, began);
+        let is_paced = company == Company::BesideModest;
         if is_paced && self.in_line.is_none() && pace.is_loud(&turns.allowance, began) {
             let woken = Arc::clone(woken);
             self.in_line = Some(Box::pin(async move { woken.used.pace.line_up(&woken.turns.allowance).await }));
@@ -347,9 +388,7 @@ impl Turn {
         let now = Instant::now();
         let spent = now.saturating_duration_since(began);
         woken.used.spent(spent, now);
-        if is_paced {
-            pace.charge_turn(&turns.allowance, spent, now);
-        }
+        pace.charge_turn(&turns.allowance, spent, company, now);
         polled
     }
 }

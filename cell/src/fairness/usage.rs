@@ -28,7 +28,8 @@ use tokio::time::Instant;
 use crate::error::CellError;
 use crate::fairness::limits::limit_of;
 use crate::fairness::pace::TenantPace;
-use crate::fairness::recent_cpu::{Recent, slot_of};
+use crate::fairness::recent_cpu::Recent;
+use crate::fairness::write_window::WriteLines;
 
 /// Longest wait for a rate. After it, the client is told to try again.
 pub const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -157,18 +158,23 @@ pub struct TenantUse {
     cpu_ns: AtomicU64,
     recent: Recent,
     pub(super) pace: TenantPace,
-    slot: usize,
+    pub(crate) write_lines: WriteLines,
+    tenant_number: u32,
 }
 
 impl TenantUse {
     /// Returns the use of a tenant that has used nothing yet.
     pub fn of(tenant: TenantId) -> Self {
-        TenantUse { slot: slot_of(tenant), ..TenantUse::default() }
+        TenantUse { tenant_number: tenant.0, ..TenantUse::default() }
     }
 
-    /// Returns the slot of the tenant, out of `QUIET_SLOTS`.
+    /// Returns the tenant's id modulo 16. Nothing in Tenure uses it, but 0.1.0 exports it.
     pub fn slot(&self) -> usize {
-        self.slot
+        self.tenant_number as usize % 16
+    }
+
+    pub(super) fn tenant(&self) -> TenantId {
+        TenantId(self.tenant_number)
     }
 
     /// Admits one request, if need be after a wait. It counts as open until the returned value is

@@ -26,15 +26,17 @@ use tenure_storage::{
     TenantId, TenantReader, Transit,
 };
 use tenure_tasks::Supervisor;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::data_dir::{DataDir, Identity};
 use crate::error::CellError;
 use crate::fairness::answer_bytes::OpenRequests;
 use crate::fairness::read_pool::ReadPool;
 use crate::fairness::task_turns::Turns;
+use crate::fairness::usage::TenantUse;
+use crate::fairness::write_window::{InWindow, WriteLines};
 use crate::ids;
 use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
@@ -138,6 +140,12 @@ pub(crate) struct TenantParts {
     pub(crate) backups: Arc<Semaphore>,
 }
 
+/// What a command holds while it is under way.
+struct Admitted<'a> {
+    _in_window: Option<InWindow<'a>>,
+    _of_large: Option<SemaphorePermit<'a>>,
+}
+
 impl Inner {
     /// Starts a task that ends with the member, and whose panic ends the member.
     pub(crate) fn start_task(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
@@ -178,22 +186,55 @@ impl Inner {
 
     /// Proposes a command of a tenant on behalf of `caller`, and returns its outcome when this
     /// member has applied it. While the tenant moves to another cell, the command waits until it is
-    /// decided which cell takes it.
+    /// decided which cell takes it. The commands of clients, which have `used`, are paced.
     pub(crate) async fn propose_as(
         &self,
         tenant: TenantId,
         caller: Caller,
+        used: Option<&TenantUse>,
         command: Command,
     ) -> Result<Outcome, CellError> {
         let (envelope, lane, cost_bytes) = self.wrap(tenant, caller, command)?;
+        let mut admitted = match used {
+            Some(used) if WriteLines::is_large(envelope.len()) || self.turns.paces_write(used) => {
+                Some(Box::pin(self.admit(used, envelope.len(), cost_bytes)).await?)
+            }
+            Some(_) | None => None,
+        };
+
         let deadline = Instant::now() + self.request_timeout;
         loop {
             let outcome = self.propose_envelope(None, lane, envelope.clone(), cost_bytes, deadline).await?;
+            // Other tenants must not wait for this one's move.
+            drop(admitted.take());
             match &outcome.result {
                 Err(Refusal::Paused | Refusal::Moved) => self.decided(tenant, deadline).await?,
                 Ok(_) | Err(_) => return Ok(outcome),
             }
         }
+    }
+
+    /// Waits for the turn of a command that is large, or whose tenant is noisy. The command is not
+    /// in the log meanwhile, so a wait that lasts too long ends with a refusal.
+    async fn admit<'a>(
+        &'a self,
+        used: &'a TenantUse,
+        bytes: usize,
+        cost_bytes: usize,
+    ) -> Result<Admitted<'a>, CellError> {
+        let admitted = async {
+            let mut admitted = Admitted { _of_large: None, _in_window: None };
+            if WriteLines::is_large(bytes) {
+                admitted._of_large = Some(used.write_lines.admit_large(bytes).await);
+            }
+            // Asked only now, because the writes before may have made the tenant noisy.
+            if self.turns.paces_write(used) {
+                admitted._in_window =
+                    Some(self.turns.line_up_write(used, cost_bytes, || self.store.is_flushing()).await);
+            }
+            admitted
+        };
+        timeout(self.request_timeout, admitted).await.map_err(|_| CellError::TooManyRequests)
     }
 
     /// Returns a command as it goes into the log, with its lane and its cost there.

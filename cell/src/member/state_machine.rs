@@ -18,12 +18,14 @@ use bytes::Bytes;
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::Peers;
 use tenure_storage::{
-    Copier, Fault, LeaseId, Membership, Observer, Outcome, Profile, RocksEngine, StateMachine, Store, TenantChange,
-    TenantId, TenantPhase, TenantReader, Transit,
+    Copier, Fault, LeaseId, Membership, Observer, Outcome, Profile, Reply, RocksEngine, StateMachine, Store,
+    TenantChange, TenantId, TenantPhase, TenantReader, Transit,
 };
 
 use crate::fairness::answer_bytes::{InFlight, Reservation};
 use crate::fairness::round_robin::Rotation;
+use crate::fairness::task_turns::Turns;
+use crate::fairness::write_pace::WriteCost;
 use crate::member::comparisons::Comparisons;
 use crate::member::failure::{Failure, log_undecodable};
 use crate::member::fatal_commands::CellTenants;
@@ -48,8 +50,9 @@ pub(crate) struct CellStateMachine {
     /// Counts the bytes of outcomes that no request has fetched yet.
     pub(crate) undelivered: InFlight,
     pub(crate) deaths: Arc<raft::DeathRecord>,
-    /// The time that each command of the last round took.
-    pub(crate) times: Vec<(TenantId, Duration)>,
+    /// What each command of the last round took.
+    pub(crate) costs: Vec<WriteCost>,
+    pub(crate) turns: Arc<Turns>,
 }
 
 /// An outcome on its way to the request that waits for it.
@@ -175,24 +178,31 @@ impl raft::StateMachine for CellStateMachine {
             entries.iter().map(|entry| Vec::with_capacity(entry.commands.len())).collect();
         let (wanted, entries): (Vec<_>, Vec<_>) =
             entries.into_iter().map(|entry| (entry.wanted, (entry.index, entry.commands))).unzip();
-        self.times.clear();
+        self.costs.clear();
         let mut began = Instant::now();
         let applied = self.state_machine.apply_round(&entries, |entry, place, tenant, outcome| {
             let ended = Instant::now();
-            self.times.push((tenant, ended - began));
+            let is_reclaim = matches!(outcome.result, Ok(Reply::Reclaim { .. }));
+            self.costs.push(WriteCost {
+                tenant,
+                bytes: entries[entry].1[place].len(),
+                apply_time: ended - began,
+                is_reclaim,
+            });
             began = ended;
             let is_wanted = wanted[entry].get(place).copied().unwrap_or(false);
             let held = if is_wanted { self.undelivered.hold(tenant, outcome.data_bytes()) } else { None };
             answers[entry].push(held.map(|held| Answer { outcome, _held: held }));
         })?;
+        self.turns.writes.charge(&self.costs, began);
         answers.truncate(applied);
         Ok(answers)
     }
 
     fn slowest_tenant(&self) -> Option<(String, Duration)> {
         let mut sums = BTreeMap::<TenantId, Duration>::new();
-        for (tenant, time) in &self.times {
-            *sums.entry(*tenant).or_default() += *time;
+        for cost in &self.costs {
+            *sums.entry(cost.tenant).or_default() += cost.apply_time;
         }
         let (tenant, time) = sums.into_iter().max_by_key(|(_, time)| *time)?;
         Some((self.state_machine.store().reader(tenant)?.name().to_string(), time))

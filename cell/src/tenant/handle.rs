@@ -77,8 +77,8 @@ impl Tenant {
         Tenant(Arc::new(Bound { parts, used: None, cell }), Asks::Cell)
     }
 
-    /// Returns the same tenant for one of its connections. Its reads count towards the tenant's
-    /// pace. Those of the archive and of copies do not.
+    /// Returns the same tenant for one of its connections. Its reads and writes are
+    /// paced. Those of the archive and of copies do not.
     pub fn charged_to(&self, used: Arc<TenantUse>) -> Tenant {
         let (parts, cell) = (Arc::clone(&self.0.parts), Arc::clone(&self.0.cell));
         Tenant(Arc::new(Bound { parts, used: Some(used), cell }), self.1.clone())
@@ -193,7 +193,7 @@ impl Tenant {
         if let Some((per_second, used)) = self.0.cell.store.tenant_write_rate().zip(self.0.used.as_ref()) {
             used.write_within(command.quota_cost_bytes(), per_second).await?;
         }
-        self.0.cell.propose_as(self.id(), caller, command).await
+        self.0.cell.propose_as(self.id(), caller, self.0.used.as_deref(), command).await
     }
 
     /// Refuses a tenant whose counters, settings or users this member cannot decode. Any command on

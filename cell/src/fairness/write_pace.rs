@@ -1,0 +1,158 @@
+//! Tells which tenants write much (docs/design/fairness.md, "The pace of writes").
+//!
+//! `apply` charges each command to its tenant, so every member sees the writes of all members. A
+//! tenant that has used up its [`BURST`] is a *noisy writer*. While a modest tenant is active, noisy
+//! writers share one small window (`write_window.rs`).
+//!
+//! What must hold: a tenant that the window holds back never counts as modest. Otherwise two floods
+//! would hold each other back for ever.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tenure_storage::TenantId;
+
+use crate::fairness::last_active::LastActive;
+
+/// What a tenant may write for ever without becoming noisy: these bytes, or this part of the time
+/// of `apply`.
+const BYTES_PER_SECOND: u64 = 4 << 20;
+const PART_OF_APPLY: u32 = 64;
+
+/// Most time of `apply` that one command is charged. So one stall of the machine makes nobody
+/// noisy.
+const APPLY_CHARGE_MAX: Duration = Duration::from_millis(20);
+
+/// A tenant may write at once what it earns in this time. That is 16 MiB, or several Helm upgrades.
+const BURST: Duration = Duration::from_secs(4);
+
+/// Most that a tenant can owe beyond its burst. So it stops being noisy this long after a flood.
+const DEBT_MAX: Duration = Duration::from_secs(3);
+
+/// Time for which a modest tenant counts as active after a write. A control plane without any work
+/// still renews its leases more often.
+pub(super) const WRITER_ACTIVE_FOR: Duration = Duration::from_secs(2);
+
+/// What the tenants have written lately.
+#[derive(Debug)]
+pub(crate) struct WritePace {
+    accounts: Mutex<Accounts>,
+    /// Tenants that wrote with more than half of their burst left.
+    modest_writers: LastActive,
+}
+
+#[derive(Debug)]
+struct Accounts {
+    /// When each tenant will have earned all that it has written. An idle tenant has no entry.
+    earned_at: HashMap<TenantId, Instant>,
+    pruned_at: Instant,
+}
+
+/// What one command took.
+#[derive(Clone, Copy)]
+pub(crate) struct WriteCost {
+    pub(crate) tenant: TenantId,
+    pub(crate) bytes: usize,
+    pub(crate) apply_time: Duration,
+    /// The cell reclaims in its own time, after every compaction of every tenant.
+    pub(crate) is_reclaim: bool,
+}
+
+impl WriteCost {
+    /// Returns the time in which a tenant earns this cost.
+    fn earned_in(self) -> Duration {
+        let of_bytes = Duration::from_nanos((self.bytes as u64).saturating_mul(1_000_000_000) / BYTES_PER_SECOND);
+        of_bytes + self.apply_time.min(APPLY_CHARGE_MAX) * PART_OF_APPLY
+    }
+}
+
+impl Default for WritePace {
+    fn default() -> Self {
+        let accounts = Accounts { earned_at: HashMap::new(), pruned_at: Instant::now() };
+        WritePace { accounts: Mutex::new(accounts), modest_writers: LastActive::default() }
+    }
+}
+
+impl WritePace {
+    /// Charges the commands of one apply batch.
+    pub(crate) fn charge(&self, costs: &[WriteCost], now: Instant) {
+        let mut accounts = self.accounts.lock();
+        for of_tenant in costs.chunk_by(|one, next| one.tenant == next.tenant) {
+            let tenant = of_tenant[0].tenant;
+            let cost: Duration = of_tenant.iter().filter(|cost| !cost.is_reclaim).map(|cost| cost.earned_in()).sum();
+            // The cell's own commands are neither a flood nor a neighbour.
+            if tenant == TenantId(0) || cost.is_zero() {
+                continue;
+            }
+
+            let earned_at = accounts.earned_at.entry(tenant).or_insert(now);
+            *earned_at = ((*earned_at).max(now) + cost).min(now + BURST + DEBT_MAX);
+            if *earned_at <= now + BURST / 2 {
+                self.modest_writers.note(tenant, now);
+            }
+        }
+
+        if now >= accounts.pruned_at + BURST {
+            accounts.earned_at.retain(|_, earned_at| *earned_at > now);
+            accounts.pruned_at = now;
+        }
+    }
+
+    pub(super) fn is_noisy(&self, tenant: TenantId, now: Instant) -> bool {
+        self.accounts.lock().earned_at.get(&tenant).is_some_and(|earned_at| *earned_at > now + BURST)
+    }
+
+    /// Returns whether a tenant that is not noisy wrote lately, through any member.
+    pub(super) fn has_modest_writer_beside(&self, tenant: TenantId, now: Instant) -> bool {
+        self.modest_writers.has_other_than(tenant, WRITER_ACTIVE_FOR, now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const FLOOD: TenantId = TenantId(1);
+
+    fn write(pace: &WritePace, tenant: TenantId, bytes: usize, now: Instant) {
+        pace.charge(&[WriteCost { tenant, bytes, apply_time: Duration::ZERO, is_reclaim: false }], now);
+    }
+
+    #[test]
+    fn a_helm_upgrade_is_no_flood_and_a_flood_is_soon_forgiven() {
+        let (pace, now) = (WritePace::default(), Instant::now());
+        (0..15).for_each(|_| write(&pace, FLOOD, MIB, now));
+        assert!(!pace.is_noisy(FLOOD, now));
+
+        (0..1_000).for_each(|_| write(&pace, FLOOD, MIB, now));
+        assert!(pace.is_noisy(FLOOD, now));
+        assert!(!pace.is_noisy(FLOOD, now + DEBT_MAX));
+    }
+
+    #[test]
+    fn small_commands_pay_for_their_time_in_apply() {
+        let (pace, now) = (WritePace::default(), Instant::now());
+        let cost = WriteCost { tenant: FLOOD, bytes: 10, apply_time: Duration::from_secs(1), is_reclaim: false };
+        pace.charge(&[WriteCost { is_reclaim: true, ..cost }; 100], now);
+        pace.charge(&[cost], now);
+        assert!(!pace.is_noisy(FLOOD, now), "neither reclaims nor one stall are a flood");
+        pace.charge(&[cost; 3], now);
+        assert!(pace.is_noisy(FLOOD, now));
+    }
+
+    #[test]
+    fn neither_other_floods_nor_the_cell_are_protected_and_idle_tenants_are_forgotten() {
+        let (pace, now) = (WritePace::default(), Instant::now());
+        write(&pace, TenantId(0), 100, now);
+        write(&pace, TenantId(2), 100 * MIB, now);
+        assert!(!pace.has_modest_writer_beside(FLOOD, now));
+
+        write(&pace, TenantId(17), 100, now);
+        assert!(pace.has_modest_writer_beside(FLOOD, now));
+
+        write(&pace, FLOOD, 100, now + 2 * BURST);
+        assert_eq!(pace.accounts.lock().earned_at.len(), 1);
+    }
+}

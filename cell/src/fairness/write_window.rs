@@ -1,0 +1,262 @@
+//! Where writes wait before they are proposed (docs/design/fairness.md, "The pace of writes").
+//!
+//! All tenants share one log and one `apply`. A write that is in the log cannot be overtaken, so
+//! fair lanes alone would leave a quiet write behind megabytes of a flood. Therefore all noisy
+//! writers share one *window* of writes that are under way:
+//!
+//! - The window is as large as it can be while its writes take at most twice as long as the fastest
+//!   one did. So it is small on a fast disk, and large where a write mostly waits for other members.
+//! - A pause follows each write, in proportion to its time and to its part of the window. So most
+//!   quiet writes find the log idle.
+//! - A write that exceeds every window also waits while the engine flushes. The two would share the
+//!   disk, and a quiet write would wait for both.
+//!
+//! What must hold: noisy writers take turns, however many writes each has waiting. A tenant's small
+//! writes, such as the renewals of its leases, never queue behind its own large ones.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+
+/// The least and the largest window. A write that is larger than the window goes alone.
+const WINDOW_BYTES_MIN: f64 = (64 << 10) as f64;
+const WINDOW_BYTES_MAX: f64 = (512 << 10) as f64;
+
+/// A write takes the part of these permits that its bytes are of the window.
+const PERMITS: u32 = 1 << 16;
+
+/// What each write counts beside its bytes. A write of more bytes is *large*.
+const WRITE_BYTES: usize = 4 << 10;
+
+/// Bytes of one tenant's large writes that are under way, even if it is alone. That keeps the log
+/// busy. And the tenant's lane takes so much from each of three members, so it refuses nothing.
+const LARGE_BYTES_MAX: u32 = 5 << 20;
+
+/// How much a whole window of writes changes its size, if they were slow and if they were fast.
+const SHRINKING: f64 = 0.2;
+const GROWTH: f64 = 0.1;
+
+/// Time after which the window begins small again, because the disk or the leader may have changed.
+const FASTEST_KEPT_FOR: Duration = Duration::from_secs(10);
+
+/// The time from one whole window to the next, in times that the window took. A write that exceeds
+/// every window makes better use of its time, and pauses longer.
+const CYCLE: f64 = 2.5;
+const CYCLE_OF_HUGE: f64 = 3.5;
+
+/// Longest time that such a write waits for a flush, and the time between two looks.
+const FLUSH_WAIT_MAX: Duration = Duration::from_millis(250);
+const FLUSH_LOOK: Duration = Duration::from_millis(5);
+
+/// Most time of a write that counts. A write that took longer has met an election or a stall.
+const WORK_MAX: Duration = Duration::from_millis(50);
+
+/// The precision of timers. The next pause makes up for a timer that was so late.
+const TIMER_STEP: Duration = Duration::from_millis(2);
+
+/// The window of all noisy writers of a member.
+#[derive(Debug)]
+pub(crate) struct WriteWindow {
+    permits: Semaphore,
+    pace: Mutex<Pace>,
+}
+
+#[derive(Debug)]
+struct Pace {
+    window_bytes: f64,
+    /// The time of the fastest write since `began_at`.
+    fastest: Duration,
+    began_at: Instant,
+    paused_until: Instant,
+}
+
+/// One tenant's waiting writes. The budget of requests bounds them.
+#[derive(Debug, Default)]
+pub(crate) struct WriteLines(OnceLock<Box<Lines>>);
+
+#[derive(Debug)]
+struct Lines {
+    large_bytes: Semaphore,
+    /// Each lets one window of writes go on to the common window.
+    small_to_window: Semaphore,
+    large_to_window: Semaphore,
+}
+
+impl WriteLines {
+    /// Returns whether a write of this length must pass [`WriteLines::admit_large`].
+    pub(crate) fn is_large(bytes: usize) -> bool {
+        bytes > WRITE_BYTES
+    }
+
+    /// Waits until the tenant has few enough large writes under way.
+    pub(crate) async fn admit_large(&self, bytes: usize) -> SemaphorePermit<'_> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(LARGE_BYTES_MAX);
+        self.lines().large_bytes.acquire_many(bytes).await.expect("a line is never closed")
+    }
+
+    fn lines(&self) -> &Lines {
+        self.0.get_or_init(|| {
+            Box::new(Lines {
+                large_bytes: Semaphore::new(LARGE_BYTES_MAX as usize),
+                small_to_window: Semaphore::new(PERMITS as usize),
+                large_to_window: Semaphore::new(PERMITS as usize),
+            })
+        })
+    }
+}
+
+impl Default for WriteWindow {
+    fn default() -> Self {
+        WriteWindow { permits: Semaphore::new(PERMITS as usize), pace: Mutex::new(Pace::begin(Instant::now())) }
+    }
+}
+
+impl WriteWindow {
+    /// Waits until a noisy write of this cost may be proposed.
+    pub(crate) async fn enter<'a>(
+        &'a self,
+        lines: &'a WriteLines,
+        cost_bytes: usize,
+        is_flushing: impl Fn() -> bool,
+    ) -> InWindow<'a> {
+        let lines = lines.lines();
+        let line = if WriteLines::is_large(cost_bytes) { &lines.large_to_window } else { &lines.small_to_window };
+        let share = self.pace.lock().share_of(cost_bytes);
+        #[expect(clippy::cast_possible_truncation, reason = "the share is at most 1")]
+        let permits = (share * f64::from(PERMITS)) as u32;
+
+        let of_line = line.acquire_many(permits).await.expect("a line is never closed");
+        let of_window = self.permits.acquire_many(permits).await.expect("the window is never closed");
+
+        // Writes that end meanwhile make the pause longer.
+        while let Some(end) = self.end_of_pause() {
+            tokio::time::sleep_until(end).await;
+        }
+
+        let is_huge = cost_bytes as f64 > WINDOW_BYTES_MAX;
+        let patient_until = Instant::now() + FLUSH_WAIT_MAX;
+        while is_huge && is_flushing() && Instant::now() < patient_until {
+            tokio::time::sleep(FLUSH_LOOK).await;
+        }
+
+        let cycle = if is_huge { CYCLE_OF_HUGE } else { CYCLE };
+        InWindow { window: self, share, cycle, entered_at: Instant::now(), _of_window: of_window, _of_line: of_line }
+    }
+
+    fn end_of_pause(&self) -> Option<Instant> {
+        let end = self.pace.lock().paused_until;
+        (end > Instant::now()).then_some(end)
+    }
+}
+
+impl Pace {
+    fn begin(now: Instant) -> Self {
+        Pace { window_bytes: WINDOW_BYTES_MIN, fastest: Duration::MAX, began_at: now, paused_until: now }
+    }
+
+    fn share_of(&self, cost_bytes: usize) -> f64 {
+        (cost_bytes.saturating_add(WRITE_BYTES) as f64 / self.window_bytes).min(1.0)
+    }
+
+    /// Learns from a write that has ended, and begins its pause.
+    fn after_write(&mut self, share: f64, cycle: f64, entered_at: Instant, now: Instant) {
+        if now >= self.began_at + FASTEST_KEPT_FOR {
+            *self = Pace::begin(now);
+        }
+
+        let work = (now - entered_at).min(WORK_MAX);
+        self.fastest = self.fastest.min(work);
+        let change = if work > 2 * self.fastest { -SHRINKING } else { GROWTH };
+        self.window_bytes = (self.window_bytes * (1.0 + change * share)).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+
+        let from = self.paused_until.max(entered_at - TIMER_STEP);
+        self.paused_until = from + work.mul_f64(cycle * share);
+    }
+}
+
+/// A noisy write that is under way. Dropping it begins its pause.
+pub(crate) struct InWindow<'a> {
+    window: &'a WriteWindow,
+    /// The part of the window that the write has.
+    share: f64,
+    cycle: f64,
+    entered_at: Instant,
+    _of_window: SemaphorePermit<'a>,
+    _of_line: SemaphorePermit<'a>,
+}
+
+impl Drop for InWindow<'_> {
+    fn drop(&mut self) {
+        self.window.pace.lock().after_write(self.share, self.cycle, self.entered_at, Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::{Cell, RefCell};
+
+    use futures::future::join_all;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const STEP: Duration = Duration::from_millis(10);
+
+    /// Sends these writes at once, each a tenant and its bytes. Returns them in the order in which
+    /// they were proposed, each with the bytes that were under way then.
+    async fn flood(writes: &[(usize, usize)], time_of: fn(usize) -> Duration) -> Vec<(usize, usize, usize)> {
+        let (window, lines) = (WriteWindow::default(), <[WriteLines; 3]>::default());
+        let (under_way, proposed) = (Cell::new(0), RefCell::new(Vec::new()));
+        let write = async |&(tenant, bytes): &(usize, usize)| {
+            let _in_window = window.enter(&lines[tenant], bytes, || false).await;
+            under_way.update(|under_way| under_way + bytes);
+            proposed.borrow_mut().push((tenant, bytes, under_way.get()));
+            sleep(time_of(under_way.get())).await;
+            under_way.update(|under_way| under_way - bytes);
+        };
+        join_all(writes.iter().map(write)).await;
+        proposed.take()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn floods_take_turns_and_leave_the_log_idle_for_most_of_the_time() {
+        let began = Instant::now();
+        let proposed = flood(&[&[(0, MIB); 20][..], &[(1, MIB); 4], &[(2, MIB); 4]].concat(), |_| STEP).await;
+
+        assert!(proposed.iter().all(|(_, _, under_way)| *under_way == MIB));
+        assert!(proposed[14..].iter().all(|(tenant, ..)| *tenant == 0), "{proposed:?}");
+        assert!((28 * 2 * STEP..28 * 5 * STEP).contains(&began.elapsed()), "{:?}", began.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_heartbeat_passes_its_own_tenants_flood() {
+        let proposed = flood(&[&[(0, MIB); 20][..], &[(0, 500)]].concat(), |_| STEP).await;
+        assert!(proposed[..3].iter().any(|(_, bytes, _)| *bytes == 500), "{proposed:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_huge_write_waits_for_a_flush_and_not_for_ever() {
+        let (window, lines, began) = (WriteWindow::default(), WriteLines::default(), Instant::now());
+        drop(window.enter(&lines, 20_000, || true).await);
+        assert_eq!(began.elapsed(), Duration::ZERO);
+
+        drop(window.enter(&lines, MIB, || true).await);
+        assert!((FLUSH_WAIT_MAX..2 * FLUSH_WAIT_MAX).contains(&began.elapsed()));
+    }
+
+    #[test]
+    fn the_window_grows_only_while_that_does_not_slow_its_writes() {
+        let settled_kib = |time_of: fn(f64) -> Duration| {
+            let now = Instant::now();
+            let mut pace = Pace::begin(now);
+            (0..100).for_each(|_| pace.after_write(1.0, CYCLE, now, now + time_of(pace.window_bytes)));
+            pace.window_bytes / 1024.0
+        };
+        assert_eq!(settled_kib(|_| STEP), 512.0, "a far leader");
+        assert!(settled_kib(|bytes| STEP.mul_f64(bytes / WINDOW_BYTES_MIN)) < 150.0, "a slow disk");
+    }
+}
