@@ -43,6 +43,10 @@ cell:
   managed:
     members: 3
     storage: {size: 100Gi}
+    # The default of a new Cell. A Cell of 0.4.0 keeps its CPU limit until you set this.
+    # resources:
+    #   requests: {cpu: "1", memory: 4Gi}
+    #   limits: {memory: 4Gi}
     # docs/start/platform.md makes the two Secrets.
     # backup:
     #   url: s3://acme-backups/cells

@@ -300,8 +300,9 @@ spec:
                     type: string
                   resources:
                     description: |-
-                      Resources of each member. A member plans with its limits, so make the requests equal to
-                      them. Default: 1 CPU and 4Gi. A cell of 0.3.0 keeps its request of 2Gi and limit of 8Gi.
+                      Resources of each member. Make the request of memory equal to its limit, and set no CPU
+                      limit. Default: a request of 1 CPU, and 4Gi as request and limit. A cell keeps the default
+                      that it began with: a limit of 1 CPU from 0.4.0, or 2Gi and 8Gi from 0.3.0.
                     nullable: true
                     properties:
                       claims:

@@ -34,8 +34,9 @@ pub(crate) struct ManagedCell {
     pub(crate) image_pull_secrets: Vec<String>,
     /// Each member's volume.
     pub(crate) storage: CellStorage,
-    /// Resources of each member. A member plans with its limits, so make the requests equal to
-    /// them. Default: 1 CPU and 4Gi. A cell of 0.3.0 keeps its request of 2Gi and limit of 8Gi.
+    /// Resources of each member. Make the request of memory equal to its limit, and set no CPU
+    /// limit. Default: a request of 1 CPU, and 4Gi as request and limit. A cell keeps the default
+    /// that it began with: a limit of 1 CPU from 0.4.0, or 2Gi and 8Gi from 0.3.0.
     pub(crate) resources: Option<ResourceRequirements>,
     /// Labels of the nodes that may run members.
     pub(crate) node_selector: Option<BTreeMap<String, String>>,

@@ -13,10 +13,12 @@ use tenure_x509::sign::{Bearer, Certified};
 
 use super::hindrance;
 use super::plan::{Seat, SeatStep};
+use super::rank;
 use super::report::{connections_at, status_at};
 use super::scope::ManagedScope;
 use super::survey::{
-    CLAIM_ANNOTATION, DAMAGED_LABEL, MEMBER_ANNOTATION, QOS_ANNOTATION, Survey, UNUSED, own_mark, ready_seconds,
+    CLAIM_ANNOTATION, DAMAGED_LABEL, DEFAULT_ANNOTATION, MEMBER_ANNOTATION, QOS_ANNOTATION, Survey, UNUSED, own_mark,
+    ready_seconds,
 };
 use crate::api::cell::{CLIENT_PORT, PEER_PORT};
 use crate::context::now_seconds;
@@ -105,6 +107,8 @@ impl SurveyedCell<'_> {
                 patch["metadata"]["annotations"][MEMBER_ANNOTATION] = json!(format!("{id:x}"));
                 let class = pods.get(&at).and_then(|pod| pod.status.as_ref()?.qos_class.as_ref());
                 patch["metadata"]["annotations"][QOS_ANNOTATION] = json!(class);
+                let template = self.set.spec.as_ref().and_then(|set| set.template.spec.as_ref());
+                patch["metadata"]["annotations"][DEFAULT_ANNOTATION] = json!(template.and_then(rank::default_mark));
                 merge(&operator.own_api(), &claims[&at], patch).await?;
             }
             SeatStep::KeepVolume => self.keep(at).await?,

@@ -30,6 +30,10 @@ pub(super) const UNUSED: &str = "unused";
 /// again finds its default resources by that.
 pub(super) const QOS_ANNOTATION: &str = "tenure.dev/qos-class";
 
+/// Annotation of a volume claim: which default resources such a `Cell` gets. It is needed because
+/// the present default has the same QoS class as that of 0.3.0.
+pub(super) const DEFAULT_ANNOTATION: &str = "tenure.dev/default-resources";
+
 /// Label of a volume that is kept because its data is damaged: the name of its `Cell`.
 pub(super) const DAMAGED_LABEL: &str = "tenure.dev/damaged";
 

@@ -204,6 +204,7 @@ func TestCellKeepsData(t *testing.T) {
 	m.awaitProblem("cell/main", "SecretNotFound", "CA is gone")
 	m.sh("kubectl create -f ~/ca.yaml")
 	m.awaitSettled(3)
+	harness.Equal(t, "limits", m.field("-n kept pod/tenure-main-0", ".spec.containers[0].resources.limits"), `{"memory":"4Gi"}`)
 	harness.Equal(t, "keys", m.keys(m.dialWith(files), ""), "a")
 
 	// Two empty members must not found a cell, and the operator must leave the third alone.

@@ -23,7 +23,8 @@ func TestTenants(t *testing.T) {
 	c.awaitReason("cell/main", "Ready", "Serving")
 	c.addMain("tenants")
 	harness.Equal(t, "priorities", c.field("-n tenants pods", "..priority"), "1000000000 1000000000 1000000000")
-	harness.Equal(t, "the member's class", c.field("-n tenants pod/tenure-main-0", ".status.qosClass"), "Guaranteed")
+	harness.Equal(t, "the member's requests", c.field("-n tenants pod/tenure-main-0", ".spec.containers[0].resources.requests"), `{"cpu":"1","memory":"4Gi"}`)
+	harness.Equal(t, "its limits", c.field("-n tenants pod/tenure-main-0", ".spec.containers[0].resources.limits"), `{"memory":"4Gi"}`)
 
 	// The parts delete their Tenants, because the operator looks at each one every two seconds.
 	t.Run("Renewal", func(t *testing.T) { renewal(c.on(t)) })

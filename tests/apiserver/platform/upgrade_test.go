@@ -40,6 +40,8 @@ func TestUpgrade(t *testing.T) {
 	const meaning = ".items[*].status['cell','nameInCell','secretName','dataStoreName']"
 	before, store, secrets := m.field("tenants", meaning), m.dataStore("default-plane"), m.field("secrets", "..data")
 	volumes := m.field("-n upgraded pvc", "..uid")
+	const members = "-n upgraded pods -l tenure.dev/cell=main"
+	resources := m.field(members, ".items[*].spec.containers[0].resources")
 	certificate, key := store.sign(schema)
 	// This watch ends with the kube-apiserver.
 	m.sh(`kubectl get datastore default-plane --watch -o jsonpath='{.spec.endpoints}{"\n"}' > ~/endpoints 2> /dev/null &
@@ -51,7 +53,7 @@ func TestUpgrade(t *testing.T) {
 		m.awaitLooks("upgraded", "Tenant", 20)
 	})
 	harness.Equal(t, "new members", strings.Count(m.field("-n upgraded pods -l tenure.dev/cell=main", "..containers[0].image"), ":next"), 3)
-	harness.Equal(t, "their requests", m.field("-n upgraded pods -l tenure.dev/cell=main", "..requests.memory"), "2Gi 2Gi 2Gi")
+	harness.Equal(t, "their resources", m.field(members, ".items[*].spec.containers[0].resources"), resources)
 	harness.Equal(t, "tenants", m.field("tenants", meaning), before)
 	harness.Equal(t, "their Secrets", m.field("secrets", "..data"), secrets)
 	harness.Equal(t, "volumes", m.field("-n upgraded pvc", "..uid"), volumes)
@@ -76,4 +78,9 @@ func TestUpgrade(t *testing.T) {
 	m.refused("InProgress", upgrade+"--timeout 30s --set cell.managed.version=missing")
 	m.sh("%s", upgrade+"--timeout 5m --set cell.managed.version=next")
 	harness.Equal(t, "voters when Helm returns", m.field("cell/main", ".status.votersUp"), "3/3")
+
+	// The manual's command leaves the members without a CPU limit.
+	m.sh("%s", strings.ReplaceAll(blocks("reference/operator.md", "sh resources")[0], "--namespace tenure", "--namespace upgraded"))
+	m.awaitSettled(3)
+	harness.Equal(t, "limits", m.field(members, ".items[*].spec.containers[0].resources.limits"), `{"memory":"4Gi"} {"memory":"4Gi"} {"memory":"4Gi"}`)
 }
