@@ -16,7 +16,8 @@ patches:
             priorityClassName: tenure-members
             containers:
               - name: tenured
-                # A member plans with its limits, so those equal its requests.
+                # A member plans with its limit of memory, so the request equals it. A CPU limit
+                # would stop all threads at once, also those that serve quiet tenants.
                 resources:
                   requests: {cpu: "1", memory: 4Gi}
-                  limits: {cpu: "1", memory: 4Gi}
+                  limits: {memory: 4Gi}
