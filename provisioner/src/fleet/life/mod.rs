@@ -16,6 +16,8 @@
 //!
 //! Only `tenurectl` and the operator use this module, and it changes with them.
 
+#[cfg(test)]
+mod cases;
 mod cell_plan;
 mod error;
 mod evidence;

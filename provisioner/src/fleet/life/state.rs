@@ -32,19 +32,13 @@ impl KnownState {
     /// Returns what a running cell has at this second.
     pub(crate) fn of_tenant(cell: &str, folder: &str, tenant: &api::Tenant, now_seconds: i64) -> Self {
         let usage = tenant.usage.clone().unwrap_or_default();
-        let derived = || derived_lineage(tenant);
-        let end = match Residence::of(tenant) {
-            _ if tenant.state() == api::State::Deleting => StayEnd::Deleted,
-            Residence::Served => StayEnd::Open,
-            Residence::Arriving { .. } => StayEnd::Awaited,
-            Residence::Left { .. } => StayEnd::Moved,
-        };
+        let lineage = tenant.lineage.clone().unwrap_or_else(|| derived_lineage(tenant));
         let stay = Stay {
-            end: end.into(),
+            end: end_of(tenant).into(),
             until_seconds: now_seconds,
             revision: usage.revision,
             keys: Some(usage.keys),
-            ..stay_of(&tenant.name, tenant.id, tenant.lineage.clone().unwrap_or_else(derived))
+            ..stay_of(&tenant.name, tenant.id, lineage)
         };
         KnownState { cell: Some(cell.to_string()), folder: folder.to_string(), stay }
     }
@@ -76,12 +70,18 @@ impl KnownState {
     /// Returns whether the stay had begun and not ended at a second, or else at its folder's end.
     pub(crate) fn is_there_at(&self, seconds: Option<i64>) -> bool {
         let is_open = matches!(self.end(), StayEnd::Open | StayEnd::Awaited);
-        seconds.map_or(is_open, |at| self.stay.since_seconds <= at && (is_open || at < self.stay.until_seconds))
+        let Some(seconds) = seconds else { return is_open };
+
+        let had_begun = self.stay.since_seconds <= seconds;
+        let had_ended = !is_open && self.stay.until_seconds <= seconds;
+        had_begun && !had_ended
     }
 
     /// Returns whether nothing was ever written to the tenant, or nothing is left in a `default`.
     pub fn is_blank(&self) -> bool {
-        self.stay.revision <= 1 || (self.stay.name == "default" && self.stay.keys == Some(0))
+        let was_never_written = self.stay.revision <= 1;
+        let is_emptied_default = self.stay.name == "default" && self.stay.keys == Some(0);
+        was_never_written || is_emptied_default
     }
 
     /// Returns where the state is, in the words of a message.
@@ -114,100 +114,196 @@ impl KnownState {
 
     /// Returns the last revision of a timeline that this state has, if it descends from that
     /// timeline. `known` are the states that may tell of the forks in between.
+    ///
+    /// Acme was restored as of revision 5, and is at revision 1,000 now. Its reach is 5 on the
+    /// first timeline, and 1,000 on its own.
     fn reach_on(&self, timeline: u64, known: &[KnownState]) -> Option<i64> {
-        let (mut stay, mut reach) = (&self.stay, self.stay.revision);
+        let mut stay = &self.stay;
+        let mut reach = stay.revision;
+
+        // Each turn goes up by one parent. The bound ends a circle of parents.
         for _ in 0..=known.len() {
             if stay.timeline == timeline {
                 return Some(reach);
             }
+
             reach = reach.min(stay.fork_revision);
             if stay.parent == timeline {
                 return Some(reach);
             }
-            stay = &known.iter().find(|state| state.stay.timeline == stay.parent)?.stay;
+
+            let parent = known.iter().find(|state| state.stay.timeline == stay.parent)?;
+            stay = &parent.stay;
         }
         None
     }
 
     /// Returns whether this state has every write of the other one.
+    ///
+    /// A restore as of revision 5 includes a state of the first timeline at revision 5. It does not
+    /// include one at revision 6, however high its own revision is.
     pub(crate) fn includes(&self, other: &KnownState, known: &[KnownState]) -> bool {
         self.reach_on(other.stay.timeline, known).is_some_and(|reach| reach >= other.stay.revision)
     }
 
     /// Returns whether a restore, or several, have made this state of the other one's timeline.
+    ///
+    /// A restore as of revision 5 descends from every state of the first timeline, also from one at
+    /// revision 6.
     pub(super) fn descends_from(&self, other: &KnownState, known: &[KnownState]) -> bool {
         self.stay.timeline != other.stay.timeline && self.reach_on(other.stay.timeline, known).is_some()
     }
 
-    /// Returns whether the tenant's life went on in this stay after the `earlier` one.
+    /// Returns whether the tenant's life went on in this stay after the other one. The first rule
+    /// that applies decides. Two stays are in doubt if neither follows the other.
+    ///
     /// `knows_folder` says that this stay's cell has the other folder among its former ones.
-    pub(super) fn follows(&self, earlier: &KnownState, knows_folder: bool, known: &[KnownState]) -> bool {
-        let (own, other) = (&self.stay, &earlier.stay);
-        // A cell's ids ascend. Its folder of format 2 has the name of that of format 1, and a tail.
-        if self.folder.starts_with(&earlier.folder) || earlier.folder.starts_with(&self.folder) {
-            return (own.id, own.until_seconds, &self.folder) > (other.id, other.until_seconds, &earlier.folder);
+    pub(super) fn follows(&self, other: &KnownState, knows_folder: bool, known: &[KnownState]) -> bool {
+        if self.is_in_same_cell(other) {
+            return self.is_later_in_cell(other);
         }
-        let was_cut_short = earlier.end() == StayEnd::Open;
-        if was_cut_short && self.outlasts(earlier) {
+
+        // Nobody has deleted or moved an open stay. Its cell was lost, or it still serves.
+        let is_other_open = other.end() == StayEnd::Open;
+        if is_other_open && self.outlasts(other) {
             return true;
         }
-        if was_cut_short && other.until_seconds > own.since_seconds + OVERLAP_SECONDS {
-            // Both cells have served the tenant at the same time.
+        if is_other_open && self.began_before_end_of(other) {
             return false;
         }
-        if own.timeline == other.timeline {
-            return self.is_further_than(earlier);
+
+        // A move keeps the timeline.
+        if self.stay.timeline == other.stay.timeline {
+            return self.is_further_than(other);
         }
-        if earlier.descends_from(self, known) {
+
+        // From here on a restore lies between the two. Its source never follows it.
+        if other.descends_from(self, known) {
             return false;
         }
-        let descends = self.descends_from(earlier, known);
-        if !was_cut_short {
-            return own.until_seconds + if descends { OVERLAP_SECONDS } else { 0 } > other.until_seconds;
+        if !is_other_open {
+            return self.ends_after(other, known);
         }
-        // A restore of a still earlier stay has passed the other one over, perhaps unawares.
-        let passes_over = (1..other.since_seconds).contains(&own.restored_seconds) && !knows_folder;
-        !passes_over && (descends || own.since_seconds > other.since_seconds)
+
+        // The other stay is open, and its folder had ended when this stay began.
+        if self.passes_over(other, knows_folder) {
+            return false;
+        }
+        self.descends_from(other, known) || self.stay.since_seconds > other.stay.since_seconds
     }
 
-    /// Returns whether two stays ran at the same time, and this one then ran alone for longer. The
-    /// other one was a rehearsal, or a cell that was cut off and then stopped.
+    /// Returns whether both stays are in one folder, or in the two formats of one folder.
+    ///
+    /// The folder `west` is of format 1. The same cell goes on in `west-1f`, which is of format 2.
+    fn is_in_same_cell(&self, other: &KnownState) -> bool {
+        self.folder.starts_with(&other.folder) || other.folder.starts_with(&self.folder)
+    }
+
+    /// Orders two stays of one cell by their ids, which ascend. Of one id in both formats, the stay
+    /// that ends later follows, or else that of format 2.
+    ///
+    /// West has acme under the id 7, and restores it under the id 8. The id 8 follows, even if the
+    /// clock was set back in between.
+    fn is_later_in_cell(&self, other: &KnownState) -> bool {
+        let own = (self.stay.id, self.stay.until_seconds, &self.folder);
+        let theirs = (other.stay.id, other.stay.until_seconds, &other.folder);
+        own > theirs
+    }
+
+    /// Returns whether two stays ran at the same time, and this one then ran alone for more than a
+    /// day and for longer than both ran together. The other one was a rehearsal, or a cell that was
+    /// cut off and then stopped.
+    ///
+    /// West serves acme all week. East rehearses a restore of it for one hour on Monday. From
+    /// Tuesday at that hour on, west outlasts east.
     fn outlasts(&self, other: &KnownState) -> bool {
-        let together = other.stay.until_seconds - self.stay.since_seconds.max(other.stay.since_seconds);
-        let alone = self.stay.until_seconds - other.stay.until_seconds;
-        together > OVERLAP_SECONDS && alone > together.max(ALONE_SECONDS_MIN)
+        let both_since_seconds = self.stay.since_seconds.max(other.stay.since_seconds);
+        let together_seconds = other.stay.until_seconds - both_since_seconds;
+        let alone_seconds = self.stay.until_seconds - other.stay.until_seconds;
+
+        let ran_together = together_seconds > OVERLAP_SECONDS;
+        ran_together && alone_seconds > together_seconds && alone_seconds > ALONE_SECONDS_MIN
     }
 
-    /// Orders two stays of one timeline. A tenant that rests has the same revision in both.
+    /// Returns whether the other cell still served the tenant after this stay had begun. It may
+    /// then have writes that this stay lacks.
+    ///
+    /// East restores acme at 10:00. West was only cut off, and serves acme until 11:00.
+    fn began_before_end_of(&self, other: &KnownState) -> bool {
+        self.stay.since_seconds + OVERLAP_SECONDS < other.stay.until_seconds
+    }
+
+    /// Orders two stays of one timeline: by their revisions, and then by how they have ended.
+    ///
+    /// Acme moves from west to east at revision 5. East is further at revision 7. It is also
+    /// further at revision 5, because west's stay ends with the move.
     fn is_further_than(&self, other: &KnownState) -> bool {
-        let (own, theirs) = (&self.stay, &other.stay);
-        if own.revision != theirs.revision {
-            return own.revision > theirs.revision;
+        if self.stay.revision != other.stay.revision {
+            return self.stay.revision > other.stay.revision;
+        }
+
+        // A tenant that nobody writes to has the same revision in both.
+        if self.end() == other.end() {
+            return self.stay.since_seconds > other.stay.since_seconds;
         }
         match (self.end(), other.end()) {
-            (own_end, their_end) if own_end == their_end => own.since_seconds > theirs.since_seconds,
             // A deletion ends its timeline.
             (StayEnd::Deleted, _) => true,
-            // The move may have led here, unless it began after this stay's backup had ended.
-            (StayEnd::Open, StayEnd::Moved) => own.until_seconds + OVERLAP_SECONDS >= theirs.since_seconds,
+            // The move may have led here, unless the other stay began after this folder had ended.
+            (StayEnd::Open, StayEnd::Moved) => self.stay.until_seconds + OVERLAP_SECONDS >= other.stay.since_seconds,
             _ => false,
         }
+    }
+
+    /// Returns whether this stay lasts beyond the end of a stay of another timeline. A descendant
+    /// of that stay may end a few seconds before it, because clocks differ.
+    ///
+    /// West deletes acme at 10:00. East restores it at 11:00, and so ends after west.
+    fn ends_after(&self, other: &KnownState, known: &[KnownState]) -> bool {
+        let tolerance_seconds = if self.descends_from(other, known) { OVERLAP_SECONDS } else { 0 };
+        self.stay.until_seconds + tolerance_seconds > other.stay.until_seconds
+    }
+
+    /// Returns whether a restore has gone back to a time before the other stay, perhaps unaware of
+    /// that stay.
+    ///
+    /// West serves acme from 10:00 to 11:00, and is lost. At 12:00 east restores acme as of 09:00,
+    /// and never reads west's folder. Nobody has then decided to give up west's hour.
+    fn passes_over(&self, other: &KnownState, knows_folder: bool) -> bool {
+        let was_restored = self.stay.restored_seconds > 0;
+        let is_from_before_other = self.stay.restored_seconds < other.stay.since_seconds;
+        was_restored && is_from_before_other && !knows_folder
+    }
+}
+
+/// Returns how the stay of a running cell's tenant would end at this second.
+fn end_of(tenant: &api::Tenant) -> StayEnd {
+    if tenant.state() == api::State::Deleting {
+        return StayEnd::Deleted;
+    }
+    match Residence::of(tenant) {
+        Residence::Served => StayEnd::Open,
+        Residence::Arriving { .. } => StayEnd::Awaited,
+        Residence::Left { .. } => StayEnd::Moved,
     }
 }
 
 /// Returns a stay that has only what the admin API says of a lineage.
 pub(super) fn stay_of(name: &str, id: u32, lineage: api::Lineage) -> Stay {
-    let number = |timeline: &str| u64::from_str_radix(timeline, 16).unwrap_or(0);
     Stay {
         name: name.to_string(),
         id,
-        timeline: number(&lineage.timeline),
-        parent: number(&lineage.parent),
+        timeline: timeline_number(&lineage.timeline),
+        parent: timeline_number(&lineage.parent),
         fork_revision: lineage.fork_revision,
         restored_seconds: lineage.restored_seconds,
         uid: lineage.uid,
         ..Stay::default()
     }
+}
+
+fn timeline_number(hex: &str) -> u64 {
+    u64::from_str_radix(hex, 16).unwrap_or(0)
 }
 
 /// Returns the lineage that a tenant of version 0.1.0 has in every backup and later cell.
@@ -217,3 +313,6 @@ fn derived_lineage(tenant: &api::Tenant) -> api::Lineage {
     let lineage = profile.lineage(&tenant.name);
     api::Lineage { uid: lineage.uid_text(), timeline: format!("{:016x}", lineage.timeline), ..Default::default() }
 }
+
+#[cfg(test)]
+mod tests;
