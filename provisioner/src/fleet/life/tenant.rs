@@ -7,7 +7,7 @@ use tenure_archive::OVERLAP_SECONDS;
 use tenure_archive::summary::{FolderSummary, StayEnd};
 use tenure_storage::Profile;
 
-use super::evidence::{CellEvidence, Evidence};
+use super::evidence::Evidence;
 use super::state::KnownState;
 use crate::fleet::hosted::{has_suspension_by_hand, suspend_by_hand};
 
@@ -66,10 +66,18 @@ pub struct Guards {
 }
 
 impl Guards {
-    /// Lets nobody into a profile whom another state has shut out.
+    /// Adds every known revocation to a profile, and the CAs and the suspension of the newest
+    /// states.
+    ///
+    /// Acme is restored as of 09:00. At 10:00 a certificate was revoked, and at 11:00 acme was
+    /// suspended. It comes back suspended, and refuses that certificate.
     pub fn apply_to(&self, profile: &mut Profile) {
         profile.add_revocations(&self.revocations);
-        self.newest.iter().for_each(|newest| profile.take_guards(newest));
+        for newest in &self.newest {
+            profile.take_guards(newest);
+        }
+
+        // The operator would end a suspension that the earlier profile marks as its own.
         if self.newest.iter().any(has_suspension_by_hand) {
             suspend_by_hand(profile);
         }
@@ -87,6 +95,7 @@ impl Evidence {
                 self.life_in(&mut lives, &state).stays.push(state);
             }
         }
+
         for cell in &self.cells {
             for tenant in cell.tenants.iter().filter(|tenant| tenant.state() != api::State::Deleting) {
                 let folder = cell.folder.as_deref().unwrap_or_default();
@@ -94,6 +103,7 @@ impl Evidence {
                 self.life_in(&mut lives, &state).held.push((state, tenant));
             }
         }
+
         lives.into_values().map(TenantLife::with_cells_ahead).collect()
     }
 
@@ -102,21 +112,23 @@ impl Evidence {
         lives: &'b mut BTreeMap<(String, String), TenantLife<'a>>,
         state: &KnownState,
     ) -> &'b mut TenantLife<'a> {
-        let (name, uid) = (state.stay.name.clone(), state.stay.uid.clone());
+        let name = state.stay.name.clone();
+        let uid = state.stay.uid.clone();
         lives.entry((name.clone(), uid.clone())).or_insert_with(|| TenantLife::new(self, name, uid))
     }
 
     /// Returns the folder in which a folder's cell went on with all its tenants, if there is one.
     /// What the folder `ignored` has does not count.
+    ///
+    /// West is lost, and `rebuilt` names `west` as a former folder. It is west's successor once
+    /// acme, which west served last, has been restored somewhere.
     pub fn successor(&self, folder: &str, ignored: Option<&str>) -> Option<&FolderSummary> {
-        let later = self.folders.iter().filter(|later| Some(later.name.as_str()) != ignored);
-        let last = later.filter(|later| self.knows(&later.name, folder)).max_by_key(|later| later.until_seconds)?;
-        let is_over = |life: &TenantLife<'_>| {
-            let is_open_here = |state: &&KnownState| state.folder == folder && state.end() == StayEnd::Open;
-            let is_needless = |state: &KnownState| state.stay.name == "default" && state.is_blank();
-            life.stays.iter().filter(is_open_here).all(|state| is_needless(state) || life.goes_on_after(state, ignored))
-        };
-        self.lives().iter().all(is_over).then_some(last)
+        let counted = self.folders.iter().filter(|later| Some(later.name.as_str()) != ignored);
+        let heirs = counted.filter(|later| self.knows(&later.name, folder));
+        let last = heirs.max_by_key(|later| later.until_seconds)?;
+
+        let is_still_needed = self.lives().iter().any(|life| life.is_left_behind_in(folder, ignored));
+        if is_still_needed { None } else { Some(last) }
     }
 }
 
@@ -126,13 +138,22 @@ impl<'a> TenantLife<'a> {
     }
 
     /// Ends the stays whose running cell has ended them, before its backup has that.
+    ///
+    /// Acme's stay is open in west's folder, but west runs and has no acme. So acme was deleted.
     fn with_cells_ahead(mut self) -> Self {
-        for state in self.stays.iter_mut().filter(|state| state.cell.is_some() && state.end() == StayEnd::Open) {
+        for state in &mut self.stays {
+            if state.cell.is_none() || state.end() != StayEnd::Open {
+                continue;
+            }
+
             let held = self.held.iter().find(|(held, _)| held.cell == state.cell);
-            state.stay.set_end(held.map_or(StayEnd::Deleted, |(held, _)| match held.end() {
-                StayEnd::Awaited => StayEnd::Moved,
-                end @ (StayEnd::Open | StayEnd::Deleted | StayEnd::Moved) => end,
-            }));
+            let end = match held.map(|(held, _)| held.end()) {
+                Some(StayEnd::Open) => StayEnd::Open,
+                None | Some(StayEnd::Deleted) => StayEnd::Deleted,
+                // A cell that awaits the tenant has let it go before.
+                Some(StayEnd::Moved | StayEnd::Awaited) => StayEnd::Moved,
+            };
+            state.stay.set_end(end);
         }
         self
     }
@@ -153,7 +174,8 @@ impl<'a> TenantLife<'a> {
     }
 
     fn follows(&self, later: &KnownState, earlier: &KnownState) -> bool {
-        later.follows(earlier, self.evidence.knows(&later.folder, &earlier.folder), &self.stays)
+        let knows_folder = self.evidence.knows(&later.folder, &earlier.folder);
+        later.follows(earlier, knows_folder, &self.stays)
     }
 
     /// Returns whether one state has every write of another.
@@ -161,18 +183,90 @@ impl<'a> TenantLife<'a> {
         state.includes(other, &self.stays)
     }
 
+    /// Returns whether a folder has an open stay of the tenant after which nothing went on.
+    fn is_left_behind_in(&self, folder: &str, ignored: Option<&str>) -> bool {
+        let mut open = self.stays.iter().filter(|state| state.folder == folder && state.end() == StayEnd::Open);
+        open.any(|state| !is_blank_default(state) && !self.goes_on_after(state, ignored))
+    }
+
     /// Returns whether the tenant has lived on after a stay, outside the folder `ignored`.
     fn goes_on_after(&self, state: &KnownState, ignored: Option<&str>) -> bool {
-        let counts = |folder: &str| Some(folder) != ignored;
-        self.served_stays().any(|later| counts(&later.folder) && self.follows(later, state))
-            || self.expired_in(state).is_some_and(|folder| counts(&folder.name))
+        let mut counted = self.served_stays().filter(|later| Some(later.folder.as_str()) != ignored);
+        if counted.any(|later| self.follows(later, state)) {
+            return true;
+        }
+        self.expired_in(state).is_some_and(|folder| Some(folder.name.as_str()) != ignored)
+    }
+
+    /// Returns the last that the folders know of the tenant. The first rule that applies decides.
+    pub fn newest(&self) -> Newest {
+        let mut last = self.last_stays();
+        let deletions = self.passed_over_deletions(&last);
+        last.extend(deletions);
+
+        if let Some(copy) = self.copy_of_decided_move(&last) {
+            return Newest::Certain(copy.clone());
+        }
+
+        for state in &last {
+            if let Some(folder) = self.expired_in(state) {
+                return Newest::Expired { last_known: state.clone(), in_folder: folder.name.clone() };
+            }
+        }
+
+        match last.len() {
+            0 => Newest::Unknown,
+            1 => Newest::Certain(last.remove(0)),
+            _ => Newest::InDoubt(last),
+        }
+    }
+
+    /// Returns the served stays that no other one follows. Wrong clocks can make a circle of the
+    /// stays, and then it returns all.
+    ///
+    /// West is lost at 10:00, and east restores acme at 11:00. East's stay is the last one. If west
+    /// was only cut off and served until 12:00, both are.
+    fn last_stays(&self) -> Vec<KnownState> {
+        let last: Vec<KnownState> = self.served_stays().filter(|state| !self.is_followed(state)).cloned().collect();
+        if last.is_empty() { self.served_stays().cloned().collect() } else { last }
+    }
+
+    fn is_followed(&self, state: &KnownState) -> bool {
+        self.served_stays().any(|later| self.follows(later, state))
+    }
+
+    /// Returns the deleted stays that descend from one of the `last` stays, and are not among them.
+    /// Only clocks can have put such a deletion before its own source, so it stays in doubt.
+    ///
+    /// East restores west's acme, and deletes it at 11:00. North restores it too, and serves it
+    /// until 13:00. West serves on for days. So north follows east, and west outlasts north.
+    fn passed_over_deletions(&self, last: &[KnownState]) -> Vec<KnownState> {
+        let deleted = self.served_stays().filter(|state| state.end() == StayEnd::Deleted);
+        let followed = deleted.filter(|state| !last.contains(state));
+        let passed_over = followed.filter(|state| last.iter().any(|source| state.descends_from(source, &self.stays)));
+        passed_over.cloned().collect()
+    }
+
+    /// Returns the latest copy of a move, if all `last` stays have moved away and the copy has all
+    /// of their writes. With no last stay at all, every copy qualifies.
+    ///
+    /// West lets acme go at revision 5. East has the copy at revision 5, and is lost before its
+    /// backup shows that it serves. The copy is acme's newest state.
+    fn copy_of_decided_move(&self, last: &[KnownState]) -> Option<&KnownState> {
+        if !last.iter().all(KnownState::has_moved) {
+            return None;
+        }
+
+        let copies = self.stays.iter().filter(|copy| copy.end() == StayEnd::Awaited);
+        let whole = copies.filter(|copy| last.iter().all(|state| self.includes(copy, state)));
+        whole.max_by_key(|copy| copy.stay.since_seconds)
     }
 
     /// Returns a folder whose cell had this name after a stay, and keeps nothing of the tenant.
     fn expired_in(&self, state: &KnownState) -> Option<&'a FolderSummary> {
         self.evidence.folders.iter().find(|folder| {
-            (self.was_deleted_in(folder, state) || self.has_gone_on_through(folder, state))
-                && self.keeps_nothing_since(folder, state)
+            let had_it_later = self.was_deleted_in(folder, state) || self.has_gone_on_through(folder, state);
+            had_it_later && self.keeps_nothing_since(folder, state)
         })
     }
 
@@ -180,19 +274,29 @@ impl<'a> TenantLife<'a> {
         self.evidence.succeeds(folder, &state.folder, state.stay.until_seconds)
     }
 
-    /// A deleted name counts only in a cell that may have had this very tenant.
+    /// Returns whether a folder's cell has deleted the name, and may have had this very tenant. It
+    /// may if it has taken over from the stay's cell, or if some of its stays have expired.
+    ///
+    /// West is lost with acme. The cell that is rebuilt from west's folder deletes acme. A week
+    /// later its folder has only the name left.
     fn was_deleted_in(&self, folder: &FolderSummary, state: &KnownState) -> bool {
-        (self.has_taken_over(folder, state) || folder.has_forgotten)
-            && folder.deleted_names.binary_search(&self.name).is_ok()
+        let may_have_had_it = self.has_taken_over(folder, state) || folder.has_forgotten;
+        may_have_had_it && folder.deleted_names.binary_search(&self.name).is_ok()
     }
 
-    /// The successor has moved the tenant, or the tenant may have ended in a folder between the
-    /// two, which is gone.
+    /// Returns whether a folder's cell has taken over from the stay's cell, and has then moved the
+    /// tenant. The tenant may also have ended in a folder between the two, if that one is gone.
+    ///
+    /// West is lost with acme. The cell that is rebuilt from west's folder moves acme to a cell
+    /// that is not known. A week later its folder only tells that it has proxied that name.
     fn has_gone_on_through(&self, folder: &FolderSummary, state: &KnownState) -> bool {
-        let has_moved_on = || state.end() == StayEnd::Open && self.was_forwarded_by(folder);
-        self.has_taken_over(folder, state)
-            && !state.has_moved()
-            && (has_moved_on() || self.evidence.has_gap(folder, &state.folder))
+        // A tenant that had moved away was not there to be taken over.
+        if state.has_moved() || !self.has_taken_over(folder, state) {
+            return false;
+        }
+
+        let has_moved_on = state.end() == StayEnd::Open && self.was_forwarded_by(folder);
+        has_moved_on || self.evidence.has_gap(folder, &state.folder)
     }
 
     fn was_forwarded_by(&self, folder: &FolderSummary) -> bool {
@@ -200,80 +304,91 @@ impl<'a> TenantLife<'a> {
             || folder.forwardings.iter().any(|forwarding| forwarding.name == self.name)
     }
 
-    /// The folder begins after the stay, and has no stay of the tenant.
+    /// Returns whether a folder begins after the stay, and has no stay of the tenant.
+    ///
+    /// West serves acme until 10:00. A folder that reaches back to 09:00 would still have any later
+    /// stay of acme. So a deleted name there belongs to an earlier time.
     fn keeps_nothing_since(&self, folder: &FolderSummary, state: &KnownState) -> bool {
-        folder.oldest_seconds + OVERLAP_SECONDS >= state.stay.until_seconds
-            && self.stays.iter().all(|stay| stay.folder != folder.name)
-    }
-
-    /// Returns the stays that no other one follows. Wrong clocks can make a circle of the stays,
-    /// and then it returns all.
-    fn last_stays(&self) -> Vec<KnownState> {
-        let is_last = |state: &&KnownState| !self.served_stays().any(|later| self.follows(later, state));
-        let last: Vec<KnownState> = self.served_stays().filter(is_last).cloned().collect();
-        if last.is_empty() { self.served_stays().cloned().collect() } else { last }
-    }
-
-    /// Clocks alone may have put a deletion before another branch, and that before its source.
-    fn is_passed_over_deletion(&self, state: &KnownState, last: &[KnownState]) -> bool {
-        state.end() == StayEnd::Deleted
-            && !last.contains(state)
-            && last.iter().any(|source| state.descends_from(source, &self.stays))
-    }
-
-    /// A move was decided, and the new cell's backup ends before that cell served.
-    fn is_copy_of_decided_move(&self, copy: &KnownState, last: &[KnownState]) -> bool {
-        copy.end() == StayEnd::Awaited && last.iter().all(|state| state.has_moved() && self.includes(copy, state))
-    }
-
-    pub fn newest(&self) -> Newest {
-        let mut last = self.last_stays();
-        let passed_over = self.served_stays().filter(|state| self.is_passed_over_deletion(state, &last));
-        let passed_over: Vec<KnownState> = passed_over.cloned().collect();
-        last.extend(passed_over);
-        let decided = self.stays.iter().filter(|copy| self.is_copy_of_decided_move(copy, &last));
-        if let Some(copy) = decided.max_by_key(|copy| copy.stay.since_seconds) {
-            return Newest::Certain(copy.clone());
-        }
-        let expired = last.iter().find_map(|state| Some((state, self.expired_in(state)?)));
-        match (&last[..], expired) {
-            (_, Some((state, folder))) => Newest::Expired { last_known: state.clone(), in_folder: folder.name.clone() },
-            ([], None) => Newest::Unknown,
-            ([only], None) => Newest::Certain(only.clone()),
-            (_, None) => Newest::InDoubt(last),
-        }
+        let begins_later = folder.oldest_seconds + OVERLAP_SECONDS >= state.stay.until_seconds;
+        begins_later && self.stays.iter().all(|stay| stay.folder != folder.name)
     }
 
     /// Returns the newest state if no known cell has the tenant, although nobody has deleted it.
+    ///
+    /// West is lost, acme's stay is open in west's folder, and nobody has restored acme.
     pub fn unserved(&self) -> Option<KnownState> {
-        let is_held = self.served().chain(self.held_as(StayEnd::Awaited)).next().is_some();
+        let is_served = self.served().next().is_some();
+        let is_arriving = self.held_as(StayEnd::Awaited).next().is_some();
+        if is_served || is_arriving {
+            return None;
+        }
+
         let newest = self.newest();
-        let is_lost =
-            |state: &&KnownState| matches!(state.end(), StayEnd::Open | StayEnd::Awaited) && !state.stay.is_shredded;
-        let lost = newest.candidates().iter().find(is_lost).filter(|state| self.name != "default" || !state.is_blank());
-        lost.filter(|_| !is_held && !matches!(newest, Newest::Expired { .. })).cloned()
+        if matches!(newest, Newest::Expired { .. }) {
+            return None;
+        }
+
+        let lost = newest.candidates().iter().find(|state| !has_ended(state) && !state.stay.is_shredded)?;
+        if is_blank_default(lost) { None } else { Some(lost.clone()) }
     }
 
     /// Returns a known cell that the tenant had left before it was deleted, if `served` has come
     /// back from that deletion and the cell has no forwarding record of it.
+    ///
+    /// Acme moves from west to east. It is deleted there, and so is west's forwarding record. After
+    /// an undelete in east, the clients that still call west reach nothing.
     pub(crate) fn unproxied_cell(&self, served: &KnownState) -> Option<&'a str> {
-        let is_source = |state: &&KnownState| {
-            state.end() == StayEnd::Deleted && state.stay.until_seconds == served.stay.restored_seconds
-        };
-        let deleted = self.stays.iter().find(is_source)?;
-        let had_left = |folder: &&FolderSummary| {
-            folder.once_forwarded.contains(&self.name) && folder.oldest_seconds < deleted.stay.until_seconds
-        };
-        let mut owners =
-            self.evidence.folders.iter().filter(had_left).filter_map(|folder| self.evidence.owner(&folder.name));
-        let lacks_name = |cell: &&CellEvidence| cell.tenants.iter().all(|tenant| tenant.name != self.name);
-        owners.find(lacks_name).map(|cell| cell.name.as_str())
+        let mut deletions = self.stays.iter().filter(|state| state.end() == StayEnd::Deleted);
+        let deleted = deletions.find(|state| state.stay.until_seconds == served.stay.restored_seconds)?;
+
+        for folder in &self.evidence.folders {
+            let has_proxied = folder.once_forwarded.contains(&self.name);
+            let began_before_deletion = folder.oldest_seconds < deleted.stay.until_seconds;
+            if has_proxied
+                && began_before_deletion
+                && let Some(owner) = self.evidence.owner(&folder.name)
+                && !owner.has_name(&self.name)
+            {
+                return Some(&owner.name);
+            }
+        }
+        None
     }
 
+    /// Returns what a state of the tenant has to take over when it comes back.
+    ///
+    /// West has deleted acme at revision 9, and its folder has that. Acme has then ended, the end
+    /// is known, and clients may have seen revision 9.
     pub fn guards(&self) -> Guards {
         let newest = self.newest();
+        let is_served = self.served().next().is_some();
+        let is_expired = matches!(newest, Newest::Expired { .. });
+        let is_newest_ended = newest.candidates().iter().any(has_ended);
+        let knows_end = match &newest {
+            Newest::Certain(last) => last.end() == StayEnd::Deleted && last.profile().is_some(),
+            Newest::Expired { .. } | Newest::InDoubt(_) | Newest::Unknown => false,
+        };
+
+        Guards {
+            newest: newest.candidates().iter().filter_map(KnownState::profile).collect(),
+            revocations: self.all_revocations(),
+            has_ended: !is_served && (is_expired || is_newest_ended),
+            lacks_end: !is_served && is_expired,
+            knows_end,
+            revision: self.highest_revision(),
+        }
+    }
+
+    /// Returns a profile with the revocations of every state, in the folders and in running cells.
+    ///
+    /// West revoked one certificate before it was lost. East, which serves acme now, has revoked
+    /// another. Both are refused.
+    fn all_revocations(&self) -> Profile {
         let mut revocations = Profile::default();
-        self.stays.iter().filter_map(KnownState::profile).for_each(|profile| revocations.add_revocations(&profile));
+        for profile in self.stays.iter().filter_map(KnownState::profile) {
+            revocations.add_revocations(&profile);
+        }
+
         for (_, tenant) in &self.held {
             revocations.revoke_before(tenant.credentials_valid_from_ms);
             // The admin API does not tell when a revoked certificate expires.
@@ -281,18 +396,22 @@ impl<'a> TenantLife<'a> {
                 revocations.revoked.entry(serial.into()).or_insert(i64::MAX);
             }
         }
-        let has_ended = |state: &KnownState| matches!(state.end(), StayEnd::Deleted | StayEnd::Moved);
-        let states = self.stays.iter().chain(self.held.iter().map(|(state, _)| state));
-        Guards {
-            newest: newest.candidates().iter().filter_map(KnownState::profile).collect(),
-            revocations,
-            has_ended: self.served().next().is_none()
-                && (matches!(newest, Newest::Expired { .. }) || newest.candidates().iter().any(has_ended)),
-            lacks_end: self.served().next().is_none() && matches!(newest, Newest::Expired { .. }),
-            knows_end: matches!(&newest, Newest::Certain(last) if last.end() == StayEnd::Deleted && last.profile().is_some()),
-            revision: states.map(|state| state.stay.revision).max().unwrap_or(0),
-        }
+        revocations
     }
+
+    fn highest_revision(&self) -> i64 {
+        let in_cells = self.held.iter().map(|(state, _)| state);
+        self.stays.iter().chain(in_cells).map(|state| state.stay.revision).max().unwrap_or(0)
+    }
+}
+
+fn has_ended(state: &KnownState) -> bool {
+    matches!(state.end(), StayEnd::Deleted | StayEnd::Moved)
+}
+
+/// Every cell has a `default`, so nobody misses one that has no data.
+fn is_blank_default(state: &KnownState) -> bool {
+    state.stay.name == "default" && state.is_blank()
 }
 
 /// Returns the tenants of one name, among the [`Evidence::lives`].
@@ -306,22 +425,4 @@ fn serial_bytes(hex: &str) -> Option<Vec<u8>> {
 }
 
 #[cfg(test)]
-mod tests {
-    use tenure_storage::TenantPhase;
-
-    use super::*;
-    use crate::fleet::hosted::OPERATOR_SUSPENSION_LABEL;
-
-    #[test]
-    fn an_earlier_state_does_not_hand_a_later_suspension_to_the_operator() {
-        let mut by_hand = Profile::default();
-        by_hand.phase = TenantPhase::Suspended;
-        let mut by_operator = by_hand.clone();
-        by_operator.labels.insert(OPERATOR_SUSPENSION_LABEL.to_string(), "true".to_string());
-        for (newest, is_by_hand) in [(by_hand, true), (by_operator.clone(), false)] {
-            let mut restored = by_operator.clone();
-            Guards { newest: vec![newest], ..Guards::default() }.apply_to(&mut restored);
-            assert_eq!(has_suspension_by_hand(&restored), is_by_hand);
-        }
-    }
-}
+mod tests;
