@@ -32,8 +32,11 @@ pub struct Keyspace {
 
 const POOL_BYTES: usize = 4 << 20;
 
-/// Puts in a txn of [`super::workload::Workload::Fill`]; etcd allows 128.
+/// Most puts in a txn of [`super::workload::Workload::Fill`]; etcd allows 128.
 const FILL_BATCH: u64 = 64;
+
+/// Most bytes of values in such a txn, unless it has only one; etcd allows requests of 1.5 MiB.
+const FILL_BATCH_BYTES: u64 = 1 << 20;
 
 /// Length of the time stamp, in nanoseconds, that begins a watched value.
 pub const STAMP_BYTES: usize = 8;
@@ -80,7 +83,8 @@ impl Keyspace {
         }
         let tenant = usize::try_from(from / self.keys).unwrap_or(0);
         let number = from % self.keys;
-        let to = (number + FILL_BATCH).min(self.keys);
+        let fitting = FILL_BATCH_BYTES / self.value_bytes.max(1) as u64;
+        let to = (number + fitting.clamp(1, FILL_BATCH)).min(self.keys);
         self.filled.set(from + to - number);
         Some((tenant, number..to))
     }

@@ -33,7 +33,7 @@ pub enum Workload {
     /// Works as a cluster does: leases of nodes, states of pods, events, reads, lists, a few
     /// watches.
     Mixed,
-    /// Creates keys, 64 in a txn.
+    /// Creates keys, up to 64 or 1 MiB in a txn.
     Fill,
 }
 
