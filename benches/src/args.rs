@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use tenure_benches::compare::Plan;
-use tenure_benches::load::Workload;
+use tenure_benches::load::{Values, Workload};
 use tenure_benches::restores::RestorePlan;
 
 /// Measures servers of the etcd v3 API.
@@ -79,6 +79,9 @@ pub(crate) struct RunArgs {
     /// Size of each value.
     #[arg(long, default_value_t = 256)]
     pub(crate) value_bytes: usize,
+    /// Kind of the values; without it they are slices of one pool of random bytes.
+    #[arg(long, value_enum)]
+    pub(crate) values: Option<Values>,
     /// Keys per page of list-paged and mixed.
     #[arg(long, default_value_t = 500)]
     pub(crate) page_keys: i64,

@@ -76,6 +76,7 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
             connections: args.connections,
             keys: args.keys,
             value_bytes: args.value_bytes,
+            values: args.values,
             page_keys: args.page_keys,
             rate: args.rate,
             tenants: args.tenants,

@@ -56,6 +56,9 @@ impl Noise {
         for (name, number) in numbers {
             command.args([name, &number.to_string()]);
         }
+        if let Some(values) = load.values {
+            command.args(["--values", values.name()]);
+        }
         if let Some(rate) = load.rate {
             command.args(["--rate", &rate.to_string()]);
         }

@@ -172,6 +172,7 @@ pub(super) fn base(plan: &Plan, workload: Workload) -> Load {
         connections: 100,
         keys: 10_000,
         value_bytes: 256,
+        values: None,
         page_keys: 500,
         rate: None,
         tenants: 1,

@@ -157,15 +157,17 @@ impl Client {
 
     fn put(&mut self, tenant: usize) -> Request {
         let number = self.random.random_range(0..self.space.keys);
-        let value = self.space.value(&mut self.random, self.space.value_bytes);
-        Request::Put(PutRequest { key: self.space.key(tenant, number), value, ..PutRequest::default() })
+        let key = self.space.key(tenant, number);
+        let value = self.space.value_of(&key, &mut self.random, self.space.value_bytes);
+        Request::Put(PutRequest { key, value, ..PutRequest::default() })
     }
 
     fn stamped_put(&mut self, tenant: usize) -> Request {
         let number = self.random.random_range(0..self.space.keys);
-        let mut value = self.space.value(&mut self.random, self.space.value_bytes.max(STAMP_BYTES)).to_vec();
+        let key = self.space.key(tenant, number);
+        let mut value = self.space.value_of(&key, &mut self.random, self.space.value_bytes.max(STAMP_BYTES)).to_vec();
         value[..STAMP_BYTES].copy_from_slice(&(self.now_ns)().to_be_bytes());
-        Request::Put(PutRequest { key: self.space.key(tenant, number), value: value.into(), ..PutRequest::default() })
+        Request::Put(PutRequest { key, value: value.into(), ..PutRequest::default() })
     }
 
     /// The update of kube-apiserver (docs/etcd-behaviour.md, "Kubernetes: requests"). The compare
@@ -173,7 +175,7 @@ impl Client {
     fn kube_txn(&mut self, tenant: usize, value_bytes: usize, lease: i64) -> Request {
         let number = self.own_key();
         let key = self.space.key(tenant, number);
-        let value = self.space.value(&mut self.random, value_bytes);
+        let value = self.space.value_of(&key, &mut self.random, value_bytes);
         self.current = Current::Txn { tenant, key: number, succeeded: false };
         let mod_revision = self.space.mod_revision(tenant, number);
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
@@ -231,8 +233,9 @@ impl Client {
         let (tenant, numbers) = self.space.next_unfilled()?;
         self.keys = numbers.end - numbers.start;
         let puts = numbers.map(|number| {
-            let value = self.space.value(&mut self.random, self.space.value_bytes);
-            let put = PutRequest { key: self.space.key(tenant, number), value, ..PutRequest::default() };
+            let key = self.space.key(tenant, number);
+            let value = self.space.value_of(&key, &mut self.random, self.space.value_bytes);
+            let put = PutRequest { key, value, ..PutRequest::default() };
             RequestOp { request: Some(request_op::Request::RequestPut(put)) }
         });
         Some(Next { tenant, request: Request::Txn(TxnRequest { success: puts.collect(), ..TxnRequest::default() }) })

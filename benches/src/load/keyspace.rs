@@ -10,6 +10,8 @@ use rand::{Rng, SeedableRng};
 use rand_distr::{Distribution, Zipf};
 use tenure_etcd_shim::proto::etcdserverpb::RangeRequest;
 
+use super::values::Values;
+
 /// Names of keys, the revisions that are known of them, and bytes for their values.
 pub struct Keyspace {
     /// Different for each run, so that their keys do not mix.
@@ -20,7 +22,8 @@ pub struct Keyspace {
     pub page_keys: i64,
     pub tenants: usize,
     weights: Option<Zipf<f64>>,
-    /// Values are slices of this pool: they cost no copy, and no store can compress them.
+    values: Option<Values>,
+    /// Values of no kind are slices of this pool: they cost no copy, and no store can compress one.
     pool: Bytes,
     /// Keys handed to [`Keyspace::next_unfilled`]'s callers, of all tenants together.
     filled: Cell<u64>,
@@ -49,7 +52,11 @@ impl Keyspace {
         let weights = (tenants > 1).then(|| Zipf::new(tenants as f64, zipf).ok()).flatten();
         let (prefix, pool, filled) = (prefix.to_string(), Bytes::from(pool), Cell::new(0));
         let (learnt, revisions) = (Cell::new(0), RefCell::default());
-        Keyspace { prefix, keys, value_bytes, page_keys, tenants, weights, pool, filled, learnt, revisions }
+        Keyspace { prefix, keys, value_bytes, page_keys, tenants, weights, values: None, pool, filled, learnt, revisions }
+    }
+
+    pub(super) fn with_values(self, values: Option<Values>) -> Self {
+        Keyspace { values, ..self }
     }
 
     /// The next tenant whose keys' revisions were not requested yet.
@@ -109,6 +116,14 @@ impl Keyspace {
             key: format!("{}t{tenant:04}/", self.prefix).into(),
             range_end: format!("{}t{tenant:04}0", self.prefix).into(),
             ..RangeRequest::default()
+        }
+    }
+
+    /// The value for the next write of a key.
+    pub(super) fn value_of(&self, key: &[u8], random: &mut SmallRng, bytes: usize) -> Bytes {
+        match self.values {
+            Some(values) => values.next_version(key, bytes).into(),
+            None => self.value(random, bytes),
         }
     }
 

@@ -25,6 +25,7 @@ mod run;
 mod session;
 mod target;
 pub(crate) mod timer;
+mod values;
 mod watches;
 mod workload;
 
@@ -33,6 +34,7 @@ pub use recorder::Measured;
 pub(crate) use recorder::histogram;
 pub use session::{Progress, Stage};
 pub use target::Target;
+pub use values::Values;
 pub use workload::{Load, Workload};
 
 use session::Session;

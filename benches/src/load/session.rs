@@ -43,8 +43,8 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) async fn open(target: &Target, load: &Load, workload: Workload) -> anyhow::Result<Session> {
-        let space =
-            Rc::new(Keyspace::new(&load.prefix, load.keys, load.value_bytes, load.page_keys, load.tenants, load.zipf));
+        let space = Keyspace::new(&load.prefix, load.keys, load.value_bytes, load.page_keys, load.tenants, load.zipf);
+        let space = Rc::new(space.with_values(load.values));
         let mut sockets = Vec::new();
         let mut connections = Vec::new();
         for tenant in 0..load.tenants {

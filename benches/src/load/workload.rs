@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use super::values::Values;
+
 /// Kind of requests that the clients of a run make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Workload {
@@ -91,6 +93,8 @@ pub struct Load {
     /// Keys of each tenant.
     pub keys: u64,
     pub value_bytes: usize,
+    /// `None`: slices of one pool of random bytes, which cost the generator least.
+    pub values: Option<Values>,
     pub page_keys: i64,
     /// Operations per second of all clients together; `None` = closed loop.
     pub rate: Option<f64>,

@@ -22,6 +22,7 @@ fn light_puts() -> Load {
         connections: 1,
         keys: 1_000,
         value_bytes: 256,
+        values: None,
         page_keys: 0,
         rate: Some(50.0),
         tenants: 1,

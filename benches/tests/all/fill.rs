@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_benches::load::{self, Load, Target, Workload};
+use tenure_benches::load::{self, Load, Target, Values, Workload};
 use tenure_etcd_shim::Tenure;
 
 fn updates(keys: u64, value_bytes: usize) -> Load {
@@ -12,6 +12,7 @@ fn updates(keys: u64, value_bytes: usize) -> Load {
         connections: 1,
         keys,
         value_bytes,
+        values: Some(Values::Plain),
         page_keys: 0,
         rate: None,
         tenants: 1,

@@ -70,6 +70,7 @@ fn puts(rate: Option<f64>) -> Load {
         connections: 2,
         keys: 100,
         value_bytes: small_or_full(100, 100_000),
+        values: None,
         page_keys: 10,
         rate,
         tenants: 1,
