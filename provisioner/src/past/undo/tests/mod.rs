@@ -4,6 +4,7 @@ mod cancelling;
 mod cascade;
 mod order;
 mod progress;
+mod rules;
 mod unreadable;
 mod working;
 
