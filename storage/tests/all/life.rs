@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use tenure_storage::profile::PROTECTED_LABEL;
 use tenure_storage::{
-    ArrivalCommand, AuthCommand, CellRecord, Command, HistoryEnd, LeaseId, LifeCommand, OtherCell, Profile, Refusal,
-    Reply, Rules, TenantCommand, TenantId,
+    Access, ArrivalCommand, AuthCommand, CellRecord, Command, HistoryEnd, IssuedCertificate, LeaseId, LifeCommand,
+    Limit, OtherCell, Profile, Refusal, Reply, Rules, TenantCommand, TenantId, TenantLimits, TenantPhase,
 };
 
 use crate::cell::Cell;
@@ -39,6 +39,16 @@ impl Cell {
     fn adopt(&mut self, profile: &Profile, are_later: bool) {
         let records = vec![CellRecord::Tenant("acme".to_string(), profile.clone().into())];
         self.apply(TenantId(0), LifeCommand::Adopt { records, are_later }.into()).result.unwrap();
+    }
+
+    fn adopt_record(&mut self, record: CellRecord) {
+        self.apply(TenantId(0), LifeCommand::Adopt { records: vec![record], are_later: false }.into()).result.unwrap();
+    }
+
+    fn fork(&mut self, from: u64, timeline: u64, folder: &str) {
+        let folder = folder.to_string();
+        let fork = LifeCommand::Fork { from, timeline, folder, former_folders: Vec::new(), forks_tenants: true };
+        self.apply(TenantId(0), fork.into()).result.unwrap();
     }
 
     fn begin(&mut self, replaces: Option<TenantId>) -> TenantId {
@@ -228,4 +238,155 @@ fn a_tenant_that_is_ahead_of_the_clock_takes_no_other_along() {
     let known = [("ahead".to_string(), 2 * clock), ("usual".to_string(), 77)].into();
     cell.apply(TenantId(0), LifeCommand::RaiseToClock { now_ms, known }.into()).result.unwrap();
     assert_eq!(tenants.map(|id| cell.reader(id).state().compact_revision), [3 * clock + 1_000_000_000, clock]);
+}
+
+// Each test below has the name of a rule in `apply/life.rs`, and the case in that rule's comment.
+
+#[test]
+fn begin_timeline() {
+    let mut cell = Cell::new();
+    cell.fork(0, 1, "first");
+    cell.fork(1, 2, "west");
+    cell.apply(TenantId(0), LifeCommand::Announce { first: 2, last: 2 }.into()).result.unwrap();
+    cell.fork(2, 3, "forced");
+    cell.fork(2, 4, "too late");
+
+    let timeline = cell.machine.store().timeline();
+    assert_eq!((timeline.id, timeline.folder.as_str()), (3, "forced"));
+    assert_eq!(timeline.former_folders, ["west", "first"]);
+    assert!(!timeline.has_objects);
+}
+
+#[test]
+fn fork_tenants() {
+    let mut cell = Cell::with_timeline(1);
+    let (acme, moved) = (cell.create("acme"), cell.create("moved"));
+    cell.leave(moved);
+    cell.apply(TenantId(0), LifeCommand::Raise { by: 1 }.into()).result.unwrap();
+    let (before, record) = (cell.profile(acme).lineage("acme"), cell.profile(moved));
+
+    cell.fork(1, 2, "forced");
+    let after = cell.profile(acme).lineage("acme");
+    assert_ne!(after.timeline, before.timeline);
+    assert_eq!((after.uid, after.parent, after.fork_revision), (before.uid, before.timeline, 2));
+    assert_eq!(cell.profile(moved), record);
+}
+
+#[test]
+fn raise_revision() {
+    let mut cell = Cell::with_timeline(1);
+    let id = cell.create("acme");
+    cell.apply(TenantId(0), LifeCommand::Raise { by: 100 }.into()).result.unwrap();
+
+    let state = cell.reader(id).state();
+    assert_eq!((state.revision, state.compact_revision), (101, 101));
+}
+
+#[test]
+fn adopt_defaults() {
+    let mut cell = Cell::with_timeline(1);
+    let mut limits = TenantLimits::default();
+    limits.set(Limit::Leases, Some(10));
+    cell.adopt_record(CellRecord::Defaults(limits.clone()));
+
+    limits.set(Limit::Leases, Some(20));
+    limits.set(Limit::Watchers, Some(30));
+    cell.adopt_record(CellRecord::Defaults(limits));
+    let defaults = cell.machine.store().defaults();
+    assert_eq!([Limit::Leases, Limit::Watchers].map(|limit| defaults.get(limit)), [Some(10), Some(30)]);
+}
+
+#[test]
+fn adopt_access() {
+    let mut cell = Cell::with_timeline(1);
+    for (url, stays_shared) in [("https://east", false), ("https://west", true), ("https://north", false)] {
+        let mut access = Access::default();
+        access.client_urls = vec![url.to_string()];
+        access.stays_shared = stays_shared;
+        cell.adopt_record(CellRecord::Access(access));
+    }
+
+    let access = cell.machine.store().access();
+    assert_eq!(access.client_urls, ["https://east"]);
+    assert!(access.stays_shared);
+}
+
+#[test]
+fn adopt_deleted_name() {
+    let mut cell = Cell::with_timeline(1);
+    let id = cell.create("acme");
+    assert!(!cell.profile(id).is_revoked(b"old", 0));
+    cell.adopt_record(CellRecord::Former("acme".to_string()));
+    assert!(cell.profile(id).is_revoked(b"old", 0));
+}
+
+#[test]
+fn adopt_settings() {
+    // The timeline of the cell decides the UID of its acme.
+    for (timeline, are_later, phase) in
+        [(1, true, TenantPhase::Suspended), (1, false, TenantPhase::Active), (2, true, TenantPhase::Active)]
+    {
+        let mut lost = Cell::with_timeline(timeline);
+        let id = lost.create("acme");
+        let mut recorded = lost.profile(id);
+        recorded.phase = TenantPhase::Suspended;
+        recorded.revoke_before(5_000);
+
+        let mut cell = Cell::with_timeline(1);
+        let id = cell.create("acme");
+        cell.adopt(&recorded, are_later);
+        assert_eq!(cell.profile(id).phase, phase);
+        assert!(cell.profile(id).is_revoked(b"old", 4_000));
+    }
+}
+
+#[test]
+fn adopt_absent_tenant() {
+    let mut lost = Cell::with_timeline(1);
+    let id = lost.create("acme");
+    lost.leave(id);
+    let record = lost.profile(id);
+
+    let mut cell = Cell::with_timeline(2);
+    cell.create("globex");
+    cell.adopt(&record, false);
+    let id = cell.machine.store().tenant_id("acme").unwrap();
+    assert_eq!(cell.profile(id).served_by(), Some(&*cell_at("east")));
+
+    cell.apply(id, Command::Tenant(TenantCommand::Delete)).result.unwrap();
+    cell.adopt(&record, false);
+    assert_eq!(cell.machine.store().tenant_id("acme"), None);
+}
+
+#[test]
+fn with_later_guards() {
+    let mut lost = Cell::with_timeline(1);
+    let id = lost.create("acme");
+    let recorded = lost.trust(id, "later");
+
+    for (own_ca, counts) in [(None, "later"), (Some("own"), "own")] {
+        let mut cell = Cell::with_timeline(1);
+        let id = cell.create("acme");
+        if let Some(ca) = own_ca {
+            cell.trust(id, ca);
+        }
+        cell.adopt(&recorded, true);
+        assert_eq!(cell.profile(id).trusted_ca, [counts]);
+    }
+}
+
+#[test]
+fn adopt_certificates() {
+    let certificate = |serial: &'static str| IssuedCertificate {
+        serial: Bytes::from(serial),
+        user: String::new(),
+        uri: String::new(),
+        not_before_ms: 0,
+        not_after_ms: 1,
+    };
+    let mut cell = Cell::with_timeline(1);
+    for serials in [["2", "3"], ["1", "2"]] {
+        cell.adopt_record(CellRecord::Issued("acme".to_string(), serials.map(certificate).into()));
+    }
+    assert_eq!(cell.machine.store().issued_certificates("acme").unwrap(), ["1", "2", "3"].map(certificate));
 }
