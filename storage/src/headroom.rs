@@ -9,6 +9,8 @@
 //! reports. So such writes may take the live objects beyond those sizes, by an overdraft.
 //!
 //! A key's resource is its second segment, as in `/registry/leases/kube-system/scheduler`.
+//!
+//! The cases in the comments have the newest rules and a quota of 100 MB, so a percent is 1 MB.
 
 mod deletion;
 
@@ -65,7 +67,10 @@ pub(crate) enum Rank {
 }
 
 impl Rank {
-    /// Ranks a put. `growth_bytes` is `None` if the key does not exist.
+    /// Ranks a put by the first row that fits. `growth_bytes` is `None` if the key does not exist.
+    ///
+    /// A new Pod is `Growth`. A status that adds 1,500 bytes to it is an `Update`, and the mark of
+    /// its deletion is `CleanUp`.
     fn of_put(key: &[u8], growth_bytes: Option<u64>, rules: Rules) -> Rank {
         match (resource_of(key), growth_bytes) {
             (_, Some(bytes)) if bytes > GROWTH_BYTES_MAX => Rank::Growth,
@@ -91,6 +96,15 @@ pub(crate) struct Headroom {
     rules: Rules,
 }
 
+/// How far an update that serves a deletion may go, at most.
+#[derive(Clone, Copy)]
+struct Overdraft {
+    /// The rank whose ceiling the update may exceed.
+    above: Rank,
+    /// By how many percent of the quota.
+    percent: u64,
+}
+
 impl Headroom {
     /// Returns `None` if the tenant has no quota, or if etcd's rule holds for the tenant.
     pub(crate) fn of(limit_bytes: i64, rules: Rules, is_shared: bool, profile: &Profile) -> Option<Headroom> {
@@ -108,6 +122,9 @@ impl Headroom {
     }
 
     /// Returns the size that no write of this rank may reach, unless it serves a deletion.
+    ///
+    /// A tenant of 105 MB takes no new Pod and no growing status, but it takes the mark of a
+    /// deletion. Its nodes renew their leases up to 199 MB.
     pub(crate) fn ceiling_bytes(self, rank: Rank) -> u64 {
         let percent = match rank {
             Rank::Growth => 0,
@@ -117,25 +134,46 @@ impl Headroom {
             Rank::Heartbeat => 24,
             Rank::Compaction => 25,
         };
+
         // These always get the overdraft, because deleted objects fill it until they are compacted.
         let has_overdraft = rank >= Rank::Heartbeat && self.rules.are_contained();
-        self.limit_bytes + self.percent(if has_overdraft { percent + OVERDRAFT_PERCENT } else { percent })
+        let overdraft_percent = if has_overdraft { OVERDRAFT_PERCENT } else { 0 };
+        self.limit_bytes + self.percent(percent + overdraft_percent)
     }
 
-    /// Returns the size that a put may not reach. `growth_bytes` is `None` if the key does not
-    /// exist.
+    /// Returns the size that a put may not reach. `growth_bytes` is by how much the put makes its
+    /// key larger, and is `None` if the key does not exist.
+    ///
+    /// The live objects take 150 MB. A Pod's growing status has the ceiling of its rank, 104 MB. If
+    /// that Pod is being deleted, its status has the ceiling with an overdraft, 162 MB.
     pub(crate) fn put_ceiling_bytes(self, put: &PutRequest, growth_bytes: Option<u64>, usage: &Usage) -> u64 {
         let rank = Rank::of_put(&put.key, growth_bytes, self.rules);
-        let ceiling = self.ceiling_bytes(rank);
-        let may_overdraw = self.rules.are_contained() && rank < Rank::Heartbeat;
-        let claim = growth_bytes.filter(|_| may_overdraw).and_then(|bytes| overdraft_of(put, rank, bytes));
-        let Some((claimed_rank, percent)) = claim else { return ceiling };
-        // Only live objects overdraw, so a loop that makes history gains nothing. Each step of a
-        // deletion has as much room for history as its mark.
-        let overdrawn_bytes = (EMPTY_TENANT_BYTES + usage.live_bytes).saturating_sub(self.limit_bytes);
-        let mark = Rank::of_put(&put.key, Some(0), self.rules).min(Rank::CleanUp);
-        let with_history = self.ceiling_bytes(mark).saturating_add(overdrawn_bytes);
-        with_history.min(self.ceiling_bytes(claimed_rank) + self.percent(percent))
+
+        // Only updates overdraw, and the ceilings from `Heartbeat` on include the overdraft.
+        if self.rules.are_contained()
+            && rank < Rank::Heartbeat
+            && let Some(growth_bytes) = growth_bytes
+            && let Some(overdraft) = overdraft_of(put, rank, growth_bytes)
+        {
+            return self.overdrawn_ceiling_bytes(&put.key, overdraft, usage);
+        }
+        self.ceiling_bytes(rank)
+    }
+
+    /// Returns the ceiling of an update with an overdraft. It is the ceiling of the key's mark of
+    /// deletion, plus what the live objects take beyond the quota, up to the overdraft's end. So a
+    /// loop that only makes history gains nothing.
+    ///
+    /// A Pod's finalizer is removed, and a Pod's mark has the ceiling 112 MB. That is also this
+    /// update's ceiling with 90 MB of live objects. With 150 MB it is 162 MB, and from 175 MB on it
+    /// is the overdraft's end, 187 MB.
+    fn overdrawn_ceiling_bytes(self, key: &[u8], overdraft: Overdraft, usage: &Usage) -> u64 {
+        let rank_of_mark = Rank::of_put(key, Some(0), self.rules).min(Rank::CleanUp);
+        let live_excess_bytes = (EMPTY_TENANT_BYTES + usage.live_bytes).saturating_sub(self.limit_bytes);
+        let raised_bytes = self.ceiling_bytes(rank_of_mark).saturating_add(live_excess_bytes);
+
+        let end_bytes = self.ceiling_bytes(overdraft.above) + self.percent(overdraft.percent);
+        raised_bytes.min(end_bytes)
     }
 
     /// Returns the size below which no write is refused.
@@ -152,32 +190,62 @@ impl Headroom {
     /// live objects leave. The other half is for the writes until a compaction has freed its space.
     /// A little always stays, because each compaction ends the paged lists that began before its
     /// revision.
+    ///
+    /// The live objects take 76 MB, and leave 24 MB. History may take 12 MB of those.
     pub(crate) fn is_short_of_space(self, usage: &Usage) -> bool {
         if db_size_bytes(usage) <= self.limit_bytes / 4 * 3 {
             return false;
         }
+
         let room_bytes = self.limit_bytes.saturating_sub(EMPTY_TENANT_BYTES + usage.live_bytes);
-        let share_bytes = (room_bytes / 2).min(room_bytes.saturating_sub(OBJECT_BYTES_MAX));
-        usage.total_bytes - usage.live_bytes > share_bytes.max(self.percent(2))
+        let beside_one_object_bytes = room_bytes.saturating_sub(OBJECT_BYTES_MAX);
+        let share_bytes = (room_bytes / 2).min(beside_one_object_bytes);
+
+        let history_bytes = usage.total_bytes - usage.live_bytes;
+        history_bytes > share_bytes.max(self.percent(2))
     }
 }
 
-/// Returns the rank whose ceiling an update may exceed, and by how many percent of the quota.
-/// `None`: the update serves no deletion.
-fn overdraft_of(put: &PutRequest, rank: Rank, growth_bytes: u64) -> Option<(Rank, u64)> {
+/// Returns the overdraft of an update. `None`: the update serves no deletion.
+///
+/// A Pod is being deleted. The mark of that deletion may reach 112 + 75 MB. A status that adds
+/// 1,500 bytes may reach 104 + 60 MB, or 104 + 75 MB if the Pod's key is a favoured one.
+fn overdraft_of(put: &PutRequest, rank: Rank, growth_bytes: u64) -> Option<Overdraft> {
     // This removes a finalizer, or it is the work of a cluster that a deletion must not stop.
     if growth_bytes == 0 {
-        return Some((Rank::CleanUp, OVERDRAFT_PERCENT));
+        return Some(Overdraft { above: Rank::CleanUp, percent: OVERDRAFT_PERCENT });
     }
-    let has_status = !matches!(resource_of(&put.key), b"secrets" | b"configmaps");
-    let may_be_deleted = match Deletion::of(&put.value) {
+    if !may_be_under_deletion(put, rank) {
+        return None;
+    }
+
+    let gets_all = rank >= Rank::Mark || is_favoured(&put.key);
+    let percent = if gets_all { OVERDRAFT_PERCENT } else { SHARED_OVERDRAFT_PERCENT };
+    Some(Overdraft { above: rank.max(Rank::Update), percent })
+}
+
+/// Returns whether a growing object has a `deletionTimestamp`. A value that cannot be read counts
+/// if its growth could be that mark, or a status.
+///
+/// An encrypted Secret grows by 100 bytes, which may be the mark. If it grows by 1,500 bytes, those
+/// are data, because a Secret has no status.
+fn may_be_under_deletion(put: &PutRequest, rank: Rank) -> bool {
+    match Deletion::of(&put.value) {
         Deletion::Marked => true,
         Deletion::Unmarked => false,
-        Deletion::Unknown => rank >= Rank::Mark || (rank == Rank::Update && has_status),
-    };
-    let gets_all = rank >= Rank::Mark || crc32c::crc32c(&put.key).is_multiple_of(FAVOURED_ONE_IN);
-    let percent = if gets_all { OVERDRAFT_PERCENT } else { SHARED_OVERDRAFT_PERCENT };
-    may_be_deleted.then_some((rank.max(Rank::Update), percent))
+        Deletion::Unknown => {
+            let may_be_mark = rank >= Rank::Mark;
+            may_be_mark || (rank == Rank::Update && has_status(&put.key))
+        }
+    }
+}
+
+fn has_status(key: &[u8]) -> bool {
+    !matches!(resource_of(key), b"secrets" | b"configmaps")
+}
+
+fn is_favoured(key: &[u8]) -> bool {
+    crc32c::crc32c(key).is_multiple_of(FAVOURED_ONE_IN)
 }
 
 /// Splits `/PREFIX/REST` after its second slash.
@@ -195,9 +263,76 @@ pub(crate) fn resource_of(key: &[u8]) -> &[u8] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::LeaseId;
+
+    const MB: u64 = 1_000_000;
+    const HEADROOM: Headroom = Headroom { limit_bytes: 100 * MB, rules: Rules::NEWEST };
+
+    const POD: &str = "/registry/pods/shop/a";
+    const UNMARKED: &str = "{}";
+    const MARKED: &str = r#"{"metadata":{"deletionTimestamp":"2026-01-01T00:00:00Z"}}"#;
+    const ENCRYPTED: &str = "k8s:enc:kms:v2:a:";
+
+    /// Returns the ceiling of a put, in a tenant whose live objects take so many MB.
+    fn ceiling_mb(key: &str, value: &'static str, growth_bytes: Option<u64>, live_mb: u64) -> u64 {
+        let put = PutRequest {
+            key: key.to_string().into(),
+            value: value.into(),
+            lease: LeaseId::NONE,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        };
+        let usage = Usage { live_bytes: live_mb * MB, ..Usage::default() };
+        HEADROOM.put_ceiling_bytes(&put, growth_bytes, &usage) / MB
+    }
 
     #[test]
-    fn puts_are_ranked_by_resource_and_growth() {
+    fn ceiling_bytes() {
+        let ranks = [Rank::Growth, Rank::Update, Rank::Mark, Rank::CleanUp, Rank::Heartbeat, Rank::Compaction];
+        assert_eq!(ranks.map(|rank| HEADROOM.ceiling_bytes(rank) / MB), [100, 104, 108, 112, 199, 200]);
+    }
+
+    #[test]
+    fn put_ceiling_bytes() {
+        assert_eq!(ceiling_mb(POD, UNMARKED, Some(1_500), 150), 104);
+        assert_eq!(ceiling_mb(POD, MARKED, Some(1_500), 150), 162);
+        assert_eq!(ceiling_mb(POD, MARKED, None, 150), 100);
+        assert_eq!(ceiling_mb("/registry/leases/kube-node-lease/n1", UNMARKED, Some(0), 150), 199);
+    }
+
+    #[test]
+    fn overdrawn_ceiling_bytes() {
+        assert_eq!(
+            [90, 150, 175, 190].map(|live_mb| ceiling_mb(POD, UNMARKED, Some(0), live_mb)),
+            [112, 162, 187, 187]
+        );
+        assert_eq!(ceiling_mb("/registry/configmaps/shop/a", UNMARKED, Some(0), 90), 108);
+    }
+
+    #[test]
+    fn overdraft_of() {
+        let pod =
+            |wanted| (0..).map(|number| format!("{POD}{number}")).find(|key| is_favoured(key.as_bytes()) == wanted);
+        let (usual, favoured) = (pod(false).unwrap(), pod(true).unwrap());
+        assert_eq!(ceiling_mb(&usual, MARKED, Some(100), 190), 112 + 75);
+        assert_eq!(ceiling_mb(&usual, MARKED, Some(1_500), 190), 104 + 60);
+        assert_eq!(ceiling_mb(&favoured, MARKED, Some(1_500), 190), 104 + 75);
+        assert_eq!(ceiling_mb(&usual, MARKED, Some(9_000), 190), 104 + 60);
+    }
+
+    #[test]
+    fn may_be_under_deletion() {
+        let secret = "/registry/secrets/shop/a";
+        assert_eq!(ceiling_mb(secret, ENCRYPTED, Some(100), 150), 158);
+        assert_eq!(ceiling_mb(secret, ENCRYPTED, Some(1_500), 150), 104);
+        assert_eq!(ceiling_mb(secret, UNMARKED, Some(100), 150), 108);
+        assert_eq!(ceiling_mb(POD, ENCRYPTED, Some(1_500), 150), 162);
+        assert_eq!(ceiling_mb(POD, ENCRYPTED, Some(9_000), 150), 100);
+    }
+
+    #[test]
+    fn rank_of_put() {
         for (key, growth_bytes, rank) in [
             ("/registry/leases/kube-node-lease/n1", Some(0), Rank::Heartbeat),
             ("/kubernetes.io/minions/n1", Some(5), Rank::Heartbeat),
@@ -220,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn history_may_take_half_of_the_room() {
+    fn is_short_of_space() {
         for (limit_mib, live_percent, kept_percent) in
             [(100, 10, 65), (100, 76, 12), (100, 94, 3), (100, 130, 2), (10, 80, 5)]
         {
