@@ -54,13 +54,29 @@ impl Inquiry {
     pub(crate) fn on_tick(&mut self, timeout_ticks: usize) -> BTreeMap<u64, Report> {
         for member in self.members.values_mut() {
             member.silent_ticks += 1;
-            member.unblocked_ticks = if member.report.blocked_at.is_some() { 0 } else { member.unblocked_ticks + 1 };
-            if member.unblocked_ticks > LATELY_TIMEOUTS * timeout_ticks {
-                member.last_fatal = None;
-            }
+            member.forget_old_death(timeout_ticks);
         }
+
         let answering = self.members.iter().filter(|(_, member)| member.silent_ticks <= timeout_ticks);
         answering.map(|(id, member)| (*id, member.report)).collect()
+    }
+}
+
+impl Heard {
+    /// Counts a tick, and forgets the fatal command of a member that has long been past it.
+    ///
+    /// m2 was blocked, and has taken the leader's state. If m3 is blocked within 600 election
+    /// timeouts, both count as a majority that has died. Later m3 counts alone.
+    fn forget_old_death(&mut self, timeout_ticks: usize) {
+        if self.report.blocked_at.is_some() {
+            self.unblocked_ticks = 0;
+            return;
+        }
+
+        self.unblocked_ticks += 1;
+        if self.unblocked_ticks > LATELY_TIMEOUTS * timeout_ticks {
+            self.last_fatal = None;
+        }
     }
 }
 
@@ -73,33 +89,78 @@ pub(crate) enum Verdict {
     Wait,
 }
 
-/// Decides for a leader that is blocked at `fatal`. `reports` has the members that answer, and the
-/// leader. With `is_majority_enough` the leader waits no longer for the others.
+/// Decides for a leader that is blocked at `fatal`. The first rule that applies decides.
+///
+/// `reports` has the members that answer, and the leader. With `is_majority_enough` the leader has
+/// waited long enough for the others, and the cluster version says that they know such an order.
 pub(crate) fn of_blocked_leader(
     fatal: FatalCommand,
     conf: &ConfState,
     reports: &BTreeMap<u64, Report>,
     is_majority_enough: bool,
 ) -> Verdict {
-    let of_voters = reports.iter().filter(|(id, _)| conf.voters.contains(id));
-    let furthest = of_voters.max_by_key(|(_, report)| report.applied_index);
-    if let Some((id, _)) = furthest.filter(|(_, report)| report.applied_index >= fatal.index) {
-        return Verdict::HandOver(*id);
+    if let Some(voter) = surviving_voter(fatal, conf, reports) {
+        return Verdict::HandOver(voter);
     }
-    // A member that is blocked at an earlier entry has not applied this one either.
-    let is_blocked = |id: &u64| reports.get(id).is_some_and(|report| report.blocked_at.is_some());
-    let are_all_blocked = conf.voters.iter().chain(&conf.learners).all(is_blocked);
-    // The member that has applied the entry may have acknowledged it, so the cell waits for that
-    // member as for any other of a lost majority.
-    let is_acknowledged = reports.values().any(|of| of.is_applied_elsewhere && of.applied_index + 1 == fatal.index);
-    if are_all_blocked || (is_majority_enough && !is_acknowledged && is_majority(conf, is_blocked)) {
-        return Verdict::Order(StopOrder { tenant: fatal.tenant, index: fatal.index, skips: true });
+
+    let skip = Verdict::Order(StopOrder { tenant: fatal.tenant, index: fatal.index, skips: true });
+    if are_all_blocked(conf, reports) {
+        return skip;
+    }
+
+    if may_be_acknowledged(fatal, reports) {
+        return Verdict::Wait;
+    }
+
+    if is_majority_enough && is_majority_blocked(conf, reports) {
+        return skip;
     }
     Verdict::Wait
 }
 
+/// Returns the voter that has come furthest, if it answers and has applied the entry.
+///
+/// m1 and m2 are blocked at entry 10, and m3 has applied it. m3 takes the lead, unless it is only a
+/// learner.
+fn surviving_voter(fatal: FatalCommand, conf: &ConfState, reports: &BTreeMap<u64, Report>) -> Option<u64> {
+    let of_voters = reports.iter().filter(|(id, _)| conf.voters.contains(id));
+    let (id, furthest) = of_voters.max_by_key(|(_, report)| report.applied_index)?;
+    (furthest.applied_index >= fatal.index).then_some(*id)
+}
+
+/// Returns whether every voter and every learner answers, and is blocked.
+///
+/// m1, m2 and m3 are blocked at entry 10. No member has a state with that entry, so the cell skips
+/// the command at once.
+fn are_all_blocked(conf: &ConfState, reports: &BTreeMap<u64, Report>) -> bool {
+    conf.voters.iter().chain(&conf.learners).all(|id| is_blocked(*id, reports))
+}
+
+/// Returns whether a member that waits before the entry has heard that a voter has applied it.
+///
+/// m3 has applied entry 10, has told m2, and is down now. m3 may have acknowledged the write, so
+/// the cell waits for m3 without end, as for any member of a lost majority.
+fn may_be_acknowledged(fatal: FatalCommand, reports: &BTreeMap<u64, Report>) -> bool {
+    reports.values().any(|report| report.is_applied_elsewhere && report.applied_index + 1 == fatal.index)
+}
+
+/// Returns whether most voters answer, and are blocked.
+///
+/// m1 and m2 are blocked at entry 10, and m3 is down. m3 may only be restarting, so the cell skips
+/// the command only after it has waited for m3.
+fn is_majority_blocked(conf: &ConfState, reports: &BTreeMap<u64, Report>) -> bool {
+    is_majority(conf, |id| is_blocked(*id, reports))
+}
+
+/// Any entry counts, because a member that is blocked at an earlier one has not applied the
+/// leader's fatal entry either.
+fn is_blocked(id: u64, reports: &BTreeMap<u64, Report>) -> bool {
+    reports.get(&id).is_some_and(|report| report.blocked_at.is_some())
+}
+
 pub(crate) fn is_majority(conf: &ConfState, counts: impl Fn(&u64) -> bool) -> bool {
-    2 * conf.voters.iter().filter(|id| counts(id)).count() > conf.voters.len()
+    let counted = conf.voters.iter().filter(|id| counts(id)).count();
+    2 * counted > conf.voters.len()
 }
 
 #[cfg(test)]
@@ -112,22 +173,61 @@ mod tests {
     const HAS_HEARD: Report = Report { is_applied_elsewhere: true, ..BLOCKED };
     const REPLAYS: Report = Report { blocked_at: None, ..BLOCKED };
     const HAS_APPLIED: Report = Report { applied_index: 10, ..REPLAYS };
+    const WAIT: Verdict = Verdict::Wait;
+
+    /// Returns the verdict at once, and after the wait. The reports are those of m1, m2 and so on.
+    fn verdicts_with(voters: &[u64], learners: &[u64], reports: &[Report]) -> [Verdict; 2] {
+        let conf = ConfState { voters: voters.to_vec(), learners: learners.to_vec(), ..ConfState::default() };
+        let reports = (1..).zip(reports.iter().copied()).collect();
+        [false, true].map(|is_majority_enough| of_blocked_leader(FATAL, &conf, &reports, is_majority_enough))
+    }
+
+    fn verdicts(reports: &[Report]) -> [Verdict; 2] {
+        verdicts_with(&[1, 2, 3], &[], reports)
+    }
 
     #[test]
-    fn a_command_is_skipped_only_if_no_member_is_known_to_have_applied_it() {
-        let conf = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
-        for (reports, at_once, later) in [
-            (&[BLOCKED, BLOCKED, BLOCKED][..], SKIP, SKIP),
-            (&[BLOCKED, HAS_HEARD, BLOCKED], SKIP, SKIP),
-            (&[BLOCKED, BLOCKED], Verdict::Wait, SKIP),
-            (&[BLOCKED, BLOCKED, REPLAYS], Verdict::Wait, SKIP),
-            (&[BLOCKED, REPLAYS], Verdict::Wait, Verdict::Wait),
-            (&[BLOCKED, HAS_HEARD], Verdict::Wait, Verdict::Wait),
-            (&[BLOCKED, BLOCKED, HAS_APPLIED], Verdict::HandOver(3), Verdict::HandOver(3)),
-        ] {
-            let reports = (1..).zip(reports.iter().copied()).collect();
-            let verdicts = [false, true].map(|is_enough| of_blocked_leader(FATAL, &conf, &reports, is_enough));
-            assert_eq!(verdicts, [at_once, later], "{reports:?}");
+    fn surviving_voter() {
+        assert_eq!(verdicts(&[BLOCKED, BLOCKED, HAS_APPLIED]), [Verdict::HandOver(3); 2]);
+        assert_eq!(verdicts_with(&[1, 2], &[3], &[BLOCKED, BLOCKED, HAS_APPLIED]), [WAIT, SKIP]);
+
+        let further = Report { applied_index: 20, ..HAS_APPLIED };
+        assert_eq!(verdicts(&[BLOCKED, further, HAS_APPLIED]), [Verdict::HandOver(2); 2]);
+    }
+
+    #[test]
+    fn are_all_blocked() {
+        assert_eq!(verdicts(&[BLOCKED, BLOCKED, BLOCKED]), [SKIP, SKIP]);
+        assert_eq!(verdicts(&[BLOCKED, HAS_HEARD, BLOCKED]), [SKIP, SKIP]);
+        assert_eq!(verdicts_with(&[1, 2, 3], &[4], &[BLOCKED, BLOCKED, BLOCKED]), [WAIT, SKIP]);
+    }
+
+    #[test]
+    fn may_be_acknowledged() {
+        assert_eq!(verdicts(&[BLOCKED, HAS_HEARD]), [WAIT, WAIT]);
+
+        let of_an_earlier_entry = Report { applied_index: 4, ..HAS_HEARD };
+        assert_eq!(verdicts(&[BLOCKED, of_an_earlier_entry]), [WAIT, SKIP]);
+    }
+
+    #[test]
+    fn is_majority_blocked() {
+        assert_eq!(verdicts(&[BLOCKED, BLOCKED]), [WAIT, SKIP]);
+        assert_eq!(verdicts(&[BLOCKED, BLOCKED, REPLAYS]), [WAIT, SKIP]);
+        assert_eq!(verdicts(&[BLOCKED, REPLAYS]), [WAIT, WAIT]);
+    }
+
+    #[test]
+    fn forget_old_death() {
+        for (report, kept) in [(HAS_APPLIED, None), (BLOCKED, Some(FATAL))] {
+            let mut member = Heard { report, last_fatal: Some(FATAL), ..Heard::default() };
+            for _ in 0..LATELY_TIMEOUTS {
+                member.forget_old_death(1);
+            }
+            assert_eq!(member.last_fatal, Some(FATAL));
+
+            member.forget_old_death(1);
+            assert_eq!(member.last_fatal, kept);
         }
     }
 }
