@@ -42,17 +42,26 @@ impl Gate {
         }
     }
 
-    /// Returns the index before which a batch has to end that begins with `first`.
+    /// Returns the index before which a batch has to end that begins with `first`. A suspected
+    /// entry is applied alone, and any other batch ends before a suspected or a fatal entry.
+    ///
+    /// The member has died in the entries 3 to 8. A batch from 1 on ends before 3, and one from 5
+    /// on has only that entry. A batch from 9 on has no bound.
     pub(crate) fn end_of_batch(&self, first: u64) -> u64 {
-        let Some(record) = self.0.as_ref().map(|tenants| tenants.death_record()) else { return u64::MAX };
+        let Some(tenants) = &self.0 else { return u64::MAX };
+        let record = tenants.death_record();
         if record.suspected.contains(&first) {
             return first + 1;
         }
+
         let stops = record.fatal.iter().map(|fatal| fatal.index).chain([record.suspected.start]);
         stops.filter(|index| *index > first).min().unwrap_or(u64::MAX)
     }
 
     /// Runs `apply`, and records a panic or an undecodable row as a death.
+    ///
+    /// A panic in a command of acme would happen again on every member, so it counts. A full disk
+    /// is no fault of that command, and does not count.
     ///
     /// # Errors
     /// The fault of `apply`. That of a death names the entries and the tenant.
@@ -60,23 +69,95 @@ impl Gate {
         let Some(tenants) = &self.0 else { return apply() };
         let record = tenants.death_record();
         let _batch = record.begin(entries.clone());
+
         let cause = match tenure_tasks::catch("apply", apply) {
             Ok(Err(fault)) if fault.is_undecodable() => fault.to_string(),
             Ok(applied) => return applied,
             Err(panicked) => panicked.message,
         };
+
         DeathRecord::blame_this_thread();
-        let place = match entries.end - entries.start {
-            1 => format!("entry {}", entries.start),
-            _ => format!("entries {} to {}", entries.start, entries.end - 1),
-        };
-        Err(Fault::Engine(match record.working().and_then(|working| working.tenant) {
-            Some(tenant) => format!(
-                "a command of tenant {:?} in {place} of the log has failed: {cause}; start this member again, \
-                 and the cell gets past the command (docs/operations/stopped-tenant.md)",
-                tenants.name(tenant)
-            ),
-            None => format!("a command of the cell in {place} of the log has failed: {cause}"),
-        }))
+        let tenant = record.working().and_then(|working| working.tenant);
+        let name = tenant.map(|tenant| tenants.name(tenant));
+        Err(Fault::Engine(last_words(&entries, name, &cause)))
+    }
+}
+
+/// Returns the message with which a command of this tenant, or else of the cell, ends the member.
+fn last_words(entries: &Range<u64>, tenant: Option<String>, cause: &str) -> String {
+    let place = match entries.end - entries.start {
+        1 => format!("entry {}", entries.start),
+        _ => format!("entries {} to {}", entries.start, entries.end - 1),
+    };
+
+    match tenant {
+        Some(tenant) => format!(
+            "a command of tenant {tenant:?} in {place} of the log has failed: {cause}; start this member again, \
+             and the cell gets past the command (docs/operations/stopped-tenant.md)"
+        ),
+        None => format!("a command of the cell in {place} of the log has failed: {cause}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::NamedTempFile;
+
+    use super::*;
+
+    const ACME: TenantId = TenantId(7);
+
+    struct OnlyAcme(DeathRecord);
+
+    impl Tenants for OnlyAcme {
+        fn death_record(&self) -> &DeathRecord {
+            &self.0
+        }
+
+        fn name(&self, _: TenantId) -> String {
+            "acme".to_string()
+        }
+
+        fn are_orders_known(&self) -> bool {
+            true
+        }
+    }
+
+    fn gate_of(record: DeathRecord) -> Gate {
+        Gate(Some(Arc::new(OnlyAcme(record))))
+    }
+
+    fn start(file: &NamedTempFile) -> DeathRecord {
+        DeathRecord::open(file.path(), 1).unwrap()
+    }
+
+    #[test]
+    fn end_of_batch() {
+        let mut record = start(&NamedTempFile::new().unwrap());
+        record.suspected = 3..9;
+        let gate = gate_of(record);
+        assert_eq!([1, 5, 9].map(|first| gate.end_of_batch(first)), [3, 6, u64::MAX]);
+
+        let mut record = start(&NamedTempFile::new().unwrap());
+        record.fatal.push(FatalCommand { index: 20, tenant: ACME });
+        assert_eq!(gate_of(record).end_of_batch(9), 20);
+    }
+
+    #[test]
+    fn watch() {
+        let file = NamedTempFile::new().unwrap();
+        let gate = gate_of(start(&file));
+
+        let full_disk = gate.watch::<()>(3..9, || Err(Fault::Engine("no space left".to_string())));
+        assert!(full_disk.is_err());
+        assert!(start(&file).suspected.is_empty());
+
+        let panicked = gate.watch::<()>(3..9, || {
+            gate.0.as_ref().unwrap().death_record().working_for(Some(ACME));
+            panic!("a bug")
+        });
+        let said = panicked.unwrap_err().to_string();
+        assert!(said.contains(r#"a command of tenant "acme" in entries 3 to 8 of the log has failed"#), "{said}");
+        assert_eq!(start(&file).suspected, 3..9);
     }
 }

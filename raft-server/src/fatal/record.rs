@@ -62,6 +62,14 @@ pub struct DeathRecord {
     has_died: AtomicBool,
 }
 
+/// The second sector of the file: what the earlier starts have concluded.
+struct Findings {
+    suspected: Range<u64>,
+    applied_elsewhere: u64,
+    circumstances: u64,
+    fatal: Vec<FatalCommand>,
+}
+
 /// Ends the batch when it is dropped.
 pub(super) struct Batch<'a>(&'a DeathRecord);
 
@@ -80,53 +88,62 @@ impl DeathRecord {
     /// The file cannot be read or written.
     pub fn open(path: &Path, circumstances: u64) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        let (death, findings) = (read_sector(&file, DEATH_OFFSET)?, read_sector(&file, FINDINGS_OFFSET)?);
-        let fatal_command = |pair: &[u64]| Some(FatalCommand { index: pair[0], tenant: tenant_of(pair[1])? });
+        let death = read_death(&file)?;
+        let findings = read_findings(&file)?;
+
         let mut record = DeathRecord {
             file,
             circumstances,
-            suspected: findings[0]..findings[1],
-            applied_elsewhere: Mutex::new(findings[2]),
-            fatal: findings[4..].chunks_exact(2).filter_map(fatal_command).collect(),
+            suspected: findings.suspected,
+            applied_elsewhere: Mutex::new(findings.applied_elsewhere),
+            fatal: findings.fatal,
             first: AtomicU64::new(0),
             end: AtomicU64::new(0),
             tenant: AtomicU32::new(0),
             has_died: AtomicBool::new(false),
         };
-        let death = Working { entries: death[0]..death[1], tenant: tenant_of(death[2]) };
-        if !death.entries.is_empty() {
+
+        if let Some(death) = death {
             // First, so that one death never counts twice.
             record.write_sector(DEATH_OFFSET, &[])?;
             record.conclude(death);
         }
-        if findings[3] != circumstances {
+
+        // Another program, or more memory, may get past the commands.
+        if findings.circumstances != circumstances {
             record.fatal.clear();
         }
+
         if !record.suspected.is_empty() {
-            record.save(findings[2])?;
+            record.save(findings.applied_elsewhere)?;
             tenure_durable::sync_name(path)?;
         }
         Ok(record)
     }
 
+    /// Draws the conclusion from a death. A second death within the suspected entries, during a
+    /// tenant's work, names a fatal command. Any other death only makes its entries suspected.
+    ///
+    /// The member dies in the batch of the entries 3 to 8. It then applies those one by one, and
+    /// dies at a command of acme in entry 5. That command is fatal.
     fn conclude(&mut self, Working { entries, tenant }: Working) {
         let index = entries.start;
-        match tenant.filter(|_| self.suspected.contains(&index)) {
-            Some(tenant) => {
-                self.fatal.insert(0, FatalCommand { index, tenant });
-                self.fatal.truncate(FATAL_COMMANDS_MAX);
-            }
-            None => {
-                tracing::warn!(
-                    ?entries,
-                    "tenant-id" = tenant.map(|id| id.0),
-                    "this member has died while it applied these entries: apply them one by one"
-                );
-                self.suspected = entries;
-            }
+        let is_second_death = self.suspected.contains(&index);
+        if is_second_death && let Some(tenant) = tenant {
+            self.fatal.insert(0, FatalCommand { index, tenant });
+            self.fatal.truncate(FATAL_COMMANDS_MAX);
+            return;
         }
+
+        tracing::warn!(
+            ?entries,
+            "tenant-id" = tenant.map(|id| id.0),
+            "this member has died while it applied these entries: apply them one by one"
+        );
+        self.suspected = entries;
     }
 
+    /// Writes what [`read_findings`] reads.
     fn save(&self, applied_elsewhere: u64) -> io::Result<()> {
         let mut numbers = vec![self.suspected.start, self.suspected.end, applied_elsewhere, self.circumstances];
         numbers.extend(self.fatal.iter().flat_map(|fatal| [fatal.index, u64::from(fatal.tenant.0)]));
@@ -163,8 +180,14 @@ impl DeathRecord {
 
     /// Returns `None` between two batches. For any thread.
     pub fn working(&self) -> Option<Working> {
-        let entries = self.first.load(Ordering::Acquire)..self.end.load(Ordering::Relaxed);
-        (entries.start != 0).then(|| Working { entries, tenant: tenant_of(self.tenant.load(Ordering::Relaxed).into()) })
+        let first = self.first.load(Ordering::Acquire);
+        if first == 0 {
+            return None;
+        }
+
+        let end = self.end.load(Ordering::Relaxed);
+        let tenant = tenant_of(self.tenant.load(Ordering::Relaxed).into());
+        Some(Working { entries: first..end, tenant })
     }
 
     /// Records the work that is to blame if the process is killed from now on, or that none is.
@@ -184,10 +207,15 @@ impl DeathRecord {
         }
     }
 
+    /// Writes what [`read_death`] reads.
     fn write_death(&self, of: Option<&Working>) {
-        let numbers = |of: &Working| [of.entries.start, of.entries.end, of.tenant.map_or(0, |id| id.0.into())];
+        let numbers = match of {
+            Some(Working { entries, tenant }) => [entries.start, entries.end, tenant.map_or(0, |id| id.0.into())],
+            None => [0; 3],
+        };
+
         // A dying process can tell nobody. Without the record the member dies once more.
-        let _ = self.write_sector(DEATH_OFFSET, &of.map(numbers).unwrap_or_default());
+        let _ = self.write_sector(DEATH_OFFSET, &numbers);
     }
 
     fn write_sector(&self, offset: u64, numbers: &[u64]) -> io::Result<()> {
@@ -195,11 +223,36 @@ impl DeathRecord {
         for (bytes, number) in sector[HEADER_BYTES..].chunks_exact_mut(size_of::<u64>()).zip(numbers) {
             bytes.copy_from_slice(&number.to_le_bytes());
         }
+
         let header = header_of(&sector[HEADER_BYTES..]);
         sector[..HEADER_BYTES].copy_from_slice(&header);
+
         self.file.write_all_at(&sector, offset)?;
         self.file.sync_data()
     }
+}
+
+/// Returns the death that no start has seen yet.
+fn read_death(file: &File) -> io::Result<Option<Working>> {
+    let numbers = read_sector(file, DEATH_OFFSET)?;
+    let entries = numbers[0]..numbers[1];
+    if entries.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Working { entries, tenant: tenant_of(numbers[2]) }))
+}
+
+fn read_findings(file: &File) -> io::Result<Findings> {
+    let numbers = read_sector(file, FINDINGS_OFFSET)?;
+
+    // The pairs after the last command are 0.
+    let mut fatal = Vec::new();
+    for pair in numbers[4..].chunks_exact(2) {
+        if let Some(tenant) = tenant_of(pair[1]) {
+            fatal.push(FatalCommand { index: pair[0], tenant });
+        }
+    }
+    Ok(Findings { suspected: numbers[0]..numbers[1], applied_elsewhere: numbers[2], circumstances: numbers[3], fatal })
 }
 
 fn header_of(content: &[u8]) -> [u8; HEADER_BYTES] {
@@ -251,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn two_deaths_at_one_entry_name_the_command() {
+    fn conclude() {
         for end in [abort, grow] {
             assert_eq!(concluded([3..9, 5..6], Some(ACME), end), [FatalCommand { index: 5, tenant: ACME }]);
             assert_eq!(concluded([3..9, 9..10], Some(ACME), end), []);
