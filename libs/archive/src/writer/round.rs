@@ -16,7 +16,7 @@ use tenure_storage::{Capture, CellRecord, LeaseChange, LifeCommand, Revision, Te
 use tokio::time::Instant;
 
 use super::copies::{Copies, PastState, next_segment};
-use super::keeper::{Tracked, Uncopied};
+use super::keeper::{Known, Tracked, Uncopied};
 use super::samples::{STEP_SECONDS_MAX, Samples, Second, TenantSample, TenantSamples, unless_undecodable};
 use super::session::{Leader, Session, Upkeep, WriteError};
 use crate::bug::PlantedBug;
@@ -38,11 +38,23 @@ pub struct BackupWriter<L: Leader> {
     undecodable: BTreeSet<TenantId>,
 }
 
+/// Where the backup ends before a round.
+#[derive(Clone, Copy)]
+struct BackupEnd {
+    /// Its last object.
+    head: Option<ChainLink>,
+    /// The applied index of that object.
+    index: u64,
+    /// That object is known to be this cell's past. Otherwise its index may be one of another log.
+    is_proven: bool,
+}
+
 /// A tenant's state from one second of the round on.
 struct Step {
     seconds: i64,
     index: u64,
     sample: Arc<TenantSample>,
+    /// Its settings may have changed.
     is_set: bool,
     /// The seconds before it that have no sample.
     unknown: Option<Seconds>,
@@ -91,81 +103,179 @@ struct Draft {
     wants_catalog: bool,
 }
 
-impl<V> Round<V> {
-    /// Returns `None` if no second is new.
-    fn of(
-        mut samples: Samples,
-        capture: Capture<V>,
-        head: Option<ChainLink>,
-        index: u64,
-        is_proven: bool,
-    ) -> Option<Self> {
-        let is_continuous = is_proven && samples.base_index <= index;
-        let (written, known_index) = (head.map_or(0, |head| head.until), if is_proven { index } else { 0 });
-        match is_proven {
-            true => samples.drop_before((index, written)),
-            // The indexes may be those of another log.
-            false => {
-                while samples.seconds.len() > 1 && samples.seconds[0].seconds <= written {
-                    samples.drop_oldest()
-                }
+impl BackupEnd {
+    /// Returns the index up to which the backup is known to have this cell's changes.
+    fn known_index(self) -> u64 {
+        if self.is_proven { self.index } else { 0 }
+    }
+
+    /// Drops the samples that the backup has already.
+    ///
+    /// The last leader has written up to second 101 and index 11. This member has sampled the
+    /// seconds 100 to 102, so only 102 is left.
+    fn drop_written(self, samples: &mut Samples) {
+        let written_seconds = self.head.map_or(0, |head| head.until);
+        if self.is_proven {
+            samples.drop_before((self.index, written_seconds));
+            return;
+        }
+
+        // Only the clock can tell. The newest sample stays, because the backup may lack its state.
+        while samples.seconds.len() > 1 && samples.seconds[0].seconds <= written_seconds {
+            samples.drop_oldest();
+        }
+    }
+
+    /// Returns the era and the first second of a round whose first sample has this second.
+    ///
+    /// The backup ends at second 100. A first sample of 103 continues its era, from 101 on. One of
+    /// 200 begins the era 200, and one of 50 the era 50.
+    fn start_of_round(self, first_seconds: i64) -> (i64, i64) {
+        let Some(head) = self.head else { return (first_seconds, first_seconds) };
+
+        let next_seconds = head.until + 1;
+        if (first_seconds - next_seconds).abs() < STEP_SECONDS_MAX {
+            return (head.era, next_seconds);
+        }
+
+        // Eras are told apart by their first second, so the new one must not have that of the last.
+        let era = if first_seconds == head.era { first_seconds + 1 } else { first_seconds };
+        (era, era)
+    }
+}
+
+/// Returns the samples up to the first jump of the clock. The others belong to the next round.
+///
+/// Of the seconds 100, 101, 106 and 112 those are the first three. A second that comes again, or an
+/// earlier one, is a jump too.
+fn until_clock_jump(all: &[Arc<Second>]) -> &[Arc<Second>] {
+    for (at, pair) in all.windows(2).enumerate() {
+        let step_seconds = pair[1].seconds - pair[0].seconds;
+        if !(1..=STEP_SECONDS_MAX).contains(&step_seconds) {
+            return &all[..=at];
+        }
+    }
+    all
+}
+
+/// Returns the steps of each tenant that has changed after `known_index`, and brings `tenants` to
+/// the last of these seconds. Unless the round `is_continuous`, any tenant may have changed before
+/// the first sample, so each gets a step there.
+///
+/// The round begins at second 100. Acme changes in the samples of 100 and 103, and there are none
+/// in between. It gets two steps, and the second one says that 101 and 102 are unknown.
+fn collect_steps(
+    sampled: &[Arc<Second>],
+    tenants: &mut TenantSamples,
+    from_seconds: i64,
+    known_index: u64,
+    is_continuous: bool,
+) -> BTreeMap<TenantId, Vec<Step>> {
+    let mut steps = BTreeMap::<TenantId, Vec<Step>>::new();
+    let mut next_seconds = from_seconds;
+    for (at, second) in sampled.iter().enumerate() {
+        second.apply_to(tenants);
+
+        // The backup may have this second already, with an earlier state.
+        let seconds = second.seconds.max(from_seconds);
+        let unknown = (next_seconds < seconds).then_some(Seconds { from: next_seconds, until: seconds - 1 });
+        next_seconds = seconds + 1;
+
+        let index = second.index;
+        if at == 0 && !is_continuous {
+            for (id, sample) in tenants.iter() {
+                let step = Step { seconds, index, sample: Arc::clone(sample), is_set: true, unknown };
+                push_unless_ended(steps.entry(*id).or_default(), step);
+            }
+        } else if index > known_index {
+            for (id, sample, is_set) in &second.tenants {
+                let Some(sample) = sample else { continue };
+                let step = Step { seconds, index, sample: Arc::clone(sample), is_set: *is_set, unknown };
+                push_unless_ended(steps.entry(*id).or_default(), step);
             }
         }
-        let all: Vec<Arc<Second>> = samples.seconds.into();
-        let first = all.first()?.seconds;
-        let is_step = |pair: &[Arc<Second>]| (1..=STEP_SECONDS_MAX).contains(&(pair[1].seconds - pair[0].seconds));
-        let count = 1 + all.windows(2).take_while(|pair| is_step(pair)).count();
-        let (era, from_seconds) = match head {
-            Some(head) if (first - 1 - head.until).abs() < STEP_SECONDS_MAX => (head.era, head.until + 1),
-            // Eras are told apart by their first second.
-            Some(head) if head.era == first => (first + 1, first + 1),
-            Some(_) | None => (first, first),
-        };
-        let last = &all[count - 1];
-        if last.seconds < from_seconds && count == all.len() {
-            return None;
-        }
-        let (mut tenants, mut steps, mut before) = (samples.base, BTreeMap::<_, Vec<_>>::new(), from_seconds - 1);
-        for (at, second) in all[..count].iter().enumerate() {
-            second.apply_to(&mut tenants);
-            let seconds = second.seconds.max(from_seconds);
-            let unknown = (before + 1 < seconds).then_some(Seconds { from: before + 1, until: seconds - 1 });
-            before = seconds;
-            let mut add = |id: TenantId, sample: &Arc<TenantSample>, is_set: bool| {
-                let steps: &mut Vec<Step> = steps.entry(id).or_default();
-                if steps.last().is_none_or(|last| !last.sample.has_ended()) {
-                    steps.push(Step { seconds, index: second.index, sample: Arc::clone(sample), is_set, unknown });
-                }
-            };
-            if at == 0 && !is_continuous {
-                tenants.iter().for_each(|(id, sample)| add(*id, sample, true));
-            } else if second.index > known_index {
-                second
-                    .tenants
-                    .iter()
-                    .for_each(|(id, sample, is_set)| sample.iter().for_each(|sample| add(*id, sample, *is_set)));
-            }
-        }
-        let mut leases: HashMap<TenantId, Vec<LeaseChange>> = HashMap::new();
-        for change in all.iter().flat_map(|second| &second.leases).filter(|change| change.index > known_index) {
+    }
+    steps
+}
+
+/// A tenant's deletion or move is its last step.
+fn push_unless_ended(steps: &mut Vec<Step>, step: Step) {
+    let has_ended = steps.last().is_some_and(|last| last.sample.has_ended());
+    if !has_ended {
+        steps.push(step);
+    }
+}
+
+/// Returns each tenant's changes of leases after this index.
+fn collect_leases(all: &[Arc<Second>], known_index: u64) -> HashMap<TenantId, Vec<LeaseChange>> {
+    let mut leases: HashMap<TenantId, Vec<LeaseChange>> = HashMap::new();
+    for change in all.iter().flat_map(|second| &second.leases) {
+        if change.index > known_index {
             leases.entry(change.tenant).or_default().push(*change);
         }
-        let is_cell_changed = !is_continuous || all[..count].iter().any(|second| second.is_cell_changed);
-        let (until_seconds, index) = (last.seconds.max(from_seconds), last.index);
+    }
+    leases
+}
+
+impl<V> Round<V> {
+    /// Returns `None` if no second is new.
+    fn of(mut samples: Samples, capture: Capture<V>, end: BackupEnd) -> Option<Self> {
+        // Dropping samples raises their base, so this comes first.
+        let is_continuous = end.is_proven && samples.base_index <= end.index;
+        end.drop_written(&mut samples);
+
+        let all: Vec<Arc<Second>> = samples.seconds.into();
+        let sampled = until_clock_jump(&all);
+        let is_cut = sampled.len() < all.len();
+
+        let (era, from_seconds) = end.start_of_round(sampled.first()?.seconds);
+        let last = sampled.last()?;
+        if last.seconds < from_seconds && !is_cut {
+            return None;
+        }
+
+        let mut tenants = samples.base;
+        let steps = collect_steps(sampled, &mut tenants, from_seconds, end.known_index(), is_continuous);
         Some(Round {
             capture,
             era,
             from_seconds,
-            until_seconds,
-            index,
+            until_seconds: last.seconds.max(from_seconds),
+            index: last.index,
             taken_at: last.taken_at,
             is_continuous,
-            is_cell_changed,
-            is_cut: count < all.len(),
+            is_cell_changed: !is_continuous || sampled.iter().any(|second| second.is_cell_changed),
+            is_cut,
             steps,
             tenants,
-            leases,
+            // The capture also has the changes after a jump of the clock.
+            leases: collect_leases(&all, end.known_index()),
         })
+    }
+
+    /// Returns whether the round has nothing to tell but that time has passed, and the last object
+    /// has told that less than `quiet_seconds` ago.
+    fn is_quiet_after(&self, head: Option<ChainLink>, quiet_seconds: i64) -> bool {
+        let Some(head) = head else { return false };
+        let is_soon_after = head.era == self.era && self.until_seconds < head.until + quiet_seconds;
+        let has_news = !self.steps.is_empty() || self.is_cell_changed || self.is_cut;
+        is_soon_after && !has_news
+    }
+
+    /// Returns the changed tenants that the backup follows. It does not go on after a tenant's end,
+    /// and does not begin with one that it leaves out, such as a forwarding record.
+    fn tenants_to_write(&self, known: &Known) -> Vec<TenantId> {
+        let mut wanted = Vec::new();
+        for (id, steps) in &self.steps {
+            let is_skipped = match known.tenants.get(&id.0) {
+                Some(tracked) => tracked.listed.is_gone(),
+                None => steps.first().is_some_and(|step| step.sample.is_left_out()),
+            };
+            if !is_skipped {
+                wanted.push(*id);
+            }
+        }
+        wanted
     }
 
     fn state(&self, id: TenantId, seconds: i64, index: u64, sample: &Arc<TenantSample>) -> PastState<V> {
@@ -188,33 +298,128 @@ impl<V> Round<V> {
     /// Returns a tenant's first state that can still be copied, and the seconds after it.
     fn begin_anew(&self, id: TenantId, reclaimed_revision: i64) -> (PastState<V>, RecordedSeconds) {
         let steps = &self.steps[&id];
-        let base = steps.iter().position(|step| step.sample.revision >= reclaimed_revision).unwrap_or(steps.len() - 1);
+        let first_whole = steps.iter().position(|step| step.sample.revision >= reclaimed_revision);
+        let base = first_whole.unwrap_or(steps.len() - 1);
+
         let Step { seconds, index, sample, .. } = &steps[base];
         let later = &steps[base + 1..];
-        (self.state(id, *seconds, *index, sample), RecordedSeconds::new(self.marks(id, later, *index), later))
+        let recorded = RecordedSeconds::new(self.marks(id, later, *index), later);
+        (self.state(id, *seconds, *index, sample), recorded)
     }
 
     /// Returns the marks of these steps, the first of which follows this index.
     fn marks(&self, id: TenantId, steps: &[Step], after_index: u64) -> Vec<SecondMark> {
         let changes = self.leases.get(&id).into_iter().flatten();
         let mut changes = changes.filter(|change| change.index > after_index).peekable();
-        let mark = |step: &Step| {
+
+        let mut marks = Vec::with_capacity(steps.len());
+        for step in steps {
             let mut mark = step.sample.mark(step.seconds, step.is_set);
             while let Some(change) = changes.next_if(|change| change.index <= step.index) {
-                mark.leases.extend([change.id.0, if change.is_grant { change.ttl_seconds } else { 0 }]);
+                // A TTL of 0 stands for the end of the lease.
+                let ttl_seconds = if change.is_grant { change.ttl_seconds } else { 0 };
+                mark.leases.extend([change.id.0, ttl_seconds]);
             }
-            mark
-        };
-        steps.iter().map(mark).collect()
+            marks.push(mark);
+        }
+        marks
     }
+}
+
+/// Returns whether a tenant's changes can follow those that the backup has. Otherwise the tenant
+/// begins anew, with a copy. The cell can read the changes after the revision `readable_after`.
+///
+/// The backup has acme up to revision 10. While the store was away, acme was compacted and
+/// reclaimed up to revision 20. Nothing can tell the changes 11 to 20 any more.
+fn has_all_changes(known: &Listed, readable_after: i64, first: &TenantSample, last: &TenantSample) -> bool {
+    let is_next_change_readable = readable_after <= known.revision;
+    let is_backup_ahead = known.revision > first.revision;
+    is_next_change_readable && !is_backup_ahead && !has_gone_back(known, last)
 }
 
 /// Returns whether the cell has skipped commands whose changes the backup has. The tenant's
 /// revision was raised from a lower one than the backup's then, so it is ahead by less than the
 /// raise.
+///
+/// The backup has acme up to revision 10. The cell skips acme's commands after revision 7, and
+/// raises acme by a billion. Acme is then ahead of the backup by three less than a billion.
 fn has_gone_back(known: &Listed, sample: &TenantSample) -> bool {
     let raise = i64::from(SKIPPED_REVISIONS);
-    (raise / 2..raise).contains(&(sample.revision - known.revision))
+    let lead = sample.revision - known.revision;
+    (raise / 2..raise).contains(&lead)
+}
+
+/// Returns whether a tenant's only step has the settings and the users that the backup has. Leases
+/// may have been replaced without a trace in the digest, so the tenant must have none.
+///
+/// A leader has just started, so its first round has a step of every tenant. Acme has no leases,
+/// and nothing of it has changed. It needs no section.
+fn has_rested(known: &Listed, steps: &[Step]) -> bool {
+    let [only] = steps else { return false };
+    only.sample.leases == 0 && only.sample.digest() == known.digest
+}
+
+/// Stops waiting for the copies of ended tenants whose rows are gone, because none can be made.
+///
+/// Acme was deleted before its first copy was written, and the cell has dropped its rows.
+fn give_up_lost_copies(known: &mut Known, with_rows: &TenantSamples) {
+    for tracked in known.tenants.values_mut() {
+        let waits_for_copy = tracked.copy.is_err() && tracked.copying.is_none();
+        let has_rows = with_rows.contains_key(&TenantId(tracked.listed.id));
+        if waits_for_copy && tracked.listed.is_gone() && !has_rows {
+            tracked.copy = Ok(Default::default());
+        }
+    }
+}
+
+/// Notes a tenant's entry after a round. One that is new, or has begun anew, waits for a copy, and
+/// can until then be restored only up to `restorable_seconds`.
+///
+/// Acme begins anew in the round after second 100, and again after 110, before its copy is done.
+/// Only the second copy helps now, and acme can still be restored only up to second 100.
+fn note_listed(known: &mut Known, listed: Listed, restorable_seconds: i64) {
+    let waits = Uncopied::new(restorable_seconds, listed.begun, false);
+    let untracked = Tracked { listed: Listed::default(), copy: Err(waits), copying: None };
+    let tracked = known.tenants.entry(listed.id).or_insert(untracked);
+
+    let has_begun_anew = listed.begun != tracked.listed.begun;
+    if has_begun_anew {
+        let before = tracked.copy.err().unwrap_or(waits);
+        tracked.copy = Err(Uncopied { number: before.number.max(listed.begun), ..before });
+    }
+    tracked.listed = listed;
+}
+
+/// Reads a tenant's salt, or makes one. After a new salt only a copy from `copy_number` on helps.
+async fn load_salt<L: Leader>(session: &Session<L>, id: u32, copy_number: u64) -> Result<(u32, Salt), WriteError> {
+    let cached = session.known.lock().salts.get(&id).copied();
+    if let Some(salt) = cached {
+        return Ok((id, salt));
+    }
+
+    if let Some(salt) = session.folder.salt(id).await? {
+        session.known.lock().salts.insert(id, salt);
+        return Ok((id, salt));
+    }
+
+    // The tenant is new, or its salt is lost. Copies that were sealed with that one cannot be read.
+    let salt: Salt = random();
+    let copies = session.folder.list(&[&format!("copies/{id:08x}")]).await?;
+    for part in &copies.parts {
+        if part.name.is_last {
+            session.folder.put(&damage_place(&part.name.place(), 0), Bytes::new()).await?;
+        }
+    }
+    session.folder.put_salt(id, &salt).await?;
+
+    let mut known = session.known.lock();
+    known.salts.insert(id, salt);
+    if let Some(tracked) = known.tenants.get_mut(&id)
+        && tracked.copy.is_ok()
+    {
+        tracked.copy = Err(Uncopied::new(0, copy_number, true));
+    }
+    Ok((id, salt))
 }
 
 impl<L: Leader> Drop for BackupWriter<L> {
@@ -226,7 +431,8 @@ impl<L: Leader> Drop for BackupWriter<L> {
 impl<L: Leader> BackupWriter<L> {
     pub(super) fn new(session: Session<L>, is_proven: bool) -> Self {
         *session.keeper.known.lock() = Some(Arc::clone(&session.known));
-        let (number, session) = (session.first, Arc::new(session));
+        let number = session.first;
+        let session = Arc::new(session);
         BackupWriter {
             copies: Copies::new(Arc::clone(&session)),
             session,
@@ -260,7 +466,9 @@ impl<L: Leader> BackupWriter<L> {
         if timeline.id != 0 && timeline.folder != session.folder.name {
             return Err(WriteError::Forked);
         }
+
         let copied = self.copies.reap();
+
         // Each era has a round of its own.
         while let Some(round) = self.next_round() {
             match self.write_round(round).await {
@@ -277,138 +485,114 @@ impl<L: Leader> BackupWriter<L> {
     fn next_round(&self) -> Option<Round<L::View>> {
         let keeper = &self.session.keeper;
         let known = self.session.known.lock();
-        let (head, index) = (known.head, known.applied_index);
+        let end = BackupEnd { head: known.head, index: known.applied_index, is_proven: self.is_proven };
         drop(known);
+
+        // The capture is taken under the samples' lock, so that both are of one second.
         let locked = keeper.samples.lock();
-        let (samples, capture) = (locked.clone(), keeper.capture.lock().clone());
+        let samples = locked.clone();
+        let capture = keeper.capture.lock().clone();
         drop(locked);
-        Round::of(samples, capture?, head, index, self.is_proven)
+
+        Round::of(samples, capture?, end)
     }
 
     /// Returns true if the clock has jumped after this round.
     async fn write_round(&mut self, round: Round<L::View>) -> Result<bool, WriteError> {
         let session = Arc::clone(&self.session);
-        let (keeper, sizes) = (&session.keeper, session.keeper.sizes);
         let (head, due, wants_catalog) = {
             let mut known = session.known.lock();
-            // Nothing can be copied any more of a tenant whose rows are gone.
-            for tenant in
-                known.tenants.values_mut().filter(|tenant| tenant.listed.is_gone() && tenant.copying.is_none())
-            {
-                if tenant.copy.is_err() && !round.tenants.contains_key(&TenantId(tenant.listed.id)) {
-                    tenant.copy = Ok(Default::default());
-                }
-            }
+            give_up_lost_copies(&mut known, &round.tenants);
             (known.head, self.copies.due(&known, round.until_seconds), known.wants_catalog)
         };
-        let is_quiet =
-            head.is_some_and(|head| head.era == round.era && round.until_seconds < head.until + sizes.quiet_seconds);
-        if is_quiet
-            && round.steps.is_empty()
-            && due.is_empty()
-            && !(round.is_cell_changed || wants_catalog || round.is_cut)
-        {
+        if round.is_quiet_after(head, session.keeper.sizes.quiet_seconds) && due.is_empty() && !wants_catalog {
             return Ok(false);
         }
-        let needs_salt = |id: &TenantId| {
-            let is_skipped = |tenant: &Tracked| tenant.listed.is_gone();
-            let is_left_out = round.steps[id].first().is_some_and(|step| step.sample.is_left_out());
-            !session.known.lock().tenants.get(&id.0).map_or(is_left_out, is_skipped)
-        };
-        let changed: Vec<TenantId> = round.steps.keys().copied().filter(needs_salt).collect();
+
+        let changed = round.tenants_to_write(&session.known.lock());
         let salts = self.load_salts(changed.iter().chain(&due).map(|id| id.0).collect()).await?;
 
         let mut draft = Draft { previous: head.map_or(session.before, |head| head.last), ..Draft::default() };
         let mut begun = Vec::new();
         for id in changed {
-            begun.extend(self.add(&round, (id, salts[&id.0]), &mut draft).await?);
+            begun.extend(self.add(&round, id, &salts[&id.0], &mut draft).await?);
         }
         let catalog = self.catalog(&round, &mut draft, wants_catalog).await?;
         let has_catalog = catalog.is_some();
         let link = self.put(&round, &mut draft, false, catalog).await?;
 
+        // The store has the object, so the round counts from here on.
         let mut known = session.known.lock();
-        (known.head, known.applied_index, self.is_proven) = (Some(link), round.index, true);
+        self.is_proven = true;
+        known.head = Some(link);
+        known.applied_index = round.index;
         if link.is_pack {
             known.packed_until = link.until;
         }
-        known.wants_catalog &= !wants_catalog;
-        known.is_cut_off &= !has_catalog;
-        self.since_catalog = if has_catalog { 0 } else { self.since_catalog + 1 };
-        for (id, listed) in draft.changed {
-            let waits = Uncopied::new(head.map_or(0, |head| head.until), listed.begun, false);
-            let tracked = known.tenants.entry(id).or_insert(Tracked {
-                listed: Listed::default(),
-                copy: Err(waits),
-                copying: None,
-            });
-            if listed.begun != tracked.listed.begun {
-                let before = tracked.copy.err().unwrap_or(waits);
-                tracked.copy = Err(Uncopied { number: before.number.max(listed.begun), ..before });
-            }
-            tracked.listed = listed;
+
+        // A wish for a catalog that has come during the round stays for the next one.
+        if wants_catalog {
+            known.wants_catalog = false;
         }
+        if has_catalog {
+            known.is_cut_off = false;
+            self.since_catalog = 0;
+        } else {
+            self.since_catalog += 1;
+        }
+
+        let restorable_seconds = head.map_or(0, |head| head.until);
+        for listed in draft.changed.into_values() {
+            note_listed(&mut known, listed, restorable_seconds);
+        }
+
         for (state, number) in begun {
             let salt = salts[&state.id.0];
             self.copies.begin(&mut known, state, (number, round.era), salt);
         }
         for id in due {
-            let (Some(tracked), Some(sample)) = (known.tenants.get(&id.0), round.tenants.get(&id)) else { continue };
-            let Listed { gone_number, gone_era, gone_seconds, .. } = tracked.listed;
-            let (at, seconds) = if gone_number == 0 {
-                ((link.last, round.era), link.until)
-            } else {
-                ((gone_number, gone_era), gone_seconds)
-            };
-            if tracked.copying.is_none() {
-                self.copies.begin(&mut known, round.state(id, seconds, round.index, sample), at, salts[&id.0]);
-            }
+            self.begin_due_copy(&mut known, &round, link, id, salts[&id.0]);
         }
         drop(known);
+
         self.undecodable.clear();
-        keeper.samples.lock().drop_through(round.taken_at);
+        session.keeper.samples.lock().drop_through(round.taken_at);
         Ok(round.is_cut)
+    }
+
+    /// Begins to copy a tenant as it is at the end of the round, whose object is `link`. The copy
+    /// of a tenant that has ended belongs to the object and the second of that end.
+    fn begin_due_copy(&mut self, known: &mut Known, round: &Round<L::View>, link: ChainLink, id: TenantId, salt: Salt) {
+        let Some(tracked) = known.tenants.get(&id.0) else { return };
+        let Some(sample) = round.tenants.get(&id) else { return };
+        if tracked.copying.is_some() {
+            return;
+        }
+
+        let listed = &tracked.listed;
+        let (number, era, seconds) = if listed.is_gone() {
+            (listed.gone_number, listed.gone_era, listed.gone_seconds)
+        } else {
+            (link.last, round.era, link.until)
+        };
+        let state = round.state(id, seconds, round.index, sample);
+        self.copies.begin(known, state, (number, era), salt);
     }
 
     /// Reads or makes the salts of these tenants.
     async fn load_salts(&self, tenants: BTreeSet<u32>) -> Result<HashMap<u32, Salt>, WriteError> {
-        let (session, number) = (&*self.session, self.number - 1);
-        let load = |id: u32| async move {
-            if let Some(salt) = session.known.lock().salts.get(&id).copied() {
-                return Ok((id, salt));
-            }
-            let found = session.folder.salt(id).await?;
-            let salt = found.unwrap_or_else(random);
-            if found.is_none() {
-                // Copies that were sealed with a salt that is lost cannot be read.
-                for lost in session
-                    .folder
-                    .list(&[&format!("copies/{id:08x}")])
-                    .await?
-                    .parts
-                    .iter()
-                    .filter(|part| part.name.is_last)
-                {
-                    session.folder.put(&damage_place(&lost.name.place(), 0), Bytes::new()).await?;
-                }
-                session.folder.put_salt(id, &salt).await?;
-            }
-            let mut known = session.known.lock();
-            known.salts.insert(id, salt);
-            if let Some(tracked) = known.tenants.get_mut(&id).filter(|tracked| found.is_none() && tracked.copy.is_ok())
-            {
-                tracked.copy = Err(Uncopied::new(0, number, true));
-            }
-            Ok((id, salt))
-        };
-        stream::iter(tenants).map(load).buffer_unordered(TOGETHER).try_collect().await
+        let session = &*self.session;
+        let copy_number = self.number - 1;
+        let loads = stream::iter(tenants).map(|id| load_salt(session, id, copy_number));
+        loads.buffer_unordered(TOGETHER).try_collect().await
     }
 
     /// Adds a tenant's section. Returns the copy with which the tenant begins anew, if it does.
     async fn add(
         &mut self,
         round: &Round<L::View>,
-        (id, salt): (TenantId, Salt),
+        id: TenantId,
+        salt: &Salt,
         draft: &mut Draft,
     ) -> Result<Option<(PastState<L::View>, u64)>, WriteError> {
         let (first, last) = round.ends(id);
@@ -416,16 +600,21 @@ impl<L: Leader> BackupWriter<L> {
         if known.as_ref().is_some_and(|known| self.is_unchanged(round, known)) {
             return Ok(None);
         }
+
         let capture = round.capture.clone();
         let now = self.session.read(id, move || unless_undecodable(capture.tenant(id))).await?;
         let Some(now) = now.flatten() else { return Ok(None) };
-        let readable_after = if self.undecodable.contains(&id) { i64::MAX } else { now.reclaimed_revision };
+
         let profile = last.sample.profile.encode();
-        draft.wants_catalog |= known.as_ref().is_none_or(|known| known.profile != profile) || last.sample.has_ended();
-        let has_all_changes = |known: &Listed| {
-            (readable_after..=first.sample.revision).contains(&known.revision) && !has_gone_back(known, &last.sample)
-        };
-        let continues = self.is_proven && known.as_ref().is_some_and(has_all_changes);
+        let has_new_profile = known.as_ref().is_none_or(|known| known.profile != profile);
+        if has_new_profile || last.sample.has_ended() {
+            draft.wants_catalog = true;
+        }
+
+        let readable_after = if self.undecodable.contains(&id) { i64::MAX } else { now.reclaimed_revision };
+        let continues = self.is_proven
+            && known.as_ref().is_some_and(|known| has_all_changes(known, readable_after, &first.sample, &last.sample));
+
         let mut listed = known.unwrap_or(Listed { id: id.0, since_seconds: first.seconds, ..Listed::default() });
         if !listed.name.is_empty() && *listed.name != *first.sample.name {
             // A cell that could not prove its past has given the id to another tenant.
@@ -443,7 +632,8 @@ impl<L: Leader> BackupWriter<L> {
             listed.revision = copy.sample.revision;
             (recorded, Some((copy, listed.last)))
         };
-        self.add_sections(round, &salt, recorded, &mut listed, draft).await?;
+        self.add_sections(round, salt, recorded, &mut listed, draft).await?;
+
         if last.sample.has_ended() {
             listed.gone_seconds = last.seconds;
             listed.gone_era = round.era;
@@ -457,14 +647,13 @@ impl<L: Leader> BackupWriter<L> {
     fn is_unchanged(&self, round: &Round<L::View>, known: &Listed) -> bool {
         let steps = &round.steps[&TenantId(known.id)];
         let sample = &steps[steps.len() - 1].sample;
-        let rests = !round.is_continuous
-            && self.is_proven
-            && steps.len() == 1
-            && sample.leases == 0
-            && known.digest == sample.digest();
-        known.revision == sample.revision
-            && (rests || PlantedBug::SettingsNeedRevision.is_planted())
-            && !sample.has_ended()
+        if known.revision != sample.revision || sample.has_ended() {
+            return false;
+        }
+
+        // In a continuous round only a change makes a step.
+        let is_needless_step = !round.is_continuous && self.is_proven && has_rested(known, steps);
+        is_needless_step || PlantedBug::SettingsNeedRevision.is_planted()
     }
 
     /// Returns the seconds with which a tenant continues its last section.
@@ -473,6 +662,7 @@ impl<L: Leader> BackupWriter<L> {
         if round.is_continuous {
             return Ok(RecordedSeconds::new(round.marks(id, steps, 0), steps));
         }
+
         // The samples lack what led to the first step, so its mark needs no earlier one.
         let first = &steps[0];
         let state = round.state(id, first.seconds, first.index, &first.sample);
@@ -497,6 +687,7 @@ impl<L: Leader> BackupWriter<L> {
         let range = (Revision { main: listed.revision, sub: u32::MAX }, last.sample.revision);
         let key = Arc::new(session.folder.key(session.folder.keys.first(), salt)?);
         let bytes_max = session.keeper.sizes.section_bytes;
+
         let mut segment = Segment { marks, pieces: Vec::new() };
         let mut pieces = None;
         loop {
@@ -509,6 +700,7 @@ impl<L: Leader> BackupWriter<L> {
                 Ok((frame(&key, id.0, number, &segment), changed_bytes, pieces))
             });
             let (section, changed_bytes, rest) = read.await?;
+
             let row = SectionRow {
                 tenant: id.0,
                 follows: listed.last,
@@ -527,9 +719,12 @@ impl<L: Leader> BackupWriter<L> {
             listed.add(&row);
             draft.rows.push(row);
             draft.sections.push(section);
-            if rest.is_some() || draft.rows.iter().map(|row| row.changed_bytes).sum::<u64>() >= 2 * bytes_max as u64 {
+
+            let drafted_bytes: u64 = draft.rows.iter().map(|row| row.changed_bytes).sum();
+            if rest.is_some() || drafted_bytes >= 2 * bytes_max as u64 {
                 self.put(round, draft, true, None).await?;
             }
+
             segment = Segment::default();
             pieces = rest;
             if pieces.is_none() {
@@ -550,6 +745,7 @@ impl<L: Leader> BackupWriter<L> {
         if !(is_wanted || is_due || draft.wants_catalog || round.is_cell_changed) {
             return Ok(None);
         }
+
         let capture = round.capture.clone();
         let read = move || {
             let records = capture.records()?.iter().map(CellRecord::encode).collect();
@@ -558,20 +754,22 @@ impl<L: Leader> BackupWriter<L> {
         let (records, former, mut present): (_, _, Vec<TenantId>) =
             session.leader.read(TenantId(0), read).await.map_err(WriteError::Cell)?;
         present.sort_unstable();
+
         let known = session.known.lock();
         let mut tenants: BTreeMap<u32, Listed> =
             known.tenants.iter().map(|(id, tracked)| (*id, tracked.listed.clone())).collect();
-        // They were deleted while the cell kept no backup, so their last changes are not known.
-        for vanished in
-            tenants.values().filter(|listed| !listed.is_gone() && present.binary_search(&TenantId(listed.id)).is_err())
-        {
-            let head = known.head.unwrap_or_default();
-            draft.changed.insert(
-                vanished.id,
-                Listed { gone_seconds: head.until, gone_era: head.era, gone_number: head.last, ..vanished.clone() },
-            );
+        for listed in tenants.values() {
+            // It was deleted while the cell kept no backup, so its last changes are not known.
+            let has_vanished = !listed.is_gone() && present.binary_search(&TenantId(listed.id)).is_err();
+            if has_vanished {
+                let head = known.head.unwrap_or_default();
+                let ended =
+                    Listed { gone_seconds: head.until, gone_era: head.era, gone_number: head.last, ..listed.clone() };
+                draft.changed.insert(listed.id, ended);
+            }
         }
         tenants.extend(draft.changed.clone());
+
         let timeline = session.leader.timeline();
         let former_folders =
             if timeline.id == 0 { session.leader.first_folders().1 } else { timeline.former_folders.clone() };
@@ -594,12 +792,15 @@ impl<L: Leader> BackupWriter<L> {
         catalog: Option<Catalog>,
     ) -> Result<ChainLink, WriteError> {
         let session = Arc::clone(&self.session);
+
         // An object whose write has failed may still appear, so its number is not used again.
         let last = self.number;
         self.number += STEP;
+
         let is_announced = session.leader.timeline().id != 0;
         let announce = is_announced.then_some(LifeCommand::Announce { first: session.first, last });
         session.leader.propose(announce).await.map_err(WriteError::Cell)?;
+
         let until = if is_partial { round.from_seconds - 1 } else { round.until_seconds };
         let link = ChainLink {
             last,
@@ -614,8 +815,12 @@ impl<L: Leader> BackupWriter<L> {
         };
         let contents = Contents { applied_index: round.index, is_announced, rows: std::mem::take(&mut draft.rows) };
         let link = session.folder.put_link(link, &contents, std::mem::take(&mut draft.sections), catalog).await?;
+
         session.keeper.count(link.bytes);
         draft.previous = link.last;
         Ok(link)
     }
 }
+
+#[cfg(test)]
+mod tests;
