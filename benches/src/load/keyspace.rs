@@ -52,7 +52,19 @@ impl Keyspace {
         let weights = (tenants > 1).then(|| Zipf::new(tenants as f64, zipf).ok()).flatten();
         let (prefix, pool, filled) = (prefix.to_string(), Bytes::from(pool), Cell::new(0));
         let (learnt, revisions) = (Cell::new(0), RefCell::default());
-        Keyspace { prefix, keys, value_bytes, page_keys, tenants, weights, values: None, pool, filled, learnt, revisions }
+        Keyspace {
+            prefix,
+            keys,
+            value_bytes,
+            page_keys,
+            tenants,
+            weights,
+            values: None,
+            pool,
+            filled,
+            learnt,
+            revisions,
+        }
     }
 
     pub(super) fn with_values(self, values: Option<Values>) -> Self {

@@ -9,6 +9,8 @@ use hdrhistogram::Histogram;
 pub struct Measured {
     pub seconds: f64,
     pub operations: u64,
+    /// Those of the operations that ended after the measured time.
+    pub late_operations: u64,
     /// Keys, events or operations, see [`super::workload::Workload::unit`].
     pub units: u64,
     pub errors: u64,

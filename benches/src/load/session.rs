@@ -137,6 +137,7 @@ impl Session {
         }
         run.stopping.set(true);
         run.recorder.borrow_mut().ended = is_paced.then(Instant::now);
+        let timely_operations = run.recorder.borrow().operations;
         self.rest().await?;
         let mut recorder = run.recorder.replace(Recorder::new());
         // No client was free to send these, so their latency is at least the time until now.
@@ -147,6 +148,7 @@ impl Session {
         Ok(Measured {
             seconds,
             operations: recorder.operations,
+            late_operations: recorder.operations - timely_operations,
             units: recorder.units,
             errors: recorder.errors,
             error: recorder.error,

@@ -77,6 +77,10 @@ impl Watches {
         recorder: &mut Recorder,
     ) {
         let stream = (tag - WATCH_TAGS) as usize;
+        if integer(message, 4) == 1 {
+            let reason = submessages(message, 6).next().unwrap_or_default();
+            recorder.error(|| format!("a watch was cancelled: {}", String::from_utf8_lossy(reason)));
+        }
         if integer(message, 3) == 1 {
             self.streams.borrow_mut()[stream].created += 1;
             return;

@@ -97,6 +97,7 @@ pub fn json(workload: Workload, server: &str, measured: &Measured) -> Value {
         "server": server,
         "seconds": measured.seconds,
         "operations": measured.operations,
+        "late_operations": measured.late_operations,
         "operations_per_second": measured.operations_per_second(),
         "units": measured.units,
         "units_per_second": measured.units_per_second(),
