@@ -4,7 +4,7 @@
   test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
   test-clients test-sources fuzz sim sim-backup sim-disasters sim-life sim-undo bench bench-smoke \
   bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
-  bench-restores bench-large bench-inside bench-embedded
+  bench-restores bench-large bench-inside bench-embedded bench-quiet-client
 
 test-rust: programs needs-nextest
 	$(CARGO) nextest run --locked --workspace
@@ -127,18 +127,22 @@ sim-undo: programs kubernetes-tools
 # target/bench/report.json, a chart for each workload, and the tables of docs/benchmarks.md and of
 # its appendix.
 # ARGS=--all adds the sections that take minutes each, and ARGS="--only fleet" runs one of them.
+# ARGS="--only objects --rounds 1" measures only objects of real sizes, and writes their tables.
 # Another server can be compared too: make bench ARGS="--endpoint kine=127.0.0.1:2399".
 # `tenure-bench compare --help` lists all options.
-bench: build etcd
+bench: build etcd bench-quiet-client
 	$(COMPARE) $(ARGS)
 
 # Does the same with one short round, fewer keys and fewer tenants. Changes no page.
-bench-smoke: build etcd
+bench-smoke: build etcd bench-quiet-client
 	$(COMPARE) --rounds 1 --duration 0.7 --warm-up 0.3 --tenants 50 --large-keys 50000 --tail-revisions 20000 \
-	  --idle-tenants 1000 $(ARGS)
+	  --idle-tenants 1000 --sizes 20000 --values encrypted --floods 1 --objects-mib 16 --steady-seconds 3 $(ARGS)
 
 COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(TENURE_TOOLS)/etcd --dir target/bench \
-  --document docs/benchmarks.md
+  --quiet-client $(TENURE_TOOLS)/quiet-client --document docs/benchmarks.md
+
+bench-quiet-client: needs-go
+	go build -C tests/etcd -o $(abspath $(TENURE_TOOLS))/quiet-client ./fleet/quiet
 
 # Measure recorded control planes with etcd's own client (tests/etcd/fleet). The first two write
 # their tables in docs/benchmarks.md. ARGS selects rows: make bench-fleet ARGS=small/Tenure. The

@@ -6,6 +6,7 @@
 //! section run at once on the same disk with fsync on; only one has work at a time.
 
 mod cases;
+mod choice;
 mod cluster;
 mod fleet;
 mod idle;
@@ -14,6 +15,7 @@ mod medians;
 mod members;
 mod noise;
 mod noisy;
+mod objects;
 mod plan;
 mod replication;
 mod rounds;
@@ -41,6 +43,10 @@ const SECTIONS: [(&str, Measure); 5] = [
     ("join", replication::catching_up::joined),
     ("tenfold", tenfold::run),
 ];
+
+/// The sections of objects. `--only` finds each as `objects: NAME`.
+const OF_OBJECTS: [(&str, Measure); 3] =
+    [("sizes", objects::sizes::run), ("floods", objects::floods::run), ("steady", objects::steady::run)];
 
 /// Compares the servers. Writes `report.json` after each section, and at the end the charts and the
 /// tables of the document. Returns the report.
@@ -79,6 +85,8 @@ pub fn compare(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Value> {
     if extent.tail_revisions > 0 {
         comparison.note("tail", json!(tail::run(plan, audience)?))?;
     }
+    // An ordinary client must not inherit the scheduling that this thread gets next.
+    compare_objects(&mut comparison)?;
     process::before_servers();
     if extent.tenants > 1 && noisy::is_requested(plan) {
         comparison.note("noisy_neighbour", json!(noisy::run(plan, audience)?))?;
@@ -90,11 +98,7 @@ pub fn compare(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Value> {
         comparison.note("scale", scale::run(plan, audience)?)?;
     }
     for (name, section) in SECTIONS {
-        let entries = section(plan, audience)?;
-        if !entries.is_empty() {
-            comparison.note(name, json!(entries))?;
-            audience.line(&format!("\n{}", document::tables(&comparison.report(), name)));
-        }
+        run_section(&mut comparison, name, section)?;
     }
     let report = comparison.report();
     chart::write(&plan.dir, &comparison.medians())?;
@@ -103,4 +107,35 @@ pub fn compare(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Value> {
     }
     std::fs::remove_dir_all(&data)?;
     Ok(report)
+}
+
+/// Measures the selected sections of objects. If they are all that the run has, each writes its
+/// tables at once, so that a later one that fails does not lose them.
+fn compare_objects(comparison: &mut rounds::Comparison<'_>) -> anyhow::Result<()> {
+    let plan = comparison.plan;
+    for (name, section) in OF_OBJECTS {
+        if !plan.extent.selects(&format!("objects: {name}")) {
+            continue;
+        }
+
+        comparison.audience.line(&format!("\nobjects: {name}"));
+        run_section(comparison, name, section)?;
+
+        if let Some(page) = &plan.document
+            && plan.only_table().is_some()
+        {
+            document::write_only(page, &comparison.report(), Some(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Measures a section, adds its entries to the report, and prints its tables.
+fn run_section(comparison: &mut rounds::Comparison<'_>, name: &str, section: Measure) -> anyhow::Result<()> {
+    let entries = section(comparison.plan, comparison.audience)?;
+    if !entries.is_empty() {
+        comparison.note(name, json!(entries))?;
+        comparison.audience.line(&format!("\n{}", document::tables(&comparison.report(), name)));
+    }
+    Ok(())
 }

@@ -87,10 +87,15 @@ impl Noise {
         Ok(())
     }
 
+    /// Tells the process to end, and does not wait for it.
+    pub(crate) fn cut(&mut self) {
+        drop(self.child.stdin.take());
+    }
+
     /// Ends the process. Returns its own figures, as `run --json` prints them; `None` if the server
     /// cut it off before.
     pub(crate) fn end(mut self) -> Option<Value> {
-        drop(self.child.stdin.take());
+        self.cut();
         let mut rest = Vec::new();
         self.said.read_to_end(&mut rest).ok()?;
         serde_json::from_slice(&rest).ok()

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches as _};
 
+use super::choice::Choice;
 use crate::load::{Load, Stage, Workload};
 use crate::servers::server::{Kind, Setup};
 
@@ -17,12 +18,16 @@ pub struct Plan {
     /// The etcd to measure.
     #[arg(long)]
     pub etcd: PathBuf,
+    /// The quiet tenant of the section `floods`: the program of `tests/etcd/fleet/quiet`.
+    #[arg(long)]
+    pub quiet_client: Option<PathBuf>,
     /// Directory for data, report and charts. The servers write to its disk.
     #[arg(long, default_value = "target/bench")]
     pub dir: PathBuf,
     /// Markdown page whose tables a whole run replaces, with those of the pages that it names.
-    /// `--only` with a section of `--all` replaces that one's tables. With other cases, fewer
-    /// rounds or other sizes the pages stay unchanged.
+    /// `--only` with a section of `--all` replaces that one's tables. So it does with `objects`,
+    /// `sizes`, `floods` or `steady`, after any number of rounds. With other cases, fewer rounds or
+    /// other sizes the pages stay unchanged.
     #[arg(long)]
     pub document: Option<PathBuf>,
     #[command(flatten)]
@@ -44,18 +49,21 @@ impl Plan {
             Kind::Floor => &self.bench,
         };
         let data_dir = self.dir.join("data").join(format!("{section}-{}", kind.name()));
-        Setup { kind, program: program.clone(), data_dir, tenants: 1, tls_dir: None }
+        Setup { kind, program: program.clone(), data_dir, tenants: 1, tls_dir: None, flags: Vec::new() }
     }
 
-    /// Returns the one section whose tables this run writes to the document: a section on request,
-    /// if `--only` names it and nothing else deviates.
+    /// Returns the one section whose tables this run writes to the document: a section on request
+    /// or of objects, if `--only` names it and nothing else deviates.
     pub fn only_table(&self) -> Option<&str> {
-        self.extent.only.as_deref().filter(|only| ON_REQUEST.contains(only) && self.extent.deviations() == ["--only"])
+        self.extent.only_table()
     }
 }
 
 /// Sections that take minutes. Their tables have their names.
 const ON_REQUEST: [&str; 7] = ["fleet", "noisy", "scale", "round-trips", "catch-up", "join", "tenfold"];
+
+/// The sections of objects, and the name for all of them. Their tables name their rounds.
+const OF_OBJECTS: [&str; 4] = ["objects", "sizes", "floods", "steady"];
 
 /// The sections of a comparison and their sizes. The defaults make a whole run.
 #[derive(Args, Clone, Debug)]
@@ -96,9 +104,11 @@ pub struct Extent {
     #[arg(long)]
     pub all: bool,
     /// Only cases whose name contains this text, such as `plain: put`. Also selects the sections
-    /// of `--all`.
+    /// of `--all`, and `sizes`, `floods` or `steady`; `objects` selects these three.
     #[arg(long)]
     pub only: Option<String>,
+    #[command(flatten)]
+    pub(super) choice: Choice,
 }
 
 impl Default for Extent {
@@ -127,7 +137,19 @@ impl Extent {
             ("--fleet-connections", self.fleet_connections != whole.fleet_connections),
             ("--only", self.only.is_some()),
         ];
-        deviating.into_iter().filter(|(_, deviates)| *deviates).map(|(option, _)| option).collect()
+        let all = deviating.into_iter().chain(self.choice.deviating());
+        all.filter(|(_, deviates)| *deviates).map(|(option, _)| option).collect()
+    }
+
+    fn only_table(&self) -> Option<&str> {
+        let only = self.only.as_deref()?;
+        let mut deviations = self.deviations();
+        if OF_OBJECTS.contains(&only) {
+            deviations.retain(|option| *option != "--rounds");
+        } else if !ON_REQUEST.contains(&only) {
+            return None;
+        }
+        (deviations == ["--only"]).then_some(only)
     }
 
     /// True if `--only` selects this name, or was not given.
@@ -135,8 +157,8 @@ impl Extent {
         self.only.as_ref().is_none_or(|only| name.contains(only.as_str()))
     }
 
-    /// True if a section that takes minutes is to run. Without a request it does not, so that the
-    /// rest takes a quarter of an hour.
+    /// True if a section that takes minutes is to run. Without a request it does not, so that a
+    /// whole run takes no hours.
     pub(super) fn requests(&self, name: &str) -> bool {
         match self.only {
             Some(_) => self.selects(name),
@@ -196,5 +218,22 @@ mod tests {
         assert!(Extent { rounds: 5, all: true, ..whole.clone() }.deviations().is_empty());
         let smoke = Extent { rounds: 1, tenants: 50, only: Some("put".to_string()), ..whole };
         assert_eq!(smoke.deviations(), ["--rounds", "--tenants", "--only"]);
+    }
+
+    #[test]
+    fn one_round_of_objects_writes_their_tables_and_chosen_rows_do_not() {
+        for (options, table) in [
+            ("--only objects --rounds 1", Some("objects")),
+            ("--only floods", Some("floods")),
+            ("--only noisy", Some("noisy")),
+            ("--only noisy --rounds 1", None),
+            ("--only sizes --sizes 256,8000", None),
+            ("--only sizes --server tenured", None),
+            ("--only put", None),
+        ] {
+            let command = Extent::augment_args(clap::Command::new("compare").no_binary_name(true));
+            let extent = Extent::from_arg_matches(&command.get_matches_from(options.split(' '))).unwrap();
+            assert_eq!(extent.only_table(), table, "{options}");
+        }
     }
 }

@@ -37,7 +37,7 @@ pub struct RestorePlan {
 impl RestorePlan {
     pub(super) fn setup(&self, kind: Kind, data_dir: PathBuf) -> Setup {
         let program = if kind == Kind::Etcd { &self.tools } else { &self.programs }.join(kind.name());
-        Setup { kind, program, data_dir, tenants: 1, tls_dir: None }
+        Setup { kind, program, data_dir, tenants: 1, tls_dir: None, flags: Vec::new() }
     }
 
     /// Returns tenurectl for this member, without the variables of whoever runs the benchmark.

@@ -5,6 +5,7 @@
 //! is a server that does nothing, to show what the libraries cost.
 
 pub(crate) mod admin;
+pub(crate) mod device;
 pub(crate) mod disk;
 pub mod floor;
 pub mod idle;

@@ -103,18 +103,24 @@ const SETTLE_MAX: Duration = Duration::from_secs(20);
 /// Waits until the process was nearly idle for a second, so that its deferred work is done. Gives
 /// up after 20 seconds.
 pub fn settle(pid: u32) {
+    settle_all(&[pid], SETTLE_MAX);
+}
+
+/// Waits until several processes were nearly idle for the same second. Returns false if that has
+/// not happened within `patience`, or if one of them has ended.
+pub(crate) fn settle_all(pids: &[u32], patience: Duration) -> bool {
+    let idle_cpu = Duration::from_millis(50 * pids.len() as u64);
     let began = Instant::now();
-    while let Ok(before) = usage(pid)
-        && began.elapsed() < SETTLE_MAX
-    {
+    while began.elapsed() < patience {
+        let Ok(before) = usage_of_all(pids) else { return false };
         std::thread::sleep(Duration::from_secs(1));
-        let busy = usage(pid).is_ok_and(|after| {
-            after.cpu - before.cpu > Duration::from_millis(50) || after.written_bytes - before.written_bytes > 1 << 20
-        });
-        if !busy {
-            return;
+        let Ok(after) = usage_of_all(pids) else { return false };
+
+        if after.cpu - before.cpu <= idle_cpu && after.written_bytes - before.written_bytes <= 1 << 20 {
+            return true;
         }
     }
+    false
 }
 
 /// CPU time of the calling thread. While a load runs, it is that of the whole load generator.

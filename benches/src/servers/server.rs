@@ -41,6 +41,8 @@ pub struct Setup {
     pub tenants: usize,
     /// Certificates made by [`super::tls::make`].
     pub tls_dir: Option<PathBuf>,
+    /// Further flags of each member.
+    pub flags: Vec<String>,
 }
 
 /// A member's part in a cell of several.
@@ -298,6 +300,7 @@ fn command_of(setup: &Setup, port: u16, peer_port: u16, seat: Option<&Seat>) -> 
         }
         Kind::Tenured | Kind::Etcd | Kind::Floor => {}
     }
+    command.args(&setup.flags);
     command
 }
 

@@ -37,7 +37,14 @@ pub(super) fn measure(plan: &Plan, audience: &dyn Audience) -> anyhow::Result<Va
         client_tls.push(Arc::new(tls::client(&tls_dir.join("ca.crt"), Some((&certificate, &key)))?));
     }
     let program = plan.tenured.clone();
-    let setup = Setup { kind: Kind::Tenured, program, data_dir: data_dir.clone(), tenants: 2, tls_dir: Some(tls_dir) };
+    let setup = Setup {
+        kind: Kind::Tenured,
+        program,
+        data_dir: data_dir.clone(),
+        tenants: 2,
+        tls_dir: Some(tls_dir),
+        flags: Vec::new(),
+    };
     let server = Server::start(setup)?;
     let with = |identity: usize| Target { tls: vec![client_tls[identity].clone()], ..Target::of("tenured", &server) };
     let (neighbour, renewed) = (with(other), with(new));

@@ -18,6 +18,7 @@ mod capacity;
 mod cases;
 mod figures;
 mod markdown;
+mod objects;
 mod sections;
 mod slower;
 
@@ -31,8 +32,9 @@ use figures::Figures;
 /// Makes a table; `None` if the report has no figures for it.
 type Render = fn(Figures<'_>) -> Option<String>;
 
-/// The tables by their names in the pages. A section with several tables has `section/table`.
-const TABLES: [(&str, Render); 20] = [
+/// The tables by their names in the pages. A section with several tables has `section/table`, and
+/// a section in a group has `group/section`.
+const TABLES: [(&str, Render); 26] = [
     ("run", sections::run),
     ("slower", |figures| Some(slower::slower(figures))),
     ("larger", |figures| Some(slower::larger(figures))),
@@ -53,6 +55,12 @@ const TABLES: [(&str, Render); 20] = [
     ("catch-up", |figures| capacity::catching_up(figures, "catch-up")),
     ("join", |figures| capacity::catching_up(figures, "join")),
     ("tenfold", capacity::tenfold),
+    ("objects/sizes", objects::sizes),
+    ("objects/sizes/slower", |figures| objects::slower(figures, "sizes", "real sizes")),
+    ("objects/floods", objects::floods),
+    ("objects/floods/slower", |figures| objects::slower(figures, "floods", "floods")),
+    ("objects/steady", objects::steady),
+    ("objects/steady/slower", |figures| objects::slower(figures, "steady", "the steady state")),
 ];
 
 /// The tables that the pages must have: where the figures are from, and where etcd is better.
@@ -87,7 +95,7 @@ pub(crate) fn tables(report: &Value, section: &str) -> String {
 }
 
 fn is_in(table: &str, section: &str) -> bool {
-    table.split('/').next() == Some(section)
+    table.split('/').any(|part| part == section)
 }
 
 /// Replaces the tables of one section; `None`: all of them.
@@ -175,6 +183,16 @@ mod tests {
         let own = [capacity::fleet, capacity::fleet_costs].map(|render| render(Figures(&report)).unwrap());
         assert!(own.iter().all(|table| page.contains(table) && tables(&report, "fleet").contains(table)));
         assert_eq!(page.replace(&own[0], "-\n").replace(&own[1], "-\n"), empty_page());
+    }
+
+    #[test]
+    fn the_objects_replace_their_own_tables_alone() {
+        let report = serde_json::from_str(REPORT).unwrap();
+        let page = fill(&empty_page(), &report, Some("objects")).unwrap();
+        for (name, _) in TABLES {
+            let is_empty = page.contains(&format!("{BEGIN}{name}{BEGIN_END}-\n"));
+            assert_eq!(is_empty, !name.starts_with("objects/"), "{name}");
+        }
     }
 
     #[test]

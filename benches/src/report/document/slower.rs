@@ -13,7 +13,7 @@ const DIFFERENCE: f64 = 1.05;
 const NOTHING: &str = "Nothing in this run.\n";
 
 /// True if Tenure's figure is worse than that of etcd.
-fn is_worse((ours, theirs): Pair, more_is_better: bool) -> bool {
+pub(super) fn is_worse((ours, theirs): Pair, more_is_better: bool) -> bool {
     let Some((ours, theirs)) = ours.zip(theirs) else { return false };
     if more_is_better { ours * DIFFERENCE < theirs } else { ours > theirs * DIFFERENCE }
 }
