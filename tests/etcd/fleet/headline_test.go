@@ -51,14 +51,36 @@ func headline(t *testing.T) string {
 		of := func(store hosting) float64 { return figure(t, "fleet: costs", column, "full", string(store)) }
 		return fmt.Sprintf("| %s | **%.1f** | %.1f | %.1f | %.1f |\n", what, of(tenants), of(sharedEtcd), of(ownEtcds), of(kines))
 	}
-	noisyMillis := func(server string) float64 { return figure(t, "bench: noisy", "together", server) / 1000 }
+	ours, ourFlood := worstFlood(t, "Tenure: p99 ms")
+	etcds, etcdsFlood := worstFlood(t, "etcd: p99 ms")
 
 	table := "| | Tenure | one shared etcd | an etcd for each | kine on PostgreSQL |\n|---|---:|---:|---:|---:|\n"
 	table += costs("CPU for a control plane with 5 nodes, 100 CRDs and two kube-apiservers, millicores", "each: millicores")
 	table += costs("memory for that control plane, MiB", "memory, MiB")
-	table += fmt.Sprintf("| p99 of a write while a neighbour floods the server, ms | **%.1f** | %.0f | not measured | not measured |\n",
-		noisyMillis("tenured"), noisyMillis("etcd"))
+	table += "| p99 of a write of 2 KB beside the worst flood with values of 256 B to 1 MB, ms "
+	table += fmt.Sprintf("| **%.1f** (%s) | %.0f (%s) | not measured | not measured |\n", ours, ourFlood, etcds, etcdsFlood)
 	return table
+}
+
+// worstFlood returns the greatest figure in a column of the floods, and the flood that has it.
+func worstFlood(t *testing.T, column string) (millis float64, flood string) {
+	t.Helper()
+	const marker = "bench: objects/floods"
+	_, table, _ := cutPage(t, "docs/benchmarks.md", marker)
+	for line := range strings.Lines(table) {
+		name, _, _ := strings.Cut(strings.TrimPrefix(line, "| "), " | ")
+		if !strings.HasPrefix(line, "| ") || name == "flood" || name == "none" {
+			continue
+		}
+		if p99 := figure(t, marker, column, name); p99 > millis {
+			millis, flood = p99, name
+		}
+	}
+
+	if flood == "" {
+		t.Fatal(`docs/benchmarks.md has no floods. Run make bench ARGS="--only floods".`)
+	}
+	return millis, flood
 }
 
 // figure returns a number from a table of docs/benchmarks.md. The row is the first one that begins
