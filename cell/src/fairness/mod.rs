@@ -6,7 +6,7 @@
 //! | threads for reading | the tenant that had the least time reads next | `read_pool.rs` |
 //! | processors | threads that writes need run before those that read | [`thread_priority`] |
 //! | idle processors | a loud tenant rests while modest ones are active | `pace.rs` |
-//! | the log and `apply` | noisy writers share one small window | `write_pace.rs`, `write_window.rs` |
+//! | the log and `apply` | noisy writers share one small window | `write_window.rs` |
 //! | memory | one division among all buffers, lanes and caches | [`memory`] |
 //! | memory for requests and responses | a budget for each tenant, and for all | [`answer_bytes`] |
 //! | freed memory of large responses | one arena for all reading threads | [`allocator`] |

@@ -1,4 +1,4 @@
-//! The pace of a loud tenant while modest tenants are at work (docs/design/fairness.md, "The pace").
+//! The pace of a loud tenant beside modest tenants (docs/design/fairness.md, "The pace").
 //!
 //! Turns order the tasks of tenants, but a flood still keeps every processor busy. A quiet tenant's
 //! request then waits for the kernel at each change of threads. So a tenant has an *allowance* of

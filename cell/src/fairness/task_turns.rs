@@ -174,8 +174,7 @@ impl Turns {
     }
 
     /// Notes a client's write. Returns whether the write must wait for the window of noisy writers.
-    pub(crate) fn paces_write(&self, used: &TenantUse) -> bool {
-        let now = Instant::now();
+    pub(crate) fn paces_write(&self, used: &TenantUse, now: Instant) -> bool {
         if !self.writes.is_noisy(used.tenant(), now) {
             if self.is_modest(used, used.recent().level(now), now) {
                 self.modest_writes.note(used.tenant(), now);
@@ -417,6 +416,7 @@ pub mod tests {
 
     use super::*;
     use crate::fairness::recent_cpu::QUIET_NS;
+    use crate::fairness::write_pace::WriteCost;
     use crate::testing::TestCell;
 
     /// Counts wakes.
@@ -555,7 +555,7 @@ pub mod tests {
     async fn turns_of_loud_and_quiet(profile: &Profile, has_neighbour: bool) -> [usize; 2] {
         let allowance = Allowance { processors: 1e-6, active_for: Duration::MAX, ..Allowance::of(2) };
         let turns = Arc::new(Turns { allowance, ..Turns::with_places(4) });
-        let [mut loud, mut quiet] = [1, 2].map(|id| Task::of(&turns, &Arc::new(TenantUse::of(TenantId(id)))));
+        let [mut loud, mut quiet] = [1, 17].map(|id| Task::of(&turns, &Arc::new(TenantUse::of(TenantId(id)))));
         drop(loud.turn.woken.used.begin_request(profile).await.unwrap());
         if has_neighbour {
             Task::of(&turns, &quiet.turn.woken.used).poll();
@@ -589,12 +589,32 @@ pub mod tests {
         }
     }
 
+    /// Returns whether the writes of tenant 1 wait after 100 MiB, if this neighbour has written.
+    fn is_flood_paced(neighbour: Option<(u32, usize)>, profile: &Profile) -> bool {
+        let (turns, flood) = (Turns::with_places(4), TenantUse::of(TenantId(1)));
+        flood.pace.follow(profile);
+        for (id, bytes) in [(1, 100 << 20)].into_iter().chain(neighbour) {
+            let cost = WriteCost { tenant: TenantId(id), bytes, apply_time: Duration::ZERO, is_reclaim: false };
+            turns.writes.charge(&[cost], turns.started);
+        }
+        turns.paces_write(&flood, turns.started)
+    }
+
+    #[test]
+    fn a_flood_of_writes_waits_only_beside_a_modest_tenant() {
+        let mut profile = Profile::default();
+        assert!(is_flood_paced(Some((2, 100)), &profile));
+        assert!(is_flood_paced(Some((17, 100)), &profile));
+        assert!(!is_flood_paced(None, &profile));
+        assert!(!is_flood_paced(Some((2, 100 << 20)), &profile), "another flood");
+
+        profile.limits.set(Limit::RequestsPerSecond, Some(0));
+        assert!(!is_flood_paced(Some((2, 100)), &profile));
+    }
+
     #[tokio::test]
     async fn a_read_is_charged_even_if_its_client_has_gone() {
         let test = TestCell::open().await;
-        // A quiet tenant counts as active for the whole test.
-        let quiet = TenantUse::of(TenantId(2));
-        test.cell().0.turns.lets_in(&quiet, 0, Instant::now() + Duration::from_secs(3_600));
         let used = Arc::new(TenantUse::of(TenantId(1)));
         let tenant = test.tenant("other").charged_to(Arc::clone(&used));
         let [(begin, begun), (leave, left), (result, dropped)] = [(); 3].map(|()| oneshot::channel::<()>());

@@ -1,8 +1,8 @@
 //! Tells which tenants write much (docs/design/fairness.md, "The pace of writes").
 //!
 //! `apply` charges each command to its tenant, so every member sees the writes of all members. A
-//! tenant that has used up its [`BURST`] is a *noisy writer*. While a modest tenant is active, noisy
-//! writers share one small window (`write_window.rs`).
+//! tenant that has used up its [`BURST`] is a *noisy writer*. While a modest tenant is active,
+//! noisy writers share one small window (`write_window.rs`).
 //!
 //! What must hold: a tenant that the window holds back never counts as modest. Otherwise two floods
 //! would hold each other back for ever.

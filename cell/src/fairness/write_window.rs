@@ -4,12 +4,12 @@
 //! fair lanes alone would leave a quiet write behind megabytes of a flood. Therefore all noisy
 //! writers share one *window* of writes that are under way:
 //!
-//! - The window is as large as it can be while its writes take at most twice as long as the fastest
-//!   one did. So it is small on a fast disk, and large where a write mostly waits for other members.
+//! - The window grows while its writes take at most twice as long as the fastest one did. So it is
+//!   small on a fast disk, and large where a write mostly waits for other members.
 //! - A pause follows each write, in proportion to its time and to its part of the window. So most
 //!   quiet writes find the log idle.
-//! - A write that exceeds every window also waits while the engine flushes. The two would share the
-//!   disk, and a quiet write would wait for both.
+//! - A large write also waits while the engine flushes. The two would share the disk, and a quiet
+//!   write would wait for both.
 //!
 //! What must hold: noisy writers take turns, however many writes each has waiting. A tenant's small
 //! writes, such as the renewals of its leases, never queue behind its own large ones.
@@ -42,12 +42,13 @@ const GROWTH: f64 = 0.1;
 /// Time after which the window begins small again, because the disk or the leader may have changed.
 const FASTEST_KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// The time from one whole window to the next, in times that the window took. A write that exceeds
-/// every window makes better use of its time, and pauses longer.
+/// The time from one whole window to the next, in times that the window took. A huge write makes
+/// better use of its time, and pauses longer.
 const CYCLE: f64 = 2.5;
 const CYCLE_OF_HUGE: f64 = 3.5;
+const HUGE_BYTES: usize = 256 << 10;
 
-/// Longest time that such a write waits for a flush, and the time between two looks.
+/// Longest time that a large write waits for a flush, and the time between two looks.
 const FLUSH_WAIT_MAX: Duration = Duration::from_millis(250);
 const FLUSH_LOOK: Duration = Duration::from_millis(5);
 
@@ -123,7 +124,8 @@ impl WriteWindow {
         is_flushing: impl Fn() -> bool,
     ) -> InWindow<'a> {
         let lines = lines.lines();
-        let line = if WriteLines::is_large(cost_bytes) { &lines.large_to_window } else { &lines.small_to_window };
+        let is_large = WriteLines::is_large(cost_bytes);
+        let line = if is_large { &lines.large_to_window } else { &lines.small_to_window };
         let share = self.pace.lock().share_of(cost_bytes);
         #[expect(clippy::cast_possible_truncation, reason = "the share is at most 1")]
         let permits = (share * f64::from(PERMITS)) as u32;
@@ -136,13 +138,12 @@ impl WriteWindow {
             tokio::time::sleep_until(end).await;
         }
 
-        let is_huge = cost_bytes as f64 > WINDOW_BYTES_MAX;
         let patient_until = Instant::now() + FLUSH_WAIT_MAX;
-        while is_huge && is_flushing() && Instant::now() < patient_until {
+        while is_large && is_flushing() && Instant::now() < patient_until {
             tokio::time::sleep(FLUSH_LOOK).await;
         }
 
-        let cycle = if is_huge { CYCLE_OF_HUGE } else { CYCLE };
+        let cycle = if cost_bytes > HUGE_BYTES { CYCLE_OF_HUGE } else { CYCLE };
         InWindow { window: self, share, cycle, entered_at: Instant::now(), _of_window: of_window, _of_line: of_line }
     }
 
@@ -239,9 +240,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_huge_write_waits_for_a_flush_and_not_for_ever() {
+    async fn only_a_large_write_waits_for_a_flush_and_not_for_ever() {
         let (window, lines, began) = (WriteWindow::default(), WriteLines::default(), Instant::now());
-        drop(window.enter(&lines, 20_000, || true).await);
+        drop(window.enter(&lines, 500, || true).await);
         assert_eq!(began.elapsed(), Duration::ZERO);
 
         drop(window.enter(&lines, MIB, || true).await);

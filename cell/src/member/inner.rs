@@ -196,7 +196,9 @@ impl Inner {
     ) -> Result<Outcome, CellError> {
         let (envelope, lane, cost_bytes) = self.wrap(tenant, caller, command)?;
         let mut admitted = match used {
-            Some(used) if WriteLines::is_large(envelope.len()) || self.turns.paces_write(used) => {
+            Some(used)
+                if WriteLines::is_large(envelope.len()) || self.turns.paces_write(used, std::time::Instant::now()) =>
+            {
                 Some(Box::pin(self.admit(used, envelope.len(), cost_bytes)).await?)
             }
             Some(_) | None => None,
@@ -228,7 +230,7 @@ impl Inner {
                 admitted._of_large = Some(used.write_lines.admit_large(bytes).await);
             }
             // Asked only now, because the writes before may have made the tenant noisy.
-            if self.turns.paces_write(used) {
+            if self.turns.paces_write(used, std::time::Instant::now()) {
                 admitted._in_window =
                     Some(self.turns.line_up_write(used, cost_bytes, || self.store.is_flushing()).await);
             }
