@@ -2,7 +2,7 @@
 //!
 //! There is no write-ahead log, because the raft log is replayed instead. So a flush must cover all
 //! families together (`atomic_flush`), or a crash could leave half a batch. Older data is
-//! compressed with lz4, and on the bottom level with zstd. Large values lie in blob files (`blobs`).
+//! compressed with lz4, and on the bottom level with zstd. Large values lie in blob files.
 //!
 //! A snapshot from another member replaces the whole database. The new database is opened beside
 //! the old one, and then a small file that names the current database is replaced. Open views
@@ -88,7 +88,7 @@ pub struct RocksEngine {
 struct Database {
     db: DB,
     gate: WriteGate,
-    /// `None` until the cluster version is known. Meanwhile blob files are neither made nor emptied.
+    /// `None` until the cluster version is known. Until then no blob file is made or emptied.
     uses_blob_files: Mutex<Option<bool>>,
     // After `db` in this order, so that RocksDB closes the files before they are removed.
     files: Files,

@@ -3,7 +3,7 @@
 //! Life of a read: [`Store::reader`] finds the tenant. Each call of the [`TenantReader`] takes one
 //! point-in-time view of the engine, and reads the tenant's revision and compact revision from that
 //! same view. So a result never mixes two states. The newest version of a single key is mostly read
-//! without a view, with the same guarantee (`TenantReader::newest_of`).
+//! without a view, with the same guarantee (`TenantReader::read_newest`).
 //!
 //! `tenant` and `shared` hold what `apply` has published in memory. It serves headers, quotas and
 //! metrics ([`TenantReader::state`]), and lags the engine by one batch at most. `counts` remembers

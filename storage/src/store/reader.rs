@@ -196,9 +196,9 @@ impl<E: Engine> TenantReader<E> {
         self.range_with(request, false, sink)
     }
 
-    /// Passes the newest version of a single key to `sink`, and returns the revision at which it was
-    /// read. This is the most frequent read, and takes two look-ups but no view. `None`: a view has
-    /// to decide.
+    /// Passes the newest version of a single key to `sink`, and returns the revision at which it
+    /// was read. This is the most frequent read, and takes two look-ups but no view. `None`: a view
+    /// has to decide.
     ///
     /// Why it is correct: the published revision is read first, so everything up to it is in the
     /// engine. The key's newest version is read afterwards. If that version is not above the

@@ -1,4 +1,4 @@
-//! A bit flips in a table or a blob file of the state. The member that has it stops, and no other member
+//! A bit flips in a table or a blob file. The member that has it stops, and no other member
 //! or copy takes the damage over.
 
 use std::os::unix::fs::FileExt as _;

@@ -26,7 +26,7 @@ fn tenurectl(member: &Member, command: &str) -> (Value, String) {
     (serde_json::from_slice(&output.stdout).unwrap_or_default(), String::from_utf8(output.stderr).unwrap())
 }
 
-fn change(member: &Member, command: &str, wanted: Rules) {
+pub(super) fn change(member: &Member, command: &str, wanted: Rules) {
     let (printed, said) = tenurectl(member, command);
     assert_eq!(printed["cluster_version"], wanted.number(), "{said}");
     assert_eq!(printed["held"], wanted < Rules::NEWEST);
@@ -47,7 +47,7 @@ fn reminder(member: &Member) -> Option<bool> {
     finding(member)?["is_problem"].as_bool()
 }
 
-async fn reaches(member: &Member, rules: Rules) {
+pub(super) async fn reaches(member: &Member, rules: Rules) {
     until("the rules", async || (member.metric("tenure_cell_rules") == f64::from(rules.number())).then_some(())).await;
 }
 

@@ -8,6 +8,7 @@ mod damaged;
 mod differing;
 mod flags;
 mod held;
+mod large_values;
 mod peer_tls;
 mod recovery;
 mod refusals;
