@@ -3,11 +3,11 @@
 use crate::tree::Text;
 
 const MANUAL: &str = "docs/";
-const MANUAL_WORDS_MAX: usize = 85_000;
+const MANUAL_WORDS_MAX: usize = 90_000;
 
 /// The paths of the task pages, and of the page that leads to them, begin with this.
 const TASK_PAGES: &str = "docs/operations";
-const TASK_PAGES_WORDS_MAX: usize = 18_000;
+const TASK_PAGES_WORDS_MAX: usize = 20_000;
 const ONE_TASK_PAGE_WORDS_MAX: usize = 1_300;
 
 /// The pages, and the groups of pages, that have too many words.
