@@ -11,6 +11,7 @@
 //! `apply` allows. `docs/start/sizing.md` lists them.
 
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use rustix::process::{Resource, getrlimit};
 use tenure_raft_server as raft;
@@ -47,6 +48,10 @@ const CONNECTION_BYTES: usize = 56 << 10;
 
 /// From this memory on, the allocator's share covers the pages that it keeps for later.
 const KEEPS_PAGES_FROM_BYTES: usize = 2_048 * MIB;
+
+/// Beyond its first processors, a member uses one for so much memory.
+const PROCESSOR_BYTES: usize = 512 * MIB;
+const PROCESSORS_OF_ANY_MEMORY: usize = 4;
 
 /// The bytes that each part of a member may take.
 #[derive(Clone, Copy, Debug)]
@@ -150,6 +155,21 @@ impl MemoryBudget {
 /// Returns whether the allocator may keep freed pages for later, which saves processor time.
 pub fn may_keep_freed_pages() -> bool {
     usable_memory_bytes().is_none_or(|bytes| bytes >= KEEPS_PAGES_FROM_BYTES)
+}
+
+/// Internal. Returns the processors for which this process starts threads. A member without a CPU
+/// limit sees all processors of its node, and each thread keeps memory outside the division.
+#[doc(hidden)]
+pub fn usable_processors() -> usize {
+    static PROCESSORS: LazyLock<usize> = LazyLock::new(|| {
+        let visible = std::thread::available_parallelism().map_or(1, usize::from);
+        processors_within(usable_memory_bytes().unwrap_or(usize::MAX), visible)
+    });
+    *PROCESSORS
+}
+
+fn processors_within(memory_bytes: usize, visible: usize) -> usize {
+    visible.min((memory_bytes / PROCESSOR_BYTES).max(PROCESSORS_OF_ANY_MEMORY))
 }
 
 /// Returns the engine's defaults. More processors serve more tenants, so they get more memory.
@@ -316,6 +336,12 @@ mod tests {
         };
         let rows = parts.map(row);
         assert!(rows.iter().all(|row| manual.replace(',', "").contains(row)), "want\n{}", rows.join("\n"));
+    }
+
+    #[test]
+    fn a_small_member_on_a_large_node_starts_few_threads() {
+        assert_eq!([256, 4_096, 65_536].map(|mib| processors_within(mib * MIB, 64)), [4, 8, 64]);
+        assert_eq!(processors_within(4_096 * MIB, 2), 2);
     }
 
     #[test]

@@ -30,6 +30,7 @@ use tenure_tasks::Supervisor;
 use tokio::sync::oneshot;
 
 use crate::error::CellError;
+use crate::fairness::memory::usable_processors;
 use crate::fairness::task_turns::Turns;
 use crate::fairness::thread_priority::{READING, step_back};
 
@@ -111,7 +112,7 @@ impl ReadPool {
     /// # Errors
     /// If the system does not provide the threads.
     pub(crate) fn for_this_machine(turns: Arc<Turns>, supervisor: &Supervisor) -> std::io::Result<Self> {
-        let processors = std::thread::available_parallelism().map_or(2, usize::from);
+        let processors = usable_processors();
         ReadPool::new((2 * processors).clamp(4, 64), processors / 2, turns, supervisor)
     }
 

@@ -39,6 +39,7 @@ use tenure_storage::TenantId;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::fairness::last_active::LastActive;
+use crate::fairness::memory::usable_processors;
 use crate::fairness::pace::{Allowance, Company};
 use crate::fairness::recent_cpu::{LEVELS, MODEST_LEVEL};
 use crate::fairness::turn_budget::TurnBudget;
@@ -101,19 +102,15 @@ impl Held {
 
 impl Default for Turns {
     fn default() -> Self {
-        Turns::with_places(PLACES_PER_THREAD * processors())
+        Turns::with_places(PLACES_PER_THREAD * usable_processors())
     }
-}
-
-fn processors() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 impl Turns {
     fn with_places(places: usize) -> Self {
         Turns {
             places,
-            allowance: Allowance::of(processors()),
+            allowance: Allowance::of(usable_processors()),
             started: Instant::now(),
             quiet_at_ms: AtomicU64::new(0),
             modest_turns: LastActive::default(),

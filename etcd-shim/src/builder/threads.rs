@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use tenure_cell::fairness::memory::usable_processors;
 use tenure_cell::fairness::thread_priority::{SERVING, step_back};
 
 /// Tasks that a worker thread polls before it looks for tasks that other threads have woken, such
@@ -16,7 +17,7 @@ const EVENT_INTERVAL: u32 = 16;
 /// step back behind the threads that all writes pass. They are the first threads that the runtime
 /// starts; threads for blocking calls come later.
 pub fn runtime(workers_max: usize) -> std::io::Result<tokio::runtime::Runtime> {
-    let workers = std::thread::available_parallelism().map_or(1, usize::from).min(workers_max);
+    let workers = usable_processors().min(workers_max);
     let started = AtomicUsize::new(0);
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)

@@ -17,6 +17,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures::poll;
+use tenure_cell::fairness::memory::usable_processors;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
@@ -53,7 +54,7 @@ pub(crate) struct Handshakes {
 
 impl Handshakes {
     pub(crate) fn new() -> Arc<Self> {
-        let steps = Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from));
+        let steps = Semaphore::new(usable_processors());
         let (places, entrance) = (Semaphore::new(PLACES), Semaphore::new(1));
         let (lobby, pace) = (Lobby::new(), Mutex::new(ReturnPace::new(false)));
         Arc::new(Handshakes { lobby, pace, places, steps, entrance, is_crowded: AtomicBool::new(false) })

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_cell::Cell;
+use tenure_cell::fairness::memory::usable_processors;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -56,7 +57,7 @@ pub(super) async fn can_clients_wait(cell: &Cell, shutdown_delay: Option<Duratio
 }
 
 fn time_per_connection() -> Duration {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let processors = usable_processors();
     Duration::from_secs(1) / PER_PROCESSOR.saturating_mul(u32::try_from(processors).unwrap_or(u32::MAX))
 }
 
