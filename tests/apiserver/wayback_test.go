@@ -55,6 +55,7 @@ func TestWayBack(t *testing.T) {
 		c.cell.Members[1].Downgrade()
 		harness.StartAll(c.cell.Members)
 		harness.Output(t, c.tenurectl("cell", "downgrade"))
+		harness.Equal(t, "the cluster version after a repeated downgrade", c.version(), c.released)
 		said, _ := c.tenurectl("cell", "finalize").CombinedOutput()
 		harness.Equal(t, string(said), strings.Contains(string(said), "runs an older release"), true)
 		said, _ = c.tenurectl("check").Output()
