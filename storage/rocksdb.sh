@@ -38,8 +38,8 @@ for at in "${!files[@]}"; do
   echo "#include \"${files[at]}\"" >> "$work/group$((at * groups / ${#files[@]})).cc"
 done
 
-# Every value in a blob file has a CRC. On amd64 RocksDB uses the processor's instructions for it only
-# if the whole library requires them. So the CRC is compiled twice, and chosen at run time.
+# Every value in a blob file has a CRC. On amd64 RocksDB uses the processor's instructions for it
+# only if the whole library requires them. So the CRC is compiled twice, and chosen at run time.
 if [ "$machine" = x86_64 ]; then
   printf '%s\n' '#define crc32c crc32c_sse42' '#include "util/crc32c.cc"' > "$work/crc_sse42.cpp"
   cat > "$work/crc.cc" <<'END'

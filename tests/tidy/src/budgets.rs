@@ -42,11 +42,11 @@ fn one_word_above_a_budget_is_found() {
     let mut texts = vec![
         page("docs/operations.md", 1_300),
         page("docs/operations/short.md", 700),
-        page("docs/reference/long.md", 67_000),
+        page("docs/reference/long.md", 70_000),
         page("docs/operations/picture.svg", 2_000),
         page("CHANGELOG.md", 2_000),
     ];
-    texts.extend((0..16).map(|number| page(&format!("docs/operations/{number}.md"), 1_000)));
+    texts.extend((0..18).map(|number| page(&format!("docs/operations/{number}.md"), 1_000)));
     assert_eq!(exceeded(&texts), Vec::<String>::new());
 
     texts[0].text.push('|');
@@ -54,8 +54,8 @@ fn one_word_above_a_budget_is_found() {
         exceeded(&texts),
         [
             "docs/operations.md has 1301 words, and may have 1300",
-            "docs/operations* has 18001 words, and may have 18000",
-            "docs/* has 85001 words, and may have 85000",
+            "docs/operations* has 20001 words, and may have 20000",
+            "docs/* has 90001 words, and may have 90000",
         ]
     );
 }

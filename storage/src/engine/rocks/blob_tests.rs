@@ -56,7 +56,7 @@ fn blob_paths(dir: &Path) -> Vec<PathBuf> {
 /// Asks the collector until the blob files have no more than so many values.
 fn collect_down_to(engine: &RocksEngine, values: u64) {
     let began = Instant::now();
-    while engine.blob_bytes() > values * (VALUE_BYTES as u64 + 200) {
+    while engine.blob_bytes() > (values + 1) * VALUE_BYTES as u64 {
         assert!(began.elapsed().as_secs() < 180, "{} bytes stay", engine.blob_bytes());
         engine.collector.look();
         std::thread::yield_now();

@@ -6,16 +6,20 @@ use std::path::Path;
 use std::process::Command;
 
 use tenure_etcd_shim::proto::etcdserverpb as pb;
+use tenure_etcd_shim::storage::Rules;
 use tenure_tests::child::program;
 use tenure_tests::cluster::{Cluster, Member};
 use tenure_tests::load::{Client, answer, check_same, leader_of};
 use tenure_tests::requests::{noise, put};
 use tenure_tests::wait::until;
 
+use super::held::reaches;
+
 const DAMAGED: &str = "tenured: this member's data is damaged";
 
 /// Writes small and large values, and has them flushed into tables and blob files.
 async fn fill(member: &Member) {
+    reaches(member, Rules::NEWEST).await;
     let mut client = Client::new(member.client);
     for number in 0..100 {
         let value = noise(number, if number % 2 == 0 { 1 << 10 } else { 20 << 10 });
@@ -71,6 +75,8 @@ async fn rot_does_not_spread(rot: fn(&Path)) {
     let mut cluster = Cluster::start(3, dir.path(), &flags);
     let leader = leader_of(&cluster).await;
     let away = (leader + 1) % 3;
+    // The cluster version rises only while all members are up.
+    reaches(&cluster.members[leader], Rules::NEWEST).await;
     cluster.members[away].kill();
     fill(&cluster.members[leader]).await;
     rot(&cluster.members[leader].data_dir);
