@@ -41,7 +41,7 @@ pub async fn ask(members: &Members, wanted: VersionCall) -> Result<Option<Cluste
         // Such a member refuses its own cluster version. One of the newer release may follow.
         let is_refused = answer.as_ref().is_err_and(|error| error.status().is_some_and(is_invalid));
         if is_refused {
-            refusal = answer.err();
+            refusal = refusal.or(answer.err());
             continue;
         }
         if let Some(answer) = empty_if_unknown(answer.map(Some))? {
