@@ -6,7 +6,7 @@
 //!
 //! - The window grows while its writes take at most twice as long as the fastest one did. So it is
 //!   small on a fast disk, and large where a write mostly waits for other members.
-//! - A pause follows each write, in proportion to its time and to its part of the window. So most
+//! - A pause follows each write, in proportion to its time and to its part of the window. So many
 //!   quiet writes find the log idle.
 //! - A large write also waits while the engine flushes. The two would share the disk, and a quiet
 //!   write would wait for both.
@@ -28,8 +28,11 @@ const WINDOW_BYTES_MAX: f64 = (512 << 10) as f64;
 /// A write takes the part of these permits that its bytes are of the window.
 const PERMITS: u32 = 1 << 16;
 
-/// What each write counts beside its bytes. A write of more bytes is *large*.
-const WRITE_BYTES: usize = 4 << 10;
+/// What each write counts beside its bytes.
+const WRITE_BYTES: usize = 1 << 10;
+
+/// A write of more bytes is *large*.
+const SMALL_BYTES_MAX: usize = 4 << 10;
 
 /// Bytes of one tenant's large writes that are under way, even if it is alone. That keeps the log
 /// busy. And the tenant's lane takes so much from each of three members, so it refuses nothing.
@@ -44,7 +47,7 @@ const FASTEST_KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// The time from one whole window to the next, in times that the window took. A huge write makes
 /// better use of its time, and pauses longer.
-const CYCLE: f64 = 2.5;
+const CYCLE: f64 = 2.0;
 const CYCLE_OF_HUGE: f64 = 3.5;
 const HUGE_BYTES: usize = 256 << 10;
 
@@ -89,7 +92,7 @@ struct Lines {
 impl WriteLines {
     /// Returns whether a write of this length must pass [`WriteLines::admit_large`].
     pub(crate) fn is_large(bytes: usize) -> bool {
-        bytes > WRITE_BYTES
+        bytes > SMALL_BYTES_MAX
     }
 
     /// Waits until the tenant has few enough large writes under way.

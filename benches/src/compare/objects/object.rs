@@ -9,8 +9,8 @@ use crate::load::{Load, Values, Workload};
 const CLIENTS_MAX: u64 = 50;
 const CONNECTIONS: usize = 10;
 
-/// Most bytes of values in the open requests. Tenure refuses a tenant's writes when 16 MiB of them
-/// wait, and clients that retry at once would measure refusals.
+/// Most bytes of values in the open requests. Version 0.4.0 refuses a tenant's writes when 16 MiB
+/// of them wait, and clients that retry at once would measure refusals.
 const OPEN_BYTES_MAX: u64 = 12_000_000;
 
 /// More keys would only make the fill of small values long.
