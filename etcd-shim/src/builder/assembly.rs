@@ -184,6 +184,7 @@ impl Builder {
             limits: self.connections,
             shutdown_delay: self.shutdown_delay,
             refused: Arc::default(),
+            refused_suspended: Arc::default(),
             refused_administration: Arc::default(),
         };
         let (stop, stopping) = watch::channel(Stop::NotYet);

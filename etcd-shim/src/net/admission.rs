@@ -84,7 +84,20 @@ impl ListenerServices {
 
     /// Logs a refused connection with the reason.
     pub(crate) fn refuse_connection(&self, shown: &Shown, reason: impl std::fmt::Display) {
-        let Some(left_out) = self.refused.line(Instant::now()) else { return };
+        self.log_refusal(self.refused.line(Instant::now()), shown, reason);
+    }
+
+    /// Logs a client that its tenant does not admit.
+    pub(crate) fn refuse_guest(&self, shown: &Shown, reason: &NoTenant) {
+        if matches!(reason, NoTenant::Suspended) {
+            return self.log_refusal(self.refused_suspended.line(Instant::now()), shown, reason);
+        }
+        self.refuse_connection(shown, reason);
+    }
+
+    /// `line` is the answer of a log's limit.
+    fn log_refusal(&self, line: Option<u64>, shown: &Shown, reason: impl std::fmt::Display) {
+        let Some(left_out) = line else { return };
         let address = shown.end.address.map(|address| address.to_string()).unwrap_or_default();
         let common_name = shown.certificate.as_ref().and_then(|certificate| certificate.common_name.as_deref());
         tracing::warn!(

@@ -360,7 +360,7 @@ where
     }
     let guest = identity.and_then(|identity| Guest::admit(terms, services, identity, &shown));
     let guest = guest.inspect_err(|reason| services.note_refused(terms, &shown, reason));
-    let guest = guest.map_err(|reason| services.refuse_connection(&shown, reason)).ok()?;
+    let guest = guest.map_err(|reason| services.refuse_guest(&shown, &reason)).ok()?;
     if guest.served_by.is_none() {
         return Some((stream, guest));
     }

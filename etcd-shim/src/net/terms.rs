@@ -46,6 +46,8 @@ pub(crate) struct ListenerServices {
     pub(crate) shutdown_delay: Option<Duration>,
     /// Limits the log lines about refused connections.
     pub(crate) refused: Arc<LogLimit>,
+    /// The same for clients of suspended tenants, which try again for as long as that lasts.
+    pub(crate) refused_suspended: Arc<LogLimit<1, 60>>,
     /// Limits the lines of the audit log about refused administrators.
     pub(crate) refused_administration: Arc<LogLimit>,
 }
