@@ -102,7 +102,7 @@ pub use crate::config::{Config, FaultHandler};
 pub use crate::error::{ChangeError, MemberFault, ProposeError, ReadError, StartError};
 pub use crate::event::MembersChange;
 #[doc(hidden)]
-pub use crate::fatal::{DeathRecord, Tenants, Working};
+pub use crate::fatal::{Blockage, DeathRecord, SkipRefusal, Tenants, Working};
 pub use crate::handle::{Handle, Status};
 pub use crate::log::{Appended, BOOTSTRAP_INDEX, EngineLog, LogStore, LogWrite, MemoryLog, Recovered};
 pub use crate::metrics::{

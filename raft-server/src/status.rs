@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use crate::fatal::Blockage;
+
 /// The leader, as this member knows it. Sent whenever a field changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
@@ -50,9 +52,7 @@ pub enum Stall {
     Snapshot,
     #[error("cannot run its replication: check its disks, and whatever takes its log lines")]
     Thread,
-    #[error(
-        "cannot pass a tenant's command that has ended it twice: see its log, and docs/operations/stopped-tenant.md"
-    )]
+    #[error("cannot pass a command that has failed twice: see its log, and docs/operations/stopped-tenant.md")]
     FatalCommand,
 }
 
@@ -90,6 +90,8 @@ pub(crate) struct StatusCells {
     /// life of its own, or a member that is gone, may have acknowledged.
     pub(crate) reads_freely: AtomicBool,
     pub(crate) verdict: Mutex<Verdict>,
+    /// The last fatal command before which the apply thread has waited.
+    pub(crate) blockage: Mutex<Option<Blockage>>,
 }
 
 impl StatusCells {

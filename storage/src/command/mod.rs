@@ -10,6 +10,7 @@ mod cost;
 mod door;
 mod encoding;
 mod envelope;
+mod glance;
 pub(crate) mod life;
 pub mod reply;
 pub(crate) mod stop;
@@ -18,4 +19,6 @@ pub(crate) use self::cost::ALONE;
 pub use self::cost::cost_bytes;
 pub use self::envelope::{ArrivalCommand, Command, Envelope, MembersCommand, TenantCommand};
 #[doc(hidden)]
-pub use self::stop::StopOrder;
+pub use self::glance::Glance;
+#[doc(hidden)]
+pub use self::stop::{Skip, StopOrder};
