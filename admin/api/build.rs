@@ -20,6 +20,7 @@ const LATER_METHODS: &[&str] = &[
     "get_cluster_version",
     "finalize_cell",
     "downgrade_cell",
+    "skip_command",
 ];
 
 /// Those of them that return a stream, with its message. The stream is boxed, because an associated
