@@ -18,7 +18,12 @@ use crate::fairness::last_active::LastActive;
 /// What a tenant may write for ever without becoming noisy: these bytes, or this part of the time
 /// of `apply`.
 const BYTES_PER_SECOND: u64 = 4 << 20;
-const PART_OF_APPLY: u32 = 64;
+const PART_OF_APPLY: u32 = 16;
+
+/// Least time in which a tenant earns a command. So ordinary commands pay by their number, and only
+/// expensive ones by their time. The time alone would charge a flood too little, because a command
+/// in a large batch takes a fraction of the time of one that comes alone.
+const COMMAND_EARNED_IN_MIN: Duration = Duration::from_millis(1);
 
 /// Most time of `apply` that one command is charged. So one stall of the machine makes nobody
 /// noisy.
@@ -63,7 +68,8 @@ impl WriteCost {
     /// Returns the time in which a tenant earns this cost.
     fn earned_in(self) -> Duration {
         let of_bytes = Duration::from_nanos((self.bytes as u64).saturating_mul(1_000_000_000) / BYTES_PER_SECOND);
-        of_bytes + self.apply_time.min(APPLY_CHARGE_MAX) * PART_OF_APPLY
+        let of_apply = self.apply_time.min(APPLY_CHARGE_MAX) * PART_OF_APPLY;
+        of_bytes + of_apply.max(COMMAND_EARNED_IN_MIN)
     }
 }
 
@@ -132,14 +138,40 @@ mod tests {
     }
 
     #[test]
-    fn small_commands_pay_for_their_time_in_apply() {
+    fn expensive_commands_pay_for_their_time_in_apply() {
         let (pace, now) = (WritePace::default(), Instant::now());
         let cost = WriteCost { tenant: FLOOD, bytes: 10, apply_time: Duration::from_secs(1), is_reclaim: false };
         pace.charge(&[WriteCost { is_reclaim: true, ..cost }; 100], now);
         pace.charge(&[cost], now);
         assert!(!pace.is_noisy(FLOOD, now), "neither reclaims nor one stall are a flood");
-        pace.charge(&[cost; 3], now);
+        pace.charge(&[cost; 12], now);
         assert!(pace.is_noisy(FLOOD, now));
+    }
+
+    /// Charges a minute of equal writes. Returns its end.
+    fn write_for_a_minute(pace: &WritePace, cost: WriteCost, per_second: u32, began: Instant) -> Instant {
+        for write in 0..60 * per_second {
+            pace.charge(&[cost], began + Duration::from_secs(1) * write / per_second);
+        }
+        began + Duration::from_secs(60)
+    }
+
+    // A flood empties the processor's caches, and so makes its neighbour's commands slow.
+    #[test]
+    fn a_busy_control_plane_stays_protected_although_its_commands_are_slow() {
+        let pace = WritePace::default();
+        let apply_time = Duration::from_micros(200);
+        let cost = WriteCost { tenant: TenantId(2), bytes: 2_000, apply_time, is_reclaim: false };
+        let end = write_for_a_minute(&pace, cost, 200, Instant::now());
+        assert!(pace.has_modest_writer_beside(FLOOD, end));
+    }
+
+    #[test]
+    fn a_flood_of_small_commands_stays_noisy_although_they_are_fast() {
+        let pace = WritePace::default();
+        let cost = WriteCost { tenant: FLOOD, bytes: 256, apply_time: Duration::from_micros(5), is_reclaim: false };
+        let end = write_for_a_minute(&pace, cost, 1_200, Instant::now());
+        assert!(pace.is_noisy(FLOOD, end));
     }
 
     #[test]
