@@ -105,11 +105,9 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     table.set_pin_top_level_index_and_filter(true);
     table.set_format_version(6);
     table.set_block_size(16 << 10);
-    // Every family except kv is read by full key. kv is only scanned.
-    if family != Family::Kv {
-        table.set_bloom_filter(10.0, false);
-        table.set_optimize_filters_for_memory(true);
-    }
+    // Every family is read by full key. Without a filter, such a read searches each file of level 0.
+    table.set_bloom_filter(10.0, false);
+    table.set_optimize_filters_for_memory(true);
     // Otherwise the blocks of a file stay in the cache after an engine compaction has removed it.
     // RocksDB stops looking for them when next to none of those that it tried were there.
     let uncaching = Options::default().get_options_from_string("uncache_aggressiveness=1000");
@@ -127,6 +125,8 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
         // again when that view ends. So files are small in a small database.
         cf.set_target_file_size_base(write_buffer_bytes as u64 / 8);
         cf.set_target_file_size_multiplier(3);
+        // A get asks only for a version that exists, so the last level needs no filter.
+        cf.set_optimize_filters_for_hits(true);
 
         // Blob files are switched on later, by the cluster version.
         cf.set_min_blob_size(LARGE_VALUE_BYTES);
