@@ -23,6 +23,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Copying a frame costs far less than a system call of its own.
 const HELD_BYTES_MAX: usize = 50 << 10;
 
+/// The usual size of a whole frame of HTTP/2.
+const FRAME_BYTES: usize = 16 << 10;
+
 /// Largest buffer that an idle connection keeps.
 const KEPT_BYTES_MAX: usize = 1 << 10;
 
@@ -72,6 +75,10 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
     fn poll_write(&mut self, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if self.held.len() + bytes.len() > HELD_BYTES_MAX {
             return self.poll_write_with(task, bytes);
+        }
+        // Growing frame by frame would copy the held frames again each time.
+        if bytes.len() >= FRAME_BYTES {
+            self.held.reserve_exact(HELD_BYTES_MAX - self.held.len());
         }
         self.held.extend_from_slice(bytes);
         Poll::Ready(Ok(bytes.len()))
