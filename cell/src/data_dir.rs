@@ -301,6 +301,10 @@ impl DataDir {
         self.identity
     }
 
+    pub(crate) fn identity_file(&self) -> PathBuf {
+        self.path.join(IDENTITY)
+    }
+
     /// Returns the path of the raft log.
     pub fn log(&self) -> PathBuf {
         self.path.join(LOG)

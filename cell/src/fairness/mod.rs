@@ -27,6 +27,7 @@
 
 pub mod allocator;
 pub mod answer_bytes;
+pub(crate) mod flush_wait;
 mod last_active;
 pub mod limits;
 pub mod memory;

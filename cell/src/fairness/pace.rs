@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const RESERVED_PROCESSORS: f64 = 1.8;
 
 /// Least allowance, in processors.
-const PROCESSORS_MIN: f64 = 0.25;
+const PROCESSORS_MIN: f64 = 0.33;
 
 /// Thread time beyond the allowance that costs no rest: a list of some thousand objects of 20 KB.
 const BURST: Duration = Duration::from_millis(250);
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_flood_gets_all_processors_but_the_reserve() {
-        assert_eq!([1, 2, 4, 16].map(|processors| turns_of_a_flood(processors) / 1_000), [27, 27, 222, 1_422]);
+        assert_eq!([1, 2, 4, 16].map(|processors| turns_of_a_flood(processors) / 1_000), [35, 35, 222, 1_422]);
     }
 
     #[test]

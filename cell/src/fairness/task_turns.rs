@@ -38,6 +38,7 @@ use parking_lot::Mutex;
 use tenure_storage::TenantId;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::fairness::flush_wait::Flushes;
 use crate::fairness::last_active::LastActive;
 use crate::fairness::memory::usable_processors;
 use crate::fairness::pace::{Allowance, Company};
@@ -190,10 +191,10 @@ impl Turns {
         &'a self,
         used: &'a TenantUse,
         cost_bytes: usize,
-        is_flushing: impl Fn() -> bool,
+        engine: &impl Flushes,
     ) -> InWindow<'a> {
         used.pace.rests.fetch_add(1, Ordering::Relaxed);
-        self.window.enter(&used.write_lines, cost_bytes, is_flushing).await
+        self.window.enter(&used.write_lines, cost_bytes, engine).await
     }
 
     /// Takes a place for a task that needs nothing else to become ready. If none is free, the task

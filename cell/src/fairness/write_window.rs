@@ -8,8 +8,7 @@
 //!   small on a fast disk, and large where a write mostly waits for other members.
 //! - A pause follows each write, in proportion to its time and to its part of the window. So many
 //!   quiet writes find the log idle.
-//! - A large write also waits while the engine flushes. The two would share the disk, and a quiet
-//!   write would wait for both.
+//! - A large write also waits while the engine flushes (`flush_wait.rs`).
 //!
 //! What must hold: noisy writers take turns, however many writes each has waiting. A tenant's small
 //! writes, such as the renewals of its leases, never queue behind its own large ones.
@@ -20,6 +19,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
+
+use crate::fairness::flush_wait::{FlushWait, Flushes};
 
 /// The least and the largest window. A write that is larger than the window goes alone.
 const WINDOW_BYTES_MIN: f64 = (64 << 10) as f64;
@@ -45,15 +46,8 @@ const GROWTH: f64 = 0.1;
 /// Time after which the window begins small again, because the disk or the leader may have changed.
 const FASTEST_KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// The time from one whole window to the next, in times that the window took. A huge write makes
-/// better use of its time, and pauses longer.
-const CYCLE: f64 = 2.0;
-const CYCLE_OF_HUGE: f64 = 3.5;
-const HUGE_BYTES: usize = 256 << 10;
-
-/// Longest time that a large write waits for a flush, and the time between two looks.
-const FLUSH_WAIT_MAX: Duration = Duration::from_millis(250);
-const FLUSH_LOOK: Duration = Duration::from_millis(5);
+/// The size of a write whose pause is as long as its work.
+const EVEN_PAUSE_BYTES: f64 = (32 << 10) as f64;
 
 /// Most time of a write that counts. A write that took longer has met an election or a stall.
 const WORK_MAX: Duration = Duration::from_millis(50);
@@ -66,6 +60,7 @@ const TIMER_STEP: Duration = Duration::from_millis(2);
 pub(crate) struct WriteWindow {
     permits: Semaphore,
     pace: Mutex<Pace>,
+    flush_wait: FlushWait,
 }
 
 #[derive(Debug)]
@@ -114,7 +109,11 @@ impl WriteLines {
 
 impl Default for WriteWindow {
     fn default() -> Self {
-        WriteWindow { permits: Semaphore::new(PERMITS as usize), pace: Mutex::new(Pace::begin(Instant::now())) }
+        WriteWindow {
+            permits: Semaphore::new(PERMITS as usize),
+            pace: Mutex::new(Pace::begin(Instant::now())),
+            flush_wait: FlushWait::default(),
+        }
     }
 }
 
@@ -124,7 +123,7 @@ impl WriteWindow {
         &'a self,
         lines: &'a WriteLines,
         cost_bytes: usize,
-        is_flushing: impl Fn() -> bool,
+        engine: &impl Flushes,
     ) -> InWindow<'a> {
         let lines = lines.lines();
         let is_large = WriteLines::is_large(cost_bytes);
@@ -141,12 +140,11 @@ impl WriteWindow {
             tokio::time::sleep_until(end).await;
         }
 
-        let patient_until = Instant::now() + FLUSH_WAIT_MAX;
-        while is_large && is_flushing() && Instant::now() < patient_until {
-            tokio::time::sleep(FLUSH_LOOK).await;
+        if is_large {
+            self.flush_wait.wait(engine).await;
         }
 
-        let cycle = if cost_bytes > HUGE_BYTES { CYCLE_OF_HUGE } else { CYCLE };
+        let cycle = cycle_of(cost_bytes);
         InWindow { window: self, share, cycle, entered_at: Instant::now(), _of_window: of_window, _of_line: of_line }
     }
 
@@ -154,6 +152,15 @@ impl WriteWindow {
         let end = self.pace.lock().paused_until;
         (end > Instant::now()).then_some(end)
     }
+}
+
+/// Returns the time from one window of such writes to the next, in times that the window took.
+///
+/// Larger writes make better use of their time, so they pause longer. The pause is a third of the
+/// work at 256 B, and three times the work at 1 MB. So a flood keeps about a quarter of its speed.
+fn cycle_of(cost_bytes: usize) -> f64 {
+    let counted_bytes = cost_bytes.saturating_add(WRITE_BYTES) as f64;
+    1.0 + (counted_bytes / EVEN_PAUSE_BYTES).cbrt()
 }
 
 impl Pace {
@@ -206,6 +213,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+    use crate::fairness::flush_wait::tests::Flushing;
 
     const MIB: usize = 1 << 20;
     const STEP: Duration = Duration::from_millis(10);
@@ -216,7 +224,7 @@ mod tests {
         let (window, lines) = (WriteWindow::default(), <[WriteLines; 3]>::default());
         let (under_way, proposed) = (Cell::new(0), RefCell::new(Vec::new()));
         let write = async |&(tenant, bytes): &(usize, usize)| {
-            let _in_window = window.enter(&lines[tenant], bytes, || false).await;
+            let _in_window = window.enter(&lines[tenant], bytes, &Flushing::during(Duration::ZERO)).await;
             under_way.update(|under_way| under_way + bytes);
             proposed.borrow_mut().push((tenant, bytes, under_way.get()));
             sleep(time_of(under_way.get())).await;
@@ -243,13 +251,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_large_write_waits_for_a_flush_and_not_for_ever() {
+    async fn only_a_large_write_waits_for_a_flush() {
         let (window, lines, began) = (WriteWindow::default(), WriteLines::default(), Instant::now());
-        drop(window.enter(&lines, 500, || true).await);
+        let engine = Flushing::during(STEP);
+        drop(window.enter(&lines, 500, &engine).await);
         assert_eq!(began.elapsed(), Duration::ZERO);
 
-        drop(window.enter(&lines, MIB, || true).await);
-        assert!((FLUSH_WAIT_MAX..2 * FLUSH_WAIT_MAX).contains(&began.elapsed()));
+        drop(window.enter(&lines, MIB, &engine).await);
+        assert!(!engine.is_flushing());
     }
 
     #[test]
@@ -257,7 +266,7 @@ mod tests {
         let settled_kib = |time_of: fn(f64) -> Duration| {
             let now = Instant::now();
             let mut pace = Pace::begin(now);
-            (0..100).for_each(|_| pace.after_write(1.0, CYCLE, now, now + time_of(pace.window_bytes)));
+            (0..100).for_each(|_| pace.after_write(1.0, 2.0, now, now + time_of(pace.window_bytes)));
             pace.window_bytes / 1024.0
         };
         assert_eq!(settled_kib(|_| STEP), 512.0, "a far leader");

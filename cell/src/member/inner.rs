@@ -33,6 +33,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::data_dir::{DataDir, Identity};
 use crate::error::CellError;
 use crate::fairness::answer_bytes::OpenRequests;
+use crate::fairness::flush_wait::Flushes;
 use crate::fairness::read_pool::ReadPool;
 use crate::fairness::task_turns::Turns;
 use crate::fairness::usage::TenantUse;
@@ -148,6 +149,20 @@ struct Admitted<'a> {
     _of_large: Option<SemaphorePermit<'a>>,
 }
 
+impl Flushes for Inner {
+    fn is_flushing(&self) -> bool {
+        self.store.is_flushing()
+    }
+
+    async fn drain_disk_cache(&self) {
+        // The sync of any file drains the cache of its disk, and this file has nothing to write.
+        let unchanged = self.data_dir.identity_file();
+        let drain = move || std::fs::File::open(unchanged)?.sync_data();
+        // No data depends on this sync, and the log's own syncs report a failing disk.
+        let _ = tenure_tasks::spawn_blocking("drain", drain).await;
+    }
+}
+
 impl Inner {
     /// Starts a task that ends with the member, and whose panic ends the member.
     pub(crate) fn start_task(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
@@ -233,8 +248,7 @@ impl Inner {
             }
             // Asked only now, because the writes before may have made the tenant noisy.
             if self.turns.paces_write(used, std::time::Instant::now()) {
-                admitted._in_window =
-                    Some(self.turns.line_up_write(used, cost_bytes, || self.store.is_flushing()).await);
+                admitted._in_window = Some(self.turns.line_up_write(used, cost_bytes, self).await);
             }
             admitted
         };
