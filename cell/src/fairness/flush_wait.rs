@@ -6,10 +6,11 @@
 //! A disk with a write cache also takes a flush much faster than it stores it. The log's next sync
 //! would wait for all that has piled up in the cache. So the waiting write keeps the cache drained.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
 /// Longest time that a write waits for a flush.
 const WAIT_MAX: Duration = Duration::from_millis(250);
@@ -21,21 +22,35 @@ const DRAIN_INTERVAL: Duration = Duration::from_millis(1);
 pub(crate) trait Flushes {
     fn is_flushing(&self) -> bool;
 
-    /// Returns once the disk has stored what its write cache holds.
-    async fn drain_disk_cache(&self);
+    /// Returns a call that blocks until the disk has stored what its write cache holds.
+    fn disk_cache_drain(&self) -> impl FnOnce() + Send + 'static;
 }
 
-/// The writes of a member that wait for a flush. Only the first of them drains the cache.
+/// The writes of a member that wait for a flush.
 #[derive(Debug, Default)]
-pub(super) struct FlushWait(Mutex<()>);
+pub(super) struct FlushWait {
+    /// The draining thread holds this, so a disk that hangs costs one thread at most.
+    turn: Arc<Mutex<()>>,
+}
 
 impl FlushWait {
     pub(super) async fn wait(&self, engine: &impl Flushes) {
-        let patient_until = Instant::now() + WAIT_MAX;
-        let _first = self.0.lock().await;
+        let _ = timeout(WAIT_MAX, self.drain_until_flushed(engine)).await;
+    }
 
-        while engine.is_flushing() && Instant::now() < patient_until {
-            engine.drain_disk_cache().await;
+    async fn drain_until_flushed(&self, engine: &impl Flushes) {
+        loop {
+            let turn = Arc::clone(&self.turn).lock_owned().await;
+            if !engine.is_flushing() {
+                return;
+            }
+
+            let drain = engine.disk_cache_drain();
+            let draining = tenure_tasks::spawn_blocking("drain", move || {
+                drain();
+                turn
+            });
+            let _turn = draining.await;
             sleep(DRAIN_INTERVAL).await;
         }
     }
@@ -46,6 +61,7 @@ pub(super) mod tests {
     use std::cell::Cell;
 
     use futures::future::join_all;
+    use tokio::time::Instant;
 
     use super::*;
 
@@ -53,11 +69,13 @@ pub(super) mod tests {
     pub(in crate::fairness) struct Flushing {
         until: Instant,
         drains: Cell<u32>,
+        /// Each drain waits for this.
+        disk: Arc<Mutex<()>>,
     }
 
     impl Flushing {
         pub(in crate::fairness) fn during(time: Duration) -> Self {
-            Flushing { until: Instant::now() + time, drains: Cell::new(0) }
+            Flushing { until: Instant::now() + time, drains: Cell::new(0), disk: Arc::default() }
         }
     }
 
@@ -66,22 +84,26 @@ pub(super) mod tests {
             Instant::now() < self.until
         }
 
-        async fn drain_disk_cache(&self) {
+        fn disk_cache_drain(&self) -> impl FnOnce() + Send + 'static {
             self.drains.update(|drains| drains + 1);
+            let disk = Arc::clone(&self.disk);
+            move || drop(disk.blocking_lock())
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_of_the_waiting_writes_drains_the_cache_until_the_flush_ends() {
+    async fn the_waiting_writes_drain_the_cache_in_turn_until_the_flush_ends() {
         let (line, engine) = (FlushWait::default(), Flushing::during(20 * DRAIN_INTERVAL));
         join_all([line.wait(&engine), line.wait(&engine), line.wait(&engine)]).await;
         assert_eq!((engine.is_flushing(), engine.drains.get()), (false, 20));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn no_write_waits_for_ever() {
-        let (line, engine, began) = (FlushWait::default(), Flushing::during(100 * WAIT_MAX), Instant::now());
-        join_all([line.wait(&engine), line.wait(&engine), line.wait(&engine)]).await;
-        assert!((WAIT_MAX..2 * WAIT_MAX).contains(&began.elapsed()));
+    #[tokio::test]
+    async fn a_disk_that_hangs_keeps_no_write_and_only_one_thread() {
+        let (line, engine) = (FlushWait::default(), Flushing::during(Duration::from_secs(3_600)));
+        let _hang = engine.disk.lock().await;
+        line.wait(&engine).await;
+        line.wait(&engine).await;
+        assert_eq!(engine.drains.get(), 1);
     }
 }

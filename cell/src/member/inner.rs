@@ -154,12 +154,11 @@ impl Flushes for Inner {
         self.store.is_flushing()
     }
 
-    async fn drain_disk_cache(&self) {
+    fn disk_cache_drain(&self) -> impl FnOnce() + Send + 'static {
         // The sync of any file drains the cache of its disk, and this file has nothing to write.
         let unchanged = self.data_dir.identity_file();
-        let drain = move || std::fs::File::open(unchanged)?.sync_data();
         // No data depends on this sync, and the log's own syncs report a failing disk.
-        let _ = tenure_tasks::spawn_blocking("drain", drain).await;
+        move || drop(std::fs::File::open(unchanged).and_then(|file| file.sync_data()))
     }
 }
 
