@@ -45,17 +45,21 @@ func survivesFatalCommand(t *testing.T, key string, weak, members int) {
 
 	firstRun := c.Members[0].Run()
 	go func() { _, _ = culprit.Put(harness.Context(t), key, "") }()
+	// The harness keeps only the last lines of a log.
+	hasFailed, namesTenant := map[*harness.Member]bool{}, false
 	harness.Await(t, "all members serve again", func() bool {
 		for _, m := range c.Members {
 			m.RestartIfEnded()
+			hasFailed[m] = hasFailed[m] || m.Says("has failed while it applied")
+			namesTenant = namesTenant || m.Says(`"tenant":"culprit"`)
 			if starts := m.Run() - firstRun + 1; starts > startsMax {
 				t.Fatalf("%s has needed %d starts", m.Name, starts)
 			}
 		}
-		return !slices.ContainsFunc(c.Members[:weak], func(m *harness.Member) bool { return !isPastFailure(t, m) })
+		return !slices.ContainsFunc(c.Members[:weak], func(m *harness.Member) bool { return !hasFailed[m] || !serves(t, m) })
 	})
 	t.Logf("%s has needed %d starts", c.Members[0].Name, c.Members[0].Run()-firstRun+1)
-	harness.Equal(t, "the log names the tenant", c.Members[0].Says(`"tenant":"culprit"`), true)
+	harness.Equal(t, "the log names the tenant", namesTenant || c.Members[0].Says(`"tenant":"culprit"`), true)
 	f.writes(50)
 
 	isStopped := 2*weak > members
@@ -86,10 +90,9 @@ func survivesFatalCommand(t *testing.T, key string, weak, members int) {
 	}
 }
 
-// isPastFailure tells whether a member has met the bug, and serves again.
-func isPastFailure(t *testing.T, m *harness.Member) bool {
-	return m.Says("has failed while it applied") &&
-		strings.Contains(tenurectlAt(t, []*harness.Member{m}, "tenant", "get", "acme"), "active")
+// serves tells whether a member has applied all that is committed.
+func serves(t *testing.T, m *harness.Member) bool {
+	return strings.Contains(tenurectlAt(t, []*harness.Member{m}, "tenant", "get", "acme"), "active")
 }
 
 // A transfer whose data ends members must not be repeated by tenurectl, or by whoever runs it.

@@ -136,9 +136,13 @@ func TestOneBugInManyTenants(t *testing.T) {
 			}
 
 			firstRun := c.Members[0].Run()
+			var clients []*clientv3.Client
 			for _, name := range culprits {
 				client := newClient(t, c.Endpoints(name)...)
 				get(t, client, "connected")
+				clients = append(clients, client)
+			}
+			for _, client := range clients {
 				go func() {
 					for ctx := harness.Context(t); ctx.Err() == nil; {
 						if _, err := client.Put(ctx, "/the-key", "planted-"+death); !mayPass(err) {
