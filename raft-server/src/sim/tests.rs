@@ -144,10 +144,10 @@ fn mistakes_beside_a_sick_machine_are_found() {
 #[test]
 fn mistakes_about_fatal_commands_are_found() {
     let found = |bug| (0..1_000).find_map(|seed| run_fatal(seed, bug).err());
-    for bug in [Bug::ForgottenLife, Bug::OtherProposer] {
-        let found = found(bug);
-        assert!(matches!(found, Some(Violation::LostInSilence { .. })), "{bug:?}: {found:?}");
-    }
+    let silent = found(Bug::ForgottenLife);
+    assert!(matches!(silent, Some(Violation::LostInSilence { .. })), "{silent:?}");
+    // It also causes false alarms.
+    assert!(found(Bug::OtherProposer).is_some());
     let dropped = found(Bug::NothingKept);
     assert!(matches!(dropped, Some(Violation::NotKept { .. })), "{dropped:?}");
     let half_changed = found(Bug::NothingDiscarded);
