@@ -35,7 +35,8 @@ func (m *Member) RestartIfEnded() {
 	m.t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Pid()))
 	Must(m.t, err)
-	if strings.Contains(string(status), "(zombie)") {
+	// The first thread is a zombie too while another one starts the program again.
+	if strings.Contains(string(status), "(zombie)") && strings.Contains(string(status), "Threads:\t1\n") {
 		m.AwaitEnd()
 		m.Launch()
 	}
