@@ -6,8 +6,7 @@ use bytes::Bytes;
 use tenure_storage::Fault;
 use tokio::sync::oneshot;
 
-use crate::error::ChangeError;
-use crate::fatal::SkipRefusal;
+use crate::error::{ChangeError, SkipRefusal};
 use crate::proposals::pending::PendingProposal;
 use crate::snapshot::SnapshotOffer;
 use crate::transport::PeerMessage;

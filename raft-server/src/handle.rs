@@ -8,16 +8,15 @@ use bytes::Bytes;
 use tenure_storage::Fault;
 use tokio::sync::{oneshot, watch};
 
-use crate::error::{ChangeError, ProposeError, ReadError};
+use crate::error::{ChangeError, ProposeError, ReadError, SkipRefusal};
 use crate::event::{ChangeRequest, MembersChange, NodeEvent, SkipRequest};
-use crate::fatal::{Blockage, SkipRefusal};
 use crate::metrics::Metrics;
 use crate::position::Position;
 use crate::proposals::pending::PendingProposal;
 use crate::proposals::waiting::{Proposal, Waiter};
 use crate::shared::Shared;
 use crate::snapshot::{self, OutgoingSnapshot, SnapshotOffer};
-use crate::status::{Leadership, Progress, Stall};
+use crate::status::{Blockage, Leadership, Progress, Stall};
 use crate::transport::peers::Peers;
 use crate::transport::{FetchEnd, Local, Network, PeerMessage};
 

@@ -1,12 +1,11 @@
 //! The state that a member publishes. Anybody may read it, without waiting. Callers get it as a
 //! [`Status`](crate::Status) (`handle.rs`).
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-
-use crate::fatal::Blockage;
 
 /// The leader, as this member knows it. Sent whenever a field changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,6 +53,40 @@ pub enum Stall {
     Thread,
     #[error("cannot pass a command that has failed twice: see its log, and docs/operations/stopped-tenant.md")]
     FatalCommand,
+}
+
+/// Internal. The fatal command before which this member waits.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Blockage {
+    pub index: u64,
+    /// `None` for a command of the cell.
+    pub tenant: Option<String>,
+    /// The call, key and size.
+    pub request: String,
+    /// The highest cluster version to which a committed command from this entry on raises the cell,
+    /// or 0.
+    pub raised_rules: u32,
+}
+
+/// The text follows the member's name.
+impl fmt::Display for Blockage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Blockage { index, tenant, request, .. } = self;
+        match tenant {
+            Some(tenant) => write!(
+                f,
+                "waits before entry {index} of the log, whose command of tenant {tenant:?} ({request}) has failed \
+                 twice: start all members, and the cell gets past it"
+            )?,
+            None => write!(
+                f,
+                "waits before entry {index} of the log, whose command of the cell ({request}) has failed twice: if \
+                 no member gets past it, go on without that command with tenurectl cell skip --entry {index}"
+            )?,
+        }
+        f.write_str(" (docs/operations/stopped-tenant.md)")
+    }
 }
 
 /// The health of this member at the last tick.

@@ -8,8 +8,8 @@ use tenure_storage::command::Glance;
 use tenure_storage::missing::MissingWrites;
 use tenure_storage::{Fault, Rules, TenantId};
 
-use super::blockage::Blockage;
 use super::record::{DeathRecord, FatalCommand, Working};
+use crate::status::Blockage;
 
 /// Internal. What replication needs to know of a state that has tenants.
 #[doc(hidden)]

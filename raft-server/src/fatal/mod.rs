@@ -18,8 +18,8 @@
 //! Only an administrator orders to skip a command of the cell.
 //!
 //! `record` is the file, `gate` the part of the apply thread, and `report` what members tell each
-//! other. `verdict` is the leader's decision, and `doubt` tells what a skip may lose. `blockage` is
-//! what an administrator sees. `node/fatal.rs` carries the decision out.
+//! other. `verdict` is the leader's decision, and `doubt` tells what a skip may lose.
+//! `node/fatal.rs` carries the decision out.
 //!
 //! What must hold:
 //!
@@ -31,14 +31,12 @@
 //!
 //! Left out: a command that never ends.
 
-mod blockage;
 pub(crate) mod doubt;
 pub(crate) mod gate;
 mod record;
 pub(crate) mod report;
 pub(crate) mod verdict;
 
-pub use self::blockage::{Blockage, SkipRefusal};
 pub use self::gate::Tenants;
 pub(crate) use self::record::FatalCommand;
 pub use self::record::{DeathRecord, Working};

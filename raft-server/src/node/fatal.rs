@@ -16,12 +16,13 @@ use tenure_storage::{Rules, TenantId};
 
 use super::state::Node;
 use crate::apply_thread::decode;
+use crate::error::SkipRefusal;
 use crate::event::SkipRequest;
+use crate::fatal::FatalCommand;
 use crate::fatal::doubt::Reach;
 use crate::fatal::gate::request_in;
 use crate::fatal::report::Report;
 use crate::fatal::verdict::{self, Inquiry, Verdict};
-use crate::fatal::{FatalCommand, SkipRefusal};
 use crate::health::Note;
 use crate::proposals::frame;
 use crate::snapshot::{OFFER_TICKS, STATE_ONLY};

@@ -144,8 +144,8 @@ pub(crate) enum TenantCommands {
         /// Resumes all tenants that their cell has stopped for a bug.
         #[arg(long, conflicts_with = "name")]
         stopped: bool,
-        /// Resumes a tenant although acknowledged writes may be missing. A member that has kept them
-        /// deletes them then.
+        /// Resumes a tenant although acknowledged writes may be missing. A member that has kept
+        /// them deletes them then.
         #[arg(long)]
         accept_loss: bool,
     },
