@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::{PeerStats, Peers};
-use tenure_storage::{ArrivalRefusal, AuthRefusal, Refusal, RocksEngine, Rules, Store, TenantId};
+use tenure_storage::{ArrivalRefusal, AuthRefusal, FaultCause, Refusal, RocksEngine, Rules, Store, TenantId};
 use tokio::sync::Semaphore;
 
 use crate::error::CellError;
@@ -177,6 +177,12 @@ impl Cell {
     /// Waits until this member cannot go on, and returns the cause. The program should report it
     /// and end, because nothing is applied after a fault.
     pub async fn failed(&self) -> Arc<str> {
+        self.failure().await.text
+    }
+
+    /// Internal. Does the same, and also returns the kind of the cause.
+    #[doc(hidden)]
+    pub async fn failure(&self) -> FaultCause {
         let mut failure = self.0.failure.cause.subscribe();
         loop {
             if let Some(cause) = failure.borrow_and_update().clone() {

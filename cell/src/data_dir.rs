@@ -7,6 +7,7 @@
 //! | `IDENTITY` | the ids of this member and cell, which never change; written after `MEMBERS` |
 //! | `DIFFERS` | why the data must not be served: it differs from that of the other members |
 //! | `DAMAGED` | the same for data that has failed a checksum; see `recheck.rs` |
+//! | `DAMAGED.kind` | the kind of that damage in one word, and then its cause again |
 //! | `AHEAD` | since when this program has known a newer cluster version than the cell has |
 //! | `DEATHS` | the commands of the log that have ended this member, in raft-server's format |
 //! | `VERIFIED` | when the last whole check of the data began, in seconds since 1970 |
@@ -73,6 +74,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{FlockOperation, flock};
 use tenure_durable::{PRIVATE_DIRECTORY, USUAL_DIRECTORY, create_directories, sync_name};
+use tenure_storage::FaultCause;
 
 use crate::ids::CLUSTER_TOKEN_DEFAULT;
 
@@ -267,8 +269,10 @@ impl DataDir {
     }
 
     /// Does the same for the directory at `path`, whose data is damaged.
-    pub(crate) fn mark_damaged(path: &Path, cause: &str) -> Result<(), DataDirError> {
-        write_whole(path, DAMAGED, &format!("{cause}\n"))
+    pub(crate) fn mark_damaged(path: &Path, cause: &FaultCause) -> Result<(), DataDirError> {
+        write_whole(path, DAMAGED, &format!("{cause}\n"))?;
+        recheck::record_kind(&path.join(DAMAGED), cause);
+        Ok(())
     }
 
     /// Returns when the last whole check of the data began, or else when the directory was made.
@@ -592,7 +596,8 @@ mod tests {
         let checked = UNIX_EPOCH + Duration::from_secs(1_000);
         open().unwrap().mark_verified(checked).unwrap();
         assert_eq!(open().unwrap().verified_at(), checked);
-        DataDir::mark_damaged(scratch.path(), "a bad block").unwrap();
+        DataDir::mark_damaged(scratch.path(), &FaultCause::new(tenure_storage::FaultKind::Lost, "a bad block"))
+            .unwrap();
         let refusal = open().unwrap_err();
         assert!(refusal.is_damage() && refusal.to_string().ends_with("DAMAGED: a bad block"), "{refusal}");
     }

@@ -22,7 +22,8 @@ use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::{PeerIdentity, Peers, PeersConfig};
 use tenure_storage::apply::QUOTA_BYTES_DEFAULT;
 use tenure_storage::{
-    Command, Fault, MembersCommand, Observer, Outcome, Refusal, RocksEngine, RocksOptions, StateMachine, TenantId,
+    Command, Fault, FaultCause, MembersCommand, Observer, Outcome, Refusal, RocksEngine, RocksOptions, StateMachine,
+    TenantId,
 };
 use tenure_tasks::restarting;
 use tokio::sync::{Semaphore, watch};
@@ -117,7 +118,7 @@ pub enum OpenError {
     /// A bug in this program.
     #[error("open the cell: {0}")]
     Panicked(String),
-    /// The log could not be applied.
+    /// The log could not be applied, for another reason than damage.
     #[error("replay the log: {0}")]
     Failed(Arc<str>),
     #[error("no leader within {} s", START_TIMEOUT.as_secs())]
@@ -127,14 +128,36 @@ pub enum OpenError {
 impl OpenError {
     /// Returns whether the data directory has lost data, so that another start is of no use.
     pub fn is_damage(&self) -> bool {
-        if let OpenError::DataDir(error) | OpenError::Bootstrap(BootstrapError::DataDir(error)) = self {
-            return error.is_damage();
+        use raft::StartError::{LogBehindState, StateBehindLog};
+        match self {
+            OpenError::DataDir(error) | OpenError::Bootstrap(BootstrapError::DataDir(error)) => error.is_damage(),
+            OpenError::State(fault) | OpenError::Raft(raft::StartError::Fault(fault)) => fault.is_damage(),
+            OpenError::Raft(StateBehindLog { .. } | LogBehindState { .. }) => true,
+            OpenError::SetUp(CellError::Fault(fault))
+            | OpenError::Tenant(CreateTenantError::Cell(CellError::Fault(fault))) => fault.is_damage(),
+            OpenError::Bootstrap(_)
+            | OpenError::Removed
+            | OpenError::OtherCluster(_)
+            | OpenError::Disk(_)
+            | OpenError::Raft(_)
+            | OpenError::Threads(_)
+            | OpenError::Tenant(_)
+            | OpenError::SetUp(_)
+            | OpenError::Panicked(_)
+            | OpenError::Failed(_)
+            | OpenError::NoLeader => false,
         }
-        let is_behind = matches!(
-            self,
-            OpenError::Raft(raft::StartError::StateBehindLog { .. } | raft::StartError::LogBehindState { .. })
-        );
-        is_behind || Fault::tells_of_damage(&self.to_string())
+    }
+
+    /// Returns the error of a member that has failed during its set-up. [`OpenError::Failed`] has
+    /// no room for a kind, so damage becomes a fault of the state.
+    fn of_failure(cause: FaultCause) -> Self {
+        let failed = OpenError::Failed(cause.text);
+        if cause.kind.is_damage() {
+            OpenError::State(Fault::of_cause(FaultCause::new(cause.kind, failed)))
+        } else {
+            failed
+        }
     }
 }
 
@@ -406,7 +429,7 @@ impl Opening {
         };
         let set_up = tokio::select! {
             set_up = cell.set_up(&config, &options, bootstrap) => set_up,
-            cause = cell.failed() => Err(OpenError::Failed(cause)),
+            cause = cell.failure() => Err(OpenError::of_failure(cause)),
             () = cell.removed() => Err(OpenError::Removed),
             () = cell.among_strangers() => Err(OpenError::OtherCluster(cell.cluster_id())),
             error = cell.never_reached(), if !options.seeds.is_empty() => Err(OpenError::SetUp(error)),
@@ -415,7 +438,7 @@ impl Opening {
         let set_up = match set_up {
             Ok(()) => tokio::select! {
                 _ = futures::future::join(last(&cell), census::take_at_start(Arc::downgrade(&cell.0))) => Ok(()),
-                cause = cell.failed() => Err(OpenError::Failed(cause)),
+                cause = cell.failure() => Err(OpenError::of_failure(cause)),
             },
             failed => failed,
         };
@@ -430,7 +453,7 @@ impl Opening {
                 // After a fault, all later errors follow from it.
                 let cause = cell.0.failure.cause.borrow().clone();
                 cell.stop().await;
-                Err(cause.map_or(error, OpenError::Failed))
+                Err(cause.map_or(error, OpenError::of_failure))
             }
         }
     }
@@ -523,7 +546,7 @@ fn open_member(
     assert!(observer.store.set(store.clone()).is_ok(), "set once");
     let raft_config = raft::Config {
         append_paused: disk.append_paused(),
-        ..raft_config(config, identity, voters, &data_dir, failure.clone(), runtime)?
+        ..raft_config(config, identity, voters, &data_dir, runtime)?
     };
     let open_requests = OpenRequests::default();
     let undelivered = InFlight::within(memory.results, open_requests.clone());
@@ -543,7 +566,10 @@ fn open_member(
             .map_err(OpenError::Threads)?;
     }
     data_dir.adopt_layout()?;
-    let (raft, server) = raft::start(memory.size_raft(raft_config), applier, peers.transport())?;
+    let of_raft = failure.clone();
+    let report =
+        move |thread, cause: FaultCause| of_raft.report(FaultCause::new(cause.kind, format!("{thread}: {cause}")));
+    let (raft, server) = raft::start_reporting(memory.size_raft(raft_config), applier, peers.transport(), report)?;
     peers.attach(&raft);
     let inner = Inner {
         retention: Retention::default(),
@@ -615,7 +641,6 @@ fn raft_config(
     identity: Identity,
     initial_voters: Vec<u64>,
     data_dir: &DataDir,
-    failure: Failure,
     runtime: &tokio::runtime::Handle,
 ) -> Result<raft::Config, OpenError> {
     let tick_ms = u64::try_from(config.heartbeat_interval.as_millis()).unwrap_or(u64::MAX).max(1);
@@ -638,7 +663,6 @@ fn raft_config(
         log_catchup_entries: config.snapshot_catchup_entries,
         cost_bytes: tenure_storage::command::cost_bytes,
         reply_runtime: Some(runtime.clone()),
-        fault_handler: Some(Arc::new(move |fault| failure.report(&format!("{}: {}", fault.thread, fault.cause)))),
         ..raft::Config::new(identity.member_id, data_dir.log())
     })
 }
@@ -646,4 +670,21 @@ fn raft_config(
 /// Returns the timeout of a request, by etcd's own formula.
 fn request_timeout(config: &CellConfig) -> Duration {
     REQUEST_TIMEOUT_BASE + 2 * config.election_timeout
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_storage::FaultKind;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_replay_is_damage_by_its_kind_alone() {
+        let damaged = OpenError::of_failure(FaultCause::new(FaultKind::Lost, "anything"));
+        assert!(damaged.is_damage());
+        assert!(damaged.to_string().ends_with("replay the log: anything"), "{damaged}");
+
+        let panicked = OpenError::of_failure(FaultCause::new(FaultKind::Other, "Corruption: a key"));
+        assert!(!panicked.is_damage());
+    }
 }

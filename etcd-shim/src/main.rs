@@ -20,6 +20,7 @@ use tenure_etcd_shim::help::usage;
 use tenure_etcd_shim::logging;
 use tenure_etcd_shim::service::ETCD_VERSION;
 use tenure_etcd_shim::service_manager;
+use tenure_storage::FaultCause;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Allocator for small blocks that live briefly and are freed on other threads than those that made
@@ -127,7 +128,8 @@ fn explain(error: &anyhow::Error) -> ExitCode {
     let join = |line: String, cause: String| if line.contains(&cause) { line } else { format!("{line}: {cause}") };
     let line = error.chain().map(ToString::to_string).reduce(join).unwrap_or_default();
     let open = if let Some(StartError::Open(open)) = error.downcast_ref() { Some(open) } else { None };
-    if open.is_some_and(OpenError::is_damage) || tenure_storage::Fault::tells_of_damage(&line) {
+    let failure = error.downcast_ref::<FaultCause>();
+    if open.is_some_and(OpenError::is_damage) || failure.is_some_and(|failure| failure.kind.is_damage()) {
         fail(&format!(
             "this member's data is damaged: keep its data directory, and replace the member as \
              docs/operations/damaged-data.md says. The cause: {line}"
@@ -208,14 +210,14 @@ async fn run(CommandLine { builder, warnings, .. }: CommandLine) -> anyhow::Resu
     let failure = tokio::select! {
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
-        failure = tenure.cell().failed() => Some(failure),
+        failure = tenure.cell().failure() => Some(failure),
         () = tenure.cell().removed() => {
             tracing::warn!("the member has been permanently removed from the cluster");
             None
         }
     };
     if let Some(failure) = failure {
-        anyhow::bail!("this member cannot go on: {failure}");
+        return Err(FaultCause::new(failure.kind, format!("this member cannot go on: {failure}")).into());
     }
     tracing::info!("stopping");
     service_manager::tell(service_manager::STOPPING);

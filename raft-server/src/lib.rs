@@ -112,6 +112,8 @@ pub use crate::metrics::{
 };
 pub use crate::position::{Conf, Position};
 pub use crate::snapshot::{OutgoingSnapshot, SnapshotOffer, Snapshotter};
+#[doc(hidden)]
+pub use crate::start::start_reporting;
 pub use crate::start::{JoinGuard, start, start_on};
 pub use crate::state_machine::{CommittedEntry, StateMachine};
 #[doc(hidden)]

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use raft::RawNode;
 use raft::eraftpb::ConfState;
-use tenure_storage::Fault;
+use tenure_storage::{Fault, FaultCause, FaultKind, LostPart};
 use tokio::sync::watch;
 
 use crate::apply_thread::{Applier, ApplyHere, ApplySignal};
-use crate::config::{Config, FaultHandler};
+use crate::config::Config;
 use crate::error::{MemberFault, StartError};
 use crate::event::NodeEvent;
 use crate::fatal::gate::Gate;
@@ -51,9 +51,25 @@ pub fn start<S: StateMachine>(
     state_machine: S,
     transport: impl Transport + 'static,
 ) -> Result<(Handle<S::Reply>, JoinGuard), StartError> {
+    let report = to_fault_handler(&config);
+    start_reporting(config, state_machine, transport, report)
+}
+
+/// Internal. Starts a member as [`start`] does. In place of `config.fault_handler`, `report` gets
+/// the name of the thread that fails, and the cause with its kind.
+///
+/// # Errors
+/// Same as [`start`].
+#[doc(hidden)]
+pub fn start_reporting<S: StateMachine>(
+    config: Config,
+    state_machine: S,
+    transport: impl Transport + 'static,
+    report: impl Fn(&'static str, FaultCause) + Send + Sync + 'static,
+) -> Result<(Handle<S::Reply>, JoinGuard), StartError> {
     config.validate()?;
     let log = EngineLog::open(&config.data_dir, config.log_bytes_flush)?;
-    start_on(config, state_machine, Arc::new(log), transport)
+    start_threads(assemble(config, state_machine, Arc::new(log), transport)?, Arc::new(report))
 }
 
 /// Starts a member on a log that the caller provides. `config.data_dir` is not used.
@@ -66,17 +82,29 @@ pub fn start_on<S: StateMachine>(
     store: Arc<dyn LogStore>,
     transport: impl Transport + 'static,
 ) -> Result<(Handle<S::Reply>, JoinGuard), StartError> {
-    let Assembled { mut node, applier, handle } = assemble(config, state_machine, store, transport)?;
+    let report = to_fault_handler(&config);
+    start_threads(assemble(config, state_machine, store, transport)?, Arc::new(report))
+}
+
+/// Gets the name of the thread that has failed, and the cause.
+type FaultReport = Arc<dyn Fn(&'static str, FaultCause) + Send + Sync>;
+
+/// Returns a report for `config.fault_handler`, which takes no kind.
+fn to_fault_handler(config: &Config) -> impl Fn(&'static str, FaultCause) + Send + Sync + use<> {
+    let handler = config.fault_handler.clone().unwrap_or_else(|| Arc::new(abort));
+    move |thread, cause| handler(&MemberFault { thread, cause: cause.to_string() })
+}
+
+fn start_threads<S: StateMachine>(
+    Assembled { mut node, applier, handle }: Assembled<S>,
+    report: FaultReport,
+) -> Result<(Handle<S::Reply>, JoinGuard), StartError> {
     let applier = Arc::new(Mutex::new(applier));
     node.applier = Some(Arc::clone(&applier) as Arc<dyn ApplyHere>);
     let (shared, writes, apply) = (Arc::clone(&node.shared), Arc::clone(&node.writes), Arc::clone(&node.apply));
-    let (log, handler) = (Arc::clone(&node.log), node.config.fault_handler.clone());
-    let threads = RaftThreads {
-        shared: Arc::clone(&shared),
-        writes: Arc::clone(&writes),
-        apply: Arc::clone(&apply),
-        handler: handler.unwrap_or_else(|| Arc::new(abort)),
-    };
+    let log = Arc::clone(&node.log);
+    let threads =
+        RaftThreads { shared: Arc::clone(&shared), writes: Arc::clone(&writes), apply: Arc::clone(&apply), report };
     let mut guard = JoinGuard { stop: None, threads: Vec::new() };
     let stop = Arc::clone(&threads.shared);
     guard.stop = Some(Box::new(move || stop.request_stop()));
@@ -306,7 +334,7 @@ fn recover(config: &Config, store: &dyn LogStore, state_applied: u64) -> Result<
     // contains the change.
     let committed = recovered.hard_state.commit.max(recovered.conf.index);
     if committed > recovered.last_index {
-        return Err(StartError::Fault(Fault::Corrupt { what: "commit index beyond the raft log", key: Vec::new() }));
+        return Err(StartError::Fault(Fault::lost(LostPart::CommittedEntries, [])));
     }
     recovered.hard_state.commit = committed.max(applied);
     Ok((recovered, applied))
@@ -357,7 +385,7 @@ struct RaftThreads<R> {
     shared: Arc<Shared<R>>,
     writes: Arc<WriteQueue>,
     apply: Arc<ApplySignal>,
-    handler: FaultHandler,
+    report: FaultReport,
 }
 
 impl<R> Clone for RaftThreads<R> {
@@ -366,7 +394,7 @@ impl<R> Clone for RaftThreads<R> {
             shared: Arc::clone(&self.shared),
             writes: Arc::clone(&self.writes),
             apply: Arc::clone(&self.apply),
-            handler: Arc::clone(&self.handler),
+            report: Arc::clone(&self.report),
         }
     }
 }
@@ -382,10 +410,10 @@ impl<R: Send + 'static> RaftThreads<R> {
             ask_for_slices(SHORTEST_SLICE);
             let cause = match tenure_tasks::catch(name, || unless_given_up(run)?) {
                 Ok(Ok(())) => return,
-                Ok(Err(fault)) => fault.to_string(),
-                Err(panicked) => panicked.message,
+                Ok(Err(fault)) => fault.to_cause(),
+                Err(panicked) => FaultCause::new(FaultKind::Other, panicked.message),
             };
-            threads.fail(&MemberFault { thread: name, cause });
+            threads.fail(name, cause);
         };
         tenure_tasks::spawn_thread(name, body).map_err(|error| {
             self.stop_others();
@@ -393,10 +421,10 @@ impl<R: Send + 'static> RaftThreads<R> {
         })
     }
 
-    fn fail(&self, fault: &MemberFault) {
+    fn fail(&self, thread: &'static str, cause: FaultCause) {
         // One fault is enough: the others follow from it.
         if !self.shared.faulted.swap(true, Ordering::AcqRel) {
-            (self.handler)(fault);
+            (self.report)(thread, cause);
         }
         self.shared.request_stop();
         self.stop_others();

@@ -5,6 +5,7 @@
 //! failure of this member, for example of its disk. A member that continued after a fault would
 //! diverge from its peers, so the caller of `apply` stops the process.
 
+use crate::fault_kind::{FaultCause, FaultKind, LostPart};
 use crate::rules::Rules;
 use crate::types::{LeaseId, Revision};
 
@@ -206,8 +207,8 @@ pub enum AuthRefusal {
 /// Failure of this member alone. It is never a command's result: the member stops.
 #[derive(Debug, thiserror::Error)]
 pub enum Fault {
-    /// The operating system refused a read or a write.
-    #[error("input/output: {0}")]
+    /// The operating system refused a read or a write, or a check has found a file damaged.
+    #[error("{}", io_text(.0))]
     Io(#[from] std::io::Error),
     /// The storage engine failed. The text is the engine's own.
     #[error("storage engine: {0}")]
@@ -235,16 +236,17 @@ impl Fault {
     /// that. A row that passes its checksum and cannot be decoded is no damage, because all members
     /// may have that row.
     pub fn is_damage(&self) -> bool {
-        Fault::tells_of_damage(&self.to_string())
+        self.kind().is_damage()
     }
 
     /// Internal. Returns whether bytes have passed their checksum, and cannot be decoded.
     #[doc(hidden)]
     pub fn is_undecodable(&self) -> bool {
-        matches!(self, Fault::Corrupt { .. }) && !self.is_damage()
+        self.kind() == FaultKind::Undecodable
     }
 
-    /// Returns [`Fault::is_damage`] for a text that contains that of a fault, such as a panic's.
+    /// Guesses [`Fault::is_damage`] from a text that contains that of a fault. A path or a key in
+    /// the text can mislead it, so Tenure itself decides nothing by it.
     pub fn tells_of_damage(text: &str) -> bool {
         // The first is how RocksDB and raft-engine both begin the text of a failed check.
         ["Corruption: ", "corrupt raft log", "corrupt name of the active database"]
@@ -252,12 +254,60 @@ impl Fault {
             .any(|sign| text.contains(sign))
     }
 
-    /// Internal. Returns whether a text has the system's error for a bad sector. A disk that is
-    /// away for a moment gives the same error.
+    /// Internal. Returns what this fault means for the member's data.
     #[doc(hidden)]
-    pub fn tells_of_failed_read(text: &str) -> bool {
-        text.contains("Input/output error")
+    pub fn kind(&self) -> FaultKind {
+        match self {
+            Fault::Io(error) => {
+                Restated::in_error(error).map_or_else(|| FaultKind::of_system(error), |cause| cause.kind)
+            }
+            Fault::Engine(text) => FaultKind::of_rocksdb(text),
+            Fault::Corrupt { what, .. } if LostPart::ALL.iter().any(|part| part.name() == *what) => FaultKind::Lost,
+            Fault::Corrupt { .. } => FaultKind::Undecodable,
+            Fault::Rules { .. } | Fault::Outdated { .. } => FaultKind::Other,
+        }
     }
+
+    /// Internal. Returns a fault of this kind, with the same text.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_kind(self, kind: FaultKind) -> Fault {
+        if self.kind() == kind { self } else { Fault::of_cause(FaultCause::new(kind, self)) }
+    }
+
+    /// Internal. Returns a fault with exactly this kind and this text.
+    #[doc(hidden)]
+    pub fn of_cause(cause: FaultCause) -> Fault {
+        Fault::Io(std::io::Error::other(Restated(cause)))
+    }
+
+    /// Internal. Returns the fault for a lost part of the member's own files.
+    #[doc(hidden)]
+    pub fn lost(part: LostPart, key: impl Into<Vec<u8>>) -> Fault {
+        Fault::Corrupt { what: part.name(), key: key.into() }
+    }
+
+    /// Internal. Returns the kind and the text.
+    #[doc(hidden)]
+    pub fn to_cause(&self) -> FaultCause {
+        FaultCause::new(self.kind(), self)
+    }
+}
+
+/// The kind and the whole text of a fault. [`Fault`] is released and cannot grow, so they travel in
+/// the one variant that can hold any error.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Restated(FaultCause);
+
+impl Restated {
+    fn in_error(error: &std::io::Error) -> Option<&FaultCause> {
+        error.get_ref()?.downcast_ref().map(|Restated(cause)| cause)
+    }
+}
+
+fn io_text(error: &std::io::Error) -> String {
+    Restated::in_error(error).map_or_else(|| format!("input/output: {error}"), ToString::to_string)
 }
 
 /// Returns where corrupt bytes are. The key of an entry of the log is its index.
@@ -275,4 +325,57 @@ pub enum ReadError {
     Refused(#[from] Refusal),
     #[error(transparent)]
     Fault(#[from] Fault),
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    fn engine(text: &str) -> Fault {
+        Fault::Engine(text.to_string())
+    }
+
+    #[test]
+    fn rocksdbs_code_tells_the_kind() {
+        for (text, kind) in [
+            ("Corruption: block checksum mismatch: stored = 1, computed = 2", FaultKind::WrongBytes),
+            (
+                "Corruption: IO error: While pread: 1.sst: Input/output error  The file may be bad",
+                FaultKind::Unreadable,
+            ),
+            ("Corruption: Compaction sees out-of-order keys", FaultKind::Lost),
+            ("IO error: While pread offset 0 len 9: 1.sst: Input/output error", FaultKind::FailedRead),
+            ("IO error: While appending to file: 1.sst: No space left on device", FaultKind::Other),
+        ] {
+            assert_eq!(engine(text).kind(), kind, "{text}");
+        }
+    }
+
+    #[test]
+    fn words_in_a_path_or_a_name_tell_nothing() {
+        for fault in [
+            engine("IO error: While lock file: /Corruption: x/LOCK: Resource temporarily unavailable"),
+            engine("IO error: While open a file: /x: Input/output error/1.sst: Too many open files"),
+            engine("a command of tenant \"acme\" has failed: no such key: corrupt raft log"),
+            io::Error::other("open /Corruption: x: Input/output error").into(),
+        ] {
+            assert_eq!(fault.kind(), FaultKind::Other, "{fault}");
+        }
+        assert!(Fault::Corrupt { what: "raft log of a tenant", key: Vec::new() }.is_undecodable());
+    }
+
+    #[test]
+    fn a_kind_needs_no_words_and_changes_none() {
+        let fault = engine("anything").with_kind(FaultKind::WrongBytes);
+        assert!(fault.is_damage());
+        assert_eq!(fault.to_string(), "storage engine: anything");
+
+        let named = Fault::from(io::Error::other(FaultCause::new(FaultKind::FailedRead, "read a file")));
+        assert_eq!(named.kind(), FaultKind::FailedRead);
+        assert_eq!(named.to_string(), "input/output: read a file");
+
+        assert!(LostPart::ALL.iter().all(|part| Fault::lost(*part, []).is_damage()));
+    }
 }

@@ -39,6 +39,7 @@ mod codec;
 pub mod command;
 pub mod engine;
 pub mod error;
+mod fault_kind;
 mod headroom;
 mod key;
 pub mod key_value;
@@ -69,6 +70,8 @@ pub use crate::engine::{Engine, MemoryEngine};
 #[cfg(feature = "rocksdb")]
 pub use crate::engine::{RocksEngine, RocksOptions};
 pub use crate::error::{ArrivalRefusal, Fault, MoveRefusal, ReadError, Refusal};
+#[doc(hidden)]
+pub use crate::fault_kind::{FaultCause, FaultKind, LostPart};
 pub use crate::mvcc::history::{History, Record};
 pub use crate::mvcc::pieces::Pieces;
 pub use crate::mvcc::read::Sink;

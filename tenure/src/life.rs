@@ -17,7 +17,6 @@ use tenure_cell::data_dir::DataDir;
 use tenure_cell::error::CellError;
 use tenure_etcd_shim::builder::embedded::{Embedded, InProcess};
 use tenure_etcd_shim::builder::runtime;
-use tenure_storage::Fault;
 use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, oneshot};
 
@@ -151,9 +150,9 @@ impl Life {
     async fn failure(&self, cell: &Cell) -> Error {
         tokio::select! {
             biased;
-            cause = cell.failed() => {
-                let is_damaged = Fault::tells_of_damage(&cause) || DataDir::is_marked(&self.data_dir);
-                Error::ended(if is_damaged { End::Damaged } else { End::Fault }, &*cause)
+            cause = cell.failure() => {
+                let is_damaged = cause.kind.is_damage() || DataDir::is_marked(&self.data_dir);
+                Error::ended(if is_damaged { End::Damaged } else { End::Fault }, &*cause.text)
             }
             () = cell.removed() => Error::removed(),
         }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
-use tenure_storage::{LifeCommand, Membership, RowsFrom, TenantId};
+use tenure_storage::{FaultCause, FaultKind, LifeCommand, Membership, RowsFrom, TenantId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -199,7 +199,8 @@ fn judge(cell: &Arc<Inner>, index: u64, has_asked: bool) {
              replace the member (docs/operations/members-differ.md)"
         );
         let marked = cell.data_dir.mark_differing(&cause);
-        cell.failure.report(&marked.map_or_else(|error| format!("{cause}; {error}"), |()| cause.clone()));
+        let text = marked.map_or_else(|error| format!("{cause}; {error}"), |()| cause.clone());
+        cell.failure.report(FaultCause::new(FaultKind::Other, text));
         // A program that embeds the member may go on, and it must not lead or send snapshots then.
         let cell = Cell(Arc::clone(cell));
         tenure_tasks::spawn("stop", async move { cell.stop().await });

@@ -6,6 +6,7 @@
 use std::sync::Weak;
 
 use futures::future::select_all;
+use tenure_storage::{FaultCause, FaultKind};
 use tenure_tasks::Supervisor;
 
 use crate::member::inner::Inner;
@@ -17,7 +18,7 @@ pub(crate) async fn end_on_failure(cell: Weak<Inner>) {
     drop(member);
     let panic = select_all(parts.each_ref().map(|part| Box::pin(part.failed())));
     tokio::select! {
-        (panicked, ..) = panic => failure.report(&panicked.to_string()),
+        (panicked, ..) = panic => failure.report(FaultCause::new(FaultKind::Other, panicked)),
         _ = cause.wait_for(Option::is_some) => {}
     }
     if let Some(member) = cell.upgrade() {
@@ -30,6 +31,7 @@ mod tests {
     use tenure_storage::{Command, PutRequest};
     use tokio::runtime::Handle;
 
+    use crate::data_dir::DataDir;
     use crate::testing::TestCell;
 
     #[tokio::test]
@@ -43,5 +45,16 @@ mod tests {
             assert!(test.tenant("other").propose(Command::Put(PutRequest::new("key", "value"))).await.is_err());
             test.cell().stop().await;
         }
+    }
+
+    // A panic may quote a client's key, and all members may have the same panic.
+    #[tokio::test]
+    async fn a_panic_is_no_damage_whatever_it_says() {
+        let test = TestCell::open().await;
+        let member = &test.cell().0;
+        member.supervisor.needed_on(&Handle::current(), "leases", async { panic!("Corruption: a key") });
+        assert!(!test.cell().failure().await.kind.is_damage());
+        assert!(!DataDir::is_marked(member.data_dir.path()));
+        test.cell().stop().await;
     }
 }

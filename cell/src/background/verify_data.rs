@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
 use prost::Message as _;
-use tenure_storage::{Fault, RocksEngine};
+use tenure_storage::{Fault, FaultKind, RocksEngine};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -61,7 +61,7 @@ struct Unreadable(Option<(Instant, u32)>);
 impl Unreadable {
     /// Notes the result of a check. Returns whether the reads have failed for too long to pass.
     fn lasts_after(&mut self, verified: &Result<(), Fault>, now: Instant) -> bool {
-        let has_failed = verified.as_ref().is_err_and(|fault| Fault::tells_of_failed_read(&fault.to_string()));
+        let has_failed = verified.as_ref().is_err_and(|fault| fault.kind() == FaultKind::FailedRead);
         let (since, checks) = self.0.unwrap_or((now, 0));
         self.0 = has_failed.then_some((since, checks.saturating_add(1)));
         self.0.is_some_and(|(since, checks)| checks >= UNREADABLE_CHECKS && now - since >= UNREADABLE_TIME)
@@ -83,7 +83,7 @@ pub(crate) async fn verify_regularly(cell: Weak<Inner>, period: Duration) {
             Err(fault) if fault.is_damage() => return drop(member.report(fault)),
             Err(fault) if is_lost => {
                 let cause = format!("Corruption: unreadable for {} minutes: {fault}", UNREADABLE_TIME.as_secs() / 60);
-                return drop(member.report(Fault::Engine(cause)));
+                return drop(member.report(Fault::Engine(cause).with_kind(FaultKind::Unreadable)));
             }
             Err(fault) => Err(fault.to_string()),
             Ok(()) => record(member, began).await,

@@ -7,34 +7,50 @@
 //! is too short, about keys in the wrong order, or about data that differs from the other members'.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tenure_raft_server::EngineLog;
-use tenure_storage::{Fault, RocksEngine};
+use tenure_storage::{FaultCause, FaultKind, RocksEngine};
 
-/// What RocksDB and raft-engine say of wrong bytes, in lower case.
-const WRONG_BYTES: [&str; 8] = [
-    "checksum mismatch",
-    "checksum expected",
-    "truncated block read",
-    "bad table magic number",
-    "crc mismatch",
-    "magic number mismatch",
-    "mismatch when reading blob",
-    "failed to read data from blob file",
-];
+/// The kinds of damage, each with its word in the file `DAMAGED.kind`.
+const KINDS: [(FaultKind, &str); 3] =
+    [(FaultKind::WrongBytes, "wrong-bytes"), (FaultKind::Unreadable, "unreadable"), (FaultKind::Lost, "lost")];
 
 /// Ends the mark while the data is read. A kubelet kills a start that takes too long. The next one
 /// then refuses at once, so that the operator still learns of the damage.
 const UNFINISHED: &str = "; the last start was ended while it verified the data again";
 
+fn kind_file(mark: &Path) -> PathBuf {
+    mark.with_extension("kind")
+}
+
+/// Records the kind of the damage in the file `mark`. It has a file of its own, because earlier
+/// releases take the whole mark for the cause.
+pub(super) fn record_kind(mark: &Path, cause: &FaultCause) {
+    let Some((_, word)) = KINDS.iter().find(|(kind, _)| *kind == cause.kind) else { return };
+    if let Err(error) = tenure_durable::write_whole(&kind_file(mark), format!("{word}\n{cause}\n").as_bytes(), 0o666) {
+        tracing::warn!(%error, "record the kind of the damage");
+    }
+}
+
+/// Returns the kind that was recorded for this cause. The record of another cause does not count,
+/// because a person or an earlier release may have removed that mark.
+fn recorded_kind(mark: &Path, cause: &str) -> Option<FaultKind> {
+    let record = fs::read_to_string(kind_file(mark)).ok()?;
+    let (word, recorded_cause) = record.split_once('\n')?;
+    if recorded_cause.trim() != cause.trim_end_matches(UNFINISHED) {
+        return None;
+    }
+    KINDS.iter().find(|(_, known)| *known == word).map(|(kind, _)| *kind)
+}
+
 /// Removes the file `mark` if the data disproves it. The caller has locked the data directory.
 pub(super) fn clear_if_disproved(mark: &Path, log: &Path, state: &Path) {
     let Ok(cause) = fs::read_to_string(mark) else { return };
     let cause = cause.trim();
-    let is_of_a_read =
-        Fault::tells_of_failed_read(cause) || WRONG_BYTES.iter().any(|sign| cause.to_lowercase().contains(sign));
-    if is_of_a_read {
+    // Fallback for a mark of 0.4.0 or before, which has only a text.
+    let kind = recorded_kind(mark, cause).unwrap_or_else(|| FaultKind::of_corruption(cause));
+    if matches!(kind, FaultKind::WrongBytes | FaultKind::Unreadable) {
         match disprove(mark, cause, log, state) {
             Ok(()) => tracing::warn!(cause, "the data is sound, so the member starts: have its disk checked"),
             Err(error) => tracing::warn!(%error, "the mark of damage stays"),
@@ -58,12 +74,14 @@ fn disprove(mark: &Path, cause: &str, log: &Path, state: &Path) -> Result<(), Bo
         return Err(fault.into());
     }
     fs::remove_file(mark)?;
+    let _ = fs::remove_file(kind_file(mark));
     Ok(tenure_durable::sync_name(mark)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::data_dir::DataDir;
     use crate::{Cell, CellConfig};
 
     const CHECKSUM: &str = "storage engine: Corruption: block checksum mismatch: stored = 1, computed = 2";
@@ -96,6 +114,17 @@ mod tests {
             assert_eq!(starts().await, is_cleared, "{cause}");
         }
         assert!(starts().await, "only one start refuses after an unfinished one");
+
+        // The recorded kind decides, whatever the words are.
+        DataDir::mark_damaged(dir.path(), &FaultCause::new(FaultKind::WrongBytes, "other words")).unwrap();
+        assert!(starts().await && !path("DAMAGED.kind").exists());
+        DataDir::mark_damaged(dir.path(), &FaultCause::new(FaultKind::Lost, CHECKSUM)).unwrap();
+        assert!(!starts().await);
+
+        // An earlier release has replaced the mark, and has left the kind of the one before.
+        DataDir::mark_damaged(dir.path(), &FaultCause::new(FaultKind::WrongBytes, "other words")).unwrap();
+        fs::write(path("DAMAGED"), "storage engine: Corruption: Compaction sees out-of-order keys").unwrap();
+        assert!(!starts().await);
 
         fs::write(path("DAMAGED"), CHECKSUM).unwrap();
         fs::write(path("DIFFERS"), CHECKSUM).unwrap();

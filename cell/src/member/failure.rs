@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use tenure_storage::{Fault, TenantId};
+use tenure_storage::{Fault, FaultCause, TenantId};
 use tokio::sync::watch;
 
 use crate::data_dir::DataDir;
@@ -22,7 +22,7 @@ pub(crate) fn log_undecodable(tenant: &str, fault: &Fault) {
 #[derive(Clone)]
 pub(crate) struct Failure {
     /// `None` while the member can go on.
-    pub(crate) cause: Arc<watch::Sender<Option<Arc<str>>>>,
+    pub(crate) cause: Arc<watch::Sender<Option<FaultCause>>>,
     data_dir: Arc<Path>,
 }
 
@@ -32,17 +32,17 @@ impl Failure {
     }
 
     /// Records a cause. Only the first one is kept: later failures follow from it.
-    pub(crate) fn report(&self, cause: &str) {
+    pub(crate) fn report(&self, cause: FaultCause) {
         // Before the program hears of the cause and ends.
-        if Fault::tells_of_damage(cause)
+        if cause.kind.is_damage()
             && self.cause.borrow().is_none()
-            && let Err(error) = DataDir::mark_damaged(&self.data_dir, cause)
+            && let Err(error) = DataDir::mark_damaged(&self.data_dir, &cause)
         {
             tracing::warn!(%error, "cannot record the damage, so the next start does not refuse the data");
         }
         self.cause.send_if_modified(|first| {
             let is_first = first.is_none();
-            first.get_or_insert_with(|| Arc::from(cause));
+            first.get_or_insert(cause);
             is_first
         });
     }

@@ -403,7 +403,7 @@ impl Inner {
         if fault.is_undecodable() {
             return fault.into();
         }
-        self.failure.report(&fault.to_string());
+        self.failure.report(fault.to_cause());
         fault.into()
     }
 
@@ -420,7 +420,7 @@ impl Inner {
                 drop(store);
                 drop(compacting);
                 compacted.map_err(|fault| {
-                    failure.report(&fault.to_string());
+                    failure.report(fault.to_cause());
                     fault.into()
                 })
             }

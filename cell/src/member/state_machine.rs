@@ -164,7 +164,7 @@ impl Observer for CellObserver {
     fn state_replaced(&self) {
         let Some(store) = self.store.get() else { return };
         if let Err(fault) = load_leases(store, &self.lessor) {
-            self.failure.report(&fault.to_string());
+            self.failure.report(fault.to_cause());
         }
         self.changes.count();
         self.changes.count_made();
@@ -275,7 +275,7 @@ impl CellObserver {
                 leases.into_iter().for_each(|(id, ttl_seconds)| self.lessor.granted(tenant, id, ttl_seconds));
                 self.follow_phase(tenant);
             }
-            Err(error) => self.failure.report(&error.to_string()),
+            Err(error) => self.failure.report(error.to_cause()),
         }
     }
 

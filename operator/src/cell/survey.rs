@@ -151,7 +151,10 @@ pub(super) fn last_words(pod: &Pod) -> Option<String> {
 /// its claim may be a new one.
 fn damage_of(pod: &Pod) -> Option<String> {
     let end = last_end(pod).filter(|end| end.exit_code == DAMAGED_CODE && pod.metadata.deletion_timestamp.is_none())?;
-    let line = end.message.as_ref()?.lines().rfind(|line| line.starts_with(DAMAGED_LINE))?;
+
+    // The exit code decides. The kubelet keeps only the end of the log, which may lack the line.
+    let words = end.message.unwrap_or_default();
+    let line = words.lines().rfind(|line| line.starts_with(DAMAGED_LINE)).unwrap_or("the pod's log has the cause");
     // The advice before the cause is for a cell without an operator.
     Some(line.split_once("The cause: ").map_or(line, |(_, cause)| cause).to_string())
 }
@@ -236,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_takes_the_exit_code_and_the_line_of_a_member_that_does_not_run() {
+    fn damage_takes_the_exit_code_of_a_member_that_does_not_run() {
         let said = |state: &str, code: i32, message: &str| {
             let container = json!({
                 "name": "tenured",
@@ -252,6 +255,7 @@ mod tests {
         let words = "{}\ntenured: this member's data is damaged: replace it. The cause: 7.sst\n{}\n";
         assert_eq!(said("waiting", 4, words).unwrap(), "7.sst");
         assert_eq!([said("running", 4, words), said("waiting", 1, words)], [None, None]);
-        assert_eq!(said("waiting", 4, r#"{"key":"tenured: this member's data is damaged"}"#), None);
+        let quoted = r#"{"key":"tenured: this member's data is damaged"}"#;
+        assert_eq!(said("waiting", 4, quoted).unwrap(), "the pod's log has the cause");
     }
 }

@@ -37,7 +37,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState};
 use raft_engine::internals::LogQueue;
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
-use tenure_storage::Fault;
+use tenure_storage::{Fault, FaultKind, LostPart};
 
 use super::guarded_file::Syncs;
 use super::prefilled_files::FilledFiles;
@@ -163,8 +163,7 @@ impl EngineLog {
         {
             tracing::error!(copy = %kept.display(), %error, "put the uncut file of the raft log back");
         }
-        let what = "raft log: what was on the disk is lost after entry";
-        Fault::Corrupt { what, key: last_index.to_be_bytes().to_vec() }
+        Fault::lost(LostPart::LogEnd, last_index.to_be_bytes())
     }
 
     /// Records in the mark what a write has added and synced.
@@ -313,7 +312,7 @@ impl LogStore for EngineLog {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         self.engine.fetch_entries_to::<EntryIndex>(GROUP, low, high, Some(bytes_max), &mut entries).map_err(fault)?;
         if entries.is_empty() {
-            return Err(Fault::Corrupt { what: "raft log entry", key: low.to_be_bytes().to_vec() });
+            return Err(Fault::lost(LostPart::LogEntry, low.to_be_bytes()));
         }
         Ok(entries)
     }
@@ -421,13 +420,16 @@ fn keep_newest_file(dir: &Path) -> Result<Option<PathBuf>, Fault> {
 }
 
 fn corrupt(key: &[u8]) -> Fault {
-    Fault::Corrupt { what: "raft log record", key: key.to_vec() }
+    Fault::lost(LostPart::LogRecord, key)
 }
 
 fn fault(error: raft_engine::Error) -> Fault {
     if let raft_engine::Error::Io(error) = error {
-        Fault::Io(error)
-    } else {
-        Fault::Engine(format!("raft log: {error}"))
+        return Fault::Io(error);
     }
+    let fault = Fault::Engine(format!("raft log: {error}"));
+    if let raft_engine::Error::Corruption(words) = &error {
+        return fault.with_kind(FaultKind::of_corruption(words));
+    }
+    fault
 }

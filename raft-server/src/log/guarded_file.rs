@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use raft_engine::env::{Handle, WriteExt};
+use tenure_storage::{FaultCause, FaultKind};
 
 /// The first failed sync of any file of one log. A later sync proves nothing, because the system
 /// may have dropped the pages that it could not write.
@@ -43,7 +44,8 @@ impl GuardedFile {
     }
 
     fn failed(&self, call: &str, error: &io::Error) -> io::Error {
-        io::Error::new(error.kind(), format!("{call} {}: {error}", self.path.display()))
+        let text = format!("{call} {}: {error}", self.path.display());
+        io::Error::new(error.kind(), FaultCause::new(FaultKind::of_system(error), text))
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use raft::SnapshotStatus;
-use tenure_storage::Fault;
+use tenure_storage::{Fault, FaultKind};
 
 use super::state::Node;
 use crate::event::NodeEvent;
@@ -143,7 +143,7 @@ impl<R: Send + 'static> Node<R> {
             Err(fault) if fault.is_damage() => return Err(fault),
             // A bad sector would fail every snapshot. The member ends without a mark of damage, and
             // the next leader sends its own.
-            Err(fault) if had_failed && Fault::tells_of_failed_read(&fault.to_string()) => return Err(fault),
+            Err(fault) if had_failed && fault.kind() == FaultKind::FailedRead => return Err(fault),
             Err(fault) => {
                 // Raft asks again.
                 tracing::warn!(%fault, "write a snapshot");

@@ -44,7 +44,7 @@ impl EventBytes {
         self.0.as_ref().copied().map_err(|fault| match &**fault {
             Fault::Corrupt { what, key } => Fault::Corrupt { what, key: key.clone() },
             Fault::Io(_) | Fault::Engine(_) | Fault::Rules { .. } | Fault::Outdated { .. } => {
-                Fault::Engine(format!("count the events: {fault}"))
+                Fault::Engine(format!("count the events: {fault}")).with_kind(fault.kind())
             }
         })
     }

@@ -13,6 +13,7 @@ use super::batch::{Batch, Family};
 use super::interface::{Cursor, Engine, IsRight, Reader};
 use crate::codec::{self, Encoder};
 use crate::error::Fault;
+use crate::fault_kind::FaultKind;
 
 /// File names of a checkpoint: its rows, and their CRC-32C.
 const CHECKPOINT: &str = "rows";
@@ -126,7 +127,10 @@ impl Engine for MemoryEngine {
     fn verify_copy(&self, dir: &Path) -> Result<(), Fault> {
         let checksum = crc32c::crc32c(&std::fs::read(dir.join(CHECKPOINT))?).to_le_bytes();
         let is_sound = std::fs::read(dir.join(CHECKSUM))? == checksum;
-        if is_sound { Ok(()) } else { Err(Fault::Engine("Corruption: checksum mismatch".to_owned())) }
+        if is_sound {
+            return Ok(());
+        }
+        Err(Fault::Engine("Corruption: checksum mismatch".to_owned()).with_kind(FaultKind::WrongBytes))
     }
 
     fn replace(&self, dir: &Path, is_right: &IsRight<'_>) -> Result<(), Fault> {

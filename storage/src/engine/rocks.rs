@@ -51,6 +51,7 @@ use super::interface::{Engine, IsRight, Pacing, Reader, Writers};
 use super::removal::{self, REMOVED};
 use super::worker::Worker;
 use crate::error::Fault;
+use crate::fault_kind::LostPart;
 
 /// Bytes that RocksDB adds to each row of a write, and to the write as a whole, at most.
 const ROW_FRAME_BYTES: usize = 12;
@@ -560,7 +561,7 @@ fn active_name(base: &Path) -> Result<String, Fault> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(String::new()),
         Err(error) => return Err(error.into()),
     };
-    let damaged = || Fault::Corrupt { what: "name of the active database", key: text.clone().into_bytes() };
+    let damaged = || Fault::lost(LostPart::ActiveName, text.clone());
     let name = text.strip_suffix('\n').ok_or_else(damaged)?;
     let number = name.strip_prefix(NAME_PREFIX).and_then(|number| number.parse::<u64>().ok());
     number.map(|_| name.to_string()).ok_or_else(damaged)

@@ -61,6 +61,7 @@ async fn a_member_whose_log_has_rotted_does_not_start() {
         let said: Vec<&str> = said.lines().filter(|line| !line.starts_with('{')).collect();
         assert_eq!(said.len(), 1, "one line says why: {said:?}");
         assert!(said[0].contains("corrupt raft log") || said[0].contains("raft log: Corruption"), "{said:?}");
+        assert!(said[0].starts_with("tenured: this member's data is damaged"), "{said:?}");
         // Damage that is found while the log is replayed leaves a mark.
         let _ = std::fs::remove_file(data.join("DAMAGED"));
     }
@@ -71,6 +72,16 @@ async fn a_member_whose_log_has_rotted_does_not_start() {
     let connection = Connection::open(server.address(0)).await;
     let answer: RangeResponse = connection.unary("/etcdserverpb.KV/Range", &count()).await.unwrap();
     assert_eq!(answer.count, 100);
+}
+
+// The operator replaces a member that says that its data is damaged.
+#[test]
+fn a_wrong_path_is_no_damage_whatever_its_name() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for name in ["Corruption: test", "corrupt raft log"] {
+        let said = Server::refusal(&file.path().join(name));
+        assert!(said.contains("Not a directory") && !said.contains("damaged"), "{said}");
+    }
 }
 
 // A leader reads old entries from its disk for a lagging member. A damaged entry must not reach

@@ -21,6 +21,7 @@ use super::blobs::{self, BlobFile};
 use super::options::{RocksOptions, database_options, families_of_copy};
 use crate::engine::batch::Family;
 use crate::error::Fault;
+use crate::fault_kind::FaultKind;
 
 /// Cache of a copy, of which few blocks are read twice.
 const CACHE_BYTES: usize = 1 << 20;
@@ -57,7 +58,9 @@ pub(super) fn verify(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
     direct.set_use_direct_reads(true);
     let copy = match open_copy(dir, &direct) {
         // Some file systems have no direct reads. Any other error comes again.
-        Err(fault) if !Fault::tells_of_failed_read(&fault.to_string()) => open_copy(dir, &options)?,
+        Err(fault) if !matches!(fault.kind(), FaultKind::FailedRead | FaultKind::Unreadable) => {
+            open_copy(dir, &options)?
+        }
         copy => copy?,
     };
     verify_blocks(&copy)?;
@@ -77,8 +80,10 @@ pub(super) fn find_blob_files(db: &DB, dir: &Path) -> Result<Vec<BlobFile>, Faul
         let path = file.path_in(dir);
         match std::fs::metadata(&path) {
             Ok(found) if found.len() > file.bytes => {}
-            Ok(_) => return Err(damage("blob file is too short", &path)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(damage("blob file is missing", &path)),
+            Ok(_) => return Err(damage(FaultKind::Lost, "blob file is too short", &path)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(damage(FaultKind::Lost, "blob file is missing", &path));
+            }
             Err(error) => return Err(error.into()),
         }
     }
@@ -95,8 +100,14 @@ fn verify_blob_file(file: &BlobFile, dir: &Path, bytes_per_second: i64) -> Resul
         read => read,
     };
 
-    let checksum = read.map_err(|error| Fault::Engine(format!("IO error: read {}: {error}", path.display())))?;
-    if checksum == file.checksum { Ok(()) } else { Err(damage("blob file checksum mismatch", &path)) }
+    let checksum = read.map_err(|error| {
+        Fault::Engine(format!("IO error: read {}: {error}", path.display())).with_kind(FaultKind::of_system(&error))
+    })?;
+    if checksum == file.checksum {
+        Ok(())
+    } else {
+        Err(damage(FaultKind::WrongBytes, "blob file checksum mismatch", &path))
+    }
 }
 
 fn checksum_of(mut file: File, bytes_per_second: i64) -> io::Result<u32> {
@@ -121,9 +132,9 @@ fn checksum_of(mut file: File, bytes_per_second: i64) -> io::Result<u32> {
     Ok(checksum)
 }
 
-/// Returns a fault that counts as damage, as RocksDB's own do.
-fn damage(what: &str, path: &Path) -> Fault {
-    Fault::Engine(format!("Corruption: {what}: {}", path.display()))
+/// Returns damage of this kind, in the form of RocksDB's own texts.
+fn damage(kind: FaultKind, what: &str, path: &Path) -> Fault {
+    Fault::Engine(format!("Corruption: {what}: {}", path.display())).with_kind(kind)
 }
 
 fn limit_reads(options: &mut Options, bytes_per_second: i64) {
