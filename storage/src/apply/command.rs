@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 use super::pending::{Notice, Pending};
 use super::space::{EventBytes, Space};
 use super::tenants::check_transit;
+use crate::command::Command;
 use crate::command::reply::Reply;
-use crate::command::{ALONE, Command};
 use crate::engine::Reader;
 use crate::error::Refusal;
 use crate::headroom::Headroom;
@@ -38,6 +38,8 @@ pub(super) struct Quota<'a> {
 
 /// One command of one tenant, while it runs.
 pub(super) struct Execution<'a, R> {
+    /// The command is a revoke that has an entry of its own.
+    pub(super) is_lone_revoke: bool,
     pub(super) pending: &'a mut Pending<R>,
     /// The raft index of the command.
     pub(super) index: u64,
@@ -116,10 +118,9 @@ impl<R: Reader> Execution<'_, R> {
         }
     }
 
-    /// Revokes a lease. If the lease is still there afterwards, the reply is that of a step which
-    /// has more to do. See [`Envelope::rest_of_revoke`](crate::Envelope::rest_of_revoke).
+    /// Revokes a lease, or takes a step of that (`command/revoke.rs`).
     fn revoke(&mut self, id: LeaseId) -> Step<Reply> {
-        let is_alone = self.quota.member_id == ALONE;
+        let is_alone = self.is_lone_revoke;
         match accept!(self.change(|writer| writer.revoke(id, is_alone))) {
             Revoked::Wholly { ttl_seconds } => {
                 self.note_lease(id, ttl_seconds, false);
@@ -129,7 +130,7 @@ impl<R: Reader> Execution<'_, R> {
             Revoked::Partly => self.pending.notices.push(Notice::LeaseExpired { tenant: self.tenant, id }),
             Revoked::NotYet => {}
         }
-        Ok(Ok(Reply::Reclaim { more: true }))
+        Ok(Ok(Reply::lease_remains()))
     }
 
     fn note_lease(&mut self, id: LeaseId, ttl_seconds: i64, is_grant: bool) {

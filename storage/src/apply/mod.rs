@@ -575,6 +575,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     fn apply_one<R: Reader>(&mut self, pending: &mut Pending<R>, envelope: Envelope) -> Result<Outcome, Fault> {
+        let is_lone_revoke = envelope.is_lone_revoke();
         let Envelope { tenant, member_id, caller, command } = envelope;
         match command {
             Command::Tenant(command) => {
@@ -627,8 +628,19 @@ impl<E: Engine> StateMachine<E> {
                 let quota = Quota { limit_bytes, member_id, headroom, event_bytes, lacked: None };
                 let CellRow { rules, applied_index: index, .. } = self.registry.cell;
                 let who = auth.as_deref().filter(|auth| auth.enabled).map(|auth| (auth, &caller));
-                let mut execution =
-                    Execution { pending, index, tenant, who, row, profile, quota, rules, leases_max, capture_prev };
+                let mut execution = Execution {
+                    is_lone_revoke,
+                    pending,
+                    index,
+                    tenant,
+                    who,
+                    row,
+                    profile,
+                    quota,
+                    rules,
+                    leases_max,
+                    capture_prev,
+                };
                 let result = execution.run(command)?;
                 if let Some((known, cause)) = published.zip(execution.quota.lacked) {
                     known.applied.lock().refused_for_space[cause as usize] += 1;

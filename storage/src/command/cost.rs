@@ -5,7 +5,6 @@ use bytes::Bytes;
 use super::access::AccessCommand;
 use super::envelope::{ArrivalCommand, Command, Envelope};
 use super::life::LifeCommand;
-use super::reply::{Outcome, Reply};
 use crate::tenant::auth::{AuthCommand, Caller};
 use crate::types::{KeyRange, LeaseId, TxnOp, TxnRequest};
 
@@ -22,10 +21,6 @@ const RECLAIM_WORK_BYTES: usize = 128 << 10;
 
 /// The same for each change or lease of a piece. It has a few bytes in the log, and several rows.
 const ARRIVING_ROW_BYTES: usize = 32;
-
-/// The [`Envelope::member_id`] of a revoke that gets an entry of its own. Unlike a further command,
-/// every release can read that.
-pub(crate) const ALONE: u64 = 0;
 
 /// Returns the cost of an encoded envelope where commands are batched: its length, plus an estimate
 /// of its work beyond that. So an entry, which is applied as a whole, gets few expensive commands,
@@ -46,7 +41,7 @@ impl Envelope {
         let is_txn_of_leases = || matches!(command, Command::Txn(txn) if !txn.leases().is_empty());
         let is_put_of_lease = matches!(command, Command::Put(put) if put.lease != LeaseId::NONE);
         let is_revoke = matches!(command, Command::LeaseRevoke { .. });
-        if command.has_unseen_work() || (is_revoke && self.member_id == ALONE) || (is_user && is_txn_of_leases()) {
+        if command.has_unseen_work() || self.is_lone_revoke() || (is_user && is_txn_of_leases()) {
             UNSEEN_WORK_BYTES
         } else if is_revoke || (is_user && is_put_of_lease) {
             LEASE_WORK_BYTES
@@ -57,16 +52,6 @@ impl Envelope {
         } else {
             0
         }
-    }
-
-    /// Internal. Returns what to propose next, if `encoded` is the revoke of a large lease and its
-    /// outcome says that the lease is still there.
-    #[doc(hidden)]
-    pub fn rest_of_revoke(encoded: &Bytes, outcome: &Outcome) -> Option<Bytes> {
-        let Ok(Reply::Reclaim { more: true }) = outcome.result else { return None };
-        let envelope = Envelope::decode(encoded.clone()).ok()?;
-        let is_revoke = matches!(envelope.command, Command::LeaseRevoke { .. });
-        is_revoke.then(|| Envelope { member_id: ALONE, ..envelope }.encode())
     }
 }
 

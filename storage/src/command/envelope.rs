@@ -16,7 +16,7 @@ pub struct Envelope {
     pub tenant: TenantId,
     /// Member that proposed the command. If the command exceeds the quota, the alarm is raised
     /// under this id, as in etcd. No member has the id 0, which marks a revoke that gets an entry
-    /// of its own.
+    /// of its own (`revoke.rs`).
     pub member_id: u64,
     /// User for whom the command runs, if the tenant has users.
     pub caller: Caller,

@@ -7,9 +7,9 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::cost::ALONE;
 use super::encoding::decode_header;
 use super::envelope::Envelope;
+use super::revoke::proposer_of;
 use crate::codec::Decoder;
 use crate::error::Fault;
 use crate::types::TenantId;
@@ -41,7 +41,7 @@ impl Glance {
             return Glance { tenant: TenantId(0), proposer: None, owner: None, size_bytes, body: Bytes::new() };
         };
 
-        let proposer = (member_id != ALONE).then_some(member_id);
+        let proposer = proposer_of(member_id);
         Glance { tenant, proposer, owner: Envelope::owner(command), size_bytes, body: r.tail() }
     }
 

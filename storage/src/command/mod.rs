@@ -4,6 +4,9 @@
 //! [`Envelope`], which names the tenant and the caller. `encoding` turns the envelope into the
 //! bytes of the log. [`cost_bytes`] estimates its work, for batching. `apply` runs it on every
 //! member. Only the member that proposed it keeps the [`reply::Outcome`].
+//!
+//! [`Command`] is released and cannot grow. So later commands lie inside its variant `Access`,
+//! whatever their topic. A downgrade is `Command::Access(AccessCommand::Life(LowerRules))`.
 
 pub(crate) mod access;
 mod cost;
@@ -13,9 +16,9 @@ mod envelope;
 mod glance;
 pub(crate) mod life;
 pub mod reply;
+mod revoke;
 pub(crate) mod stop;
 
-pub(crate) use self::cost::ALONE;
 pub use self::cost::cost_bytes;
 pub use self::envelope::{ArrivalCommand, Command, Envelope, MembersCommand, TenantCommand};
 #[doc(hidden)]
