@@ -21,6 +21,7 @@ const LATER_METHODS: &[&str] = &[
     "finalize_cell",
     "downgrade_cell",
     "skip_command",
+    "get_cell_problem",
 ];
 
 /// Those of them that return a stream, with its message. The stream is boxed, because an associated

@@ -107,6 +107,8 @@ pub use crate::config::StartOptions;
 pub use crate::config::{AutoCompactionFlags, CellConfig, ClusterState, EngineFlags, InitialCluster, MemberNames};
 pub use crate::identity::{ids, urls};
 pub use crate::member::comparisons::Agreement;
+#[doc(hidden)]
+pub use crate::member::health::{CellHealth, Majority};
 pub use crate::member::health::{MemberHealth, MemberState, majority_lost, problems};
 #[doc(hidden)]
 pub use crate::member::inner::AdminAnswers;

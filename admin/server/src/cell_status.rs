@@ -1,7 +1,7 @@
 //! The calls that describe the cell and its members, and set the cell's default limits.
 
 use tenure_admin_api::v1::{self as api, get_cell_response};
-use tenure_cell::{MemberState, Stall, majority_lost, now_ms};
+use tenure_cell::{Majority, MemberState, Stall, now_ms};
 use tenure_storage::limits::TENANTS_MAX;
 use tenure_storage::{Limit, TenantId};
 use tonic::Status;
@@ -70,19 +70,30 @@ impl AdminCalls {
 
     /// Describes the cell as [`AdminCalls::cell`] does, with the health that its members report.
     pub(super) async fn cell_status(&self) -> api::GetCellResponse {
-        let health = self.cell.health().await;
+        let health = self.cell.cell_health().await;
         let (mut cell, agreement) = (self.cell(), self.cell.agreement());
         cell.compared_at_ms = agreement.whole_at_ms;
         for member in &mut cell.members {
             let name = |id: TenantId| self.cell.store().reader(id).map_or(id.to_string(), |of| of.name().to_string());
             let differing = agreement.differing.iter().filter(|(of, _)| *of == member.id);
             member.differing_tenants = differing.map(|(_, id)| name(*id)).collect();
-            let of = health.iter().find(|of| of.member.id == member.id);
+            let of = health.members.iter().find(|of| of.member.id == member.id);
             member.health = of.map(|of| health_of(&of.state));
         }
         cell.certificates_not_after_seconds.extend(self.host.certificates_not_after_seconds());
-        cell.problem = majority_lost(&health).or_else(|| self.awaits_backup()).unwrap_or_default();
+        cell.problem = health.majority.problem().or_else(|| self.awaits_backup()).unwrap_or_default();
         cell
+    }
+
+    /// Returns the kind of the problem that [`AdminCalls::cell_status`] puts into words.
+    pub(super) async fn cell_problem(&self) -> api::GetCellProblemResponse {
+        let problem = match self.cell.cell_health().await.majority {
+            Majority::Lost { .. } => api::CellProblem::MajorityLost,
+            Majority::NotBegun => api::CellProblem::NotBegun,
+            Majority::Answers if self.awaits_backup().is_some() => api::CellProblem::AwaitsBackup,
+            Majority::Answers => api::CellProblem::Unspecified,
+        };
+        api::GetCellProblemResponse { problem: problem.into() }
     }
 
     /// Refuses while this member has stalled, so that a client turns to the next one. A member that

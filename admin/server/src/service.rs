@@ -266,6 +266,7 @@ calls! {
     ReadOnly get_cell_status,
     Full downgrade_cell,
     Full skip_command,
+    ReadOnly get_cell_problem,
     {
         type ReadHistoryStream = Messages<api::ReadHistoryResponse>;
         type ListChangesStream = Messages<api::ChangesResponse>;
@@ -379,6 +380,13 @@ calls! {
             request: Request<api::GetCellStatusRequest>,
         ) -> Result<Response<api::GetCellResponse>, Status> {
             audited(request, async |_| Ok(self.0.cell_status().await)).await
+        }
+
+        async fn get_cell_problem(
+            &self,
+            request: Request<api::GetCellProblemRequest>,
+        ) -> Result<Response<api::GetCellProblemResponse>, Status> {
+            audited(request, async |_| Ok(self.0.cell_problem().await)).await
         }
 
         async fn downgrade_cell(

@@ -35,11 +35,6 @@ impl MemberState {
 }
 
 impl MemberHealth {
-    /// A member that has stalled still has its data and its vote, so it is not lost.
-    fn answers(&self) -> bool {
-        self.is_up() || matches!(&self.state, MemberState::Down { reason } if reason.starts_with(STALLED))
-    }
-
     fn is_up(&self) -> bool {
         matches!(self.state, MemberState::Up { .. })
     }
@@ -56,28 +51,86 @@ impl MemberHealth {
 
 /// The newest result and the time at which it was complete. Locked while the members are asked.
 #[derive(Default)]
-pub(crate) struct LastHealth(pub(crate) tokio::sync::Mutex<Option<(Instant, Arc<[MemberHealth]>)>>);
+pub(crate) struct LastHealth(pub(crate) tokio::sync::Mutex<Option<(Instant, CellHealth)>>);
+
+/// Internal. Whether enough voters answer for a write. A member that has stalled counts, because it
+/// still has its data and its vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Majority {
+    Answers,
+    Lost {
+        answering: usize,
+        voters: usize,
+    },
+    /// The list of members is empty until a leader has recorded it, or has sent it here.
+    NotBegun,
+}
+
+impl Majority {
+    /// `answers` has an item for each voter.
+    pub(crate) fn of(answers: impl Iterator<Item = bool>) -> Self {
+        let answers: Vec<bool> = answers.collect();
+        let voters = answers.len();
+        let answering = answers.iter().filter(|answers| **answers).count();
+        if voters == 0 {
+            Majority::NotBegun
+        } else if answering <= voters / 2 {
+            Majority::Lost { answering, voters }
+        } else {
+            Majority::Answers
+        }
+    }
+
+    /// Returns a text for people, unless a majority answers.
+    pub fn problem(self) -> Option<String> {
+        match self {
+            Majority::Answers => None,
+            Majority::Lost { answering, voters } => Some(format!("majority lost: {answering} of {voters} answer")),
+            Majority::NotBegun => Some(
+                "the cell has not begun: a majority of --initial-cluster has yet to start. If this member was added \
+                 to a cell, it has no data yet: ask another member"
+                    .to_string(),
+            ),
+        }
+    }
+}
+
+/// Internal. What this member has found by asking all members.
+#[derive(Clone, Debug)]
+pub struct CellHealth {
+    pub members: Arc<[MemberHealth]>,
+    pub majority: Majority,
+}
+
+impl CellHealth {
+    /// Returns the problems as texts for `Status`: first a lost majority, then each member that is
+    /// down.
+    pub fn problems(&self) -> Vec<String> {
+        let down = self.members.iter().filter(|of| !of.is_up()).map(|of| format!("{} is down", of.name()));
+        self.majority.problem().into_iter().chain(down).collect()
+    }
+
+    /// Fallback for callers of the two released functions below. Their [`MemberState`] shows only
+    /// in its reason that a member has stalled.
+    fn of_released(members: &[MemberHealth]) -> Self {
+        let answers = |of: &MemberHealth| match &of.state {
+            MemberState::Up { .. } => true,
+            MemberState::Down { reason } => reason.starts_with(STALLED),
+        };
+        let voters = members.iter().filter(|of| !of.member.is_learner);
+        CellHealth { members: members.into(), majority: Majority::of(voters.map(answers)) }
+    }
+}
 
 /// Returns the problems of the members as texts for `Status`: first a lost majority, then each
 /// member that is down.
 pub fn problems(health: &[MemberHealth]) -> Vec<String> {
-    let down = health.iter().filter(|of| !of.is_up()).map(|of| format!("{} is down", of.name()));
-    majority_lost(health).into_iter().chain(down).collect()
+    CellHealth::of_released(health).problems()
 }
 
 /// Returns a text if too few voters answer for any write.
 pub fn majority_lost(health: &[MemberHealth]) -> Option<String> {
-    let voters = || health.iter().filter(|of| !of.member.is_learner);
-    let (all, up) = (voters().count(), voters().filter(|of| of.answers()).count());
-    match all {
-        // The list of members is empty until a leader has recorded it, or has sent it here.
-        0 => Some(
-            "the cell has not begun: a majority of --initial-cluster has yet to start. If this member was added \
-             to a cell, it has no data yet: ask another member"
-                .to_string(),
-        ),
-        _ => (up <= all / 2).then(|| format!("majority lost: {up} of {all} answer")),
-    }
+    CellHealth::of_released(health).majority.problem()
 }
 
 #[cfg(test)]

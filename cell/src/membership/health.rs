@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Code;
 
 use crate::cell::Cell;
-use crate::member::health::{MemberHealth, MemberState};
+use crate::member::health::{CellHealth, Majority, MemberHealth, MemberState};
 use crate::member::inner::Inner;
 use crate::proto::peer_call::Call;
 use crate::proto::{PeerAnswer, PeerCall, StateAsked};
@@ -44,15 +44,21 @@ enum Answer {
 impl Cell {
     /// Returns all members by id, each with its state. Takes less than a second.
     pub async fn health(&self) -> Arc<[MemberHealth]> {
+        self.cell_health().await.members
+    }
+
+    /// Internal. Does the same, and also tells whether a majority answers.
+    #[doc(hidden)]
+    pub async fn cell_health(&self) -> CellHealth {
         let asked = Instant::now();
         let mut last = self.0.health.0.lock().await;
         if let Some((at, known)) = &*last
             && *at + ANSWER_AGE_MAX >= asked
         {
-            return Arc::clone(known);
+            return known.clone();
         }
         let health = self.0.ask_members().await;
-        *last = Some((Instant::now(), Arc::clone(&health)));
+        *last = Some((Instant::now(), health.clone()));
         health
     }
 
@@ -86,7 +92,7 @@ impl Cell {
 }
 
 impl Inner {
-    async fn ask_members(&self) -> Arc<[MemberHealth]> {
+    async fn ask_members(&self) -> CellHealth {
         let membership = self.store.membership();
         let answers = join_all(membership.members.iter().map(|member| self.ask_state(member.id))).await;
         let committed = answers.iter().filter_map(|answer| match answer {
@@ -94,9 +100,9 @@ impl Inner {
             Answer::Nothing | Answer::Missing => None,
         });
         let committed = committed.max().unwrap_or(0);
-        let voters = || membership.members.iter().zip(&answers).filter(|(member, _)| !member.is_learner);
-        let has_majority =
-            voters().filter(|(_, answer)| !matches!(answer, Answer::Missing)).count() > voters().count() / 2;
+        let voters = membership.members.iter().zip(&answers).filter(|(member, _)| !member.is_learner);
+        let majority = Majority::of(voters.map(|(_, answer)| !matches!(answer, Answer::Missing)));
+        let has_majority = majority == Majority::Answers;
         let stats = self.peers.stats();
         let health = membership.members.iter().zip(answers).map(|(member, answer)| {
             let state = match answer {
@@ -115,7 +121,7 @@ impl Inner {
             };
             MemberHealth { member: member.clone(), state }
         });
-        health.collect()
+        CellHealth { members: health.collect(), majority }
     }
 
     async fn ask_state(&self, id: u64) -> Answer {

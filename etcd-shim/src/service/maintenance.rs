@@ -25,7 +25,7 @@ use crate::wire::check::CheckError;
 use crate::wire::status::{mismatched_reply, not_built};
 use crate::wire::to_proto;
 use tenure_cell::error::CellError;
-use tenure_cell::{DEFAULT_TENANT, Tenant, problems};
+use tenure_cell::{DEFAULT_TENANT, Tenant};
 
 const NOT_REWRITTEN: &str =
     "etcdserver: some files could not be rewritten: see if the disk of this member has room, and try again";
@@ -114,7 +114,7 @@ impl MaintenanceService {
         if leader == 0 {
             errors.push("etcdserver: no leader".to_string());
         }
-        errors.extend(problems(&self.context.cell.health().await));
+        errors.extend(self.context.cell.cell_health().await.problems());
         if tenant.is_disk_full() {
             errors.push("etcdserver: the disk of this member is full".to_string());
         }

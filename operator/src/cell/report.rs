@@ -10,8 +10,10 @@ use tenure_provisioner::cells::Cell;
 use tenure_provisioner::connect::tls_channel;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::fleet::placement::{PlacementChange, change, has_left};
+use tenure_provisioner::fleet::problem::problem_of;
 use tenure_provisioner::fleet::{CellClient, Residence};
 use tokio::time::timeout;
+use tonic::transport::Channel;
 
 use super::scope::ManagedScope;
 use super::survey::Survey;
@@ -73,9 +75,23 @@ pub(super) async fn ask(
 
 /// Returns the status that the member at an ordinal reports, with or without a majority.
 pub(super) async fn status_at(cell: ManagedScope<'_>, at: usize) -> Option<api::GetCellResponse> {
+    status_of(&mut client_at(cell, at).await?).await
+}
+
+/// Returns the problem that the member at an ordinal finds in its cell. `None`: it does not answer.
+pub(super) async fn problem_at(cell: ManagedScope<'_>, at: usize) -> Option<api::CellProblem> {
+    let mut client = client_at(cell, at).await?;
+    let status = status_of(&mut client).await?;
+    timeout(ONCE.answer_timeout, problem_of(&mut client, &status)).await.ok()?.ok()
+}
+
+async fn client_at(cell: ManagedScope<'_>, at: usize) -> Option<AdminClient<Channel>> {
     let config = admin_config(&address_of(&cell.operator.own_api(), cell.object).await.ok()?.1).ok()?;
-    let mut client = AdminClient::new(tls_channel(&cell.names.url(at, ADMIN_PORT), || Ok(config)).await.ok()?);
-    let answer = timeout(ONCE.answer_timeout, client.get_cell_status(api::GetCellStatusRequest {})).await;
+    Some(AdminClient::new(tls_channel(&cell.names.url(at, ADMIN_PORT), || Ok(config)).await.ok()?))
+}
+
+async fn status_of(member: &mut AdminClient<Channel>) -> Option<api::GetCellResponse> {
+    let answer = timeout(ONCE.answer_timeout, member.get_cell_status(api::GetCellStatusRequest {})).await;
     Some(answer.ok()?.ok()?.into_inner())
 }
 

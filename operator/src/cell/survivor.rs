@@ -14,8 +14,9 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use serde_json::json;
+use tenure_admin_api::v1::CellProblem;
 
-use super::report::status_at;
+use super::report::problem_at;
 use super::scope::ManagedScope;
 use super::survey::{Survey, own_mark, revision_of};
 use crate::api::cell::CellObject;
@@ -77,8 +78,8 @@ async fn choose(
             cell.operator.event(cell.object, EventType::Warning, Reason::InvalidSurvivor.as_str(), &message).await;
             remove_annotation(cell).await.map(|()| None)
         }
-        (None, Some(at)) => match status_at(cell, at.clone()?).await {
-            Some(status) if status.problem.starts_with("majority lost") => at.map(Some),
+        (None, Some(at)) => match problem_at(cell, at.clone()?).await {
+            Some(CellProblem::MajorityLost) => at.map(Some),
             Some(_) => Err(invalid("that member does not say that the majority is lost: check the network")),
             None => Err(invalid("that member does not answer: start it, or name another")),
         },

@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 
 use super::error::CellsError;
 use super::features::{cell_status, empty_if_unknown};
+use super::problem::problem_of;
 use super::retry::{RetryPolicy, call};
 use crate::connect::{ConnectError, TlsFiles, client_config, connect_with};
 
@@ -116,6 +117,20 @@ impl Cell {
     /// # Errors
     /// See [`Cell::reach`].
     pub async fn status(&self) -> Result<api::GetCellResponse, CellsError> {
+        Ok(self.reach_for_status().await?.status)
+    }
+
+    /// Internal. Does the same, and also returns the kind of the cell's problem. That kind is
+    /// unspecified if the member does not answer again.
+    #[doc(hidden)]
+    pub async fn status_with_problem(&self) -> Result<(api::GetCellResponse, api::CellProblem), CellsError> {
+        let Reached { mut client, status, .. } = self.reach_for_status().await?;
+        let answer = timeout(STATUS_TIMEOUT, problem_of(&mut client, &status)).await;
+        let problem = answer.ok().and_then(Result::ok).unwrap_or_default();
+        Ok((status, problem))
+    }
+
+    async fn reach_for_status(&self) -> Result<Reached, CellsError> {
         let others_until = Instant::now() + STATUS_WITHIN;
         let ask = |mut client: AdminClient<Channel>| async move {
             let status = cell_status(&mut client).await?;
@@ -123,7 +138,7 @@ impl Cell {
                 sleep_until(others_until + if status.members.is_empty() { STATUS_WITHIN } else { Duration::ZERO })
                     .await;
             }
-            Ok(status)
+            Ok(Reached { cell: self.clone(), client, status })
         };
         Ok(self.first_answer(None, Duration::ZERO, STATUS_TIMEOUT, ask).await?)
     }

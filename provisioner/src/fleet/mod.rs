@@ -25,6 +25,8 @@ pub mod members;
 #[doc(hidden)]
 pub mod occupant;
 pub mod placement;
+#[doc(hidden)]
+pub mod problem;
 mod refusal;
 mod residence;
 mod retry;

@@ -15,7 +15,7 @@ struct Fact {
     homes: &'static [&'static str],
 }
 
-const FACTS: [Fact; 5] = [
+const FACTS: [Fact; 6] = [
     // `output.rs` only prints these fields, and lies below `fleet`. A row of `top` is another
     // message, with a field of the same name.
     Fact {
@@ -31,6 +31,11 @@ const FACTS: [Fact; 5] = [
         homes: &["fleet/residence.rs", "output.rs", "transfer/drain.rs", "bin/tenurectl/commands/moves.rs"],
     },
     Fact { readings: &["timeline.is_empty"], ask: "CellFeatures", homes: &["fleet/features.rs"] },
+    Fact {
+        readings: &["problem.starts_with", "problem.contains", "problem ==", "AWAITS_BACKUP"],
+        ask: "problem_of",
+        homes: &["fleet/problem.rs"],
+    },
     Fact {
         readings: &[
             "message().contains",

@@ -203,6 +203,7 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("DisarmTenant", &api::DisarmTenantRequest { name: s("acme") }, "acme", "", "OK"),
         case("GetCell", &api::GetCellRequest {}, "", "", "OK"),
         case("GetCellStatus", &api::GetCellStatusRequest {}, "", "", "OK"),
+        case("GetCellProblem", &api::GetCellProblemRequest {}, "", "", "OK"),
         case("UpdateCell", &cell("watchers"), "", r#"leases=5 reset="watchers""#, "OK"),
         case("UpdateCell", &cell("speed"), "", r#"leases=5 reset="speed""#, "InvalidArgument"),
         case("DeleteTenant", &delete("default", None), "default", "", "FailedPrecondition"),

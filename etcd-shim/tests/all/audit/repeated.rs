@@ -126,6 +126,7 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         case("UpdateCell", &cell, Again::Same),
         case("GetCell", &api::GetCellRequest {}, Again::Same),
         case("GetCellStatus", &api::GetCellStatusRequest {}, Again::Same),
+        case("GetCellProblem", &api::GetCellProblemRequest {}, Again::Same),
         case("DeleteTenant", &api::DeleteTenantRequest { name: acme(), id: None }, Again::NotThisCall),
         case("BeginRestore", &begin("globex"), Again::NotThisCall),
         case("WriteHistory", &api::WriteHistoryRequest { id, piece }, Again::Refused(Code::Aborted)),
@@ -180,6 +181,7 @@ fn read(method: &str, answer: &[u8]) -> (String, Option<bool>) {
         }
         "DowngradeCell" => plain(text::<api::ClusterVersionResponse>(answer, |of| of.held_since_ms = 0)),
         "Top" => plain(text::<api::TopResponse>(answer, |of| of.now_ms = 0)),
+        "GetCellProblem" => plain(text::<api::GetCellProblemResponse>(answer, |_| {})),
         "UpdateCell" | "GetCell" | "GetCellStatus" => plain(text::<api::GetCellResponse>(answer, |of| {
             (of.now_ms, of.disk_free_bytes) = (0, 0);
             // A map has no order.

@@ -18,23 +18,26 @@ const LAG_SECONDS_MAX: i64 = 60;
 
 const LIST_CELLS: &str = "tenurectl backup cells";
 
-const OTHER_PLACE: &str = "does not see what the leader writes, so it has another place";
+/// How a member's view of the backup differs from the leader's.
+#[derive(PartialEq)]
+enum Difference {
+    /// The member does not see what the leader writes.
+    OtherPlace,
+    Other(String),
+}
 
 /// Returns how each member differs from the leader, which has `written` the backup.
 pub(super) async fn of_members(members: &Members, written: &api::GetBackupResponse) -> Vec<String> {
-    let ask = |(title, member): (String, Reached)| async move { Some((title, of_member(member, written).await?)) };
-    let differences = Vec::from_iter(join_all(members.titled().into_iter().map(ask)).await.into_iter().flatten());
-    let all = &members.reached()[0].status.members;
-    let elsewhere = differences.iter().filter(|(_, why)| why == OTHER_PLACE).count();
-    match all.iter().find(|member| member.is_leader) {
-        Some(leader) if elsewhere > all.len() / 2 => {
-            vec![format!("{LONE_LEADER}, so member {:?} has another place, or its share is not mounted", leader.name)]
-        }
-        Some(_) | None => differences.iter().map(|(title, why)| format!("{title} {why}")).collect(),
+    let differences = differences(members, written).await;
+    if let Some(lone) = of_lone_leader(members, &differences) {
+        return vec![lone];
     }
+    let line = |(title, difference)| match difference {
+        Difference::OtherPlace => format!("{title} does not see what the leader writes, so it has another place"),
+        Difference::Other(why) => format!("{title} {why}"),
+    };
+    differences.into_iter().map(line).collect()
 }
-
-const LONE_LEADER: &str = "most members do not see what the leader writes";
 
 /// Internal. Says so if the leader writes the backup where most members do not see it.
 #[doc(hidden)]
@@ -42,18 +45,37 @@ pub async fn lone_leader(members: &Members, written: &api::GetBackupResponse) ->
     if members.reached().len() < 3 {
         return None;
     }
-    of_members(members, written).await.into_iter().find(|difference| difference.starts_with(LONE_LEADER))
+    of_lone_leader(members, &differences(members, written).await)
+}
+
+/// Returns the title of each member that differs, with its difference.
+async fn differences(members: &Members, written: &api::GetBackupResponse) -> Vec<(String, Difference)> {
+    let ask = |(title, member): (String, Reached)| async move { Some((title, of_member(member, written).await?)) };
+    join_all(members.titled().into_iter().map(ask)).await.into_iter().flatten().collect()
+}
+
+fn of_lone_leader(members: &Members, differences: &[(String, Difference)]) -> Option<String> {
+    let all = &members.reached()[0].status.members;
+    let leader = all.iter().find(|member| member.is_leader)?;
+    let elsewhere = differences.iter().filter(|(_, difference)| *difference == Difference::OtherPlace).count();
+    if elsewhere <= all.len() / 2 {
+        return None;
+    }
+    Some(format!(
+        "most members do not see what the leader writes, so member {:?} has another place, or its share is not mounted",
+        leader.name
+    ))
 }
 
 /// Has a member read the backup that the leader has `written`, as it would on becoming the leader.
 /// Returns what is wrong with that.
-async fn of_member(mut member: Reached, written: &api::GetBackupResponse) -> Option<String> {
+async fn of_member(mut member: Reached, written: &api::GetBackupResponse) -> Option<Difference> {
     let request = api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false };
     let why = match call!(member.get_backup(request)) {
         Err(error) if is_without_backup(&error) => "keeps no backup".to_string(),
         Err(error) => format!("cannot read the backup: {}", error.status()?.message()),
         Ok(read) if read.cell == written.cell && read.until_seconds + LAG_SECONDS_MAX < written.until_seconds => {
-            OTHER_PLACE.to_string()
+            return Some(Difference::OtherPlace);
         }
         // Version 0.1.0 does not tell its retention.
         Ok(read) if read.retention_seconds.min(written.retention_seconds) == 0 => return None,
@@ -62,7 +84,7 @@ async fn of_member(mut member: Reached, written: &api::GetBackupResponse) -> Opt
         }
         Ok(_) => return None,
     };
-    Some(why)
+    Some(Difference::Other(why))
 }
 
 /// Finds a member that could not read what another one seals. Each has its title and its keys.

@@ -166,7 +166,7 @@ fn endpoints_text(cell: &Cell) -> String {
 
 pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()> {
     let cell = target.only_chosen()?;
-    let status = cell.status().await?;
+    let (status, kind) = cell.status_with_problem().await?;
     let rows = || status.members.iter().map(output::member_row).collect::<Vec<_>>();
     print_as(format, || output::table(&output::MEMBER_HEAD, &rows()), || cell_status_data(&cell, &status))?;
     follow_members(target, &cell, &status).await;
@@ -179,8 +179,10 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
             voters().count()
         ),
         "" => Ok(()),
-        problem if problem.starts_with(tenure_admin_api::AWAITS_BACKUP) => bail!("{problem}"),
-        problem => bail!("{problem}: {}", advice::MAJORITY_LOST),
+        problem if matches!(kind, api::CellProblem::MajorityLost | api::CellProblem::NotBegun) => {
+            bail!("{problem}: {}", advice::MAJORITY_LOST)
+        }
+        problem => bail!("{problem}"),
     }
 }
 
