@@ -116,6 +116,8 @@ pub use crate::member::inner::MOVE_KNOWN;
 pub use crate::membership::bootstrap::BootstrapError;
 pub use crate::open::{OpenError, Opening};
 pub use crate::status::MOVED;
+#[doc(hidden)]
+pub use crate::status::StatusReason;
 pub use crate::tenant::handle::{BackupTurn, Claim, Tenant};
 pub use crate::tenant::leases::Granted;
 pub use crate::tenant::permission::Permit;

@@ -30,6 +30,7 @@ use tonic::Status;
 
 use crate::client::{Client, ClientError, KeyValue, OpResult, WatchError, WatchEvent, WatchOptions, Watcher};
 use crate::error::{CellError, CheckError};
+use crate::status::StatusReason;
 use crate::tenant::handle::Tenant;
 
 /// Longest name. A waiting call keeps several copies of it.
@@ -85,7 +86,9 @@ impl From<QueueError> for Status {
             // A client tries another member then.
             ClientError::Cell(CellError::Stopped) => CellError::Stopped.into(),
             ClientError::Invalid(error) => Status::unknown(Status::from(error).message()),
-            ClientError::Cell(error) => Status::unknown(Status::from(error).message()),
+            ClientError::Cell(error) => {
+                StatusReason::attach(StatusReason::of_error(&error), Status::unknown(Status::from(error).message()))
+            }
             ClientError::MismatchedReply => Status::internal(error.to_string()),
         }
     }

@@ -4,6 +4,9 @@
 //! messages are. Every `match` here is exhaustive: a new error does not compile until it has a
 //! code.
 
+use std::error::Error as _;
+use std::sync::Arc;
+
 use tenure_storage::limits::LABELS_MAX;
 use tenure_storage::{ArrivalRefusal, AuthRefusal, MoveRefusal, Refusal};
 use tonic::{Code, Status};
@@ -14,6 +17,58 @@ use crate::tenant_name::CreateTenantError;
 /// Text for a request that another cell has to answer. The edge turns it into a sign that clients
 /// repeat the request by themselves.
 pub const MOVED: &str = "etcdserver: tenant has moved to another cell";
+
+/// Internal. Why a request was refused, where a program needs more than the code. It is the source
+/// of the `Status`, so it is not sent: clients of etcd compare whole errors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{self:?}")]
+pub enum StatusReason {
+    Busy,
+    Compacted,
+    Moved,
+    NoBackup,
+    NoTenant,
+    OldMembers,
+    OtherHistory,
+}
+
+impl StatusReason {
+    /// Returns the reason of a status that this process has made.
+    pub fn of(status: &Status) -> Option<Self> {
+        status.source()?.downcast_ref().copied()
+    }
+
+    /// Returns the status with this reason, if there is one.
+    pub fn attach(reason: Option<Self>, mut status: Status) -> Status {
+        if let Some(reason) = reason {
+            status.set_source(Arc::new(reason));
+        }
+        status
+    }
+
+    pub(crate) fn of_error(error: &CellError) -> Option<Self> {
+        Some(match error {
+            CellError::TooManyRequests | CellError::Refused(Refusal::TooManyLeases) => StatusReason::Busy,
+            CellError::Moved => StatusReason::Moved,
+            CellError::Refused(Refusal::Compacted { .. }) => StatusReason::Compacted,
+            CellError::Refused(Refusal::TenantNotFound) => StatusReason::NoTenant,
+            CellError::Refused(Refusal::Arrival(ArrivalRefusal::OtherSource)) => StatusReason::OtherHistory,
+            CellError::Refused(
+                Refusal::Arrival(ArrivalRefusal::NotCapable) | Refusal::Move(MoveRefusal::NotCapable),
+            ) => StatusReason::OldMembers,
+            CellError::Refused(_)
+            | CellError::NoLeader
+            | CellError::LeaderChanged
+            | CellError::TimeoutWrite
+            | CellError::TimeoutApply
+            | CellError::TimeoutRead
+            | CellError::TooLarge
+            | CellError::Membership(_)
+            | CellError::Stopped
+            | CellError::Fault(_) => return None,
+        })
+    }
+}
 
 fn refusal(refusal: &Refusal) -> (Code, &'static str) {
     match refusal {
@@ -169,7 +224,7 @@ impl From<CellError> for Status {
                 (Code::Unavailable, "etcdserver: server stopped")
             }
         };
-        Status::new(code, text)
+        StatusReason::attach(StatusReason::of_error(&error), Status::new(code, text))
     }
 }
 

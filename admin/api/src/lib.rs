@@ -3,9 +3,11 @@
 //!
 //! This crate has no logic, so that both sides can depend on it: `tenure-admin` serves the API,
 //! `tenurectl` and other control planes call it. Besides the API it has what both sides must agree
-//! on: the names in certificates, and the table of a tenant's limits.
+//! on: the names in certificates, the reasons of refusals, and the table of a tenant's limits.
 
 pub mod limits;
+#[doc(hidden)]
+pub mod reason;
 
 /// Version 1.
 #[allow(clippy::all, clippy::wildcard_enum_match_arm, missing_docs, unreachable_pub)]

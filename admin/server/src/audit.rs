@@ -224,9 +224,21 @@ pub(crate) trait AuditedRequest {
 /// secrets.
 pub(crate) trait AuditedResponse {
     fn answered(&self, _words: &mut Words) {}
+
+    /// Returns the response as it is sent. Only a stream may still end with a refusal.
+    fn with_reasons(self) -> Self
+    where
+        Self: Sized,
+    {
+        self
+    }
 }
 
-impl<T> AuditedResponse for futures::stream::BoxStream<'static, T> {}
+impl<T: 'static> AuditedResponse for futures::stream::BoxStream<'static, Result<T, Status>> {
+    fn with_reasons(self) -> Self {
+        crate::reasons::with_reasons(self)
+    }
+}
 
 /// What one call of `WriteHistory` has written.
 #[derive(Default)]

@@ -25,6 +25,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::convert::to_lineage;
 use crate::jobs::JOB_WAIT;
+use crate::reasons::no_backup;
 use crate::service::AdminCalls;
 
 /// Time between two looks at whether the backup is done with a deleted tenant.
@@ -65,7 +66,7 @@ fn other_history() -> Status {
 
 impl AdminCalls {
     pub(crate) fn archiving(&self) -> Result<&Arc<Archiving>, Status> {
-        let none = || Status::failed_precondition("this cell keeps no backup: start its members with --backup");
+        let none = || no_backup("this cell keeps no backup: start its members with --backup");
         self.host.archiving().ok_or_else(none)
     }
 

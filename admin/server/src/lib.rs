@@ -22,6 +22,7 @@
 //! | `jobs.rs` | copies and restores tenants, whether a client waits or not |
 //! | [`issuer`] | signs certificates for tenants and administrators |
 //! | `audit.rs` | logs each call and each refused connection |
+//! | `reasons.rs` | gives each refusal its reason |
 //! | `convert.rs` | converts between the API's messages and storage's values |
 //!
 //! What must hold: every call leaves exactly one line in the audit log. The private key of a client
@@ -44,6 +45,7 @@ pub mod issuer;
 mod jobs;
 mod keys;
 mod moves;
+mod reasons;
 mod restore;
 mod service;
 mod space;
@@ -52,4 +54,6 @@ mod usage;
 
 pub use crate::access::{check_read_only, share};
 pub use crate::audit::{AUDIT, AuditedCall, AuditedCaller, Line};
+#[doc(hidden)]
+pub use crate::reasons::with_reason;
 pub use crate::service::{AdminService, ClientTraffic, Host, Sharing};

@@ -32,6 +32,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::audit::{AuditedCall, AuditedRequest, AuditedResponse};
 use crate::issuer::IssuerFiles;
 use crate::jobs::Jobs;
+use crate::reasons::with_reason;
 use tenure_cell::archive::Archiving;
 use tenure_cell::fairness::usage::TenantUse;
 use tenure_cell::{Cell, Tenant, now_ms};
@@ -174,9 +175,9 @@ async fn audited<Q: AuditedRequest, A: AuditedResponse>(
     let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
     let message = request.into_inner();
     call.note_asked(&message);
-    let answered = answer(message).await?;
+    let answered = answer(message).await.map_err(with_reason)?;
     call.note_answered(&answered);
-    Ok(Response::new(answered))
+    Ok(Response::new(answered.with_reasons()))
 }
 
 /// The least access that an administrator needs for a call.
@@ -322,12 +323,12 @@ calls! {
             request: Request<Streaming<api::WriteHistoryRequest>>,
         ) -> Result<Response<api::WriteHistoryResponse>, Status> {
             if !self.0.cell.is_set_up() {
-                return Err(self.0.waits());
+                return Err(with_reason(self.0.waits()));
             }
             let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
             let (written, response) = self.0.write_history(request.into_inner()).await;
             call.note_asked(&written);
-            response.map(Response::new)
+            response.map(Response::new).map_err(with_reason)
         }
 
         async fn cancel_restore(
@@ -356,13 +357,14 @@ calls! {
             request: Request<api::ReadBackupRequest>,
         ) -> Result<Response<Self::ReadBackupStream>, Status> {
             if !self.0.cell.is_set_up() {
-                return Err(self.0.waits());
+                return Err(with_reason(self.0.waits()));
             }
             let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
             let source = request.metadata().get(tenure_admin_api::SOURCE_METADATA).cloned();
             let request = request.into_inner();
             call.note_asked(&request);
-            self.0.read_backup(request, source).await.map(Response::new)
+            let messages = self.0.read_backup(request, source).await.map_err(with_reason)?;
+            Ok(Response::new(messages.with_reasons()))
         }
 
         async fn get_cell(&self, request: Request<api::GetCellRequest>) -> Result<Response<api::GetCellResponse>, Status> {

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use tenure_cell::StatusReason;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::StdError;
@@ -146,7 +147,8 @@ fn finish(path: &str, mut response: Response<Body>, deadline: Option<Instant>, m
             in_etcds_words(status)
         };
         running.end(status.code());
-        response = status.into_http();
+        let reason = response.extensions().get().and_then(StatusReason::of);
+        response = StatusReason::attach(reason, status).into_http();
     }
     let context = response.extensions_mut().remove().unwrap_or_default();
     let large = response.extensions_mut().remove();

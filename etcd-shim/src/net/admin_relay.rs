@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use prost::Message;
-use tenure_admin::{AdminService, AuditedCaller, Line, check_read_only};
+use tenure_admin::{AdminService, AuditedCaller, Line, check_read_only, with_reason};
 use tenure_admin_api::v1::admin_server::AdminServer;
 use tenure_admin_api::{MEMBER_PATH_PREFIX, MESSAGE_BYTES_MAX};
 use tenure_cell::{AdminAnswers, Cell};
@@ -72,6 +72,9 @@ struct RelayedAnswer {
     code: i32,
     #[prost(string, tag = "3")]
     text: String,
+    /// Empty from a member of 0.4.0.
+    #[prost(bytes = "vec", tag = "4")]
+    details: Vec<u8>,
 }
 
 /// Has the member that the path names answer a request.
@@ -83,11 +86,12 @@ pub(super) async fn relay(
     let (id, path) =
         split(request.uri().path()).ok_or_else(|| Status::invalid_argument("want /members/ID/SERVICE/CALL"))?;
     let body = read_whole(Body::new(request.into_body()), REQUEST_BYTES_MAX).await?;
-    let answer = cell.call_admin(id, RelayedCall { path, body, administrator }.encode_to_vec()).await?;
-    let RelayedAnswer { body, code, text } =
+    let call = RelayedCall { path, body, administrator }.encode_to_vec();
+    let answer = cell.call_admin(id, call).await.map_err(with_reason)?;
+    let RelayedAnswer { body, code, text, details } =
         Message::decode(answer).map_err(|error| Status::internal(error.to_string()))?;
     if Code::from(code) != Code::Ok {
-        return Err(Status::new(code.into(), text));
+        return Err(Status::with_details(code.into(), text, details.into()));
     }
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
@@ -123,9 +127,12 @@ impl AdminAnswers for MemberAdmin {
         Box::pin(async move {
             let answer = match serve(server, &call).await {
                 Ok(body) => RelayedAnswer { body, ..RelayedAnswer::default() },
-                Err(status) => {
-                    RelayedAnswer { body: Vec::new(), code: status.code().into(), text: status.message().to_string() }
-                }
+                Err(status) => RelayedAnswer {
+                    body: Vec::new(),
+                    code: status.code().into(),
+                    text: status.message().to_string(),
+                    details: status.details().to_vec(),
+                },
             };
             Ok(answer.encode_to_vec().into())
         })

@@ -6,9 +6,7 @@
 
 use h2::Reason;
 use http::Response;
-use tenure_cell::error::CellError;
-use tenure_cell::{MOVE_KNOWN, MOVED};
-use tenure_storage::Refusal;
+use tenure_cell::{MOVE_KNOWN, StatusReason};
 use tonic::{Code, Status};
 
 use crate::identity::ConnectionIdentity;
@@ -34,8 +32,8 @@ pub(crate) async fn unless_of_other_cell<B>(
     identity: &ConnectionIdentity,
 ) -> Result<Response<B>, NotProcessed> {
     match refusal_in(&response) {
-        Some(status) if status.message() == MOVED => Err(NotProcessed::new()),
-        Some(status) if identity.is_left_behind() && has_found_no_tenant(&status) => {
+        Some(status) if StatusReason::of(status) == Some(StatusReason::Moved) => Err(NotProcessed::new()),
+        Some(status) if identity.is_left_behind() && has_found_no_tenant(status) => {
             // The box keeps the timer out of the future of every request.
             Box::pin(tokio::time::sleep(MOVE_KNOWN)).await;
             Err(NotProcessed::new())
@@ -45,13 +43,12 @@ pub(crate) async fn unless_of_other_cell<B>(
 }
 
 /// Returns the status of a response without a message, which has its status in the headers.
-fn refusal_in<B>(response: &Response<B>) -> Option<Status> {
+fn refusal_in<B>(response: &Response<B>) -> Option<&Status> {
     // Other responses, which are nearly all, have no such header.
-    find_header(response.headers(), "grpc-message").and_then(|_| Status::from_header_map(response.headers()))
+    find_header(response.headers(), "grpc-message").and_then(|_| response.extensions().get())
 }
 
-/// Locks and elections keep only the text of an error, and not its code.
+/// Locks and elections keep the reason of an error, and not its code.
 fn has_found_no_tenant(status: &Status) -> bool {
-    status.code() == Code::PermissionDenied
-        || status.message() == Status::from(CellError::from(Refusal::TenantNotFound)).message()
+    status.code() == Code::PermissionDenied || StatusReason::of(status) == Some(StatusReason::NoTenant)
 }

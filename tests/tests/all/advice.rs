@@ -1,5 +1,5 @@
 //! Errors that a member returns to an administrator, and the advice that `tenurectl` gives for
-//! them. The two crates share nothing but the texts.
+//! them. The two crates share only the texts and the reasons.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use tenure_etcd_shim::issuer::IssueError;
 use tenure_etcd_shim::storage::{ArrivalRefusal, MoveRefusal, Refusal};
 use tenure_provisioner::advice;
 use tenure_provisioner::fleet::AdminRefusal;
+use tenure_provisioner::fleet::problem::problem_of;
 use tenure_provisioner::transfer::Silent;
 use tenure_provisioner::transfer::moves::move_tenant;
 use tenure_provisioner::transfer::preflight::MoveOptions;
@@ -53,6 +54,15 @@ fn tenurectl_knows_a_members_words() {
 fn assert_refused<T>(answer: Result<T, Status>, wanted: AdminRefusal) {
     let status = answer.err().unwrap_or_else(|| panic!("no refusal, but wanted {wanted:?}"));
     assert_eq!(AdminRefusal::of(&status), wanted, "{status}");
+
+    // The gRPC library makes this one, and not the member.
+    if wanted != AdminRefusal::TimedOut {
+        let reworded = Status::with_details(status.code(), "other words", status.details().to_vec().into());
+        assert_eq!(AdminRefusal::of(&reworded), wanted, "by its reason: {status}");
+    }
+
+    let of_older_member = Status::new(status.code(), status.message());
+    assert_eq!(AdminRefusal::of(&of_older_member), wanted, "by its text: {status}");
 }
 
 #[tokio::test]
@@ -63,6 +73,12 @@ async fn procedures_know_the_refusals_of_a_real_member() {
     west.filled("acme").await;
 
     assert_refused(admin.client.get_backup(api::GetBackupRequest::default()).await, AdminRefusal::NoBackup);
+
+    // A refusal may quote its request.
+    let request = api::GetTenantRequest { name: "keeps no backup".into() };
+    let quoting = admin.client.get_tenant(request).await.unwrap_err();
+    assert!(quoting.message().contains("keeps no backup"), "{quoting}");
+    assert_eq!(AdminRefusal::of(&quoting), AdminRefusal::Other);
 
     admin.client.compact_tenant(api::CompactTenantRequest { name: name(), revision: 3 }).await.unwrap();
     let hash = |revision| api::HashTenantRequest { name: name(), revision };
@@ -75,10 +91,21 @@ async fn procedures_know_the_refusals_of_a_real_member() {
     admin.client.begin_restore(begin("one file")).await.unwrap();
     assert_refused(admin.client.begin_restore(begin("another file")).await, AdminRefusal::OtherHistory);
 
-    // With a prefix before its path, a call is unknown to the member.
+    // A call that is relayed to a member keeps its reason.
     let socket = Endpoint::from_shared(west.named("west").endpoints.remove(0)).unwrap().connect().await.unwrap();
+    let id = admin.client.get_member(api::GetMemberRequest {}).await.unwrap().into_inner().id;
+    let mut relayed =
+        AdminClient::with_origin(socket.clone(), format!("http://member/members/{id:x}").parse().unwrap());
+    assert_refused(relayed.get_backup(api::GetBackupRequest::default()).await, AdminRefusal::NoBackup);
+
+    // With another prefix before its path, a call is unknown to the member.
     let mut newer = AdminClient::with_origin(socket, "http://member/newer".parse().unwrap());
     assert_refused(newer.get_cell(api::GetCellRequest {}).await, AdminRefusal::UnknownCall);
+
+    // The text of a problem counts only if the member does not know the call for its kind.
+    let said = api::GetCellResponse { problem: "majority lost: 1 of 3 answer".into(), ..Default::default() };
+    assert_eq!(problem_of(&mut admin.client, &said).await.unwrap(), api::CellProblem::Unspecified);
+    assert_eq!(problem_of(&mut newer, &said).await.unwrap(), api::CellProblem::MajorityLost);
 
     // A paused tenant lets the compaction wait.
     west.filled("paused").await;
@@ -107,6 +134,6 @@ fn procedures_know_the_refusals_of_a_busy_or_mixed_cell() {
         // It has the code of a busy member, and does not pass.
         (Refusal::TooManyTenants.into(), AdminRefusal::Other),
     ] {
-        assert_refused::<()>(Err(error.into()), wanted);
+        assert_refused::<()>(Err(tenure_admin::with_reason(error.into())), wanted);
     }
 }

@@ -17,6 +17,7 @@ use tonic::Status;
 use super::filter::{ChangeFilter, KeyParts};
 use super::history::{LivePast, PageSender, send_page};
 use crate::backups::{status_of, until_of};
+use crate::reasons::no_backup;
 use crate::service::{AdminCalls, Messages};
 use crate::tenants::no_tenant;
 
@@ -139,7 +140,7 @@ impl AdminCalls {
     ) -> Result<InBackup, Status> {
         let (name, deadline) = (&request.tenant, Instant::now() + BACKUP_WAIT);
         let archiving = self.archiving().map_err(|_| match &scan.live {
-            Some(LivePast { history, .. }) => Status::failed_precondition(format!(
+            Some(LivePast { history, .. }) => no_backup(format!(
                 "this cell keeps no backup, so it knows no times, and of {name:?} only the revisions from {} to {}: \
                  name one of those",
                 history.compact_revision().max(1),

@@ -11,6 +11,7 @@ use tonic::{Code, Request, Status};
 use super::codec::RawCodec;
 use super::config::{PeerIdentity, PeersConfig};
 use super::link::{Link, PeerExecutor};
+use super::refusal::PeerRefusal;
 use crate::transport::wire;
 
 pub(super) const MESSAGES: &str = "/tenure.peer.v1.Peer/Messages";
@@ -25,12 +26,6 @@ pub(super) const VERSION_HEADER: &str = "tenure-peer-version";
 /// Members of the group and their URLs, as far as the sender knows; see
 /// [`MemberList`](crate::transport::directory::MemberList).
 pub(super) const MEMBERS_HEADER: &str = "tenure-members-bin";
-
-/// Refusal for a member of another cluster.
-pub(super) const OTHER_CLUSTER: &str = "cluster ID mismatch";
-
-/// Refusal for a removed member, in etcd's words.
-pub(super) const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 /// There is no limit: the other end is a member of the same cluster.
 const MESSAGE_BYTES_MAX: usize = usize::MAX;
@@ -177,7 +172,7 @@ pub async fn is_of_other_cluster(config: &PeersConfig, url: &str, timeout: Durat
     match within(timeout, asked).await {
         // Other reasons to refuse are checked after the cluster.
         Ok(_) => Some(false),
-        Err(CallError::Refused(status)) => Some(status.message() == OTHER_CLUSTER),
+        Err(CallError::Refused(status)) => Some(PeerRefusal::of(&status) == Some(PeerRefusal::OtherCluster)),
         Err(CallError::Unreachable(_)) => None,
     }
 }

@@ -38,6 +38,7 @@ mod group;
 mod link;
 mod log_once;
 mod reason;
+mod refusal;
 mod registry;
 mod server;
 mod stats;

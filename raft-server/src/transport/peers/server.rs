@@ -21,8 +21,7 @@ use tonic::server::{ClientStreamingService, Grpc, ServerStreamingService, UnaryS
 use tonic::{Request, Response, Status, Streaming};
 
 use super::client::{
-    CALL, CLUSTER_HEADER, FETCH, FROM_HEADER, MEMBERS, MEMBERS_HEADER, MESSAGES, OTHER_CLUSTER, REMOVED, TO_HEADER,
-    VERSION_HEADER,
+    CALL, CLUSTER_HEADER, FETCH, FROM_HEADER, MEMBERS, MEMBERS_HEADER, MESSAGES, TO_HEADER, VERSION_HEADER,
 };
 use super::codec::RawCodec;
 use super::config::PeerTls;
@@ -31,6 +30,7 @@ use super::group::Peers;
 use super::link::{Io, PeerExecutor, WINDOW_BYTES};
 use super::log_once::LoggedLines;
 use super::reason::{CLOSED, CertificateNotes};
+use super::refusal::PeerRefusal;
 use super::registry::PeerRegistry;
 use crate::transport::directory::MemberList;
 use crate::transport::wire;
@@ -263,7 +263,7 @@ impl PeerRegistry {
         }
         let identity = self.config.identity;
         if id_in(request, CLUSTER_HEADER) != identity.cluster_id {
-            return Err(Status::failed_precondition(OTHER_CLUSTER));
+            return Err(PeerRefusal::OtherCluster.to_status());
         }
         if id_in(request, TO_HEADER) != identity.member_id {
             return Err(Status::failed_precondition(format!("this is member {:x}", identity.member_id)));
@@ -275,7 +275,7 @@ impl PeerRegistry {
 
     fn check_not_removed(&self, from: u64) -> Result<(), Status> {
         match self.calls.get().is_some_and(|calls| calls.is_removed(from)) {
-            true => Err(Status::permission_denied(REMOVED)),
+            true => Err(PeerRefusal::Removed.to_status()),
             false => Ok(()),
         }
     }

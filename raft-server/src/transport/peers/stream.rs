@@ -12,13 +12,12 @@ use tokio::sync::{mpsc, watch};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
 
-use super::client::{
-    CALL, CallError, MEMBERS_HEADER, MESSAGES, OTHER_CLUSTER, REMOVED, connect_any, connect_on, named, ready, unary,
-};
+use super::client::{CALL, CallError, MEMBERS_HEADER, MESSAGES, connect_any, connect_on, named, ready, unary};
 use super::codec::RawCodec;
 use super::config::PeersConfig;
 use super::link::{Link, PeerExecutor};
 use super::reason::CLOSED;
+use super::refusal::PeerRefusal;
 use super::registry::{PeerQueue, PeerRegistry, QUEUE_MESSAGES_MAX, size};
 use super::stats::PeerStats;
 use crate::threads::shared_task::SharedTask;
@@ -91,12 +90,13 @@ impl PeerStream {
             // So that the broken connection takes no further message.
             self.connection.clear();
             self.stats.set_connected(false);
-            let is_stranger = matches!(&error, CallError::Refused(status) if status.message() == OTHER_CLUSTER);
+            let refusal = if let CallError::Refused(status) = &error { PeerRefusal::of(status) } else { None };
+            let is_stranger = refusal == Some(PeerRefusal::OtherCluster);
             self.stats.other_cluster.store(is_stranger, Ordering::Relaxed);
             self.stats.sent_failures.fetch_add(1, Ordering::Relaxed);
             if let Some(local) = registry.local() {
                 local.report_unreachable(self.to);
-                if matches!(&error, CallError::Refused(status) if status.message() == REMOVED) {
+                if refusal == Some(PeerRefusal::Removed) {
                     local.report_removed();
                 }
             }
