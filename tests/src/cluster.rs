@@ -260,6 +260,11 @@ impl Member {
         child.wait().unwrap().success()
     }
 
+    /// Sends SIGTERM, and does not wait.
+    pub fn begin_stop(&self) {
+        child::signal(self.child.as_ref().expect("it was started"), Signal::TERM);
+    }
+
     /// Sends SIGSTOP or SIGCONT.
     pub fn pause(&self, paused: bool) {
         if let Some(child) = &self.child {

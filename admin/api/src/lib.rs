@@ -68,6 +68,11 @@ pub const OBJECT_NAME_LABEL: &str = "tenure.dev/name";
 #[doc(hidden)]
 pub const ENDS_SOON_MS: i64 = 30 * 86_400_000;
 
+/// Internal. Time that a member needs for its stop beyond its `--shutdown-delay`: to hand over, to
+/// send its clients away, and to flush.
+#[doc(hidden)]
+pub const STOP_BEYOND_DELAY: std::time::Duration = std::time::Duration::from_secs(25);
+
 /// The beginning of a cell's `problem` while its forced member waits for the backup's store.
 pub const AWAITS_BACKUP: &str = "the member serves once it has read its backup";
 

@@ -41,6 +41,14 @@ enum Answer {
     Missing,
 }
 
+/// Another voter, as it has just answered.
+pub(super) struct OtherVoter {
+    pub(super) id: u64,
+    /// It is set up, makes progress, and is not about to stop.
+    pub(super) serves: bool,
+    pub(super) applied_index: u64,
+}
+
 impl Cell {
     /// Returns all members by id, each with its state. Takes less than a second.
     pub async fn health(&self) -> Arc<[MemberHealth]> {
@@ -80,14 +88,14 @@ impl Cell {
     /// Internal. Returns whether all other voters serve, and none is about to stop.
     #[doc(hidden)]
     pub async fn do_all_peers_serve(&self) -> bool {
+        self.other_voters().await.iter().all(|other| other.serves)
+    }
+
+    /// Asks all other voters. Takes less than a second.
+    pub(super) async fn other_voters(&self) -> Vec<OtherVoter> {
         let membership = self.0.store.membership();
         let others = membership.members.iter().filter(|member| !member.is_learner && member.id != self.member_id());
-        let answers = join_all(others.map(|member| self.0.ask_state(member.id))).await;
-        let serves = |answer: &Answer| match answer {
-            Answer::State(state) => state.stall.is_empty() && state.serving_ms > 0,
-            Answer::Nothing | Answer::Missing => false,
-        };
-        answers.iter().all(serves)
+        join_all(others.map(|member| self.0.ask_voter(member.id))).await
     }
 }
 
@@ -122,6 +130,16 @@ impl Inner {
             MemberHealth { member: member.clone(), state }
         });
         CellHealth { members: health.collect(), majority }
+    }
+
+    async fn ask_voter(&self, id: u64) -> OtherVoter {
+        match self.ask_state(id).await {
+            Answer::State(state) => {
+                let serves = state.stall.is_empty() && state.serving_ms > 0;
+                OtherVoter { id, serves, applied_index: state.applied_index }
+            }
+            Answer::Nothing | Answer::Missing => OtherVoter { id, serves: false, applied_index: 0 },
+        }
     }
 
     async fn ask_state(&self, id: u64) -> Answer {

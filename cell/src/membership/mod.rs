@@ -4,6 +4,7 @@
 //! - `bootstrap.rs` decides, before anything is opened, who a starting member is.
 //! - `join.rs` lets a starting member add and promote itself.
 //! - `changes.rs` adds, removes and promotes members, and moves leadership, by etcd's rules.
+//! - `stopping.rs` takes leadership away from a member that is about to stop.
 //! - `health.rs` asks all members whether they are up.
 //! - `leader_calls.rs` asks the leader, and `peer_calls.rs` answers other members. The messages are
 //!   in `proto/cell.proto`.
@@ -28,3 +29,4 @@ pub(crate) mod health;
 pub(crate) mod join;
 pub(crate) mod leader_calls;
 pub(crate) mod peer_calls;
+mod stopping;

@@ -26,7 +26,7 @@ spec:
     spec:
       serviceAccountName: tenure
       automountServiceAccountToken: false
-      # tenured sends its clients away within 22 s, hands leadership over, and flushes its state.
+      # tenured needs 25 s more than ETCD_SHUTDOWN_DELAY. With more, set ETCD_SHUTDOWN_TIMEOUT too.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true

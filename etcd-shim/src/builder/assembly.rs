@@ -24,6 +24,7 @@ use crate::metrics::Sources;
 use crate::net::admin_relay::MemberAdmin;
 use crate::net::limits::ConnectionLimits;
 use crate::net::listener::{ListenError, Listener, Stop, bind_peer, serve};
+use crate::net::roll::too_long_a_stop;
 use crate::net::slots::ConnectionSlots;
 use crate::net::terms::ListenerServices;
 use crate::service::Context;
@@ -100,6 +101,9 @@ impl Builder {
             trusted_ca_file.get_or_insert_with(|| issuer.cert_file.clone());
         }
         self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        if let Some(warning) = too_long_a_stop(self.shutdown_delay, self.shutdown_timeout) {
+            tracing::warn!("{warning}");
+        }
         self.correct_as_etcd();
         let issuer_file = self.issuer.as_ref().map(|issuer| issuer.cert_file.clone());
         let separation = Arc::new(Separation::new(self.tls.as_ref(), self.peer_tls.as_ref(), issuer_file)?);

@@ -52,10 +52,10 @@ impl Tenure {
         &self.addresses
     }
 
-    /// Stops the member. It accepts no more connections, lets running requests end, and flushes all
-    /// that is applied. As in etcd, open streams are cut after some seconds, and a member that was
-    /// removed cuts all requests after one. The data directory is free again when all clients and
-    /// watchers are dropped too.
+    /// Stops the member. A leader hands over first. Then the member accepts no more connections,
+    /// lets running requests end, and flushes all that is applied. As in etcd, open streams are cut
+    /// after some seconds, and a member that was removed cuts all requests after one. The data
+    /// directory is free again when all clients and watchers are dropped too.
     pub async fn stop(self) {
         self.stop_hurried_by(std::future::pending()).await;
     }
@@ -77,6 +77,7 @@ impl Tenure {
             }
         };
         let drained = async {
+            self.cell.give_up_leadership().await;
             if !delay.is_zero() {
                 tracing::info!(?delay, "fail /readyz, and serve on until load balancers have noticed");
                 let _ = tokio::time::timeout(delay, self.cell.removed()).await;
@@ -86,6 +87,7 @@ impl Tenure {
         };
         tokio::select! {
             () = drained => {}
+            never = self.cell.stay_follower() => match never {},
             () = hurry => {
                 tracing::info!("cut the requests that still run");
                 self.stop.send_replace(Stop::Cut);

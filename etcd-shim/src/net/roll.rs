@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use tenure_admin_api::STOP_BEYOND_DELAY;
 use tenure_cell::Cell;
 use tenure_cell::fairness::memory::usable_processors;
 use tokio::sync::watch;
@@ -38,6 +39,27 @@ const GROUPS: u32 = 64;
 /// Default of `--shutdown-delay` in a cell that has one address. With the 17 s that connections may
 /// take to leave, it is within the 30 s that systemd and Kubernetes allow.
 const BALANCER_DELAY: Duration = Duration::from_secs(5);
+
+/// Default of `--shutdown-timeout`: the time that the unit and the manifests give.
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+
+const _: () = assert!(SPREAD_MAX.as_secs() + DRAIN_TIMEOUT.as_secs() < STOP_BEYOND_DELAY.as_secs());
+const _: () = assert!(BALANCER_DELAY.as_secs() + STOP_BEYOND_DELAY.as_secs() <= SHUTDOWN_TIMEOUT.as_secs());
+
+/// Returns a warning if the member may be killed before its stop is complete.
+pub(crate) fn too_long_a_stop(shutdown_delay: Option<Duration>, shutdown_timeout: Duration) -> Option<String> {
+    let needed = shutdown_delay.unwrap_or(BALANCER_DELAY).saturating_add(STOP_BEYOND_DELAY);
+    if needed <= shutdown_timeout {
+        return None;
+    }
+    let seconds = needed.as_millis().div_ceil(1_000);
+    Some(format!(
+        "with its --shutdown-delay this member needs {seconds} s to stop, but it is killed after {} s, which cuts its \
+         clients off: set the unit's TimeoutStopSec or the pod's terminationGracePeriodSeconds to {seconds}, and \
+         --shutdown-timeout to {seconds}s",
+        shutdown_timeout.as_secs()
+    ))
+}
 
 /// Returns how long the ports stay open once the member is unready. Zero: there is no balancer.
 pub(crate) fn time_for_balancers(cell: &Cell, shutdown_delay: Option<Duration>) -> Duration {
@@ -161,6 +183,16 @@ impl Departures {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_delay_fits_if_the_rest_of_the_stop_does() {
+        let seconds = Duration::from_secs;
+        assert_eq!(too_long_a_stop(None, SHUTDOWN_TIMEOUT), None);
+        assert_eq!(too_long_a_stop(Some(seconds(5)), SHUTDOWN_TIMEOUT), None);
+        assert_eq!(too_long_a_stop(Some(seconds(25)), seconds(50)), None);
+        assert!(too_long_a_stop(Some(seconds(25)), seconds(49)).unwrap().ends_with("--shutdown-timeout to 50s"));
+        assert!(too_long_a_stop(Some(Duration::MAX), SHUTDOWN_TIMEOUT).is_some());
+    }
 
     /// Returns the seconds that the connections of ten seconds take.
     async fn seconds_of_a_crowd(pace: &mut ReturnPace, peers_serve_for: Duration) -> u64 {

@@ -3,6 +3,7 @@
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
+use super::grace::fit_to_delay;
 use super::scope::ManagedScope;
 use super::survey::FORCE_VARIABLE;
 use crate::api::cell::{CLIENT_PORT, CellNames, PEER_PORT};
@@ -132,6 +133,7 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
     let args = list(&mut container["args"]);
     args.retain(|arg| !arg.as_str().is_some_and(|arg| arg.starts_with("--initial-cluster=")));
     args.extend(spec.extra_args.iter().map(|arg| json!(arg)));
+    fit_to_delay(pod, &spec.extra_args);
     adjust(template, cell, spec.backup.as_ref());
     if let Some(hash) = &shape.backup_hash {
         template["metadata"]["annotations"][BACKUP_ANNOTATION] = json!(hash);

@@ -19,6 +19,7 @@ mod census;
 mod certificates;
 mod clients;
 mod founding;
+mod grace;
 mod hindrance;
 mod managed;
 mod manifests;

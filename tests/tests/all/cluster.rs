@@ -169,6 +169,34 @@ async fn a_leader_that_stops_hands_over_and_no_write_fails_or_waits_for_an_elect
     }
 }
 
+// The service manager may kill a member during its delay, and that must not cost an election.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_hands_over_before_its_delay_to_a_member_that_stays() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new("http", 3, dir.path(), &["--shutdown-delay=1h"]);
+    cluster.members.iter_mut().for_each(|member| member.spawn_with(&[]));
+    for member in &mut cluster.members {
+        member.wait_for("--shutdown-timeout to 3625s");
+        member.wait_until_ready();
+    }
+    let leader = leader_of(&cluster).await;
+    let stopping = (leader + 1) % 3;
+    let staying = (leader + 2) % 3;
+
+    cluster.members[stopping].begin_stop();
+    cluster.members[stopping].wait_for("serve on until load balancers have noticed");
+    cluster.members[leader].begin_stop();
+    until("the member that stays leads", async || (leader_of(&cluster).await == staying).then_some(())).await;
+
+    // A stopping member that gets the leadership all the same returns it.
+    let request =
+        pb::MoveLeaderRequest { target_id: status(&cluster.members[stopping]).await.header.unwrap().member_id };
+    let mut client = Client::new(cluster.members[staying].client);
+    let _: pb::MoveLeaderResponse = answer(&mut client, "/etcdserverpb.Maintenance/MoveLeader", &request).await;
+    cluster.members[stopping].wait_for("handed leadership over before the stop");
+    assert_eq!(leader_of(&cluster).await, staying);
+}
+
 // Without a quorum no client can keep a lease alive. So no lease may end during that time or
 // because of it: neither through the old leader, which hears no peer, nor through the next one.
 #[tokio::test(flavor = "multi_thread")]
