@@ -28,17 +28,15 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use tenure_archive::loss::Loss;
 use tenure_storage::profile::{PROTECTED_LABEL, STOPPED_LABEL};
 use tenure_storage::{
     AccessCommand, Command, Labels, Limit, Outcome, Refusal, Reply, Rules, TenantCommand, TenantId, TenantLimits,
     TenantPhase, next_second_ms,
 };
 use tokio::sync::watch;
-use tonic::Code;
 
 use crate::cell::Cell;
-use crate::error::{CellError, MembershipError};
+use crate::error::CellError;
 use crate::member::inner::Inner;
 use crate::tenant::handle::Tenant;
 use crate::tenant_name::{CreateTenantError, check_tenant_name};
@@ -135,16 +133,10 @@ impl Cell {
     /// and on the others as soon as they have applied it.
     ///
     /// # Errors
-    /// `Refusal::TenantNotFound`. Also if a stopped tenant may lack acknowledged writes.
+    /// `Refusal::TenantNotFound`.
     pub async fn set_tenant_phase(&self, tenant: &Tenant, phase: TenantPhase) -> Result<(), CellError> {
         let profile = tenant.profile();
         let stays_suspended = [profile.phase, phase] == [TenantPhase::Suspended; 2];
-        let is_resumed = profile.phase == TenantPhase::Suspended && !stays_suspended;
-        if is_resumed && let Some(loss) = Loss::of_profile(&profile) {
-            let name = tenant.name();
-            let text = format!("tenant {name:?} is not resumed, because {}", loss.describe(name, name));
-            return Err(MembershipError::AtLeader { code: Code::FailedPrecondition.into(), text }.into());
-        }
         if !stays_suspended && profile.labels.contains_key(STOPPED_LABEL) {
             tenant.check_decodable()?;
             // First, because a label that stayed would make a later suspension look like a stop.

@@ -145,22 +145,13 @@ impl Cell {
         if number >= newest {
             return Err(Status::invalid_argument(format!("version {number}: want a cluster version below {newest}")));
         }
-        let blockage = self.blockage();
-        if blockage.is_none() {
-            self.0.read_barrier().await?;
-        }
+        self.0.read_barrier().await?;
         let poll = self.0.poll_rules().await?;
         poll.check_downgrade(number, &self.0.obstacles(number))?;
         // The version has never risen, so even a member that is down has nothing of the newer
         // rules.
-        let highest = poll.rules.number().max(blockage.as_ref().map_or(0, |blockage| blockage.raised_rules));
-        if poll.is_held() && !poll.is_lowered && highest <= number {
+        if poll.is_held() && !poll.is_lowered && poll.rules.number() <= number {
             return Ok(poll.version());
-        }
-        if let Some(blockage) = blockage {
-            return Err(Status::failed_precondition(format!(
-                "the cluster version can be lowered as soon as the cell is past a fatal command. The member {blockage}"
-            )));
         }
         poll.check_all_answer()?;
         // Otherwise a member may run the older release, which cannot read the command.

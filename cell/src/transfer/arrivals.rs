@@ -330,10 +330,6 @@ impl Cell {
             self.check_not_stopped(|of| of.id == id)?;
         }
         let Outcome { result, .. } = self.0.propose(id, command.admitted()).await?;
-        if result == Err(Refusal::Suspended) {
-            // The cell has skipped this very command.
-            self.check_not_stopped(|of| of.id == id)?;
-        }
         if result == Err(Refusal::TooManyLeases) {
             // The text that etcd's clients get would ask for another attempt.
             let text = "the history has more leases than a tenant may have. Every member keeps them in memory. \

@@ -32,8 +32,6 @@ mod error;
 pub mod going_back;
 mod keys;
 mod location;
-#[doc(hidden)]
-pub mod loss;
 mod moment;
 #[cfg(test)]
 mod sim;

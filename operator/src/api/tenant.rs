@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, T
 use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tenure_provisioner::fleet::hosted::{LOSS_LABELS, OPERATOR_SUSPENSION_LABEL, STOPPED_LABEL};
+use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, STOPPED_LABEL};
 use tenure_provisioner::fleet::{HISTORY_LABEL, plain_label};
 
 use super::amount::{Amount, limits_schema};
@@ -342,7 +342,7 @@ impl TenantObject {
         labels.remove(STAND_IN_LABEL);
         labels.remove(OPERATOR_SUSPENSION_LABEL);
         labels.remove(STOPPED_LABEL);
-        labels.retain(|name, _| !LOSS_LABELS.contains(&name.as_str()));
+        labels.remove(BEHIND_BACKUP_LABEL);
         let history = self.spec.kamaji.as_ref().map(|offer| offer.history_seconds.to_string());
         for (name, value) in [(HISTORY_LABEL, history), (SOURCE_LABEL, self.source_hash())] {
             labels.extend(value.filter(|_| labels.len() < LABELS_MAX).map(|value| (name.to_string(), value)));

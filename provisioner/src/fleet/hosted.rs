@@ -2,8 +2,6 @@
 //! which Kubernetes data it has.
 
 use tenure_admin_api::v1 as api;
-#[doc(hidden)]
-pub use tenure_archive::loss::{LOSS_LABELS, Loss};
 use tenure_storage::{Auth, HistoryEnd, Profile, TenantPhase};
 use tonic::Status;
 
@@ -22,6 +20,10 @@ pub const OPERATOR_SUSPENSION_LABEL: &str = "tenure.dev/suspended-by-operator";
 /// Internal. The label of a tenant that its cell has stopped.
 #[doc(hidden)]
 pub const STOPPED_LABEL: &str = tenure_storage::profile::STOPPED_LABEL;
+
+/// Internal. The label of a tenant that has lost what its backup has.
+#[doc(hidden)]
+pub const BEHIND_BACKUP_LABEL: &str = tenure_archive::going_back::BEHIND_BACKUP_LABEL;
 
 /// Internal. Returns why the cell has stopped a tenant, if it has.
 #[doc(hidden)]

@@ -4,8 +4,6 @@
 
 #[doc(hidden)]
 pub mod address;
-#[doc(hidden)]
-pub mod blockage;
 pub(crate) mod cell;
 #[doc(hidden)]
 pub mod census;

@@ -62,8 +62,7 @@ impl<R: Send + 'static> Node<R> {
 
     /// Returns the stall under the name of its cause, where this member knows more about that.
     fn stall(&self) -> Option<Stall> {
-        // The cell gets past most fatal commands in a few ticks, so clients need not leave at once.
-        if self.apply.blocked_at().is_some() && self.health.apply.ticks >= self.config.election_timeout_ticks {
+        if self.apply.blocked_at().is_some() {
             return Some(Stall::FatalCommand);
         }
         let snapshots = &self.snapshots;

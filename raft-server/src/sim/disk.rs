@@ -23,7 +23,6 @@ use raft::eraftpb::Entry;
 use tenure_storage::{Engine as _, Fault, MemoryEngine};
 
 use super::bug::Bug;
-use super::ledger::Replacements;
 use super::planted::Weakness;
 use crate::MemoryLog;
 use crate::log::{Appended, LogStore, LogWrite, Recovered};
@@ -38,7 +37,6 @@ pub(super) struct Disk {
     pub(super) is_rotten: Arc<AtomicBool>,
     pub(super) death_record: PathBuf,
     pub(super) weakness: Arc<Mutex<Weakness>>,
-    pub(super) replacements: Arc<Mutex<Replacements>>,
 }
 
 impl Disk {
@@ -51,7 +49,6 @@ impl Disk {
             is_rotten: Arc::default(),
             death_record: dir.join(format!("deaths-of-m{id}")),
             weakness: Arc::default(),
-            replacements: Arc::default(),
         }
     }
 

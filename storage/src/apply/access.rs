@@ -2,7 +2,6 @@
 
 use super::pending::{Notice, Pending};
 use super::registry::Registry;
-use super::stop::check_skipped;
 use crate::command::access::AccessCommand;
 use crate::command::reply::Reply;
 use crate::command::stop::StopOrder;
@@ -45,7 +44,6 @@ impl Registry {
                 pending.notices.push(Notice::Recorded);
             }
             AccessCommand::Stop { index, skips } => self.obey(pending, StopOrder { tenant: id, index, skips })?,
-            AccessCommand::Skip { index, place } => check_skipped(pending, index, place)?,
             AccessCommand::Life(command) => return self.change_life(pending, id, *command),
         }
         Ok(Ok(Reply::Configure))

@@ -10,15 +10,12 @@ use bytes::Bytes;
 
 use super::pending::{Notice, Pending};
 use super::registry::Registry;
-use crate::command::Glance;
-use crate::command::stop::{Skip, StopOrder, cause_at};
-use crate::engine::{Family, GetRow, Reader};
-use crate::error::{Fault, Refusal};
+use crate::command::stop::{StopOrder, cause_at};
+use crate::engine::{Family, Reader};
+use crate::error::Fault;
 use crate::key::meta;
 use crate::key::skip::{self, SkipRow};
-use crate::limits::TENANTS_MAX;
-use crate::tenant::missing::MissingWrites;
-use crate::tenant::profile::{Profile, STOPPED_LABEL};
+use crate::tenant::profile::STOPPED_LABEL;
 use crate::types::TenantId;
 
 /// Internal. Revisions that a tenant gains when its commands are skipped. A client may have seen
@@ -27,70 +24,12 @@ use crate::types::TenantId;
 pub const SKIPPED_REVISIONS: u32 = 1_000_000_000;
 
 impl Registry {
-    /// Begins a skip with the entry that is being applied.
-    pub(super) fn begin_skipping<R: Reader>(&mut self, pending: &mut Pending<R>, skip: Skip) {
-        // Before any reply, so that the next start does not depend on the record of deaths.
-        pending.needs_flush = true;
-
+    /// Begins to skip the tenant's commands, with those of the entry that is being applied.
+    pub(super) fn begin_skipping<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId) {
         let index = self.cell.applied_index;
-        match skip {
-            Skip::Tenant(id) => {
-                self.set_skip(pending, id, SkipRow { index, has_ended: false });
-                self.raise_revision(pending, id, SKIPPED_REVISIONS.into());
-                self.stop(pending, id, index);
-            }
-            Skip::OfCell(place) => {
-                pending.overlay.put(Family::Meta, skip::key_of_cell_command(index, place), Bytes::new());
-            }
-        }
-    }
-
-    /// Skips a command of the cell, so that no later command reaches another tenant than it meant.
-    ///
-    /// Acme was created with the id 5, and then globex with the id 6. The creation of acme is fatal
-    /// in a replay, and is skipped. Globex must not get the id 5 now, and with it acme's writes.
-    pub(super) fn skip_command_of_cell(&mut self, command: &Bytes) {
-        if !Glance::at(command).changes_only_settings() {
-            let unused_ids = u32::try_from(TENANTS_MAX).expect("it is a number of ids");
-            self.cell.next_tenant = self.cell.next_tenant.saturating_add(unused_ids);
-        }
-    }
-
-    /// Sets the labels that say why a tenant is stopped, whatever would refuse other labels.
-    pub(super) fn note_stop<R: Reader>(
-        &mut self,
-        pending: &mut Pending<R>,
-        id: TenantId,
-        labels: &[(String, Option<String>)],
-    ) -> Result<(), Refusal> {
-        let mut profile = Profile::clone(&self.tenants.get(&id).ok_or(Refusal::TenantNotFound)?.profile);
-        for (name, value) in labels {
-            profile.labels.insert(name.clone(), value.clone().unwrap_or_default());
-        }
-        self.set_profile(pending, id, profile);
-        Ok(())
-    }
-
-    /// Returns the entry from which on a tenant lacks writes in a copy of the state, if this state
-    /// has applied them. Once the loss is accepted, nobody wants them.
-    ///
-    /// The others have skipped acme's commands from entry 10 on. This member was away, and has
-    /// applied entry 12. It has those writes, unless it has skipped them too.
-    pub(super) fn skipped_elsewhere(&self, id: TenantId, copy: &GetRow<'_>) -> Result<Option<u64>, Fault> {
-        let Some(stored) = copy(Family::Meta, &skip::encode_key(id))? else { return Ok(None) };
-        let last_skip = SkipRow::decode(stored)?;
-        let profile = copy(Family::Meta, &meta::profile_key(id))?.and_then(|stored| Profile::decode(stored).ok());
-
-        // The record comes with the order, which ends the skip.
-        let first_index = match profile.as_ref().and_then(MissingWrites::of) {
-            Some(missing) => missing.index,
-            None if last_skip.has_ended => return Ok(None),
-            None => last_skip.index,
-        };
-
-        let skipped_here = self.skips.get(&id).map_or(0, |skip| skip.index);
-        let has_applied = |index: &u64| skipped_here < *index && *index <= self.cell.applied_index;
-        Ok([first_index, last_skip.index].iter().any(has_applied).then_some(first_index))
+        self.set_skip(pending, id, SkipRow { index, has_ended: false });
+        self.raise_revision(pending, id, SKIPPED_REVISIONS.into());
+        self.stop(pending, id, index);
     }
 
     pub(super) fn is_skipping(&self, id: TenantId) -> bool {
@@ -135,19 +74,4 @@ impl Registry {
             pending.notices.push(Notice::Arrivals);
         }
     }
-}
-
-/// Carries out the order to skip a command of the cell, at its own place in the log.
-///
-/// # Errors
-/// [`Fault::Corrupt`] if this member has applied the command.
-pub(super) fn check_skipped<R: Reader>(pending: &mut Pending<R>, index: u64, place: Option<u32>) -> Result<(), Fault> {
-    // An older release must never have to read the order.
-    pending.needs_flush = true;
-
-    if pending.overlay.get(Family::Meta, &skip::key_of_cell_command(index, place))?.is_none() {
-        let what = "state of the cell: the other members have skipped its command in entry";
-        return Err(Fault::Corrupt { what, key: index.to_be_bytes().to_vec() });
-    }
-    Ok(())
 }

@@ -22,12 +22,6 @@ pub enum AccessCommand {
         index: u64,
         skips: bool,
     },
-    /// Internal. An administrator's order to skip a command of the cell. See `Skip::OfCell`.
-    #[doc(hidden)]
-    Skip {
-        index: u64,
-        place: Option<u32>,
-    },
 }
 
 impl AccessCommand {
@@ -54,11 +48,6 @@ impl AccessCommand {
                 w.varint(*index);
                 w.u8(u8::from(*skips));
             }
-            AccessCommand::Skip { index, place } => {
-                w.u8(6);
-                w.varint(*index);
-                w.varint(place.map_or(0, |place| u64::from(place) + 1));
-            }
         }
     }
 
@@ -69,7 +58,6 @@ impl AccessCommand {
             3 => AccessCommand::Record(IssuedCertificate::decode(r)?),
             4 => AccessCommand::Life(Box::new(LifeCommand::decode(r)?)),
             5 => AccessCommand::Stop { index: r.varint()?, skips: r.bool()? },
-            6 => AccessCommand::Skip { index: r.varint()?, place: r.varint_u32()?.checked_sub(1) },
             _ => return Err(r.corrupt("access command kind, or one of a later release")),
         })
     }

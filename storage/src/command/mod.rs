@@ -13,7 +13,6 @@ mod cost;
 mod door;
 mod encoding;
 mod envelope;
-mod glance;
 pub(crate) mod life;
 pub mod reply;
 mod revoke;
@@ -22,6 +21,4 @@ pub(crate) mod stop;
 pub use self::cost::cost_bytes;
 pub use self::envelope::{ArrivalCommand, Command, Envelope, MembersCommand, TenantCommand};
 #[doc(hidden)]
-pub use self::glance::Glance;
-#[doc(hidden)]
-pub use self::stop::{Skip, StopOrder};
+pub use self::stop::StopOrder;

@@ -7,6 +7,5 @@
 pub(crate) mod access;
 pub mod auth;
 pub(crate) mod lineage;
-pub mod missing;
 pub mod profile;
 pub(crate) mod transit;

@@ -12,6 +12,5 @@ mod model;
 mod point_reads;
 mod rules;
 mod size;
-mod stops;
 mod txn_bounds;
 mod visible;

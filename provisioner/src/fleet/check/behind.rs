@@ -1,7 +1,6 @@
 //! Tenants that lack writes which a backup has.
 
 use tenure_archive::going_back::{BEHIND_BACKUP_LABEL, LostWrites};
-use tenure_archive::loss::Loss;
 use tenure_archive::summary::StayEnd;
 
 use super::finding::Finding;
@@ -15,10 +14,6 @@ const NOTED_SECONDS: i64 = 7 * 24 * 60 * 60;
 pub(super) fn findings(life: &TenantLife<'_>) -> Vec<(String, Finding)> {
     let mut all = Vec::new();
     for (state, tenant) in life.held.iter().filter(|(state, _)| state.end() == StayEnd::Open) {
-        // The report of its cell has that finding.
-        if Loss::of(&tenant.labels).is_some() {
-            continue;
-        }
         let cell = state.cell.clone().unwrap_or_default();
         let (name, target) = (&life.name, format!("{} --cell {}", life.name, shell_word(&cell)));
         let remedy = format!("tenurectl backup list {target}");

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tenure_admin_api::v1 as api;
-use tenure_archive::loss::LOSS_LABELS;
+use tenure_archive::going_back::BEHIND_BACKUP_LABEL;
 use tenure_storage::HistoryEnd;
 use tenure_storage::rise::raised_revision;
 
@@ -184,10 +184,9 @@ impl PreparedRestore {
             FoundSource::Itself(tenant, revision) => clone_tenant(&mut cell, &tenant, revision, new, progress).await?,
         };
         // The administrator has now chosen the tenant's state.
-        let marks = LOSS_LABELS.iter().filter_map(|label| tenant.labels.remove_entry(*label));
-        let remove_labels: Vec<String> = marks.map(|(label, _)| label).collect();
-        if !remove_labels.is_empty() {
-            let unmark = api::UpdateTenantRequest { name: name.clone(), remove_labels, ..Default::default() };
+        if let Some((label, _)) = tenant.labels.remove_entry(BEHIND_BACKUP_LABEL) {
+            let unmark =
+                api::UpdateTenantRequest { name: name.clone(), remove_labels: vec![label], ..Default::default() };
             if let Err(error) = retry!(cell.update_tenant(unmark.clone())) {
                 report.notice(TransferNotice::StaysMarked(name.clone(), error));
             }

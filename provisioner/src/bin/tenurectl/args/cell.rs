@@ -119,19 +119,6 @@ pub(crate) enum CellCommands {
         #[arg(long, value_name = "NUMBER")]
         to: Option<u32>,
     },
-    /// Lets a cell go on without an administrator's command that ends its members.
-    ///
-    /// `tenurectl check` names the command and its entry. All other commands are kept.
-    Skip {
-        #[command(flatten)]
-        cell: CellName,
-        /// The entry of the log before which the members wait.
-        #[arg(long, value_name = "NUMBER")]
-        entry: u64,
-        /// Skips the command although later ones may have been acknowledged with it in force.
-        #[arg(long)]
-        accept_loss: bool,
-    },
     /// Cordons a cell, moves all its tenants away while they serve, and shows which clients still
     /// use the cell.
     ///

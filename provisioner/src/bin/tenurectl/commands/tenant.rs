@@ -194,11 +194,7 @@ pub(crate) async fn set_state(target: &Target, format: Format, name: String, sta
     print_tenant(format, &cell.cell, changed)
 }
 
-pub(super) async fn write_state(
-    cell: &mut Reached,
-    name: String,
-    state: State,
-) -> Result<Option<api::Tenant>, CellsError> {
+async fn write_state(cell: &mut Reached, name: String, state: State) -> Result<Option<api::Tenant>, CellsError> {
     let request = api::SetTenantStateRequest { name, state: state.into() };
     let changed = cell.client.set_tenant_state(request).await.map_err(|status| cell.cell.call_error(status))?;
     Ok(changed.into_inner().tenant)
