@@ -105,7 +105,7 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     table.set_pin_top_level_index_and_filter(true);
     table.set_format_version(6);
     table.set_block_size(16 << 10);
-    // Every family is read by full key. Without a filter, such a read searches each file of level 0.
+    // Every family is read by full key, and such a read would else search each file of level 0.
     table.set_bloom_filter(10.0, false);
     table.set_optimize_filters_for_memory(true);
     // Otherwise the blocks of a file stay in the cache after an engine compaction has removed it.
