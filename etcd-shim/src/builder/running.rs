@@ -76,12 +76,14 @@ impl Tenure {
                 () = removed => {}
             }
         };
-        let drained = async {
-            self.cell.give_up_leadership().await;
+        let delayed = async {
             if !delay.is_zero() {
                 tracing::info!(?delay, "fail /readyz, and serve on until load balancers have noticed");
                 let _ = tokio::time::timeout(delay, self.cell.removed()).await;
             }
+        };
+        let drained = async {
+            tokio::join!(self.cell.give_up_leadership(), delayed);
             self.stop.send_replace(Stop::Drain);
             served.as_mut().await;
         };
