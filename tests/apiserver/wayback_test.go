@@ -59,7 +59,10 @@ func TestWayBack(t *testing.T) {
 		said, _ := c.tenurectl("cell", "finalize").CombinedOutput()
 		harness.Equal(t, string(said), strings.Contains(string(said), "runs an older release"), true)
 		said, _ = c.tenurectl("check").Output()
-		harness.Equal(t, string(said), strings.Contains(string(said), "or older, except "+strconv.Quote(c.cell.Members[2].Name)+"."), true)
+		harness.Equal(t, string(said), strings.Contains(string(said), "is held"), true)
+		// Only members of 0.3.0, with cluster version 8, cannot list their clients.
+		namesUpgraded := strings.Contains(string(said), "or older, except "+strconv.Quote(c.cell.Members[2].Name)+".")
+		harness.Equal(t, string(said), namesUpgraded, c.released == 8)
 
 		etcd, added := etcdClient(t, c.cell.Members[0].Endpoint()), c.cell.NewMember()
 		eventually(t, "a further member", func(ctx context.Context) error {

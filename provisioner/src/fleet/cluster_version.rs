@@ -1,14 +1,18 @@
 //! Internal. Reads, raises and lowers the cluster version of a cell.
 
+use std::cmp::Reverse;
+
 use tenure_admin_api::v1::{self as api, ClusterVersionResponse};
 use tenure_storage::Rules;
-use tonic::{Code, Status};
+use tonic::Status;
 
+use super::cell::Reached;
 use super::client::CellClient;
 use super::error::CellsError;
 use super::features::empty_if_unknown;
 use super::members::Members;
 use super::retry::{call, retry};
+use crate::connect::is_relayed;
 
 /// What to do with the cluster version.
 #[derive(Clone, Copy, Debug)]
@@ -26,8 +30,19 @@ pub enum VersionCall {
 /// # Errors
 /// [`CellsError::Call`].
 pub async fn ask(members: &Members, wanted: VersionCall) -> Result<Option<ClusterVersionResponse>, CellsError> {
-    let mut refusal = None;
-    for mut member in members.reached().iter().cloned().map(CellClient::from) {
+    if matches!(wanted, VersionCall::Finalize) {
+        check_one_release(members)?;
+    }
+
+    // A member of an older release takes its own cluster version for the newest, and sees no hold.
+    let mut newest_first = members.reached().to_vec();
+    newest_first.sort_by_key(|member| Reverse(release_of(member)));
+    // Members relay only the calls that change nothing.
+    if !matches!(wanted, VersionCall::Get) {
+        newest_first.retain(|member| !member.cell.endpoints.iter().any(|endpoint| is_relayed(endpoint)));
+    }
+
+    for mut member in newest_first.into_iter().map(CellClient::from) {
         let answer = match wanted {
             VersionCall::Get => call!(member.get_cluster_version(api::GetClusterVersionRequest {})),
             VersionCall::Finalize => retry!(member.finalize_cell(api::FinalizeCellRequest {})),
@@ -38,19 +53,31 @@ pub async fn ask(members: &Members, wanted: VersionCall) -> Result<Option<Cluste
             }
         };
 
-        // Such a member refuses its own cluster version. One of the newer release may follow.
-        let is_refused = answer.as_ref().is_err_and(|error| error.status().is_some_and(is_invalid));
-        if is_refused {
-            refusal = refusal.or(answer.err());
-            continue;
-        }
         if let Some(answer) = empty_if_unknown(answer.map(Some))? {
             return Ok(Some(answer));
         }
     }
-    refusal.map_or(Ok(None), Err)
+    Ok(None)
 }
 
-fn is_invalid(status: &Status) -> bool {
-    status.code() == Code::InvalidArgument
+/// Refuses during a roll, in which an older member would end the hold and raise nothing.
+fn check_one_release(members: &Members) -> Result<(), CellsError> {
+    let newest = members.reached().iter().map(release_of).max();
+    for (member, described) in members.reached().iter().zip(&members.described) {
+        if Some(release_of(member)) < newest {
+            let named = if described.name.is_empty() {
+                "a member".to_string()
+            } else {
+                format!("member {:?} ({:x})", described.name, described.id)
+            };
+            let refusal = Status::failed_precondition(format!("{named} runs an older release: upgrade it first"));
+            return Err(member.cell.call_error(refusal));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the major and the minor number of a member's version. A patch has no cluster version.
+fn release_of(member: &Reached) -> Vec<u32> {
+    member.status.version.split('.').take(2).map_while(|number| number.parse().ok()).collect()
 }
