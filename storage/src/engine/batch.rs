@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::packed::{PackedRows, RowChange};
 
 /// A stored version of this size is *large*: an engine may keep it apart from its key.
-pub(super) const LARGE_VALUE_BYTES: u64 = 4 << 10;
+pub(crate) const LARGE_VALUE_BYTES: u64 = 4 << 10;
 
 /// A column family. The names are persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

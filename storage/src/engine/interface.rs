@@ -20,6 +20,15 @@ pub trait Reader {
     /// Any [`Fault`] means that the data on this member cannot be read or trusted.
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault>;
 
+    /// Internal. Does the same, and lends the value to `read`, which spares a copy.
+    ///
+    /// # Errors
+    /// Same as [`Reader::get`].
+    #[doc(hidden)]
+    fn lend<T>(&self, family: Family, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Fault> {
+        Ok(self.get(family, key)?.map(|value| read(&value)))
+    }
+
     /// Returns a cursor over `[lower, upper)`, which stands on the first entry. The range is empty
     /// if `lower >= upper`.
     ///
@@ -36,6 +45,10 @@ impl<R: Reader> Reader for Arc<R> {
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         R::get(self, family, key)
+    }
+
+    fn lend<T>(&self, family: Family, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Fault> {
+        R::lend(self, family, key, read)
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: &[u8]) -> Result<Self::Cursor<'_>, Fault> {

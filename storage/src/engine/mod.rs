@@ -23,6 +23,7 @@ mod rocks;
 #[cfg(feature = "rocksdb")]
 mod worker;
 
+pub(crate) use self::batch::LARGE_VALUE_BYTES;
 pub use self::batch::{Batch, Family};
 pub use self::interface::{Cursor, Engine, GetRow, IsRight, Pacing, Reader, Writers};
 pub use self::memory::MemoryEngine;

@@ -787,6 +787,12 @@ impl Reader for RocksView {
         self.snapshot.borrow_owner().get(family, key, &self.options)
     }
 
+    fn lend<T>(&self, family: Family, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Fault> {
+        let database = self.snapshot.borrow_owner();
+        let value = database.db.get_pinned_cf_opt(database.handle(family), key, &self.options).map_err(fault)?;
+        Ok(value.map(|value| read(&value)))
+    }
+
     fn cursor(&self, family: Family, lower: &[u8], upper: &[u8]) -> Result<RocksCursor<'_>, Fault> {
         // RocksDB reports reversed bounds as an error of the caller. Here they are an empty range.
         let upper = upper.max(lower);

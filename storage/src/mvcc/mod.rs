@@ -22,6 +22,7 @@ pub(crate) mod compact;
 pub(crate) mod delete;
 pub(crate) mod hash;
 pub(crate) mod history;
+mod large_run;
 mod long_keys;
 pub(crate) mod overlay;
 pub(crate) mod pieces;

@@ -13,7 +13,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::engine::{Cursor, Family, Reader};
+use super::large_run::{LargeRuns, Visit};
+use crate::engine::{Cursor, Family, LARGE_VALUE_BYTES, Reader};
 use crate::error::Fault;
 use crate::key::head::Head;
 use crate::key::meta::{self, TenantRow};
@@ -190,7 +191,7 @@ impl<R: Reader> KeysAt<'_, R> {
             }
             visited += 1;
             if visited == limit {
-                last = key.user_key().ok_or(Fault::Corrupt { what: "escaped key", key: key.user_prefix.to_vec() })?;
+                last = user_key(key)?;
             }
             delivery.deliver(stored)
         })?;
@@ -268,6 +269,7 @@ impl<R: Reader> KeysAt<'_, R> {
     fn scan(&self, range: &KeyRange, visit: &mut Visit<'_>) -> Result<(), Fault> {
         let bounds = version::bounds(self.tenant, range);
         let mut cursor = self.reader.cursor(Family::Kv, &bounds.lower, &bounds.upper)?;
+        let mut large_runs = LargeRuns::new(self.reader, self.tenant, self.at, range);
         let mut user_prefix = Vec::new();
         while let Some((row, stored)) = cursor.entry() {
             let found = decode_version(row)?;
@@ -288,6 +290,13 @@ impl<R: Reader> KeysAt<'_, R> {
             }
             if !found.tombstone && visit(found, stored)?.is_break() {
                 return Ok(());
+            }
+
+            if stored.len() as u64 >= LARGE_VALUE_BYTES && cursor.prefers_seek() {
+                let key = user_key(found)?;
+                let Some(next_row) = large_runs.visit_after(&key, visit)? else { return Ok(()) };
+                cursor.seek(&next_row)?;
+                continue;
             }
             skip_while(&mut cursor, &user_prefix, |_| true, version::after_user_prefix)?;
         }
@@ -318,6 +327,10 @@ impl<R: Reader> KeysAt<'_, R> {
 
 fn decode_version(row: &[u8]) -> Result<version::VersionKey<'_>, Fault> {
     version::decode(row).ok_or_else(|| Fault::Corrupt { what: "version key", key: row.to_vec() })
+}
+
+fn user_key(found: version::VersionKey<'_>) -> Result<Vec<u8>, Fault> {
+    found.user_key().ok_or_else(|| Fault::Corrupt { what: "escaped key", key: found.user_prefix.to_vec() })
 }
 
 /// Passes one key that was found to the sink, as [`KeysAt::range`] would.
@@ -493,9 +506,6 @@ impl Strip {
         Ok(Some(kv.encode()))
     }
 }
-
-/// Called with the key of a version and its stored bytes. `Break` ends the scan.
-type Visit<'a> = dyn FnMut(version::VersionKey<'_>, &[u8]) -> Result<ControlFlow<()>, Fault> + 'a;
 
 /// Skips the current row, and the following ones of the same key for which `skip` returns true: a
 /// few steps, then one seek.

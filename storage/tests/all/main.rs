@@ -7,6 +7,7 @@ mod arrivals;
 mod cell;
 mod counts;
 mod headroom;
+mod large_lists;
 mod life;
 mod model;
 mod point_reads;
