@@ -26,10 +26,10 @@ pub(crate) fn deadline_exceeded() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
 }
 
-/// Upper limit on the bytes of a body that the connection gets at a time. It takes a whole frame as
-/// soon as the client has space for one byte. A larger frame would lie uncounted in its buffer
-/// until the client reads it, which may be never.
-const PIECE_BYTES: usize = 64 << 10;
+/// Upper limit on the bytes of a body that the connection gets at a time. The connection may write
+/// a whole piece in one turn, so larger pieces would delay other tenants. Smaller ones cost CPU,
+/// because each piece wakes the request's task, and with it another thread.
+const PIECE_BYTES: usize = 512 << 10;
 
 /// Size of the last piece of a larger frame or part. Once the client's window has space for one
 /// byte, the connection takes the whole piece with the trailers. The request then ends here,
