@@ -20,13 +20,13 @@ pub trait Reader {
     /// Any [`Fault`] means that the data on this member cannot be read or trusted.
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault>;
 
-    /// Internal. Does the same, and lends the value to `read`, which spares a copy.
+    /// Internal. Does the same for several keys in ascending order, which may cost less.
     ///
     /// # Errors
     /// Same as [`Reader::get`].
     #[doc(hidden)]
-    fn lend<T>(&self, family: Family, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Fault> {
-        Ok(self.get(family, key)?.map(|value| read(&value)))
+    fn get_sorted(&self, family: Family, keys: &[Vec<u8>]) -> Result<Vec<Option<impl AsRef<[u8]>>>, Fault> {
+        keys.iter().map(|key| self.get(family, key)).collect()
     }
 
     /// Returns a cursor over `[lower, upper)`, which stands on the first entry. The range is empty
@@ -47,8 +47,8 @@ impl<R: Reader> Reader for Arc<R> {
         R::get(self, family, key)
     }
 
-    fn lend<T>(&self, family: Family, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Fault> {
-        R::lend(self, family, key, read)
+    fn get_sorted(&self, family: Family, keys: &[Vec<u8>]) -> Result<Vec<Option<impl AsRef<[u8]>>>, Fault> {
+        R::get_sorted(self, family, keys)
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: &[u8]) -> Result<Self::Cursor<'_>, Fault> {

@@ -787,10 +787,10 @@ impl Reader for RocksView {
         self.snapshot.borrow_owner().get(family, key, &self.options)
     }
 
-    fn lend<T>(&self, family: Family, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Fault> {
+    fn get_sorted(&self, family: Family, keys: &[Vec<u8>]) -> Result<Vec<Option<impl AsRef<[u8]>>>, Fault> {
         let database = self.snapshot.borrow_owner();
-        let value = database.db.get_pinned_cf_opt(database.handle(family), key, &self.options).map_err(fault)?;
-        Ok(value.map(|value| read(&value)))
+        let values = database.db.batched_multi_get_cf_opt(database.handle(family), keys, true, &self.options);
+        values.into_iter().map(|value| value.map_err(fault)).collect()
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: &[u8]) -> Result<RocksCursor<'_>, Fault> {
