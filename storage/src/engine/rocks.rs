@@ -8,6 +8,7 @@
 //! the old one, and then a small file that names the current database is replaced. Open views
 //! continue on the old database until they are dropped.
 
+mod admission;
 mod blobs;
 mod collector;
 mod cursor;
@@ -36,6 +37,7 @@ use rocksdb::{
 use self_cell::self_cell;
 use tenure_tasks::Supervisor;
 
+use self::admission::Admission;
 use self::blobs::BlobFile;
 use self::collector::{Collected, Collector, drop_all_garbage};
 use self::cursor::RocksCursor;
@@ -89,6 +91,7 @@ pub struct RocksEngine {
 struct Database {
     db: DB,
     gate: WriteGate,
+    admission: Admission,
     /// `None` until the cluster version is known. Until then no blob file is made or emptied.
     uses_blob_files: Mutex<Option<bool>>,
     // After `db` in this order, so that RocksDB closes the files before they are removed.
@@ -455,7 +458,13 @@ impl Collected for TendedDatabase {
 impl Database {
     fn new(db: DB, name: String) -> Self {
         let files = Files { name, superseded_in: OnceLock::new() };
-        Database { db, gate: WriteGate::default(), uses_blob_files: Mutex::new(None), files }
+        Database {
+            db,
+            gate: WriteGate::default(),
+            admission: Admission::default(),
+            uses_blob_files: Mutex::new(None),
+            files,
+        }
     }
 
     fn uses_blob_files(&self) -> Option<bool> {
@@ -789,7 +798,11 @@ impl Reader for RocksView {
 
     fn get_sorted(&self, family: Family, keys: &[Vec<u8>]) -> Result<Vec<Option<impl AsRef<[u8]>>>, Fault> {
         let database = self.snapshot.borrow_owner();
-        let values = database.db.batched_multi_get_cf_opt(database.handle(family), keys, true, &self.options);
+        let mut options = ReadOptions::default();
+        options.set_snapshot(self.snapshot.borrow_dependent());
+        options.fill_cache(database.admission.admits_next());
+
+        let values = database.db.batched_multi_get_cf_opt(database.handle(family), keys, true, &options);
         values.into_iter().map(|value| value.map_err(fault)).collect()
     }
 

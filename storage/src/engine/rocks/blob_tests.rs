@@ -179,6 +179,21 @@ fn a_list_loads_no_older_version_of_a_large_value() {
 }
 
 #[test]
+fn one_list_leaves_most_of_the_cache_alone_and_repeated_lists_fill_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    fill(&engine, 1, 64);
+
+    let cached_after_list = || {
+        let view = engine.view();
+        (0..64).for_each(|number| assert!(view.get_sorted(Family::Kv, &[key(1, number)]).unwrap()[0].is_some()));
+        engine.current().of_kv(c"rocksdb.block-cache-usage") / VALUE_BYTES as u64
+    };
+    assert!(cached_after_list() < 16);
+    assert!((0..100).any(|_| cached_after_list() >= 64));
+}
+
+#[test]
 fn damage_anywhere_in_a_blob_file_is_found() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(&dir.path().join("state"));
