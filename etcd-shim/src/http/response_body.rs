@@ -1,8 +1,8 @@
 //! The body of a response, in the pieces in which the connection takes it.
 //!
 //! What must hold: the bytes of a response count for its tenant until the connection has taken the
-//! last piece of it, or has dropped it. Only the few bytes of a last piece ([`LAST_PIECE_BYTES`])
-//! are not counted from then on, although the client may not have read them.
+//! last piece of it, or has dropped it. Only the last piece ([`LAST_PIECE_BYTES`]), and what the
+//! client has opened its window for, are not counted from then on.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
