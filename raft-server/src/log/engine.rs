@@ -119,7 +119,7 @@ impl EngineLog {
             Err(broken @ raft_engine::Error::Corruption(_)) => {
                 let kept = keep_newest_file(Path::new(dir))?;
                 // raft-engine also tries to cut an older file, which it has opened for reading.
-                let is_older = |error: &raft_engine::Error| error.to_string().contains("ftruncate");
+                let is_older = |error: &raft_engine::Error| matches!(error, raft_engine::Error::Io(error) if FaultKind::of_system(error) == FaultKind::Lost);
                 let engine = Engine::open_with_file_system(config, files);
                 (engine.map_err(|error| fault(if is_older(&error) { broken } else { error }))?, kept)
             }

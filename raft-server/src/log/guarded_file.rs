@@ -47,6 +47,15 @@ impl GuardedFile {
         let text = format!("{call} {}: {error}", self.path.display());
         io::Error::new(error.kind(), FaultCause::new(FaultKind::of_system(error), text))
     }
+
+    /// raft-engine cuts a file at its first broken record. Only the newest file is open for
+    /// writing, and may have a torn tail. So the system's refusal to cut a file means a broken
+    /// record in the middle of the log.
+    fn failed_truncation(&self, error: &io::Error) -> io::Error {
+        let failed = self.failed("ftruncate", error);
+        let is_open_for_reading = error.kind() == io::ErrorKind::InvalidInput;
+        if is_open_for_reading { io::Error::other(FaultCause::new(FaultKind::Lost, failed)) } else { failed }
+    }
 }
 
 impl Handle for GuardedFile {
@@ -54,7 +63,7 @@ impl Handle for GuardedFile {
         self.syncs.check()?;
         match self.failed_read.get() {
             Some(error) => Err(io::Error::other(error.clone())),
-            None => self.file.set_len(offset as u64).map_err(|error| self.failed("ftruncate", &error)),
+            None => self.file.set_len(offset as u64).map_err(|error| self.failed_truncation(&error)),
         }
     }
 
