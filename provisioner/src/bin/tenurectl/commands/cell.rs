@@ -175,9 +175,13 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
     match status.problem.as_str() {
         "" if 2 * working <= voters().count() => bail!(
             "only {working} of {} voters make progress: mend what the others fail at, as in \
-             docs/operations/sick-machines.md",
+             docs/operations/sick-machines.md or on the page that they name",
             voters().count()
         ),
+        // Members that have only just started say that they are up.
+        "" if !status.members.iter().any(|member| member.is_leader) => {
+            bail!("the cell has no leader, so it serves nobody: repeat this in a few seconds")
+        }
         "" => Ok(()),
         problem if matches!(kind, api::CellProblem::MajorityLost | api::CellProblem::NotBegun) => {
             bail!("{problem}: {}", advice::MAJORITY_LOST)
