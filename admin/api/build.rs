@@ -20,6 +20,7 @@ const LATER_METHODS: &[&str] = &[
     "get_cluster_version",
     "finalize_cell",
     "downgrade_cell",
+    "skip_command",
     "get_cell_problem",
 ];
 

@@ -28,15 +28,18 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use tenure_archive::loss::Loss;
+use tenure_storage::missing::RESTRICTED_LABEL;
 use tenure_storage::profile::{PROTECTED_LABEL, STOPPED_LABEL};
 use tenure_storage::{
     AccessCommand, Command, Labels, Limit, Outcome, Refusal, Reply, Rules, TenantCommand, TenantId, TenantLimits,
     TenantPhase, next_second_ms,
 };
 use tokio::sync::watch;
+use tonic::Code;
 
 use crate::cell::Cell;
-use crate::error::CellError;
+use crate::error::{CellError, MembershipError};
 use crate::member::inner::Inner;
 use crate::tenant::handle::Tenant;
 use crate::tenant_name::{CreateTenantError, check_tenant_name};
@@ -133,14 +136,18 @@ impl Cell {
     /// and on the others as soon as they have applied it.
     ///
     /// # Errors
-    /// `Refusal::TenantNotFound`.
+    /// `Refusal::TenantNotFound`. Also if a stopped tenant may lack acknowledged writes.
     pub async fn set_tenant_phase(&self, tenant: &Tenant, phase: TenantPhase) -> Result<(), CellError> {
         let profile = tenant.profile();
         let stays_suspended = [profile.phase, phase] == [TenantPhase::Suspended; 2];
+        let is_resumed = profile.phase == TenantPhase::Suspended && !stays_suspended;
+        if is_resumed {
+            check_no_loss(tenant, "resumed")?;
+        }
         if !stays_suspended && profile.labels.contains_key(STOPPED_LABEL) {
             tenant.check_decodable()?;
             // First, because a label that stayed would make a later suspension look like a stop.
-            let labels = vec![(STOPPED_LABEL.to_string(), None)];
+            let labels = vec![(STOPPED_LABEL.to_string(), None), (RESTRICTED_LABEL.to_string(), None)];
             self.update_tenant(tenant, TenantUpdate { labels, ..TenantUpdate::default() }).await?;
         }
         self.0.change_tenant(tenant.id(), TenantCommand::SetPhase(phase)).await.map(drop)
@@ -179,8 +186,9 @@ impl Cell {
     /// [`may_be_deleted`](crate::may_be_deleted) first, because members expect `default` to exist.
     ///
     /// # Errors
-    /// `Refusal::TenantNotFound`.
+    /// `Refusal::TenantNotFound`. Also if a stopped tenant may lack acknowledged writes.
     pub async fn delete_tenant(&self, tenant: &Tenant) -> Result<(), CellError> {
+        check_no_loss(tenant, "deleted")?;
         self.0.change_tenant(tenant.id(), TenantCommand::Delete).await.map(drop)
     }
 
@@ -201,6 +209,17 @@ impl Cell {
     pub fn deleted_tenants(&self) -> BTreeMap<TenantId, String> {
         self.0.store.deleted_tenants()
     }
+}
+
+/// Refuses a change after which nobody would keep the writes that a tenant may lack.
+pub(crate) fn check_no_loss(tenant: &Tenant, refused: &str) -> Result<(), CellError> {
+    // Nobody can accept a loss in settings that cannot be decoded, and only a deletion mends those.
+    let profile = tenant.profile();
+    let Some(loss) = Loss::of_profile(&profile).filter(|_| !profile.is_stand_in()) else { return Ok(()) };
+
+    let name = tenant.name();
+    let text = format!("tenant {name:?} is not {refused}, because {}", loss.describe(name, name));
+    Err(MembershipError::AtLeader { code: Code::FailedPrecondition.into(), text }.into())
 }
 
 impl Inner {

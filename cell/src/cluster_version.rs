@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use prost::Message as _;
+use tenure_archive::loss::Loss;
 use tenure_storage::limits::EMPTY_TENANT_BYTES;
 use tenure_storage::{Command, LifeCommand, Member, Rules, TenantId};
 use tokio::time::{Instant, sleep};
@@ -145,13 +146,22 @@ impl Cell {
         if number >= newest {
             return Err(Status::invalid_argument(format!("version {number}: want a cluster version below {newest}")));
         }
-        self.0.read_barrier().await?;
+        let blockage = self.blockage();
+        if blockage.is_none() {
+            self.0.read_barrier().await?;
+        }
         let poll = self.0.poll_rules().await?;
         poll.check_downgrade(number, &self.0.obstacles(number))?;
         // The version has never risen, so even a member that is down has nothing of the newer
         // rules.
-        if poll.is_held() && !poll.is_lowered && poll.rules.number() <= number {
+        let highest = poll.rules.number().max(blockage.as_ref().map_or(0, |blockage| blockage.raised_rules));
+        if poll.is_held() && !poll.is_lowered && highest <= number {
             return Ok(poll.version());
+        }
+        if let Some(blockage) = blockage {
+            return Err(Status::failed_precondition(format!(
+                "the cluster version can be lowered as soon as the cell is past a fatal command. The member {blockage}"
+            )));
         }
         poll.check_all_answer()?;
         // Otherwise a member may run the older release, which cannot read the command.
@@ -212,12 +222,14 @@ impl Inner {
     /// Returns what the release of the cluster version `number` could not serve, each with its
     /// remedy.
     fn obstacles(&self, number: u32) -> Vec<String> {
-        if Rules::of_number(number).is_some_and(Rules::are_contained) {
-            return Vec::new();
-        }
+        let has_headroom = Rules::of_number(number).is_some_and(Rules::are_contained);
         let of_tenant = |(id, name): (TenantId, String)| {
             let tenant = self.store.reader(id)?;
-            (self.store.is_too_full_to_lower(&tenant) && !tenant.profile().has_left()).then(|| {
+            if let Some(loss) = Loss::of_profile(&tenant.profile()) {
+                return Some(format!("it would resume {name:?}, although {}", loss.describe(&name, &name)));
+            }
+
+            (!has_headroom && self.store.is_too_full_to_lower(&tenant) && !tenant.profile().has_left()).then(|| {
                 let bytes = (EMPTY_TENANT_BYTES + tenant.state().usage.total_bytes).saturating_mul(2);
                 format!(
                     "{name:?} is too far above its limit: run tenurectl tenant limits {name} --stored-bytes {bytes}"

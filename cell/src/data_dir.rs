@@ -13,6 +13,7 @@
 //! | `VERIFIED` | when the last whole check of the data began, in seconds since 1970 |
 //! | `log/` | the raft log, in raft-server's format; with `--wal-dir` a link to it |
 //! | `state/` | the replicated state of all tenants, in storage's format |
+//! | `kept/` | tenants with writes that the cell has skipped, as snapshot files of etcd |
 //! | `snapshot/` | snapshots on their way to or from other members; emptied at start |
 //!
 //! A crash releases the lock. `IDENTITY` is text, so that an operator can read it, in exactly this
@@ -315,6 +316,10 @@ impl DataDir {
 
     pub(crate) fn deaths(&self) -> PathBuf {
         self.path.join("DEATHS")
+    }
+
+    pub(crate) fn kept(&self) -> PathBuf {
+        self.path.join("kept")
     }
 
     /// Returns the path for snapshots that are sent or received.

@@ -69,6 +69,7 @@
 mod administration;
 pub mod archive;
 pub mod background;
+mod blockage;
 mod cell;
 pub mod client;
 mod cluster_version;

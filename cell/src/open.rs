@@ -35,8 +35,10 @@ use crate::background::compare_data::compare;
 use crate::background::disk_watch::watch_disk;
 use crate::background::early_compaction::compact_early;
 use crate::background::expired_leases::revoke_expired;
+use crate::background::kept_states::follow_kept_states;
 use crate::background::labelled_compaction::compact_labelled;
 use crate::background::leadership::follow_leadership;
+use crate::background::short_replay::keep_replay_short;
 use crate::background::stalls::announce_stalls;
 use crate::background::supervision::end_on_failure;
 use crate::background::verify_data::verify_regularly;
@@ -58,6 +60,7 @@ use crate::member::fatal_commands::{circumstances, watch_memory};
 use crate::member::health::LastHealth;
 use crate::member::hold::Hold;
 use crate::member::inner::Inner;
+use crate::member::kept_states::KeptStates;
 use crate::member::lessor::Lessor;
 use crate::member::logins::{self, Logins};
 use crate::member::promotions::Promotions;
@@ -218,6 +221,8 @@ impl Cell {
         member.start_task("peer-urls", warn_of_peer_urls(weak(), config.clone()));
         member.start_task("census", census::keep(weak()));
         member.start_task("disk-watch", watch_disk(weak()));
+        member.start_task("short-replay", keep_replay_short(weak()));
+        member.start_task("kept-states", follow_kept_states(weak()));
         member.start_task("stuck-moves", resume_stuck(weak()));
         member.start_task("labelled-compaction", compact_labelled(weak()));
         member.start_task("watch-progress", watch_progress::notify(weak(), Arc::clone(background)));
@@ -413,9 +418,16 @@ impl Opening {
         let patience = async {
             tokio::time::sleep(START_TIMEOUT).await;
             // A cell of one member may have grown since its flags were written.
-            if !alone || cell.raft_status().voters > 1 {
+            let awaits_others = !alone || cell.raft_status().voters > 1;
+            // A host learns of a fatal command only if its start fails.
+            let blockage = cell.blockage();
+            let awaits_administrator = blockage.is_some() && !options.is_embedded;
+            if awaits_others || awaits_administrator {
                 std::future::pending::<()>().await;
             }
+            let Some(blockage) = blockage else { return OpenError::NoLeader };
+            let remedy = "tenurectl needs a member that runs, so first start tenured on this data directory";
+            OpenError::Failed(format!("the member {blockage}. {remedy}").into())
         };
         let set_up = tokio::select! {
             set_up = cell.set_up(&config, &options, bootstrap) => set_up,
@@ -423,7 +435,7 @@ impl Opening {
             () = cell.removed() => Err(OpenError::Removed),
             () = cell.among_strangers() => Err(OpenError::OtherCluster(cell.cluster_id())),
             error = cell.never_reached(), if !options.seeds.is_empty() => Err(OpenError::SetUp(error)),
-            () = patience => Err(OpenError::NoLeader),
+            error = patience => Err(error),
         };
         let set_up = match set_up {
             Ok(()) => tokio::select! {
@@ -507,7 +519,9 @@ fn open_member(
     let comparisons = Arc::new(comparisons);
     let deaths =
         Arc::new(raft::DeathRecord::open(&data_dir.deaths(), circumstances(process_bytes)).map_err(Fault::from)?);
+    let kept_states = Arc::new(KeptStates::open(&data_dir.kept()).map_err(Fault::from)?);
     let observer = Arc::new(CellObserver {
+        kept_states: Arc::clone(&kept_states),
         deaths: Arc::clone(&deaths),
         comparisons: Arc::clone(&comparisons),
         lessor: Arc::clone(&lessor),
@@ -549,8 +563,10 @@ fn open_member(
     let is_set_up = Arc::new(AtomicBool::new(false));
     let (of_member, limit_bytes) = (Arc::downgrade(&is_set_up), process_bytes as u64);
     let is_replaying = move || of_member.upgrade().is_some_and(|is_set_up| !is_set_up.load(Ordering::Acquire));
-    tenure_tasks::spawn_thread("replay-memory", move || watch_memory(&deaths, limit_bytes, is_replaying))
-        .map_err(OpenError::Threads)?;
+    if !options.is_embedded {
+        tenure_tasks::spawn_thread("replay-memory", move || watch_memory(&deaths, limit_bytes, is_replaying))
+            .map_err(OpenError::Threads)?;
+    }
     data_dir.adopt_layout()?;
     let of_raft = failure.clone();
     let report =
@@ -575,6 +591,7 @@ fn open_member(
         is_verifying: false.into(),
         admin: std::sync::OnceLock::new(),
         hold: Hold::new(options.holds_version),
+        kept_states,
         stall: watch::Sender::new(None),
         is_stopping: watch::Sender::new(false),
         opened_at: tokio::time::Instant::now(),

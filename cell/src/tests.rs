@@ -145,3 +145,20 @@ async fn a_fault_is_told() {
     assert_eq!(&*failed.await.unwrap(), "storage engine: bad block");
     cell.stop().await;
 }
+
+/// Returns whether a member that is starting watches the memory of its process.
+async fn watches_memory(is_embedded: bool) -> bool {
+    let dir = tempfile::tempdir().unwrap();
+    let options = StartOptions { is_embedded, ..StartOptions::default() };
+    let opening = Cell::begin_with(CellConfig::new(dir.path()), options).await.unwrap();
+    // Only that thread holds a weak reference.
+    let is_watched = std::sync::Arc::weak_count(&opening.cell().0.is_set_up) > 0;
+    opening.stop().await;
+    is_watched
+}
+
+#[tokio::test]
+async fn an_embedded_member_blames_no_command_for_its_hosts_memory() {
+    assert!(watches_memory(false).await);
+    assert!(!watches_memory(true).await);
+}

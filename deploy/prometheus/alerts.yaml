@@ -237,7 +237,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cell has stopped tenant {{ $labels.tenant }}, because the tenant has met a bug of Tenure.
-          description: Its data is kept, and the other tenants are served. tenurectl check names the cause. Operations, "A tenant is stopped".
+          description: The other tenants are served. tenurectl check names the request. Operations, "A tenant is stopped".
+      - alert: TenureTenantMissesWrites
+        expr: max without (instance, pod) (tenure_tenant_missing_writes{job=~".*tenure.*"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Stopped tenant {{ $labels.tenant }} lacks up to {{ $value }} acknowledged writes. Who has them: {{ $labels.holder }}."
+          description: tenurectl check prints the restore that returns them. Operations, "A tenant is stopped".
       - alert: TenureTenantAlarm
         expr: max without (instance, pod) (tenure_tenant_alarms{job=~".*tenure.*"}) > 0
         labels: {severity: critical}

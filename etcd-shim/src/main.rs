@@ -114,7 +114,11 @@ fn start(command_line: CommandLine) -> ExitCode {
     };
     match runtime.block_on(run(command_line)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => explain(&error),
+        Err(error) => {
+            let code = explain(&error);
+            fatal_signals::restart_if_dying_again();
+            code
+        }
     }
 }
 

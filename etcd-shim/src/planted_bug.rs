@@ -6,6 +6,7 @@
 use std::hint::black_box;
 
 use tenure_cell::member::fatal_commands::PLANTED_BUG;
+use tenure_storage::profile::STOPPED_LABEL;
 
 /// The memory at which the bug stands in for the kernel, unless a control group's limit comes
 /// first.
@@ -19,6 +20,11 @@ pub(crate) fn plant_if_asked() {
 
 fn strike(command: &[u8]) {
     let has = |text: &str| command.windows(text.len()).any(|window| window == text.as_bytes());
+    // The cell's note of a stop repeats the key.
+    if has(STOPPED_LABEL) {
+        return;
+    }
+
     assert!(!has("planted-panic"), "a planted bug");
     if has("planted-abort") {
         std::process::abort();

@@ -28,9 +28,9 @@
 //!
 //! # Fatal commands
 //!
-//! This thread stops before an entry that has ended the member twice ([`fatal`](crate::fatal)). It
-//! then only searches the later entries for an order to skip, until it finds one or gets a copy of
-//! another member's state.
+//! This thread stops before an entry that has failed twice ([`fatal`](crate::fatal)). It then only
+//! searches the later entries for an order to skip, until it finds one or gets a copy of another
+//! member's state.
 //!
 //! # Snapshots and flushes
 //!
@@ -49,11 +49,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType};
-use tenure_storage::command::StopOrder;
-use tenure_storage::{Fault, TenantId};
+use tenure_storage::Fault;
+use tenure_storage::command::{Glance, Skip};
 
 use crate::error::ProposeError;
 use crate::event::ApplyNotice;
@@ -230,12 +231,20 @@ impl ApplySignal {
     }
 }
 
+/// What the committed log has, from the entry on at which the apply thread is blocked.
+#[derive(Default)]
+pub(crate) struct Found {
+    /// The orders for that entry.
+    skips: BTreeSet<Skip>,
+    /// See [`Blockage::raised_rules`](crate::Blockage::raised_rules).
+    raised_rules: u32,
+}
+
 /// State of the apply thread.
 pub(crate) struct Applier<S: StateMachine> {
     pub(crate) state_machine: S,
     pub(crate) gate: Gate,
-    /// The tenants whose orders were found for the entry at which this thread is blocked.
-    pub(crate) to_skip: BTreeSet<TenantId>,
+    pub(crate) found: Found,
     pub(crate) log: Arc<Log>,
     pub(crate) shared: Arc<Shared<S::Reply>>,
     pub(crate) signal: Arc<ApplySignal>,
@@ -321,7 +330,7 @@ impl<S: StateMachine> Applier<S> {
                     // Raft's thread has applied them meanwhile.
                     return Ok(());
                 }
-                if self.gate.fatal_at(applied + 1).next().is_some() {
+                if !self.gate.fatal_at(applied + 1).is_empty() {
                     return self.pass_fatal_entry(commit_index, notify);
                 }
                 let end = self.gate.end_of_batch(applied + 1).min(commit_index + 1);
@@ -330,7 +339,7 @@ impl<S: StateMachine> Applier<S> {
                 if let Some(entries) = self.log.entries_between(applied + 1, end, self.apply_bytes_max)? {
                     let mut rest = entries;
                     while !rest.is_empty() {
-                        let applied = self.apply(&rest)?;
+                        let Some(applied) = self.apply(&rest)? else { break };
                         rest.drain(..applied);
                         notify(ApplyNotice::Applied);
                         if self.maybe_flush()? {
@@ -347,33 +356,50 @@ impl<S: StateMachine> Applier<S> {
     /// otherwise.
     fn pass_fatal_entry(&mut self, commit_index: u64, notify: &mut impl FnMut(ApplyNotice)) -> Result<(), Fault> {
         let index = self.applied() + 1;
-        let mut searched = self.signal.searched_index().unwrap_or_else(|| {
-            self.gate.announce(index);
-            self.to_skip.clear();
-            index
-        });
-        while searched < commit_index {
-            let later = self.log.entries_between(searched + 1, commit_index + 1, self.apply_bytes_max)?;
-            let Some(later) = later else { return Ok(()) };
-            for entry in later {
-                let order = decode(&entry)?.commands.first().and_then(StopOrder::decode);
-                self.to_skip.extend(order.filter(|of| of.skips && of.index == index).map(|order| order.tenant));
-                searched = entry.index;
+        let Some(entry) = self.log.entries_between(index, index + 1, self.apply_bytes_max)? else { return Ok(()) };
+        let Some(searched) = self.search_orders(index, commit_index)? else { return Ok(()) };
+
+        let is_unordered = |fatal: &FatalCommand| !self.found.skips.contains(&fatal.order().1);
+        if let Some(fatal) = self.gate.fatal_at(index).into_iter().find(is_unordered) {
+            let blockage = self.gate.describe(fatal, &commands_of(&entry)?, self.found.raised_rules);
+            if self.signal.blocked_at() != Some(fatal) {
+                tracing::error!(tenant = blockage.tenant, index, request = blockage.request, "this member {blockage}");
             }
-        }
-        if let Some(fatal) = self.gate.fatal_at(index).find(|fatal| !self.to_skip.contains(&fatal.tenant)) {
+            *self.shared.status.blockage.lock() = Some(blockage);
             self.signal.block(fatal, searched);
             return Ok(());
         }
-        let Some(entry) = self.log.entries_between(index, index + 1, self.apply_bytes_max)? else { return Ok(()) };
+
         self.signal.unblock();
-        self.to_skip.iter().for_each(|tenant| self.state_machine.skip_from_next_entry(*tenant));
-        self.apply(&entry)?;
-        // So the next start does not depend on the record of deaths.
-        let durable = self.state_machine.flush()?;
-        self.publish_durable(durable);
-        notify(ApplyNotice::Durable);
+        self.found.skips.iter().for_each(|skip| self.state_machine.skip_from_next_entry(*skip));
+        if self.apply(&entry)?.is_some() {
+            let durable = self.state_machine.flush()?;
+            self.publish_durable(durable);
+            notify(ApplyNotice::Durable);
+        }
         Ok(())
+    }
+
+    /// Searches the committed entries from `index` on that are not searched yet. Returns the index
+    /// of the last one. `None`: a snapshot has replaced them.
+    fn search_orders(&mut self, index: u64, commit_index: u64) -> Result<Option<u64>, Fault> {
+        let mut searched = self.signal.searched_index().unwrap_or_else(|| {
+            self.found = Found::default();
+            index - 1
+        });
+
+        while searched < commit_index {
+            let later = self.log.entries_between(searched + 1, commit_index + 1, self.apply_bytes_max)?;
+            let Some(later) = later else { return Ok(None) };
+            for command in commands_of(&later)?.iter().map(Glance::at) {
+                if let Some((_, skip)) = Skip::ordered_by(&command).filter(|(skipped, _)| *skipped == index) {
+                    self.found.skips.insert(skip);
+                }
+                self.found.raised_rules = self.found.raised_rules.max(command.raised_rules().unwrap_or(0));
+            }
+            searched += later.len() as u64;
+        }
+        Ok(Some(searched))
     }
 
     fn end(&mut self) -> Result<(), Fault> {
@@ -397,8 +423,8 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Applies entries, publishes the applied index, and sends replies. Returns the number of
-    /// entries that were applied.
-    fn apply(&mut self, entries: &[Entry]) -> Result<usize, Fault> {
+    /// entries that were applied. `None`: a command has failed, and the gate knows what follows.
+    fn apply(&mut self, entries: &[Entry]) -> Result<Option<usize>, Fault> {
         let indexes = entries.iter().map(|entry| entry.index);
         assert!(indexes.eq((self.applied() + 1..).take(entries.len())), "entries are applied in order, without a gap");
         let mut places = Vec::with_capacity(entries.len());
@@ -412,7 +438,11 @@ impl<S: StateMachine> Applier<S> {
         }
         let began = Instant::now();
         let first = self.applied() + 1;
-        let replies = self.gate.watch(first..first + entries.len() as u64, || self.state_machine.apply(committed))?;
+        let indexes = first..first + entries.len() as u64;
+        // The state machine may also fail after it has written the batch.
+        let discard = |state: &mut S| Ok(state.discard_batch(&commands_of(entries)?)? && state.applied_index() < first);
+        let replies = self.gate.watch(indexes, &mut self.state_machine, |state| state.apply(committed), discard)?;
+        let Some(replies) = replies else { return Ok(None) };
         places.truncate(replies.len());
         let last = places.last().expect("one entry at least is applied").0.index;
         let took = began.elapsed();
@@ -438,7 +468,7 @@ impl<S: StateMachine> Applier<S> {
         if !answered.is_empty() {
             self.shared.complete(answered);
         }
-        Ok(places_count)
+        Ok(Some(places_count))
     }
 
     /// Returns lost proposals to the lanes: those of earlier terms that are not applied by now
@@ -554,9 +584,17 @@ impl<S: StateMachine> Applier<S> {
     }
 }
 
+fn commands_of(entries: &[Entry]) -> Result<Vec<Bytes>, Fault> {
+    let mut commands = Vec::new();
+    for entry in entries {
+        commands.extend(decode(entry)?.commands);
+    }
+    Ok(commands)
+}
+
 /// Returns the commands of an entry. One that changes the members has its single command beside the
 /// change.
-fn decode(entry: &Entry) -> Result<Frame, Fault> {
+pub(crate) fn decode(entry: &Entry) -> Result<Frame, Fault> {
     let index = entry.index;
     let corrupt = |what| Fault::Corrupt { what, key: index.to_be_bytes().to_vec() };
     let frame = match entry.entry_type {

@@ -100,3 +100,26 @@ pub struct MemberFault {
     /// Text of the fault, or the panic's message.
     pub cause: String,
 }
+
+/// Internal. Why a command of the cell is not skipped.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SkipRefusal {
+    #[error("the member does not lead, or is busy: repeat the command")]
+    NotLeader,
+    #[error("the leader does not wait before a command of the cell in that entry: see tenurectl cell status")]
+    NotBlocked,
+    #[error("a member has applied that entry, and the others take its state: nothing needs to be skipped")]
+    Survived,
+    #[error(
+        "too few members wait before that entry, or one that is down has applied it: start all members with this \
+         release, and repeat the command"
+    )]
+    MembersAway,
+    #[error(
+        "that command and later ones may have been acknowledged, up to {0} in all. A skip undoes that command, may \
+         refuse the later ones, and may stop the tenants that were created since. Start the members that are down, or \
+         the release that has applied that command. To skip it all the same, give --accept-loss"
+    )]
+    MayLose(u64),
+}

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tenure_storage::Fault;
 use tokio::sync::oneshot;
 
-use crate::error::ChangeError;
+use crate::error::{ChangeError, SkipRefusal};
 use crate::proposals::pending::PendingProposal;
 use crate::snapshot::SnapshotOffer;
 use crate::transport::PeerMessage;
@@ -36,6 +36,7 @@ pub(crate) enum NodeEvent<R> {
         complete: bool,
     },
     Change(ChangeRequest<R>),
+    Skip(SkipRequest),
     /// Leadership is to be handed to this member. 0: to the member that has the most entries.
     Transfer(u64),
     /// Messages to this member are not delivered.
@@ -67,6 +68,14 @@ impl<R> ChangeRequest<R> {
     pub(crate) fn refuse(self, error: ChangeError) {
         let _ = self.reply.send(Err(error));
     }
+}
+
+/// An administrator's request to skip the fatal command of the cell in an entry.
+pub(crate) struct SkipRequest {
+    pub(crate) index: u64,
+    pub(crate) accepts_loss: bool,
+    /// Receives the index of the order.
+    pub(crate) reply: oneshot::Sender<Result<u64, SkipRefusal>>,
 }
 
 /// Notice of the apply thread to raft's thread. The indexes themselves are in the status; a notice

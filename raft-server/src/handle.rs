@@ -8,15 +8,15 @@ use bytes::Bytes;
 use tenure_storage::Fault;
 use tokio::sync::{oneshot, watch};
 
-use crate::error::{ChangeError, ProposeError, ReadError};
-use crate::event::{ChangeRequest, MembersChange, NodeEvent};
+use crate::error::{ChangeError, ProposeError, ReadError, SkipRefusal};
+use crate::event::{ChangeRequest, MembersChange, NodeEvent, SkipRequest};
 use crate::metrics::Metrics;
 use crate::position::Position;
 use crate::proposals::pending::PendingProposal;
 use crate::proposals::waiting::{Proposal, Waiter};
 use crate::shared::Shared;
 use crate::snapshot::{self, OutgoingSnapshot, SnapshotOffer};
-use crate::status::{Leadership, Progress, Stall};
+use crate::status::{Blockage, Leadership, Progress, Stall};
 use crate::transport::peers::Peers;
 use crate::transport::{FetchEnd, Local, Network, PeerMessage};
 
@@ -236,6 +236,24 @@ impl<R: Send + 'static> Handle<R> {
             Stall::Forward | Stall::Thread => false,
         };
         verdict.stall.filter(|_| !has_ended)
+    }
+
+    /// Internal. Returns the fatal command before which this member waits.
+    #[doc(hidden)]
+    pub fn blockage(&self) -> Option<Blockage> {
+        let status = &self.shared.status;
+        let last = status.blockage.lock().clone();
+        last.filter(|blockage| blockage.index > status.applied_index.load(Ordering::Acquire))
+    }
+
+    /// Internal. Has this member, as the leader, order all members to skip the fatal command of the
+    /// cell in an entry. Returns the index of the order, which is not committed yet.
+    #[doc(hidden)]
+    pub async fn skip(&self, index: u64, accepts_loss: bool) -> Result<u64, SkipRefusal> {
+        let (reply, receiver) = oneshot::channel();
+        let event = NodeEvent::Skip(SkipRequest { index, accepts_loss, reply });
+        self.shared.events.try_send(event).map_err(|_| SkipRefusal::NotLeader)?;
+        receiver.await.unwrap_or(Err(SkipRefusal::NotLeader))
     }
 
     /// Reads the applied entries of the log from the disk, which checks them. Blocks.

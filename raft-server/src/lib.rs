@@ -99,6 +99,8 @@ mod threads;
 pub mod transport;
 
 pub use crate::config::{Config, FaultHandler};
+#[doc(hidden)]
+pub use crate::error::SkipRefusal;
 pub use crate::error::{ChangeError, MemberFault, ProposeError, ReadError, StartError};
 pub use crate::event::MembersChange;
 #[doc(hidden)]
@@ -114,6 +116,8 @@ pub use crate::snapshot::{OutgoingSnapshot, SnapshotOffer, Snapshotter};
 pub use crate::start::start_reporting;
 pub use crate::start::{JoinGuard, start, start_on};
 pub use crate::state_machine::{CommittedEntry, StateMachine};
+#[doc(hidden)]
+pub use crate::status::Blockage;
 pub use crate::status::{Leadership, Progress, Stall};
 pub use crate::threads::time_slice::{SHORTEST_SLICE, ask_for_slices};
 pub use crate::threads::yield_behind::behind_ready_tasks;

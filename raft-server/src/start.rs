@@ -155,10 +155,14 @@ pub(crate) fn assemble<S: StateMachine>(
     let (recovered, applied) = recover(&config, &*store, state_machine.applied_index())?;
     assert!(durable <= applied, "durable is not ahead of applied");
     let conf = recovered.conf.clone();
+    let replay_end = recovered.hard_state.commit;
     let log = Arc::new(Log::new(store, recovered, config.log_cache_bytes_max, config.log_bytes_flush / 16));
     let storage = RaftStorage(Arc::clone(&log));
     let last_index = log.last_index();
     let last_term = log.term_at(last_index)?;
+    if let Some(tenants) = state_machine.tenants() {
+        tenants.death_record().begin_life(applied, last_index);
+    }
     // After the loss of a majority, the survivor with the highest of these has to go on.
     tracing::info!(last_term, last_index, applied_index = applied, voters = ?conf.state.voters, "what the log holds");
     let raw = unless_given_up(|| RawNode::new(&raft_config(&config, applied), storage, &raft_logger::to_tracing()))?
@@ -240,6 +244,7 @@ pub(crate) fn assemble<S: StateMachine>(
         health: Health::new(config.election_timeout_ticks),
         tenants: state_machine.tenants(),
         inquiry: Default::default(),
+        replay_end,
         probe: None,
         snapshots: Snapshots {
             snapshotter,
@@ -258,7 +263,7 @@ pub(crate) fn assemble<S: StateMachine>(
     node.set_conf(conf);
     let applier = Applier {
         gate: Gate(state_machine.tenants()),
-        to_skip: Default::default(),
+        found: Default::default(),
         state_machine,
         log: Arc::clone(&log),
         shared: Arc::clone(&shared),

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tenure_storage::{Fault, TenantId};
+use tenure_storage::Fault;
+use tenure_storage::command::Skip;
 
 use crate::fatal::Tenants;
 use crate::snapshot::Snapshotter;
@@ -82,9 +83,16 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// Internal. Skips the tenant's commands from the next entry on, up to the order that says so.
+    /// Internal. Begins a skip with the next entry. An order further on in the log says so.
     #[doc(hidden)]
-    fn skip_from_next_entry(&mut self, _: TenantId) {}
+    fn skip_from_next_entry(&mut self, _: Skip) {}
+
+    /// Internal. Returns to the state before a batch of these commands, in which
+    /// [`StateMachine::apply`] has failed. Returns false if it cannot.
+    #[doc(hidden)]
+    fn discard_batch(&mut self, _commands: &[Bytes]) -> Result<bool, Fault> {
+        Ok(false)
+    }
 
     /// Internal. Returns the name of the tenant whose commands took longest in the last
     /// [`StateMachine::apply`], and how long they took.

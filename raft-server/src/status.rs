@@ -1,6 +1,7 @@
 //! The state that a member publishes. Anybody may read it, without waiting. Callers get it as a
 //! [`Status`](crate::Status) (`handle.rs`).
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -50,10 +51,43 @@ pub enum Stall {
     Snapshot,
     #[error("cannot run its replication: check its disks, and whatever takes its log lines")]
     Thread,
-    #[error(
-        "cannot pass a tenant's command that has ended it twice: see its log, and docs/operations/stopped-tenant.md"
-    )]
+    #[error("cannot pass a command that has failed twice: see its log, and docs/operations/stopped-tenant.md")]
     FatalCommand,
+}
+
+/// Internal. The fatal command before which this member waits.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Blockage {
+    pub index: u64,
+    /// `None` for a command of the cell.
+    pub tenant: Option<String>,
+    /// The call, key and size.
+    pub request: String,
+    /// The highest cluster version to which a committed command from this entry on raises the cell,
+    /// or 0.
+    pub raised_rules: u32,
+}
+
+/// The text follows the member's name.
+impl fmt::Display for Blockage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Blockage { index, tenant, request, .. } = self;
+        match tenant {
+            Some(tenant) => write!(
+                f,
+                "waits before entry {index} of the log, whose command of tenant {tenant:?} ({request}) has failed \
+                 twice: start all members, and the cell gets past it"
+            )?,
+            None => write!(
+                f,
+                "waits before entry {index} of the log, whose command of the cell ({request}) has failed twice: if \
+                 no member gets past it, and the cluster version is held, try the older release. Otherwise stop \
+                 whatever repeats the command, such as the operator, and run tenurectl cell skip --entry {index}"
+            )?,
+        }
+        f.write_str(" (docs/operations/stopped-tenant.md)")
+    }
 }
 
 /// The health of this member at the last tick.
@@ -90,6 +124,8 @@ pub(crate) struct StatusCells {
     /// life of its own, or a member that is gone, may have acknowledged.
     pub(crate) reads_freely: AtomicBool,
     pub(crate) verdict: Mutex<Verdict>,
+    /// The last fatal command before which the apply thread has waited.
+    pub(crate) blockage: Mutex<Option<Blockage>>,
 }
 
 impl StatusCells {

@@ -88,6 +88,8 @@ pub use crate::store::{
 pub use crate::tenant::access::{Access, IssuedCertificate};
 pub use crate::tenant::auth::{Auth, AuthCommand, AuthRefusal, Caller, Need, PermissionKind};
 pub use crate::tenant::lineage::{CellTimeline, Lineage};
+#[doc(hidden)]
+pub use crate::tenant::missing;
 pub use crate::tenant::profile::{Labels, Limit, Profile, TenantLimits, TenantPhase};
 pub use crate::tenant::transit::{FormerCa, OtherCell, Transit};
 pub use crate::tenant::{auth, profile};

@@ -65,8 +65,9 @@ impl Rules {
     const CONTAINED: Rules = Rules(9);
 
     /// Large values lie in RocksDB's blob files, which the release before would neither verify nor
-    /// clean up.
-    const WITH_BLOB_FILES: Rules = Rules(10);
+    /// clean up. An administrator can have a command of the cell skipped, and nothing refuses the
+    /// record of a tenant's missing writes.
+    pub(crate) const WITH_BLOB_FILES: Rules = Rules(10);
 
     /// Newest rules that this release knows.
     pub const NEWEST: Rules = Rules::WITH_BLOB_FILES;
@@ -130,6 +131,13 @@ impl Rules {
     }
 
     pub(crate) fn have_blob_files(self) -> bool {
+        self >= Rules::WITH_BLOB_FILES
+    }
+
+    /// Internal. Returns true if all members know the order to skip a command of the cell, and if
+    /// the note of a stop reaches a tenant that moves or has no room for a label.
+    #[doc(hidden)]
+    pub fn record_all_skips(self) -> bool {
         self >= Rules::WITH_BLOB_FILES
     }
 

@@ -12,11 +12,22 @@ import (
 func (m *Member) PlantBug() {
 	m.t.Helper()
 	m.Kill()
+	m.addBug()
+	m.Start()
+}
+
+// LaunchWithBug runs a member that is down with that bug, and returns at once.
+func (m *Member) LaunchWithBug() {
+	m.t.Helper()
+	m.addBug()
+	m.Launch()
+}
+
+func (m *Member) addBug() {
 	if target := os.Getenv("CARGO_TARGET_DIR"); target != "" {
 		m.path = existing(m.t, filepath.Join(target, "debug", "tenured"))
 	}
 	m.AddVariables("TENURE_PLANTED_BUG=1")
-	m.Start()
 }
 
 // RestartIfEnded does what systemd or a kubelet does, and does not wait for the member.
@@ -24,7 +35,8 @@ func (m *Member) RestartIfEnded() {
 	m.t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Pid()))
 	Must(m.t, err)
-	if strings.Contains(string(status), "(zombie)") {
+	// The first thread is a zombie too while another one starts the program again.
+	if strings.Contains(string(status), "(zombie)") && strings.Contains(string(status), "Threads:\t1\n") {
 		m.AwaitEnd()
 		m.Launch()
 	}

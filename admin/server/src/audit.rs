@@ -459,6 +459,10 @@ requests! {
     GetClusterVersionRequest,
     FinalizeCellRequest,
     DowngradeCellRequest => |request, words| request.version.iter().for_each(|version| words.add("version", version)),
+    SkipCommandRequest => |request, words| {
+        words.add("entry", request.entry);
+        words.add("accept_loss", request.accept_loss);
+    },
     UpdateCellRequest => |request, words| words.add_limits(request.default_limits, &request.reset_limits),
 }
 
@@ -515,6 +519,7 @@ responses! {
     GetSignedFromResponse,
     CompactRestoreResponse,
     ClusterVersionResponse,
+    SkipCommandResponse,
     AdoptCellResponse,
     GetHighestLimitsResponse,
     GetCellProblemResponse,

@@ -100,8 +100,17 @@ impl AdminCalls {
     /// only lacks a leader waits for one.
     pub(super) fn check_progress(&self) -> Result<(), Status> {
         let Some(stall) = self.cell.stall().filter(|stall| *stall != Stall::Confirm) else { return Ok(()) };
+        Err(self.blocked().unwrap_or_else(|| self.cannot_serve(stall)))
+    }
+
+    /// Returns the error of a member that waits before a fatal command.
+    fn blocked(&self) -> Option<Status> {
+        self.cell.blockage().map(|blockage| self.cannot_serve(blockage))
+    }
+
+    fn cannot_serve(&self, cause: impl std::fmt::Display) -> Status {
         let name = self.cell.membership().member(self.cell.member_id()).map(|own| own.name.clone()).unwrap_or_default();
-        Err(Status::unavailable(format!("member {name:?} {stall}")))
+        Status::unavailable(format!("member {name:?} {cause}"))
     }
 
     /// Returns why a forced member does not serve yet, if that is so.
@@ -116,6 +125,9 @@ impl AdminCalls {
 
     /// Returns the error for a call before the member serves.
     pub(super) fn waits(&self) -> Status {
+        if let Some(blocked) = self.blocked() {
+            return blocked;
+        }
         Status::unavailable(self.awaits_backup().unwrap_or_else(|| WAITS.to_string()))
     }
 }

@@ -215,7 +215,6 @@ calls! {
     Full update_cell(UpdateCellRequest) -> api::GetCellResponse = update_cell,
     ReadOnly get_cluster_version(GetClusterVersionRequest) -> api::ClusterVersionResponse = get_cluster_version,
     Full finalize_cell(FinalizeCellRequest) -> api::ClusterVersionResponse = finalize_cell,
-    Full downgrade_cell(DowngradeCellRequest) -> api::ClusterVersionResponse = downgrade_cell,
     Full update_access(UpdateAccessRequest) -> api::GetAccessResponse = update_access,
     ReadOnly list_credentials(ListCredentialsRequest) -> api::ListCredentialsResponse = list_credentials,
     Full compact_tenant(CompactTenantRequest) -> api::GetTenantResponse = compact,
@@ -266,6 +265,8 @@ calls! {
     Full read_backup,
     ReadOnly get_cell,
     ReadOnly get_cell_status,
+    Full downgrade_cell,
+    Full skip_command,
     ReadOnly get_cell_problem,
     {
         type ReadHistoryStream = Messages<api::ReadHistoryResponse>;
@@ -388,6 +389,28 @@ calls! {
             request: Request<api::GetCellProblemRequest>,
         ) -> Result<Response<api::GetCellProblemResponse>, Status> {
             audited(request, async |_| Ok(self.0.cell_problem().await)).await
+        }
+
+        async fn downgrade_cell(
+            &self,
+            request: Request<api::DowngradeCellRequest>,
+        ) -> Result<Response<api::ClusterVersionResponse>, Status> {
+            let answer = async |request| self.0.downgrade_cell(request).await;
+            if self.0.cell.blockage().is_some() {
+                return audited(request, answer).await;
+            }
+            self.respond(request, answer).await
+        }
+
+        async fn skip_command(
+            &self,
+            request: Request<api::SkipCommandRequest>,
+        ) -> Result<Response<api::SkipCommandResponse>, Status> {
+            audited(request, async |request: api::SkipCommandRequest| {
+                let raises_version = self.0.cell.skip_command(request.entry, request.accept_loss).await?;
+                Ok(api::SkipCommandResponse { raises_version })
+            })
+            .await
         }
     }
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_archive::going_back::{BEHIND_BACKUP_LABEL, LostWrites};
+use tenure_archive::loss::KeptBackup;
 use tenure_archive::writer::Leader;
+use tenure_storage::missing::KEPT_BACKUP_LABEL;
 use tenure_storage::{CellTimeline, Engine, Fault, LifeCommand, Profile, RocksEngine, Rules, TenantCommand, TenantId};
 
 use crate::administration::now_ms;
@@ -57,6 +59,23 @@ impl CellLeader {
     }
 }
 
+impl CellLeader {
+    /// Labels a tenant of which the backup has a later state, that of the second `seconds`.
+    async fn mark(&self, name: &str, seconds: i64, label: &str, value: String) -> Result<(), String> {
+        let cell = self.cell()?;
+        let Some(id) = cell.store.tenant_id(name) else { return Ok(()) };
+        let until = tenure_archive::show_time(seconds);
+        tracing::warn!(tenant = name, until, "the backup has a later state of the tenant: see tenurectl check");
+
+        let labels = vec![(label.to_string(), Some(value))];
+        match cell.change_tenant(id, TenantCommand::Update { limits: Vec::new(), labels }).await {
+            // A tenant without room for a label must not keep the cell from serving.
+            Ok(_) | Err(CellError::Refused(_)) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
 impl Leader for CellLeader {
     type View = <RocksEngine as Engine>::View<'static>;
 
@@ -81,16 +100,11 @@ impl Leader for CellLeader {
     }
 
     async fn mark_behind(&self, name: &str, lost: LostWrites) -> Result<(), String> {
-        let cell = self.cell()?;
-        let Some(id) = cell.store.tenant_id(name) else { return Ok(()) };
-        let until = tenure_archive::show_time(lost.seconds);
-        tracing::warn!(tenant = name, until, "the backup has a later state of the tenant: see tenurectl check");
-        let labels = vec![(BEHIND_BACKUP_LABEL.to_string(), Some(lost.to_label()))];
-        match cell.change_tenant(id, TenantCommand::Update { limits: Vec::new(), labels }).await {
-            // A tenant without room for a label must not keep the cell from serving.
-            Ok(_) | Err(CellError::Refused(_)) => Ok(()),
-            Err(error) => Err(error.to_string()),
-        }
+        self.mark(name, lost.seconds, BEHIND_BACKUP_LABEL, lost.to_label()).await
+    }
+
+    async fn mark_skipped(&self, name: &str, kept: KeptBackup) -> Result<(), String> {
+        self.mark(name, kept.seconds, KEPT_BACKUP_LABEL, kept.to_label()).await
     }
 
     fn tenant(&self, name: &str) -> Option<(Arc<Profile>, i64)> {

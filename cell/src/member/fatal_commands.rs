@@ -4,14 +4,17 @@
 //!
 //! The kernel's kill for memory looks like `kill -9`, and no handler runs. So a thread watches the
 //! memory while the member replays its log. No client is served then, so growth is that of `apply`.
+//! That does not hold for an embedded member, whose host has memory of its own. It has no such
+//! thread.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure_raft_server::{DeathRecord, Tenants, Working};
-use tenure_storage::{RocksEngine, Store, TenantId};
+use tenure_storage::{Profile, RocksEngine, Rules, Store, TenantId};
 
 const SAMPLE_PERIOD: Duration = Duration::from_millis(5);
 
@@ -26,9 +29,17 @@ const BLAMED_BYTES_MAX: u64 = 512 << 20;
 pub static PLANTED_BUG: std::sync::OnceLock<fn(&[u8])> = std::sync::OnceLock::new();
 
 /// Internal. Records that the calling thread's command ends the process. For the handler of a fatal
-/// signal, which only a program may install.
-pub fn blame_this_thread() {
-    DeathRecord::blame_this_thread();
+/// signal, which only a program may install. Returns what [`dies_again`] would.
+pub fn blame_this_thread() -> bool {
+    DeathRecord::blame_this_thread()
+}
+
+static DIES_AGAIN: AtomicBool = AtomicBool::new(false);
+
+/// Internal. Returns whether a command has ended a member of this process, whose last life a
+/// command had ended too. The next start then gets further, and should come at once.
+pub fn dies_again() -> bool {
+    DIES_AGAIN.load(Ordering::Acquire)
 }
 
 /// Returns a number that changes with what may mend a fatal command: the program, or its memory.
@@ -53,8 +64,20 @@ impl Tenants for CellTenants {
         name.unwrap_or_else(|| tenant.to_string())
     }
 
-    fn are_orders_known(&self) -> bool {
-        self.store.rules().are_contained()
+    fn rules(&self) -> Rules {
+        self.store.rules()
+    }
+
+    fn profile(&self, tenant: TenantId) -> Option<Arc<Profile>> {
+        Some(self.store.reader(tenant)?.profile())
+    }
+
+    fn member_ids(&self) -> Vec<u64> {
+        self.store.membership().members.iter().map(|member| member.id).collect()
+    }
+
+    fn dies_again(&self) {
+        DIES_AGAIN.store(true, Ordering::Release);
     }
 }
 
@@ -90,7 +113,7 @@ struct Growth {
 
 impl Growth {
     /// Returns the work that has taken most of the memory that was left when its batch began.
-    fn sample(&mut self, Working { entries, tenant }: Working, bytes: u64, limit_bytes: u64) -> Option<Working> {
+    fn sample(&mut self, Working { entries, tenant, .. }: Working, bytes: u64, limit_bytes: u64) -> Option<Working> {
         if entries.start != self.first_index {
             *self = Growth { first_index: entries.start, first_bytes: bytes, last_bytes: bytes, ..Growth::default() };
         }
@@ -100,7 +123,7 @@ impl Growth {
         let room_bytes = limit_bytes.saturating_sub(self.first_bytes);
         let blamed_bytes = (room_bytes / 3 * 2).clamp(BLAMED_BYTES_MIN, BLAMED_BYTES_MAX);
         let (tenant, taken_bytes) = self.bytes_by_tenant.iter().max_by_key(|(_, bytes)| **bytes)?;
-        (*taken_bytes >= blamed_bytes).then_some(Working { entries, tenant: *tenant })
+        (*taken_bytes >= blamed_bytes).then_some(Working { entries, tenant: *tenant, place: None })
     }
 }
 
@@ -112,7 +135,7 @@ mod tests {
     fn blamed(limit_mib: u64, samples: &[(u64, u32, u64)]) -> Option<u32> {
         let (mut growth, mut blamed) = (Growth::default(), None);
         for &(index, tenant, mib) in samples {
-            let working = Working { entries: index..index + 1, tenant: Some(TenantId(tenant)) };
+            let working = Working { entries: index..index + 1, tenant: Some(TenantId(tenant)), place: None };
             blamed = growth.sample(working, mib << 20, limit_mib << 20);
         }
         Some(blamed?.tenant?.0)

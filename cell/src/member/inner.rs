@@ -45,6 +45,7 @@ use crate::member::disk::Disk;
 use crate::member::failure::Failure;
 use crate::member::health::LastHealth;
 use crate::member::hold::Hold;
+use crate::member::kept_states::KeptStates;
 use crate::member::lessor::Lessor;
 use crate::member::logins::Logins;
 use crate::member::promotions::Promotions;
@@ -88,6 +89,7 @@ pub(crate) struct Inner {
     pub(crate) comparisons: Arc<Comparisons>,
     pub(crate) health: LastHealth,
     pub(crate) hold: Hold,
+    pub(crate) kept_states: Arc<KeptStates>,
     /// The work that this member fails at, as of the last look.
     pub(crate) stall: watch::Sender<Option<raft::Stall>>,
     /// Set once the member is about to stop. It still serves.

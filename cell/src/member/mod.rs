@@ -15,8 +15,9 @@
 //! - changes of members to the connections between members.
 //!
 //! What must hold: the observer runs on the thread that applies, for which all tenants wait. So it
-//! never blocks, and leaves every longer job to a task. After the first fault nothing is applied
-//! any more (`failure.rs`).
+//! never blocks, and leaves every longer job to a task. Only a member that is about to replace its
+//! state may first write a file (`kept_states.rs`). After the first fault nothing is applied any
+//! more (`failure.rs`).
 //!
 //! Left out: when the tasks run (`background`), and what members ask each other (`membership`).
 
@@ -30,6 +31,7 @@ pub mod fatal_commands;
 pub(crate) mod health;
 pub(crate) mod hold;
 pub(crate) mod inner;
+pub(crate) mod kept_states;
 pub mod lessor;
 pub mod logins;
 pub(crate) mod promotions;

@@ -10,6 +10,7 @@
 //! all tenants wait for the apply thread.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::Peers;
+use tenure_storage::command::Skip;
 use tenure_storage::{
     Copier, Fault, LeaseId, Membership, Observer, Outcome, Profile, Reply, RocksEngine, StateMachine, Store,
     TenantChange, TenantId, TenantPhase, TenantReader, Transit,
@@ -29,6 +31,7 @@ use crate::fairness::write_pace::WriteCost;
 use crate::member::comparisons::Comparisons;
 use crate::member::failure::{Failure, log_undecodable};
 use crate::member::fatal_commands::CellTenants;
+use crate::member::kept_states::KeptStates;
 use crate::member::lessor::Lessor;
 use crate::member::logins::Logins;
 use crate::member::reclaim::Reclaimer;
@@ -73,6 +76,7 @@ pub(crate) struct CellObserver {
     /// Set when the state is open. Earlier changes are then read from the state itself.
     pub(crate) store: std::sync::OnceLock<Store<RocksEngine>>,
     pub(crate) failure: Failure,
+    pub(crate) kept_states: Arc<KeptStates>,
     pub(crate) deaths: Arc<raft::DeathRecord>,
 }
 
@@ -145,10 +149,17 @@ impl Observer for CellObserver {
         }
     }
 
-    fn working_for(&self, tenant: Option<TenantId>, _command: &[u8]) {
-        self.deaths.working_for(tenant);
+    fn working_for(&self, tenant: Option<TenantId>, command: Option<(usize, &[u8])>) {
+        self.deaths.working_for(tenant, command.map(|(place, _)| place));
         #[cfg(debug_assertions)]
-        super::fatal_commands::PLANTED_BUG.get().inspect(|strike| strike(_command));
+        if let Some((strike, (_, bytes))) = super::fatal_commands::PLANTED_BUG.get().zip(command) {
+            strike(bytes);
+        }
+    }
+
+    fn keep_skipped_writes(&self, tenant: TenantId, entries: RangeInclusive<u64>) -> Result<(), Fault> {
+        let Some(reader) = self.store.get().and_then(|store| store.reader(tenant)) else { return Ok(()) };
+        self.kept_states.keep(&reader, entries)
     }
 
     fn state_replaced(&self) {
@@ -232,8 +243,12 @@ impl raft::StateMachine for CellStateMachine {
         Some(Arc::new(CellTenants { record: Arc::clone(&self.deaths), store: self.state_machine.store() }))
     }
 
-    fn skip_from_next_entry(&mut self, tenant: TenantId) {
-        self.state_machine.skip_from_next_entry(tenant);
+    fn skip_from_next_entry(&mut self, skip: Skip) {
+        self.state_machine.skip_from_next_entry(skip);
+    }
+
+    fn discard_batch(&mut self, commands: &[Bytes]) -> Result<bool, Fault> {
+        self.state_machine.discard_batch(commands)
     }
 }
 

@@ -157,13 +157,15 @@ impl Inner {
         let status = self.raft.status();
         // A member that fetches a snapshot is catching up, which its indexes show.
         let stall = self.raft.stall().filter(|stall| *stall != Stall::Snapshot);
+        let blockage = self.raft.blockage().filter(|_| stall == Some(Stall::FatalCommand));
+        let stall_text = blockage.map(|blockage| blockage.to_string()).or(stall.map(|stall| stall.to_string()));
         let serves_since = self.retention.set_up_at.get().filter(|_| !*self.is_stopping.borrow());
         let serving = serves_since.map(Instant::elapsed).unwrap_or_default();
         PeerAnswer {
             serving_ms: u64::try_from(serving.as_millis()).unwrap_or(u64::MAX),
             applied_index: status.applied_index,
             commit_index: status.commit_index,
-            stall: stall.map(|stall| stall.to_string()).unwrap_or_default(),
+            stall: stall_text.unwrap_or_default(),
             is_verifying: self.is_verifying.load(Ordering::SeqCst),
             is_unconfirmed: stall == Some(Stall::Confirm),
             ..PeerAnswer::default()

@@ -320,7 +320,8 @@ impl Cell {
         let Some(Arrival { name, .. }) = stopped else { return Ok(()) };
         let text = format!(
             "the cell has stopped writing {name:?}, because that data ends members: do not repeat this command \
-             before the bug is mended (docs/operations/stopped-tenant.md)"
+             before the bug is fixed. Then first run tenurectl tenant restore {name} --cancel \
+             (docs/operations/stopped-tenant.md)"
         );
         Err(MembershipError::AtLeader { code: Code::FailedPrecondition.into(), text }.into())
     }
@@ -330,6 +331,10 @@ impl Cell {
             self.check_not_stopped(|of| of.id == id)?;
         }
         let Outcome { result, .. } = self.0.propose(id, command.admitted()).await?;
+        if result == Err(Refusal::Suspended) {
+            // The cell has skipped this very command.
+            self.check_not_stopped(|of| of.id == id)?;
+        }
         if result == Err(Refusal::TooManyLeases) {
             // The text that etcd's clients get would ask for another attempt.
             let text = "the history has more leases than a tenant may have. Every member keeps them in memory. \

@@ -14,6 +14,7 @@ use tenure_storage::{
 };
 use tokio::time::{Instant, interval};
 
+use crate::administration::check_no_loss;
 use crate::cell::Cell;
 use crate::error::CellError;
 use crate::member::inner::Inner;
@@ -33,6 +34,7 @@ impl Cell {
     /// [`MoveRefusal`]; `Refusal::Moved` if another cell serves the tenant.
     pub async fn pause_tenant(&self, tenant: &Tenant, number: u64) -> Result<(), CellError> {
         self.know_rules(Rules::have_moves, MoveRefusal::NotCapable.into()).await?;
+        check_no_loss(tenant, "moved")?;
         self.0.change_tenant(tenant.id(), TenantCommand::Pause { number }).await.map(drop)
     }
 

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use parking_lot::Mutex;
+use tenure_archive::loss::Loss;
 use tenure_raft_server::HistogramSnapshot;
 use tenure_storage::profile::STOPPED_LABEL;
 use tenure_storage::{AlarmKind, SpaceCause, TenantId, TenantPhase};
@@ -162,6 +163,7 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
     let mut other: Option<Shown> = None;
     let stopped_arrivals = cell.arrivals().into_iter().filter(|arrival| arrival.source == STOPPED_LABEL);
     let mut stopped: std::collections::BTreeSet<String> = stopped_arrivals.map(|arrival| arrival.name).collect();
+    let mut losses = Vec::new();
     let mut others_almost_full = 0;
     let mut known = std::collections::BTreeSet::new();
     let mut counted_by_others = BTreeMap::new();
@@ -175,6 +177,7 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
         };
         phases[phase].1 += 1;
         stopped.extend(tenant.profile().stopped_because().map(|_| name.clone()));
+        losses.extend(Loss::of_profile(&tenant.profile()).map(|loss| (name.clone(), loss)));
         if shown.len() < shown_max && name != OTHER {
             let mut of_tenant = Shown::default();
             of_tenant.counters = of_tenant.add(&tenant, rpc_metrics, true);
@@ -204,6 +207,12 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
     );
     for name in stopped {
         let _ = writeln!(out, "tenure_tenant_stopped{{tenant=\"{name}\"}} 1");
+    }
+    let help = "Skipped writes of a stopped tenant that may have been acknowledged, by who has them";
+    family(out, "tenure_tenant_missing_writes", "gauge", help);
+    for (name, loss) in losses {
+        let (holder, writes) = (loss.holder(), loss.writes());
+        let _ = writeln!(out, "tenure_tenant_missing_writes{{tenant=\"{name}\",holder=\"{holder}\"}} {writes}");
     }
     let help = "Tenants without values of their own that hold more than four fifths of their quota";
     family(out, "tenure_other_tenants_almost_full", "gauge", help);

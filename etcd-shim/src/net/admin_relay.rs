@@ -145,8 +145,9 @@ async fn serve(mut server: AdminServer<AdminService>, call: &[u8]) -> Result<Vec
     let request = Request::post(path).body(Body::new(Full::new(Bytes::from(body))));
     let mut request = request.map_err(|error| Status::invalid_argument(error.to_string()))?;
     let path = request.uri().path();
-    // A move asks each member whether it reaches the new cell.
-    if check_read_only(path).is_err() && !path.ends_with("/ForwardTenant") {
+    // A move asks each member whether it reaches the new cell. Only the leader orders a skip.
+    let needs_this_member = path.ends_with("/ForwardTenant") || path.ends_with("/SkipCommand");
+    if check_read_only(path).is_err() && !needs_this_member {
         return Err(Status::invalid_argument("any member serves this call: want its path without /members/ID"));
     }
     let Administrator { name, serial, user, address } = administrator;

@@ -32,6 +32,8 @@ mod error;
 pub mod going_back;
 mod keys;
 mod location;
+#[doc(hidden)]
+pub mod loss;
 mod moment;
 #[cfg(test)]
 mod sim;

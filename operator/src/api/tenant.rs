@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, T
 use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, STOPPED_LABEL};
+use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, is_label_of_stop};
 use tenure_provisioner::fleet::{HISTORY_LABEL, plain_label};
 
 use super::amount::{Amount, limits_schema};
@@ -341,7 +341,7 @@ impl TenantObject {
         let mut labels: HashMap<_, _> = self.spec.labels.iter().map(plain).chain(self.owner_labels()).collect();
         labels.remove(STAND_IN_LABEL);
         labels.remove(OPERATOR_SUSPENSION_LABEL);
-        labels.remove(STOPPED_LABEL);
+        labels.retain(|name, _| !is_label_of_stop(name));
         labels.remove(BEHIND_BACKUP_LABEL);
         let history = self.spec.kamaji.as_ref().map(|offer| offer.history_seconds.to_string());
         for (name, value) in [(HISTORY_LABEL, history), (SOURCE_LABEL, self.source_hash())] {

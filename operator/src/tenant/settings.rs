@@ -4,7 +4,7 @@
 use kube::runtime::events::EventType;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, STOPPED_LABEL};
+use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, is_label_of_stop};
 use tenure_provisioner::fleet::{PROTECTED_LABEL, plain_label};
 
 use super::steps::TenantScope;
@@ -43,7 +43,7 @@ pub(super) async fn settle(
     let mut present = tenant.labels.clone();
     present.remove(OPERATOR_SUSPENSION_LABEL);
     // Only the cell sets these labels, and only an administrator removes them.
-    present.remove(STOPPED_LABEL);
+    present.retain(|name, _| !is_label_of_stop(name));
     present.remove(BEHIND_BACKUP_LABEL);
     // Limits that are not allowed must not keep the labels back, because the cell compacts by one.
     let highest = &link.object.spec.max_limits;

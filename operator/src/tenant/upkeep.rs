@@ -2,7 +2,7 @@
 
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::Residence;
-use tenure_provisioner::fleet::hosted::stopped_because;
+use tenure_provisioner::fleet::hosted::{Loss, stopped_because};
 use tenure_provisioner::fleet::space::{filler, is_full, is_mostly_history};
 
 use super::credentials::{self, CellReach};
@@ -53,10 +53,13 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
         scope.status.trusted = Some(trusted.collect());
     }
     if let Some(cause) = stopped_because(&tenant) {
+        let name = &tenant.name;
+        let data = Loss::of(&tenant.labels).map_or("its data is kept".to_string(), |loss| {
+            format!("{} (who has them: {})", loss.amount(), loss.holder())
+        });
         let message = format!(
-            "the cell has stopped tenant {}, because {cause}: its data is kept, and the platform's administrator brings \
-             it back as in docs/operations/stopped-tenant.md",
-            tenant.name
+            "the cell has stopped tenant {name}, because {cause}: {data}, and the platform's administrator brings it \
+             back as in docs/operations/stopped-tenant.md"
         );
         return Err(Problem::new(Reason::Stopped, message));
     }

@@ -56,6 +56,12 @@ enum MemberFailure {
     Late(String),
 }
 
+impl MemberFailure {
+    fn is_answer(&self) -> bool {
+        matches!(self, MemberFailure::Call(..))
+    }
+}
+
 /// No member of a cell answers. The text has the reason of each.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .failures.values().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
@@ -65,9 +71,12 @@ pub struct Unanswered {
     failures: BTreeMap<usize, MemberFailure>,
 }
 
-/// Keeps the reason of the last member.
+/// Keeps the reason of the last member that has answered, or else of the last one.
 impl From<Unanswered> for CellsError {
     fn from(Unanswered { cell, mut failures }: Unanswered) -> Self {
+        if failures.values().any(MemberFailure::is_answer) {
+            failures.retain(|_, failure| failure.is_answer());
+        }
         let error = match failures.pop_last().map(|(_, failure)| failure) {
             Some(MemberFailure::Call(_, status)) => return CellsError::Call { cell, status },
             Some(MemberFailure::Connect(error)) => error,
@@ -135,7 +144,7 @@ impl Cell {
     }
 
     /// Asks the members in order. The next one is asked when one fails, or after `head_start`.
-    async fn first_answer<T, F: Future<Output = Result<T, Status>>>(
+    pub(super) async fn first_answer<T, F: Future<Output = Result<T, Status>>>(
         &self,
         tls: Option<&ClientConfig>,
         head_start: Duration,

@@ -2,6 +2,10 @@
 //! which Kubernetes data it has.
 
 use tenure_admin_api::v1 as api;
+#[doc(hidden)]
+pub use tenure_archive::loss::Loss;
+#[doc(hidden)]
+pub use tenure_storage::missing::{LOSS_LABELS, RESTRICTED_LABEL};
 use tenure_storage::{Auth, HistoryEnd, Profile, TenantPhase};
 use tonic::Status;
 
@@ -24,6 +28,12 @@ pub const STOPPED_LABEL: &str = tenure_storage::profile::STOPPED_LABEL;
 /// Internal. The label of a tenant that has lost what its backup has.
 #[doc(hidden)]
 pub const BEHIND_BACKUP_LABEL: &str = tenure_archive::going_back::BEHIND_BACKUP_LABEL;
+
+/// Internal. Returns whether a label says why a tenant is stopped, or what the tenant lacks.
+#[doc(hidden)]
+pub fn is_label_of_stop(name: &str) -> bool {
+    tenure_storage::missing::is_label_of_stop(name)
+}
 
 /// Internal. Returns why the cell has stopped a tenant, if it has.
 #[doc(hidden)]

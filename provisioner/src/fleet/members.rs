@@ -69,6 +69,8 @@ impl Members {
             }
         }
         if members.reached.is_empty() {
+            // A member that answers with an error knows more than a refused connection says.
+            members.unanswered.sort_by_key(|error| error.status().is_some());
             return Err(members.unanswered.pop().unwrap_or_else(|| CellsError::NoCell(cell.name.clone())));
         }
         members.add_relayed(tls, retry.answer_timeout.min(RELAYED_WITHIN)).await;

@@ -4,6 +4,8 @@
 
 #[doc(hidden)]
 pub mod address;
+#[doc(hidden)]
+pub mod blockage;
 pub(crate) mod cell;
 #[doc(hidden)]
 pub mod census;

@@ -171,6 +171,8 @@ pub enum TransferNotice {
     ChecksRest(String),
     #[error("warning: {0:?} is restored, and tenurectl check will still call it behind its backup: {1}")]
     StaysMarked(String, CellsError),
+    #[error("warning: {0:?} is restored, and may still lack acknowledged writes: tenurectl check says what to do")]
+    StillMissesWrites(String),
 }
 
 impl TransferNotice {

@@ -4,33 +4,26 @@ use std::collections::BTreeMap;
 
 use raft::eraftpb::ConfState;
 use tenure_storage::TenantId;
-use tenure_storage::command::StopOrder;
+use tenure_storage::command::Skip;
 
 use super::record::FatalCommand;
+use super::report::Report;
 
 /// Election timeouts for which a death counts towards a majority. A kubelet restarts members up to
 /// five minutes apart.
 const LATELY_TIMEOUTS: usize = 600;
-
-/// What a heartbeat, or the answer to one, says about its sender's state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Report {
-    /// 0 from version 0.3.0.
-    pub(crate) applied_index: u64,
-    pub(crate) blocked_at: Option<FatalCommand>,
-    /// The sender has heard that a voter has applied the entry at which the sender is blocked.
-    pub(crate) is_applied_elsewhere: bool,
-}
 
 /// What the leader of one term knows about blocked members.
 #[derive(Debug, Default)]
 pub(crate) struct Inquiry {
     pub(crate) term: u64,
     pub(crate) members: BTreeMap<u64, Heard>,
-    /// Ticks for which the leader itself has been blocked.
-    pub(crate) blocked_ticks: usize,
+    /// The members for which the blocked leader waits, or has waited.
+    awaited: BTreeMap<u64, Awaited>,
+    /// The command behind which a member that is away may have acknowledged writes.
+    pub(crate) doubted: Option<FatalCommand>,
     /// The last order to skip.
-    pub(crate) skipped: Option<StopOrder>,
+    pub(crate) skipped: Option<(u64, Skip)>,
     /// The entry that has stopped each tenant. Deaths up to there stop the tenant no second time.
     pub(crate) stopped: BTreeMap<TenantId, u64>,
 }
@@ -49,14 +42,54 @@ pub(crate) struct Heard {
     pub(crate) offer_ticks: usize,
 }
 
+/// The wait for one member.
+#[derive(Debug, Default)]
+struct Awaited {
+    /// The entry at which it began.
+    index: u64,
+    ticks: usize,
+}
+
 impl Inquiry {
+    pub(crate) fn of_term(term: u64) -> Self {
+        Inquiry { term, ..Inquiry::default() }
+    }
+
+    /// Counts a tick in which the leader is blocked at `fatal`. Returns for how many ticks it has
+    /// waited, at the least, for each member that has neither met that command nor applied it.
+    ///
+    /// m3 is down, and the cell has waited 30 election timeouts for it at acme's command. It does
+    /// not wait again at that of globex, unless m3 has come back in between.
+    pub(crate) fn wait(&mut self, fatal: FatalCommand, conf: &ConfState, reports: &BTreeMap<u64, Report>) -> usize {
+        let mut waited_ticks = usize::MAX;
+        for id in conf.voters.iter().chain(&conf.learners) {
+            if reports.get(id).is_some_and(|report| report.waits_for(fatal) || report.applied_index >= fatal.index) {
+                self.awaited.remove(id);
+                continue;
+            }
+
+            let applied_index = self.members.get(id).map_or(0, |member| member.report.applied_index);
+            let awaited = self.awaited.entry(*id).or_default();
+            if awaited.index != fatal.index && applied_index >= awaited.index {
+                *awaited = Awaited { index: fatal.index, ticks: 0 };
+            }
+            awaited.ticks += 1;
+            waited_ticks = waited_ticks.min(awaited.ticks);
+        }
+        waited_ticks
+    }
+
     /// Counts a tick. Returns the reports of the members that have answered within the timeout.
     pub(crate) fn on_tick(&mut self, timeout_ticks: usize) -> BTreeMap<u64, Report> {
         for member in self.members.values_mut() {
             member.silent_ticks += 1;
             member.forget_old_death(timeout_ticks);
         }
+        self.answering(timeout_ticks)
+    }
 
+    /// Returns the reports of the members that have answered within the timeout.
+    pub(crate) fn answering(&self, timeout_ticks: usize) -> BTreeMap<u64, Report> {
         let answering = self.members.iter().filter(|(_, member)| member.silent_ticks <= timeout_ticks);
         answering.map(|(id, member)| (*id, member.report)).collect()
     }
@@ -85,14 +118,15 @@ impl Heard {
 pub(crate) enum Verdict {
     /// This voter has applied the entry, and can give the others its state.
     HandOver(u64),
-    Order(StopOrder),
+    /// No member is known to have applied the entry.
+    Skip,
     Wait,
 }
 
 /// Decides for a leader that is blocked at `fatal`. The first rule that applies decides.
 ///
-/// `reports` has the members that answer, and the leader. With `is_majority_enough` the leader has
-/// waited long enough for the others, and the cluster version says that they know such an order.
+/// `reports` has the members that answer, and the leader. With `is_majority_enough` the cluster
+/// version says that the others know the order.
 pub(crate) fn of_blocked_leader(
     fatal: FatalCommand,
     conf: &ConfState,
@@ -103,9 +137,8 @@ pub(crate) fn of_blocked_leader(
         return Verdict::HandOver(voter);
     }
 
-    let skip = Verdict::Order(StopOrder { tenant: fatal.tenant, index: fatal.index, skips: true });
     if are_all_blocked(conf, reports) {
-        return skip;
+        return Verdict::Skip;
     }
 
     if may_be_acknowledged(fatal, reports) {
@@ -113,7 +146,7 @@ pub(crate) fn of_blocked_leader(
     }
 
     if is_majority_enough && is_majority_blocked(conf, reports) {
-        return skip;
+        return Verdict::Skip;
     }
     Verdict::Wait
 }
@@ -131,8 +164,8 @@ fn surviving_voter(fatal: FatalCommand, conf: &ConfState, reports: &BTreeMap<u64
 /// Returns whether every voter and every learner answers, and is blocked.
 ///
 /// m1, m2 and m3 are blocked at entry 10. No member has a state with that entry, so the cell skips
-/// the command at once.
-fn are_all_blocked(conf: &ConfState, reports: &BTreeMap<u64, Report>) -> bool {
+/// the command.
+pub(crate) fn are_all_blocked(conf: &ConfState, reports: &BTreeMap<u64, Report>) -> bool {
     conf.voters.iter().chain(&conf.learners).all(|id| is_blocked(*id, reports))
 }
 
@@ -146,8 +179,8 @@ fn may_be_acknowledged(fatal: FatalCommand, reports: &BTreeMap<u64, Report>) -> 
 
 /// Returns whether most voters answer, and are blocked.
 ///
-/// m1 and m2 are blocked at entry 10, and m3 is down. m3 may only be restarting, so the cell skips
-/// the command only after it has waited for m3.
+/// m1 and m2 are blocked at entry 10, and m3 is down. The cell skips the command, once it has
+/// waited for m3.
 fn is_majority_blocked(conf: &ConfState, reports: &BTreeMap<u64, Report>) -> bool {
     is_majority(conf, |id| is_blocked(*id, reports))
 }
@@ -167,15 +200,17 @@ pub(crate) fn is_majority(conf: &ConfState, counts: impl Fn(&u64) -> bool) -> bo
 mod tests {
     use super::*;
 
-    const FATAL: FatalCommand = FatalCommand { index: 10, tenant: TenantId(2) };
-    const SKIP: Verdict = Verdict::Order(StopOrder { tenant: FATAL.tenant, index: FATAL.index, skips: true });
-    const BLOCKED: Report = Report { applied_index: 9, blocked_at: Some(FATAL), is_applied_elsewhere: false };
+    const FATAL: FatalCommand = FatalCommand { index: 10, tenant: Some(TenantId(2)), place: None };
+    const SKIP: Verdict = Verdict::Skip;
+    const BLOCKED: Report =
+        Report { applied_index: 9, blocked_at: Some(FATAL), is_applied_elsewhere: false, reached_index: Some(9) };
     const HAS_HEARD: Report = Report { is_applied_elsewhere: true, ..BLOCKED };
     const REPLAYS: Report = Report { blocked_at: None, ..BLOCKED };
     const HAS_APPLIED: Report = Report { applied_index: 10, ..REPLAYS };
     const WAIT: Verdict = Verdict::Wait;
 
-    /// Returns the verdict at once, and after the wait. The reports are those of m1, m2 and so on.
+    /// Returns the verdict if all members are needed, and if a majority is enough. The reports are
+    /// those of m1, m2 and so on.
     fn verdicts_with(voters: &[u64], learners: &[u64], reports: &[Report]) -> [Verdict; 2] {
         let conf = ConfState { voters: voters.to_vec(), learners: learners.to_vec(), ..ConfState::default() };
         let reports = (1..).zip(reports.iter().copied()).collect();
@@ -215,6 +250,26 @@ mod tests {
         assert_eq!(verdicts(&[BLOCKED, BLOCKED]), [WAIT, SKIP]);
         assert_eq!(verdicts(&[BLOCKED, BLOCKED, REPLAYS]), [WAIT, SKIP]);
         assert_eq!(verdicts(&[BLOCKED, REPLAYS]), [WAIT, WAIT]);
+    }
+
+    #[test]
+    fn wait() {
+        let conf = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
+        let mut inquiry = Inquiry::default();
+        let wait = |inquiry: &mut Inquiry, index, blocked: &[u64]| {
+            let fatal = FatalCommand { index, ..FATAL };
+            let report = Report { blocked_at: Some(fatal), ..BLOCKED };
+            inquiry.wait(fatal, &conf, &blocked.iter().map(|id| (*id, report)).collect())
+        };
+        assert_eq!([10, 10, 20].map(|index| wait(&mut inquiry, index, &[1, 2])), [1, 2, 3]);
+        assert_eq!(wait(&mut inquiry, 20, &[1]), 1, "m2 has not been awaited so far");
+
+        inquiry.members.insert(3, Heard { report: Report { applied_index: 25, ..REPLAYS }, ..Heard::default() });
+        assert_eq!(wait(&mut inquiry, 30, &[1, 2]), 1);
+        assert_eq!(wait(&mut inquiry, 30, &[1, 2, 3]), usize::MAX);
+
+        inquiry.members.insert(3, Heard { report: Report { applied_index: 50, ..REPLAYS }, ..Heard::default() });
+        assert_eq!([40, 40].map(|index| wait(&mut inquiry, index, &[1, 2])), [1, 2], "m3 has applied it, and is down");
     }
 
     #[test]

@@ -9,7 +9,7 @@ pub(crate) struct Note {
     pub(crate) is_forwarding: bool,
     /// From the leader: it writes or verifies the snapshot that this follower needs.
     pub(crate) is_making_snapshot: bool,
-    /// See [`Report`](crate::fatal::verdict::Report).
+    /// See [`Report`](crate::fatal::report::Report).
     pub(crate) is_applied_elsewhere: bool,
 }
 

@@ -87,6 +87,7 @@ impl<R: Send + 'static> Node<R> {
             NodeEvent::SnapshotMade(made) => self.on_snapshot_made(made)?,
             NodeEvent::Fetched { offer, complete } => self.on_fetched(offer, complete),
             NodeEvent::Change(request) => self.on_change(request),
+            NodeEvent::Skip(request) => self.on_skip(request),
             NodeEvent::Transfer(to) => self.transfer(to),
             NodeEvent::Unreachable(id) => {
                 self.raw.report_unreachable(id);

@@ -62,7 +62,8 @@ impl<R: Send + 'static> Node<R> {
 
     /// Returns the stall under the name of its cause, where this member knows more about that.
     fn stall(&self) -> Option<Stall> {
-        if self.apply.blocked_at().is_some() {
+        // The cell gets past most fatal commands in a few ticks, so clients need not leave at once.
+        if self.apply.blocked_at().is_some() && self.health.apply.ticks >= self.config.election_timeout_ticks {
             return Some(Stall::FatalCommand);
         }
         let snapshots = &self.snapshots;

@@ -21,6 +21,10 @@ impl<R: Send + 'static> Node<R> {
         if self.snapshots.installing.is_some() || self.snapshots.fetched.is_some() || self.append_paused() {
             return;
         }
+        if self.is_replaying() {
+            // The replay may bring back writes that the cell has skipped. The offer is repeated.
+            return;
+        }
         if message.context == snapshot::STATE_ONLY {
             if !self.apply.wants_state(at.index) {
                 return;

@@ -72,6 +72,8 @@ pub(crate) struct Node<R> {
     pub(crate) health: Health,
     pub(crate) tenants: Option<Arc<dyn Tenants>>,
     pub(crate) inquiry: Inquiry,
+    /// The commit index at the start.
+    pub(crate) replay_end: u64,
     /// This member's own read, which waits for as long as it has a receiver.
     pub(crate) probe: Option<oneshot::Receiver<Result<u64, ReadError>>>,
     pub(crate) snapshots: Snapshots,

@@ -33,4 +33,12 @@ pub(crate) enum Bug {
     OthersArePrompt,
     /// Nobody verifies a snapshot.
     UnverifiedSnapshot,
+    /// A member that starts believes that it has never applied more than its state has.
+    ForgottenLife,
+    /// A command names another member than the one that answers its client.
+    OtherProposer,
+    /// A member replaces a state with skipped writes, and keeps nothing.
+    NothingKept,
+    /// A member goes on after a panic with the memory that the batch has left.
+    NothingDiscarded,
 }

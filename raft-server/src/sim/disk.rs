@@ -23,6 +23,7 @@ use raft::eraftpb::Entry;
 use tenure_storage::{Engine as _, Fault, MemoryEngine};
 
 use super::bug::Bug;
+use super::ledger::Replacements;
 use super::planted::Weakness;
 use crate::MemoryLog;
 use crate::log::{Appended, LogStore, LogWrite, Recovered};
@@ -37,6 +38,7 @@ pub(super) struct Disk {
     pub(super) is_rotten: Arc<AtomicBool>,
     pub(super) death_record: PathBuf,
     pub(super) weakness: Arc<Mutex<Weakness>>,
+    pub(super) replacements: Arc<Mutex<Replacements>>,
 }
 
 impl Disk {
@@ -49,6 +51,7 @@ impl Disk {
             is_rotten: Arc::default(),
             death_record: dir.join(format!("deaths-of-m{id}")),
             weakness: Arc::default(),
+            replacements: Arc::default(),
         }
     }
 

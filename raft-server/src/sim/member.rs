@@ -9,12 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
+use tenure_storage::command::Skip;
 use tenure_storage::{Fault, MemoryEngine, Outcome, StateMachine as Storage, Store, TenantId};
 
 use super::bug::Bug;
 use super::disk::{Disk, rot};
 use super::planted::Planted;
+use crate::event::SkipRequest;
 use crate::health::Note;
 use crate::log_thread::{self, QueuedWrites, Written};
 use crate::position::Conf;
@@ -129,8 +132,12 @@ impl StateMachine for SimMachine {
         Some(self.planted.clone())
     }
 
-    fn skip_from_next_entry(&mut self, tenant: TenantId) {
-        self.storage.skip_from_next_entry(tenant);
+    fn skip_from_next_entry(&mut self, skip: Skip) {
+        self.storage.skip_from_next_entry(skip);
+    }
+
+    fn discard_batch(&mut self, commands: &[Bytes]) -> Result<bool, Fault> {
+        if self.bug == Bug::NothingDiscarded { Ok(true) } else { self.storage.discard_batch(commands) }
     }
 
     fn durable_index(&self) -> Result<u64, Fault> {
@@ -151,7 +158,7 @@ impl StateMachine for SimMachine {
     }
 
     fn install(&mut self, dir: &Path, index: u64) -> Result<(), Fault> {
-        self.storage.install(dir, index)?;
+        self.planted.note_replacement(|| self.storage.install(dir, index))?;
         self.publish();
         Ok(())
     }
@@ -211,9 +218,13 @@ impl Life {
         round_trip: Option<Duration>,
     ) -> Self {
         let sent = Arc::new(Mutex::new(Sent::default()));
-        let planted = Arc::new(Planted::new(&disk.death_record, Arc::clone(&disk.weakness)));
+        let planted = Arc::new(Planted::new(disk, bug));
         let storage = Storage::open(Arc::clone(&disk.engine), planted.clone()).expect("memory opens");
         let store = storage.store();
+        planted.store.get_or_init(|| store.clone());
+        if bug == Bug::ForgottenLife {
+            planted.death_record().begin_life(0, storage.applied_index());
+        }
         let revisions = Revisions::default();
         let mut directory = Directory::default();
         directory.set_applied(members);
@@ -294,6 +305,15 @@ impl Life {
         self.misjudge();
         self.assembled.node.on_event(crate::event::NodeEvent::Tick)?;
         self.settle()
+    }
+
+    /// Does what an administrator does about a fatal command of the cell, without waiting.
+    pub(super) fn order_skip(&self) {
+        if let Some(blockage) = self.handle().blockage().filter(|blockage| blockage.tenant.is_none()) {
+            let (reply, _) = tokio::sync::oneshot::channel();
+            let request = SkipRequest { index: blockage.index, accepts_loss: true, reply };
+            self.handle().shared().events.try_send(crate::event::NodeEvent::Skip(request)).expect("there is room");
+        }
     }
 
     fn settle(&mut self) -> Result<(), Fault> {

@@ -40,8 +40,8 @@
 //! - All members, learners too, have the same history, leases and hash, and know the same members.
 //!
 //! Runs of another kind have one sick machine for a long time, and check that the others serve
-//! meanwhile ([`sickness`]). Runs of a third kind have a second tenant whose command ends some
-//! members, or all ([`fatal`]).
+//! meanwhile ([`sickness`]). Runs of a third kind have commands that end some members, or all
+//! ([`fatal`]). There each acknowledged write is kept, or is reported as missing ([`ledger`]).
 //!
 //! `make sim` runs seeds without end; `make test` runs two thousand of them. A failing seed is
 //! printed with the command that runs it alone. It belongs into [`tests::FOUND_BEFORE`].
@@ -51,6 +51,7 @@ mod bug;
 mod check;
 mod disk;
 mod fatal;
+mod ledger;
 mod member;
 mod planted;
 mod sickness;

@@ -36,7 +36,11 @@ fn run_sick(seed: u64, bug: Bug) -> Result<Run, Violation> {
     in_scratch(|dir| sickness::run(seed, bug, dir))
 }
 
-fn in_scratch(run: impl FnOnce(&Path) -> Result<Run, Violation> + UnwindSafe) -> Result<Run, Violation> {
+fn run_fatal(seed: u64, bug: Bug) -> Result<(Run, usize), Violation> {
+    in_scratch(|dir| fatal::run(seed, bug, dir))
+}
+
+fn in_scratch<T>(run: impl FnOnce(&Path) -> Result<T, Violation> + UnwindSafe) -> Result<T, Violation> {
     let dir = tempfile::tempdir().expect("a directory for snapshots");
     let ran = std::panic::catch_unwind(|| run(dir.path()));
     ran.unwrap_or_else(|panic| {
@@ -71,7 +75,7 @@ fn no_seed_breaks_a_promise() {
                     if seed >= last {
                         return;
                     }
-                    let ran = run_sick(seed, Bug::None).and_then(|_| in_scratch(|dir| fatal::run(seed, dir)));
+                    let ran = run_sick(seed, Bug::None).and_then(|_| run_fatal(seed, Bug::None));
                     match ran.and_then(|_| run_in_scratch(seed, Bug::None)) {
                         Ok(run) => acknowledged.fetch_add(run.acknowledged as u64, Ordering::Relaxed),
                         Err(violation) => panic!("{violation:?}: make sim FIRST={seed} SEEDS=1"),
@@ -135,6 +139,25 @@ fn mistakes_beside_a_sick_machine_are_found() {
     assert!(matches!(restless, Some(Violation::NeedlessElection { .. })), "{restless:?}");
     let rotten = found(Bug::UnverifiedSnapshot);
     assert!(matches!(rotten, Some(Violation::Differ { .. } | Violation::DifferElsewhere { .. })), "{rotten:?}");
+}
+
+#[test]
+fn mistakes_about_fatal_commands_are_found() {
+    let found = |bug| (0..1_000).find_map(|seed| run_fatal(seed, bug).err());
+    let silent = found(Bug::ForgottenLife);
+    assert!(matches!(silent, Some(Violation::LostInSilence { .. })), "{silent:?}");
+    // It also causes false alarms.
+    assert!(found(Bug::OtherProposer).is_some());
+    let dropped = found(Bug::NothingKept);
+    assert!(matches!(dropped, Some(Violation::NotKept { .. })), "{dropped:?}");
+    let half_changed = found(Bug::NothingDiscarded);
+    assert!(half_changed.is_some());
+}
+
+#[test]
+fn runs_with_fatal_commands_lose_writes_and_report_them() {
+    let has_lost = |seed| run_fatal(seed, Bug::None).is_ok_and(|(_, lost)| lost > 0);
+    assert!((0..SEEDS).any(has_lost), "an oracle that is never asked shows nothing");
 }
 
 /// Returns a group without trouble, and its leader.

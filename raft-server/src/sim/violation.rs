@@ -8,6 +8,10 @@ use crate::status::Stall;
 pub(crate) enum Violation {
     /// An acknowledged write is not in the history at its revision.
     Lost { value: String, revision: i64 },
+    /// A tenant lacks more acknowledged writes than its record of missing writes counts.
+    LostInSilence { tenant: u32, lost: usize, reported: u64 },
+    /// A member has dropped a state with an acknowledged write that the cell lacks.
+    NotKept { member: u64, value: String },
     /// A write is in the history twice.
     Twice { value: String, revisions: Vec<i64> },
     /// A write has a lower revision than one that was acknowledged before it was requested.

@@ -261,6 +261,11 @@ impl World {
         (!from.is_empty()).then(|| from[self.rng.random_range(0..from.len())])
     }
 
+    /// Has no member added or removed from now on.
+    pub(super) fn keep_members(&mut self) {
+        self.troubles.retain(|trouble| *trouble != Trouble::Changes);
+    }
+
     fn has(&self, trouble: Trouble) -> bool {
         self.troubles.contains(&trouble)
     }
@@ -820,6 +825,7 @@ impl World {
     pub(super) fn round(&mut self, ticking: &[u64]) -> Result<(), Violation> {
         for id in self.alive() {
             let life = self.life(id);
+            life.order_skip();
             let ticked = if ticking.contains(&id) { life.tick() } else { Ok(()) };
             match ticked.and_then(|()| life.work_off()) {
                 Ok(()) => self.announce(id),

@@ -44,6 +44,9 @@ impl Registry {
                 pending.notices.push(Notice::Recorded);
             }
             AccessCommand::Stop { index, skips } => self.obey(pending, StopOrder { tenant: id, index, skips })?,
+            AccessCommand::Skip { index, place, in_doubt } => {
+                self.obey_administrator(pending, index, place, in_doubt)?
+            }
             AccessCommand::Life(command) => return self.change_life(pending, id, *command),
         }
         Ok(Ok(Reply::Configure))

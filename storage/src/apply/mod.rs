@@ -18,12 +18,13 @@
 //! and `tenants` are the commands that change it. `command` runs all other commands, and
 //! `mvcc/write.rs` changes the keys for it. `space` decides whether a nearly full tenant takes a
 //! write. `pending` collects what a batch changes and publishes. `stop` stops a tenant whose
-//! command ends members.
+//! command ends members, and `discard` undoes a batch in which a command has failed.
 
 mod access;
 mod arrivals;
 mod cell;
 mod command;
+mod discard;
 mod life;
 mod members;
 mod observer;
@@ -49,8 +50,8 @@ pub use self::stop::SKIPPED_REVISIONS;
 pub use self::tenants::next_second_ms;
 use crate::command::access::AccessCommand;
 use crate::command::reply::{Outcome, Reply};
-use crate::command::{Command, Envelope};
-use crate::engine::{Engine, Family, Reader, Writers};
+use crate::command::{Command, Envelope, Skip};
+use crate::engine::{Engine, Family, GetRow, Reader, Writers};
 use crate::error::{Fault, Refusal};
 use crate::key::meta::{self, ArrivalRow, CellRow, TenantRow};
 use crate::mvcc::overlay::Overlay;
@@ -70,7 +71,9 @@ pub struct StateMachine<E: Engine> {
     observer: Arc<dyn Observer>,
     registry: Registry,
     /// See [`StateMachine::skip_from_next_entry`].
-    to_skip: BTreeSet<TenantId>,
+    to_skip: BTreeSet<Skip>,
+    /// True from the moment a batch may have an effect beyond the registry, until it is published.
+    is_writing: bool,
 }
 
 /// Writer of copies of the state, for members that lag too far behind for the log.
@@ -114,8 +117,13 @@ impl<E: Engine> StateMachine<E> {
         let registry = Registry::load(&engine.view())?;
         engine.use_blob_files(registry.cell.rules.have_blob_files())?;
         let shared = Arc::new(StoreShared::new(&registry.cell));
-        let mut machine =
-            StateMachine { store: Store { engine, shared }, observer, registry, to_skip: BTreeSet::new() };
+        let mut machine = StateMachine {
+            store: Store { engine, shared },
+            observer,
+            registry,
+            to_skip: BTreeSet::new(),
+            is_writing: false,
+        };
         machine.show_registry();
         machine.count_events();
         Ok(machine)
@@ -213,6 +221,7 @@ impl<E: Engine> StateMachine<E> {
     pub fn install(&mut self, dir: &Path, index: u64) -> Result<(), Fault> {
         assert!(index >= self.registry.cell.applied_index, "a state is replaced by a later one");
         self.store.shared.counts.forget_live();
+        let shared = Arc::clone(&self.store.shared);
         // Set from the moment the copy replaces the state until its tenants and their users are
         // published. The copy may lack some of the tenants published now. Reads of those are
         // refused meanwhile, and are no fault.
@@ -225,7 +234,8 @@ impl<E: Engine> StateMachine<E> {
             let stored = row(Family::Meta, &key)?.map(CellRow::decode).transpose()?;
             match stored {
                 Some(cell) if cell.applied_index == index => {
-                    replacing.get_or_init(|| self.store.shared.replacing());
+                    self.keep_skipped_writes(row)?;
+                    replacing.get_or_init(|| shared.replacing());
                     Ok(())
                 }
                 Some(_) | None => Err(Fault::Corrupt { what: "copy of the state", key }),
@@ -242,6 +252,17 @@ impl<E: Engine> StateMachine<E> {
         Ok(())
     }
 
+    /// Has the observer keep each tenant of which only this state has writes. `row` reads the copy
+    /// that is about to replace the state.
+    fn keep_skipped_writes(&self, row: &GetRow<'_>) -> Result<(), Fault> {
+        for id in self.registry.tenants.keys().copied() {
+            if let Some(index) = self.registry.skipped_elsewhere(id, row)? {
+                self.observer.keep_skipped_writes(id, index..=self.registry.cell.applied_index)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the read side.
     pub fn store(&self) -> Store<E> {
         self.store.clone()
@@ -252,11 +273,11 @@ impl<E: Engine> StateMachine<E> {
         self.registry.cell.applied_index
     }
 
-    /// Internal. Skips the tenant's commands from the next entry on. The caller has found the
-    /// committed `StopOrder` for that entry further on in the log.
+    /// Internal. Begins a skip with the next entry. The caller has found the committed order for
+    /// that entry further on in the log.
     #[doc(hidden)]
-    pub fn skip_from_next_entry(&mut self, tenant: TenantId) {
-        self.to_skip.insert(tenant);
+    pub fn skip_from_next_entry(&mut self, skip: Skip) {
+        self.to_skip.insert(skip);
     }
 
     /// Applies entries in order, each a raft index and its encoded [`Envelope`]s. `outcomes[i][j]`
@@ -324,12 +345,18 @@ impl<E: Engine> StateMachine<E> {
                 self.registry.cell.applied_index
             );
             self.registry.cell.applied_index = index;
-            while let Some(tenant) = self.to_skip.pop_first() {
-                self.registry.begin_skipping(&mut pending, tenant);
+            let skips = std::mem::take(&mut self.to_skip);
+            for skip in &skips {
+                self.registry.begin_skipping(&mut pending, *skip);
             }
             for (at, command) in commands.iter().enumerate() {
                 let (owner, bytes_before) = (Envelope::owner(command), pending.overlay.written_bytes());
-                let (tenant, outcome) = self.apply_encoded(&mut pending, owner, command)?;
+                if owner.is_none() && skips.iter().any(|skip| skip.covers(at)) {
+                    self.registry.skip_command_of_cell(command);
+                    tell(place, at, TenantId(0), Outcome { revision: 0, result: Err(Refusal::Suspended) });
+                    continue;
+                }
+                let (tenant, outcome) = self.apply_encoded(&mut pending, owner, at, command)?;
                 tell(place, at, tenant, outcome);
                 let added_bytes = pending.overlay.written_bytes().saturating_sub(bytes_before);
                 if added_bytes > largest_bytes {
@@ -338,7 +365,9 @@ impl<E: Engine> StateMachine<E> {
             }
             applied += 1;
         }
+        self.is_writing = true;
         self.write(pending, largest_owner)?;
+        self.is_writing = false;
         Ok(applied)
     }
 
@@ -347,32 +376,33 @@ impl<E: Engine> StateMachine<E> {
         &mut self,
         pending: &mut Pending<R>,
         owner: Option<TenantId>,
+        place: usize,
         command: &Bytes,
     ) -> Result<(TenantId, Outcome), Fault> {
         if let Some(tenant) = owner.filter(|tenant| self.registry.is_skipping(*tenant)) {
             return Ok((tenant, Outcome { revision: 0, result: Err(Refusal::Suspended) }));
         }
-        self.observer.working_for(owner, command);
+        self.observer.working_for(owner, Some((place, command)));
         if let Some(tenant) = owner.filter(|tenant| self.registry.undecodable.contains(tenant)) {
             return Err(Fault::Corrupt { what: "counters, settings or users", key: meta::tenant_key(tenant) });
         }
         let envelope = Envelope::decode(command.clone())?;
         if matches!(envelope.command, Command::Access(AccessCommand::Stop { .. })) {
             // A member that cannot obey needs a copy of the state, as for any fatal command.
-            self.observer.working_for(Some(envelope.tenant), command);
+            self.observer.working_for(Some(envelope.tenant), Some((place, command)));
         }
         Ok((envelope.tenant, self.apply_one(pending, envelope)?))
     }
 
     fn write<R: Reader>(&mut self, pending: Pending<R>, owner: Option<TenantId>) -> Result<(), Fault> {
-        self.observer.working_for(owner, &[]);
+        self.observer.working_for(owner, None);
         let Pending { overlay, dirty, notices, leases, compared, needs_flush } = pending;
         let mut batch = overlay.into_batch();
         for tenant in &dirty {
-            self.observer.working_for(Some(*tenant), &[]);
+            self.observer.working_for(Some(*tenant), None);
             batch.put(Family::Meta, meta::tenant_key(*tenant), self.registry.tenants[tenant].row.encode());
         }
-        self.observer.working_for(owner, &[]);
+        self.observer.working_for(owner, None);
         // Published before the engine has the batch. So no reader takes a missing row for
         // corruption, or shows a user data that the user may no longer read.
         for notice in &notices {
@@ -452,7 +482,7 @@ impl<E: Engine> StateMachine<E> {
             )
         });
         for notice in notices {
-            self.observer.working_for(notice.tenant(), &[]);
+            self.observer.working_for(notice.tenant(), None);
             match notice {
                 Notice::Created { tenant, revision } => {
                     self.show_created(tenant, revision);

@@ -1,7 +1,10 @@
 //! Notifications to the embedding program while entries are applied.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 
+use crate::error::Fault;
 use crate::types::{LeaseId, Membership, TenantId};
 
 /// Receiver of replicated facts. It is called on the thread that applies, after the facts are in
@@ -36,10 +39,19 @@ pub trait Observer: Send + Sync {
     /// Members hash this tenant as it is at this index, which [`Store::view`](crate::Store::view)
     /// shows during the call.
     fn compare(&self, _index: u64, _: TenantId) {}
-    /// Internal. What `apply` does from now on is the work of this tenant, or of none. `command` is
-    /// empty while a batch is written and published.
+    /// Internal. What `apply` does from now on is the work of this tenant, or of none. `command`
+    /// has the place in its entry and the bytes, unless a batch is written or published.
     #[doc(hidden)]
-    fn working_for(&self, _: Option<TenantId>, _command: &[u8]) {}
+    fn working_for(&self, _: Option<TenantId>, _command: Option<(usize, &[u8])>) {}
+    /// Internal. The state is about to be replaced, and has writes of this tenant that the cell has
+    /// skipped in these entries. The store still shows them during the call, which may block.
+    ///
+    /// # Errors
+    /// They could not be kept. The state is not replaced then.
+    #[doc(hidden)]
+    fn keep_skipped_writes(&self, _: TenantId, _entries: RangeInclusive<u64>) -> Result<(), Fault> {
+        Ok(())
+    }
     /// The whole state was replaced by a later one. Leases and members are to be read again from
     /// the store.
     fn state_replaced(&self);

@@ -10,12 +10,15 @@ use bytes::Bytes;
 
 use super::pending::{Notice, Pending};
 use super::registry::Registry;
-use crate::command::stop::{StopOrder, cause_at};
-use crate::engine::{Family, Reader};
-use crate::error::Fault;
+use crate::command::Glance;
+use crate::command::stop::{Skip, StopOrder, cause_at};
+use crate::engine::{Family, GetRow, Reader};
+use crate::error::{Fault, Refusal};
 use crate::key::meta;
 use crate::key::skip::{self, SkipRow};
-use crate::tenant::profile::STOPPED_LABEL;
+use crate::limits::TENANTS_MAX;
+use crate::tenant::missing::{MISSING_WRITES_LABEL, MissingWrites};
+use crate::tenant::profile::{Profile, STOPPED_LABEL};
 use crate::types::TenantId;
 
 /// Internal. Revisions that a tenant gains when its commands are skipped. A client may have seen
@@ -23,13 +26,124 @@ use crate::types::TenantId;
 #[doc(hidden)]
 pub const SKIPPED_REVISIONS: u32 = 1_000_000_000;
 
+/// Returns an id that no tenant has got in a log, if `next_tenant` was the next one at its start.
+fn after_unused_ids(next_tenant: u32) -> u32 {
+    next_tenant.saturating_add(u32::try_from(TENANTS_MAX).expect("it is a number of ids"))
+}
+
 impl Registry {
-    /// Begins to skip the tenant's commands, with those of the entry that is being applied.
-    pub(super) fn begin_skipping<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId) {
+    /// Begins a skip with the entry that is being applied.
+    pub(super) fn begin_skipping<R: Reader>(&mut self, pending: &mut Pending<R>, skip: Skip) {
+        // Before any reply, so that the next start does not depend on the record of deaths.
+        pending.needs_flush = true;
+
         let index = self.cell.applied_index;
-        self.set_skip(pending, id, SkipRow { index, has_ended: false });
-        self.raise_revision(pending, id, SKIPPED_REVISIONS.into());
-        self.stop(pending, id, index);
+        match skip {
+            Skip::Tenant(id) => {
+                self.set_skip(pending, id, SkipRow { index, has_ended: false });
+                self.raise_revision(pending, id, SKIPPED_REVISIONS.into());
+                self.stop(pending, id, index);
+            }
+            Skip::OfCell(place) => {
+                let next_tenant = Bytes::copy_from_slice(&self.cell.next_tenant.to_be_bytes());
+                pending.overlay.put(Family::Meta, skip::key_of_cell_command(index, place), next_tenant);
+            }
+        }
+    }
+
+    /// Skips a command of the cell, so that no later command reaches another tenant than it meant.
+    ///
+    /// Acme was created with the id 5, and then globex with the id 6. The creation of acme is fatal
+    /// in a replay, and is skipped. Globex must not get the id 5 now, and with it acme's writes.
+    pub(super) fn skip_command_of_cell(&mut self, command: &Bytes) {
+        if !Glance::at(command).changes_only_settings() {
+            self.cell.next_tenant = after_unused_ids(self.cell.next_tenant);
+        }
+    }
+
+    /// Carries out the order to skip a command of the cell, at its own place in the log.
+    ///
+    /// Globex has got another id than before the replay, so its acknowledged writes were refused.
+    /// Globex is stopped, because its clients would otherwise find an empty tenant. So is a tenant
+    /// whose restore has got another id, and is therefore undone.
+    ///
+    /// # Errors
+    /// [`Fault::Corrupt`] if this member has applied the command.
+    pub(super) fn obey_administrator<R: Reader>(
+        &mut self,
+        pending: &mut Pending<R>,
+        index: u64,
+        place: Option<u32>,
+        in_doubt: u64,
+    ) -> Result<(), Fault> {
+        // An older release must never have to read the order.
+        pending.needs_flush = true;
+
+        let row = pending.overlay.get(Family::Meta, &skip::key_of_cell_command(index, place))?;
+        let Some(next_tenant) = row.and_then(|row| row.first_chunk().copied()).map(u32::from_be_bytes) else {
+            let what = "state of the cell: the other members have skipped its command in entry";
+            return Err(Fault::Corrupt { what, key: index.to_be_bytes().to_vec() });
+        };
+        if in_doubt == 0 {
+            return Ok(());
+        }
+
+        // No state has those writes under the new ids.
+        let missing = MissingWrites { writes: in_doubt, index, last_index: u64::MAX, away: Vec::new() };
+        let first_new_id = TenantId(after_unused_ids(next_tenant));
+        let restored = self.arrivals.range(first_new_id..).filter_map(|(_, arrival)| arrival.replaces);
+        let is_affected = |id: &TenantId| *id >= first_new_id || restored.clone().any(|replaced| replaced == *id);
+        let affected: Vec<TenantId> = self.tenants.keys().copied().filter(is_affected).collect();
+
+        for id in affected {
+            self.raise_revision(pending, id, SKIPPED_REVISIONS.into());
+            let cause = format!("the cell has skipped a command in entry {index}, before its creation or restore");
+            let mut profile = self.tenants[&id].profile.stopped(cause);
+            profile.labels.insert(MISSING_WRITES_LABEL.to_string(), missing.to_label());
+            self.set_profile(pending, id, profile);
+        }
+        Ok(())
+    }
+
+    /// Changes the labels that say why a tenant is stopped, whatever would refuse other labels.
+    pub(super) fn note_stop<R: Reader>(
+        &mut self,
+        pending: &mut Pending<R>,
+        id: TenantId,
+        labels: &[(String, Option<String>)],
+    ) -> Result<(), Refusal> {
+        let mut profile = Profile::clone(&self.tenants.get(&id).ok_or(Refusal::TenantNotFound)?.profile);
+        for (name, value) in labels {
+            match value {
+                Some(value) => profile.labels.insert(name.clone(), value.clone()),
+                None => profile.labels.remove(name),
+            };
+        }
+        self.set_profile(pending, id, profile);
+        Ok(())
+    }
+
+    /// Returns the entry from which on a tenant lacks writes in a copy of the state, if this state
+    /// has applied them. Once the loss is accepted, nobody wants them.
+    ///
+    /// The others have skipped acme's commands from entry 10 on. This member was away, and has
+    /// applied entry 12. It has those writes, unless it has skipped them too.
+    pub(super) fn skipped_elsewhere(&self, id: TenantId, copy: &GetRow<'_>) -> Result<Option<u64>, Fault> {
+        let Some(stored) = copy(Family::Meta, &skip::encode_key(id))? else { return Ok(None) };
+        let last_skip = SkipRow::decode(stored)?;
+        let profile = copy(Family::Meta, &meta::profile_key(id))?.and_then(|stored| Profile::decode(stored).ok());
+
+        // The record comes with the order, which ends the skip. A restore gives the tenant another
+        // id, so a missing profile does not show that the loss was accepted.
+        let first_index = match profile.as_ref().and_then(MissingWrites::of) {
+            Some(missing) => missing.index,
+            None if last_skip.has_ended && profile.is_some() => return Ok(None),
+            None => last_skip.index,
+        };
+
+        let skipped_here = self.skips.get(&id).map_or(0, |skip| skip.index);
+        let has_applied = |index: &u64| skipped_here < *index && *index <= self.cell.applied_index;
+        Ok([first_index, last_skip.index].iter().any(has_applied).then_some(first_index))
     }
 
     pub(super) fn is_skipping(&self, id: TenantId) -> bool {

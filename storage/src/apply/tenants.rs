@@ -9,6 +9,7 @@ use super::pending::{Notice, Pending};
 use super::registry::{Registered, Registry};
 use crate::command::TenantCommand;
 use crate::command::reply::{Outcome, Reply};
+use crate::command::stop::is_note_of_stop;
 use crate::engine::{Family, Reader};
 use crate::error::{AuthRefusal, MoveRefusal, Refusal};
 use crate::key;
@@ -57,6 +58,11 @@ impl Registry {
                     Ok((id, false))
                 }
             },
+            TenantCommand::Update { ref labels, .. }
+                if self.cell.rules.record_all_skips() && is_note_of_stop(&command) =>
+            {
+                self.note_stop(pending, id, labels).map(|()| (id, false))
+            }
             TenantCommand::Pause { .. }
             | TenantCommand::Resume { .. }
             | TenantCommand::Leave { .. }

@@ -22,6 +22,13 @@ pub enum AccessCommand {
         index: u64,
         skips: bool,
     },
+    /// Internal. An administrator's order to skip a command of the cell. See `Skip::OfCell`.
+    #[doc(hidden)]
+    Skip {
+        index: u64,
+        place: Option<u32>,
+        in_doubt: u64,
+    },
 }
 
 impl AccessCommand {
@@ -48,6 +55,12 @@ impl AccessCommand {
                 w.varint(*index);
                 w.u8(u8::from(*skips));
             }
+            AccessCommand::Skip { index, place, in_doubt } => {
+                w.u8(6);
+                w.varint(*index);
+                w.varint(place.map_or(0, |place| u64::from(place) + 1));
+                w.varint(*in_doubt);
+            }
         }
     }
 
@@ -58,6 +71,9 @@ impl AccessCommand {
             3 => AccessCommand::Record(IssuedCertificate::decode(r)?),
             4 => AccessCommand::Life(Box::new(LifeCommand::decode(r)?)),
             5 => AccessCommand::Stop { index: r.varint()?, skips: r.bool()? },
+            6 => {
+                AccessCommand::Skip { index: r.varint()?, place: r.varint_u32()?.checked_sub(1), in_doubt: r.varint()? }
+            }
             _ => return Err(r.corrupt("access command kind, or one of a later release")),
         })
     }

@@ -76,7 +76,7 @@ impl Envelope {
 }
 
 /// Returns the tenant, the member and the caller of an envelope.
-fn decode_header(r: &mut Decoder) -> Result<(TenantId, u64, Caller), Fault> {
+pub(super) fn decode_header(r: &mut Decoder) -> Result<(TenantId, u64, Caller), Fault> {
     let version = r.u8()?;
     if !COMMAND_VERSIONS.contains(&version) {
         return Err(r.corrupt("command version"));

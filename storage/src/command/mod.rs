@@ -13,6 +13,7 @@ mod cost;
 mod door;
 mod encoding;
 mod envelope;
+mod glance;
 pub(crate) mod life;
 pub mod reply;
 mod revoke;
@@ -21,4 +22,6 @@ pub(crate) mod stop;
 pub use self::cost::cost_bytes;
 pub use self::envelope::{ArrivalCommand, Command, Envelope, MembersCommand, TenantCommand};
 #[doc(hidden)]
-pub use self::stop::StopOrder;
+pub use self::glance::Glance;
+#[doc(hidden)]
+pub use self::stop::{Skip, StopNote, StopOrder};

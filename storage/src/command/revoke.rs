@@ -16,6 +16,11 @@ use super::reply::{Outcome, Reply};
 /// The [`Envelope::member_id`] of a lone revoke. Unlike a further command, every release reads it.
 const NO_MEMBER: u64 = 0;
 
+/// Returns the member that an envelope's `member_id` names. That of a lone revoke names none.
+pub(super) fn proposer_of(member_id: u64) -> Option<u64> {
+    (member_id != NO_MEMBER).then_some(member_id)
+}
+
 impl Envelope {
     /// Internal. Returns what to propose next, if `encoded` is the revoke of a large lease and its
     /// outcome says that the lease is still there.

@@ -1,7 +1,8 @@
-//! Family meta: the last run of a tenant's commands that all members skip.
+//! Family meta: the last run of a tenant's commands that all members skip, and each command of the
+//! cell that they have skipped.
 //!
-//! Version 0.3.0 ignores the row. That is right once the run has ended, and 0.3.0 cannot pass the
-//! order that ends a run.
+//! Version 0.3.0 ignores both, and 0.4.0 the second. That is right once the order is applied, and
+//! those releases cannot pass the order.
 
 use bytes::Bytes;
 
@@ -25,6 +26,15 @@ pub(crate) struct SkipRow {
 pub(crate) fn encode_key(tenant: TenantId) -> Vec<u8> {
     let mut key = prefix(CELL, TAG_SKIP, size_of::<u32>());
     key.extend_from_slice(&tenant.0.to_be_bytes());
+    key
+}
+
+/// Returns the key of the row that records a skipped command of the cell. It is longer than that of
+/// a tenant. The row has the id that the next tenant would have got before that command's entry.
+pub(crate) fn key_of_cell_command(index: u64, place: Option<u32>) -> Vec<u8> {
+    let mut key = prefix(CELL, TAG_SKIP, size_of::<u64>() + size_of::<u32>());
+    key.extend_from_slice(&index.to_be_bytes());
+    key.extend_from_slice(&place.unwrap_or(u32::MAX).to_be_bytes());
     key
 }
 

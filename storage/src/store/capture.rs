@@ -13,6 +13,7 @@ use crate::command::life::CellRecord;
 use crate::engine::{Cursor, Family, Reader};
 use crate::error::Fault;
 use crate::key::meta::{self, CellKey, CellRow, TenantRow};
+use crate::key::skip::{self, SkipRow};
 use crate::key::stand_in::tenant_stand_in;
 use crate::key::tenant_bounds;
 use crate::mvcc::history::{self, History};
@@ -181,6 +182,14 @@ impl<V: Reader> Capture<V> {
             name: row.name,
             is_deleted,
         }))
+    }
+
+    /// Internal. Returns the entry of the log from which on the cell has last skipped the tenant's
+    /// commands.
+    #[doc(hidden)]
+    pub fn skipped_from(&self, id: TenantId) -> Result<Option<u64>, Fault> {
+        let row = self.0.get(Family::Meta, &skip::encode_key(id))?.map(SkipRow::decode).transpose()?;
+        Ok(row.map(|row| row.index))
     }
 
     pub fn profile(&self, id: TenantId) -> Result<Profile, Fault> {

@@ -7,5 +7,6 @@
 pub(crate) mod access;
 pub mod auth;
 pub(crate) mod lineage;
+pub mod missing;
 pub mod profile;
 pub(crate) mod transit;

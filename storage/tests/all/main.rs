@@ -13,5 +13,6 @@ mod model;
 mod point_reads;
 mod rules;
 mod size;
+mod stops;
 mod txn_bounds;
 mod visible;

@@ -9,7 +9,7 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// startsMax counts the start in which a member dies first.
+// startsMax counts the start in which a member dies first. Kills for memory need the most.
 const startsMax = 4
 
 // One tenant's command ends some members, or all. The neighbours are under load meanwhile.
@@ -45,24 +45,33 @@ func survivesFatalCommand(t *testing.T, key string, weak, members int) {
 
 	firstRun := c.Members[0].Run()
 	go func() { _, _ = culprit.Put(harness.Context(t), key, "") }()
+	// The harness keeps only the last lines of a log.
+	hasFailed, namesTenant := map[*harness.Member]bool{}, false
 	harness.Await(t, "all members serve again", func() bool {
 		for _, m := range c.Members {
 			m.RestartIfEnded()
+			hasFailed[m] = hasFailed[m] || m.Says("has failed while it applied")
+			namesTenant = namesTenant || m.Says(`"tenant":"culprit"`)
 			if starts := m.Run() - firstRun + 1; starts > startsMax {
 				t.Fatalf("%s has needed %d starts", m.Name, starts)
 			}
 		}
-		return !slices.ContainsFunc(c.Members[:weak], func(m *harness.Member) bool { return m.Run() == firstRun || !m.IsReady() })
+		return !slices.ContainsFunc(c.Members[:weak], func(m *harness.Member) bool { return !hasFailed[m] || !serves(t, m) })
 	})
 	t.Logf("%s has needed %d starts", c.Members[0].Name, c.Members[0].Run()-firstRun+1)
-	harness.Equal(t, "the log names the tenant", c.Members[0].Says(`"tenant":"culprit"`), true)
+	harness.Equal(t, "the log names the tenant", namesTenant || c.Members[0].Says(`"tenant":"culprit"`), true)
 	f.writes(50)
 
 	isStopped := 2*weak > members
 	said := tenurectlAt(t, c.Members, "check")
 	harness.Equal(t, "check names the tenant in: "+said, strings.Contains(said, `"culprit" is stopped`), isStopped)
 	harness.Equal(t, "the metric", scrape(t, c.Members[0]).sum("tenure_tenant_stopped") == 1, isStopped)
-	t.Log(tenurectlAt(t, c.Members, "tenant", "resume", "culprit"))
+	resume := []string{"tenant", "resume", "--stopped"}
+	if key == "planted-memory" {
+		// After a kill nobody knows whether the command was acknowledged.
+		resume = append(resume, "--accept-loss")
+	}
+	t.Log(tenurectlAt(t, c.Members, resume...))
 	harness.Equal(t, "a stop after the resume", strings.Contains(tenurectlAt(t, c.Members, "check"), "is stopped"), false)
 
 	isSkipped := weak == members
@@ -79,6 +88,11 @@ func survivesFatalCommand(t *testing.T, key string, weak, members int) {
 	for _, l := range f.loads {
 		l.verify()
 	}
+}
+
+// serves tells whether a member has applied all that is committed.
+func serves(t *testing.T, m *harness.Member) bool {
+	return strings.Contains(tenurectlAt(t, []*harness.Member{m}, "tenant", "get", "acme"), "active")
 }
 
 // A transfer whose data ends members must not be repeated by tenurectl, or by whoever runs it.
@@ -99,7 +113,7 @@ func TestFatalTransferStaysStopped(t *testing.T) {
 		})
 		text := <-said
 		harness.Equal(t, "the cause in: "+text, strings.Contains(text, "that data ends members"), true)
-		harness.Equal(t, "deaths", m.Run()-firstRun, 2)
+		harness.Equal(t, "deaths", m.Run()-firstRun, 0)
 	}
 	said := tenurectlAt(t, c.Members, "check")
 	harness.Equal(t, "a finding in: "+said, strings.Contains(said, `"copy" is stopped`), true)

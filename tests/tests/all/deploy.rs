@@ -144,7 +144,12 @@ async fn every_metric_that_operators_are_given_exists() {
     let expressions: Vec<String> = alert_expressions().into_iter().chain(dashboard_expressions()).collect();
     assert!(expressions.len() > 30, "{expressions:?}");
     // These have a value only for a tenant that is stopped, or that has such clients.
-    for name in ["tenure_tenant_stopped", "tenure_client_certificate_not_after_seconds", "tenure_clients_refused"] {
+    for name in [
+        "tenure_tenant_stopped",
+        "tenure_tenant_missing_writes",
+        "tenure_client_certificate_not_after_seconds",
+        "tenure_clients_refused",
+    ] {
         known.extend(cluster.members[0].metrics().contains(&format!("# TYPE {name} ")).then(|| name.to_string()));
     }
     let is_known = |name: &String| name == "up" || known.contains(name);

@@ -258,7 +258,7 @@ const COMMANDS: &[&str] = &[
 ];
 
 /// Commands that print no data. Their result is files, or text that a shell reads. An import needs
-/// an etcd, others keys, a second cell or a backup that is complete: tests/etcd/restore.
+/// an etcd, others keys, a second cell, a bug or a backup that is complete: tests/etcd.
 const WITHOUT_DATA: &[&str] = &[
     "cell init",
     "cell add",
@@ -269,6 +269,7 @@ const WITHOUT_DATA: &[&str] = &[
     "cell restore",
     "cell drain",
     "cell retire",
+    "cell skip",
     "tenant move",
     "completion",
     "tenant import",

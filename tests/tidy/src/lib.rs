@@ -33,7 +33,19 @@ const CRATES: &[(&str, &[&str])] = &[
     ("storage", &["libs/durable", "libs/system", "libs/tasks"]),
     ("raft-server", &["libs/durable", "libs/system", "libs/tasks", "storage"]),
     ("libs/archive", &["libs/durable", "libs/tasks", "libs/units", "libs/x509", "storage"]),
-    ("cell", &["libs/durable", "libs/system", "libs/tasks", "libs/units", "storage", "libs/archive", "raft-server"]),
+    (
+        "cell",
+        &[
+            "libs/durable",
+            "libs/system",
+            "libs/tasks",
+            "libs/units",
+            "libs/etcd-file",
+            "storage",
+            "libs/archive",
+            "raft-server",
+        ],
+    ),
     ("admin/api", &[]),
     ("admin/server", &["libs/tasks", "libs/x509", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
     (

@@ -277,6 +277,13 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("GetClusterVersion", &api::GetClusterVersionRequest {}, "", "", "OK"),
         case("FinalizeCell", &api::FinalizeCellRequest {}, "", "", "OK"),
         case("DowngradeCell", &api::DowngradeCellRequest { version: Some(7) }, "", "version=7", "FailedPrecondition"),
+        case(
+            "SkipCommand",
+            &api::SkipCommandRequest { entry: 7, accept_loss: false },
+            "",
+            "entry=7 accept_loss=false",
+            "FailedPrecondition",
+        ),
         case("GetMemberReport", &api::GetMemberReportRequest::default(), "", "", "OK"),
         case("AdoptCell", &api::AdoptCellRequest::default(), "", "records=0", "OK"),
         case(

@@ -25,8 +25,8 @@ enum Again {
     Refused(Code),
 }
 
-/// Methods that return a stream, or need clients or a backup. The suites in tests/ have them.
-const ELSEWHERE: [&str; 20] = [
+/// Methods that return a stream, or need clients, a backup or a bug. tests/ has them.
+const ELSEWHERE: [&str; 21] = [
     "GetBackup",
     "GetMember",
     "GetMemberReport",
@@ -47,6 +47,7 @@ const ELSEWHERE: [&str; 20] = [
     "RestoreStay",
     "ShredInFolders",
     "ShredTenant",
+    "SkipCommand",
 ];
 
 struct Case {

@@ -21,6 +21,7 @@ use super::samples::{STEP_SECONDS_MAX, Samples, Second, TenantSample, TenantSamp
 use super::session::{Leader, Session, Upkeep, WriteError};
 use crate::bug::PlantedBug;
 use crate::keys::random;
+use crate::loss::KeptBackup;
 use crate::v2::folder::{Salt, TOGETHER, frame};
 use crate::v2::messages::{Catalog, Contents, Listed, SecondMark, Seconds, SectionRow, Segment};
 use crate::v2::names::{ChainLink, STEP, damage_place};
@@ -331,22 +332,27 @@ impl<V> Round<V> {
 ///
 /// The backup has acme up to revision 10. While the store was away, acme was compacted and
 /// reclaimed up to revision 20. Nothing can tell the changes 11 to 20 any more.
-fn has_all_changes(known: &Listed, readable_after: i64, first: &TenantSample, last: &TenantSample) -> bool {
+fn has_all_changes(known: &Listed, readable_after: i64, first: &TenantSample) -> bool {
     let is_next_change_readable = readable_after <= known.revision;
     let is_backup_ahead = known.revision > first.revision;
-    is_next_change_readable && !is_backup_ahead && !has_gone_back(known, last)
+    is_next_change_readable && !is_backup_ahead
 }
 
-/// Returns whether the cell has skipped commands whose changes the backup has. The tenant's
-/// revision was raised from a lower one than the backup's then, so it is ahead by less than the
-/// raise.
+/// Returns whether a tenant's revision was raised after the state that the backup has. A skip is
+/// one of several causes.
 ///
 /// The backup has acme up to revision 10. The cell skips acme's commands after revision 7, and
-/// raises acme by a billion. Acme is then ahead of the backup by three less than a billion.
-fn has_gone_back(known: &Listed, sample: &TenantSample) -> bool {
-    let raise = i64::from(SKIPPED_REVISIONS);
-    let lead = sample.revision - known.revision;
-    (raise / 2..raise).contains(&lead)
+/// raises acme by a billion. Once the backup has that revision, it lacks no raise.
+fn lacks_raise(known: &Listed, sample: &TenantSample) -> bool {
+    sample.revision - known.revision >= i64::from(SKIPPED_REVISIONS) / 2
+}
+
+/// Returns whether a backup that lacks a tenant's raise has applied commands that the cell skips.
+///
+/// The backup has the log up to entry 20. The cell meets a fatal command of acme in a replay, and
+/// skips from entry 15 on. Had it skipped from entry 21 on, the backup would have none of that.
+fn has_gone_back(skipped_from: Option<u64>, backed_up_index: u64) -> bool {
+    skipped_from.is_some_and(|index| index <= backed_up_index)
 }
 
 /// Returns whether a tenant's only step has the settings and the users that the backup has. Leases
@@ -612,8 +618,11 @@ impl<L: Leader> BackupWriter<L> {
         }
 
         let readable_after = if self.undecodable.contains(&id) { i64::MAX } else { now.reclaimed_revision };
-        let continues = self.is_proven
-            && known.as_ref().is_some_and(|known| has_all_changes(known, readable_after, &first.sample, &last.sample));
+        let mut continues = false;
+        if let Some(known) = known.as_ref().filter(|_| self.is_proven) {
+            let has_gone_back = self.notice_skip(round, known, &last.sample).await?;
+            continues = !has_gone_back && has_all_changes(known, readable_after, &first.sample);
+        }
 
         let mut listed = known.unwrap_or(Listed { id: id.0, since_seconds: first.seconds, ..Listed::default() });
         if !listed.name.is_empty() && *listed.name != *first.sample.name {
@@ -641,6 +650,36 @@ impl<L: Leader> BackupWriter<L> {
         }
         draft.changed.insert(id.0, listed);
         Ok(begun)
+    }
+
+    /// Returns whether the cell has skipped commands of a tenant that the backup has applied. A
+    /// tenant that is still stopped is labelled then, before the backup goes on without them.
+    async fn notice_skip(
+        &self,
+        round: &Round<L::View>,
+        known: &Listed,
+        sample: &TenantSample,
+    ) -> Result<bool, WriteError> {
+        if !lacks_raise(known, sample) {
+            return Ok(false);
+        }
+
+        let id = TenantId(known.id);
+        let capture = round.capture.clone();
+        let skipped_from = self.session.read(id, move || capture.skipped_from(id)).await?;
+        let (backed_up_index, head) = {
+            let known = self.session.known.lock();
+            (known.applied_index, known.head)
+        };
+        if !has_gone_back(skipped_from, backed_up_index) {
+            return Ok(false);
+        }
+
+        if let Some(head) = head.filter(|_| sample.profile.stopped_because().is_some()) {
+            let kept = KeptBackup { seconds: head.until, applied_index: backed_up_index };
+            self.session.leader.mark_skipped(&sample.name, kept).await.map_err(WriteError::Cell)?;
+        }
+        Ok(true)
     }
 
     /// Returns whether the backup has a tenant as it is at the end of the round.

@@ -12,6 +12,7 @@ use super::keeper::{Keeper, Known, Uncopied};
 use super::samples::unless_undecodable;
 use crate::error::ArchiveError;
 use crate::going_back::LostWrites;
+use crate::loss::KeptBackup;
 use crate::v2::folder::{Folder, Salt};
 
 /// A member in the term in which it leads.
@@ -42,6 +43,12 @@ pub trait Leader: Send + Sync + 'static {
     /// Internal. Labels the cell's tenant of this name as one that is behind its backup.
     #[doc(hidden)]
     fn mark_behind(&self, _name: &str, _lost: LostWrites) -> impl Future<Output = Result<(), String>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Internal. Labels the cell's tenant of this name as one whose skipped writes the backup has.
+    #[doc(hidden)]
+    fn mark_skipped(&self, _name: &str, _kept: KeptBackup) -> impl Future<Output = Result<(), String>> + Send {
         async { Ok(()) }
     }
 

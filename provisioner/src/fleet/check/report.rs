@@ -18,7 +18,7 @@ use crate::fleet::cell::{Cell, Reached};
 use crate::fleet::census::Census;
 use crate::fleet::error::CellsError;
 use crate::fleet::features::{CellFeatures, cell_status, empty_if_unknown};
-use crate::fleet::hosted::{STOPPED_LABEL, stopped_because};
+use crate::fleet::hosted::{Loss, STOPPED_LABEL, stopped_because};
 use crate::fleet::lockout::is_ca;
 use crate::fleet::members::{Members, connections, is_without_backup};
 use crate::fleet::placement::{CellPlacement, has_left};
@@ -151,6 +151,10 @@ impl CellReport {
         self.look_at_members();
         if !self.status.problem.is_empty() {
             self.add("majority", self.status.problem.clone(), "cell status");
+            return Ok(());
+        }
+        // No further question would get an answer.
+        if !self.status.members.is_empty() && self.status.members.iter().all(is_down) {
             return Ok(());
         }
         if !CellFeatures::of(&self.status).is_current {
@@ -347,6 +351,14 @@ impl CellReport {
             let what = format!("{name:?} is stopped, because {cause}: bring it back as in stopped-tenant.md");
             self.add("stopped", what, &format!("tenant get {name}"));
         }
+        if let Some(loss) = Loss::of(&tenant.labels) {
+            let target = format!("{name} --cell {}", shell_word(&self.name));
+            self.add(
+                "missing",
+                format!("in {name:?}, {}", loss.describe(name, &target)),
+                &format!("tenant get {name}"),
+            );
+        }
         if !usage.alarms.is_empty() {
             self.add(
                 "alarm",
@@ -369,6 +381,10 @@ impl CellReport {
             self.add("certificate", what, &format!("tenant get {name}"));
         }
     }
+}
+
+fn is_down(member: &Member) -> bool {
+    member.health.as_ref().is_some_and(|health| !health.is_up)
 }
 
 /// Returns whether a tenant refuses a listed certificate. A cell that the tenant has left lists its

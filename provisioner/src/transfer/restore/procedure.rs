@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tenure_admin_api::v1 as api;
 use tenure_archive::going_back::BEHIND_BACKUP_LABEL;
+use tenure_archive::loss::Loss;
 use tenure_storage::HistoryEnd;
 use tenure_storage::rise::raised_revision;
 
@@ -121,6 +122,8 @@ pub struct PreparedRestore {
     pub source: FoundSource,
     new: NewTenant,
     keeps_revisions: bool,
+    /// See [`index_of_source`].
+    source_index: u64,
 }
 
 /// Prepares a restore, and carries it out.
@@ -148,8 +151,46 @@ pub async fn prepare<F: RestoreFleet>(
             of_past(fleet, tenant, *until, store.as_ref(), &options).await?
         }
     };
+    let loss = home.replaced.as_ref().and_then(|replaced| Loss::of(&replaced.labels));
+    let source_index = loss.map_or(0, |loss| index_of_source(&options, &loss));
+
     let new = NewTenant { replace: home.replaced.is_some(), ..options.new };
-    Ok(PreparedRestore { home, source, new, keeps_revisions: options.keeps_revisions })
+    Ok(PreparedRestore { home, source, new, keeps_revisions: options.keeps_revisions, source_index })
+}
+
+/// Returns the last entry of the log that the source is known to have of a tenant's skipped writes,
+/// or 0.
+fn index_of_source(options: &RestoreOptions, loss: &Loss) -> u64 {
+    match &options.source {
+        RestoreSource::File(file) => loss.index_of_file(&file.path),
+        RestoreSource::Past { tenant, until: Until::Seconds(seconds), .. } if *tenant == options.new.name => {
+            loss.index_of_backup(*seconds)
+        }
+        RestoreSource::Past { .. } => 0,
+    }
+}
+
+/// Changes the labels of a restored tenant, and returns the request that does the same in its cell.
+/// The administrator has now chosen the tenant's state, but has accepted no loss.
+fn relabel(tenant: &mut api::Tenant, source_index: u64) -> Option<api::UpdateTenantRequest> {
+    let mut changes = Loss::of(&tenant.labels).map(|loss| loss.labels_after_restore(source_index)).unwrap_or_default();
+    if tenant.labels.contains_key(BEHIND_BACKUP_LABEL) {
+        changes.push((BEHIND_BACKUP_LABEL, None));
+    }
+    if changes.is_empty() {
+        return None;
+    }
+
+    let mut request = api::UpdateTenantRequest { name: tenant.name.clone(), ..Default::default() };
+    for (label, value) in changes {
+        tenant.labels.remove(label);
+        match value {
+            Some(value) => _ = request.labels.insert(label.to_string(), value),
+            None => request.remove_labels.push(label.to_string()),
+        }
+    }
+    tenant.labels.extend(request.labels.clone());
+    Some(request)
 }
 
 impl PreparedRestore {
@@ -164,7 +205,7 @@ impl PreparedRestore {
     }
 
     pub async fn carry_out(self, progress: &dyn Progress) -> Result<api::Tenant, TransferError> {
-        let PreparedRestore { home: Home { mut cell, .. }, source, new, keeps_revisions } = self;
+        let PreparedRestore { home: Home { mut cell, .. }, source, new, keeps_revisions, source_index } = self;
         let name = new.name.clone();
         let report = Reporter(progress, &name);
         let mut tenant = match source {
@@ -183,13 +224,14 @@ impl PreparedRestore {
             }
             FoundSource::Itself(tenant, revision) => clone_tenant(&mut cell, &tenant, revision, new, progress).await?,
         };
-        // The administrator has now chosen the tenant's state.
-        if let Some((label, _)) = tenant.labels.remove_entry(BEHIND_BACKUP_LABEL) {
-            let unmark =
-                api::UpdateTenantRequest { name: name.clone(), remove_labels: vec![label], ..Default::default() };
-            if let Err(error) = retry!(cell.update_tenant(unmark.clone())) {
-                report.notice(TransferNotice::StaysMarked(name.clone(), error));
-            }
+
+        if let Some(request) = relabel(&mut tenant, source_index)
+            && let Err(error) = retry!(cell.update_tenant(request.clone()))
+        {
+            report.notice(TransferNotice::StaysMarked(name.clone(), error));
+        }
+        if Loss::of(&tenant.labels).is_some() {
+            report.notice(TransferNotice::StillMissesWrites(name.clone()));
         }
         Ok(tenant)
     }

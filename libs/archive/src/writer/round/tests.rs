@@ -93,18 +93,23 @@ fn push_unless_ended() {
 #[test]
 fn has_all_changes() {
     let known = listed_at(10);
-    assert!(!super::has_all_changes(&known, 20, &acme_at(30), &acme_at(31)));
-    assert!(super::has_all_changes(&known, 10, &acme_at(30), &acme_at(31)));
-    assert!(!super::has_all_changes(&known, 0, &acme_at(9), &acme_at(31)), "the backup is ahead");
+    assert!(!super::has_all_changes(&known, 20, &acme_at(30)));
+    assert!(super::has_all_changes(&known, 10, &acme_at(30)));
+    assert!(!super::has_all_changes(&known, 0, &acme_at(9)), "the backup is ahead");
+}
+
+#[test]
+fn lacks_raise() {
+    let raised = 7 + i64::from(SKIPPED_REVISIONS);
+    assert!(super::lacks_raise(&listed_at(10), &acme_at(raised)));
+    assert!(!super::lacks_raise(&listed_at(raised), &acme_at(raised + 5)));
 }
 
 #[test]
 fn has_gone_back() {
-    let raise = i64::from(SKIPPED_REVISIONS);
-    let known = listed_at(10);
-    assert!(super::has_gone_back(&known, &acme_at(7 + raise)));
-    assert!(!super::has_gone_back(&known, &acme_at(10 + raise)), "the backup has nothing that was skipped");
-    assert!(!super::has_gone_back(&known, &acme_at(11)));
+    assert!(super::has_gone_back(Some(15), 20));
+    assert!(!super::has_gone_back(Some(21), 20));
+    assert!(!super::has_gone_back(None, 20), "a forced start has raised the revision");
 }
 
 #[test]

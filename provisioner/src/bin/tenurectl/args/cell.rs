@@ -119,6 +119,20 @@ pub(crate) enum CellCommands {
         #[arg(long, value_name = "NUMBER")]
         to: Option<u32>,
     },
+    /// Lets a cell go on without an administrator's command that ends its members.
+    ///
+    /// `tenurectl check` names the command and its entry. All other commands are kept. A held
+    /// cluster version rises, because the release before cannot skip.
+    Skip {
+        #[command(flatten)]
+        cell: CellName,
+        /// The entry of the log before which the members wait.
+        #[arg(long, value_name = "NUMBER")]
+        entry: u64,
+        /// Skips the command although it, or later ones, may have been acknowledged.
+        #[arg(long)]
+        accept_loss: bool,
+    },
     /// Cordons a cell, moves all its tenants away while they serve, and shows which clients still
     /// use the cell.
     ///

@@ -36,7 +36,7 @@ pub(super) const TASKS: &[(&str, &[&str])] = &[
     ),
     ("Replace a cell's CA", &["cell check-ca"]),
     ("Reach cells in Kubernetes", &["cell discover", "cell relay"]),
-    ("Upgrade cells", &["cell finalize", "cell downgrade"]),
+    ("Upgrade cells", &["cell finalize", "cell downgrade", "cell skip"]),
     ("Set up your shell", &["completion"]),
 ];
 

@@ -134,9 +134,20 @@ pub(crate) enum TenantCommands {
         name: String,
     },
     /// Returns a suspended or read-only tenant to normal.
+    ///
+    /// A stopped tenant that may lack acknowledged writes is refused, with the restore that returns
+    /// them.
     Resume {
         /// Name of the tenant.
-        name: String,
+        #[arg(required_unless_present = "stopped")]
+        name: Option<String>,
+        /// Resumes all tenants that their cell has stopped for a bug.
+        #[arg(long, conflicts_with = "name")]
+        stopped: bool,
+        /// Resumes a tenant although acknowledged writes may be missing. A member that has kept
+        /// them deletes them then.
+        #[arg(long)]
+        accept_loss: bool,
     },
     /// Refuses the requests that make a tenant grow.
     ///

@@ -2,6 +2,9 @@
 
 use anyhow::Context as _;
 use serde_json::json;
+use tenure_admin_api::v1::ClusterVersionResponse;
+use tenure_provisioner::cells::Cell;
+use tenure_provisioner::fleet::blockage;
 use tenure_provisioner::fleet::cluster_version::{VersionCall, ask};
 use tenure_provisioner::fleet::hosted::stopped_because;
 use tenure_provisioner::fleet::members::Members;
@@ -11,12 +14,25 @@ use crate::commands::print::print_as;
 use crate::target::Target;
 
 pub(super) async fn finalize(target: &Target, format: Format) -> anyhow::Result<()> {
-    change(target, format, VersionCall::Finalize).await
+    let cell = target.only_chosen()?;
+    change(&cell, &Members::of(&cell).await?, format, VersionCall::Finalize).await
 }
 
 pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) -> anyhow::Result<()> {
-    change(target, format, VersionCall::Downgrade(to)).await?;
-    for tenant in Members::of(&target.only_chosen()?).await?.tenants().await? {
+    let cell = target.only_chosen()?;
+    let mut members = match Members::of(&cell).await {
+        Ok(members) => members,
+        // A member answers, and does not serve. It may wait before a fatal command.
+        Err(error) if error.is_retryable() => {
+            print_version(&cell, format, blockage::downgrade(&cell, to).await?)?;
+            eprintln!("tenurectl: now restart the members with the older release");
+            return Ok(());
+        }
+        Err(error) => return Err(error.into()),
+    };
+
+    change(&cell, &members, format, VersionCall::Downgrade(to)).await?;
+    for tenant in members.tenants().await? {
         if let Some(cause) = stopped_because(&tenant) {
             eprintln!(
                 "tenurectl: {:?} is stopped, because {cause}. Version 0.3.0 shows it only as suspended: bring it back \
@@ -29,12 +45,15 @@ pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) 
     Ok(())
 }
 
-async fn change(target: &Target, format: Format, wanted: VersionCall) -> anyhow::Result<()> {
-    let cell = target.only_chosen()?;
-    let now = ask(&Members::of(&cell).await?, wanted).await?.context(
+async fn change(cell: &Cell, members: &Members, format: Format, wanted: VersionCall) -> anyhow::Result<()> {
+    let now = ask(members, wanted).await?.context(
         "the members that answer run version 0.3.0 or older, which lacks this command: the cell has the cluster \
          version of that release, so any newer member can go back by a restart",
     )?;
+    print_version(cell, format, now)
+}
+
+fn print_version(cell: &Cell, format: Format, now: ClusterVersionResponse) -> anyhow::Result<()> {
     let row = vec![cell.name.clone(), now.version.to_string(), if now.is_held { "yes" } else { "no" }.to_string()];
     print_as(
         format,

@@ -21,6 +21,7 @@ mod relay;
 mod renewal;
 mod restore;
 mod snapshot;
+mod stopped;
 mod tenant;
 mod terminal;
 mod top;
@@ -122,6 +123,9 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             CellCommands::CheckCa { cell, file } => next_ca::check(&cell.choose(target)?, &file).await,
             CellCommands::Finalize { cell } => cluster_version::finalize(&cell.choose(target)?, format).await,
             CellCommands::Downgrade { cell, to } => cluster_version::downgrade(&cell.choose(target)?, format, to).await,
+            CellCommands::Skip { cell, entry, accept_loss } => {
+                stopped::skip(&cell.choose(target)?, format, entry, accept_loss).await
+            }
             CellCommands::Drain { name, to_cell, how } => {
                 moves::drain(target, format, &name, to_cell.as_deref(), how).await
             }
@@ -160,7 +164,12 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             }
             TenantCommands::Labels { name, labels } => tenant::labels(target, format, name, labels).await,
             TenantCommands::Suspend { name } => tenant::suspend(target, format, name).await,
-            TenantCommands::Resume { name } => tenant::set_state(target, format, name, State::Active).await,
+            TenantCommands::Resume { name: Some(name), accept_loss, .. } => {
+                stopped::resume(target, format, &name, accept_loss).await
+            }
+            TenantCommands::Resume { name: None, accept_loss, .. } => {
+                stopped::resume_stopped(target, format, accept_loss).await
+            }
             TenantCommands::ReadOnly { name } => tenant::set_state(target, format, name, State::ReadOnly).await,
             TenantCommands::Compact { name, revision } => tenant::compact(target, format, name, revision).await,
             TenantCommands::Disarm { name } => tenant::disarm(target, format, name).await,

@@ -55,7 +55,9 @@ fn tenants_of(command: &mut Commands) -> Vec<&mut String> {
 fn tenant_of(command: &mut TenantCommands) -> Option<&mut String> {
     match command {
         TenantCommands::Create { .. } | TenantCommands::List { .. } | TenantCommands::Undelete { .. } => None,
-        TenantCommands::Clients { name } | TenantCommands::Rotate { name, .. } => name.as_mut(),
+        TenantCommands::Clients { name }
+        | TenantCommands::Resume { name, .. }
+        | TenantCommands::Rotate { name, .. } => name.as_mut(),
         // Beside a file the word names an object in that file.
         TenantCommands::Past(PastCommands::Inspect(args)) => args.name.as_mut().filter(|_| args.file.from.is_none()),
         TenantCommands::Past(PastCommands::Show(args)) => args.file.from.is_none().then_some(&mut args.name),
@@ -76,7 +78,6 @@ fn tenant_of(command: &mut TenantCommands) -> Option<&mut String> {
         | TenantCommands::Protect { name }
         | TenantCommands::ReadOnly { name }
         | TenantCommands::Restore { name, .. }
-        | TenantCommands::Resume { name }
         | TenantCommands::Revoke { name, .. }
         | TenantCommands::Suspend { name }
         | TenantCommands::TrustedCa { name, .. }

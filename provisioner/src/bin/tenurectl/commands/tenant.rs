@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
-use tenure_provisioner::fleet::hosted::{OBJECT_NAME_LABEL, OPERATOR_SUSPENSION_LABEL, is_suspended_by_hand};
+use tenure_provisioner::fleet::hosted::{
+    OBJECT_NAME_LABEL, OPERATOR_SUSPENSION_LABEL, RESTRICTED_LABEL, is_suspended_by_hand, stopped_because,
+};
 use tenure_provisioner::fleet::occupant::{check_unprotected, only_a_record};
 use tenure_provisioner::fleet::placement::{Order, choose, has_left};
 use tenure_provisioner::fleet::{AdminRefusal, PROTECTED_LABEL, Residence, plain_label};
@@ -194,7 +196,11 @@ pub(crate) async fn set_state(target: &Target, format: Format, name: String, sta
     print_tenant(format, &cell.cell, changed)
 }
 
-async fn write_state(cell: &mut Reached, name: String, state: State) -> Result<Option<api::Tenant>, CellsError> {
+pub(super) async fn write_state(
+    cell: &mut Reached,
+    name: String,
+    state: State,
+) -> Result<Option<api::Tenant>, CellsError> {
     let request = api::SetTenantStateRequest { name, state: state.into() };
     let changed = cell.client.set_tenant_state(request).await.map_err(|status| cell.cell.call_error(status))?;
     Ok(changed.into_inner().tenant)
@@ -209,6 +215,13 @@ const SUSPEND_ATTEMPTS: usize = 10;
 /// Suspends a tenant, and does so again if a change by the operator has crossed that.
 pub(crate) async fn suspend(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
     let (mut cell, mut tenant) = target.tenant(&name).await?;
+    // `resume --stopped` must not lift this suspension.
+    if stopped_because(&tenant).is_some() && !tenant.labels.contains_key(RESTRICTED_LABEL) {
+        let labels = HashMap::from([(RESTRICTED_LABEL.to_string(), "true".to_string())]);
+        let request = api::UpdateTenantRequest { name: name.clone(), labels, ..Default::default() };
+        cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
+    }
+
     for _ in 0..SUSPEND_ATTEMPTS {
         // The operator would end its own suspension when the Tenant's spec says so.
         if tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL) {

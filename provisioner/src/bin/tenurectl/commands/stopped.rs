@@ -1,0 +1,93 @@
+//! The commands that bring tenants and cells back after a fatal command.
+
+use anyhow::bail;
+use serde_json::{Value, json};
+use tenure_admin_api::v1::{self as api, State};
+use tenure_provisioner::cells::{CellsError, Reached};
+use tenure_provisioner::fleet::blockage;
+use tenure_provisioner::fleet::hosted::{LOSS_LABELS, Loss, RESTRICTED_LABEL, stopped_because};
+use tenure_provisioner::fleet::placement::has_left;
+use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
+
+use crate::commands::print::{print_as, print_tenant};
+use crate::commands::tenant::write_state;
+use crate::target::{Answering, Target, complete};
+
+pub(crate) async fn resume(target: &Target, format: Format, name: &str, accept_loss: bool) -> anyhow::Result<()> {
+    let (mut cell, tenant) = target.tenant(name).await?;
+    let resumed = resume_one(&mut cell, &tenant, accept_loss).await?;
+    print_tenant(format, &cell.cell, resumed)
+}
+
+/// Resumes each tenant that its cell has stopped. One that is refused does not hold up the others.
+pub(crate) async fn resume_stopped(target: &Target, format: Format, accept_loss: bool) -> anyhow::Result<()> {
+    let (mut rows, mut all, mut refused) = (Vec::new(), Vec::new(), 0);
+    let Answering { reached, missing } = target.reached().await?;
+    for mut cell in reached {
+        let mut tenants = cell.tenants(api::ListTenantsRequest::default()).await?;
+        tenants.retain(|tenant| stopped_because(tenant).is_some() && !has_left(tenant));
+
+        for tenant in tenants {
+            if tenant.labels.contains_key(RESTRICTED_LABEL) {
+                let name = &tenant.name;
+                eprintln!(
+                    "tenurectl: {name:?} stays stopped, because somebody has also suspended it or made it read-only: to \
+                     lift that, run tenurectl tenant resume {name}"
+                );
+                refused += 1;
+                continue;
+            }
+
+            match resume_one(&mut cell, &tenant, accept_loss).await {
+                Ok(resumed) => {
+                    let resumed = resumed.unwrap_or_default();
+                    rows.push(tenant_row(&cell.cell.name, &resumed));
+                    all.push(output::tenant(&cell.cell.name, &resumed));
+                }
+                Err(error) => {
+                    eprintln!("tenurectl: {:?} stays stopped: {error}", tenant.name);
+                    refused += 1;
+                }
+            }
+        }
+    }
+
+    let resumed = rows.len();
+    print_as(format, || output::table(&TENANT_HEAD, &rows), || Value::Array(all))?;
+    if refused > 0 {
+        bail!("{refused} of {} stopped tenants are not resumed", resumed + refused);
+    }
+    complete(missing)
+}
+
+/// The cell refuses to resume a tenant while it has the labels of a loss.
+async fn resume_one(
+    cell: &mut Reached,
+    tenant: &api::Tenant,
+    accept_loss: bool,
+) -> Result<Option<api::Tenant>, CellsError> {
+    let name = tenant.name.clone();
+    if accept_loss && let Some(loss) = Loss::of(&tenant.labels) {
+        let remove_labels = LOSS_LABELS.map(str::to_string).into();
+        let request = api::UpdateTenantRequest { name: name.clone(), remove_labels, ..Default::default() };
+        cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
+        eprintln!("tenurectl: {name:?} goes on although {}: restart its controllers", loss.amount());
+    }
+    write_state(cell, name, State::Active).await
+}
+
+pub(crate) async fn skip(target: &Target, format: Format, entry: u64, accept_loss: bool) -> anyhow::Result<()> {
+    let cell = target.only_chosen()?;
+    let raises_version = blockage::skip(&cell, entry, accept_loss).await?;
+
+    eprintln!("tenurectl: the cell goes on without that command. Do not repeat it before its bug is fixed");
+    if raises_version {
+        eprintln!("tenurectl: the cluster version rises for this: before you go back, run tenurectl cell downgrade");
+    }
+    let row = vec![cell.name.clone(), entry.to_string()];
+    print_as(
+        format,
+        || output::table(&["CELL", "SKIPPED ENTRY"], &[row]),
+        || json!({ "cell": cell.name, "skipped_entry": entry }),
+    )
+}
