@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # image.sh NAME:TAG ENTRYPOINT [PROGRAM…] pushes programs of the PATH to the rig's registry, with
 # the layout and the user of Tenure's image. The layer is not compressed, because that takes long.
+# IMAGE_VARIABLE, as NAME=VALUE, is added to the image's environment.
 : "${IN_RIG:?only rig.sh runs this file}"
 . "$(dirname "$0")/common.sh"
 work=$(mktemp -d -p "$RIG")
@@ -38,11 +39,11 @@ echo 'hosts: files dns' > "$root/etc/nsswitch.conf"
 echo 'tenure:x:65532:65532::/var/lib/tenure:/nonexistent' > "$root/etc/passwd"
 
 layer=$(tar -c -C "$root" . | blob layer.v1.tar)
-config=$(jq --arg entrypoint "$2" --arg architecture "$(dpkg --print-architecture)" '{
+config=$(jq --arg entrypoint "$2" --arg variable "${IMAGE_VARIABLE:-}" --arg architecture "$(dpkg --print-architecture)" '{
   os: "linux",
   architecture: $architecture,
   rootfs: {type: "layers", diff_ids: [.digest]},
-  config: {User: "65532:65532", Env: ["PATH=/usr/local/bin"], Entrypoint: ($entrypoint / " "), WorkingDir: "/var/lib/tenure"}
+  config: {User: "65532:65532", Env: (["PATH=/usr/local/bin", $variable] - [""]), Entrypoint: ($entrypoint / " "), WorkingDir: "/var/lib/tenure"}
 }' <<< "$layer" | blob config.v1+json)
 printf '{"schemaVersion": 2, "config": %s, "layers": [%s]}' "$config" "$layer" > "$work/manifest.json"
 skopeo copy -q --preserve-digests "dir:$work" "docker://$REGISTRY/$1"
