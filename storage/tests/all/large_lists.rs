@@ -62,7 +62,7 @@ fn apply(engine: &Arc<RocksEngine>, steps: Vec<Step>) -> (TenantReader<RocksEngi
     for step in steps {
         let command = match step {
             Step::Put(key, bytes) => {
-                let value = vec![index as u8; bytes];
+                let value = vec![u8::try_from(index).unwrap(); bytes];
                 keys.insert(key.clone(), value.clone());
                 Command::Put(PutRequest::new(key, value))
             }
