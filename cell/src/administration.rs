@@ -215,8 +215,11 @@ impl Cell {
 pub(crate) fn check_no_loss(tenant: &Tenant, refused: &str) -> Result<(), CellError> {
     // Nobody can accept a loss in settings that cannot be decoded, and only a deletion mends those.
     let profile = tenant.profile();
-    let Some(loss) = Loss::of_profile(&profile).filter(|_| !profile.is_stand_in()) else { return Ok(()) };
+    if profile.is_stand_in() {
+        return Ok(());
+    }
 
+    let Some(loss) = Loss::of_profile(&profile) else { return Ok(()) };
     let name = tenant.name();
     let text = format!("tenant {name:?} is not {refused}, because {}", loss.describe(name, name));
     Err(MembershipError::AtLeader { code: Code::FailedPrecondition.into(), text }.into())

@@ -57,9 +57,7 @@ impl CellLeader {
             Err(error) => Err(error.to_string()),
         }
     }
-}
 
-impl CellLeader {
     /// Labels a tenant of which the backup has a later state, that of the second `seconds`.
     async fn mark(&self, name: &str, seconds: i64, label: &str, value: String) -> Result<(), String> {
         let cell = self.cell()?;

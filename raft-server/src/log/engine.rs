@@ -84,6 +84,11 @@ impl MessageExt for EntryIndex {
     }
 }
 
+/// Returns whether raft-engine has tried to cut an older file, which it has opened for reading.
+fn is_cut_of_older_file(error: &raft_engine::Error) -> bool {
+    matches!(error, raft_engine::Error::Io(error) if FaultKind::of_system(error) == FaultKind::Lost)
+}
+
 impl EngineLog {
     /// Opens or creates the log in `dir`, and cuts off a torn tail. `flush_bytes`: bytes that the
     /// log holds before it is truncated; a file is a fraction of it.
@@ -118,10 +123,8 @@ impl EngineLog {
             // not be lost.
             Err(broken @ raft_engine::Error::Corruption(_)) => {
                 let kept = keep_newest_file(Path::new(dir))?;
-                // raft-engine also tries to cut an older file, which it has opened for reading.
-                let is_older = |error: &raft_engine::Error| matches!(error, raft_engine::Error::Io(error) if FaultKind::of_system(error) == FaultKind::Lost);
                 let engine = Engine::open_with_file_system(config, files);
-                (engine.map_err(|error| fault(if is_older(&error) { broken } else { error }))?, kept)
+                (engine.map_err(|error| fault(if is_cut_of_older_file(&error) { broken } else { error }))?, kept)
             }
             Err(error) => return Err(fault(error)),
         };
