@@ -93,8 +93,11 @@ func TestMemberThatWasAwayKeepsSkippedWrites(t *testing.T) {
 	awaitOrders(t, c)
 	away, others := c.Members[0], c.Members[1:]
 	acme := newClient(t, away.Endpoints["acme"])
+	put(t, acme, "/k/deleted", "")
 	put(t, acme, "/k/fatal", "planted-panic")
-	put(t, acme, "/k/later", "")
+	put(t, acme, "/k/later", strings.Repeat("large", 100_000))
+	_, err := acme.Delete(harness.Context(t), "/k/deleted")
+	harness.Must(t, err)
 
 	// The others lose their state of these writes, and meet the bug in their replay.
 	for _, m := range others {
@@ -104,7 +107,7 @@ func TestMemberThatWasAwayKeepsSkippedWrites(t *testing.T) {
 	for _, m := range others {
 		m.LaunchWithBug()
 	}
-	awaitSaying(t, c, `up to 2 acknowledged writes are missing.* start the members that were away`, "check")
+	awaitSaying(t, c, `up to 3 acknowledged writes are missing.* start the members that were away`, "check")
 	put(t, newClient(t, others[0].Endpoints["other"]), "served", "")
 
 	// A restore meanwhile must not make the member drop its state.
