@@ -2,6 +2,8 @@
 //! library does the work.
 
 mod fatal_signals;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod flush_pieces;
 #[cfg(debug_assertions)]
 mod planted_bug;
 

@@ -27,7 +27,8 @@
 
 pub mod allocator;
 pub mod answer_bytes;
-pub(crate) mod flush_wait;
+#[doc(hidden)]
+pub mod flush_wait;
 mod last_active;
 pub mod limits;
 pub mod memory;

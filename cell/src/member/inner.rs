@@ -154,11 +154,8 @@ impl Flushes for Inner {
         self.store.is_flushing()
     }
 
-    fn disk_cache_drain(&self) -> impl FnOnce() + Send + 'static {
-        // The sync of any file drains the cache of its disk, and this file has nothing to write.
-        let unchanged = self.data_dir.identity_file();
-        // No data depends on this sync, and the log's own syncs report a failing disk.
-        move || drop(std::fs::File::open(unchanged).and_then(|file| file.sync_data()))
+    fn unchanged_file(&self) -> Arc<std::path::Path> {
+        self.data_dir.identity_file().into()
     }
 }
 
