@@ -3,6 +3,10 @@
 //!
 //! Each run has a new server. Its floods first run alone, so that the quiet tenant meets an engine
 //! that is already busy. In etcd, tenants are prefixes.
+//!
+//! All runs of one server precede those of the other, because a virtual disk stalls for a while
+//! after etcd's gigabytes are removed. The rounds of a row lie far apart, so that one stall of the
+//! machine does not decide its median.
 
 use std::path::Path;
 
@@ -40,19 +44,18 @@ pub(in crate::compare) fn run(plan: &Plan, audience: &dyn Audience) -> anyhow::R
         return Ok(Vec::new());
     };
 
-    let mut entries = Vec::new();
-    for objects in cases(plan) {
-        let name = name_of(&objects);
-        let mut row = Row::new(name.clone());
+    let cases = cases(plan);
+    let mut rows: Vec<Row> = cases.iter().map(|objects| Row::new(name_of(objects))).collect();
+    for kind in plan.extent.choice.servers() {
         for _ in 0..plan.extent.rounds {
-            for kind in plan.extent.choice.servers() {
-                let outcome = on_new_server(plan, client, kind, &objects);
-                row.add(audience, kind, outcome.with_context(|| format!("{}, flood: {name}", kind.name()))?);
+            for (objects, row) in cases.iter().zip(&mut rows) {
+                let outcome = on_new_server(plan, client, kind, objects);
+                let outcome = outcome.with_context(|| format!("{}, flood: {}", kind.name(), name_of(objects)))?;
+                row.add(audience, kind, outcome);
             }
         }
-        entries.push(row.entry());
     }
-    Ok(entries)
+    Ok(rows.iter().map(Row::entry).collect())
 }
 
 /// Returns the rows, each with an object for each of its floods. The first row has no flood.
