@@ -245,6 +245,7 @@ pub(crate) fn assemble<S: StateMachine>(
         tenants: state_machine.tenants(),
         inquiry: Default::default(),
         replay_end,
+        comeback_ticks: 0,
         probe: None,
         snapshots: Snapshots {
             snapshotter,

@@ -234,6 +234,11 @@ impl DeathRecord {
         self.write_sector(FINDINGS_OFFSET, &numbers)
     }
 
+    /// Returns whether a command has ended the last life, and this one gets further.
+    pub fn follows_death(&self) -> bool {
+        self.follows_death
+    }
+
     /// Returns whether a client may have the result of the entry from another member.
     pub(crate) fn is_applied_elsewhere(&self, index: u64) -> bool {
         self.findings.lock().applied_elsewhere >= index

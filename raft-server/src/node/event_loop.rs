@@ -47,6 +47,7 @@ impl<R: Send + 'static> Node<R> {
             // There is nobody to ask, so there is nothing to wait for.
             self.raw.campaign().map_err(raft_fault)?;
         }
+        self.plan_comeback();
         self.settle()
     }
 
@@ -99,14 +100,19 @@ impl<R: Send + 'static> Node<R> {
         Ok(())
     }
 
+    pub(super) fn stays_out_of_elections(&self) -> bool {
+        self.lacks_entries() || self.lags_in_applying() || (self.health.abstains() && !self.is_leader())
+    }
+
     fn on_tick(&mut self) {
-        if self.lacks_entries() || self.lags_in_applying() || (self.health.abstains() && !self.is_leader()) {
+        if self.stays_out_of_elections() {
             // The election timeout goes on, so that the member need not wait for a whole one
             // afterwards.
             self.raw.raft.election_elapsed += 1;
         } else {
             self.raw.tick();
         }
+        self.lead_again();
         self.remind_transferee();
         self.measure_distance();
         self.repeat_unreached_reads();
@@ -221,6 +227,10 @@ impl<R: Send + 'static> Node<R> {
             self.shared.reads.rounds.lock().forget_members();
             let mut queue = self.shared.queue.lock();
             queue.lanes.retain(|proposal| matches!(proposal.waiter, Waiter::Local(_)));
+        }
+        if self.leads_term != leads_term && self.apply.blocked_at().is_some() {
+            // The answers to a heartbeat tell a new leader who else is blocked.
+            self.raw.ping();
         }
         self.leads_term = leads_term;
     }

@@ -70,6 +70,7 @@ impl<R: Send + 'static> Node<R> {
             return;
         }
 
+        self.renew_inquiry();
         let member = self.inquiry.members.entry(message.from).or_default();
         if report.blocked_at.is_some() && report.blocked_at != member.last_fatal {
             member.last_fatal = report.blocked_at;
@@ -77,6 +78,26 @@ impl<R: Send + 'static> Node<R> {
         }
         member.report = report;
         member.silent_ticks = 0;
+        self.decide_if_all_wait(own);
+    }
+
+    /// Forgets what the members have told the leader of an earlier term.
+    fn renew_inquiry(&mut self) {
+        if self.inquiry.term != self.raw.raft.term {
+            self.inquiry = Inquiry::of_term(self.raw.raft.term);
+        }
+    }
+
+    /// Decides before the next tick, because nobody is left to wait for.
+    fn decide_if_all_wait(&mut self, own: Report) {
+        let Some(fatal) = own.blocked_at else { return };
+        let mut reports = self.inquiry.answering(self.config.election_timeout_ticks);
+        reports.insert(self.config.id, own);
+
+        let mut members = self.conf.state.voters.iter().chain(&self.conf.state.learners);
+        if members.all(|id| reports.get(id).is_some_and(|report| report.waits_for(fatal))) {
+            self.lead_while_blocked(fatal, &reports);
+        }
     }
 
     /// Does what is due about blocked members, at each tick.
@@ -85,9 +106,7 @@ impl<R: Send + 'static> Node<R> {
         if own.blocked_at.is_some() {
             self.allow_candidacy();
         }
-        if self.inquiry.term != self.raw.raft.term {
-            self.inquiry = Inquiry::of_term(self.raw.raft.term);
-        }
+        self.renew_inquiry();
         if !self.is_leader() {
             return;
         }

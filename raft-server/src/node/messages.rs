@@ -64,6 +64,7 @@ impl<R: Send + 'static> Node<R> {
                 return self.step_append(*message);
             }
             MessageType::MsgTimeoutNow if self.lacks_entries() || self.lags_in_applying() => return,
+            MessageType::MsgRequestPreVote => self.forget_restarted_leader(&message),
             MessageType::MsgHup
             | MessageType::MsgBeat
             | MessageType::MsgAppendResponse
@@ -77,7 +78,6 @@ impl<R: Send + 'static> Node<R> {
             | MessageType::MsgTransferLeader
             | MessageType::MsgTimeoutNow
             | MessageType::MsgReadIndexResp
-            | MessageType::MsgRequestPreVote
             | MessageType::MsgRequestPreVoteResponse => {}
         }
         self.step(*message);

@@ -51,6 +51,7 @@
 //!
 //! Left out: more than one raft group in a process.
 
+mod comeback;
 mod commit;
 mod event_loop;
 mod fatal;

@@ -74,6 +74,8 @@ pub(crate) struct Node<R> {
     pub(crate) inquiry: Inquiry,
     /// The commit index at the start.
     pub(crate) replay_end: u64,
+    /// Ticks at which this member still asks to lead again; see [`Node::lead_again`].
+    pub(crate) comeback_ticks: usize,
     /// This member's own read, which waits for as long as it has a receiver.
     pub(crate) probe: Option<oneshot::Receiver<Result<u64, ReadError>>>,
     pub(crate) snapshots: Snapshots,
