@@ -562,9 +562,8 @@ fn open_member(
     };
     let is_set_up = Arc::new(AtomicBool::new(false));
     let (of_member, limit_bytes) = (Arc::downgrade(&is_set_up), process_bytes as u64);
-    let is_replaying = move || of_member.upgrade().is_some_and(|is_set_up| !is_set_up.load(Ordering::Acquire));
     if !options.is_embedded {
-        tenure_tasks::spawn_thread("replay-memory", move || watch_memory(&deaths, limit_bytes, is_replaying))
+        tenure_tasks::spawn_thread("replay-memory", move || watch_memory(&deaths, limit_bytes, &of_member))
             .map_err(OpenError::Threads)?;
     }
     data_dir.adopt_layout()?;

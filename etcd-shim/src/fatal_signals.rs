@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::ptr::{null, null_mut};
 use std::sync::OnceLock;
 
-use tenure_cell::member::fatal_commands::{blame_this_thread, dies_again};
+use tenure_cell::member::fatal_commands::{RESTART, blame_this_thread, dies_again};
 
 /// The signals that a thread's own code causes. SIGBUS is missing, because a bad disk causes it.
 const SIGNALS: [c_int; 5] = [libc::SIGABRT, libc::SIGSEGV, libc::SIGILL, libc::SIGFPE, libc::SIGTRAP];
@@ -70,6 +70,7 @@ fn restart() {
 pub(crate) fn record_them() {
     if let Some(invocation) = Invocation::of_this_process() {
         INVOCATION.get_or_init(|| invocation);
+        RESTART.get_or_init(|| restart);
     }
 
     PREVIOUS.get_or_init(|| {

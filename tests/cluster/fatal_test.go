@@ -22,6 +22,7 @@ func TestOneBugInManyTenants(t *testing.T) {
 	c.sh("%s image controllers:rig kube-controller-manager kube-scheduler", rig)
 	c.sh("IMAGE_VARIABLE=TENURE_PLANTED_BUG=1 bash tests/cluster/rig/image.sh tenure:planted tenured tenurectl")
 	c.rollTo("planted")
+	defer c.set("managed.resources=null")
 	defer c.rollTo(`"$VERSION"`)
 
 	neighbour := c.startPlane("neighbour")
@@ -30,7 +31,13 @@ func TestOneBugInManyTenants(t *testing.T) {
 	endpoint := "https://10.200.0.11:" + c.sh("kubectl -n tenure get service outside -o jsonpath='{.spec.ports[?(@.port==2379)].nodePort}'")
 
 	c.sh("tenurectl cell discover")
-	for restartsMax, death := range []string{"panic", "abort"} {
+	for restartsMax, death := range []string{"panic", "abort", "memory"} {
+		if death == "memory" {
+			// The kernel must strike before the planted bug does. New pods also count from 0 again.
+			c.set("managed.resources.requests.memory=768Mi,cell.managed.resources.limits.memory=768Mi")
+			c.await("^768Mi 768Mi 768Mi$", "kubectl -n tenure get pods -l tenure.dev/cell=main -o jsonpath='{..spec.containers[0].resources.limits.memory}'")
+			c.awaitSettled("main")
+		}
 		c.createCulprits(death)
 		harness.Must(t, neighbour.write())
 
@@ -49,7 +56,7 @@ func TestOneBugInManyTenants(t *testing.T) {
 	}
 
 	c.await("has stopped tenant", "kubectl -n culprits get tenant abort-9 -o jsonpath='{..message}'")
-	harness.Equal(t, "resumed tenants", c.sh("tenurectl tenant resume --stopped | grep -c active"), "20")
+	harness.Equal(t, "resumed tenants", c.sh("tenurectl tenant resume --stopped --accept-loss | grep -c active"), "30")
 }
 
 func (c cluster) rollTo(version string) {

@@ -6,12 +6,15 @@
 //! memory while the member replays its log. No client is served then, so growth is that of `apply`.
 //! That does not hold for an embedded member, whose host has memory of its own. It has no such
 //! thread.
+//!
+//! A kubelet delays the start after each kill for longer. So once a command has ended the member,
+//! the thread watches for some minutes more, and restarts the program just before the next kill.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
 
 use tenure_raft_server::{DeathRecord, Tenants, Working};
 use tenure_storage::{Profile, RocksEngine, Rules, Store, TenantId};
@@ -24,9 +27,19 @@ const BLAMED_BYTES_MIN: u64 = 32 << 20;
 /// A command that takes more is to blame, however much seems left. That is twice a command's bound.
 const BLAMED_BYTES_MAX: u64 = 512 << 20;
 
+/// The member restarts once less than one such part of its memory is left.
+const RESERVE_PARTS: u64 = 8;
+
+/// Time after a death in which further tenants are expected to meet the same bug. A kubelet
+/// forgets its delay after as long.
+const WATCHED_AFTER_DEATH: Duration = Duration::from_secs(600);
+
+/// Internal. Replaces the process by a new start of its program. Only a program sets it.
+pub static RESTART: OnceLock<fn()> = OnceLock::new();
+
 /// Internal. Gets each command before it is applied, so that a test can plant a bug.
 #[cfg(debug_assertions)]
-pub static PLANTED_BUG: std::sync::OnceLock<fn(&[u8])> = std::sync::OnceLock::new();
+pub static PLANTED_BUG: OnceLock<fn(&[u8])> = OnceLock::new();
 
 /// Internal. Records that the calling thread's command ends the process. For the handler of a fatal
 /// signal, which only a program may install. Returns what [`dies_again`] would.
@@ -81,15 +94,31 @@ impl Tenants for CellTenants {
     }
 }
 
-/// Keeps the record told which command is about to exhaust `limit_bytes`, while `is_replaying`.
-pub(crate) fn watch_memory(record: &DeathRecord, limit_bytes: u64, is_replaying: impl Fn() -> bool) {
+/// Keeps the record told which command is about to exhaust `limit_bytes`. `is_set_up` is false
+/// during the replay, and is gone once the member has stopped.
+pub(crate) fn watch_memory(record: &DeathRecord, limit_bytes: u64, is_set_up: &Weak<AtomicBool>) {
+    let began_at = Instant::now();
+    let is_watched = || {
+        let expects_more = record.follows_death() && began_at.elapsed() < WATCHED_AFTER_DEATH;
+        is_set_up.upgrade().is_some_and(|is_set_up| expects_more || !is_set_up.load(Ordering::Acquire))
+    };
+
     let (mut growth, mut blamed) = (Growth::default(), None);
-    while is_replaying() || blamed.is_some() {
+    while is_watched() || blamed.is_some() {
         std::thread::sleep(SAMPLE_PERIOD);
         let now = record.working().and_then(|working| growth.sample(working, private_bytes()?, limit_bytes));
         if now != blamed {
             record.expect_death(now.as_ref());
             blamed = now;
+        }
+
+        let is_kill_near = growth.last_bytes >= limit_bytes - limit_bytes / RESERVE_PARTS;
+        if let Some((working, restart)) = blamed.as_ref().zip(RESTART.get())
+            && is_kill_near
+            && record.follows_death()
+        {
+            tracing::error!(entries = ?working.entries, "restart, because a command takes all of the memory");
+            restart();
         }
     }
 }
