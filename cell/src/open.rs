@@ -55,7 +55,7 @@ use crate::fairness::task_turns::Turns;
 use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
-use crate::member::failure::Failure;
+use crate::member::failure::{self, Failure};
 use crate::member::fatal_commands::{circumstances, watch_memory};
 use crate::member::health::LastHealth;
 use crate::member::hold::Hold;
@@ -118,7 +118,7 @@ pub enum OpenError {
     /// A bug in this program.
     #[error("open the cell: {0}")]
     Panicked(String),
-    /// The log could not be applied, for another reason than damage.
+    /// The log could not be applied.
     #[error("replay the log: {0}")]
     Failed(Arc<str>),
     #[error("no leader within {} s", START_TIMEOUT.as_secs())]
@@ -133,6 +133,7 @@ impl OpenError {
             OpenError::DataDir(error) | OpenError::Bootstrap(BootstrapError::DataDir(error)) => error.is_damage(),
             OpenError::State(fault) | OpenError::Raft(raft::StartError::Fault(fault)) => fault.is_damage(),
             OpenError::Raft(StateBehindLog { .. } | LogBehindState { .. }) => true,
+            OpenError::Failed(text) => failure::is_of_damage(text),
             OpenError::SetUp(CellError::Fault(fault))
             | OpenError::Tenant(CreateTenantError::Cell(CellError::Fault(fault))) => fault.is_damage(),
             OpenError::Bootstrap(_)
@@ -144,20 +145,13 @@ impl OpenError {
             | OpenError::Tenant(_)
             | OpenError::SetUp(_)
             | OpenError::Panicked(_)
-            | OpenError::Failed(_)
             | OpenError::NoLeader => false,
         }
     }
 
-    /// Returns the error of a member that has failed during its set-up. [`OpenError::Failed`] has
-    /// no room for a kind, so damage becomes a fault of the state.
+    /// Returns the error of a member that has failed during its set-up.
     fn of_failure(cause: FaultCause) -> Self {
-        let failed = OpenError::Failed(cause.text);
-        if cause.kind.is_damage() {
-            OpenError::State(Fault::of_cause(FaultCause::new(cause.kind, failed)))
-        } else {
-            failed
-        }
+        OpenError::Failed(failure::into_text(cause))
     }
 }
 
@@ -683,7 +677,8 @@ mod tests {
     fn a_failed_replay_is_damage_by_its_kind_alone() {
         let damaged = OpenError::of_failure(FaultCause::new(FaultKind::Lost, "anything"));
         assert!(damaged.is_damage());
-        assert!(damaged.to_string().ends_with("replay the log: anything"), "{damaged}");
+        assert_eq!(damaged.to_string(), "replay the log: anything");
+        assert!(!OpenError::Failed("anything".into()).is_damage());
 
         let panicked = OpenError::of_failure(FaultCause::new(FaultKind::Other, "Corruption: a key"));
         assert!(!panicked.is_damage());

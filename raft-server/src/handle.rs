@@ -232,7 +232,8 @@ impl<R: Send + 'static> Handle<R> {
             | Stall::Commit
             | Stall::Space
             | Stall::Snapshot
-            | Stall::FatalCommand => status.applied_index.load(Ordering::Acquire) > verdict.applied_index,
+            | Stall::FatalCommand
+            | Stall::FatalCommandOfCell => status.applied_index.load(Ordering::Acquire) > verdict.applied_index,
             Stall::Forward | Stall::Thread => false,
         };
         verdict.stall.filter(|_| !has_ended)

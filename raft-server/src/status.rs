@@ -51,8 +51,12 @@ pub enum Stall {
     Snapshot,
     #[error("cannot run its replication: check its disks, and whatever takes its log lines")]
     Thread,
-    #[error("cannot pass a command that has failed twice: see its log, and docs/operations/stopped-tenant.md")]
+    #[error(
+        "cannot pass a tenant's command that has ended it twice: see its log, and docs/operations/stopped-tenant.md"
+    )]
     FatalCommand,
+    #[error("cannot pass a command of the cell that has failed twice: run tenurectl check")]
+    FatalCommandOfCell,
 }
 
 /// Internal. The fatal command before which this member waits.

@@ -261,7 +261,7 @@ impl Fault {
             Fault::Io(error) => {
                 Restated::in_error(error).map_or_else(|| FaultKind::of_system(error), |cause| cause.kind)
             }
-            Fault::Engine(text) => FaultKind::of_rocksdb(text),
+            Fault::Engine(text) => FaultKind::of_engine(text),
             Fault::Corrupt { what, .. } if LostPart::ALL.iter().any(|part| part.name() == *what) => FaultKind::Lost,
             Fault::Corrupt { .. } => FaultKind::Undecodable,
             Fault::Rules { .. } | Fault::Outdated { .. } => FaultKind::Other,
@@ -375,6 +375,9 @@ mod tests {
         let named = Fault::from(io::Error::other(FaultCause::new(FaultKind::FailedRead, "read a file")));
         assert_eq!(named.kind(), FaultKind::FailedRead);
         assert_eq!(named.to_string(), "input/output: read a file");
+
+        let of_log = engine("raft log: Corruption: Checksum expected 1 but got 2").with_kind(FaultKind::WrongBytes);
+        assert!(matches!(of_log, Fault::Engine(_)) && of_log.is_damage(), "{of_log:?}");
 
         assert!(LostPart::ALL.iter().all(|part| Fault::lost(*part, []).is_damage()));
     }

@@ -42,6 +42,9 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
+    /// What precedes raft-engine's own text in a `Fault::Engine`.
+    pub const LOG_ENGINE: &str = "raft log: ";
+
     /// Returns whether the disk has lost or changed what this member wrote.
     pub fn is_damage(self) -> bool {
         matches!(self, FaultKind::WrongBytes | FaultKind::Unreadable | FaultKind::Lost)
@@ -55,9 +58,10 @@ impl FaultKind {
         if error.raw_os_error() == Some(EIO) { FaultKind::FailedRead } else { FaultKind::Other }
     }
 
-    /// Returns the kind of an error of RocksDB. Its text is the code, then what was done to which
-    /// file, and then the system's words.
-    pub(crate) fn of_rocksdb(text: &str) -> Self {
+    /// Returns the kind of an error of RocksDB or of raft-engine. Its text is the code, then what
+    /// was done to which file, and then the system's words.
+    pub(crate) fn of_engine(text: &str) -> Self {
+        let text = text.strip_prefix(FaultKind::LOG_ENGINE).unwrap_or(text);
         match text.split_once(": ") {
             Some(("Corruption", words)) => FaultKind::of_corruption(words),
             Some(("IO error", words)) if words.ends_with(EIO_WORDS) => FaultKind::FailedRead,

@@ -6,12 +6,33 @@
 //! block, and would serve until a client does.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tenure_storage::{Fault, FaultCause, TenantId};
 use tokio::sync::watch;
 
 use crate::data_dir::DataDir;
+
+/// The texts of damage that [`into_text`] has returned, and that are still in use.
+static TEXTS_OF_DAMAGE: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
+
+/// Returns the text of a cause, for a released error that has no room for a kind. The text's
+/// address then stands for the kind, and its words decide nothing.
+pub(crate) fn into_text(cause: FaultCause) -> Arc<str> {
+    if cause.kind.is_damage() {
+        let mut texts = TEXTS_OF_DAMAGE.lock();
+        texts.retain(|text| text.strong_count() > 0);
+        texts.push(Arc::downgrade(&cause.text));
+    }
+    cause.text
+}
+
+/// Returns whether [`into_text`] has made this very text of damage.
+pub(crate) fn is_of_damage(text: &Arc<str>) -> bool {
+    let address = Arc::downgrade(text);
+    TEXTS_OF_DAMAGE.lock().iter().any(|known| known.ptr_eq(&address))
+}
 
 /// Logs a row that fails its tenant's reads. The member goes on, because all may have that row.
 pub(crate) fn log_undecodable(tenant: &str, fault: &Fault) {

@@ -157,7 +157,8 @@ impl Inner {
         let status = self.raft.status();
         // A member that fetches a snapshot is catching up, which its indexes show.
         let stall = self.raft.stall().filter(|stall| *stall != Stall::Snapshot);
-        let blockage = self.raft.blockage().filter(|_| stall == Some(Stall::FatalCommand));
+        let is_blocked = matches!(stall, Some(Stall::FatalCommand | Stall::FatalCommandOfCell));
+        let blockage = if is_blocked { self.raft.blockage() } else { None };
         let stall_text = blockage.map(|blockage| blockage.to_string()).or(stall.map(|stall| stall.to_string()));
         let serves_since = self.retention.set_up_at.get().filter(|_| !*self.is_stopping.borrow());
         let serving = serves_since.map(Instant::elapsed).unwrap_or_default();

@@ -430,7 +430,7 @@ fn fault(error: raft_engine::Error) -> Fault {
     if let raft_engine::Error::Io(error) = error {
         return Fault::Io(error);
     }
-    let fault = Fault::Engine(format!("raft log: {error}"));
+    let fault = Fault::Engine(format!("{}{error}", FaultKind::LOG_ENGINE));
     if let raft_engine::Error::Corruption(words) = &error {
         return fault.with_kind(FaultKind::of_corruption(words));
     }

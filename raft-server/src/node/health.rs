@@ -63,8 +63,10 @@ impl<R: Send + 'static> Node<R> {
     /// Returns the stall under the name of its cause, where this member knows more about that.
     fn stall(&self) -> Option<Stall> {
         // The cell gets past most fatal commands in a few ticks, so clients need not leave at once.
-        if self.apply.blocked_at().is_some() && self.health.apply.ticks >= self.config.election_timeout_ticks {
-            return Some(Stall::FatalCommand);
+        if let Some(fatal) = self.apply.blocked_at()
+            && self.health.apply.ticks >= self.config.election_timeout_ticks
+        {
+            return Some(if fatal.tenant.is_some() { Stall::FatalCommand } else { Stall::FatalCommandOfCell });
         }
         let snapshots = &self.snapshots;
         let awaits_snapshot = snapshots.fetching.is_some() || self.health.leader_note_heard().is_making_snapshot;
@@ -81,6 +83,7 @@ impl<R: Send + 'static> Node<R> {
             | Stall::Space
             | Stall::Snapshot
             | Stall::FatalCommand
+            | Stall::FatalCommandOfCell
             | Stall::Thread) => stall,
         })
     }
