@@ -30,6 +30,16 @@ pub enum StatusReason {
     NoTenant,
     OldMembers,
     OtherHistory,
+    TooManyTenants,
+    TooManyLabels,
+    TooManyRevoked,
+    TooManyLeaseKeys,
+    UndecodableRow,
+    IssuerFailed,
+    BackupStoreFailed,
+    BackupDamaged,
+    BackupBehind,
+    SilentMember,
 }
 
 impl StatusReason {
@@ -46,6 +56,11 @@ impl StatusReason {
         status
     }
 
+    /// Returns the status with this reason.
+    pub fn given_for(self, status: Status) -> Status {
+        StatusReason::attach(Some(self), status)
+    }
+
     pub(crate) fn of_error(error: &CellError) -> Option<Self> {
         Some(match error {
             CellError::TooManyRequests | CellError::Refused(Refusal::TooManyLeases) => StatusReason::Busy,
@@ -56,6 +71,11 @@ impl StatusReason {
             CellError::Refused(
                 Refusal::Arrival(ArrivalRefusal::NotCapable) | Refusal::Move(MoveRefusal::NotCapable),
             ) => StatusReason::OldMembers,
+            CellError::Refused(Refusal::TooManyTenants) => StatusReason::TooManyTenants,
+            CellError::Refused(Refusal::TooManyLabels) => StatusReason::TooManyLabels,
+            CellError::Refused(Refusal::TooManyRevoked) => StatusReason::TooManyRevoked,
+            CellError::Refused(Refusal::TooManyLeaseKeys) => StatusReason::TooManyLeaseKeys,
+            CellError::Fault(fault) if fault.is_undecodable() => StatusReason::UndecodableRow,
             CellError::Refused(_)
             | CellError::NoLeader
             | CellError::LeaderChanged

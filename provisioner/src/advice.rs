@@ -6,6 +6,7 @@
 
 use std::io::ErrorKind;
 
+use tenure_admin_api::reason::RefusalReason;
 use tonic::{Code, Status};
 
 const AGAIN: &str = "it may be done or not: give the command again, which does no harm";
@@ -34,7 +35,9 @@ pub fn told(status: &Status) -> String {
 
 /// Returns what to do about an error. `None`: its text says so itself.
 pub fn next(status: &Status) -> Option<&'static str> {
-    of_text(status.message()).or_else(|| of_code(status.code()))
+    let text = status.message();
+    let reason = RefusalReason::of(status).or_else(|| reason_of_older_member(text));
+    reason.and_then(of_reason).or_else(|| of_foreign_text(text)).or_else(|| of_code(status.code()))
 }
 
 /// Returns how to repeat a revocation of all certificates issued before a time. Without that time
@@ -63,13 +66,64 @@ fn may_be_done(status: &Status) -> bool {
     }
 }
 
-fn of_text(text: &str) -> Option<&'static str> {
+fn of_reason(reason: RefusalReason) -> Option<&'static str> {
+    Some(match reason {
+        RefusalReason::SilentMember => "tenurectl cell status shows what the other members know of it",
+        RefusalReason::TooManyTenants => {
+            "the cell is full: tenurectl cell list shows which has room, tenant delete makes some, cell add adds a cell"
+        }
+        RefusalReason::TooManyLeaseKeys => {
+            "a lease has at most 20,000 keys here: let the source's clients use more leases, then take another snapshot"
+        }
+        RefusalReason::TooManyLabels => "take some away: tenurectl tenant labels NAME LABEL-",
+        RefusalReason::TooManyRevoked => "tenurectl tenant revoke NAME --all, then tenant credentials",
+        RefusalReason::OtherHistory => {
+            "repeat its command with the same source and --prefix to go on; tenurectl tenant restore NAME --cancel deletes it"
+        }
+        RefusalReason::BackupBehind => "take that moment, or repeat the command if yours was only seconds ago",
+        RefusalReason::UndecodableRow => "tenurectl tenant restore NAME --at TIME reads only the backup",
+        RefusalReason::BackupStoreFailed => "docs/operations/backup-store.md says what the members need",
+        RefusalReason::BackupDamaged => "tenurectl backup list shows which moments can be restored",
+        RefusalReason::NoTenant => "tenurectl tenant list shows those there are",
+        RefusalReason::IssuerFailed => {
+            "the member's --issuer-cert-file and --issuer-key-file must be the cell's CA: its log says more"
+        }
+        RefusalReason::Busy
+        | RefusalReason::Compacted
+        | RefusalReason::TenantMoved
+        | RefusalReason::NoBackup
+        | RefusalReason::OldMembers
+        | RefusalReason::Other => return None,
+    })
+}
+
+/// Fallback for a member of 0.4.0 or before, which gives only a code and a text.
+fn reason_of_older_member(text: &str) -> Option<RefusalReason> {
+    let starts = [
+        ("etcdserver: too many tenants", RefusalReason::TooManyTenants),
+        ("etcdserver: too many keys of one lease", RefusalReason::TooManyLeaseKeys),
+        ("a tenant has at most", RefusalReason::TooManyLabels),
+        ("too many certificates of this tenant are revoked one by one", RefusalReason::TooManyRevoked),
+        ("another history is arriving", RefusalReason::OtherHistory),
+        ("the backup reaches until", RefusalReason::BackupBehind),
+        ("etcdserver: a stored row", RefusalReason::UndecodableRow),
+        ("the store of backups", RefusalReason::BackupStoreFailed),
+        ("the backup has a damaged", RefusalReason::BackupDamaged),
+        ("there is no tenant", RefusalReason::NoTenant),
+        ("read ", RefusalReason::IssuerFailed),
+        ("use the CA ", RefusalReason::IssuerFailed),
+        ("sign a certificate", RefusalReason::IssuerFailed),
+    ];
+    starts.into_iter().find_map(|(start, reason)| text.starts_with(start).then_some(reason))
+}
+
+/// Returns the advice for a text that etcd or the gRPC library has defined.
+fn of_foreign_text(text: &str) -> Option<&'static str> {
     let starts = [
         (
             "etcdserver: no leader",
             "start those members of the cell that are down, see that all reach each other, and try again",
         ),
-        ("no answer from member", "tenurectl cell status shows what the other members know of it"),
         ("etcdserver: leader changed", AGAIN),
         ("etcdserver: request timed out", AGAIN),
         ("context deadline exceeded", AGAIN),
@@ -80,46 +134,20 @@ fn of_text(text: &str) -> Option<&'static str> {
             "etcdserver: server stopped",
             "the member is stopping: another one of the cell, with --endpoint, or the same when it is back",
         ),
-        (
-            "etcdserver: too many tenants",
-            "the cell is full: tenurectl cell list shows which has room, tenant delete makes some, cell add adds a cell",
-        ),
         ("etcdserver: too many requests", "the member is busy: again in a moment; tenurectl top shows who keeps it so"),
         (
             "etcdserver: mvcc: database space exceeded",
             "the member's disk is full: make room on it, or ask another one with --endpoint",
         ),
         (
-            "etcdserver: too many keys of one lease",
-            "a lease has at most 20,000 keys here: let the source's clients use more leases, then take another snapshot",
-        ),
-        (
             "etcdserver: request is too large",
             "say less at once: fewer or shorter labels; if this is a restore, delete the key whose value has more than 16 MiB, and compact",
         ),
-        ("a tenant has at most", "take some away: tenurectl tenant labels NAME LABEL-"),
-        (
-            "too many certificates of this tenant are revoked one by one",
-            "tenurectl tenant revoke NAME --all, then tenant credentials",
-        ),
-        (
-            "another history is arriving",
-            "repeat its command with the same source and --prefix to go on; tenurectl tenant restore NAME --cancel deletes it",
-        ),
-        ("the backup reaches until", "take that moment, or repeat the command if yours was only seconds ago"),
-        ("etcdserver: a stored row", "tenurectl tenant restore NAME --at TIME reads only the backup"),
-        ("the store of backups", "docs/operations/backup-store.md says what the members need"),
-        ("the backup has a damaged", "tenurectl backup list shows which moments can be restored"),
-        ("there is no tenant", "tenurectl tenant list shows those there are"),
         (
             "etcdserver: mvcc: required revision",
             "tenurectl tenant get NAME -o json shows which revisions there are: compact_revision to revision",
         ),
     ];
-    // Texts of the issuer when it cannot sign.
-    let signs = ["read ", "use the CA ", "sign a certificate"];
-    let issuer = "the member's --issuer-cert-file and --issuer-key-file must be the cell's CA: its log says more";
-    let starts = starts.into_iter().chain(signs.map(|text| (text, issuer)));
     starts.into_iter().find_map(|(start, next)| text.starts_with(start).then_some(next))
 }
 

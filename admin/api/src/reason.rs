@@ -22,17 +22,39 @@ pub enum RefusalReason {
     NoBackup,
     OtherHistory,
     OldMembers,
+    NoTenant,
+    TooManyTenants,
+    TooManyLabels,
+    TooManyRevoked,
+    TooManyLeaseKeys,
+    UndecodableRow,
+    IssuerFailed,
+    BackupStoreFailed,
+    BackupDamaged,
+    BackupBehind,
+    SilentMember,
     /// The code says all, or the reason is of a later release.
     Other,
 }
 
-const NAMES: [(RefusalReason, &str); 6] = [
+const NAMES: [(RefusalReason, &str); 17] = [
     (RefusalReason::Busy, "BUSY"),
     (RefusalReason::Compacted, "COMPACTED"),
     (RefusalReason::TenantMoved, "TENANT_MOVED"),
     (RefusalReason::NoBackup, "NO_BACKUP"),
     (RefusalReason::OtherHistory, "OTHER_HISTORY"),
     (RefusalReason::OldMembers, "OLD_MEMBERS"),
+    (RefusalReason::NoTenant, "NO_TENANT"),
+    (RefusalReason::TooManyTenants, "TOO_MANY_TENANTS"),
+    (RefusalReason::TooManyLabels, "TOO_MANY_LABELS"),
+    (RefusalReason::TooManyRevoked, "TOO_MANY_REVOKED"),
+    (RefusalReason::TooManyLeaseKeys, "TOO_MANY_LEASE_KEYS"),
+    (RefusalReason::UndecodableRow, "UNDECODABLE_ROW"),
+    (RefusalReason::IssuerFailed, "ISSUER_FAILED"),
+    (RefusalReason::BackupStoreFailed, "BACKUP_STORE_FAILED"),
+    (RefusalReason::BackupDamaged, "BACKUP_DAMAGED"),
+    (RefusalReason::BackupBehind, "BACKUP_BEHIND"),
+    (RefusalReason::SilentMember, "SILENT_MEMBER"),
 ];
 
 /// `google.rpc.Status`.

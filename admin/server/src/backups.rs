@@ -15,6 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use sha2::{Digest as _, Sha256};
 use tenure_admin_api::v1::{self as api, get_backup_response, list_backup_keys_response};
 use tenure_archive::{ArchiveError, KeyUse, PastFacts, PastPart, StoredBackup, SurveyedTenant, Until};
+use tenure_cell::StatusReason;
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::now_ms;
@@ -35,16 +36,16 @@ const RELEASE_LOOK_PERIOD: Duration = Duration::from_millis(100);
 pub(crate) fn status_of(error: ArchiveError) -> Status {
     let text = error.to_string();
     match error {
-        ArchiveError::Store(_) => Status::unavailable(text),
+        ArchiveError::Store(_) => StatusReason::BackupStoreFailed.given_for(Status::unavailable(text)),
         ArchiveError::NoCell(_) | ArchiveError::NoTenant(_) => Status::not_found(text),
-        ArchiveError::Damaged(_) => Status::data_loss(text),
+        ArchiveError::Damaged(_) => StatusReason::BackupDamaged.given_for(Status::data_loss(text)),
+        ArchiveError::TooNew(_) => StatusReason::BackupBehind.given_for(Status::failed_precondition(text)),
         ArchiveError::Url(_)
         | ArchiveError::Key(_)
         | ArchiveError::OtherKey
         | ArchiveError::Version { .. }
         | ArchiveError::Shredded(_)
         | ArchiveError::TooOld { .. }
-        | ArchiveError::TooNew(_)
         | ArchiveError::NoRevision(_)
         | ArchiveError::Gap(..) => Status::failed_precondition(text),
     }

@@ -32,7 +32,7 @@ impl From<IssueError> for Status {
             IssueError::Request(_) => Status::invalid_argument(error.to_string()),
             IssueError::File(..) | IssueError::Authority(..) | IssueError::Sign(_) => {
                 tracing::error!(%error, "issue a certificate");
-                Status::failed_precondition(error.to_string())
+                tenure_cell::StatusReason::IssuerFailed.given_for(Status::failed_precondition(error.to_string()))
             }
         }
     }

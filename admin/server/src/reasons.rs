@@ -19,7 +19,18 @@ pub fn with_reason(status: Status) -> Status {
         Some(StatusReason::NoBackup) => RefusalReason::NoBackup,
         Some(StatusReason::OldMembers) => RefusalReason::OldMembers,
         Some(StatusReason::OtherHistory) => RefusalReason::OtherHistory,
-        Some(StatusReason::NoTenant) | None => RefusalReason::Other,
+        Some(StatusReason::NoTenant) => RefusalReason::NoTenant,
+        Some(StatusReason::TooManyTenants) => RefusalReason::TooManyTenants,
+        Some(StatusReason::TooManyLabels) => RefusalReason::TooManyLabels,
+        Some(StatusReason::TooManyRevoked) => RefusalReason::TooManyRevoked,
+        Some(StatusReason::TooManyLeaseKeys) => RefusalReason::TooManyLeaseKeys,
+        Some(StatusReason::UndecodableRow) => RefusalReason::UndecodableRow,
+        Some(StatusReason::IssuerFailed) => RefusalReason::IssuerFailed,
+        Some(StatusReason::BackupStoreFailed) => RefusalReason::BackupStoreFailed,
+        Some(StatusReason::BackupDamaged) => RefusalReason::BackupDamaged,
+        Some(StatusReason::BackupBehind) => RefusalReason::BackupBehind,
+        Some(StatusReason::SilentMember) => RefusalReason::SilentMember,
+        None => RefusalReason::Other,
     };
     reason.attach(&status)
 }
@@ -33,5 +44,5 @@ pub(crate) fn with_reasons<T: 'static>(
 
 /// Returns the refusal of a cell that keeps no backup.
 pub(crate) fn no_backup(text: impl Into<String>) -> Status {
-    StatusReason::attach(Some(StatusReason::NoBackup), Status::failed_precondition(text))
+    StatusReason::NoBackup.given_for(Status::failed_precondition(text))
 }

@@ -17,7 +17,8 @@ const PAGE_MAX: usize = 1_000;
 const LABEL_BYTES_MAX: usize = 253;
 
 pub(super) fn no_tenant(name: &str) -> Status {
-    Status::not_found(format!("there is no tenant {name:?}: see the list of tenants"))
+    let text = format!("there is no tenant {name:?}: see the list of tenants");
+    tenure_cell::StatusReason::NoTenant.given_for(Status::not_found(text))
 }
 
 fn limit_named(name: &str) -> Result<Limit, Status> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rustls::ClientConfig;
+use tenure_admin_api::reason::RefusalReason;
 use tenure_admin_api::v1 as api;
 use tokio::time::timeout;
 use tonic::Status;
@@ -104,7 +105,7 @@ impl Members {
                 Err(error) => {
                     let why = error.status().map_or("it hangs, or is cut off", Status::message);
                     let text = format!("no answer from member {:?}: {why}", member.name);
-                    silent.push(cell.call_error(Status::unavailable(text)));
+                    silent.push(cell.call_error(RefusalReason::SilentMember.attach(&Status::unavailable(text))));
                 }
             }
         }

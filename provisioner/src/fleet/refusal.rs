@@ -26,6 +26,8 @@ pub enum AdminRefusal {
     TimedOut,
     /// The code says all that a program can know.
     Other,
+    /// Another member of the cell does not answer.
+    SilentMember,
 }
 
 impl AdminRefusal {
@@ -40,7 +42,8 @@ impl AdminRefusal {
             Some(RefusalReason::NoBackup) => AdminRefusal::NoBackup,
             Some(RefusalReason::OtherHistory) => AdminRefusal::OtherHistory,
             Some(RefusalReason::OldMembers) => AdminRefusal::OldMembers,
-            Some(RefusalReason::Other) => AdminRefusal::Other,
+            Some(RefusalReason::SilentMember) => AdminRefusal::SilentMember,
+            Some(_) => AdminRefusal::Other,
             // The gRPC library ends such a call, and has only its own words for that.
             None if status.message() == tonic::TimeoutExpired(()).to_string() => AdminRefusal::TimedOut,
             None => AdminRefusal::of_older_member(status),

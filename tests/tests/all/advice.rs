@@ -47,6 +47,13 @@ fn tenurectl_knows_a_members_words() {
     for (status, wanted) in cases {
         let next = advice::next(&status).unwrap_or_else(|| panic!("{status}: what next?"));
         assert!(next.contains(wanted), "{status}: {next}");
+
+        // Only etcd's own texts count for a member that gives reasons.
+        let status = tenure_admin::with_reason(status);
+        if RefusalReason::of(&status) != Some(RefusalReason::Other) && AdminRefusal::of(&status) != AdminRefusal::Busy {
+            let reworded = Status::with_details(status.code(), "other words", status.details().to_vec().into());
+            assert!(advice::next(&reworded).is_some_and(|next| next.contains(wanted)), "{status}");
+        }
     }
 }
 
