@@ -16,7 +16,7 @@ use tenure_archive::loss::Loss;
 use tenure_storage::limits::EMPTY_TENANT_BYTES;
 use tenure_storage::{Command, LifeCommand, Member, Rules, TenantId};
 use tokio::time::{Instant, sleep};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::cell::Cell;
 use crate::error::CellError;
@@ -24,6 +24,7 @@ use crate::member::hold::can_be_held;
 use crate::member::inner::Inner;
 use crate::proto::peer_call::Call;
 use crate::proto::{FlushAsked, PeerAnswer, PeerCall, RulesAsked};
+use crate::status::StatusReason;
 
 /// Time that a member may take to make its state durable.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(25);
@@ -94,11 +95,11 @@ impl RulesPoll {
 
     fn check_all_answer(&self) -> Result<(), Status> {
         match self.lacking(Rules::FIRST.number()) {
-            Some(member) => Err(Status::failed_precondition(format!(
+            Some(member) => Err(StatusReason::SilentMember.given_for(Status::failed_precondition(format!(
                 "{} does not answer: start it with the newer release, or remove it as in members.md, and \
                  repeat the command",
                 named(member)
-            ))),
+            )))),
             None => Ok(()),
         }
     }
@@ -159,9 +160,12 @@ impl Cell {
             return Ok(poll.version());
         }
         if let Some(blockage) = blockage {
-            return Err(Status::failed_precondition(format!(
+            // The cell gets past a tenant's command by itself, so the caller may wait.
+            let code = if blockage.tenant.is_some() { Code::Unavailable } else { Code::FailedPrecondition };
+            let text = format!(
                 "the cluster version can be lowered as soon as the cell is past a fatal command. The member {blockage}"
-            )));
+            );
+            return Err(Status::new(code, text));
         }
         poll.check_all_answer()?;
         // Otherwise a member may run the older release, which cannot read the command.

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -141,14 +142,15 @@ func TestOneBugInManyTenants(t *testing.T) {
 		t.Run(death, func(t *testing.T) {
 			t.Parallel()
 			var culprits []string
-			for n := range 10 {
+			count := harness.ByTier(10, 100)
+			for n := range count {
 				culprits = append(culprits, fmt.Sprint("culprit-", n))
 			}
 			c := harness.StartCluster(t, harness.Tenured, 3, append([]string{"acme"}, culprits...))
-			awaitOrders(t, c)
 			for _, m := range c.Members {
 				m.PlantBug()
 			}
+			harness.Await(t, "cluster version 10", func() bool { return scrape(t, c.Members[0]).sum("tenure_cell_rules") >= 10 })
 
 			firstRun := c.Members[0].Run()
 			var clients []*clientv3.Client
@@ -159,6 +161,7 @@ func TestOneBugInManyTenants(t *testing.T) {
 			}
 			ctx, stopClients := context.WithCancel(harness.Context(t))
 			defer stopClients()
+			began := time.Now()
 			for _, client := range clients {
 				go func() {
 					for ctx.Err() == nil {
@@ -168,16 +171,31 @@ func TestOneBugInManyTenants(t *testing.T) {
 					}
 				}()
 			}
-			awaitSaying(t, c, `(?s)(?:culprit-\d +\d+ +suspended.*){10}`, "tenant list")
+
+			// The way back is taken in the middle of the outage.
+			harness.Await(t, "the first failure", func() bool {
+				restartEnded(c)
+				return c.Members[0].Says("has failed")
+			})
+			downgraded := make(chan string, 1)
+			go func() { downgraded <- tenurectlAt(t, c.Members, "cell", "downgrade") }()
+
+			harness.Await(t, "all culprits are stopped", func() bool {
+				restartEnded(c)
+				return strings.Count(tenurectlAt(t, c.Members, "tenant", "list"), " suspended") == count
+			})
 			put(t, newClient(t, c.Endpoints("acme")...), "served", "")
+			t.Logf("after %s, %d tenants are stopped, and the neighbour writes", time.Since(began).Round(time.Second), count)
+			said := <-downgraded
+			harness.Equal(t, "the way back in: "+said, strings.Contains(said, "now restart the members"), true)
 			harness.Equal(t, "starts by the service manager", c.Members[0].Run()-firstRun, startsMax)
 
-			said := mustSay(t, c.Members, `(Put of "/the-key", `, "check")
+			said = mustSay(t, c.Members, `(Put of "/the-key", `, "check")
 			harness.Equal(t, "a value in: "+said, strings.Contains(said, "planted-"), false)
 
 			stopClients()
 			mustSay(t, c.Members, "suspended", "tenant suspend culprit-0")
-			mustSay(t, c.Members, "1 of 10 stopped tenants are not resumed", "tenant resume --stopped")
+			mustSay(t, c.Members, fmt.Sprintf("1 of %d stopped tenants are not resumed", count), "tenant resume --stopped")
 			mustSay(t, c.Members, "active", "tenant resume culprit-0")
 		})
 	}

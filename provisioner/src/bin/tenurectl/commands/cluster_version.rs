@@ -1,37 +1,68 @@
 //! The commands that end an upgrade, and that take one back.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
 use serde_json::json;
 use tenure_admin_api::v1::ClusterVersionResponse;
-use tenure_provisioner::cells::Cell;
-use tenure_provisioner::fleet::blockage;
+use tenure_provisioner::cells::{Cell, CellsError};
 use tenure_provisioner::fleet::cluster_version::{VersionCall, ask};
 use tenure_provisioner::fleet::hosted::stopped_because;
 use tenure_provisioner::fleet::members::Members;
+use tenure_provisioner::fleet::{AdminRefusal, FailureKind, blockage};
 use tenure_provisioner::output::{Format, table};
+use tokio::time::{Instant, sleep};
 
 use crate::commands::print::print_as;
 use crate::target::Target;
+
+/// Longest wait for a cell that gets past the fatal commands of its tenants.
+const OUTAGE_MAX: Duration = Duration::from_secs(90);
+
+const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn finalize(target: &Target, format: Format) -> anyhow::Result<()> {
     let cell = target.only_chosen()?;
     change(&cell, &Members::of(&cell).await?, format, VersionCall::Finalize).await
 }
 
+/// Lowers the version. Waits for a cell that does not serve, because a bug of the newer release may
+/// be the reason to go back.
 pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) -> anyhow::Result<()> {
     let cell = target.only_chosen()?;
-    let mut members = match Members::of(&cell).await {
+    let deadline = Instant::now() + OUTAGE_MAX;
+    let mut has_met_outage = false;
+    loop {
+        let Err(error) = downgrade_now(&cell, format, to).await else { return Ok(()) };
+        let Some(cause) = error.downcast_ref::<CellsError>() else { return Err(error) };
+
+        let is_restarting = has_met_outage && cause.status().map(AdminRefusal::of) == Some(AdminRefusal::SilentMember);
+        let may_pass = cause.kind() == FailureKind::Unavailable || is_restarting;
+        if !may_pass || Instant::now() >= deadline {
+            return Err(error);
+        }
+
+        if !has_met_outage {
+            eprintln!("tenurectl: wait up to {} s for the cell to serve: {cause}", OUTAGE_MAX.as_secs());
+            has_met_outage = true;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn downgrade_now(cell: &Cell, format: Format, to: Option<u32>) -> anyhow::Result<()> {
+    let mut members = match Members::of(cell).await {
         Ok(members) => members,
         // A member answers, and does not serve. It may wait before a fatal command.
         Err(error) if error.is_retryable() => {
-            print_version(&cell, format, blockage::downgrade(&cell, to).await?)?;
+            print_version(cell, format, blockage::downgrade(cell, to).await?)?;
             eprintln!("tenurectl: now restart the members with the older release");
             return Ok(());
         }
         Err(error) => return Err(error.into()),
     };
 
-    change(&cell, &members, format, VersionCall::Downgrade(to)).await?;
+    change(cell, &members, format, VersionCall::Downgrade(to)).await?;
     for tenant in members.tenants().await? {
         if let Some(cause) = stopped_because(&tenant) {
             eprintln!(
