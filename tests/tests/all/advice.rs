@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use tenure_admin_api::reason::RefusalReason;
 use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_etcd_shim::cell_error::CellError;
