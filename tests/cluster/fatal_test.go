@@ -56,7 +56,11 @@ func TestOneBugInManyTenants(t *testing.T) {
 	}
 
 	c.await("has stopped tenant", "kubectl -n culprits get tenant abort-9 -o jsonpath='{..message}'")
-	harness.Equal(t, "resumed tenants", c.sh("tenurectl tenant resume --stopped --accept-loss | grep -c active"), "30")
+	// A kill for memory leaves no record of how far a member has come.
+	c.sh("tenurectl tenant resume --stopped || true")
+	harness.Equal(t, "resumed without a loss", c.sh("tenurectl tenant list | grep -cE '(panic|abort)-.* active'"), "20")
+	c.sh("tenurectl tenant resume --stopped --accept-loss")
+	harness.Equal(t, "resumed tenants", c.sh("tenurectl tenant list | grep -c 'memory-.* active'"), "10")
 }
 
 func (c cluster) rollTo(version string) {

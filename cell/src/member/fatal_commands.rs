@@ -9,6 +9,7 @@
 //!
 //! A kubelet delays the start after each kill for longer. So once a command has ended the member,
 //! the thread watches for some minutes more, and restarts the program just before the next kill.
+//! Clients are served then, so only growth beyond a command's bound counts.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -24,8 +25,11 @@ const SAMPLE_PERIOD: Duration = Duration::from_millis(5);
 /// A command that takes less is not to blame, however little memory is left.
 const BLAMED_BYTES_MIN: u64 = 32 << 20;
 
-/// A command that takes more is to blame, however much seems left. That is twice a command's bound.
-const BLAMED_BYTES_MAX: u64 = 512 << 20;
+/// A sound command takes no more.
+const COMMAND_BYTES_MAX: u64 = 256 << 20;
+
+/// A command that takes more is to blame, however much seems left.
+const BLAMED_BYTES_MAX: u64 = 2 * COMMAND_BYTES_MAX;
 
 /// The member restarts once less than one such part of its memory is left.
 const RESERVE_PARTS: u64 = 8;
@@ -98,15 +102,17 @@ impl Tenants for CellTenants {
 /// during the replay, and is gone once the member has stopped.
 pub(crate) fn watch_memory(record: &DeathRecord, limit_bytes: u64, is_set_up: &Weak<AtomicBool>) {
     let began_at = Instant::now();
-    let is_watched = || {
-        let expects_more = record.follows_death() && began_at.elapsed() < WATCHED_AFTER_DEATH;
-        is_set_up.upgrade().is_some_and(|is_set_up| expects_more || !is_set_up.load(Ordering::Acquire))
+    let is_replaying = || is_set_up.upgrade().is_some_and(|is_set_up| !is_set_up.load(Ordering::Acquire));
+    let expects_more = || {
+        let has_stopped = is_set_up.strong_count() == 0;
+        record.follows_death() && began_at.elapsed() < WATCHED_AFTER_DEATH && !has_stopped
     };
 
     let (mut growth, mut blamed) = (Growth::default(), None);
-    while is_watched() || blamed.is_some() {
+    while is_replaying() || expects_more() || blamed.is_some() {
         std::thread::sleep(SAMPLE_PERIOD);
-        let now = record.working().and_then(|working| growth.sample(working, private_bytes()?, limit_bytes));
+        let suspect = record.working().and_then(|working| growth.sample(working, private_bytes()?, limit_bytes));
+        let now = if is_replaying() || growth.is_beyond_bound() { suspect } else { None };
         if now != blamed {
             record.expect_death(now.as_ref());
             blamed = now;
@@ -115,10 +121,13 @@ pub(crate) fn watch_memory(record: &DeathRecord, limit_bytes: u64, is_set_up: &W
         let is_kill_near = growth.last_bytes >= limit_bytes - limit_bytes / RESERVE_PARTS;
         if let Some((working, restart)) = blamed.as_ref().zip(RESTART.get())
             && is_kill_near
+            && growth.is_beyond_bound()
             && record.follows_death()
         {
-            tracing::error!(entries = ?working.entries, "restart, because a command takes all of the memory");
-            restart();
+            record.die_as_expected(|| {
+                tracing::error!(entries = ?working.entries, "restart, because a command takes all of the memory");
+                restart();
+            });
         }
     }
 }
@@ -141,6 +150,11 @@ struct Growth {
 }
 
 impl Growth {
+    /// Returns whether one tenant's work has taken more than a sound command would.
+    fn is_beyond_bound(&self) -> bool {
+        self.bytes_by_tenant.values().any(|bytes| *bytes > COMMAND_BYTES_MAX)
+    }
+
     /// Returns the work that has taken most of the memory that was left when its batch began.
     fn sample(&mut self, Working { entries, tenant, .. }: Working, bytes: u64, limit_bytes: u64) -> Option<Working> {
         if entries.start != self.first_index {

@@ -95,11 +95,15 @@ impl Gate {
     ) -> Result<Option<T>, Fault> {
         let Some(tenants) = &self.0 else { return apply(state).map(Some) };
         let record = tenants.death_record();
-        let _batch = record.begin(entries.clone());
+        let batch = record.begin(entries.clone());
 
         let cause = match tenure_tasks::catch("apply", || apply(state)) {
             Ok(Err(fault)) if fault.is_undecodable() => fault.to_string(),
-            Ok(applied) => return applied.map(Some),
+            Ok(Err(fault)) => return Err(fault),
+            Ok(Ok(applied)) => {
+                batch.finish();
+                return Ok(Some(applied));
+            }
             Err(panicked) => panicked.message,
         };
 
@@ -107,6 +111,7 @@ impl Gate {
         let name = working.tenant.map(|tenant| tenants.name(tenant));
         if name.is_some() && discard(state)? && record.survive(working)? {
             tracing::error!(tenant = name, ?entries, cause, "a command of this tenant has failed, and is undone");
+            batch.finish();
             return Ok(None);
         }
 

@@ -77,6 +77,9 @@ pub struct DeathRecord {
     /// The tenant and the place, as [`encode_culprit`] has them.
     culprit: AtomicU64,
     has_died: AtomicBool,
+    /// The first sector blames the batch that is being applied. The batch cannot finish while
+    /// another thread has this lock.
+    is_death_expected: Mutex<bool>,
 }
 
 /// The first sector of the file.
@@ -110,6 +113,19 @@ enum Learned {
 
 /// Ends the batch when it is dropped.
 pub(super) struct Batch<'a>(&'a DeathRecord);
+
+impl Batch<'_> {
+    /// Withdraws a death that was expected of the batch. Clients get their results next, so the
+    /// record must no longer say that the member has not come that far.
+    pub(super) fn finish(self) {
+        let record = self.0;
+        let mut is_expected = record.is_death_expected.lock();
+        record.first.store(0, Ordering::Release);
+        if std::mem::take(&mut *is_expected) {
+            record.write_expected(None);
+        }
+    }
+}
 
 impl Drop for Batch<'_> {
     fn drop(&mut self) {
@@ -171,6 +187,7 @@ impl DeathRecord {
             end: AtomicU64::new(0),
             culprit: AtomicU64::new(0),
             has_died: AtomicBool::new(false),
+            is_death_expected: Mutex::new(false),
         };
 
         if let Some(death) = death {
@@ -282,7 +299,23 @@ impl DeathRecord {
     }
 
     /// Records the work that is to blame if the process is killed from now on, or that none is.
+    /// Work that has finished meanwhile is not blamed.
     pub fn expect_death(&self, of: Option<&Working>) {
+        let mut is_expected = self.is_death_expected.lock();
+        let running = of.filter(|working| working.entries.start == self.first.load(Ordering::Acquire));
+        *is_expected = running.is_some();
+        self.write_expected(running);
+    }
+
+    /// Calls `die`, unless the work that is to blame has finished. It cannot finish meanwhile.
+    pub fn die_as_expected(&self, die: impl FnOnce()) {
+        let is_expected = self.is_death_expected.lock();
+        if *is_expected {
+            die();
+        }
+    }
+
+    fn write_expected(&self, of: Option<&Working>) {
         if !self.has_died.load(Ordering::Acquire) {
             // Without the record the member dies once more.
             let _ = self.write_death(of);
@@ -464,6 +497,24 @@ mod tests {
         };
         for end in [kill, abort_elsewhere, shrink] {
             assert_eq!(concluded(&[5..6, 5..6], ACME, end), []);
+        }
+    }
+
+    #[test]
+    fn a_finished_batch_is_not_blamed_for_a_later_kill() {
+        for is_blamed_late in [false, true] {
+            let file = NamedTempFile::new().unwrap();
+            let record = start(&file, 1, 2);
+            let batch = record.begin(10..11);
+            let sampled = record.working();
+            record.expect_death(sampled.as_ref());
+            batch.finish();
+            if is_blamed_late {
+                record.expect_death(sampled.as_ref());
+            }
+
+            record.die_as_expected(|| panic!("the batch has finished"));
+            assert_eq!(start(&file, 1, 20).reached_index(2), 20);
         }
     }
 
