@@ -2,7 +2,7 @@
 //! library does the work.
 
 mod fatal_signals;
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[cfg(all(target_os = "linux", target_env = "gnu", not(target_feature = "crt-static")))]
 mod flush_pieces;
 #[cfg(debug_assertions)]
 mod planted_bug;

@@ -20,8 +20,8 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 /// The time between two looks at the engine.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The [`Flushes::unchanged_file`] of the write that waits. RocksDB's threads read it, and they know
-/// no member.
+/// The [`Flushes::unchanged_file`] of the write that waits. RocksDB's threads read it, and they
+/// know no member.
 static AWAITED: Mutex<Option<Weak<Path>>> = Mutex::new(None);
 
 /// While a flood waits for a flush, returns a file whose sync drains the cache of that disk.

@@ -106,12 +106,15 @@ const CRATES: &[(&str, &[&str])] = &[
 const FOLDERS: [(&str, &str); 1] = [(
     "etcd-shim",
     "{main, lib} > config > builder > net > {http, admin} > metrics > {service, clients} \
-     > {wire, tls, identity} > known_client > {process, proto, fatal_signals, planted_bug}",
+     > {wire, tls, identity} > known_client > {process, proto, fatal_signals, flush_pieces, planted_bug}",
 )];
 
 /// Names that only some files of the product may use.
 const NAMES: [(&[&str], &[&str]); 5] = [
-    (&["libc", "linux", "set_tcp_user_timeout"], &["libs/system/", "etcd-shim/src/fatal_signals.rs"]),
+    (
+        &["libc", "linux", "set_tcp_user_timeout"],
+        &["libs/system/", "etcd-shim/src/fatal_signals.rs", "etcd-shim/src/flush_pieces.rs"],
+    ),
     (&["openssl"], &["libs/x509/", "etcd-shim/src/service/auth/jwt.rs"]),
     (&["rocksdb"], &["storage/src/engine/rocks"]),
     (&["raft", "raft_engine"], &["raft-server/"]),
