@@ -19,35 +19,46 @@ use crate::target::Target;
 /// Longest wait for a cell that gets past the fatal commands of its tenants.
 const OUTAGE_MAX: Duration = Duration::from_secs(90);
 
+/// Longest wait for a member that restarts, while the others serve.
+const RESTART_MAX: Duration = Duration::from_secs(10);
+
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn finalize(target: &Target, format: Format) -> anyhow::Result<()> {
-    let cell = target.only_chosen()?;
+    let cell = target.only_chosen().await?;
     change(&cell, &Members::of(&cell).await?, format, VersionCall::Finalize).await
 }
 
 /// Lowers the version. Waits for a cell that does not serve, because a bug of the newer release may
 /// be the reason to go back.
 pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) -> anyhow::Result<()> {
-    let cell = target.only_chosen()?;
-    let deadline = Instant::now() + OUTAGE_MAX;
-    let mut has_met_outage = false;
+    let cell = target.only_chosen().await?;
+    let began_at = Instant::now();
+    let mut longest_wait = Duration::ZERO;
     loop {
         let Err(error) = downgrade_now(&cell, format, to).await else { return Ok(()) };
         let Some(cause) = error.downcast_ref::<CellsError>() else { return Err(error) };
 
-        let is_restarting = has_met_outage && cause.status().map(AdminRefusal::of) == Some(AdminRefusal::SilentMember);
-        let may_pass = cause.kind() == FailureKind::Unavailable || is_restarting;
-        if !may_pass || Instant::now() >= deadline {
-            return Err(error);
+        let Some(wait) = wait_for(cause) else { return Err(error) };
+        if wait > longest_wait {
+            eprintln!("tenurectl: wait up to {} s: {cause}", wait.as_secs());
+            longest_wait = wait;
         }
 
-        if !has_met_outage {
-            eprintln!("tenurectl: wait up to {} s for the cell to serve: {cause}", OUTAGE_MAX.as_secs());
-            has_met_outage = true;
+        if began_at.elapsed() >= longest_wait {
+            return Err(error);
         }
         sleep(PAUSE).await;
     }
+}
+
+/// Returns how long this failure may last in a cell that gets past fatal commands.
+fn wait_for(failure: &CellsError) -> Option<Duration> {
+    if failure.kind() == FailureKind::Unavailable {
+        return Some(OUTAGE_MAX);
+    }
+    let refusal = AdminRefusal::of(failure.status()?);
+    (refusal == AdminRefusal::SilentMember).then_some(RESTART_MAX)
 }
 
 async fn downgrade_now(cell: &Cell, format: Format, to: Option<u32>) -> anyhow::Result<()> {
@@ -63,7 +74,8 @@ async fn downgrade_now(cell: &Cell, format: Format, to: Option<u32>) -> anyhow::
     };
 
     change(cell, &members, format, VersionCall::Downgrade(to)).await?;
-    for tenant in members.tenants().await? {
+    // The version is lowered, whether or not the cell answers once more.
+    for tenant in members.tenants().await.unwrap_or_default() {
         if let Some(cause) = stopped_because(&tenant) {
             eprintln!(
                 "tenurectl: {:?} is stopped, because {cause}. Version 0.3.0 shows it only as suspended: bring it back \
