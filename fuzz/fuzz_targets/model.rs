@@ -335,11 +335,9 @@ fn read(keys: &Keys, range: &pb::RangeRequest) -> RangeReply {
     });
     let more = found.len() > limit;
     found.truncate(limit);
-    let shown = |(key, version): (&Vec<u8>, &Version)| match (range.keys_only, range.sort_target) {
-        (false, _) => version.stored(key),
-        // The values were read for sorting, and the leases with them.
-        (true, 4) => Version { value: Vec::new(), ..version.clone() }.stored(key),
-        (true, _) => Version { value: Vec::new(), lease: 0, ..version.clone() }.stored(key),
+    let shown = |(key, version): (&Vec<u8>, &Version)| match range.keys_only {
+        false => version.stored(key),
+        true => Version { value: Vec::new(), ..version.clone() }.stored(key),
     };
     RangeReply { kvs: found.into_iter().map(shown).collect(), more, count }
 }

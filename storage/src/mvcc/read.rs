@@ -147,7 +147,7 @@ impl<R: Reader> KeysAt<'_, R> {
             };
             return Ok(Found { count, more: false, rest: None });
         }
-        let mut delivery = Delivery { strip: Strip::of(request), sink };
+        let mut delivery = Delivery { keys_only: request.keys_only, sink };
         let in_key_order = request.target == SortTarget::Key && request.order != SortOrder::Descend;
         match (in_key_order, request.has_revision_filter()) {
             (true, false) => self.range_in_key_order(request, count, &mut delivery),
@@ -163,7 +163,8 @@ impl<R: Reader> KeysAt<'_, R> {
         request: &RangeRequest,
         bytes_left: &mut usize,
     ) -> Result<Option<RangeReply>, Fault> {
-        let mut collector = Collector { kvs: Vec::new(), bytes_left, fits: true };
+        let is_lease_free = request.keys_only && request.target != SortTarget::Value;
+        let mut collector = Collector { kvs: Vec::new(), bytes_left, fits: true, is_lease_free };
         let found = self.range(request, Count::Exact, &mut collector)?;
         let Collector { kvs, fits, .. } = collector;
         Ok(fits.then_some(RangeReply { kvs, more: found.more, count: found.count }))
@@ -335,7 +336,7 @@ fn user_key(found: version::VersionKey<'_>) -> Result<Vec<u8>, Fault> {
 
 /// Passes one key that was found to the sink, as [`KeysAt::range`] would.
 pub(crate) fn deliver(request: &RangeRequest, stored: &[u8], sink: &mut dyn Sink) -> Result<(), Fault> {
-    Delivery { strip: Strip::of(request), sink }.deliver(stored).map(|_| ())
+    Delivery { keys_only: request.keys_only, sink }.deliver(stored).map(|_| ())
 }
 
 /// Sink that collects a range for a txn.
@@ -343,11 +344,22 @@ struct Collector<'a> {
     kvs: Vec<Bytes>,
     bytes_left: &'a mut usize,
     fits: bool,
+    /// Version 0.4.0 leaves the lease out of such a range, and all members must refuse alike.
+    is_lease_free: bool,
+}
+
+impl Collector<'_> {
+    fn counted_bytes(&self, stored: &[u8]) -> usize {
+        if !self.is_lease_free {
+            return stored.len();
+        }
+        KeyValue::decode(stored).map_or(stored.len(), |kv| KeyValue { lease: 0, ..kv }.encode().len())
+    }
 }
 
 impl Sink for Collector<'_> {
     fn take(&mut self, stored: &[u8]) -> ControlFlow<()> {
-        match self.bytes_left.checked_sub(stored.len() + TXN_REPLY_KEY_BYTES) {
+        match self.bytes_left.checked_sub(self.counted_bytes(stored) + TXN_REPLY_KEY_BYTES) {
             Some(left) => *self.bytes_left = left,
             None => self.fits = false,
         }
@@ -366,16 +378,19 @@ impl Sink for Collector<'_> {
 
 /// Path of a key from the engine to the sink.
 struct Delivery<'a> {
-    strip: Strip,
+    keys_only: bool,
     sink: &'a mut dyn Sink,
 }
 
 impl Delivery<'_> {
     fn deliver(&mut self, stored: &[u8]) -> Result<ControlFlow<()>, Fault> {
-        match self.strip.apply(stored)? {
-            Some(stripped) => Ok(self.sink.take(&stripped)),
-            None => Ok(self.sink.take(stored)),
+        if !self.keys_only {
+            return Ok(self.sink.take(stored));
         }
+
+        // The lease stays, as in etcd until 3.6, because Vitess knows a held lock by it.
+        let without_value = KeyValue { value: b"", ..KeyValue::decode(stored)? };
+        Ok(self.sink.take(&without_value.encode()))
     }
 }
 
@@ -475,36 +490,6 @@ fn passes_filters(request: &RangeRequest, stored: &[u8]) -> Result<bool, Fault> 
     let within = |revision: i64, min: i64, max: i64| (min == 0 || revision >= min) && (max == 0 || revision <= max);
     Ok(within(kv.mod_revision, request.min_mod_revision, request.max_mod_revision)
         && within(kv.create_revision, request.min_create_revision, request.max_create_revision))
-}
-
-/// Fields that `keys_only` removes.
-enum Strip {
-    Nothing,
-    Value,
-    /// QUIRK of etcd 3.7: it responds from its index, which has no lease, unless it had to read the
-    /// values for sorting.
-    ValueAndLease,
-}
-
-impl Strip {
-    fn of(request: &RangeRequest) -> Strip {
-        match (request.keys_only, request.target) {
-            (false, _) => Strip::Nothing,
-            (true, SortTarget::Value) => Strip::Value,
-            (true, SortTarget::Key | SortTarget::Version | SortTarget::Create | SortTarget::Mod) => {
-                Strip::ValueAndLease
-            }
-        }
-    }
-
-    fn apply(&self, stored: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let kv = match self {
-            Strip::Nothing => return Ok(None),
-            Strip::Value => KeyValue { value: b"", ..KeyValue::decode(stored)? },
-            Strip::ValueAndLease => KeyValue { value: b"", lease: 0, ..KeyValue::decode(stored)? },
-        };
-        Ok(Some(kv.encode()))
-    }
 }
 
 /// Skips the current row, and the following ones of the same key for which `skip` returns true: a

@@ -56,10 +56,32 @@ func (p pair) same(t *testing.T, request proto.Message) proto.Message {
 	if wantErr != nil {
 		return nil
 	}
+	exemptLeases(want, got)
 	if !proto.Equal(got, want) {
 		t.Errorf("%s\netcd:    %s\ntenured: %s", textOf(request), textOf(want), textOf(got))
 	}
 	return want
+}
+
+// exemptLeases removes the leases that etcd 3.7 leaves out of a range with keys_only.
+func exemptLeases(etcd, tenured proto.Message) {
+	switch etcd := etcd.(type) {
+	case *pb.RangeResponse:
+		kvs := tenured.(*pb.RangeResponse).GetKvs()
+		for i, kv := range etcd.GetKvs() {
+			if i < len(kvs) && len(kv.Value) == 0 && kv.Lease == 0 {
+				kvs[i].Lease = 0
+			}
+		}
+	case *pb.TxnResponse:
+		responses := tenured.(*pb.TxnResponse).GetResponses()
+		for i, response := range etcd.GetResponses() {
+			if i < len(responses) {
+				exemptLeases(response.GetResponseRange(), responses[i].GetResponseRange())
+				exemptLeases(response.GetResponseTxn(), responses[i].GetResponseTxn())
+			}
+		}
+	}
 }
 
 func answer(response proto.Message, err error) string {
