@@ -10,6 +10,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 /// Largest file that is read. A revocation list of this size has 400,000 entries.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
+const BEGIN: &str = "-----BEGIN ";
+
 /// Reads a file.
 ///
 /// # Errors
@@ -43,7 +45,16 @@ pub fn decode(bytes: &[u8]) -> String {
 /// Returns PEM without indentation, and with the line ends of Unix.
 pub fn plain_pem(bytes: &[u8]) -> String {
     let text = decode(bytes).replace("\r\n", "\n");
-    text.split_terminator(['\n', '\r']).flat_map(|line| [line.trim(), "\n"]).collect()
+    let lines = text.split_terminator(['\n', '\r']).flat_map(split_at_joint);
+    lines.flat_map(|line| [line.trim(), "\n"]).collect()
+}
+
+/// Splits the line in which `cat` has joined two files, because the first had no last line break.
+fn split_at_joint(line: &str) -> Vec<&str> {
+    match line.find(BEGIN) {
+        Some(joint) if line.trim_start().starts_with("-----END ") => Vec::from(<[&str; 2]>::from(line.split_at(joint))),
+        Some(_) | None => vec![line],
+    }
 }
 
 /// Reads a PEM file, in the form that every library takes.
@@ -65,9 +76,26 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> 
 /// Reads the certificates of a PEM text, which may have none.
 ///
 /// # Errors
-/// The text is damaged.
+/// The text is damaged, or has a certificate that would be passed over.
 pub fn certificates_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
-    CertificateDer::pem_slice_iter(pem.as_bytes()).collect()
+    let pem = plain_pem(pem.as_bytes());
+    let all: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>()?;
+
+    let begun = pem.lines().filter(|line| begins_certificate(line)).count();
+    if begun > all.len() {
+        return Err(Error::Io(io::Error::other(format!(
+            "only {} of its {begun} certificates can be read: each needs -----BEGIN CERTIFICATE----- as a whole line, \
+             as `openssl x509` writes it",
+            all.len()
+        ))));
+    }
+    Ok(all)
+}
+
+/// Returns whether a line is meant to begin a certificate of any kind. A comment is not.
+fn begins_certificate(line: &str) -> bool {
+    let label = line.split_once("BEGIN ").and_then(|(_, rest)| rest.split_once("--"));
+    label.is_some_and(|(label, _)| label.ends_with("CERTIFICATE")) && !line.starts_with('#')
 }
 
 fn certificates_in(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
@@ -149,6 +177,19 @@ mod tests {
             assert_eq!(private_key(file.path()).unwrap().secret_der(), made.signing_key.serialize_der());
         }
         assert_eq!(explain(&certificates(Path::new("/dev/zero")).unwrap_err()), "it has more than 16 MiB");
+    }
+
+    #[test]
+    fn no_certificate_of_a_bundle_is_dropped_in_silence() {
+        let [first, second] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).unwrap().cert.pem());
+        let count = |text: String| certificates_of(&text).map(|all| all.len()).map_err(|error| explain(&error));
+        assert_eq!(count(format!("{}{second}", first.trim())), Ok(2));
+        assert_eq!(count(format!("{} {second}", first.trim())), Ok(2));
+        assert_eq!(count(format!("{first}# {}", second.replace('\n', "\n# "))), Ok(1));
+
+        for unread in [format!("subject=x{second}"), second.replace("CERTIFICATE", "TRUSTED CERTIFICATE")] {
+            assert!(count(format!("{first}{unread}")).unwrap_err().starts_with("only 1 of its 2"));
+        }
     }
 
     #[test]
