@@ -1,5 +1,6 @@
 //! Makes a tenant of an etcd's database file, or of a moment in a backup.
 
+mod frames;
 #[doc(hidden)]
 pub mod plan;
 #[doc(hidden)]

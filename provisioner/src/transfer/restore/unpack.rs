@@ -7,10 +7,11 @@ use std::fs::{self, File};
 use std::io::{self, Cursor, IsTerminal as _, Read, Seek as _};
 use std::path::{Path, PathBuf};
 
-use flate2::read::{MultiGzDecoder, ZlibDecoder};
+use flate2::read::ZlibDecoder;
 use tenure_etcd_file::{FileError, database_bytes, other_file};
 use tokio::sync::watch;
 
+use super::frames::Frames;
 use crate::import::{free_bytes, path_of};
 use crate::output::bytes;
 use crate::transfer::progress::{Progress, ProgressEvent, Step};
@@ -206,9 +207,9 @@ impl Search<'_> {
             self.read(&mut Counted(decoder, self.allowed, Some(self.tell)), depth + 1, is_in_archive)
         };
         match packing {
-            Packing::Gzip => decoded(&mut MultiGzDecoder::new(input)),
+            Packing::Gzip => decoded(&mut Frames::of_gzip(io::BufReader::new(input))),
             Packing::Zlib => decoded(&mut ZlibDecoder::new(input)),
-            Packing::Zstd => decoded(&mut zstd::Decoder::new(input)?),
+            Packing::Zstd => decoded(&mut Frames::of_zstd(io::BufReader::new(input))?),
             Packing::Tar => {
                 // The library reads long names into memory, however long they are.
                 let allowed = HEADER_BYTES_MAX.into();
