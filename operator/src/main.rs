@@ -86,7 +86,8 @@ async fn run(args: OperatorArgs) -> anyhow::Result<()> {
     if args.print_crds {
         return Ok(std::io::stdout().write_all(api::definitions().as_bytes())?);
     }
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+    let wanted = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|wanted| !wanted.is_empty());
+    let filter = wanted.and_then(|wanted| EnvFilter::try_new(wanted).ok()).unwrap_or_else(|| EnvFilter::new("info"));
     let log = tracing_subscriber::fmt().json().flatten_event(true).with_span_list(false).with_current_span(false);
     log.with_env_filter(filter).with_writer(std::io::stderr).init();
 

@@ -39,7 +39,8 @@ pub(crate) fn named(name: &str) -> Option<TimeZone> {
     if name.starts_with('/') || name.contains('.') {
         return None;
     }
-    of_file(&PathBuf::from(std::env::var_os("TZDIR").unwrap_or("/usr/share/zoneinfo".into())).join(name))
+    let directory = std::env::var_os("TZDIR").filter(|directory| !directory.is_empty());
+    of_file(&PathBuf::from(directory.unwrap_or("/usr/share/zoneinfo".into())).join(name))
 }
 
 fn of_file(path: &Path) -> Option<TimeZone> {

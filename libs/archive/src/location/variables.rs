@@ -54,11 +54,11 @@ impl<K: FromStr> StoreVariables<K> {
             if value.contains(char::is_control) && !is_among(&DOCUMENTS) {
                 return Err(refusal(&name, "it has a line break or another control character inside: remove that"));
             }
+            // A template leaves a variable empty that is not wanted.
+            if value.is_empty() {
+                continue;
+            }
             if is_among(&ENDPOINTS) || is_among(&OTHER_URLS) {
-                // A template leaves a variable empty that is not wanted.
-                if value.is_empty() {
-                    continue;
-                }
                 let url = http_url(value).ok_or_else(|| refusal(&name, "want a URL such as https://HOST:PORT"))?;
                 endpoints.extend(is_among(&ENDPOINTS).then_some(url));
             }
