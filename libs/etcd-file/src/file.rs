@@ -291,9 +291,12 @@ fn open_regular(path: &Path) -> Result<File, FileError> {
     }
 }
 
-/// Returns the database of the etcd that has this directory.
+/// Returns the newest database in an etcd's directory. A backup by kubespray has a snapshot beside
+/// an older `member` without keys.
 fn database_in(directory: &Path) -> Option<PathBuf> {
-    ["member/snap/db", "snap/db", "db"].iter().map(|path| directory.join(path)).find(|path| path.is_file())
+    let places = ["db", "snap/db", "member/snap/db", "snapshot.db"].map(|path| directory.join(path));
+    let files = places.into_iter().filter(|path| path.is_file());
+    files.max_by_key(|path| fs::metadata(path).and_then(|file| file.modified()).ok())
 }
 
 /// Returns the SHA-256 of an image.
