@@ -57,3 +57,41 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: '{alertname="TenureConnectionsAlmostUsedUp"}', value: 1}
+  - name: clients that stay away through a change of leaders, and some that return after a restart
+    interval: 1m
+    input_series:
+      - series: tenure_clients_lost{job="tenure",instance="m1",tenant="acme"}
+        values: 1+0x2 stale
+      - series: tenure_clients_lost{job="tenure",instance="m2",tenant="acme"}
+        values: _x3 1+0x5
+      - series: tenure_clients_lost{job="tenure",instance="m1",tenant="globex"}
+        values: 1+0x2 stale
+    promql_expr_test:
+      - expr: count by (tenant) (ALERTS{alertstate="firing",alertname="TenureClientsLost"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{tenant="acme"}', value: 1}
+  - name: a right clock, and one that is two minutes slow
+    interval: 1m
+    input_series:
+      - series: tenure_member_time_seconds{job="tenure",instance="m1"}
+        values: 0.2+60x10
+      - series: tenure_member_time_seconds{job="tenure",instance="m2"}
+        values: -120+60x10
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing",alertname="TenureClockOff"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{instance="m2"}', value: 1}
+  - name: a tenant that misses writes
+    interval: 1m
+    input_series:
+      - series: tenure_tenant_missing_writes{job="tenure",instance="m1",tenant="acme",holder="backup"}
+        values: 31+0x10
+      - series: tenure_tenant_missing_writes{job="tenure",instance="m2",tenant="acme",holder="backup"}
+        values: 31+0x10
+    promql_expr_test:
+      - expr: count by (tenant, holder) (ALERTS{alertstate="firing",alertname="TenureTenantMissesWrites"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{tenant="acme",holder="backup"}', value: 1}

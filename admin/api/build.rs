@@ -22,6 +22,7 @@ const LATER_METHODS: &[&str] = &[
     "downgrade_cell",
     "skip_command",
     "get_cell_problem",
+    "match_restore",
 ];
 
 /// Those of them that return a stream, with its message. The stream is boxed, because an associated

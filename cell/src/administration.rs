@@ -29,8 +29,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tenure_archive::loss::Loss;
+use tenure_storage::limits::LABELS_MAX;
 use tenure_storage::missing::RESTRICTED_LABEL;
-use tenure_storage::profile::{PROTECTED_LABEL, STOPPED_LABEL};
+use tenure_storage::profile::{HAD_CLIENTS_LABEL, PROTECTED_LABEL, STOPPED_LABEL};
 use tenure_storage::{
     AccessCommand, Command, Labels, Limit, Outcome, Refusal, Reply, Rules, TenantCommand, TenantId, TenantLimits,
     TenantPhase, next_second_ms,
@@ -48,7 +49,17 @@ use crate::tenant_name::{CreateTenantError, check_tenant_name};
 /// certificates. Nothing else depends on it.
 pub fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    let ms = i64::try_from(since.as_millis()).unwrap_or(i64::MAX);
+    #[cfg(debug_assertions)]
+    let ms = ms.saturating_add(PLANTED_CLOCK_ERROR_MS.get());
+    ms
+}
+
+#[cfg(debug_assertions)]
+thread_local! {
+    /// Internal. Lets a test give the members of one process different clocks.
+    #[doc(hidden)]
+    pub static PLANTED_CLOCK_ERROR_MS: std::cell::Cell<i64> = const { std::cell::Cell::new(0) };
 }
 
 /// An operator's changes to a tenant. Limits and labels that are not listed stay.
@@ -102,7 +113,15 @@ impl Cell {
     /// # Errors
     /// `Refusal::TenantNotFound`, `Refusal::TooManyLabels`; nothing was changed.
     pub async fn update_tenant(&self, tenant: &Tenant, update: TenantUpdate) -> Result<(), CellError> {
-        let TenantUpdate { limits, labels } = update;
+        let TenantUpdate { limits, mut labels } = update;
+
+        // The hidden label gives way, so that an administrator has room for all of their own.
+        let profile = tenant.profile();
+        let added = labels.iter().filter(|(name, value)| value.is_some() && !profile.labels.contains_key(name));
+        if profile.labels.len() + added.count() > LABELS_MAX {
+            labels.push((HAD_CLIENTS_LABEL.to_string(), None));
+        }
+
         self.0.change_tenant(tenant.id(), TenantCommand::Update { limits, labels }).await.map(drop)
     }
 

@@ -97,6 +97,9 @@ pub mod transfer;
 pub use tenure_raft_server::Stall;
 pub use tenure_storage::apply::QUOTA_BYTES_DEFAULT;
 
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub use crate::administration::PLANTED_CLOCK_ERROR_MS;
 pub use crate::administration::{TenantUpdate, now_ms};
 pub use crate::background::compare_data::DataChecks;
 pub use crate::cell::Cell;

@@ -30,7 +30,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use crate::administration::now_ms;
+use crate::background::attendance::{call_roll, record_steady_clients};
 use crate::background::auto_compaction::compact_old;
+use crate::background::clock_watch::watch_clock;
 use crate::background::compare_data::compare;
 use crate::background::disk_watch::watch_disk;
 use crate::background::early_compaction::compact_early;
@@ -52,6 +54,7 @@ use crate::fairness::answer_bytes::{InFlight, OpenRequests};
 use crate::fairness::memory::MemoryBudget;
 use crate::fairness::read_pool::ReadPool;
 use crate::fairness::task_turns::Turns;
+use crate::member::attendance::Attendance;
 use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
@@ -217,6 +220,9 @@ impl Cell {
         member.start_task("disk-watch", watch_disk(weak()));
         member.start_task("short-replay", keep_replay_short(weak()));
         member.start_task("kept-states", follow_kept_states(weak()));
+        member.start_task("steady-clients", record_steady_clients(weak()));
+        member.start_task("roll-call", call_roll(weak()));
+        member.start_task("clock-watch", watch_clock(weak()));
         member.start_task("stuck-moves", resume_stuck(weak()));
         member.start_task("labelled-compaction", compact_labelled(weak()));
         member.start_task("watch-progress", watch_progress::notify(weak(), Arc::clone(background)));
@@ -584,6 +590,7 @@ fn open_member(
         is_verifying: false.into(),
         admin: std::sync::OnceLock::new(),
         hold: Hold::new(options.holds_version),
+        attendance: Attendance::default(),
         kept_states,
         stall: watch::Sender::new(None),
         is_stopping: watch::Sender::new(false),

@@ -17,6 +17,13 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} runs, but makes no progress.
           description: tenurectl cell status says what it fails at. The cell stops if it loses another member. Operations, "When a machine is sick".
+      - alert: TenureClockOff
+        expr: abs(tenure_member_time_seconds{job=~".*tenure.*"} - timestamp(tenure_member_time_seconds{job=~".*tenure.*"})) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of {{ $labels.instance }} differs from Prometheus' by {{ $value | humanizeDuration }}.
+          description: Restores to a time, revocations and revisions rely on the clocks. tenurectl check compares those of all members.
       - alert: TenureNoLeader
         expr: etcd_server_has_leader{job=~".*tenure.*"} == 0
         for: 1m
@@ -197,6 +204,14 @@ groups:
         annotations:
           summary: Clients of tenant {{ $labels.tenant }} are refused ({{ $labels.cause }}).
           description: tenurectl tenant clients names them. Operations, "Certificates".
+      - alert: TenureClientsLost
+        # Only the leader tells, and the next one needs some seconds.
+        expr: max without (instance, pod) (max_over_time(tenure_clients_lost{job=~".*tenure.*"}[1m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Tenant {{ $labels.tenant }} has lost all its clients.
+          description: See that they run and reach the members. tenurectl check says how to declare a tenant idle. Operations, "Check the health of a cell".
       - alert: TenureConnectionsAlmostUsedUp
         expr: tenure_client_connections{job=~".*tenure.*"} > 0.8 * tenure_client_connections_max{job=~".*tenure.*"}
         for: 5m

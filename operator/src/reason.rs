@@ -57,7 +57,7 @@ reasons! {
     BackupFailing: PASSING => "Run `tenurectl backup status`. Only the condition `BackupCurrent` has this reason.";
     MembersDiffer: PASSING =>
         "See [members that differ](../operations/members-differ.md). Only the condition `MembersAgree` has this reason.";
-    ClientsRefused, CertificateEnds, ConnectionsUsedUp: PASSING =>
+    ClientsRefused, ClientsLost, CertificateEnds, ConnectionsUsedUp: PASSING =>
         "[List the clients](../operations/status.md#list-the-clients). Only a Tenant's condition `ClientsAtRisk` has these \
          reasons. That condition is absent while all is well, and does not change `Ready`.";
     Panicked: PASSING => "Report this bug with the operator's log. The operator tries again.";

@@ -1,5 +1,5 @@
 //! Connections to the admin API of a member: over a Unix socket on its own machine, or TLS with an
-//! administrator's certificate. `kubectl.rs` reaches the socket of a pod.
+//! administrator's certificate. `kubectl/` reaches the socket of a pod.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use crate::kubectl::{self, PodEndpoint};
 /// Longest time to connect to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same through `kubectl`, which may have to renew its login first.
+/// The same through `kubectl`.
 const KUBECTL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Longest wait for a member to accept or refuse the certificate. The call is sent then.
@@ -96,9 +96,10 @@ pub(crate) async fn connect_with(
         return Ok(client(to.connect_with_connector(connector).await.map_err(failed)?));
     }
     if let Some(pod) = PodEndpoint::parse(endpoint) {
-        let connector = tower::service_fn(move |_: Uri| pod.clone().dial().map_ok(TokioIo::new));
+        let connector = tower::service_fn(move |_: Uri| kubectl::dial(pod.clone()).map_ok(TokioIo::new));
         let to = with_timeouts(Endpoint::from_static("http://admin")).connect_timeout(KUBECTL_TIMEOUT);
-        return Ok(client(to.connect_with_connector(connector).await.map_err(failed)?));
+        let channel = kubectl::session::channel(endpoint, to.connect_with_connector(connector)).await;
+        return Ok(client(channel.map_err(failed)?));
     }
     Ok(client(tls_channel(endpoint, config).await?))
 }
@@ -112,6 +113,11 @@ pub(crate) fn through(endpoint: &str, member_id: u64) -> String {
 #[doc(hidden)]
 pub fn is_relayed(endpoint: &str) -> bool {
     split_member(endpoint).1.is_some()
+}
+
+/// Returns the endpoint to which the calls for this one go first.
+pub(crate) fn first_hop(endpoint: &str) -> &str {
+    split_member(endpoint).0
 }
 
 /// Returns where to connect, and what precedes the path of a call that is to be relayed.

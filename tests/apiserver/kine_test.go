@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os/exec"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -13,14 +14,20 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// TestControlPlaneLeavesKine imports a kine on SQLite while its kube-apiserver writes. The
-// kube-apiserver then goes on with the resource versions that its clients know.
-func TestControlPlaneLeavesKine(t *testing.T) {
-	harness.FullOnly(t, "TestControlPlaneMovesIn imports an etcd, and kine takes minutes to compile")
+// startKine starts a kine on a new database of SQLite, and returns its URL.
+func startKine(t *testing.T) string {
 	dir := t.TempDir()
 	socket := "unix://" + dir + "/kine.sock"
 	harness.Prepare(t, harness.Tool(t, "kine"), "--listen-address", socket, "--metrics-bind-address", "0",
 		"--endpoint", "sqlite://"+dir+"/state.db?_journal=WAL&cache=shared&_busy_timeout=30000&_txlock=immediate").Launch()
+	return socket
+}
+
+// TestControlPlaneLeavesKine imports a kine on SQLite while its kube-apiserver writes. The
+// kube-apiserver then goes on with the resource versions that its clients know.
+func TestControlPlaneLeavesKine(t *testing.T) {
+	harness.FullOnly(t, "TestControlPlaneMovesIn imports an etcd, and kine takes minutes to compile")
+	socket := startKine(t)
 	kine := etcdClient(t, socket)
 	cp := startControlPlaneWith(t, "acme", "acme", []string{"--etcd-servers=" + socket}, kine)
 	createServiceAccount(t, cp)
@@ -40,6 +47,18 @@ func TestControlPlaneLeavesKine(t *testing.T) {
 		remove(t, cp, configMaps, known.Items[0].GetName())
 		before = everything(t, cp)
 		cp.stop(syscall.SIGTERM)
+
+		// A misspelt database is a new one.
+		misspelt := startKine(t)
+		eventually(t, "a cut-over that keeps the copy", func(ctx context.Context) error {
+			said, err := exec.CommandContext(ctx, harness.Built(t, "tenurectl"), append(ctl, "import", "acme", "--from", misspelt, "--cut-over")...).CombinedOutput()
+			harness.Equal(t, "a refusal: "+string(said), err != nil, true)
+			if !strings.Contains(string(said), "The source has 1 key, and the copy has 1") {
+				return errors.New(string(said))
+			}
+			return nil
+		})
+
 		// The last revision is one that no watch of the keys sees.
 		eventually(t, "a compaction", func(ctx context.Context) error {
 			const key = "compact_rev_key"

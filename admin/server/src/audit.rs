@@ -395,6 +395,7 @@ requests! {
         words.add("revision", request.revision);
     },
     HashRestoreRequest => |request, words| words.add("id", request.id),
+    MatchRestoreRequest => |request, words| words.add("id", request.id),
     GetBackupRequest(tenant),
     ListBackupKeysRequest,
     RestoreFromBackupRequest(tenant) => |request, words| {
@@ -524,6 +525,7 @@ responses! {
     GetHighestLimitsResponse,
     GetCellProblemResponse,
     HashTenantResponse,
+    MatchRestoreResponse,
     WriteKeysResponse => |response, words| words.add("done", response.done.iter().filter(|done| **done).count()),
     PauseTenantResponse,
     LetTenantGoResponse,

@@ -5,6 +5,7 @@
 //! between. So a restore is the same whether the history comes from a file, from the backup or from
 //! another cell.
 
+use std::collections::HashSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -346,6 +347,18 @@ impl AdminCalls {
         };
         let (hash, keys) = self.cell.fold_arrived(TenantId(request.id), (Sha256::new(), 0), take).await?;
         Ok(api::HashTenantResponse { sha256: hash.finalize().to_vec(), revision: 0, keys })
+    }
+
+    pub(super) async fn match_restore(
+        &self,
+        request: api::MatchRestoreRequest,
+    ) -> Result<api::MatchRestoreResponse, Status> {
+        let wanted = HashSet::<Vec<u8>>::from_iter(request.sha256);
+        let take = |(wanted, matching): &mut (HashSet<Vec<u8>>, u64), stored: &[u8]| {
+            *matching += u64::from(wanted.contains(&Sha256::digest(stored)[..]));
+        };
+        let (_, matching_keys) = self.cell.fold_arrived(TenantId(request.id), (wanted, 0), take).await?;
+        Ok(api::MatchRestoreResponse { matching_keys })
     }
 
     pub(super) async fn hash_tenant(&self, request: api::HashTenantRequest) -> Result<api::HashTenantResponse, Status> {

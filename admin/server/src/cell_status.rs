@@ -1,7 +1,7 @@
 //! The calls that describe the cell and its members, and set the cell's default limits.
 
 use tenure_admin_api::v1::{self as api, get_cell_response};
-use tenure_cell::{Majority, MemberState, Stall, now_ms};
+use tenure_cell::{DEFAULT_TENANT, Majority, MemberState, Stall, now_ms};
 use tenure_storage::limits::TENANTS_MAX;
 use tenure_storage::{Limit, TenantId};
 use tonic::Status;
@@ -93,7 +93,13 @@ impl AdminCalls {
             Majority::Answers if self.awaits_backup().is_some() => api::CellProblem::AwaitsBackup,
             Majority::Answers => api::CellProblem::Unspecified,
         };
-        api::GetCellProblemResponse { problem: problem.into() }
+
+        let default = self.cell.tenant(DEFAULT_TENANT);
+        api::GetCellProblemResponse {
+            problem: problem.into(),
+            created_at_ms: default.as_ref().map(|default| default.profile().created_at_ms),
+            default_id: default.map_or(0, |default| default.id().0),
+        }
     }
 
     /// Refuses while this member has stalled, so that a client turns to the next one. A member that

@@ -60,7 +60,8 @@ impl AdminCalls {
             }
         }
         let (endpoints, member_endpoints) = (self.stable_endpoints(name), self.endpoints(name));
-        api::TenantClients { tenant: name.to_string(), endpoints, member_endpoints, ..listed }
+        let expects_clients = tenant.expects_clients();
+        api::TenantClients { tenant: name.to_string(), endpoints, member_endpoints, expects_clients, ..listed }
     }
 }
 

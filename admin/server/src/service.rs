@@ -241,6 +241,7 @@ calls! {
     Full adopt_cell(AdoptCellRequest) -> api::AdoptCellResponse = adopt_cell,
     Full compact_restore(CompactRestoreRequest) -> api::CompactRestoreResponse = compact_restore,
     Full hash_restore(HashRestoreRequest) -> api::HashTenantResponse = hash_restore,
+    Full match_restore(MatchRestoreRequest) -> api::MatchRestoreResponse = match_restore,
     Full hash_tenant(HashTenantRequest) -> api::HashTenantResponse = hash_tenant,
     Full pause_tenant(PauseTenantRequest) -> api::PauseTenantResponse = pause_tenant,
     Full let_tenant_go(LetTenantGoRequest) -> api::LetTenantGoResponse = let_tenant_go,

@@ -4,6 +4,7 @@ use tenure_admin_api::v1 as api;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
 use tenure_cell::{Tenant, TenantUpdate, may_be_deleted};
+use tenure_storage::profile::HAD_CLIENTS_LABEL;
 use tenure_storage::{Labels, Limit, Profile, TenantPhase, Transit};
 use tonic::Status;
 
@@ -104,7 +105,7 @@ impl AdminCalls {
             state: state_of(profile.phase).into(),
             limits: Some(to_limits(|limit| profile.limits.get(limit))),
             effective_limits: Some(to_limits(effective)),
-            labels: profile.labels.clone().into_iter().collect(),
+            labels: profile.labels.clone().into_iter().filter(|(name, _)| name != HAD_CLIENTS_LABEL).collect(),
             created_at_ms: profile.created_at_ms,
             usage: Some(self.usage(tenant)),
             credentials_valid_from_ms: profile.credentials_valid_from_ms,

@@ -7,6 +7,8 @@
 //! - [`auto_compaction`] and `labelled_compaction.rs` propose compactions of old revisions;
 //! - `early_compaction.rs` proposes them sooner for a tenant that is short of space;
 //! - `raise_rules.rs` proposes newer rules once all members know them;
+//! - `attendance.rs` finds the tenants that have lost their clients;
+//! - `clock_watch.rs` records when the leader's clock is off;
 //! - `compare_data.rs` proposes that members compare a tenant, and does this member's part.
 //!
 //! The others look after this member itself:
@@ -31,8 +33,10 @@
 //! begin with an applied command, and the removal of logins that have ended. They are in `member`.
 //! [`Cell::begin`](crate::Cell::begin) starts all tasks.
 
+pub(crate) mod attendance;
 pub mod auto_compaction;
 pub(crate) mod census;
+pub(crate) mod clock_watch;
 pub(crate) mod compare_data;
 pub(crate) mod deleted_tenants;
 pub(crate) mod disk_watch;

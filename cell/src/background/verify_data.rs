@@ -130,7 +130,7 @@ async fn ask_others(member: &Inner) -> Vec<Option<PeerAnswer>> {
 }
 
 async fn ask(member: &Inner, other: u64) -> Option<PeerAnswer> {
-    let question = PeerCall { call: Some(Call::State(StateAsked {})) }.encode_to_vec().into();
+    let question = PeerCall { call: Some(Call::State(StateAsked::default())) }.encode_to_vec().into();
     PeerAnswer::decode(member.peers.call(other, question, member.request_timeout).await.ok()?).ok()
 }
 

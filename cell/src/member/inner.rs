@@ -39,6 +39,7 @@ use crate::fairness::task_turns::Turns;
 use crate::fairness::usage::TenantUse;
 use crate::fairness::write_window::{InWindow, WriteLines};
 use crate::ids;
+use crate::member::attendance::Attendance;
 use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
@@ -89,6 +90,7 @@ pub(crate) struct Inner {
     pub(crate) comparisons: Arc<Comparisons>,
     pub(crate) health: LastHealth,
     pub(crate) hold: Hold,
+    pub(crate) attendance: Attendance,
     pub(crate) kept_states: Arc<KeptStates>,
     /// The work that this member fails at, as of the last look.
     pub(crate) stall: watch::Sender<Option<raft::Stall>>,

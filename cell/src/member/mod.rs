@@ -21,6 +21,7 @@
 //!
 //! Left out: when the tasks run (`background`), and what members ask each other (`membership`).
 
+pub(crate) mod attendance;
 pub(crate) mod comparisons;
 pub(crate) mod defragment;
 pub mod disk;

@@ -18,11 +18,12 @@ use tenure_raft_server::transport::peers::{CallError, PeerStats};
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
+use crate::administration::now_ms;
 use crate::cell::Cell;
 use crate::member::health::{CellHealth, Majority, MemberHealth, MemberState};
 use crate::member::inner::Inner;
 use crate::proto::peer_call::Call;
-use crate::proto::{PeerAnswer, PeerCall, StateAsked};
+use crate::proto::{PeerAnswer, PeerCall, StateAsked, TenantIds};
 
 /// How long a member may take to answer. A request for the state of the cell is to be answered
 /// within a second.
@@ -75,7 +76,8 @@ impl Cell {
     pub async fn has_serving_peer(&self) -> bool {
         let (membership, own) = (self.0.store.membership(), self.0.opened_at.elapsed());
         let voters = membership.members.iter().filter(|member| !member.is_learner);
-        let answers: FuturesUnordered<_> = voters.map(|member| self.0.ask_state(member.id)).collect();
+        let answers: FuturesUnordered<_> =
+            voters.map(|member| self.0.ask_state(member.id, StateAsked::default())).collect();
         let serves = |answer: Answer| match answer {
             Answer::State(state) => {
                 state.stall.is_empty() && Duration::from_millis(state.serving_ms) > own + ANSWER_WITHIN
@@ -102,7 +104,8 @@ impl Cell {
 impl Inner {
     async fn ask_members(&self) -> CellHealth {
         let membership = self.store.membership();
-        let answers = join_all(membership.members.iter().map(|member| self.ask_state(member.id))).await;
+        let answers =
+            join_all(membership.members.iter().map(|member| self.ask_state(member.id, StateAsked::default()))).await;
         let committed = answers.iter().filter_map(|answer| match answer {
             Answer::State(state) => Some(state.commit_index),
             Answer::Nothing | Answer::Missing => None,
@@ -133,7 +136,7 @@ impl Inner {
     }
 
     async fn ask_voter(&self, id: u64) -> OtherVoter {
-        match self.ask_state(id).await {
+        match self.ask_state(id, StateAsked::default()).await {
             Answer::State(state) => {
                 let serves = state.stall.is_empty() && state.serving_ms > 0;
                 OtherVoter { id, serves, applied_index: state.applied_index }
@@ -142,18 +145,34 @@ impl Inner {
         }
     }
 
-    async fn ask_state(&self, id: u64) -> Answer {
-        if id == self.identity().member_id {
-            return Answer::State(self.state_answer());
+    /// Returns the answers of all members that give one, this member's among them.
+    pub(crate) async fn ask_all(&self, asked: StateAsked) -> Vec<PeerAnswer> {
+        let membership = self.store.membership();
+        let answers = join_all(membership.members.iter().map(|member| self.answer_of(member.id, asked))).await;
+        answers.into_iter().flatten().collect()
+    }
+
+    /// Returns `None` for a member that is down. One that does not know the question says nothing.
+    pub(crate) async fn answer_of(&self, id: u64, asked: StateAsked) -> Option<PeerAnswer> {
+        match self.ask_state(id, asked).await {
+            Answer::State(state) => Some(state),
+            Answer::Nothing => Some(PeerAnswer::default()),
+            Answer::Missing => None,
         }
-        let question = PeerCall { call: Some(Call::State(StateAsked {})) }.encode_to_vec().into();
+    }
+
+    async fn ask_state(&self, id: u64, asked: StateAsked) -> Answer {
+        if id == self.identity().member_id {
+            return Answer::State(self.state_answer(asked));
+        }
+        let question = PeerCall { call: Some(Call::State(asked)) }.encode_to_vec().into();
         // The timeout of the call also covers the wait for a connection that another call is
         // opening.
         timeout(ANSWER_WITHIN, self.peers.call(id, question, self.request_timeout)).await.map_or(Answer::Missing, read)
     }
 
     /// Returns this member's answer to [`StateAsked`].
-    pub(crate) fn state_answer(&self) -> PeerAnswer {
+    pub(crate) fn state_answer(&self, asked: StateAsked) -> PeerAnswer {
         let status = self.raft.status();
         // A member that fetches a snapshot is catching up, which its indexes show.
         let stall = self.raft.stall().filter(|stall| *stall != Stall::Snapshot);
@@ -162,7 +181,10 @@ impl Inner {
         let stall_text = blockage.map(|blockage| blockage.to_string()).or(stall.map(|stall| stall.to_string()));
         let serves_since = self.retention.set_up_at.get().filter(|_| !*self.is_stopping.borrow());
         let serving = serves_since.map(Instant::elapsed).unwrap_or_default();
+        let connected = || TenantIds { ids: self.attendance.connected().into_iter().map(|id| id.0).collect() };
         PeerAnswer {
+            connected: asked.with_clients.then(connected),
+            now_ms: Some(now_ms()),
             serving_ms: u64::try_from(serving.as_millis()).unwrap_or(u64::MAX),
             applied_index: status.applied_index,
             commit_index: status.commit_index,

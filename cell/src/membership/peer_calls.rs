@@ -50,7 +50,7 @@ impl Calls for Answers {
                 Some(Call::MemberChange(change)) => change_for(&cell, change).await,
                 Some(Call::Rules(_)) => cell.rules_answer(),
                 Some(Call::Flush(_)) => cell.flush().await?,
-                Some(Call::State(_)) => cell.state_answer(),
+                Some(Call::State(asked)) => cell.state_answer(asked),
                 Some(Call::Hash(told)) => compare_data::answer(&cell, from, told),
                 Some(Call::Admin(call)) => return cell.answer_admin(call).await,
                 None => return Err(Status::unimplemented("a question of a newer release")),

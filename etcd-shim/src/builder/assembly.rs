@@ -164,6 +164,8 @@ impl Builder {
         let in_flight = InFlight::within(memory.responses, open_requests.clone());
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
         let archiving = Arc::clone(&metrics.archiving);
+        let counters = metrics.rpc.clone();
+        cell.list_connected_with(move || counters.connected_tenants());
         self.issuer.iter().for_each(|issuer| metrics.certificate_files.follow_file(issuer.cert_file.clone()));
         let (admin_urls, peer_urls) = (self.admin_urls(), self.cell.names.peer_urls.clone());
         let host = AdminHost { metrics: metrics.clone(), separation: Arc::clone(&separation), admin_urls, peer_urls };

@@ -13,6 +13,7 @@ use crate::metrics::text::{family, metric_table};
 const REFUSALS: &str = "tenure_client_refusals_total";
 const ENDS: &str = "tenure_client_certificate_not_after_seconds";
 const REFUSED: &str = "tenure_clients_refused";
+const LOST: &str = "tenure_clients_lost";
 
 pub(super) fn render(out: &mut String, cell: &Cell, clients: &Clients) {
     let connections = clients.connection_use();
@@ -45,5 +46,15 @@ pub(super) fn render(out: &mut String, cell: &Cell, clients: &Clients) {
     family(out, REFUSED, "gauge", help);
     for ((tenant, cause), count) in refused.iter().take(TENANTS_SHOWN_MAX) {
         let _ = writeln!(out, "{REFUSED}{{tenant=\"{tenant}\",cause=\"{cause}\"}} {count}");
+    }
+
+    family(
+        out,
+        LOST,
+        "gauge",
+        "1 for a tenant that has had steady clients, and has none at any member. Only the leader tells",
+    );
+    for tenant in cell.deserted_tenants().iter().take(TENANTS_SHOWN_MAX) {
+        let _ = writeln!(out, "{LOST}{{tenant=\"{tenant}\"}} 1");
     }
 }

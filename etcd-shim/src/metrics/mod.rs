@@ -59,6 +59,7 @@ pub(crate) fn render(cell: &Cell, tenant: Option<&Tenant>, sources: &Sources) ->
         rpc_metrics.render(tenant.id(), &mut out);
     }
     if tenant.is_none_or(|tenant| tenant.name() == DEFAULT_TENANT) {
+        of_clock(&mut out);
         of_member(&mut out, cell);
         of_disk(&mut out, cell);
         of_health(&mut out, rpc_metrics);
@@ -73,6 +74,13 @@ pub(crate) fn render(cell: &Cell, tenant: Option<&Tenant>, sources: &Sources) ->
         of_process(&mut out);
     }
     out
+}
+
+/// Comes early in a scrape, because the alert compares it with the time at which that began.
+fn of_clock(out: &mut String) {
+    let now_ms = tenure_cell::now_ms();
+    let seconds = format!("{}.{:03}", now_ms / 1_000, now_ms % 1_000);
+    metric(out, "tenure_member_time_seconds", "gauge", "The time by this member's clock", seconds);
 }
 
 fn of_comparisons(out: &mut String, cell: &Cell) {

@@ -278,6 +278,12 @@ impl RpcMetrics {
         self.tenants.read().get(&tenant).map(|counters| counters.traffic())
     }
 
+    /// Returns the tenants that have a connection to this member.
+    pub(crate) fn connected_tenants(&self) -> Vec<TenantId> {
+        let tenants = self.tenants.read();
+        tenants.iter().filter(|(_, counters)| counters.used.connections() > 0).map(|(id, _)| *id).collect()
+    }
+
     /// Removes the counters of deleted tenants. Ids grow, so an id after the last known one belongs
     /// to a tenant created meanwhile.
     pub(crate) fn retain(&self, known: &BTreeSet<TenantId>) {

@@ -47,6 +47,8 @@ mod v2;
 mod wanted;
 #[doc(hidden)]
 pub mod writer;
+#[doc(hidden)]
+pub mod wrong_clock;
 
 pub use crate::backup::{FolderSpan, FoundTenant, PastFacts, StoredBackup};
 pub use crate::error::ArchiveError;

@@ -2,22 +2,38 @@
 
 use std::collections::HashMap;
 
+use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::known_client::Risk;
 use tenure_provisioner::fleet::census::{Census, some_of};
+use tenure_provisioner::fleet::labels::IDLE_LABEL;
 use tenure_provisioner::fleet::members::Members;
 
 use crate::problem::Problem;
 use crate::reason::Reason;
 
-pub(super) async fn client_problems(members: &Members) -> Result<HashMap<String, Problem>, Problem> {
+pub(super) async fn client_problems(
+    members: &Members,
+    tenants: &[api::Tenant],
+) -> Result<HashMap<String, Problem>, Problem> {
     let census = Census::of(members, "").await?;
     let crowded = members.crowded().next().map(|member| {
         let message =
             format!("member {} has nearly all the connections that it can take: run tenurectl check", member.name);
         Problem::new(Reason::ConnectionsUsedUp, message)
     });
-    let of_tenant = |name: &String| Some((name.clone(), of_clients(&census, name).or_else(|| crowded.clone())?));
-    Ok(census.tenants.keys().filter_map(of_tenant).collect())
+    let of_tenant = |tenant: &api::Tenant| {
+        let own = of_clients(&census, &tenant.name).or_else(|| of_lost_clients(&census, tenant));
+        Some((tenant.name.clone(), own.or_else(|| crowded.clone())?))
+    };
+    Ok(tenants.iter().filter_map(of_tenant).collect())
+}
+
+fn of_lost_clients(census: &Census, tenant: &api::Tenant) -> Option<Problem> {
+    let message = format!(
+        "the tenant has had clients, and none is connected: see that they run and reach the cell, and restart them \
+         with the present Secret. If the tenant needs none, add {IDLE_LABEL}: \"true\" to spec.labels"
+    );
+    census.has_lost_clients(tenant).then(|| Problem::new(Reason::ClientsLost, message))
 }
 
 fn of_clients(census: &Census, tenant: &str) -> Option<Problem> {

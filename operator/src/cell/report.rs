@@ -142,7 +142,7 @@ pub(super) async fn inspect(
     let tenants = members.tenants().await?;
     if is_due {
         operator.listings.replace(&link.name, &tenants);
-        match super::census::client_problems(&members).await {
+        match super::census::client_problems(&members, &tenants).await {
             Ok(problems) => operator.listings.set_client_problems(&link.name, problems),
             Err(Problem { message, .. }) => tracing::warn!(cell = link.name, message, "list the clients"),
         }

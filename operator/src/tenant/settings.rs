@@ -5,6 +5,7 @@ use kube::runtime::events::EventType;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, is_label_of_stop};
+use tenure_provisioner::fleet::labels::{HAD_CLIENTS_LABEL, warning_of};
 use tenure_provisioner::fleet::{PROTECTED_LABEL, plain_label};
 
 use super::steps::TenantScope;
@@ -45,6 +46,7 @@ pub(super) async fn settle(
     // Only the cell sets these labels, and only an administrator removes them.
     present.retain(|name, _| !is_label_of_stop(name));
     present.remove(BEHIND_BACKUP_LABEL);
+    present.remove(HAD_CLIENTS_LABEL);
     // Limits that are not allowed must not keep the labels back, because the cell compacts by one.
     let highest = &link.object.spec.max_limits;
     let allowed =
@@ -58,8 +60,20 @@ pub(super) async fn settle(
         link.client.update_tenant(update).await?;
         report(operator, object, "limits and labels").await;
     }
+    warn_of_labels(operator, object).await;
     let understood = object.labels_in_cell().iter().try_for_each(|(name, value)| plain_label(name, value).map(drop));
     allowed.and(understood.map_err(|message| Problem::new(Reason::InvalidSpec, message)))
+}
+
+/// Warns of misspelt labels, once for each spec.
+async fn warn_of_labels(operator: &Operator, object: &TenantObject) {
+    if object.status.as_ref().is_some_and(|status| status.observed_generation == object.metadata.generation) {
+        return;
+    }
+    let warnings = Vec::from_iter(object.spec.labels.iter().filter_map(|(name, value)| warning_of(name, value)));
+    if !warnings.is_empty() {
+        operator.event(object, EventType::Warning, "UnknownLabel", &warnings.join("; ")).await;
+    }
 }
 
 /// Writes the event of a change. If the same spec was met before, somebody had changed the tenant.

@@ -28,7 +28,8 @@ pub async fn skip(cell: &Cell, entry: u64, accept_loss: bool) -> Result<bool, Ce
     };
 
     let endpoints = cell.endpoints.iter().map(|endpoint| through(endpoint, leader.id)).collect();
-    let ask = |mut client: AdminClient<Channel>| async move {
+    let ask = |client: AdminClient<Channel>| async move {
+        let mut client = cell.confirmed_by_status(client).await?.client;
         Ok(client.skip_command(api::SkipCommandRequest { entry, accept_loss }).await?.into_inner().raises_version)
     };
     Ok(Cell { endpoints, ..cell.clone() }.first_answer(None, ANSWER_WITHIN, ANSWER_WITHIN, ask).await?)
@@ -40,7 +41,8 @@ pub async fn skip(cell: &Cell, entry: u64, accept_loss: bool) -> Result<bool, Ce
 /// [`CellsError::Call`] with what prevents that.
 pub async fn downgrade(cell: &Cell, version: Option<u32>) -> Result<ClusterVersionResponse, CellsError> {
     let version = version.or(Some(Rules::OF_RELEASE_BEFORE.number()));
-    let ask = |mut client: AdminClient<Channel>| async move {
+    let ask = |client: AdminClient<Channel>| async move {
+        let mut client = cell.confirmed_by_status(client).await?.client;
         Ok(client.downgrade_cell(api::DowngradeCellRequest { version }).await?.into_inner())
     };
     Ok(cell.first_answer(None, ANSWER_WITHIN, ANSWER_WITHIN, ask).await?)

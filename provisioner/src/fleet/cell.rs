@@ -16,12 +16,17 @@ use tonic::{Code, Status};
 
 use super::error::CellsError;
 use super::features::{cell_status, empty_if_unknown};
+use super::identity::{CellIdentity, confirm};
 use super::problem::problem_of;
 use super::retry::{RetryPolicy, call};
-use crate::connect::{ConnectError, TlsFiles, client_config, connect_with};
+use crate::connect::{ConnectError, TlsFiles, client_config, connect_with, first_hop};
+use crate::kubectl::session;
 
 /// How long a member has before the next one is asked too.
 const HEAD_START: Duration = Duration::from_millis(300);
+
+/// The same for a pod. Each further one costs a `kubectl`, and a connection of the API server.
+const POD_HEAD_START: Duration = Duration::from_secs(4);
 
 /// Longest time for a member to report the state of its cell, without a majority too.
 const STATUS_WITHIN: Duration = Duration::from_millis(900);
@@ -102,11 +107,51 @@ impl Cell {
 
     /// Does the same as [`Cell::reach`], with `tls` in place of the cell's files.
     pub(super) async fn reach_with(&self, tls: Option<&ClientConfig>, within: Duration) -> Result<Reached, Unanswered> {
+        Ok(self.reach_at(tls, within).await?.1)
+    }
+
+    /// Does the same, and also returns the endpoint that has answered.
+    pub(super) async fn reach_at(
+        &self,
+        tls: Option<&ClientConfig>,
+        within: Duration,
+    ) -> Result<(&str, Reached), Unanswered> {
         let ask = |mut client: AdminClient<Channel>| async move {
             let status = client.get_cell(api::GetCellRequest {}).await?.into_inner();
-            Ok(Reached { cell: self.clone(), client, status })
+            self.confirmed(client, status).await
         };
-        self.first_answer(tls, HEAD_START, within, ask).await
+        self.first_answer_at(tls, self.head_start(HEAD_START), within, ask).await
+    }
+
+    /// Internal. Connects to whichever cell answers, and returns its identity.
+    #[doc(hidden)]
+    pub async fn identify(&self) -> Result<(Reached, CellIdentity), CellsError> {
+        let ask = |mut client: AdminClient<Channel>| async move {
+            let status = client.get_cell(api::GetCellRequest {}).await?.into_inner();
+            let identity = CellIdentity::ask(&mut client, &status).await?;
+            Ok((Reached { cell: self.clone(), client, status }, identity))
+        };
+        Ok(self.first_answer(None, self.head_start(HEAD_START), RetryPolicy::default().answer_timeout, ask).await?)
+    }
+
+    /// Refuses the member of another cell than the one that this name is bound to.
+    async fn confirmed(
+        &self,
+        mut client: AdminClient<Channel>,
+        status: api::GetCellResponse,
+    ) -> Result<Reached, Status> {
+        confirm(&self.name, &self.endpoints, &mut client, &status).await?;
+        Ok(Reached { cell: self.clone(), client, status })
+    }
+
+    /// Does the same with a call that needs no majority.
+    pub(super) async fn confirmed_by_status(&self, mut client: AdminClient<Channel>) -> Result<Reached, Status> {
+        let status = cell_status(&mut client).await?;
+        self.confirmed(client, status).await
+    }
+
+    fn head_start(&self, usual: Duration) -> Duration {
+        if session::are_shared(&self.endpoints) { POD_HEAD_START } else { usual }
     }
 
     /// Returns the state of the cell and its members, from the first member that answers. All
@@ -131,14 +176,24 @@ impl Cell {
     }
 
     async fn reach_for_status(&self) -> Result<Reached, CellsError> {
-        let others_until = Instant::now() + STATUS_WITHIN;
-        let ask = |mut client: AdminClient<Channel>| async move {
-            let status = cell_status(&mut client).await?;
+        if session::are_shared(&self.endpoints) {
+            let ask = |client: AdminClient<Channel>| self.confirmed_by_status(client);
+            let first = self.first_answer(None, POD_HEAD_START, STATUS_TIMEOUT, ask).await?;
+            // Otherwise that pod may be the one that is cut off.
+            if first.status.problem.is_empty() {
+                return Ok(first);
+            }
+        }
+
+        let others_until = Instant::now() + self.head_start(STATUS_WITHIN);
+        let ask = |client: AdminClient<Channel>| async move {
+            let reached = self.confirmed_by_status(client).await?;
+            let status = &reached.status;
             if !status.problem.is_empty() && self.endpoints.len() > 1 {
                 sleep_until(others_until + if status.members.is_empty() { STATUS_WITHIN } else { Duration::ZERO })
                     .await;
             }
-            Ok(Reached { cell: self.clone(), client, status })
+            Ok(reached)
         };
         Ok(self.first_answer(None, Duration::ZERO, STATUS_TIMEOUT, ask).await?)
     }
@@ -151,6 +206,22 @@ impl Cell {
         within: Duration,
         ask: impl Fn(AdminClient<Channel>) -> F,
     ) -> Result<T, Unanswered> {
+        Ok(self.first_answer_at(tls, head_start, within, ask).await?.1)
+    }
+
+    /// Does the same, and also returns the endpoint. A pod that is connected already comes first.
+    async fn first_answer_at<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        tls: Option<&ClientConfig>,
+        head_start: Duration,
+        within: Duration,
+        ask: impl Fn(AdminClient<Channel>) -> F,
+    ) -> Result<(&str, T), Unanswered> {
+        let first_hops = Vec::from_iter(self.endpoints.iter().map(|endpoint| first_hop(endpoint).to_string()));
+        session::log_in_for(&first_hops).await;
+        let mut order = Vec::from_iter(0..self.endpoints.len());
+        order.sort_by_key(|at| !session::is_connected(&first_hops[*at]));
+
         let ask = &ask;
         let attempt = |at: usize| async move {
             let endpoint = &self.endpoints[at];
@@ -161,12 +232,11 @@ impl Cell {
             };
             (at, timeout(within, asked).await.unwrap_or_else(|_| Err(MemberFailure::Late(endpoint.clone()))))
         };
-        let (mut waiting, mut asked, mut failures) =
-            (0..self.endpoints.len(), FuturesUnordered::new(), BTreeMap::new());
+        let (mut waiting, mut asked, mut failures) = (order.into_iter(), FuturesUnordered::new(), BTreeMap::new());
         loop {
             asked.extend(waiting.next().map(attempt));
-            match timeout(if waiting.is_empty() { within } else { head_start }, asked.next()).await {
-                Ok(Some((_, Ok(answer)))) => return Ok(answer),
+            match timeout(if waiting.len() == 0 { within } else { head_start }, asked.next()).await {
+                Ok(Some((at, Ok(answer)))) => return Ok((&self.endpoints[at], answer)),
                 Ok(Some((at, Err(failure)))) => drop(failures.insert(at, failure)),
                 Ok(None) => {
                     return Err(Unanswered { cell: self.name.clone(), failures });

@@ -10,7 +10,7 @@ use tenure_admin_api::v1::known_client::Risk;
 use super::cell::Reached;
 use super::error::CellsError;
 use super::features::empty_if_unknown;
-use super::members::Members;
+use super::members::{Members, connections};
 use super::retry::call;
 use crate::output::moment;
 
@@ -139,7 +139,10 @@ impl Census {
                     let new = || SeenClient { tenant: of.tenant.clone(), ..SeenClient::default() };
                     clients.entry((who, said.way, said.proxy_cluster_id)).or_insert_with(new).add(member, said);
                 }
-                of.is_partial |= census.tenants.get(&of.tenant).is_some_and(|before| before.is_partial);
+                if let Some(before) = census.tenants.get(&of.tenant) {
+                    of.is_partial |= before.is_partial;
+                    of.expects_clients |= before.expects_clients;
+                }
                 census.tenants.insert(of.tenant.clone(), of);
             }
         }
@@ -152,6 +155,12 @@ impl Census {
         };
         clients.chunk_by_mut(is_same).for_each(clear_if_back);
         Ok(Census { clients, older_members, ..census })
+    }
+
+    /// Returns whether a tenant should have a connection, and has none. `tenant` has the
+    /// connections of all members.
+    pub fn has_lost_clients(&self, tenant: &api::Tenant) -> bool {
+        connections(tenant) == 0 && self.tenants.get(&tenant.name).is_some_and(|of| of.expects_clients)
     }
 
     pub fn clients_of(&self, tenant: &str) -> &[SeenClient] {

@@ -9,6 +9,7 @@ mod addresses;
 mod backups;
 mod behind;
 mod clients;
+mod clocks;
 mod finding;
 mod hold;
 mod operated;

@@ -20,6 +20,7 @@ use super::features::empty_if_unknown;
 use super::refusal::AdminRefusal;
 use super::retry::{RetryPolicy, call};
 use crate::connect::{is_relayed, through};
+use crate::kubectl::session;
 
 /// Age in seconds at which the oldest write that is not in the backup is a problem.
 const BEHIND_SECONDS_MAX: i64 = 30;
@@ -57,6 +58,23 @@ impl Members {
     }
 
     async fn with(cell: &Cell, tls: Option<&ClientConfig>, retry: RetryPolicy) -> Result<Self, CellsError> {
+        if session::are_shared(&cell.endpoints) {
+            let (relay, _) = cell.reach_at(tls, retry.answer_timeout).await?;
+            let members = Members::at(&Cell { endpoints: vec![relay.to_string()], ..cell.clone() }, tls, retry).await?;
+            if members.have_one_release() {
+                return Ok(members);
+            }
+        }
+        Members::at(cell, tls, retry).await
+    }
+
+    /// During a roll some calls need a member of the newer release, and are not relayed.
+    fn have_one_release(&self) -> bool {
+        self.reached.windows(2).all(|pair| pair[0].status.version == pair[1].status.version)
+    }
+
+    /// Connects to each endpoint, and through one of them to the other members.
+    async fn at(cell: &Cell, tls: Option<&ClientConfig>, retry: RetryPolicy) -> Result<Self, CellsError> {
         let mut members =
             Members { reached: Vec::new(), described: Vec::new(), answering: Vec::new(), unanswered: Vec::new() };
         let each = cell.endpoints.iter().map(|endpoint| reach_one(cell, endpoint.clone(), tls, retry.answer_timeout));

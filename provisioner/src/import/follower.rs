@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -80,6 +81,8 @@ struct State {
     leases: Mutex<HashSet<i64>>,
     /// Why the etcd cannot be reached at present.
     trouble: Mutex<Option<String>>,
+    /// The queue has changes from a later connection, which may lead to another database.
+    has_new_feeder: AtomicBool,
 }
 
 struct Watcher {
@@ -89,6 +92,8 @@ struct Watcher {
     after: WatchStart,
     queue: ChangeQueue,
     state: Arc<State>,
+    /// The connection was lost since the last change.
+    was_cut_off: bool,
 }
 
 impl Follower {
@@ -102,9 +107,15 @@ impl Follower {
         queue: ChangeQueue,
     ) -> Follower {
         let followed = Followed { revision: after.0.main, changed: 0, changed_at: Instant::now() };
-        let state = State { followed: Mutex::new(followed), leases: Mutex::default(), trouble: Mutex::default() };
+        let state = State {
+            followed: Mutex::new(followed),
+            leases: Mutex::default(),
+            trouble: Mutex::default(),
+            has_new_feeder: AtomicBool::new(false),
+        };
         let state = Arc::new(state);
-        let watcher = Watcher { address, cluster_id, selection, after, queue, state: Arc::clone(&state) };
+        let watcher =
+            Watcher { address, cluster_id, selection, after, queue, state: Arc::clone(&state), was_cut_off: false };
         Follower { task: tokio::spawn(watcher.run()), state }
     }
 
@@ -114,6 +125,11 @@ impl Follower {
 
     pub fn trouble(&self) -> Option<String> {
         self.state.trouble.lock().clone()
+    }
+
+    /// Returns whether changes have come through a new connection since the last call.
+    pub(crate) fn take_new_feeder(&self) -> bool {
+        self.state.has_new_feeder.swap(false, Ordering::AcqRel)
     }
 
     /// Adds leases that the cell has without the queue.
@@ -147,6 +163,7 @@ impl Watcher {
                 return error;
             }
             *self.state.trouble.lock() = Some(error.to_string());
+            self.was_cut_off = true;
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -188,6 +205,7 @@ impl Watcher {
         let granted = etcd.granted_ttls(unknown).await?;
         piece.leases = granted.iter().map(|(id, ttl_seconds)| (LeaseId(*id), *ttl_seconds)).collect();
         if !piece.changes.is_empty() {
+            self.state.has_new_feeder.fetch_or(std::mem::take(&mut self.was_cut_off), Ordering::AcqRel);
             self.queue.add(&piece)?;
         }
         self.state.leases.lock().extend(granted.into_iter().map(|(id, _)| id));

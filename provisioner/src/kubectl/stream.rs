@@ -1,25 +1,16 @@
-//! Internal. Members that run as pods, reached through their cluster's API server.
-//!
-//! A connection is a `kubectl exec` of `tenurectl cell relay`, which joins its standard streams to
-//! the member's admin socket. So logins, proxies and RBAC are those of `kubectl`, no key of the
-//! cell leaves the cluster, and this crate needs no Kubernetes client.
-//!
-//! What must hold: an endpoint names its kubeconfig and its context, so that a change of the
-//! current ones leads no command to another cluster.
+//! A connection to a member's admin socket, through `kubectl exec`.
 
-use std::fmt;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
-use std::process::{Child, Command};
 use std::task::{Context, Poll};
 
-use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 
-/// What the endpoint of a pod begins with.
-pub const SCHEME: &str = "kubectl:";
+use super::child::TiedChild;
+use super::endpoint::PodEndpoint;
+use super::session;
 
 /// What the relay prints once it has reached the member.
 pub const GREETING: &str = "tenure relay 1\n";
@@ -27,84 +18,28 @@ pub const GREETING: &str = "tenure relay 1\n";
 /// What is read of the complaints of `kubectl`. The rest is dropped.
 const COMPLAINT_BYTES_MAX: u64 = 16 << 10;
 
-/// Characters with a meaning in an endpoint, or in a list of endpoints.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'&').add(b',').add(b'#').add(b'@').add(b' ');
+/// Returns a stream to the member's admin socket, or the last complaint of `kubectl`.
+pub(crate) async fn dial(pod: PodEndpoint) -> io::Result<PodStream> {
+    session::prepare_dial(&pod.kubectl).await?;
 
-/// A namespace of one cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kubectl {
-    /// The value of `KUBECONFIG`. Empty: `~/.kube/config`.
-    pub kubeconfig: String,
-    pub context: String,
-    pub namespace: String,
-}
+    let ((stream, far_stream), (complaints, far_complaints)) = (socket_pair()?, socket_pair()?);
+    let mut command = pod.kubectl.command();
+    command.args(["exec", "--stdin", "--container=tenured", &format!("pod/{}", pod.pod)]);
+    command.args(["--", "tenurectl", "cell", "relay"]);
+    command.stdin(far_stream.try_clone()?).stdout(far_stream).stderr(far_complaints);
+    let mut relay = PodStream { stream, complaints, _kubectl: TiedChild::spawn(command)? };
 
-impl Kubectl {
-    /// Returns a command that still lacks its verb.
-    pub fn command(&self) -> Command {
-        let mut command = Command::new("kubectl");
-        command.env("KUBECONFIG", &self.kubeconfig);
-        command.args([format!("--context={}", self.context), format!("--namespace={}", self.namespace)]);
-        command
-    }
-}
-
-/// The endpoint `kubectl:NAMESPACE/POD?context=NAME[&kubeconfig=PATH]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PodEndpoint {
-    pub kubectl: Kubectl,
-    pub pod: String,
-}
-
-impl PodEndpoint {
-    pub fn parse(endpoint: &str) -> Option<Self> {
-        let (path, cluster) = endpoint.strip_prefix(SCHEME)?.split_once("?context=")?;
-        let (namespace, pod) = path.split_once('/')?;
-        let (context, kubeconfig) = cluster.split_once("&kubeconfig=").unwrap_or((cluster, ""));
-        let [context, kubeconfig] =
-            [context, kubeconfig].map(|text| percent_decode_str(text).decode_utf8_lossy().into_owned());
-        let kubectl = Kubectl { kubeconfig, context, namespace: namespace.to_string() };
-        Some(PodEndpoint { kubectl, pod: pod.to_string() })
-    }
-
-    /// Returns a stream to the member's admin socket, or the last complaint of `kubectl`.
-    pub(crate) async fn dial(self) -> io::Result<PodStream> {
-        let ((stream, far_stream), (complaints, far_complaints)) = (socket_pair()?, socket_pair()?);
-        // The command is dropped at once, so that the far ends close when kubectl exits.
-        let kubectl = self
-            .kubectl
-            .command()
-            .args(["exec", "--stdin", "--container=tenured", &format!("pod/{}", self.pod)])
-            .args(["--", "tenurectl", "cell", "relay"])
-            .stdin(far_stream.try_clone()?)
-            .stdout(far_stream)
-            .stderr(far_complaints)
-            .spawn()
-            .map_err(|error| io::Error::other(format!("run kubectl, which must be on the PATH: {error}")))?;
-        let mut relay = PodStream { stream, complaints, kubectl };
-        let mut greeting = [0; GREETING.len()];
-        match relay.stream.read_exact(&mut greeting).await {
-            Ok(_) if greeting == GREETING.as_bytes() => Ok(relay),
-            Ok(_) => {
-                Err(io::Error::other(format!("kubectl prints \"{}\" before the pod's output", greeting.escape_ascii())))
-            }
-            Err(_) => {
-                let mut said = Vec::new();
-                (&mut relay.complaints).take(COMPLAINT_BYTES_MAX).read_to_end(&mut said).await?;
-                Err(failure(&String::from_utf8_lossy(&said)))
-            }
+    let mut greeting = [0; GREETING.len()];
+    match relay.stream.read_exact(&mut greeting).await {
+        Ok(_) if greeting == GREETING.as_bytes() => Ok(relay),
+        Ok(_) => {
+            Err(io::Error::other(format!("kubectl prints \"{}\" before the pod's output", greeting.escape_ascii())))
         }
-    }
-}
-
-impl fmt::Display for PodEndpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Kubectl { kubeconfig, context, namespace } = &self.kubectl;
-        write!(f, "{SCHEME}{namespace}/{}?context={}", self.pod, utf8_percent_encode(context, ESCAPED))?;
-        if !kubeconfig.is_empty() {
-            write!(f, "&kubeconfig={}", utf8_percent_encode(kubeconfig, ESCAPED))?;
+        Err(_) => {
+            let mut said = Vec::new();
+            (&mut relay.complaints).take(COMPLAINT_BYTES_MAX).read_to_end(&mut said).await?;
+            Err(failure(&String::from_utf8_lossy(&said)))
         }
-        Ok(())
     }
 }
 
@@ -131,10 +66,12 @@ fn failure(said: &str) -> io::Error {
 pub(crate) fn advice(kind: Option<ErrorKind>) -> &'static str {
     if kind == Some(ErrorKind::PermissionDenied) {
         "log in as a user who may get pods and create pods/exec in that namespace"
+    } else if kind == Some(ErrorKind::NotConnected) {
+        "see that kubectl get pods works in that context and namespace"
     } else if kind == Some(ErrorKind::TimedOut) {
-        "see that kubectl get pods works in that context, because it may wait for a login"
+        "see that kubectl exec works for that pod, whose node may be down"
     } else {
-        "kubectl describe cell says why a pod does not run; after a change of Cells run tenurectl cell discover"
+        "kubectl describe cell says why a pod does not run; if its Cell is deleted, run tenurectl cell remove"
     }
 }
 
@@ -143,15 +80,7 @@ pub(crate) struct PodStream {
     stream: UnixStream,
     /// Stays open, so that a late warning does not end `kubectl`.
     complaints: UnixStream,
-    kubectl: Child,
-}
-
-impl Drop for PodStream {
-    fn drop(&mut self) {
-        if self.kubectl.kill().is_ok() {
-            let _ = self.kubectl.wait();
-        }
-    }
+    _kubectl: TiedChild,
 }
 
 impl AsyncRead for PodStream {

@@ -28,4 +28,8 @@ pub enum PastError {
     Ambiguous(String),
     #[error("{object} was already being deleted at that moment, since {since}: take --to {before}, or an earlier one")]
     Terminating { object: String, since: String, before: String },
+    #[error(
+        "the file has no version of {0}, not even a deleted one: tenurectl tenant inspect --from lists its objects"
+    )]
+    AbsentFromFile(String),
 }

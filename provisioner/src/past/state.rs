@@ -68,7 +68,8 @@ pub async fn object(
     only_object(all, &reader.layout, &selection, text)
 }
 
-/// Internal. Does the same in an etcd's file. It blocks.
+/// Internal. Does the same in an etcd's file. It blocks. If only a deleted object has that name, it
+/// returns the last version, and the revision of the deletion.
 ///
 /// # Errors
 /// [`PastError`].
@@ -77,20 +78,35 @@ pub fn object_in_file(
     file: &FileHistory,
     (text, namespace): (&str, Option<String>),
     progress: &dyn Fn(u64),
-) -> Result<(ObjectName, KeyChange), PastError> {
-    let (selection, mut layout, mut all) = (selection_of(text, namespace), KeyLayout::default(), Versions::new());
+) -> Result<(ObjectName, KeyChange, Option<i64>), PastError> {
+    let (selection, mut layout) = (selection_of(text, namespace), KeyLayout::default());
     scan_file(file, progress, |change, _| {
         layout.learn(&change.key);
         Ok(())
     })?;
+
+    let (mut all, mut deleted_at) = (Versions::new(), BTreeMap::new());
     scan_file(file, progress, |change, value| {
-        all.remove(&change.key);
-        if !change.is_deletion && selection.has(&change.key, &layout.name(&change.key)) {
+        if change.is_deletion && all.contains_key(&change.key) {
+            deleted_at.insert(change.key, change.revision);
+        } else if !change.is_deletion && selection.has(&change.key, &layout.name(&change.key)) {
+            deleted_at.remove(&change.key);
             all.insert(change.key.clone(), KeyChange { value: value.to_vec(), ..change });
         }
         Ok(())
     })?;
-    only_object(all, &layout, &selection, text)
+
+    if all.len() > deleted_at.len() {
+        all.retain(|key, _| !deleted_at.contains_key(key));
+    }
+    match only_object(all, &layout, &selection, text) {
+        Ok((name, version)) => {
+            let deleted_at = deleted_at.remove(&version.key);
+            Ok((name, version, deleted_at))
+        }
+        Err(PastError::Absent(object)) => Err(PastError::AbsentFromFile(object)),
+        Err(error) => Err(error),
+    }
 }
 
 fn selection_of(text: &str, namespace: Option<String>) -> ObjectSelection {

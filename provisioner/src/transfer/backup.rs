@@ -10,6 +10,7 @@ use tenure_admin_api::v1 as api;
 pub use tenure_archive::Until;
 use tenure_archive::source_name::SourceName;
 use tenure_archive::summary::FolderSummary;
+use tenure_archive::wrong_clock::{CLOCK_OFF_LABEL, ClockFaults};
 use tenure_archive::{ArchiveError, FoundTenant, PastEnd, PastFacts, PastPart, StoredBackup};
 use tenure_storage::{HistoryEnd, Piece, Profile, Revision};
 use tokio::sync::mpsc::{self, Sender};
@@ -121,6 +122,21 @@ impl BackupReader {
             }
             Via::Store(backup) => backup.tenants(Some(seconds)).await?.into_iter().collect(),
         })
+    }
+
+    /// Returns a warning if the cell knew at this second that the clock of its backup was off.
+    pub(super) async fn clock_warning(&self, seconds: i64) -> Option<TransferNotice> {
+        let label = match self.via.clone() {
+            Via::Cell(mut cell) if self.other_folders.is_empty() => {
+                cell.tenant("default").await.ok()??.labels.remove(CLOCK_OFF_LABEL)
+            }
+            Via::Cell(_) | Via::Store(_) => {
+                let whole = BackupReader { stay: None, ..self.clone() };
+                whole.past("default", Until::Newest).await.ok()?.facts.newest.labels.remove(CLOCK_OFF_LABEL)
+            }
+        };
+        let fault = ClockFaults::of_label(label.as_ref()).at(seconds)?;
+        Some(TransferNotice::ClockWasOff { seconds, ahead_seconds: fault.ahead_seconds })
     }
 
     /// Finds a tenant as it was. Nothing is written for that.

@@ -88,7 +88,11 @@ pub async fn plan(
         names.remove(&forwarded.name);
     }
     let plan = plan_cell(evidence, target, folder, &names, wish)?;
-    let notices = created_later.into_iter().map(TransferNotice::CreatedLater);
+    let of_clock = match wish.at_seconds {
+        Some(seconds) => BackupReader::in_store(backup.clone()).await?.clock_warning(seconds).await,
+        None => None,
+    };
+    let notices = created_later.into_iter().map(TransferNotice::CreatedLater).chain(of_clock);
     let notices = notices.chain(plan.keeps_settings.then(|| TransferNotice::KeepsSettings(cell.to_string())));
     for notice in notices.chain(TransferNotice::of_evidence(evidence, cell, &folder.name)) {
         Reporter(progress, "cell").notice(notice);

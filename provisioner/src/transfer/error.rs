@@ -177,6 +177,30 @@ pub enum TransferError {
     InSeveralFolders(Vec<String>),
     #[error("write the snapshot: {0}")]
     Save(#[source] std::io::Error),
+    /// The source of an import is not the history that the cell has copied.
+    #[error(
+        "{why}. The source has {}, and the copy has {}. The copy is kept, and is not open. If --from is wrong, correct \
+         it. If the source is lost or was restored, the copy may be the newest state: tenurectl tenant import {name} \
+         --open-copy opens it. To take the source as it is, drop the copy with tenurectl tenant restore {name} \
+         --cancel, and repeat the command",
+        keys(*.source_keys), keys(*.copy_keys)
+    )]
+    CopyKept { name: String, why: String, copy_keys: Option<u64>, source_keys: Option<u64> },
+    #[error(
+        "the kine is at revision {0}, and lists no key at all. Some releases of kine do that on the tables of older \
+         ones: start the release that has written this database, and repeat the command"
+    )]
+    KineListsNothing(i64),
+    #[error("no import of {0:?} is under way: tenurectl check lists the unfinished transfers")]
+    NoImport(String),
+}
+
+fn keys(count: Option<u64>) -> String {
+    match count {
+        Some(1) => "1 key".to_string(),
+        Some(count) => format!("{count} keys"),
+        None => "an unknown number of keys".to_string(),
+    }
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no cause of that kind")]
@@ -196,7 +220,9 @@ impl TransferError {
             Self::Place(error) => error.kind(),
             Self::Etcd(error) if error.may_pass() => FailureKind::Unavailable,
             Self::Unfit { .. } | Self::OtherTenant { .. } => FailureKind::Unfit,
-            Self::NameInUse { .. } | Self::NameTaken { .. } | Self::HasData => FailureKind::Conflict,
+            Self::NameInUse { .. } | Self::NameTaken { .. } | Self::HasData | Self::CopyKept { .. } => {
+                FailureKind::Conflict
+            }
             Self::Life(LifeError::InUse(_)) => FailureKind::Conflict,
             _ => FailureKind::Other,
         }

@@ -6,6 +6,7 @@ use super::error::TransferError;
 use crate::cells::{CellsError, Reached};
 use crate::fleet::life::{Evidence, has_ca_of};
 use crate::import::FollowError;
+use crate::output::moment;
 
 /// Whom a shared cell shuts out, and what they need.
 pub const SHUT_OUT: &str = "client certificates that name no tenant, such as kubeadm's, are refused: give such \
@@ -173,6 +174,14 @@ pub enum TransferNotice {
     StaysMarked(String, CellsError),
     #[error("warning: {0:?} is restored, and may still lack acknowledged writes: tenurectl check says what to do")]
     StillMissesWrites(String),
+    #[error(
+        "warning: at that time the clock of the cell's leader was {} s {}, and the backup has that clock's times. So \
+         this is the state of about {}: for the moment that you have named, take {}, or find it with tenant log",
+        .ahead_seconds.unsigned_abs(), if *.ahead_seconds < 0 { "slow" } else { "fast" },
+        moment(.seconds.saturating_sub(*.ahead_seconds).saturating_mul(1_000)),
+        moment(.seconds.saturating_add(*.ahead_seconds).saturating_mul(1_000))
+    )]
+    ClockWasOff { seconds: i64, ahead_seconds: i64 },
 }
 
 impl TransferNotice {

@@ -85,6 +85,12 @@ pub async fn save(
         return Err(missing.or_flag("name a moment of its backup with --at"));
     }
     let mut past = locate(&cells, store, WantedPast { name, until, present: present.as_ref() }).await?;
+    if let Until::Seconds(seconds) = until
+        && let Some(warning) = past.backup().clock_warning(seconds).await
+    {
+        report.notice(warning);
+    }
+
     let mut damages = 0;
     let spool = loop {
         match read(&mut past, i64::MAX, &file, report).await {

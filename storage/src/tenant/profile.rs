@@ -39,6 +39,15 @@ pub const WHEN_FULL_LABEL: &str = "tenure.dev/when-full";
 #[doc(hidden)]
 pub const STOPPED_LABEL: &str = "tenure.dev/stopped";
 
+/// Internal. The cell gives this label to a tenant that has had a steady client. The admin API
+/// hides it, because programs written against 0.4.0 remove or compare the labels that they see.
+#[doc(hidden)]
+pub const HAD_CLIENTS_LABEL: &str = "tenure.dev/had-clients";
+
+/// Internal. A tenant with this label needs no clients, unless the value is `false`.
+#[doc(hidden)]
+pub const IDLE_LABEL: &str = "tenure.dev/idle";
+
 /// The causes for a tenant that cannot be resumed. Only readers see them.
 pub(crate) const UNDECODABLE: &str = "a stored row cannot be decoded";
 pub(crate) const UNDECODABLE_SETTINGS: &str = "its settings cannot be decoded";

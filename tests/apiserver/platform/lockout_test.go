@@ -1,6 +1,7 @@
 package platform
 
 import (
+	"context"
 	"regexp"
 	"testing"
 	"time"
@@ -107,4 +108,33 @@ func TestCellSparesClients(t *testing.T) {
 	confirm("Renewing")
 	m.awaitField("cell/main", `.status.conditions[?(@.type=="ReplacingCa")].reason`, "^$")
 	start()
+}
+
+// TestTenantTellsOfLostClients also has a misspelt label that should declare the tenant idle.
+func TestTenantTellsOfLostClients(t *testing.T) {
+	c := startCluster(t)
+	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace deserted`)
+	c.awaitDefinitions()
+	c.start(harness.Built(t, "tenure-operator"), "--namespace=deserted", "--resync-seconds=2")
+	c.externalCell("west", "deserted")
+	c.tenant("left", "cell: west", "Active")
+
+	const reason = `.status.conditions[?(@.type=="ClientsAtRisk")].reason`
+	harness.Await(t, "a client that has watched and gone", func() bool {
+		client := c.etcd("left")
+		c.put(client, "a")
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		for range client.Watch(ctx, "b") {
+		}
+		harness.Must(t, client.Close())
+		_, err := c.try(`kubectl wait tenant/left --for=condition=ClientsAtRisk --timeout=10s`)
+		return err == nil
+	})
+	harness.Equal(t, "the reason", c.field("tenant/left", reason), "ClientsLost")
+
+	c.tenant("left", `cell: west, labels: {tenure.dev/idel: "true"}`, "Active")
+	c.awaitField("events --field-selector reason=UnknownLabel", ".items[*].message", "the nearest is tenure.dev/idle")
+	c.tenant("left", `cell: west, labels: {tenure.dev/idle: "true"}`, "Active")
+	c.awaitField("tenant/left", reason, "^$")
 }

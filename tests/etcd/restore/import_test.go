@@ -197,7 +197,15 @@ func TestImportOfAnotherHistory(t *testing.T) {
 	following.await("has caught up")
 	copyData(copied, source.DataDir)
 	following.await("the etcd is at revision 3 and the copy at 8, so that is another etcd or was restored")
+	has(t, following.said(), "The source has 1 key, and the copy has 2 keys")
 	following.kill()
+
+	// The copy is kept until a person decides.
+	c.run("tenant", "import", "acme", "--open-copy")
+	saved, err := c.account("acme").client(t).Get(harness.Context(t), "first")
+	harness.Must(t, err)
+	harness.Equal(t, "the last write that was copied", string(saved.Kvs[0].Value), "4")
+	c.run("tenant", "delete", "acme", "--yes")
 
 	write("second", 5)
 	following = c.follow(args...)
@@ -206,7 +214,10 @@ func TestImportOfAnotherHistory(t *testing.T) {
 	following.kill()
 	copyData(copied, source.DataDir)
 	write("third", 10)
-	has(t, c.stderr(append(args, "--cut-over", "--silence", "0")...), "is not what the etcd has at revision 13", "begins again")
+	cutOver := append(args, "--cut-over", "--silence", "0")
+	has(t, c.fails(cutOver...), "is not what the etcd has at revision 13", "The source has 2 keys, and the copy has")
+	c.run("tenant", "restore", "acme", "--cancel")
+	c.run(cutOver...)
 	same(t, "the tenant", seen(t, c.account("acme").client(t), 1), seen(t, etcd.client(t), 1))
 }
 
@@ -352,4 +363,36 @@ func (f *follower) succeed() {
 	if err := f.cmd.Wait(); err != nil {
 		f.t.Fatalf("%v: %v\n%s", f.cmd.Args, err, f.said())
 	}
+}
+
+// TestImportOfABumpedEtcd restores the source as Kubernetes advises, ahead of the copy.
+func TestImportOfABumpedEtcd(t *testing.T) {
+	t.Parallel()
+	source, c := harness.StartEtcd(t), startCell(t)
+	etcd, saved := account{url: source.Endpoint()}, filepath.Join(t.TempDir(), "saved.db")
+	for i := range 30 {
+		put(t, etcd, fmt.Sprint("old-", i), "")
+	}
+	harness.Output(t, exec.Command(harness.Tool(t, "etcdctl"), "--endpoints", etcd.url, "snapshot", "save", saved))
+	put(t, etcd, "precious", "")
+
+	c.run("tenant", "create", "acme")
+	args := []string{"tenant", "import", "acme", "--from", etcd.url}
+	following := c.follow(args...)
+	following.await("has caught up")
+	following.kill()
+
+	source.Kill()
+	harness.Must(t, os.RemoveAll(source.DataDir))
+	harness.Output(t, exec.Command(harness.Tool(t, "etcdutl"), "snapshot", "restore", saved, "--data-dir", source.DataDir,
+		"--initial-cluster", source.Flag("--initial-cluster"), "--initial-advertise-peer-urls", source.Flag("--listen-peer-urls"),
+		"--bump-revision", "1000000000", "--mark-compacted"))
+	source.Start()
+
+	has(t, c.fails(append(args, "--cut-over", "--silence", "0")...), "The source has 30 keys, and the copy has 31 keys")
+	has(t, c.fails("check"), "tenant import acme --open-copy")
+	c.run("tenant", "import", "acme", "--open-copy")
+	kept, err := c.account("acme").client(t).Get(harness.Context(t), "precious")
+	harness.Must(t, err)
+	harness.Equal(t, "keys that only the copy had", kept.Count, 1)
 }

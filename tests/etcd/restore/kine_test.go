@@ -74,6 +74,29 @@ func TestKineEndsWithUnseenRevision(t *testing.T) {
 	}
 }
 
+// TestCutOverAtAnotherKine meets other databases, which all have the id 0.
+func TestCutOverAtAnotherKine(t *testing.T) {
+	t.Parallel()
+	k, c := startKine(t, kineTraits{}), startCell(t)
+	k.putEvents("own", 200, 0)
+	following := c.follow(k.importing()...)
+	following.await("has caught up")
+	following.kill()
+
+	empty, foreign, unlisted := startKine(t, kineTraits{}), startKine(t, kineTraits{}), startKine(t, kineTraits{})
+	foreign.putEvents("foreign", 300, 0)
+	unlisted.delete("/health")
+	for range 300 {
+		unlisted.skipRevision()
+	}
+	has(t, c.fails(empty.cuttingOver()...), "The source has 1 key, and the copy has 201 keys")
+	has(t, c.fails(foreign.cuttingOver()...), "The source has 301 keys, and the copy has 201 keys")
+	has(t, c.fails(unlisted.cuttingOver()...), "lists no key at all")
+
+	hasNot(t, c.stderr(k.cuttingOver()...), "begins again")
+	k.isCopiedTo(c)
+}
+
 // TestKineThatIgnoresCase lists its keys as MySQL does, over several pages.
 func TestKineThatIgnoresCase(t *testing.T) {
 	t.Parallel()
@@ -347,11 +370,11 @@ func (k *kine) Watch(stream pb.Watch_WatchServer) error {
 		k.mutex.Unlock()
 		if isCreated || !k.watchAwaitsLastRevision || log[len(log)-1] != nil {
 			isUnseen := func(change *mvccpb.Event) bool { return change == nil || string(change.Kv.Key) == k.unwatchedKey }
-			changes := slices.DeleteFunc(slices.Clone(log[sent:]), isUnseen)
+			changes := slices.DeleteFunc(slices.Clone(log[min(sent, int64(len(log))):]), isUnseen)
 			if err := stream.Send(&pb.WatchResponse{Header: &pb.ResponseHeader{}, Created: !isCreated, Events: changes}); err != nil {
 				return err
 			}
-			sent, isCreated = int64(len(log)), true
+			sent, isCreated = max(sent, int64(len(log))), true
 		}
 		select {
 		case <-grown:

@@ -4,7 +4,6 @@
 package restore
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -65,10 +64,20 @@ func (o *operator) run(args ...string) string {
 // refused returns the message of a command that must end with exit status 1 and one line.
 func (o *operator) refused(args ...string) string {
 	o.t.Helper()
+	said := o.fails(args...)
+	if strings.Count(said, "\n") != 1 {
+		o.t.Errorf("tenurectl %s: want one line, got\n%s", strings.Join(args, " "), said)
+	}
+	return said
+}
+
+// fails returns both outputs of a command that must end with exit status 1.
+func (o *operator) fails(args ...string) string {
+	o.t.Helper()
 	said, err := o.command(args...).CombinedOutput()
 	ended := (*exec.ExitError)(nil)
-	if !errors.As(err, &ended) || ended.ExitCode() != 1 || bytes.Count(said, []byte("\n")) != 1 {
-		o.t.Errorf("tenurectl %s: want exit status 1 and one line, got %v\n%s", strings.Join(args, " "), err, said)
+	if !errors.As(err, &ended) || ended.ExitCode() != 1 {
+		o.t.Errorf("tenurectl %s: want exit status 1, got %v\n%s", strings.Join(args, " "), err, said)
 	}
 	return string(said)
 }

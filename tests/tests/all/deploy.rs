@@ -149,6 +149,7 @@ async fn every_metric_that_operators_are_given_exists() {
         "tenure_tenant_missing_writes",
         "tenure_client_certificate_not_after_seconds",
         "tenure_clients_refused",
+        "tenure_clients_lost",
     ] {
         known.extend(cluster.members[0].metrics().contains(&format!("# TYPE {name} ")).then(|| name.to_string()));
     }

@@ -262,6 +262,7 @@ const COMMANDS: &[&str] = &[
 const WITHOUT_DATA: &[&str] = &[
     "cell init",
     "cell add",
+    "cell bind",
     "cell discover",
     "cell relay",
     "cell check-ca",

@@ -24,6 +24,7 @@ macro_rules! eprintln {
 
 mod args;
 mod commands;
+mod discovery;
 mod target;
 
 use std::process::ExitCode;
@@ -34,7 +35,11 @@ use tenure_units::without_passwords;
 use crate::args::Cli;
 use crate::commands::exit;
 
+/// Variables of others that this program reads.
+const OTHER_VARIABLES: [&str; 2] = ["TMPDIR", "XDG_CONFIG_HOME"];
+
 fn main() -> ExitCode {
+    unset_empty_variables();
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|error| exit_with(&error));
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -47,6 +52,19 @@ fn main() -> ExitCode {
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error, if is_detailed { exit::status_of(&error) } else { exit::OTHER }),
+    }
+}
+
+/// A template leaves a variable empty that is not wanted. Those of `kubectl` and its plugins stay,
+/// because some mean something when they are empty.
+fn unset_empty_variables() {
+    for (name, value) in std::env::vars_os() {
+        let is_read =
+            name.to_str().is_some_and(|name| name.starts_with("TENURECTL_") || OTHER_VARIABLES.contains(&name));
+        if is_read && value.is_empty() {
+            // SAFETY: `main` calls this first, when the program has only one thread.
+            unsafe { std::env::remove_var(name) };
+        }
     }
 }
 

@@ -13,6 +13,8 @@ use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::kubectl;
 use tenure_units::without_passwords;
 
+use crate::discovery;
+
 /// Name of this machine's member while no cell is known.
 const LOCAL: &str = "local";
 
@@ -52,8 +54,24 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// Returns the cells in the file, without asking any cluster for new ones.
     pub(crate) fn known_cells(&self) -> anyhow::Result<Cells> {
-        let path = match &self.config {
+        Ok(Cells::read(&self.path_of_cells()?)?)
+    }
+
+    /// Returns the known cells, with those that their Kubernetes clusters have now.
+    pub(crate) async fn fleet(&self) -> anyhow::Result<Cells> {
+        discovery::refresh(self.known_cells()?).await;
+        self.known_cells()
+    }
+
+    /// Returns whether no flag chooses a cell.
+    pub(crate) fn means_all(&self) -> bool {
+        self.cell.is_none() && self.endpoints().is_empty()
+    }
+
+    pub(crate) fn path_of_cells(&self) -> anyhow::Result<PathBuf> {
+        Ok(match &self.config {
             Some(path) => path.clone(),
             None => {
                 let home = || std::env::home_dir().map(|home| home.join(".config"));
@@ -61,8 +79,7 @@ impl Target {
                 base.context("no home directory: say where the file of cells is with --config")?
                     .join("tenure/cells.json")
             }
-        };
-        Ok(Cells::read(&path)?)
+        })
     }
 
     fn tls(&self) -> TlsFiles {
@@ -80,13 +97,16 @@ impl Target {
     }
 
     /// Returns the cells that the flags choose, whether they answer or not.
-    pub(crate) fn chosen(&self) -> anyhow::Result<Vec<Cell>> {
+    pub(crate) async fn chosen(&self) -> anyhow::Result<Vec<Cell>> {
         let endpoints = self.endpoints();
         if !endpoints.is_empty() {
             let name = self.cell.clone().unwrap_or_else(|| without_passwords(&endpoints.join(",")));
             return Ok(vec![Cell { name, endpoints, tls: self.tls() }]);
         }
-        let known = self.known_cells()?;
+        let mut known = self.known_cells()?;
+        if self.cell.as_ref().is_none_or(|name| known.named(name).is_err()) {
+            known = self.fleet().await?;
+        }
         Ok(match self.cell.as_deref() {
             None if !known.cells.is_empty() => known.cells,
             name => vec![self.named(&known, name.unwrap_or(LOCAL))?],
@@ -113,7 +133,7 @@ impl Target {
 
     /// Connects to the cell, for commands that act on exactly one.
     pub(crate) async fn only_cell(&self) -> anyhow::Result<Reached> {
-        Ok(self.only_chosen()?.reach().await?)
+        Ok(self.only_chosen().await?.reach().await?)
     }
 
     /// Returns the cell, for commands that act on exactly one.
@@ -121,8 +141,8 @@ impl Target {
     /// # Errors
     /// If the flags choose several, even if only one of them answers: it may not be the one that
     /// the user means.
-    pub(crate) fn only_chosen(&self) -> anyhow::Result<Cell> {
-        match <[Cell; 1]>::try_from(self.chosen()?) {
+    pub(crate) async fn only_chosen(&self) -> anyhow::Result<Cell> {
+        match <[Cell; 1]>::try_from(self.chosen().await?) {
             Ok([cell]) => Ok(cell),
             Err(_) => bail!(Mistake("which one? --cell NAME; tenurectl cell list shows them all".to_string())),
         }
@@ -130,13 +150,13 @@ impl Target {
 
     /// Connects to all chosen cells and returns those that answer.
     pub(crate) async fn reached(&self) -> anyhow::Result<Answering> {
-        answering(join_all(self.chosen()?.iter().map(Cell::reach)).await)
+        answering(join_all(self.chosen().await?.iter().map(Cell::reach)).await)
     }
 
     /// Connects to each member of the chosen cells.
     pub(crate) async fn reached_members(&self) -> anyhow::Result<Answering> {
         let mut answers = Vec::new();
-        for members in join_all(self.chosen()?.iter().map(Members::of)).await {
+        for members in join_all(self.chosen().await?.iter().map(Members::of)).await {
             match members {
                 Ok(members) => {
                     answers.extend(members.reached().iter().cloned().map(Ok));
@@ -153,7 +173,7 @@ impl Target {
     /// # Errors
     /// If a cell does not answer: it may have the tenant.
     pub(crate) async fn reached_for(&self, tenant: &str) -> anyhow::Result<Vec<Reached>> {
-        let (chosen, mut reached) = (self.chosen()?, Vec::new());
+        let (chosen, mut reached) = (self.chosen().await?, Vec::new());
         for (cell, answer) in chosen.iter().zip(join_all(chosen.iter().map(Cell::reach)).await) {
             match answer {
                 Ok(cell) => reached.push(cell),
@@ -174,7 +194,7 @@ impl Target {
     /// If a cell does not answer.
     pub(crate) async fn witnesses(&self, tenant: &str) -> anyhow::Result<Witnesses> {
         let mut cells = self.reached_for(tenant).await?;
-        for cell in self.known_cells()?.cells {
+        for cell in self.fleet().await?.cells {
             if cells.iter().all(|chosen| chosen.cell != cell) {
                 let known =
                     cell.reach().await.context("every known cell has to answer, or be removed with cell remove")?;
@@ -188,7 +208,7 @@ impl Target {
 
     /// Connects to the known cells except this one. Each that does not answer causes a warning.
     pub(crate) async fn others(&self, name: &str) -> anyhow::Result<Vec<Reached>> {
-        let known = self.known_cells()?.cells;
+        let known = self.fleet().await?.cells;
         let answers = join_all(known.iter().filter(|cell| cell.name != name).map(Cell::reach)).await;
         let warn = |error: &CellsError| eprintln!("tenurectl: warning: {error}");
         Ok(answers.into_iter().filter_map(|answer| answer.inspect_err(warn).ok()).collect())

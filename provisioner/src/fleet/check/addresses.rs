@@ -24,7 +24,6 @@ pub(super) async fn findings(cell: &CellReport) -> Vec<Finding> {
     // New credentials would name a wrong address too, so that is to be mended first.
     if all.is_empty() {
         all = of_credentials(cell);
-        all.extend(of_missing_clients(cell));
     }
     for url in &cell.stable_urls {
         all.extend(of_stable_url(cell, url).await);
@@ -73,20 +72,6 @@ async fn of_stable_url(cell: &CellReport, url: &String) -> Option<Finding> {
     };
     let what = format!("credentials name {url}, which fails from here: {failure}. {step}");
     Some(Finding { kind: "address", is_problem, what, remedy: cell.command("cell access") })
-}
-
-/// Notes the tenants that are older than all present addresses, and that no client has reached.
-fn of_missing_clients(cell: &CellReport) -> Option<Finding> {
-    let changed_ms = cell.status.members.iter().map(|member| since_ms(cell, member)).min()?;
-    let older = cell.served().filter(|of| of.name != "default" && of.created_at_ms < changed_ms).map(|of| &of.name);
-    let missing = Vec::from_iter(
-        older.filter(|name| cell.unconnected.contains_key(*name) && cell.census.clients_of(name).is_empty()),
-    );
-    let what = format!(
-        "all members have new addresses, and have seen no client of: {}. Restart those clients with their new flags",
-        some_of(&missing)
-    );
-    (!missing.is_empty()).then(|| Finding::note("address", what, cell.command(LIST)))
 }
 
 /// Finds the clients that lack members. It is a problem if one more loss would cut a client off.

@@ -8,9 +8,10 @@ use tenure_admin_api::v1::GetMemberResponse;
 use tenure_admin_api::v1::known_client::Risk;
 
 use super::finding::Finding;
-use super::operated::CellChange;
+use super::operated::{CellChange, tenant_object};
 use super::report::CellReport;
 use crate::fleet::census::{SeenClient, some_of};
+use crate::fleet::labels::IDLE_LABEL;
 use crate::fleet::life::{Evidence, has_ca_of};
 use crate::fleet::members::is_crowded;
 
@@ -23,6 +24,7 @@ pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Finding> {
     let mut all = of_risks(cell);
     all.extend(
         [
+            of_deserted(cell),
             of_absent(cell),
             of_unseen(cell),
             of_outlived(cell),
@@ -72,6 +74,25 @@ fn of_risks(cell: &CellReport) -> Vec<Finding> {
         Finding::problem(kind, format!("{}. {step}", some_of(&clients)), cell.command(LIST))
     };
     by_risk.into_iter().rev().map(finding).collect()
+}
+
+/// Whatever keeps a tenant's clients out, and whether or not a member has seen them try.
+fn of_deserted(cell: &CellReport) -> Option<Finding> {
+    let deserted = Vec::from_iter(cell.served().filter(|tenant| cell.census.has_lost_clients(tenant)));
+    let first = deserted.first()?;
+    let declare_idle = match tenant_object(first) {
+        Some(object) => format!("add {IDLE_LABEL}: \"true\" to spec.labels of the Tenant {object}"),
+        None => format!("run {}", cell.command(&format!("tenant labels {} {IDLE_LABEL}=true", first.name))),
+    };
+
+    let names = Vec::from_iter(deserted.iter().map(|tenant| format!("{:?}", tenant.name)));
+    let what = format!(
+        "these tenants have lost all their clients: {}. Clients take up to two minutes to return after a restart. \
+         Otherwise see that they run and reach the members, and restart them with the present credentials. Only if \
+         a tenant needs no client any more, {declare_idle}",
+        some_of(&names)
+    );
+    Some(Finding::problem("deserted", what, cell.command(LIST)))
 }
 
 /// Notes the clients that connect now and then, and have not come with a later certificate.

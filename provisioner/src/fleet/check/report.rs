@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use chrono::Utc;
 use futures::future::try_join_all;
 use tenure_admin_api::v1::get_cell_response::Member;
 use tenure_admin_api::v1::get_member_report_response::Forwarding;
@@ -11,9 +12,11 @@ use tenure_x509::files::{certificates, certificates_of};
 use tonic::Code;
 
 use super::backups;
+use super::clocks::{self, ClockReading};
 use super::finding::Finding;
 use super::hold;
 use super::operated::{self, CellChange, cell_object, tenant_object};
+use crate::fleet::IMPORT_SOURCE_PREFIX;
 use crate::fleet::cell::{Cell, Reached};
 use crate::fleet::census::Census;
 use crate::fleet::error::CellsError;
@@ -52,6 +55,7 @@ pub struct CellReport {
     /// The newest valid certificate of each served tenant that has no connection.
     pub(super) unconnected: BTreeMap<String, Signed>,
     pub(super) backup_folder: Option<String>,
+    clocks: Vec<ClockReading>,
     /// How each forwarding record has fared at the member where it fared worst.
     pub(super) forwardings: BTreeMap<String, Forwarding>,
 }
@@ -176,6 +180,7 @@ impl CellReport {
             accused.extend(self.ask_member(&title, &mut member).await?);
         }
         self.look_at_differences(&accused);
+        self.findings.extend(clocks::finding(&self.clocks, self.command("cell status")));
         self.ask_backup(&mut members).await;
         self.ask_for_reports(&members).await?;
         // The question needs all members, and waits for one that hangs.
@@ -204,11 +209,17 @@ impl CellReport {
                 self.add("stopped", what, "cell status");
                 continue;
             }
-            let what = format!(
+            let mut what = format!(
                 "{:?} is being written, {} keys so far, or that was abandoned: to go on, repeat the import, move or \
                  restore, because --cancel deletes what has arrived",
                 restore.name, restore.keys
             );
+            if restore.source.starts_with(IMPORT_SOURCE_PREFIX.as_bytes()) {
+                what += &format!(
+                    ". If its etcd is lost or was restored, this copy may be the newest state, and {} opens it",
+                    self.command(&format!("tenant import {} --open-copy", restore.name))
+                );
+            }
             self.add("transfer", what, &format!("tenant restore {} --cancel", restore.name));
         }
         for tenant in &tenants {
@@ -265,7 +276,10 @@ impl CellReport {
 
     /// Returns the members that have other data than this one.
     async fn ask_member(&mut self, title: &str, member: &mut Reached) -> Result<Vec<Member>, CellsError> {
+        let asked_ms = Utc::now().timestamp_millis();
         let status = cell_status(&mut member.client).await.map_err(|status| member.cell.call_error(status))?;
+        self.clocks.push(ClockReading::new(title, status.now_ms, asked_ms, Utc::now().timestamp_millis()));
+
         let authorities = certificates_of(&status.ca_pem).unwrap_or_default();
         self.status.compared_at_ms = self.status.compared_at_ms.max(status.compared_at_ms);
         for (file, seconds) in BTreeMap::from_iter(status.certificates_not_after_seconds) {

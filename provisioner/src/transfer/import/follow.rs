@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use tenure_admin_api::v1 as api;
 use tenure_storage::{HistoryEnd, Piece};
 
+use super::lineage;
 use super::report::Distance;
 use super::source::EtcdSource;
 use crate::import::{ChangeQueue, FollowError, Follower};
@@ -104,6 +105,10 @@ impl Following<'_, '_> {
 
     /// Writes changes that were taken from the queue.
     pub(super) async fn write(&mut self, changes: &mut Piece) -> Result<(), TransferError> {
+        if self.follower.take_new_feeder() {
+            lineage::check_continues(self.source, self.writer).await?;
+        }
+
         // The snapshot may lack changes that a compaction had removed. They are not added later.
         let base = self.base.as_ref().map_or(0, |base| base.end.revision);
         changes.changes.retain(|change| change.at.main > base);
@@ -122,9 +127,14 @@ impl Following<'_, '_> {
         let known = self.follower.followed().revision.max(self.writer.after.main);
         match self.source.etcd.watched_revision().await {
             Ok(revision) if revision < known => {
-                return Err(TransferError::Differs(format!(
+                // The copy may be all that is left, so it gets the changes that still wait.
+                while self.queue.bytes() > 0 {
+                    self.write_some(distance).await?;
+                }
+                let why = format!(
                     "the etcd is at revision {revision} and the copy at {known}, so that is another etcd or was restored"
-                )));
+                );
+                return Err(lineage::stop(self.source, self.writer, &why).await);
             }
             Ok(revision) => {
                 distance.source_is_at(revision);

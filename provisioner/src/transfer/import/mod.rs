@@ -1,8 +1,8 @@
 //! Makes a tenant of an etcd while it serves. [`crate::import`] reads the etcd.
 //!
 //! A repeated import first asks the cell what it has. The etcd's history is watched from there on
-//! if it is still there, and no new snapshot is needed. If the etcd has compacted it, what the cell
-//! has is deleted and the import begins again.
+//! if it is still there, and no new snapshot is needed. If the etcd has compacted it, the import
+//! begins again. But the copy is dropped only for a source with the same history (`lineage.rs`).
 //!
 //! A kine has no snapshots, so its keys are listed instead (`listing.rs`). Its watch is not
 //! trusted to bring every revision, so only a second listing proves the copy (`kine.rs`).
@@ -12,13 +12,14 @@
 //!
 //! 1. Nothing was written for some seconds, and the cell has all changes.
 //! 2. The leases, and the users and roles, become those of the etcd.
-//! 3. A hash of all keys is compared with the etcd's. If it differs, the import begins again.
+//! 3. A hash of all keys is compared with the etcd's. If it differs, the import stops.
 //! 4. The tenant is opened with the revision and the compact revision of the etcd.
 //! 5. A write to the etcd since then is reported, because the tenant lacks it.
 
 mod cut_over;
 mod follow;
 mod kine;
+mod lineage;
 mod listing;
 mod report;
 mod source;
@@ -27,7 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_admin_api::v1 as api;
+use tenure_admin_api::v1::list_restores_response::Restore;
 use tenure_storage::HistoryEnd;
+use tenure_storage::rise::raised_revision;
 
 use self::follow::{Base, Following};
 use self::listing::KeyListing;
@@ -35,8 +38,9 @@ pub use self::source::EtcdSource;
 use super::error::TransferError;
 use super::progress::{Progress, Reporter, Step, TransferNotice};
 use super::survey::KeySurvey;
-use super::writer::{HistoryWriter, NewTenant};
-use crate::fleet::CellClient;
+use super::writer::{HistoryWriter, NewTenant, is_other_source};
+use crate::cells::CellsError;
+use crate::fleet::{CellClient, IMPORT_SOURCE_PREFIX, retry};
 use crate::import::{ChangeQueue, FollowError, Follower, WatchStart};
 use crate::restore::FileHistory;
 
@@ -56,10 +60,18 @@ pub async fn import(
 ) -> Result<api::Tenant, TransferError> {
     let name = new.name.clone();
     let report = Reporter(progress, &name);
-    let key = [format!("etcd {:x}", source.etcd.cluster_id).as_bytes(), &source.selection.source()].concat();
+    let key =
+        [format!("{IMPORT_SOURCE_PREFIX}{:x}", source.etcd.cluster_id).as_bytes(), &source.selection.source()].concat();
     let prefix = source.selection.prefix.clone();
     source.fresh_survey = KeySurvey::begin(cell, &new, prefix, source.allows_several_control_planes).await?;
-    let mut writer = HistoryWriter::begin(cell, new, key, None, report).await?;
+    let mut writer = match HistoryWriter::begin(cell, new, key, None, report).await {
+        Err(error) if is_other_source(&error) => return Err(beside_other_copy(cell, &mut source, &name, error).await),
+        begun => begun?,
+    };
+    if writer.after.main > 0 {
+        lineage::check_continues(&mut source, &mut writer).await?;
+    }
+
     let mut has_differed = false;
     loop {
         let read = read(&mut source, &writer).await;
@@ -89,10 +101,16 @@ pub async fn import(
             Following { source: &mut source, writer: &mut writer, report, follower, queue, base, unseen_until: 0 };
         match following.follow(silence, keep_revisions).await {
             Err(TransferError::Follow(error @ FollowError::Compacted(_))) => {
+                lineage::check_replaces(&mut source, &mut writer, &error.to_string()).await?;
                 report.notice(TransferNotice::BeginsAgain(error))
+            }
+            // Only the watch of a kine leaves changes out.
+            Err(TransferError::Differs(how)) if !source.etcd.is_kine() => {
+                return Err(lineage::stop(&mut source, &mut writer, &how).await);
             }
             // A second difference has a cause that another copy would not remove.
             Err(TransferError::Differs(how)) if !std::mem::replace(&mut has_differed, true) => {
+                lineage::check_replaces(&mut source, &mut writer, &how).await?;
                 report.notice(TransferNotice::OtherHistory(how))
             }
             Err(TransferError::Differs(how)) => {
@@ -106,6 +124,37 @@ pub async fn import(
         }
         writer.begin_again().await?;
     }
+}
+
+/// Adds both numbers of keys to the refusal of a source with another id or prefix than the copy's.
+async fn beside_other_copy(
+    cell: &mut CellClient,
+    source: &mut EtcdSource,
+    name: &str,
+    error: CellsError,
+) -> TransferError {
+    let (Ok(Some(copy)), Ok(source_keys)) = (copy_of(cell, name).await, source.count_keys(cell.retry).await) else {
+        return error.into();
+    };
+    let counts = format!("this source has {source_keys} keys, and the copy of another one has {}", copy.keys);
+    TransferError::from(error).during(counts)
+}
+
+/// Internal. Returns what an unfinished import of this name has written in a cell.
+#[doc(hidden)]
+pub async fn copy_of(cell: &mut CellClient, name: &str) -> Result<Option<Restore>, CellsError> {
+    let restores = retry!(cell, cell.restores().await)?;
+    Ok(restores.into_iter().find(|of| of.name == name && of.source.starts_with(IMPORT_SOURCE_PREFIX.as_bytes())))
+}
+
+/// Internal. Opens what an import has written, without its source. Clients may know later
+/// revisions, so they are made to read everything again.
+#[doc(hidden)]
+pub async fn open_copy(cell: &mut CellClient, copy: Restore) -> Result<api::Tenant, CellsError> {
+    let revision = raised_revision(copy.after.unwrap_or_default().revision, cell.status.now_ms);
+    let end = HistoryEnd { revision, compact_revision: revision, auth: None }.encode().into();
+    let request = api::FinishRestoreRequest { name: copy.name, id: copy.id, end, keep_revisions: false };
+    Ok(retry!(cell.finish_restore(request.clone()))?.tenant.unwrap_or_default())
 }
 
 /// What an import begins with.

@@ -25,8 +25,11 @@ const PAGE_BYTES: usize = 16 << 20;
 const PAGE_KEYS_MIN: usize = 16;
 const PAGE_KEYS_MAX: usize = 20_000;
 
+/// A new kine has some keys of its own by this revision, so an empty list is then wrong.
+const KINE_HAS_KEYS_AFTER: i64 = 100;
+
 /// The rest of a range of keys that is read in pages.
-struct KeyPages {
+pub(super) struct KeyPages {
     from: Bytes,
     end: Bytes,
     limit: usize,
@@ -108,6 +111,51 @@ impl EtcdSource {
         Ok(history)
     }
 
+    /// Returns the range of the selected keys. A kine takes only the range of all its keys.
+    pub(super) fn pages(&self) -> KeyPages {
+        let prefix = &self.selection.prefix;
+        let (from, end) = if self.etcd.is_kine() {
+            (KINE_KEYS.0.into(), KINE_KEYS.1.into())
+        } else {
+            let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
+            end.last_mut().into_iter().for_each(|last| *last += 1);
+            (if prefix.is_empty() { vec![0].into() } else { prefix.clone() }, end.into())
+        };
+        KeyPages { from, end, limit: PAGE_KEYS_MIN, survey: self.fresh_survey.clone() }
+    }
+
+    pub(super) async fn count_keys(&mut self, retry: RetryPolicy) -> Result<u64, TransferError> {
+        let mut pages = self.pages();
+        let mut count = 0;
+        while let Some(page) = self.present_page(&mut pages, retry, |_| {}).await? {
+            count += page.len() as u64;
+        }
+        Ok(count)
+    }
+
+    /// Returns the next page as it is now. Tries again where the source or the connection was lost.
+    pub(super) async fn present_page(
+        &mut self,
+        pages: &mut KeyPages,
+        retry: RetryPolicy,
+        on_failure: impl Fn(&EtcdError),
+    ) -> Result<Option<Vec<PastChange>>, TransferError> {
+        let mut failures = 0;
+        loop {
+            // An old kine ignores the first key of a page unless a revision is named.
+            let read = async { self.next_page(pages, self.etcd.revision().await?).await };
+            match read.await {
+                Err(TransferError::Etcd(error))
+                    if (error.may_pass() || error.is_compacted()) && retry.allows(&mut failures).await =>
+                {
+                    on_failure(&error);
+                    self.reconnect().await;
+                }
+                read => return read,
+            }
+        }
+    }
+
     /// Returns the selected keys of the next page, or `None` after the last one. After an error the
     /// same page can be asked for again.
     async fn next_page(&self, pages: &mut KeyPages, revision: i64) -> Result<Option<Vec<PastChange>>, TransferError> {
@@ -131,11 +179,7 @@ impl EtcdSource {
 
     /// Returns the hash that `HashRestore` gives for the selected keys of an etcd at a revision.
     pub(super) async fn hash(&mut self, revision: i64, report: Reporter<'_>) -> Result<Vec<u8>, TransferError> {
-        let prefix = &self.selection.prefix;
-        let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
-        end.last_mut().into_iter().for_each(|last| *last += 1);
-        let from = if prefix.is_empty() { vec![0].into() } else { prefix.clone() };
-        let mut pages = KeyPages { from, end: end.into(), limit: PAGE_KEYS_MIN, survey: self.fresh_survey.clone() };
+        let mut pages = self.pages();
         let mut hash = Sha256::new();
         while let Some(page) = self.next_page(&mut pages, revision).await? {
             page.iter().for_each(|key| hash_key(&mut hash, key));
@@ -153,35 +197,22 @@ impl EtcdSource {
         report: Reporter<'_>,
     ) -> Result<KeyListing, TransferError> {
         let mut listing = KeyListing::create(&self.spool)?;
-        let mut pages = KeyPages {
-            from: KINE_KEYS.0.into(),
-            end: KINE_KEYS.1.into(),
-            limit: PAGE_KEYS_MIN,
-            survey: self.fresh_survey.clone(),
-        };
-        let mut failures = 0;
-        loop {
-            // An old kine ignores the first key of a page unless a revision is named.
-            let read = async { self.next_page(&mut pages, self.etcd.revision().await?).await };
-            match read.await {
-                Ok(None) => return self.judge(&pages.survey, report).map(|()| listing),
-                Ok(Some(page)) => {
-                    failures = 0;
-                    if !self.allow_unreadable_values {
-                        self.selection.check_values(&page)?;
-                    }
-                    page.iter().try_for_each(|key| listing.apply(key))?;
-                    report.event(ProgressEvent::State(format!("list: {} of the kine's keys", bytes(listing.bytes))));
-                }
-                Err(TransferError::Etcd(error))
-                    if (error.may_pass() || error.is_compacted()) && retry.allows(&mut failures).await =>
-                {
-                    report.notice(TransferNotice::Retrying(error.to_string()));
-                    self.reconnect().await;
-                }
-                Err(error) => return Err(error),
+        let (mut pages, mut has_keys) = (self.pages(), false);
+        let on_failure = |error: &EtcdError| report.notice(TransferNotice::Retrying(error.to_string()));
+        while let Some(page) = self.present_page(&mut pages, retry, on_failure).await? {
+            has_keys = true;
+            if !self.allow_unreadable_values {
+                self.selection.check_values(&page)?;
             }
+            page.iter().try_for_each(|key| listing.apply(key))?;
+            report.event(ProgressEvent::State(format!("list: {} of the kine's keys", bytes(listing.bytes))));
         }
+
+        if !has_keys && let revision @ KINE_HAS_KEYS_AFTER.. = self.etcd.revision().await? {
+            return Err(TransferError::KineListsNothing(revision));
+        }
+        self.judge(&pages.survey, report)?;
+        Ok(listing)
     }
 
     /// Connects to a member that answers. Without one the old connection stays.

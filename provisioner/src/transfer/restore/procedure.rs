@@ -151,6 +151,13 @@ pub async fn prepare<F: RestoreFleet>(
             of_past(fleet, tenant, *until, store.as_ref(), &options).await?
         }
     };
+    if let (RestoreSource::Past { until: Until::Seconds(seconds), .. }, FoundSource::Backup(past, _)) =
+        (&options.source, &source)
+        && let Some(warning) = past.backup().clock_warning(*seconds).await
+    {
+        report.notice(warning);
+    }
+
     let loss = home.replaced.as_ref().and_then(|replaced| Loss::of(&replaced.labels));
     let source_index = loss.map_or(0, |loss| index_of_source(&options, &loss));
 

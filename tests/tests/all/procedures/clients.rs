@@ -124,6 +124,55 @@ fn only_a_tenants_own_clients_count_as_refused() {
 }
 
 #[test]
+fn a_tenant_that_has_lost_its_clients_is_a_problem_until_it_is_suspended_or_idle() {
+    let mut site = Site::new(&[3]);
+    let (plane, mut visitor) = (site.host("acme", "west"), site.host("globex", "west"));
+    site.settle(&plane);
+    assert_eq!(site.data("tenant get acme")["labels"], json!({}));
+    visitor.disconnect();
+    drop(plane);
+    site.cells[0].restart();
+    site.await_problem(r#"have lost all their clients: "acme". "#);
+
+    site.must("tenant credentials default --out credentials/default");
+    let mut operator = site.start("default");
+    let leader = site.cells[0].all.iter().find(|machine| machine.leads()).unwrap();
+    operator.address.endpoints = vec![format!("https://{}", leader.client)];
+    site.wait("the metric", || {
+        let metrics = tokio::task::block_in_place(|| site.http(&operator, "GET /metrics"));
+        metrics.contains(r#"tenure_clients_lost{tenant="acme"} 1"#)
+    });
+
+    for (change, back) in
+        [("suspend acme", "resume acme"), ("labels acme tenure.dev/idle=true", "labels acme tenure.dev/idle-")]
+    {
+        site.must(&format!("tenant {change}"));
+        site.await_green();
+        site.must(&format!("tenant {back}"));
+        site.await_problem("have lost all their clients");
+    }
+
+    let most = Vec::from_iter((0..64).map(|number| format!("label-{number}=1"))).join(" ");
+    site.must(&format!("tenant labels acme {most}"));
+}
+
+#[test]
+fn a_restore_says_that_the_leaders_clock_was_off() {
+    let site = Site::new(&[3]);
+    site.must("tenant create acme");
+    let created_seconds = tenure_cell::now_ms() / 1_000;
+    let restore = format!("tenant restore acme --at {} --as copy --dry-run", created_seconds + 2);
+    site.wait("the backup has acme", || site.run(&restore).status.success());
+    let warns =
+        || String::from_utf8_lossy(&site.run(&restore).stderr).contains(" s slow, and the backup has that clock");
+    assert!(!warns());
+
+    site.cells[0].all.iter().find(|machine| machine.leads()).unwrap().set_clock(-120_000);
+    site.await_problem("the members' clocks differ");
+    site.wait("the restore warns", warns);
+}
+
+#[test]
 fn no_change_shuts_out_a_connected_client() {
     let site = Site::new(&[1, 1]);
     let plane = site.host("acme", "west");

@@ -52,6 +52,16 @@ impl Machine {
         }
     }
 
+    /// Makes the member's clock fast, or slow. It holds until the member stops.
+    pub(super) fn set_clock(&self, ahead_ms: i64) {
+        let (_, runtime) = self.running.as_ref().unwrap();
+        runtime.block_on(runtime.spawn(async move { tenure_cell::PLANTED_CLOCK_ERROR_MS.set(ahead_ms) })).unwrap();
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.running.as_ref().unwrap().0.cell().raft_status().is_leader
+    }
+
     fn id(&self) -> u64 {
         self.running.as_ref().unwrap().0.cell().member_id()
     }

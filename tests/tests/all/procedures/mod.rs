@@ -3,6 +3,7 @@
 
 mod clients;
 pub(crate) mod fleet;
+mod identity;
 mod life;
 mod machines;
 mod moves;

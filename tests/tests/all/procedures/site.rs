@@ -2,14 +2,18 @@
 
 use std::path::PathBuf;
 use std::process::Output;
+use std::sync::Arc;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use tenure_admin_api::v1::ListClientsRequest;
 use tenure_etcd_client::{Etcd, EtcdAddress, EtcdError, EtcdTls};
 use tenure_provisioner::cells::{Cells, find};
 use tenure_provisioner::credentials::issue;
 use tenure_tests::wait::until;
+use tenure_x509::dial::{Dialer, read_own, read_roots};
 use tenure_x509::sign::{Bearer, Certified};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::{Builder, Runtime};
 
 use super::machines::Machines;
@@ -34,6 +38,12 @@ pub(super) struct Plane {
 impl Plane {
     pub(super) fn disconnect(&mut self) {
         self.connections.clear();
+    }
+
+    /// Puts the client behind a firewall, so that no member sees it or its attempts.
+    pub(super) fn cut_off(&mut self) {
+        self.disconnect();
+        self.address.endpoints.clear();
     }
 }
 
@@ -104,6 +114,32 @@ impl Site {
         self.must(&format!("tenant create {tenant} --cell {cell}"));
         self.must(&format!("tenant credentials {tenant} --out credentials/{tenant}"));
         self.start(tenant)
+    }
+
+    /// Has a client write and watch, until its cell knows that the tenant is in use.
+    pub(super) fn settle(&self, plane: &Plane) {
+        let [ca, cert, key] = [&plane.address.tls.cacert, &plane.address.tls.cert, &plane.address.tls.key];
+        let [ca, cert, key] = [ca, cert, key].map(|file| file.as_ref().unwrap());
+        let config = tenure_x509::client_config(read_roots(ca).unwrap(), Some(read_own(cert, key).unwrap()));
+        let host = plane.address.endpoints[0].strip_prefix("https://").unwrap();
+        self.runtime.block_on(async {
+            let mut stream = Dialer::new(host).unwrap().tls(Arc::new(config)).await.unwrap();
+            let put =
+                format!("POST /v3/kv/put HTTP/1.0\r\nHost: {host}\r\nContent-Length: 14\r\n\r\n{{\"key\":\"YQ==\"}}");
+            stream.write_all(put.as_bytes()).await.unwrap();
+            stream.read_to_end(&mut Vec::new()).await.unwrap();
+
+            let _watch = plane.connections[0].watch(1).await.unwrap();
+            let known = Cells::read(&self.path("cells.json")).unwrap().cells;
+            let cells = futures::future::try_join_all(known.iter().map(|cell| cell.reach())).await.unwrap();
+            let (mut cell, _) = find(cells, &plane.tenant).await.unwrap();
+            until("the cell expects clients", async || {
+                let request = ListClientsRequest { tenant: plane.tenant.clone() };
+                let listed = cell.client.list_clients(request).await.unwrap().into_inner();
+                listed.tenants[0].expects_clients.then_some(())
+            })
+            .await;
+        });
     }
 
     /// Starts a client with a copy of the tenant's present credentials.

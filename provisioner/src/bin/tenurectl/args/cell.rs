@@ -32,8 +32,16 @@ pub(crate) enum CellCommands {
     /// Adds the managed cells of a Kubernetes cluster to the known cells.
     ///
     /// Later commands reach those cells through `kubectl exec`, with your rights in that cluster.
-    /// Run the command again after you add a Cell or change its members.
+    /// They ask the cluster for its Cells each time, and add the new ones.
     Discover(DiscoverArgs),
+    /// Binds the name of a known cell to the cell that answers there now.
+    ///
+    /// Every command refuses another cell than the one that it knows by that name. Run this one
+    /// only after you have rebuilt the cell.
+    Bind {
+        /// Name of the cell.
+        name: String,
+    },
     /// Joins standard input and output to a member's admin socket.
     ///
     /// tenurectl runs this command in the pods that `cell discover` has found.

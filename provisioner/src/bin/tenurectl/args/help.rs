@@ -35,6 +35,7 @@ pub(super) const TASKS: &[(&str, &[&str])] = &[
         &["cell capacity", "cell cordon", "cell uncordon", "cell drain", "cell retire", "cell remove"],
     ),
     ("Replace a cell's CA", &["cell check-ca"]),
+    ("Reach a rebuilt cell", &["cell bind"]),
     ("Reach cells in Kubernetes", &["cell discover", "cell relay"]),
     ("Upgrade cells", &["cell finalize", "cell downgrade", "cell skip"]),
     ("Set up your shell", &["completion"]),

@@ -68,7 +68,7 @@ impl SelectionArgs {
 pub(crate) struct ImportArgs {
     /// The etcd or kine: https://HOST:PORT, http://HOST:PORT, unix:PATH or unixs:PATH of a member.
     /// May be repeated for more members.
-    #[arg(long, value_name = "URL", required = true, value_delimiter = ',')]
+    #[arg(long, value_name = "URL", required_unless_present = "open_copy", value_delimiter = ',')]
     pub(crate) from: Vec<String>,
     /// PEM file with the CA certificate of the etcd. Default: the CAs of this system.
     #[arg(long, value_name = "FILE")]
@@ -95,6 +95,10 @@ pub(crate) struct ImportArgs {
     /// interrupted.
     #[arg(long)]
     pub(crate) cut_over: bool,
+    /// Opens what an interrupted import has copied, because its source is lost. The copy lacks the
+    /// source's users and its last writes, and is whole only if that import had caught up.
+    #[arg(long, conflicts_with_all = ["from", "cut_over"], hide_short_help = true)]
+    pub(crate) open_copy: bool,
     /// With --cut-over: how many seconds without a write show that nothing writes any more.
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds, hide_short_help = true)]
     pub(crate) silence: Duration,

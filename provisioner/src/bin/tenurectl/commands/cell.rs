@@ -9,8 +9,9 @@ use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::advice;
 use tenure_provisioner::cell_init::{self, Member, Start};
-use tenure_provisioner::cells::{Cell, CellsError, Reached};
+use tenure_provisioner::cells::{Cell, Cells, CellsError, Reached};
 use tenure_provisioner::connect::TlsFiles;
+use tenure_provisioner::fleet::identity::CellIdentity;
 use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::kubectl::PodEndpoint;
 use tenure_provisioner::output::{self, Format, limit_text};
@@ -73,39 +74,66 @@ pub(crate) async fn add(target: &Target, name: String) -> anyhow::Result<()> {
     let tls =
         TlsFiles { cacert: absolute(&target.cacert)?, cert: absolute(&target.cert)?, key: absolute(&target.key)? };
     let cell = Cell { name, endpoints: target.endpoint.clone(), tls };
-    let (new, mut known) = (cell.reach().await?, target.known_cells()?);
-    let old = match known.named(&cell.name) {
-        Ok(old) if *old == cell => return Ok(()),
-        Ok(old) => old,
-        Err(_) => {
-            check_unknown(&new, &known.cells).await?;
-            return Ok(known.add(cell)?);
+    let ((new, identity), mut known) = (cell.identify().await?, target.known_cells()?);
+
+    if let Ok(old) = known.named(&cell.name) {
+        let is_same = is_known_as(&known, old, &new, &identity).await;
+        // A cell is rebuilt at its old endpoints, or with its old CA.
+        let has_old_ca = old.tls.cacert.is_some() && old.tls.cacert == cell.tls.cacert;
+        let may_be_rebuilt = old.endpoints == cell.endpoints || has_old_ca;
+        let may_replace = is_same || (may_be_rebuilt && old.reach().await.is_err());
+        if !may_replace {
+            bail!(CellsError::Exists(cell.name));
         }
-    };
-    let is_same = match old.reach().await {
-        Ok(old) => old.is_same_cell(&new).await,
-        // All members may have moved. Only its CA then tells the cell from another.
-        Err(_) => old.tls.cacert.is_some() && old.tls.cacert == cell.tls.cacert,
-    };
-    if !is_same {
-        bail!(CellsError::Exists(cell.name));
+        if !is_same || *old != cell {
+            eprintln!("tenurectl: this replaces cell {:?} at {}", cell.name, old.endpoints.join(","));
+        } else if known.identity_of(&cell.name) == Some(&identity) {
+            return Ok(());
+        }
     }
-    check_unknown(&new, &Vec::from_iter(known.cells.iter().filter(|other| *other != old).cloned())).await?;
-    eprintln!("tenurectl: this replaces cell {:?} at {}", cell.name, old.endpoints.join(","));
-    Ok(known.update(&cell)?)
+
+    check_unknown(&known, &new, &identity).await?;
+    Ok(known.put(&cell, Some(identity))?)
 }
 
-/// Refuses a cell that is among the others under another name.
-pub(super) async fn check_unknown(new: &Reached, others: &[Cell]) -> anyhow::Result<()> {
-    for other in join_all(others.iter().map(Cell::reach)).await.into_iter().flatten() {
+/// Returns whether a cell that has answered is this known one, perhaps by another way.
+pub(super) async fn is_known_as(known: &Cells, old: &Cell, new: &Reached, identity: &CellIdentity) -> bool {
+    if let Some(bound) = known.identity_of(&old.name) {
+        return bound.is(identity);
+    }
+    match old.reach().await {
+        Ok(old) => old.is_same_cell(new).await,
+        Err(_) => false,
+    }
+}
+
+/// Refuses a cell that is known under another name.
+pub(super) async fn check_unknown(known: &Cells, new: &Reached, identity: &CellIdentity) -> anyhow::Result<()> {
+    let own_name = new.cell.name.as_str();
+    let mut other_name = known.name_of(identity).filter(|name| *name != own_name).map(str::to_string);
+
+    // The identity of these is not enough: they have none yet, or have been forced since.
+    let in_doubt = known.cells.iter().filter(|other| {
+        other.name != own_name && known.identity_of(&other.name).is_none_or(|bound| bound.is(identity))
+    });
+    for other in join_all(in_doubt.map(Cell::reach)).await.into_iter().flatten() {
         if new.is_same_cell(&other).await {
-            let name = other.cell.name;
-            bail!(Mistake(format!(
-                "this cell is known as {name:?} already: use that name, or tenurectl cell remove {name}"
-            )));
+            other_name = Some(other.cell.name);
         }
     }
-    Ok(())
+
+    let Some(name) = other_name else { return Ok(()) };
+    bail!(Mistake(format!("this cell is known as {name:?} already: use that name, or tenurectl cell remove {name}")))
+}
+
+pub(crate) async fn bind(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {
+    let mut known = target.known_cells()?;
+    let (new, identity) = known.named(name)?.identify().await?;
+    check_unknown(&known, &new, &identity).await?;
+    known.bind(name, identity)?;
+
+    eprintln!("tenurectl: {name:?} now stands for this cell");
+    print_list(&[new.cell], format).await
 }
 
 /// Writes the endpoints of a known cell's present members into the list of cells, while all are up.
@@ -127,7 +155,10 @@ pub(crate) fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
 }
 
 pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> {
-    let cells = target.known_cells()?.cells;
+    print_list(&target.fleet().await?.cells, format).await
+}
+
+pub(super) async fn print_list(cells: &[Cell], format: Format) -> anyhow::Result<()> {
     let answers = join_all(cells.iter().map(Cell::reach)).await;
     let missing = answers.iter().filter(|answer| answer.is_err()).count();
     let (mut rows, mut all) = (Vec::new(), Vec::new());
@@ -165,7 +196,7 @@ fn endpoints_text(cell: &Cell) -> String {
 }
 
 pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()> {
-    let cell = target.only_chosen()?;
+    let cell = target.only_chosen().await?;
     let (status, kind) = cell.status_with_problem().await?;
     let rows = || status.members.iter().map(output::member_row).collect::<Vec<_>>();
     print_as(format, || output::table(&output::MEMBER_HEAD, &rows()), || cell_status_data(&cell, &status))?;

@@ -12,7 +12,7 @@ use crate::commands::print::print_as;
 use crate::target::Target;
 
 pub(super) async fn run(target: &Target, format: Format) -> anyhow::Result<()> {
-    let chosen = target.chosen()?;
+    let chosen = target.chosen().await?;
     let reports = check(&chosen, chosen == target.known_cells()?.cells).await;
     print_as(format, || text(&reports), || reports.iter().map(data).collect())?;
     join_all(chosen.iter().zip(&reports).map(|(cell, report)| follow_members(target, cell, &report.status))).await;

@@ -1,48 +1,43 @@
 //! `cell discover`: adds the managed cells of a Kubernetes cluster to the known cells.
 
-use std::collections::BTreeMap;
 use std::env;
 use std::process::Stdio;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use tenure_provisioner::cells::{Cell, Cells};
-use tenure_provisioner::kubectl::{Kubectl, PodEndpoint};
+use tenure_provisioner::fleet::identity::CellIdentity;
+use tenure_provisioner::kubectl::session::members_in;
+use tenure_provisioner::kubectl::{Kubectl, output_of};
 use tenure_provisioner::output::{Format, printable};
 
 use crate::args::DiscoverArgs;
 use crate::commands::cell;
+use crate::discovery::{is_in, unknown_without_pods};
 use crate::target::Target;
-
-/// Prints a line `CELL POD` for each member.
-const MEMBER_LINES: &str =
-    r#"--output=jsonpath={range .items[*]}{.metadata.labels.tenure\.dev/cell} {.metadata.name}{"\n"}{end}"#;
-
-const CELL_NAMES: &str = "--output=jsonpath={.items[*].metadata.name}";
 
 pub(super) async fn run(target: &Target, format: Format, args: &DiscoverArgs) -> anyhow::Result<()> {
     let kubectl = chosen_cluster(args)?;
-    let found = endpoints_by_cell(&kubectl)?;
-    let prefix = args.prefix.as_deref().unwrap_or_default();
-    let cells = Vec::from_iter(found.iter().map(|(name, endpoints)| Cell {
-        name: format!("{prefix}{name}"),
-        endpoints: endpoints.clone(),
-        ..Cell::default()
-    }));
-    let mut known = target.known_cells()?;
-    for new in &cells {
-        check_name(&known, new, &kubectl).await?;
+    let found = members_in(&kubectl).await?;
+    let Kubectl { context, namespace, .. } = &kubectl;
+    ensure!(
+        !found.is_empty(),
+        "the namespace {namespace:?} of the context {context:?} has no pods of a Cell: name the operator's \
+         namespace with --namespace, or another cluster with --context"
+    );
+
+    let (prefix, mut known) = (args.prefix.as_deref().unwrap_or_default(), target.known_cells()?);
+    let mut cells = Vec::new();
+    for (name, endpoints) in &found {
+        let cell = Cell { name: format!("{prefix}{name}"), endpoints: endpoints.clone(), ..Cell::default() };
+        let identity = identity_of(&known, &cell, &kubectl).await?;
+        cells.push((cell, identity));
     }
-    for new in cells {
-        known.cells.retain(|old| old.name != new.name);
-        known.add(new)?;
+    for (cell, identity) in cells {
+        known.put(&cell, identity)?;
     }
 
-    // The caller need not have the right to list Cells.
-    let objects = output_of(&kubectl, &["get", "cells.tenure.dev", CELL_NAMES], Stdio::null()).ok();
-    let objects = objects.map(|names| Vec::from_iter(names.split_whitespace().map(|name| format!("{prefix}{name}"))));
-    for name in objects.iter().flatten().filter(|name| known.named(name).is_err()) {
-        let name = printable(name);
-        eprintln!("tenurectl: warning: Cell {name} has no pods: if it is external, add it with tenurectl cell add");
+    for advice in unknown_without_pods(&known, &kubectl, &found, prefix).await {
+        eprintln!("tenurectl: warning: {}", printable(&advice));
     }
     for old in known.cells.iter().filter(|old| is_in(old, &kubectl)) {
         if found.values().all(|endpoints| *endpoints != old.endpoints) {
@@ -52,16 +47,7 @@ pub(super) async fn run(target: &Target, format: Format, args: &DiscoverArgs) ->
             );
         }
     }
-    cell::list(target, format).await
-}
-
-fn is_in(cell: &Cell, kubectl: &Kubectl) -> bool {
-    cell.endpoints.iter().filter_map(|endpoint| PodEndpoint::parse(endpoint)).any(|pod| pod.kubectl == *kubectl)
-}
-
-async fn are_one(old: &Cell, new: &Cell) -> bool {
-    let (Ok(old), Ok(new)) = tokio::join!(old.reach(), new.reach()) else { return false };
-    old.is_same_cell(&new).await
+    cell::print_list(&known.cells, format).await
 }
 
 /// Returns the cluster that `kubectl` would use here, in a form that holds in any other shell.
@@ -83,43 +69,26 @@ fn chosen_cluster(args: &DiscoverArgs) -> anyhow::Result<Kubectl> {
     Ok(kubectl)
 }
 
-fn endpoints_by_cell(kubectl: &Kubectl) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
-    let mut cells = BTreeMap::<String, Vec<String>>::new();
-    // A login may ask the user something.
-    let members = output_of(kubectl, &["get", "pods", "--selector=tenure.dev/cell", MEMBER_LINES], Stdio::inherit())?;
-    for (cell, pod) in members.lines().filter_map(|line| line.split_once(' ')) {
-        let endpoint = PodEndpoint { kubectl: kubectl.clone(), pod: pod.to_string() };
-        cells.entry(cell.to_string()).or_default().push(endpoint.to_string());
-    }
-    let Kubectl { context, namespace, .. } = kubectl;
-    ensure!(
-        !cells.is_empty(),
-        "the namespace {namespace:?} of the context {context:?} has no pods of a Cell: name the operator's \
-         namespace with --namespace, or another cluster with --context"
-    );
-    Ok(cells)
-}
+/// Returns the identity of a cell that was found, if it answers. Refuses one name for two cells,
+/// and two names for one.
+async fn identity_of(known: &Cells, new: &Cell, kubectl: &Kubectl) -> anyhow::Result<Option<CellIdentity>> {
+    let (name, answer) = (&new.name, new.identify().await.ok());
+    let Ok(old) = known.named(name) else {
+        let Some((reached, identity)) = answer else { return Ok(None) };
+        cell::check_unknown(known, &reached, &identity).await?;
+        return Ok(Some(identity));
+    };
 
-/// Refuses one name for two cells, and two names for one.
-async fn check_name(known: &Cells, new: &Cell, kubectl: &Kubectl) -> anyhow::Result<()> {
-    let name = &new.name;
-    if let Ok(old) = known.named(name) {
-        ensure!(
-            is_in(old, kubectl) || are_one(old, new).await,
+    match answer {
+        Some((reached, identity)) if cell::is_known_as(known, old, &reached, &identity).await => Ok(Some(identity)),
+        Some((_, identity)) if is_in(old, kubectl) => match known.identity_of(name) {
+            Some(bound) => bail!("{}. For the cells of another cluster say --prefix", bound.refusal(name, &identity)),
+            None => Ok(Some(identity)),
+        },
+        None if is_in(old, kubectl) => Ok(None),
+        Some(_) | None => bail!(
             "a cell {name:?} is known with another cluster or address: say --prefix for this cluster's cells, or \
              run tenurectl cell remove {name}"
-        );
-    } else if !known.cells.is_empty()
-        && let Ok(reached) = new.reach().await
-    {
-        cell::check_unknown(&reached, &known.cells).await?;
+        ),
     }
-    Ok(())
-}
-
-fn output_of(kubectl: &Kubectl, words: &[&str], complaints: Stdio) -> anyhow::Result<String> {
-    let ended = kubectl.command().args(words).stdin(Stdio::inherit()).stderr(complaints).output();
-    let ended = ended.context("run kubectl, which must be on the PATH")?;
-    ensure!(ended.status.success(), "kubectl has failed, as it says above");
-    Ok(String::from_utf8_lossy(&ended.stdout).trim().to_string())
 }

@@ -37,7 +37,7 @@ fn kind_of(cause: &(dyn Error + 'static)) -> FailureKind {
         error.kind()
     } else if let Some(PastError::Cell(error)) = cause.downcast_ref() {
         error.kind()
-    } else if matches!(cause.downcast_ref(), Some(PastError::Absent(_))) {
+    } else if matches!(cause.downcast_ref(), Some(PastError::Absent(_) | PastError::AbsentFromFile(_))) {
         FailureKind::NotFound
     } else if cause.is::<Mistake>()
         || matches!(cause.downcast_ref(), Some(PastError::UnknownLayout))

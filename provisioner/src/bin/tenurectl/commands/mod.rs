@@ -10,6 +10,7 @@ mod credentials;
 mod discover;
 pub(crate) mod exit;
 mod going_back;
+mod into_etcd;
 mod lockout;
 mod moves;
 mod next_ca;
@@ -29,20 +30,56 @@ mod undo;
 
 use clap::CommandFactory as _;
 use tenure_admin_api::v1::State;
+use tenure_provisioner::cells::Cells;
 use tenure_provisioner::fleet::PROTECTED_LABEL;
 use tenure_provisioner::fleet::placement::PlacementChange;
+use tenure_provisioner::kubectl;
 use tenure_provisioner::transfer::TransferError;
 
 use crate::args::past::PastCommands;
 use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
+use crate::discovery;
 
 /// Runs the command that the command line names.
 pub(crate) async fn run(mut cli: Cli) -> anyhow::Result<()> {
-    object_names::resolve(&cli.target, &mut cli.command).await?;
+    kubectl::session::begin();
+    // With --endpoint a command needs no list of cells.
+    if let Ok(path) = cli.target.path_of_cells() {
+        Cells::guard_connections(path);
+    }
+
+    let target = cli.target.clone();
+    let is_for_all = target.means_all() && is_for_all_cells(&cli.command);
+    object_names::resolve(&target, &mut cli.command).await?;
     run_until_interrupt(cli).await.inspect_err(|error| {
         let causes = error.chain().find_map(|cause| cause.downcast_ref::<TransferError>());
         print::print_candidates(causes.map(TransferError::candidates).unwrap_or_default());
-    })
+    })?;
+
+    if is_for_all && discovery::has_asked() {
+        discovery::require_all(&target.known_cells()?).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether a command speaks of all cells, and not of one cell or of some tenants.
+#[expect(clippy::wildcard_enum_match_arm, reason = "most commands name their tenant or their cell")]
+fn is_for_all_cells(command: &Commands) -> bool {
+    match command {
+        Commands::Check | Commands::Top(_) | Commands::Cell(CellCommands::List) => true,
+        Commands::Report(args) => args.tenant.is_none(),
+        Commands::Backup(BackupCommands::Status | BackupCommands::Keys) => true,
+        Commands::Backup(BackupCommands::Verify { names, .. }) => names.is_empty(),
+        Commands::Tenant(TenantCommands::List { .. }) => true,
+        Commands::Tenant(TenantCommands::Snapshot(args)) => args.all,
+        Commands::Backup(BackupCommands::List { name, .. })
+        | Commands::Tenant(
+            TenantCommands::Clients { name }
+            | TenantCommands::Resume { name, .. }
+            | TenantCommands::Rotate { name, .. },
+        ) => name.is_none(),
+        _ => false,
+    }
 }
 
 async fn run_until_interrupt(cli: Cli) -> anyhow::Result<()> {
@@ -108,6 +145,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             CellCommands::Init(args) => cell::init(&args),
             CellCommands::Add { name } => cell::add(target, name).await,
             CellCommands::Discover(args) => discover::run(target, format, &args).await,
+            CellCommands::Bind { name } => cell::bind(target, format, &name).await,
             CellCommands::Relay => relay::run(target).await,
             CellCommands::Remove { name } => cell::remove(target, &name),
             CellCommands::List => cell::list(target, format).await,

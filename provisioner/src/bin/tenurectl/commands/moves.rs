@@ -34,7 +34,7 @@ pub(super) async fn run(
     how: MoveArgs,
 ) -> anyhow::Result<()> {
     let options = MoveOptions { without_backup: how.without_backup };
-    let mut to = CellClient::from(target.known_cells()?.named(to_cell)?.reach().await?);
+    let mut to = CellClient::from(target.fleet().await?.named(to_cell)?.reach().await?);
     let mut found = target.tenant(name).await;
     // No cell serves a tenant whose move ended before its last step.
     if !how.dry_run && found.as_ref().map_or_else(is_in_several, |(_, tenant)| !Residence::of(tenant).is_served()) {
@@ -82,7 +82,7 @@ pub(super) async fn run(
 
 async fn whole_fleet(target: &Target) -> anyhow::Result<Vec<CellClient>> {
     let mut fleet = Vec::new();
-    for cell in target.known_cells()?.cells {
+    for cell in target.fleet().await?.cells {
         fleet
             .push(cell.reach().await.context("every known cell has to answer, or be removed with cell remove")?.into());
     }
@@ -97,7 +97,7 @@ pub(super) async fn take_over(
     how: MoveArgs,
 ) -> anyhow::Result<()> {
     let options = MoveOptions { without_backup: how.without_backup };
-    let mut to = CellClient::from(target.known_cells()?.named(to_cell)?.reach().await?);
+    let mut to = CellClient::from(target.fleet().await?.named(to_cell)?.reach().await?);
     let served = moves::take_over_with(&mut to, &whole_fleet(target).await?, name, options, &Terminal::default()).await;
     let tenant = served.with_context(|| format!("take {name:?} over"))?;
     eprintln!("tenurectl: {name:?} is served by {to_cell:?}, and its clients need that cell's addresses");
@@ -175,7 +175,7 @@ pub(super) async fn drain(
     to_cell: Option<&str>,
     how: MoveArgs,
 ) -> anyhow::Result<()> {
-    let (cells, (mut from, others)) = (target.known_cells()?, among_others(target, name).await?);
+    let (cells, (mut from, others)) = (target.fleet().await?, among_others(target, name).await?);
     let to = to_cell.map(|to_cell| cells.named(to_cell)).transpose()?;
     let options = MoveOptions { without_backup: how.without_backup };
     lockout::ask(target, &from.cell, AccessChange::Move { tenant: "" }).await?;

@@ -13,13 +13,13 @@ use crate::target::Target;
 
 /// Returns a known cell, and all the others.
 pub(super) async fn among_others(target: &Target, name: &str) -> anyhow::Result<(CellClient, Vec<Cell>)> {
-    let cells = target.known_cells()?;
+    let cells = target.fleet().await?;
     let cell = cells.named(name)?.reach().await?.into();
     Ok((cell, cells.cells.into_iter().filter(|cell| cell.name != name).collect()))
 }
 
 pub(super) async fn set(target: &Target, format: Format, name: &str, wanted: PlacementChange) -> anyhow::Result<()> {
-    let mut cell = CellClient::from(target.named(&target.known_cells()?, name)?.reach().await?);
+    let mut cell = CellClient::from(target.named(&target.fleet().await?, name)?.reach().await?);
     let placement = change(&mut cell, wanted).await?;
     let of = |used: String, most: Option<String>| format!("{used} of {}", most.as_deref().unwrap_or("any"));
     let (tenants, stored_bytes) = (hosted(&cell.status), cell.status.stored_bytes);

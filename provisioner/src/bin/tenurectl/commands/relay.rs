@@ -14,7 +14,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 
 /// Passes bytes both ways, until either side ends.
 pub(super) async fn run(target: &Target) -> anyhow::Result<()> {
-    let cell = target.only_chosen()?;
+    let cell = target.only_chosen().await?;
     let path = cell.endpoints.first().and_then(|endpoint| endpoint.strip_prefix("unix:"));
     let path = path.ok_or(Mistake("a relay runs beside a member: say --endpoint unix:PATH".to_string()))?;
     let to_member = UnixStream::connect(path).with_context(|| format!("the member does not listen at {path}"))?;

@@ -83,7 +83,7 @@ pub(super) async fn rotate_all(
     let root = to.out.as_deref().context("--out DIR: below which directory are the credentials?")?;
     let found = directories(root)?;
     ensure!(!found.is_empty(), Mistake(format!("no directory below {} has a client.crt", root.display())));
-    let chosen = try_join_all(target.chosen()?.iter().map(Cell::reach))
+    let chosen = try_join_all(target.chosen().await?.iter().map(Cell::reach))
         .await
         .context("start that cell, or renew the others one by one with --cell")?;
     let fleet = match chosen.as_slice() {

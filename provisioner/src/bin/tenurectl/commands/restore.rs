@@ -146,6 +146,9 @@ fn check_source(url: &str) -> Result<(), Mistake> {
 }
 
 pub(super) async fn import(target: &Target, format: Format, name: String, args: ImportArgs) -> anyhow::Result<()> {
+    if args.open_copy {
+        return open_copy(target, format, name, args.replace).await;
+    }
     args.from.iter().try_for_each(|url| check_source(url))?;
     let terminal = Terminal::default();
     let import = async {
@@ -178,6 +181,30 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
          {name} --out DIR"
     );
     print_tenant(format, &cell.cell, Some(tenant))
+}
+
+async fn open_copy(target: &Target, format: Format, name: String, may_replace: bool) -> anyhow::Result<()> {
+    for mut cell in target.candidates(&name).await? {
+        let Some(copy) = import::copy_of(&mut cell, &name).await? else { continue };
+        let (keys, revision) = (copy.keys, copy.after.unwrap_or_default().revision);
+        if keys == 0 {
+            bail!(
+                "the import has copied no key, so there is nothing to open: tenurectl tenant restore {name} --cancel ends it"
+            );
+        }
+        let has_data = cell.tenant(&name).await?.is_some_and(|present| !is_empty(&present));
+        if has_data && !may_replace {
+            bail!("the copy has {keys} keys, and would replace the tenant {name:?}: add --replace if that is meant");
+        }
+
+        let tenant = import::open_copy(&mut cell, copy).await?;
+        eprintln!(
+            "tenurectl: {name:?} is open, with {keys} keys up to revision {revision} of the source, and without users. \
+             Keys are missing unless the import had caught up. Restart its controllers, because they may know later writes"
+        );
+        return print_tenant(format, &cell.cell, Some(tenant));
+    }
+    bail!(TransferError::NoImport(name))
 }
 
 pub(super) fn new_tenant(

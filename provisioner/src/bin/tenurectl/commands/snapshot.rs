@@ -16,6 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::SnapshotArgs;
 use crate::commands::backup::store;
+use crate::commands::into_etcd::Bump;
 use crate::commands::print::print_as;
 use crate::commands::terminal::Terminal;
 use crate::target::{Answering, Mistake, Target};
@@ -63,6 +64,9 @@ async fn save_all(target: &Target, format: Format, args: &SnapshotArgs, terminal
         }
     }
     print(format, &saved)?;
+    if let ([only], [listed], false) = (&saved[..], &tenants[..], args.all) {
+        Bump::of(only.snapshot.revision, present_revision(listed).await).advise(&only.path);
+    }
     for SavedTenant { name, .. } in saved.iter().filter(|saved| saved.snapshot.is_deleted) {
         eprintln!("tenurectl: warning: {name:?} is deleted, and the file has its last state");
     }
@@ -76,6 +80,16 @@ async fn save_all(target: &Target, format: Format, args: &SnapshotArgs, terminal
     ensure!(problems.is_empty(), "not everything is saved: {}", problems.join("; "));
     ensure!(!saved.is_empty(), "there is no tenant to save: check --at, --cell and --backup");
     Ok(())
+}
+
+/// Returns the highest revision that a cell has under the tenant's name, or 0.
+async fn present_revision(tenant: &ListedTenant) -> i64 {
+    let mut highest = 0;
+    for mut cell in tenant.cells.clone() {
+        let usage = cell.tenant(&tenant.name).await.ok().flatten().and_then(|present| present.usage);
+        highest = highest.max(usage.map_or(0, |usage| usage.revision));
+    }
+    highest
 }
 
 async fn wanted(target: &Target, args: &SnapshotArgs) -> anyhow::Result<Listing> {

@@ -77,7 +77,7 @@ async fn resume_one(
 }
 
 pub(crate) async fn skip(target: &Target, format: Format, entry: u64, accept_loss: bool) -> anyhow::Result<()> {
-    let cell = target.only_chosen()?;
+    let cell = target.only_chosen().await?;
     let raises_version = blockage::skip(&cell, entry, accept_loss).await?;
 
     eprintln!("tenurectl: the cell goes on without that command. Do not repeat it before its bug is fixed");

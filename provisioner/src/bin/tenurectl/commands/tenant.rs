@@ -12,6 +12,7 @@ use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
 use tenure_provisioner::fleet::hosted::{
     OBJECT_NAME_LABEL, OPERATOR_SUSPENSION_LABEL, RESTRICTED_LABEL, is_suspended_by_hand, stopped_because,
 };
+use tenure_provisioner::fleet::labels::warning_of;
 use tenure_provisioner::fleet::occupant::{check_unprotected, only_a_record};
 use tenure_provisioner::fleet::placement::{Order, choose, has_left};
 use tenure_provisioner::fleet::{AdminRefusal, PROTECTED_LABEL, Residence, plain_label};
@@ -164,9 +165,14 @@ pub(crate) async fn show_labels(target: &Target, format: Format, name: &str) -> 
 pub(crate) async fn labels(target: &Target, format: Format, name: String, labels: Vec<String>) -> anyhow::Result<()> {
     let (gone, kept): (Vec<String>, Vec<String>) =
         labels.into_iter().partition(|label| label.ends_with('-') && !label.contains('='));
-    let remove_labels = gone.iter().map(|label| label.trim_end_matches('-').to_string()).collect();
+    let remove_labels = Vec::from_iter(gone.iter().map(|label| label.trim_end_matches('-').to_string()));
     let labels = read_labels(&kept)?;
-    let (mut cell, _) = target.tenant(&name).await?;
+    let (mut cell, tenant) = target.tenant(&name).await?;
+    let absent = remove_labels.iter().filter(|label| !tenant.labels.contains_key(*label));
+    for warning in absent.filter_map(|label| warning_of(label, "")) {
+        eprintln!("tenurectl: warning: {}", output::printable(&warning));
+    }
+
     let request = api::UpdateTenantRequest { name, labels, remove_labels, ..Default::default() };
     let changed = cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
     print_tenant(format, &cell.cell, changed.into_inner().tenant)
@@ -185,6 +191,9 @@ pub(crate) async fn protect(target: &Target, format: Format, name: String) -> an
 pub(super) fn read_labels(given: &[String]) -> anyhow::Result<HashMap<String, String>> {
     let pair = |text: &String| {
         let (name, value) = text.split_once('=').ok_or_else(|| Mistake(format!("label {text:?}: want NAME=VALUE")))?;
+        if let Some(warning) = warning_of(name, value) {
+            eprintln!("tenurectl: warning: {}", output::printable(&warning));
+        }
         Ok((name.to_string(), plain_label(name, value).map_err(Mistake)?))
     };
     given.iter().map(pair).collect()

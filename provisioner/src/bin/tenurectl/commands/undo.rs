@@ -26,7 +26,7 @@ pub(super) async fn undelete(target: &Target, format: Format, name: &str, args: 
     let witnesses = Witnesses { store: store::open(&args.store)?, ..target.witnesses(name).await? };
     let wish =
         UndeleteWish { uid: args.uid, folder: args.backup_cell.as_deref().map(store::folder_name).map(String::from) };
-    let or_cell = target.only_chosen().ok().map(|cell| cell.name);
+    let or_cell = target.only_chosen().await.ok().map(|cell| cell.name);
     // A cell that has had the tenant is shared already.
     if let Some(cell) = or_cell.as_deref().and_then(|name| witnesses.cell(name)) {
         super::lockout::ask_before_adding(target, cell, name).await?;

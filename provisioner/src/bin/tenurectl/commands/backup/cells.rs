@@ -4,6 +4,7 @@ use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tenure_archive::summary::{FolderSummary, MemberDescription, StayEnd};
+use tenure_provisioner::cells::Cell;
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::life::{
     CellPlan, CellWish, Evidence, KnownState, RestoreStep, TenantLife, Witnesses, is_recent,
@@ -140,6 +141,7 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
     going_back.allow_interrupt().await?;
     let how = Rebuild { at_seconds: args.at, keeps_revisions: args.keep_revisions, replaces_data: args.replace };
     let Rebuilt { seconds, tenants, left_out } = carry_out(&cell, &backup, planned, how, &Terminal::default()).await?;
+    note_new_identity(target, &cell.cell).await;
     eprintln!("tenurectl: {} tenants are back from {}, as of {}", tenants.len(), backup.name(), time(seconds));
     tenants.iter().for_each(warn_of_quota);
     let rows = || tenants.iter().map(|tenant| tenant_row(&name, tenant)).collect::<Vec<_>>();
@@ -154,6 +156,15 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
     let reasons: Vec<String> =
         left_out.iter().map(ToString::to_string).chain(watched.err().map(|error| error.to_string())).collect();
     bail!("not everything is restored{goes_on}: {}", reasons.join("; "))
+}
+
+/// The restored `default` has another id and time of creation, which are a part of the identity.
+async fn note_new_identity(target: &Target, cell: &Cell) {
+    let (Ok(mut known), Ok((_, identity))) = (target.known_cells(), cell.identify().await) else { return };
+    if known.identity_of(&cell.name).is_some_and(|bound| bound.shares_timeline(&identity)) {
+        // The timeline alone is enough until the cell is forced.
+        let _ = known.bind(&cell.name, identity);
+    }
 }
 
 /// Adds to a refusal of the resolver which flag overrules it.

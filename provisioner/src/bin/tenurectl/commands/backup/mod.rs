@@ -45,7 +45,7 @@ async fn print_cells(
     head: &[&str],
     ask: impl AsyncFn(&Target) -> anyhow::Result<OfCell>,
 ) -> anyhow::Result<usize> {
-    let (cells, mut rows, mut data, mut problems) = (target.chosen()?, Vec::new(), Vec::new(), Vec::new());
+    let (cells, mut rows, mut data, mut problems) = (target.chosen().await?, Vec::new(), Vec::new(), Vec::new());
     let is_alone = cells.len() == 1;
     for cell in cells {
         let problem = match ask(&target.narrowed(&cell)).await {
@@ -73,7 +73,7 @@ pub(super) async fn list(
     const HEAD: [&str; 8] = ["CELL", "TENANT", "REVISION", "SINCE", "DELETED", "COPIED", "UID", "RESTORABLE"];
     let name = name.unwrap_or_default();
     let lacks = || anyhow!("the backup has no tenant {name:?}: tenurectl backup list shows those there are");
-    if args.store.backup.is_some() || target.chosen()?.len() == 1 {
+    if args.store.backup.is_some() || target.chosen().await?.len() == 1 {
         let OfCell { rows, data, .. } = list_cell(target, &name, args).await?;
         ensure!(name.is_empty() || !rows.is_empty(), lacks());
         return print_as(format, || output::table(&HEAD, &rows), || data);
@@ -177,7 +177,7 @@ pub(super) async fn status(target: &Target, format: Format) -> anyhow::Result<()
 }
 
 async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
-    let cell = target.only_chosen()?;
+    let cell = target.only_chosen().await?;
     let mut members = Members::of(&cell).await?;
     members.unanswered.iter().for_each(|error| eprintln!("tenurectl: warning: {}", error.of_one_member()));
     let (cell, state) = (cell.name, members.backup().await?);
@@ -244,7 +244,8 @@ pub(super) async fn verify(
 ) -> anyhow::Result<()> {
     let (mut cell, located) = match names.first() {
         Some(name)
-            if target.chosen()?.len() > 1 || (names.len() == 1 && at.is_some() && args.store.backup.is_none()) =>
+            if target.chosen().await?.len() > 1
+                || (names.len() == 1 && at.is_some() && args.store.backup.is_none()) =>
         {
             cells_of(target, name, at.filter(|_| args.store.backup.is_none())).await?
         }

@@ -12,7 +12,7 @@ use crate::target::Target;
 
 /// Shreds in the chosen cells, and in the folders of their stores that no known cell owns.
 pub(crate) async fn run(target: &Target, format: Format, name: String, uid: Option<String>) -> anyhow::Result<()> {
-    let (witnesses, chosen) = (target.witnesses(&name).await?, target.chosen()?.len());
+    let (witnesses, chosen) = (target.witnesses(&name).await?, target.chosen().await?.len());
     let evidence = witnesses.ask_settled::<TransferError>(&name).await?;
     let plan = match plan_shred(&evidence, &name, uid.as_deref()) {
         // Only the cell can tell whether an earlier command has shredded a tenant of format 1.

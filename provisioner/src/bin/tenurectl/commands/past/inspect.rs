@@ -13,6 +13,7 @@ use tenure_storage::limits::EMPTY_TENANT_BYTES;
 
 use super::reading::{OBJECT_HEAD, Reading, object_row, with_object};
 use crate::args::past::{InspectArgs, moment_of};
+use crate::commands::into_etcd::Bump;
 use crate::commands::print::print_as;
 
 pub(super) async fn run(reading: Reading<'_>, mut args: InspectArgs) -> anyhow::Result<()> {
@@ -21,18 +22,21 @@ pub(super) async fn run(reading: Reading<'_>, mut args: InspectArgs) -> anyhow::
         args.objects.prepend(word);
     }
     let (name, rows, selection) = (args.name.as_deref().unwrap_or_default(), args.rows.into(), args.objects.read());
-    let (all, present) = match &args.file.from {
+    let (all, present, file_revision) = match &args.file.from {
         Some(path) => {
             let all = reading.in_file(path, args.file.spool.as_deref(), move |file, progress| {
-                inspect::details_of_file(file, &selection, rows, progress)
+                Ok((inspect::details_of_file(file, &selection, rows, progress)?, file.info().clone()))
             });
-            (all.await.with_context(|| format!("inspect {}", path.display()))?, None)
+            let (all, info) = all.await.with_context(|| format!("inspect {}", path.display()))?;
+            // etcdutl reads no archive, and no database without a hash.
+            let is_snapshot = info.has_hash && path.metadata().is_ok_and(|file| file.len() == info.bytes);
+            (all, None, is_snapshot.then_some(info.revision))
         }
         None => {
             let (mut reader, at) = (reading.open(name).await?, moment_of(args.at.at, args.at.at_revision));
             let mut all = inspect::details_of_tenant(&mut reader, &selection, at, rows).await?;
             inspect::add_writers(&mut reader, &selection, at, &mut all).await?;
-            (all, reader.present)
+            (all, reader.present, None)
         }
     };
     reading.pause(name);
@@ -41,7 +45,12 @@ pub(super) async fn run(reading: Reading<'_>, mut args: InspectArgs) -> anyhow::
         eprintln!("tenurectl: nothing is selected; without objects and namespaces this command lists the names");
     }
     let text = || present.iter().map(fullness).chain(all.file_bytes.map(file_size)).chain([text(&all, rows)]).collect();
-    print_as(reading.format, text, || data(&all, is_whole, present.as_ref()))
+    print_as(reading.format, text, || data(&all, is_whole, present.as_ref()))?;
+
+    if let (Some(path), Some(revision), true) = (&args.file.from, file_revision, is_whole) {
+        Bump::of(revision, revision).advise(path);
+    }
+    Ok(())
 }
 
 fn limit_of(tenant: &api::Tenant) -> Option<u64> {

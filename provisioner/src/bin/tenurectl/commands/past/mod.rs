@@ -47,7 +47,7 @@ pub(super) async fn report(target: &Target, args: ReportArgs) -> anyhow::Result<
                 FleetReport::of_tenant(Vec::new(), &mut reader, args.from).await?
             }
             None => {
-                let (chosen, known) = (target.chosen()?, target.known_cells()?.cells);
+                let (chosen, known) = (target.chosen().await?, target.known_cells()?.cells);
                 let checked = check(&chosen, chosen == known).await;
                 FleetReport::of_fleet(checked, &chosen, args.from, &terminal).await
             }

@@ -14,7 +14,7 @@ use crate::commands::print::print;
 
 pub(super) async fn run(reading: Reading<'_>, args: ShowArgs) -> anyhow::Result<()> {
     let wanted = args.object()?;
-    let (name, version) = match &args.file.from {
+    let (name, version, deleted_at) = match &args.file.from {
         Some(path) => {
             let found = reading.in_file(path, args.file.spool.as_deref(), move |file, progress| {
                 state::object_in_file(file, (&wanted, args.namespace), progress)
@@ -23,11 +23,15 @@ pub(super) async fn run(reading: Reading<'_>, args: ShowArgs) -> anyhow::Result<
         }
         None => {
             let (mut reader, at) = (reading.open(&args.name).await?, moment_of(args.at.at, args.at.at_revision));
-            state::object(&mut reader, (&wanted, args.namespace), at).await?
+            let (name, version) = state::object(&mut reader, (&wanted, args.namespace), at).await?;
+            (name, version, None)
         }
     };
     reading.pause(&args.name);
     let (decoded, shown) = (KubeObject::decode(&version.value), printable(&name.to_string()));
+    if let Some(revision) = deleted_at {
+        eprintln!("tenurectl: warning: {shown} was deleted at revision {revision}, and this is its last version");
+    }
     let is_named_secret = name.is("secrets") || (name.is("configmaps") && name.name.starts_with("sh.helm.release."));
     let has_secrets = decoded
         .as_ref()
