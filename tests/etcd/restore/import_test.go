@@ -26,6 +26,15 @@ func TestImport(t *testing.T) {
 	enableUsers(t, account{url: source.Endpoint()}.client(t))
 	etcd := account{url: source.Endpoint()}.as("root", "secret")
 	client := etcd.client(t)
+	// Most keys of a control plane stay. Only for such a source does an import begin again unasked.
+	for batch := range 20 {
+		var puts []clientv3.Op
+		for i := range 100 {
+			puts = append(puts, clientv3.OpPut(fmt.Sprint("lasting/", batch, "/", i), ""))
+		}
+		_, err := client.Txn(harness.Context(t)).Then(puts...).Commit()
+		harness.Must(t, err)
+	}
 	c := startCell(t, "--bcrypt-cost=4")
 	// Credentials are issued beforehand, for the tenant while it is empty.
 	c.run("tenant", "create", "acme")

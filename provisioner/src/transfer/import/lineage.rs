@@ -87,7 +87,7 @@ pub(super) async fn check_replaces(
         Kinship::Unknown => "nothing shows that the source is the one that was copied",
         Kinship::Same if has_leapt => "its revision has leapt, as after a restore from an older state",
         Kinship::Same if has_about_as_many(surviving_keys, copy_keys) => return Ok(()),
-        Kinship::Same => "the source lacks many keys of the copy",
+        Kinship::Same => &format!("only {surviving_keys} of the copy's keys are left in the source"),
     };
     Err(stop(source, writer, &format!("{cause}, and {doubt}")).await)
 }
