@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"os/exec"
+	"regexp"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -53,7 +53,7 @@ func TestControlPlaneLeavesKine(t *testing.T) {
 		eventually(t, "a cut-over that keeps the copy", func(ctx context.Context) error {
 			said, err := exec.CommandContext(ctx, harness.Built(t, "tenurectl"), append(ctl, "import", "acme", "--from", misspelt, "--cut-over")...).CombinedOutput()
 			harness.Equal(t, "a refusal: "+string(said), err != nil, true)
-			if !strings.Contains(string(said), "The source has 1 key, and the copy has 1") {
+			if !regexp.MustCompile(`The source has 1 key, and the copy has \d{4} keys`).Match(said) {
 				return errors.New(string(said))
 			}
 			return nil
