@@ -23,6 +23,7 @@ const LATER_METHODS: &[&str] = &[
     "skip_command",
     "get_cell_problem",
     "match_restore",
+    "read_key",
 ];
 
 /// Those of them that return a stream, with its message. The stream is boxed, because an associated

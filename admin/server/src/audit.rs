@@ -431,6 +431,7 @@ requests! {
         parts.iter().for_each(|part| words.add_text("key_part", &String::from_utf8_lossy(part)));
     },
     ListActivityRequest(tenant) => |request, words| words.add("from_seconds", request.from_seconds),
+    ReadKeyRequest(tenant) => |request, words| words.add_text("key", &String::from_utf8_lossy(&request.key)),
     WriteKeysRequest(tenant) => |request, words| {
         for write in &request.writes {
             words.add_text(if write.value.is_some() { "put" } else { "delete" }, &String::from_utf8_lossy(&write.key));
@@ -526,6 +527,7 @@ responses! {
     GetCellProblemResponse,
     HashTenantResponse,
     MatchRestoreResponse,
+    ReadKeyResponse,
     WriteKeysResponse => |response, words| words.add("done", response.done.iter().filter(|done| **done).count()),
     PauseTenantResponse,
     LetTenantGoResponse,

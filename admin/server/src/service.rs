@@ -249,6 +249,7 @@ calls! {
     Full prepare_move(PrepareMoveRequest) -> api::PrepareMoveResponse = prepare_move,
     Full await_tenant(AwaitTenantRequest) -> api::AwaitTenantResponse = await_tenant,
     Full serve_tenant(ServeTenantRequest) -> api::ServeTenantResponse = serve_tenant,
+    Full read_key(ReadKeyRequest) -> api::ReadKeyResponse = read_key,
     Full write_keys(WriteKeysRequest) -> api::WriteKeysResponse = write_keys,
     Full read_history(ReadHistoryRequest) -> Self::ReadHistoryStream = read_history,
     ReadOnly list_changes(ChangesRequest) -> Self::ListChangesStream = list_changes,

@@ -14,5 +14,6 @@
 
 mod filter;
 mod history;
+mod read;
 mod scan;
 mod write;

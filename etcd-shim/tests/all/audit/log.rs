@@ -239,6 +239,13 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("GetHighestLimits", &api::GetHighestLimitsRequest {}, "", "", "OK"),
         case("ReadFolder", &folder, "", r#"folder="f""#, "FailedPrecondition"),
         case("ListActivity", &api::ListActivityRequest::default(), "", "from_seconds=0", "FailedPrecondition"),
+        case(
+            "ReadKey",
+            &api::ReadKeyRequest { tenant: "default".into(), key: "k".into() },
+            "default",
+            r#"key="k""#,
+            "OK",
+        ),
         case("WriteKeys", &super::office::write_key("default", 1), "default", r#"put="k""#, "OK"),
         case("PauseTenant", &pause(false), "hooli", "number=7", "OK"),
         case("PauseTenant", &pause(true), "hooli", "number=7 resume=true", "OK"),

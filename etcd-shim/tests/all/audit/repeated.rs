@@ -118,6 +118,7 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         case("GetAccess", &api::GetAccessRequest {}, Again::Same),
         case("CompactTenant", &api::CompactTenantRequest { name: acme(), revision: 1 }, Again::Same),
         case("WriteKeys", &write_key("acme", 2), Again::Same),
+        case("ReadKey", &api::ReadKeyRequest { tenant: acme(), key: "k".into() }, Again::Same),
         case("DisarmTenant", &api::DisarmTenantRequest { name: acme() }, Again::Same),
         case("RevokeCredentials", &serial, Again::Same),
         case("RevokeCredentials", &all, Again::Same),
