@@ -189,6 +189,8 @@ pub struct StartOptions {
     /// The crate `tenure` starts the member. Where etcd ignores the settings about members, this
     /// member follows or refuses them.
     pub is_embedded: bool,
+    /// Empty: the member records none.
+    pub zone: String,
 }
 
 impl StartOptions {

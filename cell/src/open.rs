@@ -45,6 +45,7 @@ use crate::background::stalls::announce_stalls;
 use crate::background::supervision::end_on_failure;
 use crate::background::verify_data::verify_regularly;
 use crate::background::watch_progress;
+use crate::background::zone::record_zone;
 use crate::background::{census, deleted_tenants, raise_rules, reclaim};
 use crate::cell::Cell;
 use crate::config::{CellConfig, ClusterState, MemberNames, StartOptions};
@@ -205,6 +206,9 @@ impl Cell {
         let (cell, background, bootstrap) = opened.map_err(|error| OpenError::Panicked(error.to_string()))??;
         cell.start_tasks(&config, &background);
         cell.0.start_task("compare", compare(Arc::downgrade(&cell.0), to_hash, config.data_checks.clone()));
+        if !options.zone.is_empty() {
+            cell.0.start_task("zone", record_zone(Arc::downgrade(&cell.0), options.zone.clone()));
+        }
         Ok(Opening { cell, config, options, bootstrap })
     }
 

@@ -56,6 +56,8 @@ mod tenant;
 mod testscripts;
 pub mod types;
 pub mod watch;
+#[doc(hidden)]
+pub mod zones;
 
 pub use crate::apply::{Copier, NoObserver, Observer, StateMachine, TenantChange, next_second_ms};
 pub use crate::command::access::AccessCommand;

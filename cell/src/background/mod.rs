@@ -52,3 +52,4 @@ pub(crate) mod stalls;
 pub(crate) mod supervision;
 pub(crate) mod verify_data;
 pub(crate) mod watch_progress;
+pub(crate) mod zone;

@@ -20,7 +20,7 @@ use crate::tls::protocol::TlsProtocol;
 use tenure_cell::archive::BackupSettings;
 use tenure_cell::background::auto_compaction::AutoCompaction;
 use tenure_cell::member::logins::Users;
-use tenure_cell::settings::{FlagKind, Form, file, names, switch};
+use tenure_cell::settings::{FlagKind, Form, Invalid, file, names, switch, text};
 use tenure_cell::{CellConfig, ClusterState, DEFAULT_TENANT, InitialCluster, settings};
 
 settings! {
@@ -57,6 +57,10 @@ settings! {
         /// because the older release would refuse the flag.
         #[flag(Cluster, "hold-cluster-version", switch())]
         pub(crate) hold_cluster_version: bool = false,
+        /// The member's availability zone, which `tenurectl check` compares with the others'. Set
+        /// it as ETCD_ZONE while you may go back to 0.4.0, which would refuse the flag.
+        #[flag(Member, "zone", zone())]
+        pub(crate) zone: String = String::new(),
         /// Directory for the raft log, on a disk of its own. It needs 1 GiB. Default: in
         /// --data-dir.
         #[flag(Member, "wal-dir", file())]
@@ -106,6 +110,19 @@ fn domain() -> Form<Option<String>> {
 
 fn optional_period() -> Form<Option<Duration>> {
     Form { kind: period().kind, read: |text| (period().read)(text).map(Some), show: |_| String::new() }
+}
+
+/// A zone's name becomes the value of a label.
+fn zone() -> Form<String> {
+    let read = |name: &str| {
+        let fits = name.len() <= 63 && name.bytes().all(|byte| byte.is_ascii_graphic());
+        if fits {
+            Ok(name.to_string())
+        } else {
+            Err(Invalid::new(name, "want a name such as eu-west-1a, of up to 63 characters"))
+        }
+    };
+    Form { read, ..text() }
 }
 
 /// As in etcd, 0 and less are the default.

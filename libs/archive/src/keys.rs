@@ -132,12 +132,15 @@ impl OperatorKeys {
         self.0.iter().map(|(_, id)| *id)
     }
 
-    /// Returns the id of the key that seals.
-    pub(crate) fn first(&self) -> u32 {
+    /// Internal. Returns the id of the key that seals.
+    #[doc(hidden)]
+    pub fn first(&self) -> u32 {
         self.0[0].1
     }
 
-    pub(crate) fn has(&self, id: u32) -> bool {
+    /// Internal. Returns whether one of the keys has this id.
+    #[doc(hidden)]
+    pub fn has(&self, id: u32) -> bool {
         self.ids().any(|of| of == id)
     }
 
@@ -146,11 +149,15 @@ impl OperatorKeys {
         self.0.iter().find(|(_, of)| *of == id).map(|(key, _)| Key::new(&key.hash("tenure data key", salt)))
     }
 
-    pub(crate) fn seal(&self, place: &str, plain: &[u8]) -> Vec<u8> {
+    /// Internal. Seals with the first key.
+    #[doc(hidden)]
+    pub fn seal(&self, place: &str, plain: &[u8]) -> Vec<u8> {
         self.0[0].0.seal(place, plain)
     }
 
-    pub(crate) fn open(&self, place: &str, sealed: &[u8]) -> Option<Bytes> {
+    /// Internal. Opens with any of the keys.
+    #[doc(hidden)]
+    pub fn open(&self, place: &str, sealed: &[u8]) -> Option<Bytes> {
         self.0.iter().find_map(|(key, _)| key.open(place, sealed)).map(Bytes::from)
     }
 }

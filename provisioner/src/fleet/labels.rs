@@ -9,6 +9,7 @@ use tenure_archive::going_back::BEHIND_BACKUP_LABEL;
 use tenure_archive::wrong_clock::CLOCK_OFF_LABEL;
 use tenure_storage::missing::{KEPT_BACKUP_LABEL, KEPT_STATE_LABEL, MISSING_WRITES_LABEL, RESTRICTED_LABEL};
 use tenure_storage::profile::{HISTORY_LABEL, PROTECTED_LABEL, STOPPED_LABEL, WHEN_FULL_LABEL};
+use tenure_storage::zones::ZONE_LABEL_PREFIX;
 
 use super::hosted::{OBJECT_NAME_LABEL, OBJECT_NAMESPACE_LABEL, OPERATOR_SUSPENSION_LABEL};
 use super::placement::{STORED_BYTES_LABEL, TENANTS_LABEL, UNSCHEDULABLE_LABEL};
@@ -20,6 +21,15 @@ pub const IDLE_LABEL: &str = tenure_storage::profile::IDLE_LABEL;
 
 /// The cell's record that a tenant has had clients. Only a member of 0.4.0 shows it.
 pub const HAD_CLIENTS_LABEL: &str = tenure_storage::profile::HAD_CLIENTS_LABEL;
+
+/// The control plane of Kamaji that a tenant's keys belong to.
+pub const PLANE_LABEL: &str = "tenure.dev/plane";
+
+/// That plane has migrated away, so the keys are old.
+pub const LEFT_LABEL: &str = "tenure.dev/plane-left";
+
+/// The last revision before Kamaji erased those keys.
+pub const ERASED_LABEL: &str = "tenure.dev/erased-after";
 
 /// What Tenure reads from a label's value.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +46,7 @@ enum LabelType {
 
 /// A name that ends with a hyphen stands for all that begin with it. The last column is the label's
 /// meaning, for the manual.
-const LABELS: [(&str, LabelType, &str); 23] = [
+const LABELS: [(&str, LabelType, &str); 27] = [
     (HISTORY_LABEL, LabelType::Seconds, "The cell compacts the tenant, and keeps so much history."),
     (IDLE_LABEL, LabelType::Boolean, "The tenant needs no connected client."),
     (PROTECTED_LABEL, LabelType::Mark, "The tenant is neither deleted nor replaced."),
@@ -53,6 +63,10 @@ const LABELS: [(&str, LabelType, &str); 23] = [
     (HAD_CLIENTS_LABEL, LabelType::Record, "the cell"),
     (CLOCK_OFF_LABEL, LabelType::Record, "the cell"),
     ("tenure.dev/address-", LabelType::Record, "the cell"),
+    (ZONE_LABEL_PREFIX, LabelType::Record, "the cell"),
+    (PLANE_LABEL, LabelType::Record, "the operator"),
+    (LEFT_LABEL, LabelType::Record, "the operator"),
+    (ERASED_LABEL, LabelType::Record, "the operator"),
     (OBJECT_NAMESPACE_LABEL, LabelType::Record, "the operator"),
     (OBJECT_NAME_LABEL, LabelType::Record, "the operator"),
     (OPERATOR_SUSPENSION_LABEL, LabelType::Record, "the operator"),

@@ -35,7 +35,11 @@ mod refusal;
 mod residence;
 mod retry;
 #[doc(hidden)]
+#[doc(hidden)]
+pub mod sealed;
 pub mod space;
+#[doc(hidden)]
+pub mod zones;
 
 pub use self::cell::Unanswered;
 pub use self::client::CellClient;

@@ -131,7 +131,7 @@ impl PlaceError {
     }
 }
 
-/// Returns the least loaded cell that is neither full nor cordoned.
+/// Returns the least loaded cell that is neither full nor cordoned. Cells with a backup come first.
 ///
 /// # Errors
 /// [`PlaceError`].
@@ -144,7 +144,28 @@ pub async fn choose(cells: Vec<Reached>, order: Order) -> Result<Reached, PlaceE
             None => open.push(cell),
         }
     }
-    least_loaded(open, order, |cell| CellLoad::of(&cell.status)).ok_or(PlaceError::Closed(closed))
+
+    let mut candidates = Vec::new();
+    let has_choice = open.len() > 1;
+    for mut cell in open {
+        candidates.push((has_choice && lacks_backup(&mut cell).await, cell));
+    }
+    let preferred = with_backup_if_any(candidates, |(lacks_backup, _)| *lacks_backup);
+    let chosen = least_loaded(preferred, order, |(_, cell)| CellLoad::of(&cell.status));
+    chosen.map(|(_, cell)| cell).ok_or(PlaceError::Closed(closed))
+}
+
+/// A member that cannot tell is given the benefit of the doubt.
+async fn lacks_backup(cell: &mut Reached) -> bool {
+    let report = cell.client.get_member_report(api::GetMemberReportRequest {}).await;
+    report.is_ok_and(|report| report.get_ref().backup_key_ids.is_empty())
+}
+
+/// Internal. Returns the cells that keep a backup, or else all.
+#[doc(hidden)]
+pub fn with_backup_if_any<T>(cells: Vec<T>, lacks_backup: impl Fn(&T) -> bool) -> Vec<T> {
+    let (without, with): (Vec<T>, Vec<T>) = cells.into_iter().partition(lacks_backup);
+    if with.is_empty() { without } else { with }
 }
 
 /// Returns the cell that gets a tenant, of those that would take it. Among equals that is the

@@ -20,6 +20,9 @@ pub(super) const LIST: &str = "tenant clients";
 /// A refused client that still runs tries again within this time.
 const TRYING_MS: i64 = 300_000;
 
+/// The life of a certificate that nobody renews.
+const ONE_CALL_MS: i64 = 600_000;
+
 pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Finding> {
     let mut all = of_risks(cell);
     all.extend(
@@ -89,8 +92,9 @@ fn of_deserted(cell: &CellReport) -> Option<Finding> {
     let what = format!(
         "these tenants have lost all their clients: {}. Clients take up to two minutes to return after a restart. \
          Otherwise see that they run and reach the members, and restart them with the present credentials. Only if \
-         a tenant needs no client any more, {declare_idle}",
-        some_of(&names)
+         a tenant needs no client any more, declare it idle: for {:?}, {declare_idle}",
+        some_of(&names),
+        first.name
     );
     Some(Finding::problem("deserted", what, cell.command(LIST)))
 }
@@ -102,9 +106,14 @@ fn of_absent(cell: &CellReport) -> Option<Finding> {
         of_user.all(|other| other.seen.not_after_ms <= client.seen.not_after_ms)
     };
     let absent = cell.census.clients.iter().filter(|of| !of.is_connected() && of.seen.risk() == Risk::EndsSoon);
-    let absent = Vec::from_iter(absent.filter(is_last).map(with_risk));
+    let absent = Vec::from_iter(absent.filter(is_last).filter(|client| !was_for_one_call(client)).map(with_risk));
     let what = format!("not connected now, but seen within a day: {}. {}", some_of(&absent), cell.renewal());
     (!absent.is_empty()).then(|| Finding::note("certificate", what, cell.command(LIST)))
+}
+
+/// The operator signs such a certificate for each change of members.
+fn was_for_one_call(client: &SeenClient) -> bool {
+    client.tenant == "default" && client.seen.not_after_ms - client.seen.not_before_ms <= ONE_CALL_MS
 }
 
 /// Nobody may use these certificates, so they are a problem only where members cannot tell.

@@ -16,6 +16,7 @@ pub(super) enum CellChange {
     ReplaceCa,
     AddHost,
     RaiseCapacity,
+    SpreadOverZones,
 }
 
 impl CellChange {
@@ -36,7 +37,8 @@ impl CellChange {
                 "Add that host to the members' certificates with tenurectl cell init --add-members, as in certificates.md"
                     .into()
             }
-Self::RaiseCapacity => "--tenants or --stored-bytes raises that".into(),
+            Self::RaiseCapacity => "--tenants or --stored-bytes raises that".into(),
+            Self::SpreadOverZones => "give each member its --zone, and replace a member as in members.md".into(),
         }
     }
 
@@ -52,6 +54,7 @@ Self::RaiseCapacity => "--tenants or --stored-bytes raises that".into(),
             Self::ReplaceCa => "that is a CA, so follow \"Replace the CA\" in operator-certificates.md".into(),
             Self::AddHost => format!("Add that host to {}", field("serverNames")),
             Self::RaiseCapacity => format!("spec.capacity of the Cell {cell} raises that"),
+            Self::SpreadOverZones => format!("set {} to Required", field("zoneSpread")),
         }
     }
 }

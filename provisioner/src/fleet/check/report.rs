@@ -28,6 +28,7 @@ use crate::fleet::placement::{CellPlacement, has_left};
 use crate::fleet::residence::Residence;
 use crate::fleet::retry::call;
 use crate::fleet::space::{filler, limit_near};
+use crate::fleet::zones::{ZoneSpread, ZoneVerdict, Zones};
 use crate::output::{bytes, moment, shell_word};
 
 /// The same threshold as that of the alerts.
@@ -128,6 +129,20 @@ impl CellReport {
         (not_after_ms < self.status.now_ms + ENDS_SOON_MS).then(|| format!("{verb} {}", moment(not_after_ms)))
     }
 
+    /// It is no problem, because many sites have only one zone.
+    fn look_at_zones(&mut self, tenants: &[api::Tenant]) {
+        let Some(default) = tenants.iter().find(|tenant| tenant.name == "default") else { return };
+        let Some(spread) = ZoneSpread::of(&self.status, &Zones::of_labels(&default.labels)) else { return };
+
+        let what = match spread.verdict() {
+            ZoneVerdict::Survives => spread.to_string(),
+            ZoneVerdict::DependsOn(_) | ZoneVerdict::Unknown => {
+                format!("{spread}. With three zones, {}", CellChange::SpreadOverZones.advice(&self.status))
+            }
+        };
+        self.note("zones", what, self.command("cell status"));
+    }
+
     fn look_at_members(&mut self) {
         let voters = self.status.members.iter().filter(|of| !of.is_learner).count();
         for member in self.status.members.clone() {
@@ -191,6 +206,7 @@ impl CellReport {
         let (tenants, member) = (members.tenants().await?, &mut members.reached[0]);
         self.stable_urls = empty_if_unknown(call!(member.get_access(api::GetAccessRequest {})))?.client_urls;
         self.placement = CellPlacement::of(tenants.iter().find(|tenant| tenant.name == "default").cloned());
+        self.look_at_zones(&tenants);
         if self.placement.is_reached_by(&self.status) || self.status.tenants >= self.status.tenants_max {
             let remedy = format!("tenurectl cell capacity {}", shell_word(&self.name));
             let what = format!(

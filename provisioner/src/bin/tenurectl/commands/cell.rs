@@ -1,6 +1,7 @@
 //! Commands for cells: their first certificates, the list of known cells, their state and limits.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::bail;
 use futures::future::join_all;
@@ -13,13 +14,18 @@ use tenure_provisioner::cells::{Cell, Cells, CellsError, Reached};
 use tenure_provisioner::connect::TlsFiles;
 use tenure_provisioner::fleet::identity::CellIdentity;
 use tenure_provisioner::fleet::members::Members;
+use tenure_provisioner::fleet::zones::{self, ZoneSpread, ZoneVerdict, Zones};
 use tenure_provisioner::kubectl::PodEndpoint;
 use tenure_provisioner::output::{self, Format, limit_text};
 use tenure_provisioner::transfer::SHUT_OUT;
+use tokio::time::timeout;
 
 use crate::args::{InitArgs, LimitArgs};
 use crate::commands::print::{explain_limits, print, print_as};
 use crate::target::{Mistake, Target, complete};
+
+/// Longest wait of `cell status` for the zones.
+const ZONES_WITHIN: Duration = Duration::from_secs(2);
 
 pub(crate) fn init(args: &InitArgs) -> anyhow::Result<()> {
     let InitArgs { out, domain, members, add_members, existing_ca, force } = args;
@@ -198,8 +204,16 @@ fn endpoints_text(cell: &Cell) -> String {
 pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()> {
     let cell = target.only_chosen().await?;
     let (status, kind) = cell.status_with_problem().await?;
+    let zones = zones_of(&cell, &status).await;
+    let spread = ZoneSpread::of(&status, &zones);
+
     let rows = || status.members.iter().map(output::member_row).collect::<Vec<_>>();
-    print_as(format, || output::table(&output::MEMBER_HEAD, &rows()), || cell_status_data(&cell, &status))?;
+    let data = || with_zones(cell_status_data(&cell, &status), &status, &zones);
+    print_as(format, || output::table(&output::MEMBER_HEAD, &rows()), data)?;
+    if let Some(spread) = spread {
+        eprintln!("tenurectl: {}", output::printable(&spread.to_string()));
+    }
+
     follow_members(target, &cell, &status).await;
     let voters = || status.members.iter().filter(|member| !member.is_learner);
     let working = voters().filter(|member| member.health.as_ref().is_none_or(|health| health.is_up)).count();
@@ -219,6 +233,29 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
         }
         problem => bail!("{problem}"),
     }
+}
+
+/// Returns no zones for a cell that does not serve, because its status matters more then.
+async fn zones_of(cell: &Cell, status: &api::GetCellResponse) -> Zones {
+    if !status.problem.is_empty() {
+        return Zones::default();
+    }
+    let read = async { zones::read(&mut cell.reach().await.ok()?).await.ok() };
+    timeout(ZONES_WITHIN, read).await.ok().flatten().unwrap_or_default()
+}
+
+/// A cell without zones gets no further fields.
+fn with_zones(mut data: Value, status: &api::GetCellResponse, zones: &Zones) -> Value {
+    let Some(spread) = ZoneSpread::of(status, zones) else { return data };
+    for (at, member) in status.members.iter().enumerate() {
+        data["members"][at]["zone"] = json!(zones.of(member.id));
+    }
+    data["survives_zone_loss"] = match spread.verdict() {
+        ZoneVerdict::Survives => json!(true),
+        ZoneVerdict::DependsOn(_) => json!(false),
+        ZoneVerdict::Unknown => Value::Null,
+    };
+    data
 }
 
 pub(crate) async fn limits(target: &Target, format: Format, limits: &LimitArgs) -> anyhow::Result<()> {
