@@ -1,5 +1,5 @@
 # Cases for `make test-alerts`. Time begins at 0, and a sample's value is the number of alerts.
-rule_files: [../deploy/prometheus/alerts.yaml]
+rule_files: [../deploy/prometheus/alerts.yaml, ../deploy/prometheus/operator-alerts.yaml]
 tests:
   - name: certificates with 6, 29 and 31 days left
     interval: 1m
@@ -95,3 +95,22 @@ tests:
         eval_time: 6m
         exp_samples:
           - {labels: '{tenant="acme",holder="backup"}', value: 1}
+  - name: a fleet fills, and a cell is added
+    interval: 1m
+    input_series:
+      - series: tenure_operator_cell_tenants{cell="main"}
+        values: 23+0x19 24+0x40
+      - series: tenure_operator_cell_free_places{cell="main"}
+        values: 7+0x19 6+0x40
+      - series: tenure_operator_cell_free_places{cell="second"}
+        values: _x40 30+0x20
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing",alertname="TenureFleetNearlyFull"})
+        eval_time: 19m
+        exp_samples: []
+      - expr: count(ALERTS{alertstate="firing",alertname="TenureFleetNearlyFull"})
+        eval_time: 35m
+        exp_samples: [{labels: '{}', value: 1}]
+      - expr: count(ALERTS{alertstate="firing",alertname="TenureFleetNearlyFull"})
+        eval_time: 45m
+        exp_samples: []

@@ -17,3 +17,11 @@ groups:
         annotations:
           summary: Reconciles of a {{ $labels.kind }} keep ending with {{ $labels.result }}.
           description: kubectl get cells,tenants --all-namespaces shows the object, and its conditions say what to do.
+      - alert: TenureFleetNearlyFull
+        expr: >-
+          4 * sum(max by (cell) (tenure_operator_cell_free_places)) <= sum(max by (cell) (tenure_operator_cell_tenants))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A fifth or less of the Cells' places is free.
+          description: kubectl get cells shows how full each is. Add a Cell before new Tenants are refused.

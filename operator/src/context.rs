@@ -1,5 +1,6 @@
 //! What both controllers share, and how they write the finalizer, status and events of an object.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::NamespaceResourceScope;
@@ -16,6 +17,7 @@ use crate::api::cell::{CellObject, FOUNDED};
 use crate::jobs::TenantJobs;
 use crate::link::{CellLink, SharedLinks};
 use crate::listings::Listings;
+use crate::loads::CellLoads;
 use crate::objects::{ApiObject, MANAGER, merge, remove_nulls};
 use crate::problem::Problem;
 use crate::reason::Reason;
@@ -41,6 +43,7 @@ pub(crate) struct Operator {
     pub(crate) reservations: Reservations,
     pub(crate) returns: ClientReturns,
     pub(crate) listings: Listings,
+    pub(crate) loads: Arc<CellLoads>,
     pub(crate) unserved: Unserved,
     /// Is held while a tenant is placed in a cell with a capacity.
     pub(crate) placing: tokio::sync::Mutex<()>,
@@ -70,6 +73,7 @@ impl Operator {
             reservations: Reservations::new(resync * 10),
             returns: ClientReturns::default(),
             listings,
+            loads: Arc::default(),
             unserved,
             placing,
             noting,

@@ -22,6 +22,7 @@ mod jobs;
 mod kept;
 mod link;
 mod listings;
+mod loads;
 mod lockout;
 mod objects;
 mod pki;
@@ -95,7 +96,7 @@ async fn run(args: OperatorArgs) -> anyhow::Result<()> {
     let config = config.map_err(|error| anyhow::anyhow!("find the cluster: {error}; set KUBECONFIG"))?;
     let namespace = args.namespace.unwrap_or_else(|| config.default_namespace.clone());
     let operator = Arc::new(Operator::new(config.try_into()?, namespace, Duration::from_secs(args.resync_seconds)));
-    let metrics = Arc::new(OperatorMetrics::default());
+    let metrics = Arc::new(OperatorMetrics::of(Arc::clone(&operator.loads)));
     let (supervisor, mut tasks) = (tenure_tasks::Supervisor::default(), tokio::task::JoinSet::new());
     if let Some(address) = args.listen {
         let listener = listen(address).await.with_context(|| format!("listen on {address}"))?;

@@ -11,13 +11,53 @@ use crate::problem::Problem;
 
 pub(crate) const API_VERSION: &str = "kamaji.clastix.io/v1alpha1";
 
-/// The prefix and the user that Kamaji gives a control plane.
+pub(crate) const PLANE_KIND: &str = "TenantControlPlane";
+
+/// With this annotation of a plane, Kamaji erases its prefix in the target before a migration.
+pub(crate) const CLEANUP_ANNOTATION: &str = "kamaji.clastix.io/cleanup-prior-migration";
+
+/// Label of a plane's pods, with the DataStore that they use.
+const STORE_LABEL: &str = "component.kamaji.clastix.io/datastore";
+
+/// The Secrets that make a plane the same cluster. Kamaji derives all others from them.
+const IDENTITY_SECRETS: [&str; 3] = ["ca", "sa-certificate", "front-proxy-ca-certificate"];
+
+/// A control plane, with the prefix and the user that Kamaji gives it.
+#[derive(Default)]
 pub(crate) struct PlaneSetup {
     /// Namespace and name.
     pub(crate) title: String,
     pub(crate) uid: String,
     pub(crate) schema: String,
     pub(crate) user: String,
+    pub(crate) is_deleted: bool,
+    /// The DataStores of its status and of its spec. They differ during a migration.
+    pub(crate) store: String,
+    pub(crate) wanted_store: String,
+    /// It has [`CLEANUP_ANNOTATION`].
+    pub(crate) cleans_up: bool,
+    /// The names of the Secrets that a restored cluster needs.
+    pub(crate) secrets: Vec<String>,
+}
+
+impl PlaneSetup {
+    /// Returns whether the plane's keys are in another DataStore than this one.
+    pub(crate) fn is_outside(&self, store: &str) -> bool {
+        !self.store.is_empty() && self.store != store
+    }
+}
+
+/// Its further volumes count too, because one may have the key that encrypts its objects.
+fn secrets_of(plane: &DynamicObject) -> Vec<String> {
+    let own = IDENTITY_SECRETS.iter().map(|suffix| format!("{}-{suffix}", plane.name_any()));
+    let volumes = plane.data["spec"]["controlPlane"]["deployment"]["additionalVolumes"].as_array();
+    let mounted = volumes.into_iter().flatten().filter_map(|volume| volume["secret"]["secretName"].as_str());
+    own.chain(mounted.map(str::to_string)).collect()
+}
+
+/// Reads a switch as Go does.
+fn is_true(text: &str) -> bool {
+    ["1", "t", "T", "true", "True", "TRUE"].contains(&text)
 }
 
 fn resource(kind: &str) -> ApiResource {
@@ -31,8 +71,7 @@ pub(crate) fn of_kind(operator: &Operator, kind: &str) -> Api<DynamicObject> {
 /// Returns the setup of the plane with this namespace and name, if there is one.
 pub(crate) async fn setup_of(operator: &Operator, title: &str) -> Result<Option<PlaneSetup>, Problem> {
     let Some((namespace, name)) = title.split_once('/') else { return Ok(None) };
-    let planes =
-        Api::<DynamicObject>::namespaced_with(operator.client.clone(), namespace, &resource("TenantControlPlane"));
+    let planes = Api::<DynamicObject>::namespaced_with(operator.client.clone(), namespace, &resource(PLANE_KIND));
     let found = match planes.list(&ListParams::default().fields(&format!("metadata.name={name}"))).await {
         Err(kube::Error::Api(status)) if status.code == 404 => None,
         listed => listed?.items.pop(),
@@ -49,6 +88,11 @@ pub(crate) async fn setup_of(operator: &Operator, title: &str) -> Result<Option<
             uid: plane.uid().unwrap_or_default(),
             schema: choose("schema", "dataStoreSchema"),
             user: choose("user", "dataStoreUsername"),
+            is_deleted: plane.metadata.deletion_timestamp.is_some(),
+            store: plane.data["status"]["storage"]["dataStoreName"].as_str().unwrap_or_default().to_string(),
+            wanted_store: plane.data["spec"]["dataStore"].as_str().unwrap_or_default().to_string(),
+            cleans_up: plane.annotations().get(CLEANUP_ANNOTATION).is_some_and(|value| is_true(value)),
+            secrets: secrets_of(&plane),
         }
     }))
 }
@@ -82,15 +126,37 @@ pub(crate) async fn pods_of(operator: &Operator, title: &str) -> Result<Vec<Pod>
     Ok(Api::<Pod>::namespaced(operator.client.clone(), namespace).list(&labelled).await?.items)
 }
 
+/// Returns whether a pod of the plane still runs on this DataStore.
+pub(crate) async fn has_pods_on(operator: &Operator, title: &str, store: &str) -> Result<bool, Problem> {
+    let has_ended =
+        |pod: &Pod| matches!(pod.status.as_ref().and_then(|of| of.phase.as_deref()), Some("Succeeded" | "Failed"));
+    let is_on_store = |pod: &Pod| pod.labels().get(STORE_LABEL).is_some_and(|name| name == store);
+    Ok(pods_of(operator, title).await?.iter().any(|pod| is_on_store(pod) && !has_ended(pod)))
+}
+
+/// Returns a plane that is migrating into this DataStore. Kamaji does not list it as a user yet,
+/// and cannot delete it without the DataStore.
+pub(crate) async fn arriving(operator: &Operator, store: &str) -> Result<Option<String>, Problem> {
+    let is_arriving = |plane: &DynamicObject| {
+        plane.data["spec"]["dataStore"] == store && plane.data["status"]["storage"]["dataStoreName"].is_string()
+    };
+    let found = all_planes(operator).await?.into_iter().find(is_arriving);
+    Ok(found.map(|plane| format!("{}/{}", plane.namespace().unwrap_or_default(), plane.name_any())))
+}
+
+async fn all_planes(operator: &Operator) -> Result<Vec<DynamicObject>, Problem> {
+    match of_kind(operator, PLANE_KIND).list(&ListParams::default()).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
+}
+
 /// Returns a control plane that has this DataStore beside another one. Kamaji does not list such a
 /// plane as a user of the second, so all planes are read, at most twice in a resync.
 pub(crate) async fn overriding(operator: &Operator, store: &str) -> Result<Option<String>, Problem> {
     let mut known = operator.overrides.lock().await;
     if known.as_ref().is_none_or(|(read, _)| read.elapsed() > operator.resync / 2) {
-        let planes = match of_kind(operator, "TenantControlPlane").list(&ListParams::default()).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
-            listed => listed?.items,
-        };
+        let planes = all_planes(operator).await?;
         let mut all = Vec::new();
         for plane in planes {
             let (spec, title) =

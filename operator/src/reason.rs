@@ -55,6 +55,7 @@ reasons! {
         "A new Tenant waits for a backup's store. See [recovery](../operations/operator-recovery.md#the-objects-are-lost).";
     KamajiNotFound: PASSING => "Install Kamaji.";
     BackupFailing: PASSING => "Run `tenurectl backup status`. Only the condition `BackupCurrent` has this reason.";
+    SecretsUnsaved: PASSING => "Follow the message. Only a Tenant's condition `SecretsSaved` has this reason.";
     MembersDiffer: PASSING =>
         "See [members that differ](../operations/members-differ.md). Only the condition `MembersAgree` has this reason.";
     ClientsRefused, ClientsLost, CertificateEnds, ConnectionsUsedUp: PASSING =>
@@ -64,7 +65,8 @@ reasons! {
     Outdated: PASSING => "Nothing. The object changed while the operator worked on it. Only the metric has this reason.";
 
     CellNotShared, NotAllowed: STALLED => "Share the Cell or let the Tenant in, or choose another Cell.";
-    InvalidLimits, InvalidSpec, CellRefused, KubernetesRefused, CellUnfit, VolumeUnfit: STALLED =>
+    InvalidLimits, InvalidSpec, CellRefused, KubernetesRefused, CellUnfit, VolumeUnfit, NoZone, OldKeys,
+    SecretsUnreadable: STALLED =>
         "Correct what the message names.";
     MemberStuck: STALLED =>
         "A member's pod has not run for five minutes. Correct the cause that the message names, or see \
@@ -75,6 +77,9 @@ reasons! {
     PlaneMissesData: STALLED =>
         "A control plane of Kamaji has another prefix or user than the tenant's data. \
          [Bring it back](../start/kamaji.md#bring-a-control-plane-back).";
+    Erased: STALLED =>
+        "Kamaji has deleted the tenant's control plane. \
+         [Bring it back](../start/kamaji.md#bring-a-deleted-cluster-back), or begin empty.";
     Suspended: STALLED => "Only the platform can end [this suspension](#suspend-a-tenant).";
     Stopped: STALLED => "The tenant has met a bug of Tenure. [Bring it back](../operations/stopped-tenant.md).";
     ForeignMember: STALLED =>

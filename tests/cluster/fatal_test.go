@@ -21,6 +21,7 @@ func TestOneBugInManyTenants(t *testing.T) {
 	c := installed(t)
 	c.sh("%s image controllers:rig kube-controller-manager kube-scheduler", rig)
 	c.sh("IMAGE_VARIABLE=TENURE_PLANTED_BUG=1 bash tests/cluster/rig/image.sh tenure:planted tenured tenurectl")
+	c.set("capacity.tenants=100")
 	c.rollTo("planted")
 	defer c.set("managed.resources=null")
 	defer c.rollTo(`"$VERSION"`)

@@ -37,6 +37,9 @@ spec:
     - jsonPath: .status.conditions[?(@.type=='Progressing')].reason
       name: Step
       type: string
+    - jsonPath: .status.occupancy
+      name: Occupancy
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -53,7 +56,9 @@ spec:
                 description: A change of a Tenant's spec.cell moves it, if both Cells allow that.
                 type: boolean
               capacity:
-                description: The load from which on the cell gets no further Tenants.
+                description: |-
+                  The load from which on the cell gets no further Tenants. Default: status.defaultCapacity.
+                  With {} the cell has no capacity.
                 nullable: true
                 properties:
                   storedBytes:
@@ -205,6 +210,12 @@ spec:
                           type: string
                         nullable: true
                         type: array
+                      trafficDistribution:
+                        description: >-
+                          As in a Service. PreferClose leads a client to a ready member of its own zone,
+                          if any.
+                        nullable: true
+                        type: string
                       type:
                         description: "Default: ClusterIP."
                         nullable: true
@@ -489,7 +500,7 @@ spec:
                     nullable: true
                     type: array
                   topologySpreadConstraints:
-                    description: "Spread of the pods. Default: over zones, where that is possible."
+                    description: "Spread of the pods. Default: over zones, as zoneSpread says."
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -498,6 +509,17 @@ spec:
                   version:
                     description: Tag of the image, or TAG@DIGEST.
                     minLength: 1
+                    type: string
+                  zoneSpread:
+                    description: |-
+                      Required: no zone gets a majority, and a member of a crowded zone is replaced in another.
+                      Preferred: the members stay where they are. Default: Required for a Cell that has begun in
+                      three zones. It has no effect beside topologySpreadConstraints.
+                    enum:
+                    - Required
+                    - Preferred
+                    - null
+                    nullable: true
                     type: string
                 required:
                 - image
@@ -750,8 +772,8 @@ spec:
                 default: []
                 description: |-
                   Ready: the cell serves. Progressing: a managed cell differs from its spec. Others are
-                  Founded, BackupCurrent, MembersAgree, Damaged, VolumesKept, Drained, ReplacingCa,
-                  Reconciling and Stalled.
+                  Founded, BackupCurrent, MembersAgree, SurvivesZoneLoss, Full, Damaged, VolumesKept, Drained,
+                  ReplacingCa, Reconciling and Stalled.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -801,6 +823,13 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              defaultCapacity:
+                description: >-
+                  The tenants that the members' resources suit. Not set for a cell that 0.4.0 has
+                  founded.
+                format: int64
+                nullable: true
+                type: integer
               kept:
                 description: Tenants whose Tenant was deleted with the policy Keep.
                 nullable: true
@@ -858,6 +887,10 @@ spec:
                     up:
                       description: The member answers.
                       type: boolean
+                    zone:
+                      description: That of its node, or its --zone.
+                      nullable: true
+                      type: string
                   required:
                   - id
                   - learner
@@ -870,6 +903,10 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              occupancy:
+                description: The tenants beside default, and the most that are placed here, such as 28/30.
+                nullable: true
+                type: string
               version:
                 description: Release of the member that answered.
                 nullable: true
@@ -910,6 +947,8 @@ spec:
     - tenure
     kind: Tenant
     plural: tenants
+    shortNames:
+    - tten
     singular: tenant
   scope: Namespaced
   versions:
@@ -1093,6 +1132,31 @@ spec:
                 description: Offers the tenant to Kamaji as a DataStore.
                 nullable: true
                 properties:
+                  afterErasure:
+                    description: |-
+                      What happens after Kamaji has deleted the control plane and erased its keys. Default: no
+                      further plane gets in.
+                    nullable: true
+                    properties:
+                      action:
+                        description: |-
+                          Restore: the keys and the saved Secrets return as they were just before. BeginEmpty: what is
+                          left of the keys is deleted.
+                        enum:
+                        - Restore
+                        - BeginEmpty
+                        type: string
+                      revision:
+                        description: "The last revision before the erasure that is meant. Default: every erasure is meant."
+                        format: int64
+                        nullable: true
+                        type: integer
+                    required:
+                    - action
+                    type: object
+                    x-kubernetes-validations:
+                    - message: BeginEmpty needs the revision that the condition Ready names
+                      rule: self.action == 'Restore' || has(self.revision)
                   dataStoreName:
                     description: "Name of the DataStore. Default: NAMESPACE-NAME."
                     maxLength: 253
@@ -1208,6 +1272,24 @@ spec:
                     - message: want a number above 0, such as 500, 20M or 1.5Gi, or none
                       rule: "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')"
                 type: object
+              saveSecrets:
+                description: |-
+                  Saves the control plane's own Secrets inside the tenant, sealed with the operator's Secret
+                  tenure-sealing-key. A Tenant that gets this data later creates them again. For Kamaji {} is
+                  enough.
+                nullable: true
+                properties:
+                  names:
+                    default: []
+                    description: >-
+                      Secrets of this namespace. Those of a TenantControlPlane are saved without
+                      being named.
+                    items:
+                      pattern: ^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$
+                      type: string
+                    maxItems: 32
+                    type: array
+                type: object
               source:
                 description: "The tenant begins as a copy of another one of this namespace. Default: it begins empty."
                 nullable: true
@@ -1288,7 +1370,8 @@ spec:
                 default: []
                 description: |-
                   Ready: the tenant and its Secret are as the spec says, and the tenant has no alarm.
-                  Reconciling: work is under way. Stalled: a person has to act.
+                  Reconciling: work is under way. Stalled: a person has to act. BackupCurrent and
+                  SecretsSaved: what a restore would bring back.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -1350,8 +1433,8 @@ spec:
                 type: array
               forwardingHash:
                 description: |-
-                  A hash of the address and the CAs that those were given last, and one of the revocations
-                  until then.
+                  A hash of the address and the CAs that those were given last, and one of the members and
+                  the revocations until then.
                 nullable: true
                 type: string
               furtherSecretNames:
@@ -1370,6 +1453,13 @@ spec:
                     type: string
                   dataStoreUsername:
                     description: The user who has the prefix's role, for the plane's field of this name.
+                    nullable: true
+                    type: string
+                  leavingTime:
+                    description: >-
+                      Since when one of those has migrated away, and keeps its access for its old
+                      pods.
+                    format: date-time
                     nullable: true
                     type: string
                   planes:
@@ -1444,6 +1534,12 @@ spec:
                 format: date-time
                 nullable: true
                 type: string
+              savedSecrets:
+                description: The Secrets that are sealed inside the tenant.
+                items:
+                  type: string
+                nullable: true
+                type: array
               secretName:
                 description: The Secret with the credentials.
                 nullable: true

@@ -17,6 +17,12 @@ pub(crate) const FOUNDED: &str = "Founded";
 /// The condition that is true while a managed cell differs from its spec.
 pub(crate) const PROGRESSING: &str = "Progressing";
 
+/// The condition that is true while the backup has all tenants. Tenants repeat their Cell's.
+pub(crate) const BACKUP_CURRENT: &str = "BackupCurrent";
+
+/// Its reason in a cell that keeps no backup.
+pub(crate) const NO_BACKUP: &str = "NoBackup";
+
 /// Annotation of a `Cell` whose restore was given up. A `Tenant` without data may be one that it
 /// has left out.
 pub(crate) const INCOMPLETE_ANNOTATION: &str = "tenure.dev/restore-incomplete";
@@ -33,6 +39,7 @@ pub(crate) const INCOMPLETE_ANNOTATION: &str = "tenure.dev/restore-incomplete";
     printcolumn = r#"{"name":"Tenants","type":"integer","jsonPath":".status.capacity.tenants"}"#,
     printcolumn = r#"{"name":"Kept","type":"integer","jsonPath":".status.kept.tenants","priority":1}"#,
     printcolumn = r#"{"name":"Step","type":"string","jsonPath":".status.conditions[?(@.type=='Progressing')].reason"}"#,
+    printcolumn = r#"{"name":"Occupancy","type":"string","jsonPath":".status.occupancy"}"#,
     printcolumn = r#"{"name":"Age","type":"date","jsonPath":".metadata.creationTimestamp"}"#
 )]
 #[x_kube(validation = Rule::new("has(self.managed) != has(self.external)").message("set either managed or external"))]
@@ -52,7 +59,8 @@ pub(crate) struct CellSpec {
     /// A change of a Tenant's spec.cell moves it, if both Cells allow that.
     #[serde(default)]
     pub(crate) allow_moves: bool,
-    /// The load from which on the cell gets no further Tenants.
+    /// The load from which on the cell gets no further Tenants. Default: status.defaultCapacity.
+    /// With {} the cell has no capacity.
     pub(crate) capacity: Option<WantedCapacity>,
     /// The load from which on one namespace gets no further Tenants here. Its kept tenants count.
     pub(crate) max_per_namespace: Option<WantedCapacity>,
@@ -97,8 +105,8 @@ pub(crate) struct CellObjectStatus {
     /// The generation of the spec that the conditions tell of.
     pub(crate) observed_generation: Option<i64>,
     /// Ready: the cell serves. Progressing: a managed cell differs from its spec. Others are
-    /// Founded, BackupCurrent, MembersAgree, Damaged, VolumesKept, Drained, ReplacingCa,
-    /// Reconciling and Stalled.
+    /// Founded, BackupCurrent, MembersAgree, SurvivesZoneLoss, Full, Damaged, VolumesKept, Drained,
+    /// ReplacingCa, Reconciling and Stalled.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub(crate) conditions: Vec<Condition>,
     /// Name of the leading member.
@@ -111,6 +119,10 @@ pub(crate) struct CellObjectStatus {
     pub(crate) members: Vec<ListedMember>,
     /// How full the cell is.
     pub(crate) capacity: Option<CellCapacity>,
+    /// The tenants beside default, and the most that are placed here, such as 28/30.
+    pub(crate) occupancy: Option<String>,
+    /// The tenants that the members' resources suit. Not set for a cell that 0.4.0 has founded.
+    pub(crate) default_capacity: Option<i64>,
     /// Tenants whose Tenant was deleted with the policy Keep.
     pub(crate) kept: Option<KeptTenants>,
     /// In hexadecimal. The names of the cell's folders in its backup begin with it.
@@ -148,6 +160,8 @@ pub(crate) struct ListedMember {
     pub(crate) learner: bool,
     /// The member answers.
     pub(crate) up: bool,
+    /// That of its node, or its --zone.
+    pub(crate) zone: Option<String>,
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -211,6 +225,18 @@ impl CellSpec {
     pub(crate) fn placement(&self) -> CellPlacement {
         let (tenants, stored_bytes) = self.capacity.clone().unwrap_or_default().bounds();
         CellPlacement { is_cordoned: self.cordoned || self.drain, tenants, stored_bytes }
+    }
+}
+
+impl CellObject {
+    pub(crate) fn backup_condition(&self) -> Option<&Condition> {
+        self.status.as_ref()?.conditions.iter().find(|condition| condition.type_ == BACKUP_CURRENT)
+    }
+
+    /// The spec decides until the cell has told.
+    pub(crate) fn lacks_backup(&self) -> bool {
+        let by_spec = self.spec.managed.as_ref().is_some_and(|managed| managed.backup.is_none());
+        self.backup_condition().map_or(by_spec, |condition| condition.reason == NO_BACKUP)
     }
 }
 

@@ -44,8 +44,12 @@ pub(crate) struct ManagedCell {
     pub(crate) tolerations: Option<Vec<Toleration>>,
     /// Affinity of the pods. Without a podAntiAffinity each member needs a node of its own.
     pub(crate) affinity: Option<PodField>,
-    /// Spread of the pods. Default: over zones, where that is possible.
+    /// Spread of the pods. Default: over zones, as zoneSpread says.
     pub(crate) topology_spread_constraints: Option<Vec<PodField>>,
+    /// Required: no zone gets a majority, and a member of a crowded zone is replaced in another.
+    /// Preferred: the members stay where they are. Default: Required for a Cell that has begun in
+    /// three zones. It has no effect beside topologySpreadConstraints.
+    pub(crate) zone_spread: Option<ZoneRule>,
     /// Further labels of the pods.
     pub(crate) pod_labels: Option<BTreeMap<String, String>>,
     /// Annotations of the pods.
@@ -81,6 +85,12 @@ pub(crate) struct ManagedCell {
     /// The operator only reports, so that a person can repair the cell.
     #[serde(default)]
     pub(crate) paused: bool,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub(crate) enum ZoneRule {
+    Required,
+    Preferred,
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -141,6 +151,8 @@ pub(crate) struct ClientService {
     pub(crate) annotations: Option<BTreeMap<String, String>>,
     /// Networks that may use its load balancer.
     pub(crate) load_balancer_source_ranges: Option<Vec<String>>,
+    /// As in a Service. PreferClose leads a client to a ready member of its own zone, if any.
+    pub(crate) traffic_distribution: Option<String>,
 }
 
 impl ManagedCell {

@@ -7,6 +7,7 @@ use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, is_label_of_stop};
+use tenure_provisioner::fleet::labels::{ERASED_LABEL, LEFT_LABEL, PLANE_LABEL};
 use tenure_provisioner::fleet::{HISTORY_LABEL, plain_label};
 
 use super::amount::{Amount, limits_schema};
@@ -46,6 +47,7 @@ const TIME_OF_DAY: &str = "[Tt][0-9:]{8}([.,][0-9]{1,9})?[-+Zz]";
 /// What the tenant is to be.
 #[derive(Clone, Debug, CustomResource, Deserialize, KubeSchema, Serialize)]
 #[kube(group = "tenure.dev", version = "v1alpha1", kind = "Tenant", category = "tenure", namespaced)]
+#[kube(shortname = "tten")]
 #[kube(root = "TenantObject", status = "TenantObjectStatus", doc = "A virtual etcd in a Cell.")]
 #[kube(selectable = ".status.cell")]
 #[kube(
@@ -93,6 +95,18 @@ pub(crate) struct TenantSpec {
     pub(crate) credentials: WantedCredentials,
     /// Offers the tenant to Kamaji as a DataStore.
     pub(crate) kamaji: Option<KamajiOffer>,
+    /// Saves the control plane's own Secrets inside the tenant, sealed with the operator's Secret
+    /// tenure-sealing-key. A Tenant that gets this data later creates them again. For Kamaji {} is
+    /// enough.
+    pub(crate) save_secrets: Option<WantedSaving>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct WantedSaving {
+    /// Secrets of this namespace. Those of a TenantControlPlane are saved without being named.
+    #[schemars(length(max = 32), inner(regex(pattern = OBJECT_NAME)))]
+    #[serde(default)]
+    pub(crate) names: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, Serialize)]
@@ -166,6 +180,25 @@ pub(crate) struct KamajiOffer {
     #[serde(default = "number::<300>")]
     #[schemars(range(min = 0, max = i32::MAX))]
     pub(crate) history_seconds: i32,
+    /// What happens after Kamaji has deleted the control plane and erased its keys. Default: no
+    /// further plane gets in.
+    pub(crate) after_erasure: Option<AfterErasure>,
+}
+
+#[derive(Clone, Debug, Deserialize, KubeSchema, Serialize)]
+#[x_kube(validation = Rule::new("self.action == 'Restore' || has(self.revision)").message("BeginEmpty needs the revision that the condition Ready names"))]
+pub(crate) struct AfterErasure {
+    /// Restore: the keys and the saved Secrets return as they were just before. BeginEmpty: what is
+    /// left of the keys is deleted.
+    pub(crate) action: ErasureAction,
+    /// The last revision before the erasure that is meant. Default: every erasure is meant.
+    pub(crate) revision: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) enum ErasureAction {
+    Restore,
+    BeginEmpty,
 }
 
 /// What the operator saw last.
@@ -175,7 +208,8 @@ pub(crate) struct TenantObjectStatus {
     /// The generation of the spec that the conditions tell of.
     pub(crate) observed_generation: Option<i64>,
     /// Ready: the tenant and its Secret are as the spec says, and the tenant has no alarm.
-    /// Reconciling: work is under way. Stalled: a person has to act.
+    /// Reconciling: work is under way. Stalled: a person has to act. BackupCurrent and
+    /// SecretsSaved: what a restore would bring back.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub(crate) conditions: Vec<Condition>,
     /// The Cell that has the tenant, or is about to.
@@ -186,6 +220,8 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) secret_name: Option<String>,
     /// The Secrets of credentials.secrets.
     pub(crate) further_secret_names: Option<Vec<String>>,
+    /// The Secrets that are sealed inside the tenant.
+    pub(crate) saved_secrets: Option<Vec<String>>,
     /// When the certificate in the Secret is replaced.
     pub(crate) renewal_time: Option<Time>,
     /// Kamaji's DataStore.
@@ -210,8 +246,8 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) operation: Option<TenantOperation>,
     /// Cells that the tenant has left, and that still proxy its clients.
     pub(crate) former_cells: Option<Vec<String>>,
-    /// A hash of the address and the CAs that those were given last, and one of the revocations
-    /// until then.
+    /// A hash of the address and the CAs that those were given last, and one of the members and
+    /// the revocations until then.
     pub(crate) forwarding_hash: Option<String>,
     /// The CAs that the Secret has, of its Cell and the former ones.
     pub(crate) trusted: Option<Vec<TrustedCell>>,
@@ -237,6 +273,8 @@ pub(crate) struct KamajiStatus {
     /// The planes that have certificates for the tenant, each with its UID.
     #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub(crate) planes: BTreeMap<String, String>,
+    /// Since when one of those has migrated away, and keeps its access for its old pods.
+    pub(crate) leaving_time: Option<Time>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -343,6 +381,9 @@ impl TenantObject {
         labels.remove(OPERATOR_SUSPENSION_LABEL);
         labels.retain(|name, _| !is_label_of_stop(name));
         labels.remove(BEHIND_BACKUP_LABEL);
+        labels.remove(PLANE_LABEL);
+        labels.remove(LEFT_LABEL);
+        labels.remove(ERASED_LABEL);
         let history = self.spec.kamaji.as_ref().map(|offer| offer.history_seconds.to_string());
         for (name, value) in [(HISTORY_LABEL, history), (SOURCE_LABEL, self.source_hash())] {
             labels.extend(value.filter(|_| labels.len() < LABELS_MAX).map(|value| (name.to_string(), value)));

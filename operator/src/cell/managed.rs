@@ -12,12 +12,13 @@ use super::scope::ManagedScope;
 use super::steps::SurveyedCell;
 use super::survey::{CLAIM_ANNOTATION, MEMBER_ANNOTATION, Survey, members_of, revision_of};
 use super::survivor::{self, SURVIVOR_ANNOTATION};
-use super::{addresses, certificates, clients, founding, hindrance, report, successor, workload};
+use super::zones::{self, ZonePlan};
+use super::{addresses, capacity, certificates, clients, founding, hindrance, report, successor, workload};
 use crate::api::amount;
 use crate::api::cell::{CLIENT_PORT, CellObjectStatus, ClientSettings, FOUNDED, ListedMember};
 use crate::context::{is_false, set_condition};
 use crate::link::CellLink;
-use crate::objects::delete;
+use crate::objects::{delete, get_own};
 use crate::problem::Problem;
 use crate::reason::Reason;
 
@@ -30,6 +31,7 @@ pub(super) async fn advance(
     let survey = &Survey::read(cell).await?;
     report::report_damage(cell, survey, status).await;
     let is_founded = !survey.used().is_empty() && !survey.are_copies();
+    capacity::set_default(cell.spec, status, !survey.claims.is_empty());
     if !is_founded {
         set_condition(cell.object, &mut status.conditions, (FOUNDED, false), "NoData", "no Tenant uses the cell yet");
     }
@@ -73,7 +75,12 @@ async fn advance_surveyed(
         return Err(Problem::new(Reason::VolumesRestored, message));
     }
     let may_found = workload::apply_members(cell, survey, ordinals).await?;
-    let set = workload::apply_set(cell, survey, ordinals, survivor).await?;
+
+    let found = get_own(&cell.operator.own_api::<StatefulSet>(), &cell.names.set, cell.object).await?;
+    let template = found.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
+    let pod_zones = &zones::of_pods(cell, survey).await?;
+    let spread = zones::plan(cell, survey, pod_zones, template).await?;
+    let set = workload::apply_set(cell, survey, ordinals, survivor, found, spread.members_max).await?;
     if let Some(at) = survivor {
         return Err(survivor::advance(cell, survey, set.as_ref(), (at, ordinals)).await?);
     }
@@ -103,8 +110,9 @@ async fn advance_surveyed(
     }
 
     // This needs no answer: a full disk may be why there is none.
-    let step = step(cell, survey, (ca, set.as_ref()), &members, answer.as_ref().ok().map(|(_, health)| health)).await;
-    let (link, _) = match (answer, lost_majority(survey, status)) {
+    let health = answer.as_ref().ok().map(|(_, health)| health);
+    let step = step(cell, survey, (ca, set.as_ref()), &members, health, spread).await;
+    let (mut link, _) = match (answer, lost_majority(survey, status)) {
         (Ok(answer), _) => answer,
         (Err(_), Some(lost)) => return Err(lost),
         (Err(unreachable), None) => return Err(with_hindrances(cell, survey, unreachable).await),
@@ -114,8 +122,9 @@ async fn advance_surveyed(
     if !is_marked {
         return Err(step.unwrap_or(Problem::new(Reason::Founding, "the members' volume claims are missing")));
     }
+    let of_zones = zones::publish(&mut link, &members, pod_zones).await.err();
     let unpublished = Problem::new(Reason::UpdatingCertificates, "the members are getting their certificates");
-    Ok((link, step.or((!is_published).then_some(unpublished)).or(of_service).or(of_hosts)))
+    Ok((link, step.or((!is_published).then_some(unpublished)).or(of_service).or(of_hosts).or(of_zones)))
 }
 
 /// Puts what Kubernetes knows of the pods before the errors of the network.
@@ -169,6 +178,7 @@ async fn step(
     (ca, set): (&Certified, Option<&StatefulSet>),
     members: &BTreeMap<usize, SeatMember>,
     health: Option<&api::GetCellResponse>,
+    spread: ZonePlan,
 ) -> Option<Problem> {
     let (mut unfit, mut refusal) = workload::fit_volumes(cell, survey).await;
     let Some((set, revision)) = set.zip(set.and_then(revision_of)) else {
@@ -192,10 +202,12 @@ async fn step(
                 BTreeSet::new()
             });
     }
+    unfit.extend(spread.moving);
+
     let seats = &survey.seats(members, &revision, cell.spec.min_ready_seconds, &unfit);
     match next_step(seats, cell.spec.voters()) {
         Some((step, at)) => Some(SurveyedCell { cell, ca, set, survey, seats, health }.take(step, at).await),
-        None => refusal,
+        None => refusal.or(spread.refusal),
     }
 }
 

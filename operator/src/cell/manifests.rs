@@ -12,6 +12,9 @@ use crate::api::managed::{CellBackup, CellBootstrap};
 /// Label of pods, with the name of their `Cell`.
 pub(crate) const CELL_LABEL: &str = "tenure.dev/cell";
 
+/// Label of nodes.
+pub(super) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+
 /// Annotation of pods: a hash of the backup's Secrets, so that a change of them restarts the pods.
 pub(super) const BACKUP_ANNOTATION: &str = "tenure.dev/backup-secrets";
 
@@ -64,6 +67,7 @@ pub(super) fn surroundings(ManagedScope { names, spec, .. }: ManagedScope<'_>, c
         "spec": {
             "type": wanted.type_.unwrap_or("ClusterIP".to_string()),
             "loadBalancerSourceRanges": wanted.load_balancer_source_ranges,
+            "trafficDistribution": wanted.traffic_distribution,
             "selector": { "app.kubernetes.io/name": names.set },
             "ports": [{ "name": "client", "port": CLIENT_PORT, "targetPort": "client" }],
         },
@@ -91,6 +95,8 @@ pub(super) struct SetShape<'a> {
     pub(super) backup_hash: Option<String>,
     pub(super) priority_class: Option<String>,
     pub(super) resources: Value,
+    /// The most members in one zone. `None`: any number.
+    pub(super) members_per_zone: Option<usize>,
 }
 
 pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Value {
@@ -114,6 +120,9 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
     }
     if let Some(constraints) = &spec.topology_spread_constraints {
         pod["topologySpreadConstraints"] = json!(constraints);
+    }
+    if let Some(most) = shape.members_per_zone {
+        list(&mut pod["topologySpreadConstraints"]).push(zone_limit(names, most));
     }
     for volume in list(&mut pod["volumes"]).iter_mut().filter(|volume| volume["name"] == "ca") {
         volume["secret"]["secretName"] = json!(names.of("issuer"));
@@ -139,6 +148,18 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
         template["metadata"]["annotations"][BACKUP_ANNOTATION] = json!(hash);
     }
     object
+}
+
+/// With fewer zones than `minDomains`, the scheduler takes the emptiest one to have no pod. So the
+/// skew is the number of pods in a zone, whichever zones come and go.
+fn zone_limit(names: &CellNames, members_max: usize) -> Value {
+    json!({
+        "maxSkew": members_max,
+        "minDomains": i32::MAX,
+        "topologyKey": ZONE_LABEL,
+        "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": { "matchLabels": { "app.kubernetes.io/name": names.set } },
+    })
 }
 
 /// Returns the pod that restores a backup into the cell, from this folder if there is one.

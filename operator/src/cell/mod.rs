@@ -15,6 +15,7 @@
 
 mod addresses;
 mod authority;
+mod capacity;
 mod census;
 mod certificates;
 mod clients;
@@ -32,6 +33,7 @@ mod successor;
 mod survey;
 mod survivor;
 mod workload;
+mod zones;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +48,7 @@ use tenure_x509::files::only_certificates;
 use self::certificates::REPLACING_CA;
 pub(crate) use self::manifests::CELL_LABEL;
 use self::scope::ManagedScope;
-use crate::api::cell::{CellNames, CellObject, CellObjectStatus, ClientSettings, FOUNDED, PROGRESSING};
+use crate::api::cell::{BACKUP_CURRENT, CellNames, CellObject, CellObjectStatus, ClientSettings, FOUNDED, PROGRESSING};
 use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL, TenantObject};
 use crate::context::{Operator, READY, is_false, set_condition, set_finalizer, write_status};
 use crate::kept;
@@ -77,6 +79,7 @@ pub(crate) async fn reconcile(
         }
         set_finalizer(&objects, &mut object, false).await?;
         operator.listings.forget(&name);
+        operator.loads.forget(&name);
         operator.cell_changed(&name);
         return Ok(Duration::MAX);
     }
@@ -111,7 +114,8 @@ pub(crate) async fn reconcile(
     let (outcome, pending) = match advanced {
         Ok((mut link, step)) => {
             let inspected = report::inspect(&operator, &object, &mut status, &mut link).await;
-            (deleted, step.or(inspected.unwrap_or_else(Some)))
+            let of_zones = zones::report(&operator, &object, &mut status, &mut link).await.err();
+            (deleted, step.or(inspected.unwrap_or_else(Some)).or(of_zones))
         }
         Err(mut problem) => {
             if problem.reason != Reason::Outdated {
@@ -128,7 +132,7 @@ pub(crate) async fn reconcile(
             of.observed_generation,
             of.clients.clone(),
             of.applied.clone(),
-            [FOUNDED, READY].map(|type_| is_false(&of.conditions, type_)),
+            [FOUNDED, READY, BACKUP_CURRENT].map(|type_| is_false(&of.conditions, type_)),
         )
     };
     let (before, ready) = (object.status.as_ref().map(concerning), outcome.as_ref().map(|()| "Serving"));

@@ -54,7 +54,8 @@ pub(super) struct SeatVolume {
     pub(super) is_lost: bool,
     /// The member has run on this very claim, and not only on one that it is a copy of.
     pub(super) is_own_mark: bool,
-    /// It has another class than the spec, or is too small and cannot be expanded.
+    /// It has another class than the spec, is too small and cannot be expanded, or is in a crowded
+    /// zone.
     pub(super) is_unfit: bool,
     /// The volume outlives its claim.
     pub(super) is_kept: bool,

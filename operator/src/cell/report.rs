@@ -9,15 +9,18 @@ use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_provisioner::cells::Cell;
 use tenure_provisioner::connect::tls_channel;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
-use tenure_provisioner::fleet::placement::{PlacementChange, change, has_left};
+use tenure_provisioner::fleet::placement::{CellPlacement, PlacementChange, change, has_left};
 use tenure_provisioner::fleet::problem::problem_of;
 use tenure_provisioner::fleet::{CellClient, Residence};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
+use super::capacity;
 use super::scope::ManagedScope;
 use super::survey::Survey;
-use crate::api::cell::{ADMIN_PORT, CellCapacity, CellObject, CellObjectStatus, KeptTenants, ListedMember};
+use crate::api::cell::{
+    ADMIN_PORT, BACKUP_CURRENT, CellCapacity, CellObject, CellObjectStatus, KeptTenants, ListedMember, NO_BACKUP,
+};
 use crate::api::tenant::{NAME_LABEL, NAMESPACE_LABEL};
 use crate::context::{Operator, set_condition};
 use crate::kept;
@@ -26,7 +29,6 @@ use crate::listings::is_hosted;
 use crate::problem::Problem;
 use crate::reason::Reason;
 
-const BACKUP_CURRENT: &str = "BackupCurrent";
 const MEMBERS_AGREE: &str = "MembersAgree";
 const DRAINED: &str = "Drained";
 
@@ -53,6 +55,7 @@ pub(super) async fn ask(
         id: format!("{:x}", member.id),
         learner: member.is_learner,
         up: member.health.as_ref().is_some_and(|health| health.is_up),
+        zone: None,
     };
     status.members = cell.members.iter().map(listed).collect();
     status.members.sort_by(|a, b| a.name.cmp(&b.name));
@@ -137,7 +140,9 @@ pub(super) async fn inspect(
         status.conditions.retain(|condition| condition.type_ != DRAINED);
         return Ok(None);
     }
-    set_placement(object, status, link).await?;
+    let placement = set_placement(object, status, link).await?;
+    capacity::report(operator, object, status, &link.status, placement);
+
     let mut members = Members::of_client(link).await?;
     let tenants = members.tenants().await?;
     if is_due {
@@ -189,9 +194,13 @@ pub(super) fn proxied(tenants: &[api::Tenant]) -> Option<Problem> {
 }
 
 /// Sets cordon and capacity in the cell, so that `tenurectl` heeds them too. What the spec never
-/// had stays as a person has set it.
-async fn set_placement(object: &CellObject, status: &mut CellObjectStatus, link: &mut CellLink) -> Result<(), Problem> {
-    let (wanted, present) = (object.spec.placement(), change(link, PlacementChange::default()).await?);
+/// had stays as a person has set it. Returns what holds then.
+async fn set_placement(
+    object: &CellObject,
+    status: &mut CellObjectStatus,
+    link: &mut CellLink,
+) -> Result<CellPlacement, Problem> {
+    let (wanted, mut present) = (capacity::wanted(object, status), change(link, PlacementChange::default()).await?);
     let (before, mut applied) = (status.applied.clone().unwrap_or_default(), Vec::new());
     let mut field = |name: &str, wanted: Option<u64>, present: Option<u64>| {
         applied.extend(wanted.map(|_| name.to_string()));
@@ -202,10 +211,10 @@ async fn set_placement(object: &CellObject, status: &mut CellObjectStatus, link:
     let tenants = field("capacity.tenants", wanted.tenants, present.tenants);
     let stored_bytes = field("capacity.storedBytes", wanted.stored_bytes, present.stored_bytes);
     if is_cordoned.is_some() || tenants.or(stored_bytes).is_some() {
-        change(link, PlacementChange { is_cordoned, tenants, stored_bytes }).await?;
+        present = change(link, PlacementChange { is_cordoned, tenants, stored_bytes }).await?;
     }
     status.applied = Some(applied).filter(|fields| !fields.is_empty());
-    Ok(())
+    Ok(present)
 }
 
 async fn report_backup(operator: &Operator, object: &CellObject, status: &mut CellObjectStatus, members: &mut Members) {
@@ -227,15 +236,14 @@ async fn report_backup(operator: &Operator, object: &CellObject, status: &mut Ce
 }
 
 async fn report_no_backup(operator: &Operator, object: &CellObject, status: &mut CellObjectStatus) {
-    const REASON: &str = "NoBackup";
     let mut message = "the cell keeps none".to_string();
     if let Some(folder) = &status.backup_folder {
         message += &format!(": its backup into the folder {folder} was switched off, so new writes cannot be restored");
-        if !status.conditions.iter().any(|condition| condition.reason == REASON) {
+        if !status.conditions.iter().any(|condition| condition.reason == NO_BACKUP) {
             operator.event(object, EventType::Warning, "BackupSwitchedOff", &message).await;
         }
     }
-    set_condition(object, &mut status.conditions, (BACKUP_CURRENT, false), REASON, &message);
+    set_condition(object, &mut status.conditions, (BACKUP_CURRENT, false), NO_BACKUP, &message);
 }
 
 async fn report_agreement(operator: &Operator, object: &CellObject, status: &mut CellObjectStatus, members: &Members) {

@@ -67,7 +67,7 @@ impl SurveyedCell<'_> {
             }
             SeatStep::Clear => (Reason::DeletingVolume, format!("delete volume and pod of the removed member {pod}")),
             SeatStep::GiveUpVolume => {
-                (Reason::ReplacingVolume, format!("replace {pod}, for a volume as the spec says"))
+                (Reason::ReplacingVolume, format!("replace {pod}, for a volume and a zone as the spec says"))
             }
             SeatStep::Remove => (Reason::RemovingMember, format!("remove {pod}")),
             SeatStep::RemoveDamaged => (Reason::RemovingMember, format!("remove the damaged member {pod}")),

@@ -97,7 +97,7 @@ fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
 }
 
 /// Kubernetes taints a node that is cordoned or not ready, so those count here too.
-fn admits(node: &Node, pod: &PodSpec) -> bool {
+pub(super) fn admits(node: &Node, pod: &PodSpec) -> bool {
     let affinity = pod.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());

@@ -90,9 +90,10 @@ pub(super) async fn apply_set(
     survey: &Survey,
     members: &[usize],
     survivor: Option<usize>,
+    found: Option<StatefulSet>,
+    members_per_zone: Option<usize>,
 ) -> Result<Option<StatefulSet>, Problem> {
     let (sets, spec, has_answered) = (cell.operator.own_api::<StatefulSet>(), cell.spec, !members.is_empty());
-    let found = get_own(&sets, &cell.names.set, cell.object).await?;
     let old = found.as_ref().and_then(|set| set.spec.clone()).unwrap_or_default();
     let present = old.replicas.map_or(0, |replicas| replicas.unsigned_abs() as usize);
     // A member that is being replaced keeps its pod, so that the disruption budget misses it.
@@ -126,7 +127,7 @@ pub(super) async fn apply_set(
         None => rank::default_resources(old.template.spec.as_ref(), survey),
     };
     let priority_class = rank::priority_class(cell).await?;
-    let shape = SetShape { replicas, survivor, size, class, backup_hash, priority_class, resources };
+    let shape = SetShape { replicas, survivor, size, class, backup_hash, priority_class, resources, members_per_zone };
     // This also shows that Kubernetes will accept a successor.
     let wanted = manifests::stateful_set(cell, &shape);
     let set = apply(&sets, found, wanted, cell.object).await?;

@@ -17,6 +17,8 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::loads::CellLoads;
+
 /// Further connections wait in the system's queue.
 const CONNECTIONS_MAX: usize = 256;
 
@@ -54,9 +56,14 @@ pub(crate) struct OperatorMetrics {
     reconciles: Mutex<BTreeMap<(String, &'static str), u64>>,
     /// By the kind of object: the reconciles within each of [`BUCKET_SECONDS`], and their time.
     durations: Mutex<BTreeMap<String, ([u64; BUCKET_SECONDS.len()], Duration)>>,
+    loads: Arc<CellLoads>,
 }
 
 impl OperatorMetrics {
+    pub(crate) fn of(loads: Arc<CellLoads>) -> Self {
+        OperatorMetrics { loads, ..OperatorMetrics::default() }
+    }
+
     pub(super) fn count(&self, kind: String, result: &'static str, took: Duration) {
         *self.reconciles.lock().entry((kind.clone(), result)).or_default() += 1;
         let mut durations = self.durations.lock();
@@ -116,7 +123,7 @@ impl OperatorMetrics {
             let (sum, [.., count]) = (sum.as_secs_f64(), buckets);
             text += &format!("{NAME}_sum{{kind=\"{kind}\"}} {sum}\n{NAME}_count{{kind=\"{kind}\"}} {count}\n");
         }
-        text
+        text + &self.loads.text()
     }
 }
 

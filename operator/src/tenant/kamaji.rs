@@ -12,24 +12,31 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use tenure_admin_api::{TENANT_CA_UNIT, v1 as api};
+use tenure_provisioner::fleet::labels::ERASED_LABEL;
 use tenure_provisioner::fleet::{HISTORY_LABEL, Residence};
 use tenure_x509::sign::{Certified, PrivateKey};
 
 use super::credentials::{self, CellReach, Destination};
 use super::data_store::{DataStore, secret_names};
 use super::plane_data;
+use super::plane_fate::{self, PlaneFate};
 use super::steps::TenantScope;
 use super::survey::TenantSurvey;
 use crate::api::schema::short_hash;
-use crate::api::tenant::{STAND_IN_LABEL, SeenRevision, Suspender, TenantObject, WantedCredentials};
+use crate::api::tenant::{KamajiStatus, STAND_IN_LABEL, SeenRevision, Suspender, TenantObject, WantedCredentials};
 use crate::context::{now_seconds, time_of};
 use crate::link::CellLink;
 use crate::objects::{apply, delete, delete_own, get_own, tls_secret};
 use crate::pki::certified_in;
-use crate::planes::{overriding, setup_of, users_of};
+use crate::planes::{arriving, has_pods_on, overriding, setup_of, users_of};
 use crate::problem::Problem;
 use crate::reason::Reason;
+
+/// Time for which the old pods of a plane that has migrated away keep their access. That is a
+/// Deployment's default deadline for a roll.
+const LEAVING_SECONDS_MAX: i64 = 600;
 
 fn stand_in_name(object: &TenantObject) -> String {
     format!("stand-in-{}", short_hash(object.name_in_cell()))
@@ -49,6 +56,17 @@ pub(super) async fn offer(
     let planes_before = scope.status.kamaji.clone().unwrap_or_default().planes;
     let tenant = &shut_out_leavers(scope, link, store.as_ref()).await?.unwrap_or_else(|| tenant.clone());
     let old_fence = get_own(&operator.own_api::<Secret>(), &fence_name, &scope.object).await?;
+    let fate = match &store {
+        Some(store) => plane_fate::follow(scope, link, tenant, &store.name).await?,
+        None => PlaneFate::Usual,
+    };
+    let (is_offered, is_erased, of_fate) = match fate {
+        PlaneFate::Usual => (true, false, None),
+        PlaneFate::Left(problem) => (false, false, problem),
+        PlaneFate::Erased { problem, .. } if problem.reason == Reason::Outdated => return Err(problem),
+        PlaneFate::Erased { problem, is_deleting } => (is_deleting, true, Some(problem)),
+    };
+
     let status = scope.status.kamaji.get_or_insert_default();
     let mut setups = Vec::new();
     // A second plane must not shut out the one that runs, nor let in one that is shut out.
@@ -60,7 +78,12 @@ pub(super) async fn offer(
         planes_before.get(&plane.title) != Some(&plane.uid)
             && status.data_store_schema.as_ref().is_some_and(|schema| *schema != plane.schema)
     });
-    let checked = plane_data::check(operator, link, tenant, plane.as_ref(), old_fence.is_some(), status).await;
+    // What a dying plane has written after the erasure is no data.
+    let checked = if is_erased {
+        Ok(None)
+    } else {
+        plane_data::check(operator, link, tenant, plane.as_ref(), old_fence.is_some(), status).await
+    };
     let would_begin_empty = match &checked {
         Ok(misfit) => misfit.as_ref().is_some_and(|misfit| misfit.would_begin_empty),
         // Certificates are renewed all the same, but nobody new is let in.
@@ -68,7 +91,7 @@ pub(super) async fn offer(
     };
 
     let ca = own_ca(scope, &tenant.trusted_ca_pem).await?;
-    let is_shut = scope.status.suspended_by != Some(Suspender::Nobody) || would_begin_empty;
+    let is_shut = scope.status.suspended_by != Some(Suspender::Nobody) || would_begin_empty || is_erased;
     let fence = if is_shut { Some(fence(scope, old_fence.as_ref()).await?) } else { None };
     if old_fence.is_some() {
         delete_stand_in(link, &scope.object).await?;
@@ -84,12 +107,16 @@ pub(super) async fn offer(
     let missing = Problem::new(Reason::KamajiNotFound, "the cluster has no kind DataStore: install Kamaji");
     let offered = async {
         let store = store.ok_or(missing)?;
-        store.write(scope, reach, &ca_pem, scope.status.suspended_by != Some(Suspender::Administrator)).await?;
+        let is_open = is_offered && scope.status.suspended_by != Some(Suspender::Administrator);
+        store.write(scope, reach, &ca_pem, is_open).await?;
         Ok::<_, Problem>(store.name)
     };
     let offered = offered.await.inspect(|name| scope.status.data_store_name = Some(name.clone()));
     credentials::write(scope, link, reach, tenant, Some(&ca)).await?;
     let (name, misfit) = (offered?, checked?);
+    if of_fate.is_some() {
+        return Ok(of_fate);
+    }
 
     let users = Vec::from_iter(scope.status.kamaji.iter().flat_map(|status| status.planes.keys().cloned()));
     if users.len() > 1 {
@@ -112,15 +139,26 @@ async fn shut_out_leavers(
     store: Option<&DataStore>,
 ) -> Result<Option<api::Tenant>, Problem> {
     // Kamaji has not looked at a DataStore without a status.
-    let Some(store) = store.and_then(|store| store.own.as_ref()).filter(|own| own.data["status"].is_object()) else {
+    let Some(DataStore { name, own: Some(store), .. }) = store else { return Ok(None) };
+    if !store.data["status"].is_object() {
         return Ok(None);
-    };
+    }
+
     let (mut users, mut status) = (BTreeMap::new(), scope.status.kamaji.clone().unwrap_or_default());
     for title in users_of(store) {
         // The DataStore names a deleted plane for a moment longer.
         let uid = setup_of(scope.operator, title).await?.map(|plane| plane.uid);
         users.insert(title.to_string(), uid.or(status.planes.get(title).cloned()).unwrap_or_default());
     }
+
+    let stragglers = stragglers(scope, &status, &users, name).await?;
+    let leaving_time = match &status.leaving_time {
+        _ if stragglers.is_empty() => None,
+        Some(time) => Some(time.clone()),
+        None => Some(time_of(now_seconds())),
+    };
+    users.extend(stragglers);
+
     let mut revoked = None;
     if let Some((leaver, _)) = status.planes.iter().find(|(title, uid)| users.get(*title) != Some(uid)) {
         let request =
@@ -128,12 +166,35 @@ async fn shut_out_leavers(
         revoked = link.client.revoke_credentials(request).await?.into_inner().tenant;
         scope.event("Revoked", &format!("revoked all certificates, because {leaver} has left the DataStore")).await;
     }
-    if status.planes != users {
-        (status.planes, status.read_timeline) = (users, None);
+    if status.planes != users || status.leaving_time != leaving_time {
+        (status.planes, status.leaving_time, status.read_timeline) = (users, leaving_time, None);
         scope.status.kamaji = Some(status);
         scope.save().await?;
     }
     Ok(revoked)
+}
+
+/// Returns the planes that have migrated away, and whose old pods still serve from this tenant.
+async fn stragglers(
+    scope: &TenantScope<'_>,
+    status: &KamajiStatus,
+    users: &BTreeMap<String, String>,
+    store: &str,
+) -> Result<Vec<(String, String)>, Problem> {
+    let is_overdue = |since: &Time| now_seconds() - since.0.as_second() >= LEAVING_SECONDS_MAX;
+    if status.leaving_time.as_ref().is_some_and(is_overdue) {
+        return Ok(Vec::new());
+    }
+
+    let mut stragglers = Vec::new();
+    for (title, uid) in status.planes.iter().filter(|(title, _)| !users.contains_key(*title)) {
+        let plane = setup_of(scope.operator, title).await?;
+        let lives = plane.is_some_and(|plane| plane.uid == *uid && !plane.is_deleted);
+        if lives && has_pods_on(scope.operator, title, store).await? {
+            stragglers.push((title.clone(), uid.clone()));
+        }
+    }
+    Ok(stragglers)
 }
 
 async fn trust(link: &mut CellLink, tenant: &api::Tenant, ca: &Certified) -> Result<(), Problem> {
@@ -253,7 +314,8 @@ pub(super) async fn compact(
     let api::Usage { revision, mut compact_revision, .. } = tenant.usage.clone().unwrap_or_default();
     let (seconds, status) =
         (scope.object.spec.kamaji.as_ref().map_or(0, |offer| offer.history_seconds), &mut scope.status);
-    let is_wanted = seconds > 0 && (!link.features().compacts_by_label || !tenant.labels.contains_key(HISTORY_LABEL));
+    let is_done_by_cell = link.features().compacts_by_label && tenant.labels.contains_key(HISTORY_LABEL);
+    let is_wanted = seconds > 0 && !is_done_by_cell && !tenant.labels.contains_key(ERASED_LABEL);
     // A restore may have taken the tenant back.
     if let Some(next) = status.next_compaction.as_ref().filter(|next| is_wanted && next.revision <= revision) {
         if now_seconds() < next.seen_time.0.as_second() + i64::from(seconds) {
@@ -280,7 +342,8 @@ pub(super) async fn withdraw(scope: &mut TenantScope<'_>) -> Result<(), Problem>
     if let Some(store) = DataStore::read(scope).await?
         && let DataStore { api, name, own: Some(own) } = &store
     {
-        if let Some(user) = users_of(own).first().map(ToString::to_string).or(overriding(operator, name).await?) {
+        let listed = users_of(own).first().map(ToString::to_string);
+        if let Some(user) = listed.or(overriding(operator, name).await?).or(arriving(operator, name).await?) {
             return Err(Problem::new(
                 Reason::DataStoreInUse,
                 format!("the TenantControlPlane {user} uses the tenant: delete it first"),
@@ -288,9 +351,16 @@ pub(super) async fn withdraw(scope: &mut TenantScope<'_>) -> Result<(), Problem>
         }
         // A plane that has migrated away leaves its keys, and `Keep` leaves those too.
         if let Some(link) = &mut link
-            && link.tenant(&scope.object.name_in_cell()).await?.is_some_and(|tenant| Residence::of(&tenant).is_served())
+            && let Some(tenant) = link.tenant(&scope.object.name_in_cell()).await?
+            && Residence::of(&tenant).is_served()
         {
             shut_out_leavers(scope, link, Some(&store)).await?;
+            // The next Tenant of this name must know of an erasure.
+            plane_fate::follow(scope, link, &tenant, name).await?;
+            if scope.status.kamaji.as_ref().is_some_and(|status| status.leaving_time.is_some()) {
+                let message = "old pods of the plane that has migrated away still use the tenant";
+                return Err(Problem::new(Reason::DataStoreInUse, message));
+            }
         }
         delete(api, own).await?;
         if api.get_opt(name).await?.is_some() {

@@ -9,7 +9,8 @@
 //!    none, its status names a cell, and only then is a tenant created, empty or as a copy
 //!    (`source`). So no tenant is made in two cells, and none is forgotten.
 //! 2. Each reconcile (`upkeep`) sets right its state, limits and labels (`settings`), its Secret
-//!    (`credentials`), and its DataStore (`kamaji`). It moves when a spec says so.
+//!    (`credentials`), its DataStore (`kamaji`), and its plane's Secrets (`saved_secrets`). It
+//!    moves when a spec says so.
 //! 3. When the object is deleted, its policy decides about the data.
 //!
 //! A tenant that has vanished is not created again: its control plane would take an empty store
@@ -24,9 +25,12 @@ mod kamaji;
 mod model;
 mod plan;
 mod plane_data;
+mod plane_fate;
+mod saved_secrets;
 mod settings;
 mod source;
 mod steps;
+mod stored_keys;
 mod survey;
 mod suspension;
 mod upkeep;

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::life::KnownState;
-use tenure_provisioner::fleet::placement::{CellLoad, Order, least_loaded};
+use tenure_provisioner::fleet::placement::{CellLoad, Order, least_loaded, with_backup_if_any};
 use tenure_provisioner::output::moment;
 
 use crate::api::cell::INCOMPLETE_ANNOTATION;
@@ -49,7 +49,7 @@ pub(super) struct TenantFacts {
     pub(super) deletion: Option<DeletionPolicy>,
     /// Former cells may have old data, an old address or CA, or a revoked certificate.
     pub(super) is_unsettled: bool,
-    /// A hash of the tenant's revocations.
+    /// A hash of the tenant's revocations, and of its cell's members.
     pub(super) revocations: String,
     /// A cell that the status does not name has listed the tenant.
     pub(super) is_elsewhere_too: bool,
@@ -84,6 +84,7 @@ pub(super) struct CellFacts {
     /// Why it takes no further tenant.
     pub(super) fullness: Option<Problem>,
     pub(super) has_capacity: bool,
+    pub(super) lacks_backup: bool,
     /// Tenants and bytes, with those on their way.
     pub(super) load: CellLoad,
 }
@@ -259,7 +260,8 @@ fn unknown_home(name: &str) -> Problem {
     Problem::new(Reason::Moved, format!("{name} has moved, and no Cell serves it: {remedy}"))
 }
 
-/// Returns the selected cell with the fewest tenants that takes this one.
+/// Returns the selected cell with the fewest tenants that takes this one. Cells with a backup
+/// come first.
 fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Problem> {
     let is_other = |cell: &&CellFacts| cell.is_selected && leaving.is_none_or(|home| home.name != cell.name);
     let mut open = Vec::new();
@@ -282,6 +284,7 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
             None => open.push(cell),
         }
     }
+    let open = with_backup_if_any(open, |cell| cell.lacks_backup);
     match (least_loaded(open, Order::FewestTenants, |cell| cell.load).or(begun), &facts.wanted, &closed[..]) {
         (Some(cell), ..) => Ok(cell.name.clone()),
         (None, Some(_), [only]) => Err(only.clone()),

@@ -144,7 +144,8 @@ mod tests {
             keys: 50,
             users: users.map(|users| users.iter().map(ToString::to_string).collect()),
         };
-        let plane = PlaneSetup { title: "default/a".into(), uid: "1".into(), schema: "new".into(), user: "ada".into() };
+        let plane =
+            PlaneSetup { title: "default/a".into(), schema: "new".into(), user: "ada".into(), ..PlaneSetup::default() };
         let old = data("old", Some(&["bob"]));
         for (stored, wanted) in [
             (vec![], None),

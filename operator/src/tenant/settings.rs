@@ -5,8 +5,8 @@ use kube::runtime::events::EventType;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, is_label_of_stop};
-use tenure_provisioner::fleet::labels::{HAD_CLIENTS_LABEL, warning_of};
-use tenure_provisioner::fleet::{PROTECTED_LABEL, plain_label};
+use tenure_provisioner::fleet::labels::{ERASED_LABEL, HAD_CLIENTS_LABEL, LEFT_LABEL, PLANE_LABEL, warning_of};
+use tenure_provisioner::fleet::{HISTORY_LABEL, PROTECTED_LABEL, plain_label};
 
 use super::steps::TenantScope;
 use super::suspension::set_state;
@@ -41,7 +41,14 @@ pub(super) async fn settle(
 
     let mut labels = object.labels_in_cell();
     labels.extend(tenant.labels.get(PROTECTED_LABEL).map(|value| (PROTECTED_LABEL.to_string(), value.clone())));
+    // An erased tenant keeps its history, because that has the way back.
+    if tenant.labels.contains_key(ERASED_LABEL) {
+        labels.remove(HISTORY_LABEL);
+    }
     let mut present = tenant.labels.clone();
+    present.remove(PLANE_LABEL);
+    present.remove(LEFT_LABEL);
+    present.remove(ERASED_LABEL);
     present.remove(OPERATOR_SUSPENSION_LABEL);
     // Only the cell sets these labels, and only an administrator removes them.
     present.retain(|name, _| !is_label_of_stop(name));

@@ -6,6 +6,7 @@ use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use serde_json::json;
 use tenure_admin_api::v1 as api;
+use tenure_provisioner::fleet::labels::ERASED_LABEL;
 use tenure_provisioner::fleet::lockout::AccessChange;
 use tenure_provisioner::fleet::placement::has_left;
 use tenure_provisioner::fleet::{CellClient, PROTECTED_LABEL, Residence};
@@ -119,7 +120,7 @@ impl TenantScope<'_> {
         moving_to: Option<String>,
     ) -> Result<(), Problem> {
         let (reason, message) = match (&self.status.cell, &self.status.name_in_cell) {
-            (None, _) => ("Adopted", format!("took over {name} in Cell {cell}, with its data")),
+            (None, _) => ("Adopted", format!("took over {name} in Cell {cell}, {}", contents(survey, &cell))),
             (Some(_), None) => ("Created", format!("created {name} in Cell {cell}")),
             (Some(old), Some(_)) => ("Moved", format!("Cell {cell} serves the tenant, in place of {old}")),
         };
@@ -283,6 +284,16 @@ impl TenantScope<'_> {
         }
         self.event("Kept", &format!("Cell {cell} keeps the data as {name}")).await;
         Ok(())
+    }
+}
+
+/// Says what an adopted tenant has.
+fn contents(survey: &TenantSurvey, cell: &str) -> String {
+    let tenant = survey.answer(cell).ok().and_then(|(_, tenant)| tenant).unwrap_or_default();
+    match tenant.usage.map_or(0, |usage| usage.keys) {
+        _ if tenant.labels.contains_key(ERASED_LABEL) => "which Kamaji has erased".to_string(),
+        0 => "which has no keys".to_string(),
+        keys => format!("with its data of {keys} keys"),
     }
 }
 

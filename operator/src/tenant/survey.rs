@@ -1,6 +1,6 @@
 //! Asks the cells what the plan needs to know of a `Tenant`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Namespace, Secret};
@@ -58,7 +58,8 @@ impl TenantSurvey {
         if let Some(name) = &status.cell {
             let answer = ask(operator, object, name).await;
             if let Ok((link, tenants)) = &answer {
-                survey.facts.revocations = tenants.first().map(revocations_of).unwrap_or_default();
+                survey.facts.revocations =
+                    tenants.first().map(|tenant| revocations_of(link, tenant)).unwrap_or_default();
                 survey.facts.is_unsettled = !status.is_forwarded(link.ca_bundle(), &survey.facts.revocations);
             }
             let is_known = |cell: &String| cell == name || status.former_cells.iter().flatten().any(|of| of == cell);
@@ -125,6 +126,7 @@ impl TenantSurvey {
             facts.had_namesake = formers.contains(&name).then_some(true).or(listed);
             facts.is_new =
                 cell.status.as_ref().is_none_or(|of| of.members.is_empty() || is_false(&of.conditions, FOUNDED));
+            facts.lacks_backup = cell.lacks_backup();
             facts.is_incomplete = cell.annotations().contains_key(INCOMPLETE_ANNOTATION);
             let bootstrap = cell.spec.managed.as_ref().and_then(|managed| managed.bootstrap.as_ref());
             facts.begins_empty = bootstrap.is_some_and(|from| from.source == BootstrapSource::Empty);
@@ -215,9 +217,12 @@ async fn ask_member(object: &TenantObject, mut link: CellLink) -> Result<(CellLi
     Ok((link, tenants))
 }
 
-/// Any revocation may have hit the certificate with which a former cell proxies the clients.
-fn revocations_of(tenant: &api::Tenant) -> String {
-    short_hash(format!("{} {}", tenant.credentials_valid_from_ms, tenant.revoked_serials.join(" ")))
+/// Any revocation may have hit the certificate with which a former cell proxies the clients. And
+/// its record names the voters of the present cell.
+fn revocations_of(link: &CellLink, tenant: &api::Tenant) -> String {
+    let voters = link.status.members.iter().filter(|member| !member.is_learner);
+    let urls = BTreeSet::from_iter(voters.flat_map(|member| &member.client_urls));
+    short_hash(format!("{} {} {urls:?}", tenant.credentials_valid_from_ms, tenant.revoked_serials.join(" ")))
 }
 
 fn held(tenant: &api::Tenant) -> HeldTenant {

@@ -3,15 +3,18 @@
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::hosted::{Loss, stopped_because};
+use tenure_provisioner::fleet::labels::ERASED_LABEL;
 use tenure_provisioner::fleet::space::{filler, is_full, is_mostly_history};
 
 use super::credentials::{self, CellReach};
+use super::saved_secrets::{self, Replacing};
 use super::steps::TenantScope;
 use super::survey::TenantSurvey;
 use super::{clients, kamaji, settings, suspension};
+use crate::api::cell::{BACKUP_CURRENT, NO_BACKUP};
 use crate::api::schema::short_hash;
 use crate::api::tenant::{TenantObjectStatus, TrustedCell};
-use crate::context::{now_seconds, time_of};
+use crate::context::{now_seconds, set_condition, time_of};
 use crate::link::CellLink;
 use crate::problem::Problem;
 use crate::reason::Reason;
@@ -29,6 +32,13 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     let suspender = suspension::suspender(scope.operator, &scope.object, &tenant).await?;
     scope.status.suspended_by = Some(suspender);
 
+    report_backup(scope, &link);
+
+    // No plane may start before its Secrets are back, because Kamaji would make a new CA.
+    if scope.status.saved_secrets.is_none() && scope.status.secret_name.is_none() && !is_erased(&tenant) {
+        saved_secrets::put_back(scope, &mut link, Replacing::Nothing).await?;
+    }
+
     // One failure must not hold up the others: a wrong limit would let the certificate expire.
     let mut is_fenced = false;
     let offered = match (&reach, scope.object.spec.kamaji.is_some()) {
@@ -36,6 +46,15 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
         (Ok(_), false) => Ok(None),
         (Ok(reach), true) => kamaji::offer(scope, &mut link, reach, &tenant, &mut is_fenced).await,
     };
+    // The DataStore's step may have restored the tenant, or have changed its labels.
+    if scope.object.spec.kamaji.is_some() {
+        tenant = link.tenant(&tenant.name).await?.unwrap_or(tenant);
+    }
+    // The Secrets of an empty successor must not replace those of the erased plane.
+    if !is_erased(&tenant) {
+        saved_secrets::save(scope, &mut link).await;
+    }
+
     let settled = settings::settle(scope, &mut link, &tenant, suspender, is_fenced).await;
     // A new tenant is suspended before its first Secret exists. Kamaji's fence does the same.
     let written = match (&reach, &scope.object.spec.kamaji) {
@@ -78,6 +97,23 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
         None if is_full(&tenant) => Err(why_full(scope, &mut link, &tenant).await?),
         None => Ok(()),
     }
+}
+
+fn is_erased(tenant: &api::Tenant) -> bool {
+    tenant.labels.contains_key(ERASED_LABEL)
+}
+
+/// Repeats what the `Cell` says of its backup, because a namespace's users may not read Cells.
+fn report_backup(scope: &mut TenantScope<'_>, link: &CellLink) {
+    let Some(of_cell) = link.object.backup_condition() else { return };
+    let (is_current, message) = match of_cell.status.as_str() {
+        "True" => (Some(true), "has the tenant in its backup"),
+        "False" if of_cell.reason == NO_BACKUP => (Some(false), "keeps no backup, so nothing can restore the tenant"),
+        "False" => (Some(false), "has a backup that is not up to date"),
+        _ => (None, "cannot be asked for its backup"),
+    };
+    let message = format!("Cell {} {message}", link.name);
+    set_condition(&scope.object, &mut scope.status.conditions, (BACKUP_CURRENT, is_current), &of_cell.reason, &message);
 }
 
 /// Returns what fills a tenant. The cell reads all keys for that, so an answer stays while their

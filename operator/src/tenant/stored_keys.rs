@@ -1,0 +1,92 @@
+//! Reads and changes single keys of a tenant, through its cell's admin API.
+
+use std::collections::BTreeMap;
+
+use tenure_admin_api::v1 as api;
+use tenure_admin_api::v1::write_keys_request::{Guard, Write};
+use tenure_provisioner::fleet::AdminRefusal;
+
+use crate::link::CellLink;
+use crate::problem::Problem;
+use crate::reason::Reason;
+
+/// The most writes that a cell takes in one call.
+const WRITES_MAX: usize = 100;
+
+/// Returns a key as it is now. `None`: the member is of 0.4.0 or before, and cannot tell.
+pub(super) async fn read(
+    link: &mut CellLink,
+    tenant: &str,
+    key: &str,
+) -> Result<Option<api::ReadKeyResponse>, Problem> {
+    match link.client.read_key(api::ReadKeyRequest { tenant: tenant.to_string(), key: key.into() }).await {
+        Err(status) if AdminRefusal::of(&status) == AdminRefusal::UnknownCall => Ok(None),
+        answer => Ok(Some(answer?.into_inner())),
+    }
+}
+
+/// Writes a key, if it is still as it was read.
+pub(super) async fn replace(
+    link: &mut CellLink,
+    tenant: &str,
+    key: &str,
+    read: &api::ReadKeyResponse,
+    value: Vec<u8>,
+) -> Result<(), Problem> {
+    let writes = vec![guarded(key.into(), read.revision, Some(value))];
+    write_all(link, api::WriteKeysRequest { tenant: tenant.to_string(), id: read.id, writes }).await
+}
+
+/// Deletes all keys with a prefix.
+pub(super) async fn delete_prefix(link: &mut CellLink, tenant: &api::Tenant, prefix: &str) -> Result<(), Problem> {
+    let mut revisions = BTreeMap::new();
+    visit_changes(link, &tenant.name, None, prefix, |change| {
+        if change.is_deletion {
+            revisions.remove(&change.key);
+        } else {
+            revisions.insert(change.key, change.revision);
+        }
+    })
+    .await?;
+
+    let deletions = Vec::from_iter(revisions.into_iter().map(|(key, revision)| guarded(key, revision, None)));
+    for writes in deletions.chunks(WRITES_MAX) {
+        let request = api::WriteKeysRequest { tenant: tenant.name.clone(), id: tenant.id, writes: writes.to_vec() };
+        write_all(link, request).await?;
+    }
+    Ok(())
+}
+
+/// Passes on the changes of the keys with a prefix. `from` is as in [`api::ChangesRequest`].
+pub(super) async fn visit_changes(
+    link: &mut CellLink,
+    tenant: &str,
+    from: Option<api::PastMoment>,
+    prefix: &str,
+    mut visit: impl FnMut(api::KeyChange),
+) -> Result<(), Problem> {
+    let request =
+        api::ChangesRequest { tenant: tenant.to_string(), from, key_parts: vec![prefix.into()], ..Default::default() };
+    let mut messages = link.client.list_changes(request).await?.into_inner();
+    while let Some(message) = messages.message().await? {
+        // The cell also returns the keys that have the prefix in their middle.
+        let below = message.changes.into_iter().filter(|change| change.key.starts_with(prefix.as_bytes()));
+        below.for_each(&mut visit);
+        if message.end.is_some() {
+            return Ok(());
+        }
+    }
+    Err(Problem::new(Reason::CellUnreachable, "the connection to the cell was lost"))
+}
+
+fn guarded(key: Vec<u8>, revision: i64, value: Option<Vec<u8>>) -> Write {
+    Write { guards: vec![Guard { key: key.clone(), revision }], key, value, is_strict: false }
+}
+
+async fn write_all(link: &mut CellLink, request: api::WriteKeysRequest) -> Result<(), Problem> {
+    let done = link.client.write_keys(request).await?.into_inner().done;
+    if done.contains(&false) {
+        return Err(Problem::new(Reason::Outdated, "a key was changed meanwhile"));
+    }
+    Ok(())
+}
