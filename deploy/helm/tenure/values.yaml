@@ -55,6 +55,23 @@ cell:
     # Set this with an upgrade, so that `helm rollback` can take the upgrade back.
     # holdClusterVersion: true
 
+# Further Cells by their names. Each gets the values of `cell`, except name, cordoned, drain,
+# managed.bootstrap and managed.paused, and then its own. Helm never deletes them.
+moreCells: {}
+#   second: {}
+#   large: {managed: {storage: {size: 400Gi}}}
+
+# Secrets in the release's namespace, by their names: docs/start/kamaji.md. Helm never deletes them.
+secrets: {}
+#   backup-store: {AWS_REGION: eu-west-1}
+
+# The groups that get the roles of docs/operations/operator-access.md.
+onCall:
+  viewers: []
+  administrators: []
+  # Managed Cells that this chart does not make.
+  otherCells: []
+
 monitoring:
   # These two need the CRDs of the Prometheus operator.
   serviceMonitor: false

@@ -19,6 +19,27 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: {name: tenure-operator, namespace: tenure}
 ---
+# Source: tenure/templates/on-call.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: tenure-administrator}
+rules:
+  - {apiGroups: [tenure.dev], resources: [cells, tenants], verbs: [get, list, watch]}
+  - {apiGroups: [tenure.dev], resources: [tenants], verbs: [patch]}
+  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [get, list, watch]}
+  # The events of a Cell are in the namespace default, and those of a Tenant in its own.
+  - {apiGroups: [""], resources: [events], verbs: [list]}
+---
+# Source: tenure/templates/on-call.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: tenure-viewer}
+rules:
+  - {apiGroups: [tenure.dev], resources: [cells, tenants], verbs: [get, list, watch]}
+  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [get, list, watch]}
+  # The events of a Cell are in the namespace default, and those of a Tenant in its own.
+  - {apiGroups: [""], resources: [events], verbs: [list]}
+---
 # Source: tenure/templates/roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -72,6 +93,20 @@ metadata: {name: tenure-operator}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: tenure-operator}
 subjects:
   - {kind: ServiceAccount, name: tenure-operator, namespace: tenure}
+---
+# Source: tenure/templates/on-call.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: tenure-administrator, namespace: tenure}
+rules:
+  - {apiGroups: [""], resources: [pods, persistentvolumeclaims], verbs: [get, list, watch]}
+---
+# Source: tenure/templates/on-call.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: tenure-viewer, namespace: tenure}
+rules:
+  - {apiGroups: [""], resources: [pods, persistentvolumeclaims], verbs: [get, list, watch]}
 ---
 # Source: tenure/templates/roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1

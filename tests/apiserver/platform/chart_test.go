@@ -12,6 +12,32 @@ import (
 
 const dryRun = "kubectl apply --server-side --force-conflicts --dry-run=server --validate=strict -o name -f -"
 
+const template = "helm template tenure deploy/helm/tenure -n tenure --kube-version 1.33.0 "
+
+// moreCells renders the values of the manual with a second Cell.
+func moreCells(c *cluster) {
+	c.sh("cat > ~/tenure.yaml <<'END'\n%s\nEND", blocks("start/kamaji.md", "yaml values")[0])
+	const values = `-f ~/tenure.yaml --set cell.drain=true,cell.managed.holdClusterVersion=true,moreCells.second.managed.members=5 `
+	const fields = `{.metadata.name} {.spec.drain} {.spec.managed['members','holdClusterVersion']} {.spec.managed.backup.keySecretName};`
+	got := c.sh(`%s -s templates/cell.yaml | kubectl create --dry-run=server -f - -o jsonpath="%s"`, template+values, fields)
+	harness.Equal(c.t, "cells", got, "main true 3 true backup-key;second false 5 true backup-key;")
+
+	c.sh("kubectl -n tenure create secret generic sealing --from-literal=key=former")
+	const withKey = template + "--dry-run=server --take-ownership -s templates/secrets.yaml --set-file secrets.sealing.key="
+	c.refused("would replace the key", withKey+"<(echo later)")
+	c.sh("%s<(echo later; echo former)", withKey)
+}
+
+// onCall asks what each role may do.
+func onCall(c *cluster) {
+	c.sh("%s -s templates/on-call.yaml --set 'onCall.administrators={full},onCall.viewers={view}' | kubectl apply -f -", template)
+	for group, want := range map[string]string{"view": "yes yes no no no no no no", "full": "yes yes yes no no no no yes"} {
+		c.await(want, `echo $(for may in 'list cells' 'get pods/tenure-main-4 --subresource=log' 'create pods/tenure-main-4 --subresource=exec' \
+			'create pods/tenure-operator-1 --subresource=exec' 'get pods/tenure-operator-1 --subresource=log' 'get secrets' 'patch cells' 'patch tenants'
+			do kubectl -n tenure auth can-i $may --as=ada --as-group=%s || true; done)`, group)
+	}
+}
+
 func TestChart(t *testing.T) {
 	c := startCluster(t)
 	c.sh(`deploy/packaging/manifests.sh ~
@@ -27,10 +53,9 @@ func TestChart(t *testing.T) {
 	}
 	c.awaitDefinitions()
 
-	const template = "helm template tenure deploy/helm/tenure -n tenure --kube-version 1.33.0 "
 	const everything = template + "--include-crds --set=monitoring.{serviceMonitor,prometheusRule,dashboard}=true "
 	rendered := c.sh("%s", everything+"--set 'image.pullSecrets={pull}' | tee ~/rendered")
-	harness.Equal(t, "accepted objects", c.sh("%s < ~/rendered | wc -l", dryRun), "21")
+	harness.Equal(t, "accepted objects", c.sh("%s < ~/rendered | wc -l", dryRun), "25")
 	for document := range strings.SplitSeq(rendered, "\n---") {
 		for kind, into := range foreign {
 			if strings.Contains(document, "\nkind: "+kind) {
@@ -46,9 +71,12 @@ func TestChart(t *testing.T) {
 	harness.Equal(t, "fixed users and priorities", c.sh("%s | sed -n '/65532/p; /priorityClassName.*tenure/p'", plain), "")
 	c.refused("members", template+"--set cell.managed.members=2")
 	c.refused("replica", template+"--set operator.replica=1")
-	for _, page := range []string{"reference/operator.md", "start/hosts.md", "start/kamaji.md"} {
+	for _, page := range []string{"reference/operator.md", "start/hosts.md"} {
 		c.sh("%s <<'END'\n%s\nEND", dryRun, strings.Join(blocks(page, "yaml"), "---\n"))
 	}
+
+	t.Run("MoreCells", func(t *testing.T) { moreCells(c.on(t)) })
+	t.Run("OnCall", func(t *testing.T) { onCall(c.on(t)) })
 
 	// Helm and Flux wait for an object that no operator has seen.
 	c.apply(object("Tenant", "unseen", ""))
