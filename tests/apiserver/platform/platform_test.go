@@ -35,7 +35,9 @@ func suspensions(c *cluster) {
 	name = c.field("tenant/unlucky", ".status.nameInCell")
 	c.sh("tenurectl tenant suspend %[1]s; tenurectl tenant labels %[1]s tenure.dev/stopped=of-a-bug", name)
 	c.awaitProblem("tenant/unlucky", "Stopped", "because of-a-bug")
-	c.sh("tenurectl tenant resume %s", name)
+	c.sh("tenurectl tenant labels %s 'tenure.dev/missing-writes=writes=3 entry=7 last=9 away=1f'", name)
+	c.awaitProblem("tenant/unlucky", "Stopped", "up to 3 acknowledged writes are missing (who has them: a member that was away)")
+	c.sh("tenurectl tenant resume %s --accept-loss", name)
 	c.awaitReason("tenant/unlucky", "Ready", "Active")
 
 	// The deletion comes before the operator has seen the suspension.
