@@ -1447,6 +1447,13 @@ spec:
                 description: What a TenantControlPlane needs to find the tenant's data.
                 nullable: true
                 properties:
+                  aliveRevision:
+                    description: |-
+                      The tenant's revision when its plane was last seen alive. A search for its erasure begins
+                      there.
+                    format: int64
+                    nullable: true
+                    type: integer
                   dataStoreSchema:
                     description: The prefix of the keys, for the plane's field of this name.
                     nullable: true

@@ -275,6 +275,9 @@ pub(crate) struct KamajiStatus {
     pub(crate) planes: BTreeMap<String, String>,
     /// Since when one of those has migrated away, and keeps its access for its old pods.
     pub(crate) leaving_time: Option<Time>,
+    /// The tenant's revision when its plane was last seen alive. A search for its erasure begins
+    /// there.
+    pub(crate) alive_revision: Option<i64>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]

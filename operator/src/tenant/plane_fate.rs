@@ -118,6 +118,10 @@ pub(super) async fn follow(
         relabel(link, tenant, None, &[ERASED_LABEL]).await?;
     }
 
+    // The tenant was read before its plane was.
+    if is_alive {
+        scope.status.kamaji.get_or_insert_default().alive_revision = tenant.usage.as_ref().map(|usage| usage.revision);
+    }
     record_user(scope, link, tenant, store, Some(&record)).await?;
     if has_left {
         relabel(link, tenant, None, &[LEFT_LABEL]).await?;
@@ -261,9 +265,9 @@ async fn note_erasure(
     record: &PlaneRecord,
 ) -> Result<i64, Problem> {
     // The cell may have compacted the erasure while no operator ran. The backup has it then.
-    let last_seen = scope.object.status.as_ref().and_then(|status| status.usage.as_ref()).map(|usage| usage.revision);
+    let last_seen = scope.status.kamaji.as_ref().and_then(|status| status.alive_revision);
     let mut revision = UNKNOWN_REVISION;
-    for after in [Some(0), last_seen].into_iter().flatten() {
+    for after in [Some(0), last_seen, Some(record.birth)].into_iter().flatten() {
         match first_deletion(link, tenant, record, after).await {
             Ok(Some(deletion)) => {
                 revision = deletion - 1;
