@@ -63,9 +63,9 @@ func TestZones(t *testing.T) {
 	c.await("^3/3$", "kubectl get cell main -o jsonpath={.status.votersUp}")
 
 	// The member returns to the third node, so that later tests find the rig as it was.
-	c.sh("kubectl cordon node4")
 	c.set("managed.zoneSpread=Preferred")
 	c.awaitSettled("main")
+	c.sh("kubectl cordon node4")
 	pod := strings.TrimPrefix(c.sh("kubectl -n tenure get pods -l tenure.dev/cell=main --field-selector spec.nodeName=node4 -o name"), "pod/")
 	c.sh("kubectl -n tenure delete pvc data-%s --wait=false", pod)
 	c.awaitZones("main", "a b b")
