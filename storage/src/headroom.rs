@@ -206,7 +206,7 @@ impl Headroom {
     }
 }
 
-/// Returns the overdraft of an update. `None`: the update serves no deletion.
+/// Returns the overdraft of an update. `None`: the update grows, and serves no deletion.
 ///
 /// A Pod is being deleted. The mark of that deletion may reach 112 + 75 MB. A status that adds
 /// 1,500 bytes may reach 104 + 60 MB, or 104 + 75 MB if the Pod's key is a favoured one.

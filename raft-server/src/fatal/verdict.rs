@@ -118,7 +118,7 @@ impl Heard {
 pub(crate) enum Verdict {
     /// This voter has applied the entry, and can give the others its state.
     HandOver(u64),
-    /// No member is known to have applied the entry.
+    /// No member is known to have applied the entry. The caller first waits for absent members.
     Skip,
     Wait,
 }
@@ -126,7 +126,7 @@ pub(crate) enum Verdict {
 /// Decides for a leader that is blocked at `fatal`. The first rule that applies decides.
 ///
 /// `reports` has the members that answer, and the leader. With `is_majority_enough` the cluster
-/// version says that the others know the order.
+/// version says that every member understands an order to skip.
 pub(crate) fn of_blocked_leader(
     fatal: FatalCommand,
     conf: &ConfState,
@@ -172,7 +172,7 @@ pub(crate) fn are_all_blocked(conf: &ConfState, reports: &BTreeMap<u64, Report>)
 /// Returns whether a member that waits before the entry has heard that a voter has applied it.
 ///
 /// m3 has applied entry 10, has told m2, and is down now. m3 may have acknowledged the write, so
-/// the cell waits for m3 without end, as for any member of a lost majority.
+/// the cell waits until m3 answers, as for any member of a lost majority.
 fn may_be_acknowledged(fatal: FatalCommand, reports: &BTreeMap<u64, Report>) -> bool {
     reports.values().any(|report| report.is_applied_elsewhere && report.applied_index + 1 == fatal.index)
 }

@@ -185,7 +185,7 @@ impl KnownState {
             return self.ends_after(other, known);
         }
 
-        // The other stay is open, and its folder had ended when this stay began.
+        // The other stay is open, but was last seen before this one began.
         if self.passes_over(other, knows_folder) {
             return false;
         }
@@ -226,7 +226,7 @@ impl KnownState {
     }
 
     /// Returns whether the other cell still served the tenant after this stay had begun. It may
-    /// then have writes that this stay lacks.
+    /// then have writes that this stay lacks. An overlap of a few seconds does not count.
     ///
     /// East restores acme at 10:00. West was only cut off, and serves acme until 11:00.
     fn began_before_end_of(&self, other: &KnownState) -> bool {

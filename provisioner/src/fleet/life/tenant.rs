@@ -198,7 +198,8 @@ impl<'a> TenantLife<'a> {
         self.expired_in(state).is_some_and(|folder| Some(folder.name.as_str()) != ignored)
     }
 
-    /// Returns the last that the folders know of the tenant. The first rule that applies decides.
+    /// Returns the last that the folders know of the tenant. A decided move counts first, then an
+    /// expired end, and then the last stays.
     pub fn newest(&self) -> Newest {
         let mut last = self.last_stays();
         let deletions = self.passed_over_deletions(&last);
@@ -240,6 +241,7 @@ impl<'a> TenantLife<'a> {
     ///
     /// East restores west's acme, and deletes it at 11:00. North restores it too, and serves it
     /// until 13:00. West serves on for days. So north follows east, and west outlasts north.
+    /// East's deletion would be lost, so west and east are in doubt.
     fn passed_over_deletions(&self, last: &[KnownState]) -> Vec<KnownState> {
         let deleted = self.served_stays().filter(|state| state.end() == StayEnd::Deleted);
         let followed = deleted.filter(|state| !last.contains(state));
@@ -304,7 +306,7 @@ impl<'a> TenantLife<'a> {
             || folder.forwardings.iter().any(|forwarding| forwarding.name == self.name)
     }
 
-    /// Returns whether a folder begins after the stay, and has no stay of the tenant.
+    /// Returns whether a folder begins after the stay's end, and has no stay of the tenant.
     ///
     /// West serves acme until 10:00. A folder that reaches back to 09:00 would still have any later
     /// stay of acme. So a deleted name there belongs to an earlier time.
