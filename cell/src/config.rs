@@ -191,6 +191,8 @@ pub struct StartOptions {
     pub is_embedded: bool,
     /// Empty: the member records none.
     pub zone: String,
+    /// The largest request that the member takes from a client.
+    pub request_bytes_max: usize,
 }
 
 impl StartOptions {

@@ -60,13 +60,14 @@ use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
 use crate::member::failure::{self, Failure};
-use crate::member::fatal_commands::{circumstances, watch_memory};
+use crate::member::fatal_commands::circumstances;
 use crate::member::health::LastHealth;
 use crate::member::hold::Hold;
 use crate::member::inner::Inner;
 use crate::member::kept_states::KeptStates;
 use crate::member::lessor::Lessor;
 use crate::member::logins::{self, Logins};
+use crate::member::memory_watch::{KeyWrites, MemoryWatch};
 use crate::member::promotions::Promotions;
 use crate::member::retention::Retention;
 use crate::member::state_machine::{Background, CellObserver, CellStateMachine, load_leases};
@@ -524,7 +525,9 @@ fn open_member(
     let deaths =
         Arc::new(raft::DeathRecord::open(&data_dir.deaths(), circumstances(process_bytes)).map_err(Fault::from)?);
     let kept_states = Arc::new(KeptStates::open(&data_dir.kept()).map_err(Fault::from)?);
+    let key_writes = Arc::<KeyWrites>::default();
     let observer = Arc::new(CellObserver {
+        key_writes: if deaths.follows_death() { Arc::downgrade(&key_writes) } else { std::sync::Weak::new() },
         kept_states: Arc::clone(&kept_states),
         deaths: Arc::clone(&deaths),
         comparisons: Arc::clone(&comparisons),
@@ -561,16 +564,21 @@ fn open_member(
         state_machine: state,
         undelivered,
         deaths: Arc::clone(&deaths),
+        key_writes: observer.key_writes.clone(),
         costs: Vec::new(),
         turns: Arc::clone(&turns),
     };
     let is_set_up = Arc::new(AtomicBool::new(false));
-    let (of_member, limit_bytes) = (Arc::downgrade(&is_set_up), process_bytes as u64);
     if !options.is_embedded {
-        tenure_tasks::spawn_thread("replay-memory", move || {
-            watch_memory(&deaths, limit_bytes, cache_bytes as u64, &of_member)
-        })
-        .map_err(OpenError::Threads)?;
+        let watch = MemoryWatch {
+            record: deaths,
+            key_writes: Some(key_writes),
+            limit_bytes: process_bytes as u64,
+            cache_bytes: cache_bytes as u64,
+            request_bytes_max: options.request_bytes_max as u64,
+        };
+        let of_member = Arc::downgrade(&is_set_up);
+        tenure_tasks::spawn_thread("replay-memory", move || watch.run(&of_member)).map_err(OpenError::Threads)?;
     }
     data_dir.adopt_layout()?;
     let of_raft = failure.clone();

@@ -35,6 +35,7 @@ pub(crate) mod inner;
 pub(crate) mod kept_states;
 pub mod lessor;
 pub mod logins;
+pub(crate) mod memory_watch;
 pub(crate) mod promotions;
 pub(crate) mod reclaim;
 pub(crate) mod retention;

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -34,6 +34,7 @@ use crate::member::fatal_commands::CellTenants;
 use crate::member::kept_states::KeptStates;
 use crate::member::lessor::Lessor;
 use crate::member::logins::Logins;
+use crate::member::memory_watch::KeyWrites;
 use crate::member::reclaim::Reclaimer;
 use crate::member::tenant_changes::TenantChanges;
 use crate::member::watch_delivery::Deliveries;
@@ -53,6 +54,7 @@ pub(crate) struct CellStateMachine {
     /// Counts the bytes of outcomes that no request has fetched yet.
     pub(crate) undelivered: InFlight,
     pub(crate) deaths: Arc<raft::DeathRecord>,
+    pub(crate) key_writes: Weak<KeyWrites>,
     /// What each command of the last round took.
     pub(crate) costs: Vec<WriteCost>,
     pub(crate) turns: Arc<Turns>,
@@ -78,6 +80,8 @@ pub(crate) struct CellObserver {
     pub(crate) failure: Failure,
     pub(crate) kept_states: Arc<KeptStates>,
     pub(crate) deaths: Arc<raft::DeathRecord>,
+    /// There only during the replay after a death.
+    pub(crate) key_writes: Weak<KeyWrites>,
 }
 
 impl Observer for CellObserver {
@@ -151,6 +155,10 @@ impl Observer for CellObserver {
 
     fn working_for(&self, tenant: Option<TenantId>, command: Option<(usize, &[u8])>) {
         self.deaths.working_for(tenant, command.map(|(place, _)| place));
+        if let Some(key_writes) = self.key_writes.upgrade() {
+            key_writes.turn_to(command.map(|(_, bytes)| bytes));
+        }
+
         #[cfg(debug_assertions)]
         if let Some((strike, (_, bytes))) = super::fatal_commands::PLANTED_BUG.get().zip(command) {
             strike(bytes);
@@ -248,6 +256,11 @@ impl raft::StateMachine for CellStateMachine {
     }
 
     fn discard_batch(&mut self, commands: &[Bytes]) -> Result<bool, Fault> {
+        // The registry that is read again is not the memory of the failed write.
+        if let Some(key_writes) = self.key_writes.upgrade() {
+            key_writes.turn_to(None);
+        }
+
         self.state_machine.discard_batch(commands)
     }
 }

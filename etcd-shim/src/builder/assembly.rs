@@ -141,7 +141,12 @@ impl Builder {
         if let Some(wal_dir) = &self.wal_dir {
             DataDir::link_log(&self.cell.data_dir, wal_dir).map_err(OpenError::from)?;
         }
-        let options = StartOptions { holds_version: self.hold_cluster_version, zone: self.zone.clone(), ..options };
+        let options = StartOptions {
+            holds_version: self.hold_cluster_version,
+            zone: self.zone.clone(),
+            request_bytes_max: self.limits.max_request_bytes,
+            ..options
+        };
         let opening = Cell::begin_with(CellConfig { data_dir, ..self.cell.clone() }, options.clone()).await?;
         let followed = Arc::new(opening.cell().clone());
         separation.follow(&followed);

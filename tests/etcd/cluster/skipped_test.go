@@ -137,9 +137,12 @@ func TestMemberThatWasAwayKeepsSkippedWrites(t *testing.T) {
 // Control planes are alike, so many tenants meet one bug.
 func TestOneBugInManyTenants(t *testing.T) {
 	t.Parallel()
-	// A kubelet delays each start after the first one.
-	for death, startsMax := range map[string]int64{"panic": 0, "abort": 1} {
+	// A kubelet delays each start after the first one. The first kill for memory leaves no evidence.
+	for death, startsMax := range map[string]int64{"panic": 0, "abort": 1, "memory": 2} {
 		t.Run(death, func(t *testing.T) {
+			if death == "memory" {
+				harness.FullOnly(t, "it fills gigabytes")
+			}
 			t.Parallel()
 			var culprits []string
 			count := harness.ByTier(10, 100)
@@ -187,8 +190,16 @@ func TestOneBugInManyTenants(t *testing.T) {
 			put(t, newClient(t, c.Endpoints("acme")...), "served", "")
 			t.Logf("after %s, %d tenants are stopped, and the neighbour writes", time.Since(began).Round(time.Second), count)
 			said := <-downgraded
-			harness.Equal(t, "the way back in: "+said, strings.Contains(said, "now restart the members"), true)
 			harness.Equal(t, "starts by the service manager", c.Members[0].Run()-firstRun, startsMax)
+			if death == "memory" {
+				// After the first kill nobody knows which puts were acknowledged.
+				stopClients()
+				mustSay(t, c.Members, "it would resume", "cell downgrade")
+				mustSay(t, c.Members, "active", "tenant resume --stopped --accept-loss")
+				mustSay(t, c.Members, "now restart the members", "cell downgrade")
+				return
+			}
+			harness.Equal(t, "the way back in: "+said, strings.Contains(said, "now restart the members"), true)
 
 			said = mustSay(t, c.Members, `(Put of "/the-key", `, "check")
 			harness.Equal(t, "a value in: "+said, strings.Contains(said, "planted-"), false)
