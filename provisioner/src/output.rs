@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::get_cell_response::{Health, Member};
 use tenure_admin_api::v1::{self as api, State};
+use tenure_units::needs_escape;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -45,14 +46,6 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
         out.push('\n');
     }
     out
-}
-
-/// Returns whether a terminal acts on a character, or YAML forbids it or takes it for a line's end.
-fn needs_escape(c: char) -> bool {
-    let changes_direction =
-        matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let is_noncharacter = matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe;
-    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}') || changes_direction || is_noncharacter
 }
 
 /// Escapes control characters. Tenants choose their keys, which must not control the terminal of an

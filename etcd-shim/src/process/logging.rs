@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use tenure_admin::AUDIT;
 use tenure_cell::settings;
 use tenure_cell::settings::{FlagKind, Form, Invalid, one_of, quoted, text};
-use tenure_units::without_passwords;
+use tenure_units::{needs_escape, without_passwords};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
@@ -163,16 +163,33 @@ where
         };
         let caller = format!("{}:{}", metadata.target(), metadata.line().unwrap_or(0));
         if self.0 == LogFormat::Console {
-            let message = message.as_str().unwrap_or_default();
-            return writeln!(writer, "{time}\t{level}\t{caller}\t{message}\t{}", Value::Object(fields.0));
+            let message = escaped(message.as_str().unwrap_or_default());
+            let fields = escaped(&Value::Object(fields.0).to_string());
+            return writeln!(writer, "{time}\t{level}\t{caller}\t{message}\t{fields}");
         }
         let mut line =
             format!(r#"{{"level":"{level}","ts":"{time}","caller":{},"msg":{message}"#, Value::String(caller));
         for (name, value) in fields.0 {
             write!(line, ",{}:{value}", Value::String(name))?;
         }
-        writeln!(writer, "{line}}}")
+        writeln!(writer, "{}}}", escaped(&line))
     }
+}
+
+/// Escapes, as JSON may, what would control a reader's terminal. Clients choose the names in their
+/// certificates, and JSON itself escapes only the controls of ASCII.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if !needs_escape(c) {
+            escaped.push(c);
+            continue;
+        }
+        for unit in c.encode_utf16(&mut [0; 2]) {
+            let _ = write!(escaped, "\\u{unit:04x}");
+        }
+    }
+    escaped
 }
 
 struct Fields(Map<String, Value>);
@@ -202,6 +219,22 @@ impl Visit for Fields {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_cannot_control_the_terminal_of_whoever_reads_the_log() {
+        let name = "a\u{9b}2J\u{202e}\u{1b}\u{10ffff}é";
+        for format in [LogFormat::Json, LogFormat::Console] {
+            let settings = LogSettings { level: "info".to_string(), format, outputs: Vec::new() };
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let lines = subscriber(&settings, file.reopen().unwrap());
+            tracing::subscriber::with_default(lines, || tracing::warn!(user = name, "refused {name}"));
+
+            let written = std::fs::read_to_string(&file).unwrap();
+            assert!(!written.trim_end().contains(|c| c != '\t' && needs_escape(c)), "{written:?}");
+            let fields: Value = serde_json::from_str(written.rsplit('\t').next().unwrap()).unwrap();
+            assert_eq!(fields["user"], name);
+        }
+    }
 
     // An operator who wants fewer log lines about the member still needs to know who deleted a
     // tenant.

@@ -12,10 +12,13 @@
 //! Left out: the range of a value and the unit of a bare number, which each setting knows.
 
 mod amounts;
+mod escapes;
 mod moments;
 mod passwords;
 mod zones;
 
 pub use amounts::{count_of, duration, duration_in, size};
+#[doc(hidden)]
+pub use escapes::needs_escape;
 pub use moments::{MomentError, TypedMoment, moment, moment_at};
 pub use passwords::without_passwords;
