@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
@@ -127,7 +127,19 @@ pub(crate) struct Refusals {
 #[derive(Debug, Default)]
 pub(crate) struct SlowLog {
     pub(crate) threshold: Duration,
-    pub(crate) limit: LogLimit<10, 60>,
+    pub(crate) of_tenant: LogLimit<10, 60>,
+    pub(crate) of_member: Arc<MemberSlowLimit>,
+}
+
+/// The lines of all tenants together. One stall makes a request of every tenant slow.
+pub(crate) type MemberSlowLimit = LogLimit<200, 60>;
+
+impl SlowLog {
+    /// See [`LogLimit::line`].
+    pub(crate) fn line(&self, now: Instant) -> Option<u64> {
+        let left_out = self.of_tenant.line(now)?;
+        self.of_member.line_after(left_out, now)
+    }
 }
 
 #[derive(Debug)]

@@ -20,7 +20,9 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tenure_cell::now_ms;
 
-use crate::known_client::{ClientConnection, ClientId, KnownClient, RefusalCause, Refusals, SlowLog, shortened};
+use crate::known_client::{
+    ClientConnection, ClientId, KnownClient, MemberSlowLimit, RefusalCause, Refusals, SlowLog, shortened,
+};
 use crate::tls::listener::Tls;
 
 /// Entries of one tenant. Beyond that, clients that have left give way, and then those whose
@@ -68,6 +70,7 @@ pub(crate) struct Clients {
 struct Tenants {
     by_name: HashMap<String, TenantClients>,
     swept_at_ms: i64,
+    slow_lines: Arc<MemberSlowLimit>,
 }
 
 struct TenantClients {
@@ -154,7 +157,7 @@ impl Tenants {
         self.sweep(now_ms());
         self.by_name.entry(tenant.to_string()).or_insert_with(|| TenantClients {
             listed: Vec::new(),
-            slow_log: Arc::new(SlowLog { threshold, ..SlowLog::default() }),
+            slow_log: Arc::new(SlowLog { threshold, of_member: Arc::clone(&self.slow_lines), ..SlowLog::default() }),
         })
     }
 
@@ -247,6 +250,20 @@ mod tests {
         let _open = Vec::from_iter((0..100).map(|host| connect(&clients, 1, host)));
         let counts = Vec::from_iter(clients.of("acme").iter().map(|client| client.state.lock().connections));
         assert_eq!((counts.len(), counts.iter().sum::<u64>()), (HOSTS_MAX + 1, 100));
+    }
+
+    #[test]
+    fn a_stall_of_all_tenants_writes_few_lines_and_counts_the_rest() {
+        let (clients, now) = (Clients::default(), std::time::Instant::now());
+        let open =
+            Vec::from_iter((0..1_000).map(|number| clients.connect(&format!("t{number}"), ClientId::default(), &[])));
+        let logs = || open.iter().map(|connection| &connection.client().slow_log);
+
+        let written = logs().filter_map(|log| log.line(now)).count();
+        assert_eq!(written, 200);
+
+        let next_minute = now + Duration::from_secs(60);
+        assert_eq!(logs().next().unwrap().line(next_minute), Some(800));
     }
 
     #[test]

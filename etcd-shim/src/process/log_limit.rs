@@ -20,7 +20,13 @@ impl<const LINES: u32, const SECONDS: u64> LogLimit<LINES, SECONDS> {
     /// Returns whether a line may be written now. If so, the value is the number of lines left out
     /// before it.
     pub(crate) fn line(&self, now: Instant) -> Option<u64> {
+        self.line_after(0, now)
+    }
+
+    /// Does the same for a line before which another limit has left out some. They are counted too.
+    pub(crate) fn line_after(&self, left_out: u64, now: Instant) -> Option<u64> {
         let mut count = self.0.lock();
+        count.left_out += left_out;
         if count.began.is_none_or(|began| now.saturating_duration_since(began) >= Duration::from_secs(SECONDS)) {
             (count.began, count.lines) = (Some(now), 0);
         }

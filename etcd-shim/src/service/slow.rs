@@ -3,7 +3,8 @@
 //! A method says which keys its request is about, and when it begins to wait for something else.
 //!
 //! What must hold: a line has keys and sizes, and never a value. Each tenant has its own limit of
-//! lines, so that one tenant neither fills the log nor hides the slow requests of another.
+//! lines, so that one tenant neither fills the log nor hides the slow requests of another. All
+//! tenants together have a limit too.
 
 use std::time::{Duration, Instant};
 
@@ -85,7 +86,7 @@ impl Timing {
             return;
         }
         self.enter(Stage::Other);
-        let Some(left_out) = client.slow_log.limit.line(self.since) else { return };
+        let Some(left_out) = client.slow_log.line(self.since) else { return };
         let (key, range_end) = self.keys.clone().unwrap_or_default();
         let [other_ms, confirm_ms, read_ms, commit_ms] = self.spent.map(milliseconds);
         tracing::warn!(
