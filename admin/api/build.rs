@@ -24,11 +24,15 @@ const LATER_METHODS: &[&str] = &[
     "get_cell_problem",
     "match_restore",
     "read_key",
+    "list_all_tenants",
+    "list_many_credentials",
 ];
 
 /// Those of them that return a stream, with its message. The stream is boxed, because an associated
 /// type has no default.
 const LATER_STREAMS: &[(&str, &str)] = &[
+    ("ListAllTenants", "ListAllTenantsResponse"),
+    ("ListManyCredentials", "ListManyCredentialsResponse"),
     ("ListFolders", "ListFoldersResponse"),
     ("ReadFolder", "ReadBackupResponse"),
     ("ReadFolderChanges", "ChangesResponse"),

@@ -1,7 +1,7 @@
 //! Tests of a cell on a real engine and a real log: what survives a restart, and what is refused.
 
 use bytes::Bytes;
-use tenure_storage::{AlarmKind, Command, DeleteRangeRequest, Fault, KeyRange, LeaseId, PutRequest};
+use tenure_storage::{AlarmKind, Command, DeleteRangeRequest, Fault, KeyRange, LeaseId, OtherCell, PutRequest};
 
 use crate::error::CellError;
 use crate::*;
@@ -161,4 +161,39 @@ async fn watches_memory(is_embedded: bool) -> bool {
 async fn an_embedded_member_blames_no_command_for_its_hosts_memory() {
     assert!(watches_memory(false).await);
     assert!(!watches_memory(true).await);
+}
+
+fn assert_totals(cell: &Cell, tenants: usize, forwarded: usize) {
+    let (store, totals) = (cell.store(), cell.store().totals());
+    let stored_bytes = store.states().iter().map(|(_, state)| state.db_size_bytes()).sum();
+    assert_eq!((totals.tenants, totals.forwarded, totals.stored_bytes), (tenants, forwarded, stored_bytes));
+}
+
+#[tokio::test]
+async fn the_totals_follow_writes_moves_deletions_and_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let cell = Cell::open(CellConfig::new(dir.path())).await.unwrap();
+    for name in ["compacts", "moves", "ends"] {
+        let tenant = cell.create_tenant(name).await.unwrap();
+        write(&tenant, put("a", LeaseId::NONE)).await;
+        write(&tenant, put("a", LeaseId::NONE)).await;
+    }
+    assert_totals(&cell, 4, 0);
+
+    let [compacts, moves, ends] = ["compacts", "moves", "ends"].map(|name| cell.tenant(name).unwrap());
+    write(&compacts, Command::Compact { revision: 3 }).await;
+    compacts.reclaim(3).await.unwrap();
+    cell.delete_tenant(&ends).await.unwrap();
+    let (trusted_ca, certificate, key) = Default::default();
+    let to = OtherCell { endpoints: vec!["https://east:2379".to_string()], trusted_ca, certificate, key };
+    cell.pause_tenant(&moves, 1).await.unwrap();
+    cell.let_tenant_go(&moves, 1, to).await.unwrap();
+    assert_totals(&cell, 3, 1);
+
+    cell.stop().await;
+    drop((compacts, moves, ends, cell));
+    let cell = Cell::open(CellConfig::new(dir.path())).await.unwrap();
+    assert_totals(&cell, 3, 1);
+    cell.delete_tenant(&cell.tenant("moves").unwrap()).await.unwrap();
+    assert_totals(&cell, 2, 0);
 }

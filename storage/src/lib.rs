@@ -81,12 +81,12 @@ pub use crate::mvcc::txn::is_read_only;
 pub use crate::piece::{HistoryEnd, NamedLeases, PastChange, Piece, PieceError};
 pub use crate::quota::{put_cost, quota_cost};
 pub use crate::rules::Rules;
-#[doc(hidden)]
-pub use crate::store::CensusStep;
 pub use crate::store::{
     AppliedCounts, Arrival, Capture, CapturedTenant, FormerNames, HashKv, Journal, LeaseChange, RangeSummary, RowsFrom,
     SpaceCause, Store, TenantReader, TenantState,
 };
+#[doc(hidden)]
+pub use crate::store::{CensusStep, TenantTotals};
 pub use crate::tenant::access::{Access, IssuedCertificate};
 pub use crate::tenant::auth::{Auth, AuthCommand, AuthRefusal, Caller, Need, PermissionKind};
 pub use crate::tenant::lineage::{CellTimeline, Lineage};

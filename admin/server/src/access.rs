@@ -78,7 +78,7 @@ impl AdminCalls {
         if is_shared == Some(false) && self.sharing == Sharing::Always {
             return Err(Status::failed_precondition("start the members without --shared-cell first"));
         }
-        if is_shared == Some(false) && self.cell.tenant_names().len() > 1 {
+        if is_shared == Some(false) && self.cell.store().totals().tenants > 1 {
             return Err(Status::failed_precondition(
                 "a cell with several tenants is shared: delete the others, or give \"default\" a listener of its own \
                  with --tenant-listen",

@@ -365,6 +365,8 @@ requests! {
         words.add_if_set("reset_client_urls", request.reset_client_urls);
     },
     ListCredentialsRequest(tenant),
+    ListManyCredentialsRequest => |request, words| words.add("tenants", request.tenants.len()),
+    ListAllTenantsRequest,
     CompactTenantRequest(name) => |request, words| words.add("revision", request.revision),
     DisarmTenantRequest(name),
     BeginRestoreRequest(name) => |request, words| {

@@ -42,8 +42,7 @@ impl AdminCalls {
             health: None,
             differing_tenants: Vec::new(),
         });
-        let names = self.cell.tenant_names();
-        let tenants = || names.iter().filter_map(|name| self.cell.tenant(name));
+        let totals = self.cell.store().totals();
         let (defaults, quota_bytes) = (self.cell.store().defaults(), self.cell.store().quota_bytes());
         let quota_bytes = u64::try_from(quota_bytes).unwrap_or(0);
         let quota = |limit| (limit == Limit::StoredBytes).then_some(quota_bytes);
@@ -51,10 +50,10 @@ impl AdminCalls {
         api::GetCellResponse {
             cluster_id: self.cell.cluster_id(),
             members: members.collect(),
-            tenants: names.len() as u64,
+            tenants: totals.tenants as u64,
             tenants_max: TENANTS_MAX as u64,
-            forwarded_tenants: tenants().filter(|of| of.profile().has_left()).count() as u64,
-            stored_bytes: tenants().map(|of| of.reader().db_size_bytes()).sum(),
+            forwarded_tenants: totals.forwarded as u64,
+            stored_bytes: totals.stored_bytes,
             disk_free_bytes: self.cell.disk().free_bytes(),
             version: env!("CARGO_PKG_VERSION").to_string(),
             ca_pem: self.issuer.as_ref().and_then(|issuer| issuer.ca_pem().ok()).unwrap_or_default(),

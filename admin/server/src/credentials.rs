@@ -1,11 +1,13 @@
 //! The calls that issue, list and revoke certificates, and set the CAs that a tenant trusts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{StreamExt as _, stream};
 use tenure_admin_api::v1::{self as api, list_credentials_response};
 use tenure_admin_api::{ADMIN_URI, READ_ONLY_ADMIN_URI, TENANT_URI_PREFIX};
-use tenure_cell::{DEFAULT_TENANT, now_ms};
+use tenure_cell::{DEFAULT_TENANT, Tenant, now_ms};
 use tenure_storage::limits::TRUSTED_CA_BYTES_MAX;
 use tenure_storage::{AccessCommand, IssuedCertificate, ReadError};
 use tenure_x509::files::certificates_of;
@@ -15,7 +17,7 @@ use tonic::Status;
 
 use crate::convert::{from_hex, hex};
 use crate::issuer::{IssueError, IssuerFiles, TTL_DEFAULT, TTL_MAX};
-use crate::service::AdminCalls;
+use crate::service::{AdminCalls, Messages};
 
 /// Upper limit on the bytes of a user's name in a certificate, which is X.509's own.
 const USER_BYTES_MAX: usize = 64;
@@ -109,8 +111,37 @@ impl AdminCalls {
         &self,
         request: api::ListCredentialsRequest,
     ) -> Result<api::ListCredentialsResponse, Status> {
-        let (tenant, cell) = (self.tenant(&request.tenant).await?, self.cell.clone());
-        let issued = tenant.read(move |_| cell.store().issued_certificates(&request.tenant)).await?;
+        let tenant = self.tenant(&request.tenant).await?;
+        Ok(api::ListCredentialsResponse { certificates: self.certificates_of(&tenant).await? })
+    }
+
+    pub(super) async fn list_many_credentials(
+        self: &Arc<Self>,
+        request: api::ListManyCredentialsRequest,
+    ) -> Result<Messages<api::ListManyCredentialsResponse>, Status> {
+        self.cell.read_barrier().await?;
+
+        let calls = Arc::clone(self);
+        let describe = move |name: String| Arc::clone(&calls).credentials_of(name);
+        Ok(stream::iter(request.tenants).then(describe).boxed())
+    }
+
+    /// A tenant that does not exist has no certificates, because it may just have been deleted.
+    async fn credentials_of(self: Arc<Self>, name: String) -> Result<api::ListManyCredentialsResponse, Status> {
+        let mut certificates = Vec::new();
+        if let Some(tenant) = self.cell.tenant(&name) {
+            match self.certificates_of(&tenant).await {
+                Ok(listed) => certificates = listed,
+                Err(_) if tenant.is_deleted() => {}
+                Err(status) => return Err(status),
+            }
+        }
+        Ok(api::ListManyCredentialsResponse { tenant: name, certificates })
+    }
+
+    async fn certificates_of(&self, tenant: &Tenant) -> Result<Vec<list_credentials_response::Certificate>, Status> {
+        let (name, cell) = (tenant.name().to_string(), self.cell.clone());
+        let issued = tenant.read(move |_| cell.store().issued_certificates(&name)).await?;
         let profile = tenant.profile();
         let describe = |IssuedCertificate { serial, user, uri, not_before_ms, not_after_ms }| {
             // Administrators are revoked one by one alone.
@@ -119,7 +150,7 @@ impl AdminCalls {
             list_credentials_response::Certificate { serial, user, uri, not_before_ms, not_after_ms, is_revoked }
         };
         let issued = tenant.answered(issued.map_err(ReadError::from))?;
-        Ok(api::ListCredentialsResponse { certificates: issued.into_iter().map(describe).collect() })
+        Ok(issued.into_iter().map(describe).collect())
     }
 
     /// Returns the cell's stable address, if it has one and the tenant has no listener of its own.

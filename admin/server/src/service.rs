@@ -207,6 +207,7 @@ macro_rules! calls {
 calls! {
     Full create_tenant(CreateTenantRequest) -> api::CreateTenantResponse = create,
     ReadOnly list_tenants(ListTenantsRequest) -> api::ListTenantsResponse = list,
+    ReadOnly list_all_tenants(ListAllTenantsRequest) -> Messages<api::ListAllTenantsResponse> = list_all,
     Full update_tenant(UpdateTenantRequest) -> api::UpdateTenantResponse = update,
     Full set_tenant_state(SetTenantStateRequest) -> api::SetTenantStateResponse = set_state,
     Full delete_tenant(DeleteTenantRequest) -> api::DeleteTenantResponse = delete,
@@ -217,6 +218,7 @@ calls! {
     Full finalize_cell(FinalizeCellRequest) -> api::ClusterVersionResponse = finalize_cell,
     Full update_access(UpdateAccessRequest) -> api::GetAccessResponse = update_access,
     ReadOnly list_credentials(ListCredentialsRequest) -> api::ListCredentialsResponse = list_credentials,
+    ReadOnly list_many_credentials(ListManyCredentialsRequest) -> Messages<api::ListManyCredentialsResponse> = list_many_credentials,
     Full compact_tenant(CompactTenantRequest) -> api::GetTenantResponse = compact,
     Full disarm_tenant(DisarmTenantRequest) -> api::GetTenantResponse = disarm,
     Full begin_restore(BeginRestoreRequest) -> api::BeginRestoreResponse = begin_restore,

@@ -1,18 +1,24 @@
 //! The calls that create, list, change and delete tenants, and how a tenant is described.
 
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream};
 use tenure_admin_api::v1 as api;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
-use tenure_cell::{Tenant, TenantUpdate, may_be_deleted};
+use tenure_cell::{Cell, Tenant, TenantUpdate, may_be_deleted};
 use tenure_storage::profile::HAD_CLIENTS_LABEL;
-use tenure_storage::{Labels, Limit, Profile, TenantPhase, Transit};
+use tenure_storage::{Labels, Limit, TenantPhase, Transit};
 use tonic::Status;
 
 use crate::convert::{hex, limits_of, tenant_limits, to_limits, to_lineage};
-use crate::service::AdminCalls;
+use crate::service::{AdminCalls, Messages};
 
 /// Upper limit on the tenants in one page of a list.
 const PAGE_MAX: usize = 1_000;
+
+/// Tenants that are looked up together, and that one message of a stream has.
+const CHUNK_TENANTS: usize = 100;
 
 /// Upper limit on the bytes of a label's name, and on those of its value.
 const LABEL_BYTES_MAX: usize = 253;
@@ -52,6 +58,17 @@ pub(super) fn state_of(phase: TenantPhase) -> api::State {
         TenantPhase::ReadOnly => api::State::ReadOnly,
         TenantPhase::Suspended => api::State::Suspended,
     }
+}
+
+/// Returns the tenants whose names come after this one, ordered by name. They are looked up as they
+/// are needed, so that a page costs the same in a cell of any size.
+fn tenants_after(cell: Cell, mut name: String) -> impl Iterator<Item = Tenant> {
+    let chunks = std::iter::from_fn(move || {
+        let chunk = cell.store().tenants_after(&name, CHUNK_TENANTS);
+        name.clone_from(&chunk.last()?.1);
+        Some(Vec::from_iter(chunk.iter().filter_map(|(_, name)| cell.tenant(name))))
+    });
+    chunks.flatten().fuse()
 }
 
 impl AdminCalls {
@@ -132,20 +149,16 @@ impl AdminCalls {
             0 => PAGE_MAX,
             page => page.min(PAGE_MAX),
         };
-        let mut names = self.cell.tenant_names();
-        names.sort_unstable();
-        let wanted = |profile: &Profile| {
-            request.labels.iter().all(|(name, value)| profile.labels.get(name).is_some_and(|of| of == value))
+        let has_labels = |tenant: &Tenant| {
+            let profile = tenant.profile();
+            request.labels.iter().all(|(name, value)| profile.labels.get(name) == Some(value))
         };
-        let mut tenants = Vec::new();
+        let mut wanted = tenants_after(self.cell.clone(), request.page_token.clone()).filter(has_labels);
+        let mut tenants: Vec<_> = wanted.by_ref().take(page).map(|tenant| self.describe(&tenant)).collect();
+
         let mut next_page_token = String::new();
-        for name in names.into_iter().filter(|name| *name > request.page_token) {
-            let Some(tenant) = self.cell.tenant(&name).filter(|tenant| wanted(&tenant.profile())) else { continue };
-            if tenants.len() == page {
-                next_page_token = tenants.last().map_or_else(String::new, |last: &api::Tenant| last.name.clone());
-                break;
-            }
-            tenants.push(self.describe(&tenant));
+        if let (Some(last), Some(_)) = (tenants.last(), wanted.next()) {
+            next_page_token.clone_from(&last.name);
         }
         if request.deleting && next_page_token.is_empty() && request.labels.is_empty() {
             let deleted = self.cell.deleted_tenants().into_iter();
@@ -157,6 +170,32 @@ impl AdminCalls {
             }));
         }
         Ok(api::ListTenantsResponse { tenants, next_page_token })
+    }
+
+    pub(super) async fn list_all(
+        self: &Arc<Self>,
+        request: api::ListAllTenantsRequest,
+    ) -> Result<Messages<api::ListAllTenantsResponse>, Status> {
+        self.cell.read_barrier().await?;
+
+        let calls = Arc::clone(self);
+        let describe = move |chunk| Arc::clone(&calls).describe_chunk(chunk, request.only_connected);
+        Ok(stream::iter(tenants_after(self.cell.clone(), String::new())).chunks(CHUNK_TENANTS).then(describe).boxed())
+    }
+
+    async fn describe_chunk(
+        self: Arc<Self>,
+        chunk: Vec<Tenant>,
+        only_connected: bool,
+    ) -> Result<api::ListAllTenantsResponse, Status> {
+        // Nothing else in a long list would let the tenants' requests have this thread.
+        tokio::task::yield_now().await;
+
+        let mut tenants: Vec<_> = chunk.iter().map(|tenant| self.describe(tenant)).collect();
+        if only_connected {
+            tenants.retain(|tenant| tenant.usage.as_ref().is_some_and(|usage| usage.connections > 0));
+        }
+        Ok(api::ListAllTenantsResponse { tenants })
     }
 
     pub(super) async fn update(&self, request: api::UpdateTenantRequest) -> Result<api::UpdateTenantResponse, Status> {

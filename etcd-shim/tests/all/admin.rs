@@ -3,6 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use futures::TryStreamExt as _;
 use prost::Message as _;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -344,4 +345,46 @@ async fn a_restore_is_cancelled_by_its_id_alone() {
         request.metadata_mut().insert(tenure_admin_api::RESTORE_ID_METADATA, named.into());
         assert_eq!(scene.admin.cancel_restore(request).await.unwrap().into_inner().cancelled, is_cancelled);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pages_and_streams_list_each_of_many_tenants_once() {
+    let mut scene = Scene::new().await;
+    let mut names = Vec::from_iter((0..220).map(|number| format!("t{number}")));
+    let creations = names.iter().map(|name| scene.tenure.cell().create_tenant(name));
+    futures::future::try_join_all(creations).await.unwrap();
+    let labels = [("team".to_string(), "a".to_string())];
+    let update = api::UpdateTenantRequest { name: "t99".into(), labels: labels.clone().into(), ..Default::default() };
+    scene.admin.update_tenant(update).await.unwrap();
+    names.push("default".to_string());
+    names.sort();
+
+    let first = api::ListTenantsRequest { page_size: 150, ..Default::default() };
+    let first = scene.admin.list_tenants(first).await.unwrap().into_inner();
+    let rest = api::ListTenantsRequest { page_size: 71, page_token: first.next_page_token, ..Default::default() };
+    let rest = scene.admin.list_tenants(rest).await.unwrap().into_inner();
+    assert_eq!(rest.next_page_token, "");
+    assert_eq!(Vec::from_iter(first.tenants.into_iter().chain(rest.tenants).map(|tenant| tenant.name)), names);
+
+    let labelled = api::ListTenantsRequest { labels: labels.into(), ..Default::default() };
+    let labelled = scene.admin.list_tenants(labelled).await.unwrap().into_inner().tenants;
+    assert_eq!(Vec::from_iter(labelled.into_iter().map(|tenant| tenant.name)), ["t99"]);
+
+    let identity = scene.credentials("t7").await.0;
+    let _open = connect(scene.tenure.addresses()[0], &scene.authority, Some(&identity), b"h2").await.unwrap();
+    assert_eq!(streamed_names(&mut scene, false).await, names);
+    // The member admits a connection after its handshake.
+    while streamed_names(&mut scene, true).await.is_empty() {}
+    assert_eq!(streamed_names(&mut scene, true).await, ["t7"]);
+
+    let asked = api::ListManyCredentialsRequest { tenants: ["t7", "nobody", "t8"].map(String::from).into() };
+    let messages = scene.admin.list_many_credentials(asked).await.unwrap().into_inner();
+    let counts: Vec<_> = messages.map_ok(|of| (of.tenant, of.certificates.len())).try_collect().await.unwrap();
+    assert_eq!(counts, [("t7".into(), 1), ("nobody".into(), 0), ("t8".into(), 0)]);
+}
+
+async fn streamed_names(scene: &mut Scene, only_connected: bool) -> Vec<String> {
+    let messages = scene.admin.list_all_tenants(api::ListAllTenantsRequest { only_connected }).await.unwrap();
+    let tenants = messages.into_inner().map_ok(|message| message.tenants).try_concat().await.unwrap();
+    tenants.into_iter().map(|tenant| tenant.name).collect()
 }

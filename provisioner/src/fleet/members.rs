@@ -193,8 +193,9 @@ impl Members {
     /// [`CellsError::Call`].
     pub async fn tenants(&mut self) -> Result<Vec<api::Tenant>, CellsError> {
         let mut all = BTreeMap::<String, api::Tenant>::new();
-        for member in &mut self.reached {
-            for mut tenant in member.tenants(api::ListTenantsRequest::default()).await? {
+        for (at, member) in self.reached.iter_mut().enumerate() {
+            // The members differ only in their connections.
+            for mut tenant in member.all_tenants(api::ListAllTenantsRequest { only_connected: at > 0 }).await? {
                 tenant.usage.get_or_insert_default().connections += all.get(&tenant.name).map_or(0, connections);
                 all.insert(tenant.name.clone(), tenant);
             }

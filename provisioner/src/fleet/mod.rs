@@ -23,6 +23,7 @@ pub mod identity;
 pub mod labels;
 #[doc(hidden)]
 pub mod life;
+mod listing;
 #[doc(hidden)]
 pub mod lockout;
 pub mod members;

@@ -53,7 +53,7 @@ use crate::command::reply::{Outcome, Reply};
 use crate::command::{Command, Envelope, Skip};
 use crate::engine::{Engine, Family, GetRow, Reader, Writers};
 use crate::error::{Fault, Refusal};
-use crate::key::meta::{self, ArrivalRow, CellRow, TenantRow};
+use crate::key::meta::{self, ArrivalRow, CellRow};
 use crate::mvcc::overlay::Overlay;
 pub use crate::quota::{LEASE_COST_BYTES, QUOTA_BYTES_DEFAULT, exceeds_quota};
 use crate::store::{Arrival, Journal, LeaseChange, Store, StoreShared, StoredTenant};
@@ -152,13 +152,13 @@ impl<E: Engine> StateMachine<E> {
         for (id, Registered { row, auth, .. }) in &self.registry.tenants {
             match shared.tenant(*id) {
                 Some(known) => {
-                    known.publish(row);
+                    shared.publish(&known, row);
                     known.hub.skip_to(row.revision);
-                    known.show_profile(&self.registry.shown_profile(*id));
+                    shared.show_profile(&known, &self.registry.shown_profile(*id));
                     known.show_auth(auth.as_ref());
                 }
                 None => {
-                    let tenant = StoredTenant::new(*id, row, self.registry.shown_profile(*id));
+                    let tenant = StoredTenant::new(*id, row, row.revision, self.registry.shown_profile(*id));
                     tenant.show_auth(auth.as_ref());
                     shared.add(tenant);
                 }
@@ -183,7 +183,7 @@ impl<E: Engine> StateMachine<E> {
             && record.profile.has_left()
             && record.profile.lineage(&dropped.name).uid == dropped.uid()
         {
-            dropped.show_profile(&record.profile.shown_with(&self.registry.defaults));
+            self.store.shared.show_profile(dropped, &record.profile.shown_with(&self.registry.defaults));
         }
         dropped.end();
     }
@@ -470,7 +470,7 @@ impl<E: Engine> StateMachine<E> {
         shared.show_cell(&self.registry.cell);
         for tenant in dirty {
             match shared.tenant(*tenant) {
-                Some(known) => known.publish(&self.registry.tenants[tenant].row),
+                Some(known) => shared.publish(&known, &self.registry.tenants[tenant].row),
                 None => tracing::debug!(%tenant, "tenant appears with its creation"),
             }
         }
@@ -536,7 +536,7 @@ impl<E: Engine> StateMachine<E> {
     fn show_defaults(&self) {
         for id in self.registry.tenants.keys() {
             if let Some(known) = self.store.shared.tenant(*id) {
-                known.show_profile(&self.registry.shown_profile(*id));
+                self.store.shared.show_profile(&known, &self.registry.shown_profile(*id));
             }
         }
         *self.store.shared.defaults.write() = Arc::clone(&self.registry.defaults);
@@ -545,10 +545,8 @@ impl<E: Engine> StateMachine<E> {
     fn show_created(&self, tenant: TenantId, revision: i64) {
         let Registered { row, auth, .. } = &self.registry.tenants[&tenant];
         // The hub counts up from here with the events of the same batch.
-        let created = TenantRow { revision, ..TenantRow::new(row.name.clone()) };
-        let known = StoredTenant::new(tenant, &created, self.registry.shown_profile(tenant));
+        let known = StoredTenant::new(tenant, row, revision, self.registry.shown_profile(tenant));
         known.show_auth(auth.as_ref());
-        known.publish(row);
         self.store.shared.add(known);
     }
 
@@ -557,7 +555,7 @@ impl<E: Engine> StateMachine<E> {
         match (change, self.registry.tenants.get(&tenant)) {
             (TenantChange::Profile, Some(_)) => {
                 if let Some(known) = shared.tenant(tenant) {
-                    known.show_profile(&self.registry.shown_profile(tenant));
+                    shared.show_profile(&known, &self.registry.shown_profile(tenant));
                 }
             }
             (TenantChange::Deleted, None) => {

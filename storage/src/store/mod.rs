@@ -18,6 +18,7 @@ mod shared;
 mod tenant;
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -47,6 +48,17 @@ use crate::types::{KeyRange, Membership, TenantId};
 pub struct Store<E> {
     pub(crate) engine: Arc<E>,
     pub(crate) shared: Arc<StoreShared>,
+}
+
+/// Internal. Sums over all tenants.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TenantTotals {
+    pub tenants: usize,
+    /// Those of them that have left for another cell.
+    pub forwarded: usize,
+    pub stored_bytes: u64,
 }
 
 impl<E> Clone for Store<E> {
@@ -86,6 +98,22 @@ impl<E: Engine> Store<E> {
     /// Returns all tenants, in the order of their creation.
     pub fn tenants(&self) -> Vec<(TenantId, String)> {
         self.shared.tenants.read().by_id.values().map(|tenant| (tenant.id, tenant.name.clone())).collect()
+    }
+
+    /// Internal. Returns up to `count` tenants whose names come after this one, ordered by name.
+    #[doc(hidden)]
+    pub fn tenants_after(&self, name: &str, count: usize) -> Vec<(TenantId, String)> {
+        let tenants = self.shared.tenants.read();
+        let later = tenants.by_name.range::<str, _>((Bound::Excluded(name), Bound::Unbounded));
+        later.take(count).map(|(name, id)| (*id, name.clone())).collect()
+    }
+
+    /// Internal. Returns the sums after the last published batch, without a look at any tenant.
+    #[doc(hidden)]
+    pub fn totals(&self) -> TenantTotals {
+        let tenants = self.shared.tenants.read();
+        let stored_bytes = self.shared.stored_bytes.load(Ordering::Relaxed);
+        TenantTotals { tenants: tenants.by_name.len(), forwarded: tenants.forwarded.len(), stored_bytes }
     }
 
     /// Returns the rules by which the cell decides, after the last published batch.

@@ -1,8 +1,8 @@
 //! Published state: everything in memory that `apply` publishes and all threads read.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
@@ -10,15 +10,18 @@ use parking_lot::{Mutex, RwLock};
 use super::capture::Journal;
 use super::counts::Counts;
 use super::tenant::{Arrival, StoredTenant};
-use crate::key::meta::CellRow;
+use crate::key::meta::{CellRow, TenantRow};
+use crate::quota::db_size_bytes;
 use crate::tenant::access::Access;
 use crate::tenant::lineage::CellTimeline;
-use crate::tenant::profile::TenantLimits;
+use crate::tenant::profile::{Profile, TenantLimits};
 use crate::types::{Membership, TenantId};
 
 /// State that all threads share.
 pub(crate) struct StoreShared {
     pub(super) tenants: RwLock<Tenants>,
+    /// The sum of the published sizes of all tenants.
+    pub(super) stored_bytes: AtomicU64,
     pub(crate) quota_bytes: AtomicI64,
     /// Number of the rules in force.
     pub(crate) rules: AtomicU32,
@@ -51,6 +54,7 @@ impl StoreShared {
     pub(crate) fn new(cell: &CellRow) -> Self {
         StoreShared {
             tenants: RwLock::default(),
+            stored_bytes: AtomicU64::new(0),
             quota_bytes: AtomicI64::new(cell.quota_bytes),
             rules: AtomicU32::new(cell.rules.number()),
             membership: RwLock::default(),
@@ -85,17 +89,43 @@ impl StoreShared {
 
     pub(crate) fn remove(&self, id: TenantId) {
         let mut tenants = self.tenants.write();
-        if let Some(tenant) = tenants.by_id.remove(&id)
-            && tenants.by_name.get(&tenant.name) == Some(&id)
-        {
+        let Some(tenant) = tenants.by_id.remove(&id) else { return };
+        if tenants.by_name.get(&tenant.name) == Some(&id) {
             tenants.by_name.remove(&tenant.name);
         }
+
+        tenants.forwarded.remove(&id);
+        self.stored_bytes.fetch_sub(tenant.published.lock().db_size_bytes(), Ordering::Relaxed);
     }
 
     pub(crate) fn add(&self, tenant: StoredTenant) {
         let mut tenants = self.tenants.write();
+        if tenant.profile.load().has_left() {
+            tenants.forwarded.insert(tenant.id);
+        }
+        self.stored_bytes.fetch_add(tenant.published.lock().db_size_bytes(), Ordering::Relaxed);
+
         tenants.by_name.insert(tenant.name.clone(), tenant.id);
         tenants.by_id.insert(tenant.id, Arc::new(tenant));
+    }
+
+    /// Publishes the counters of a tenant that was added.
+    pub(crate) fn publish(&self, tenant: &StoredTenant, row: &TenantRow) {
+        let before = tenant.publish(row);
+        let growth = db_size_bytes(&row.usage).wrapping_sub(before.db_size_bytes());
+        self.stored_bytes.fetch_add(growth, Ordering::Relaxed);
+    }
+
+    /// Publishes the profile of a tenant that was added.
+    pub(crate) fn show_profile(&self, tenant: &StoredTenant, profile: &Arc<Profile>) {
+        tenant.show_profile(profile);
+
+        let forwarded = &mut self.tenants.write().forwarded;
+        if profile.has_left() {
+            forwarded.insert(tenant.id);
+        } else {
+            forwarded.remove(&tenant.id);
+        }
     }
 
     pub(crate) fn tenant(&self, id: TenantId) -> Option<Arc<StoredTenant>> {
@@ -107,5 +137,7 @@ impl StoreShared {
 #[derive(Default)]
 pub(super) struct Tenants {
     pub(super) by_id: BTreeMap<TenantId, Arc<StoredTenant>>,
-    pub(super) by_name: HashMap<String, TenantId>,
+    pub(super) by_name: BTreeMap<String, TenantId>,
+    /// Those that have left for another cell.
+    pub(super) forwarded: BTreeSet<TenantId>,
 }

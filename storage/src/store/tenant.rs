@@ -131,8 +131,9 @@ impl Arrival {
 }
 
 impl StoredTenant {
-    pub(crate) fn new(id: TenantId, row: &TenantRow, profile: Arc<Profile>) -> Self {
-        let hub = Arc::new(Hub::new(row.revision));
+    /// Its watchers get the events after the revision `events_after`.
+    pub(crate) fn new(id: TenantId, row: &TenantRow, events_after: i64, profile: Arc<Profile>) -> Self {
+        let hub = Arc::new(Hub::new(events_after));
         hub.limit_watchers(watchers_max(&profile));
         StoredTenant {
             id,
@@ -153,7 +154,7 @@ impl StoredTenant {
         self.profile.load().lineage(&self.name).uid
     }
 
-    pub(crate) fn show_profile(&self, profile: &Arc<Profile>) {
+    pub(super) fn show_profile(&self, profile: &Arc<Profile>) {
         self.is_elsewhere.store(is_elsewhere(profile), Ordering::Release);
         self.profile.store(Arc::clone(profile));
         self.hub.limit_watchers(watchers_max(profile));
@@ -181,9 +182,11 @@ impl StoredTenant {
         self.hub.wake_streams();
     }
 
-    pub(crate) fn publish(&self, row: &TenantRow) {
-        *self.published.lock() = TenantState::of(row);
+    /// Returns the counters that were published before.
+    pub(super) fn publish(&self, row: &TenantRow) -> TenantState {
+        let before = std::mem::replace(&mut *self.published.lock(), TenantState::of(row));
         self.revision.store(row.revision, Ordering::Release);
+        before
     }
 }
 

@@ -26,18 +26,20 @@ enum Again {
 }
 
 /// Methods that return a stream, or need clients, a backup or a bug. tests/ has them.
-const ELSEWHERE: [&str; 21] = [
+const ELSEWHERE: [&str; 23] = [
     "GetBackup",
     "GetMember",
     "GetMemberReport",
     "GetSignedFrom",
     "GetHighestLimits",
     "ListActivity",
+    "ListAllTenants",
     "ListBackup",
     "ListBackupKeys",
     "ListClients",
     "ListChanges",
     "ListFolders",
+    "ListManyCredentials",
     "ReadBackup",
     "ReadChanges",
     "ReadFolder",

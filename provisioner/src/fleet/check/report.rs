@@ -9,7 +9,6 @@ use tenure_admin_api::v1::get_member_report_response::Forwarding;
 use tenure_admin_api::{ENDS_SOON_MS, TENANT_URI_PREFIX, v1 as api};
 use tenure_x509::Certificate;
 use tenure_x509::files::{certificates, certificates_of};
-use tonic::Code;
 
 use super::backups;
 use super::clocks::{self, ClockReading};
@@ -27,12 +26,15 @@ use crate::fleet::members::{Members, connections, is_without_backup};
 use crate::fleet::placement::{CellPlacement, has_left};
 use crate::fleet::residence::Residence;
 use crate::fleet::retry::call;
-use crate::fleet::space::{filler, limit_near};
+use crate::fleet::space::{filler, is_mostly_history, limit_near};
 use crate::fleet::zones::{ZoneSpread, ZoneVerdict, Zones};
 use crate::output::{bytes, moment, shell_word};
 
 /// The same threshold as that of the alerts.
 pub(crate) const NEAR_LIMIT_PERCENT: u64 = 80;
+
+/// Tenants near their limits whose keys one check has the cell read. Each takes a call.
+const READ_TENANTS_MAX: usize = 10;
 
 const DIFFERS: &str = "differs";
 
@@ -57,6 +59,8 @@ pub struct CellReport {
     pub(super) unconnected: BTreeMap<String, Signed>,
     pub(super) backup_folder: Option<String>,
     clocks: Vec<ClockReading>,
+    /// See [`READ_TENANTS_MAX`].
+    read_tenants: usize,
     /// How each forwarding record has fared at the member where it fared worst.
     pub(super) forwardings: BTreeMap<String, Forwarding>,
 }
@@ -243,23 +247,31 @@ impl CellReport {
                 self.look_at(tenant);
                 self.ask_space(member, tenant).await;
             }
-            if Residence::of(tenant).is_served() {
-                self.ask_signed(member, tenant).await?;
-            }
         }
+        self.ask_signed(member, &tenants).await?;
         self.tenants = Some(tenants);
         Ok(())
     }
 
     /// Looks at what the cell has signed, for those holders that its members do not see.
-    async fn ask_signed(&mut self, member: &mut Reached, tenant: &api::Tenant) -> Result<(), CellsError> {
-        let are_unseen =
-            tenant.trusted_ca_pem.is_empty() && (connections(tenant) == 0 || self.census.older_members > 0);
+    async fn ask_signed(&mut self, member: &mut Reached, tenants: &[api::Tenant]) -> Result<(), CellsError> {
+        let mut wanted = Vec::from_iter(tenants.iter().filter(|tenant| Residence::of(tenant).is_served()));
         // The administrators' certificates are listed with those of `default`.
-        if !are_unseen && tenant.name != "default" {
-            return Ok(());
+        wanted.retain(|tenant| self.are_holders_unseen(tenant) || tenant.name == "default");
+
+        let mut signed = member.certificates(wanted.iter().map(|tenant| tenant.name.clone()).collect()).await?;
+        for tenant in wanted {
+            self.look_at_signed(tenant, signed.remove(&tenant.name).unwrap_or_default());
         }
-        let mut all = signed(member, &tenant.name).await?;
+        Ok(())
+    }
+
+    fn are_holders_unseen(&self, tenant: &api::Tenant) -> bool {
+        tenant.trusted_ca_pem.is_empty() && (connections(tenant) == 0 || self.census.older_members > 0)
+    }
+
+    fn look_at_signed(&mut self, tenant: &api::Tenant, mut all: Vec<Signed>) {
+        let are_unseen = self.are_holders_unseen(tenant);
         all.retain(|of| !of.is_revoked && (are_unseen || !of.uri.starts_with(TENANT_URI_PREFIX)));
         let is_usable = |of: &&Signed| of.uri.starts_with(TENANT_URI_PREFIX) && of.not_after_ms > self.status.now_ms;
         if let Some(newest) = all.iter().rfind(is_usable).filter(|_| connections(tenant) == 0) {
@@ -271,7 +283,6 @@ impl CellReport {
             let ends = self.ends(last.not_after_ms);
             self.unseen_ends.extend(ends.map(|ends| format!("{serial} of user {user:?} of {uri} {ends}")));
         }
-        Ok(())
     }
 
     /// `accused` has a member once for each one that differs from it. One of them may be the odd
@@ -354,11 +365,22 @@ impl CellReport {
         }
     }
 
+    /// Returns a clause on what fills a tenant.
+    async fn ask_filler(&mut self, member: &mut Reached, tenant: &api::Tenant) -> String {
+        if !is_mostly_history(tenant) {
+            if self.read_tenants == READ_TENANTS_MAX {
+                return format!("{} shows what fills it", self.command(&format!("tenant usage {}", tenant.name)));
+            }
+            self.read_tenants += 1;
+        }
+        filler(member, tenant).await.unwrap_or_else(|error| format!("its keys are unknown: {error}"))
+    }
+
     /// A compaction or a deletion destroys data, so it is the administrator's choice and no remedy.
     async fn ask_space(&mut self, member: &mut Reached, tenant: &api::Tenant) {
         let Some(limit) = limit_near(tenant, NEAR_LIMIT_PERCENT) else { return };
         let (name, stored_bytes) = (&tenant.name, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
-        let filler = filler(member, tenant).await.unwrap_or_else(|error| format!("its keys are unknown: {error}"));
+        let filler = self.ask_filler(member, tenant).await;
         let what = format!("{name:?} stores {} of {}, and {filler}", bytes(stored_bytes), bytes(limit));
         if let Some(object) = tenant_object(tenant) {
             let what = format!("{what}: raise spec.limits.storedBytes of the Tenant {object}");
@@ -423,14 +445,6 @@ pub fn is_revoked(listed: &Signed, tenant: &api::Tenant) -> bool {
     listed.is_revoked
         || listed.not_before_ms < tenant.credentials_valid_from_ms
         || tenant.revoked_serials.contains(&listed.serial)
-}
-
-async fn signed(member: &mut Reached, tenant: &str) -> Result<Vec<Signed>, CellsError> {
-    match call!(member.list_credentials(api::ListCredentialsRequest { tenant: tenant.to_string() })) {
-        // The tenant was deleted meanwhile.
-        Err(error) if error.status().is_some_and(|status| status.code() == Code::NotFound) => Ok(Vec::new()),
-        listed => Ok(empty_if_unknown(listed)?.certificates),
-    }
 }
 
 fn end_ms(der: &[u8]) -> Option<i64> {
