@@ -12,9 +12,10 @@
 //! When this member applies a change, the apply thread must not be blocked. So it only passes the
 //! news on (`member/tenant_changes.rs`):
 //!
-//! - A counter moves. Every connection that has to check whether it may go on waits for that
-//!   ([`Cell::tenants_changed`]). The creation of a tenant moves another one
-//!   ([`Cell::tenants_made`]).
+//! - The tenant's connections are woken, and check whether they may go on
+//!   ([`Tenant::next_change`]).
+//! - A counter moves, for those who follow all tenants ([`Cell::tenants_changed`]). The creation of
+//!   a tenant moves another one ([`Cell::tenants_made`]).
 //! - The lessor learns whether the tenant's leases may end
 //!   ([`Lessor::suspend`](crate::member::lessor::Lessor::suspend)).
 //! - A deleted tenant also joins a queue. A task (`background/deleted_tenants.rs`) has the engine
@@ -42,6 +43,7 @@ use tonic::Code;
 use crate::cell::Cell;
 use crate::error::{CellError, MembershipError};
 use crate::member::inner::Inner;
+use crate::member::tenant_changes::ChangedTenants;
 use crate::tenant::handle::Tenant;
 use crate::tenant_name::{CreateTenantError, check_tenant_name};
 
@@ -217,11 +219,15 @@ impl Cell {
         self.0.changes.seen.subscribe()
     }
 
-    /// Returns a counter that moves whenever a tenant is created. It is separate from
-    /// [`Cell::tenants_changed`], because tens of thousands of connections wait for that one, and
-    /// none of them is concerned by a new tenant.
+    /// Returns a counter that moves whenever a tenant is created.
     pub fn tenants_made(&self) -> watch::Receiver<u64> {
         self.0.changes.made.subscribe()
+    }
+
+    /// Internal. Returns the tenants that have changed since an answer with this count.
+    #[doc(hidden)]
+    pub fn tenants_changed_since(&self, count: Option<u64>) -> ChangedTenants {
+        self.0.changes.since(count)
     }
 
     /// Returns deleted tenants whose space is still being released, with the names that they had.

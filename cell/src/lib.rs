@@ -116,6 +116,8 @@ pub use crate::member::health::{MemberHealth, MemberState, majority_lost, proble
 #[doc(hidden)]
 pub use crate::member::inner::AdminAnswers;
 pub use crate::member::inner::MOVE_KNOWN;
+#[doc(hidden)]
+pub use crate::member::tenant_changes::ChangedTenants;
 pub use crate::membership::bootstrap::BootstrapError;
 pub use crate::open::{OpenError, Opening};
 pub use crate::status::MOVED;

@@ -19,12 +19,23 @@ use crate::member::tenant_changes::TenantChanges;
 /// may propose that.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
+/// A sweep of [`Inner::tenants`] looks at all of them. So it waits until it has one deletion for so
+/// many.
+const SWEPT_PER_DELETION: usize = 100;
+
 /// Releases the space of deleted tenants on this member's disk, one after the other, for ever.
 pub(crate) async fn clear(cell: Weak<Inner>, changes: Arc<TenantChanges>) {
+    let mut unswept = 0;
     loop {
         let tenant = changes.next_deleted().await;
         let Some(for_disk) = cell.upgrade() else { return };
-        for_disk.tenants.write().retain(|_, parts| !parts.reader.is_deleted());
+
+        unswept += 1;
+        if unswept * SWEPT_PER_DELETION >= for_disk.tenants.read().len() {
+            for_disk.tenants.write().retain(|_, parts| !parts.reader.is_deleted());
+            unswept = 0;
+        }
+
         if for_disk.store.is_retired(tenant).map_err(|fault| for_disk.report(fault)).unwrap_or(false) {
             // The tenant joins the queue again when its rows are dropped.
             tenure_tasks::spawn("release-tenant", release(cell.clone(), tenant));

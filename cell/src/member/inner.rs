@@ -347,8 +347,8 @@ impl Inner {
     /// [`CellError::Moved`], once all members should know it. So whoever repeats the request is not
     /// refused again. [`CellError::TimeoutWrite`] if nothing is decided in time.
     pub(crate) async fn decided(&self, tenant: TenantId, deadline: Instant) -> Result<(), CellError> {
-        let mut changes = self.changes.seen.subscribe();
         loop {
+            let change = self.next_change(tenant);
             let reader = self.store.reader(tenant).ok_or(Refusal::TenantNotFound)?;
             match reader.profile().transit {
                 None => return Ok(()),
@@ -358,12 +358,18 @@ impl Inner {
                 }
                 Some(Transit::Paused { .. }) => {}
             }
-            match timeout_at(deadline, changes.changed()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err(CellError::Stopped),
-                Err(_) => return Err(CellError::TimeoutWrite),
-            }
+            timeout_at(deadline, change).await.map_err(|_| CellError::TimeoutWrite)?;
         }
+    }
+
+    /// See [`Tenant::next_change`](crate::Tenant::next_change).
+    pub(crate) fn next_change(&self, tenant: TenantId) -> impl Future<Output = ()> + use<> {
+        let change = self.changes.next_of(tenant);
+        // Its deletion may have been announced already.
+        if self.store.reader(tenant).is_none() {
+            self.changes.wake(tenant);
+        }
+        change
     }
 
     /// Returns whether this member led `term` at some moment after the call. The read barrier makes

@@ -118,7 +118,7 @@ impl Observer for CellObserver {
         match change {
             TenantChange::Created => {
                 self.load_leases_of(tenant);
-                return self.changes.count_made();
+                return self.changes.created(tenant);
             }
             TenantChange::Forgotten => {}
             TenantChange::Profile => {
@@ -131,11 +131,11 @@ impl Observer for CellObserver {
                 self.changes.deleted(tenant);
             }
         }
-        self.changes.count();
+        self.changes.changed(tenant);
     }
 
     fn access_changed(&self) {
-        self.changes.count();
+        self.changes.access_changed();
     }
 
     fn members_changed_at(&self, applied_index: u64, membership: &Membership) {
@@ -175,8 +175,7 @@ impl Observer for CellObserver {
         if let Err(fault) = load_leases(store, &self.lessor) {
             self.failure.report(fault.to_cause());
         }
-        self.changes.count();
-        self.changes.count_made();
+        self.changes.state_replaced();
     }
 }
 

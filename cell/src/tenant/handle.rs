@@ -202,11 +202,27 @@ impl Tenant {
         if self.profile().is_undecodable() { Err(CellError::undecodable()) } else { Ok(()) }
     }
 
+    /// Internal. Returns a future that ends with the first change of the tenant's settings after
+    /// this call, or with its deletion. So call it before you look at the tenant.
+    #[doc(hidden)]
+    pub fn next_change(&self) -> impl Future<Output = ()> + use<> {
+        self.0.cell.next_change(self.id())
+    }
+
     /// Waits until another cell serves the tenant.
     pub(crate) async fn moved(&self) {
-        let mut changes = self.0.cell.changes.seen.subscribe();
-        // The counter lives as long as the tenant.
-        let _ = changes.wait_for(|_| self.reader().is_elsewhere()).await;
+        loop {
+            let change = self.next_change();
+            // In this order, because a tenant whose data is dropped shows its move first.
+            let is_deleted = self.is_deleted();
+            if self.reader().is_elsewhere() {
+                return;
+            }
+            if is_deleted {
+                return std::future::pending().await;
+            }
+            change.await;
+        }
     }
 
     /// Frees the space of a compaction at `revision`, step by step.

@@ -3,8 +3,8 @@
 //! First [`identify`] finds the tenant that a connection belongs to. Then [`Guest::admit`] checks
 //! whether that tenant accepts it: the tenant is not suspended, the certificate is signed by the
 //! right CA and not revoked, and a slot for the connection is free. The [`Guest`] holds that slot
-//! and follows the changes of tenants. [`Guest::expelled`] ends when the tenant accepts the
-//! connection no longer, and the connection is closed.
+//! while the connection is open. [`Guest::expelled`] follows the changes of that tenant, and ends
+//! when the tenant accepts the connection no longer.
 //!
 //! A connection whose tenant does not exist is admitted too, in small numbers. Its requests are
 //! refused one by one. It never reaches a tenant that gets the name later: it is closed then, so
@@ -13,7 +13,8 @@
 //! Administrators and readers of metrics have no tenant. [`check_administrator`] and
 //! [`check_monitor`] decide about them, again on every change of a tenant.
 //!
-//! What must hold: changes are followed from before the first check, so that none is missed.
+//! What must hold: changes are followed from before each check, so that none is missed. A change of
+//! another tenant does not wake a tenant's connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,7 +27,6 @@ use tenure_cell::fairness::usage::{OpenCount, TenantUse};
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 use tenure_storage::{OtherCell, Profile, TenantPhase};
 use tenure_x509::KeyDigest;
-use tokio::sync::watch;
 use tonic::Code;
 
 use crate::http::dispatch::NO_TENANT;
@@ -40,6 +40,7 @@ use crate::net::io::send_rate::Receiver;
 use crate::net::pass_on::Vouching;
 use crate::net::terms::{ListenerServices, Terms};
 use crate::tls::authorities::is_trusted;
+use crate::tls::separation::until_refused;
 
 /// Most connections open at a time whose tenant does not exist. There are such clients, because
 /// certificates outlive their tenants. They may wait for a tenant of that name, but must not use up
@@ -180,9 +181,8 @@ pub(crate) struct Guest {
     passed_on_by: Option<Arc<PeerCertificate>>,
     /// `None`: no such tenant exists. Requests are refused one by one.
     tenant: Option<Tenant>,
-    changes: watch::Receiver<u64>,
-    /// Creations of tenants, if one would shut this client out; see [`is_nameless`].
-    creations: Option<watch::Receiver<u64>>,
+    /// Sharing the cell would shut this client out; see [`is_nameless`].
+    is_nameless: bool,
     /// The tenant's own CAs at the time of admission.
     trusted_ca: Vec<Bytes>,
     /// The cell that serves the tenant, at the time of admission. `None`: this one.
@@ -204,12 +204,8 @@ impl Guest {
     ) -> Result<Self, NoTenant> {
         let Shown { certificate, chain, passed_on_by, .. } = shown;
         let certificate = certificate.clone();
-        let (changed, made) = (services.http.cell.tenants_changed(), services.http.cell.tenants_made());
         check_named(terms, shown, services.sharing, &services.http.cell)?;
-        let creations = is_nameless(terms, shown).then(|| made.clone());
         let tenant = services.http.cell.tenant(identity.tenant());
-        // A connection without a tenant waits for the creation of one with its name.
-        let changes = if tenant.is_some() { changed } else { made };
         let profile = tenant.as_ref().map(Tenant::profile);
         let trusted_ca = profile.as_ref().map(|profile| profile.trusted_ca.clone()).unwrap_or_default();
         let served_by = profile.as_ref().and_then(|profile| profile.served_by()).cloned().map(Box::new);
@@ -219,9 +215,9 @@ impl Guest {
             (_, Some(said)) => Some(said.clone()).filter(|Vouching { signer }| {
                 served_by.is_some() || signer.as_ref().is_none_or(|signer| is_trusted(&trusted_ca, signer))
             }),
-            // The certificate is verified again, now that the tenant is known and its changes are
-            // followed. The tenant may have been found by the listener or by the server name. Or
-            // the tenant may have removed the CA that verified it during the handshake.
+            // The certificate is verified again, now that the tenant is known. The tenant may have
+            // been found by the listener or by the server name. Or the tenant may have removed the
+            // CA that verified it during the handshake.
             (Some(certificate), None) => {
                 let signer = terms.tls.as_ref().and_then(|tls| tls.signer(profile.as_deref(), certificate, chain));
                 signer.map(|signer| Vouching { signer: Some(signer) })
@@ -264,8 +260,7 @@ impl Guest {
             certificate,
             passed_on_by,
             tenant,
-            changes,
-            creations,
+            is_nameless: is_nameless(terms, shown),
             trusted_ca,
             served_by,
             vouching,
@@ -282,63 +277,56 @@ impl Guest {
     /// Ends when this cell has no tenant of that name any more. Until then the connection counts
     /// for whichever has it, because a tenant gets another id when it becomes a forwarding record.
     pub(crate) async fn deleted(&self, services: &ListenerServices) {
-        let (mut changes, mut counted) = (self.changes.clone(), (self.tenant.as_ref().map(Tenant::id), None));
+        let mut counted = (self.tenant.as_ref().map(Tenant::id), None);
         while let Some(tenant) = services.http.cell.tenant(self.identity.tenant()) {
+            let change = tenant.next_change();
             if counted.0 != Some(tenant.id()) {
                 let used = services.http.metrics.rpc.used(tenant.id());
                 counted = (Some(tenant.id()), used.connect(&tenant.profile(), usize::MAX));
             }
             drop(tenant);
-            if changes.changed().await.is_err() {
-                // The cell has stopped, and the connection ends with it.
-                std::future::pending::<()>().await;
-            }
+            change.await;
         }
     }
 
     /// Ends when the connection has to be closed, with the reason.
-    pub(crate) fn expelled(&self, services: &ListenerServices) -> impl Future<Output = NoTenant> + use<'_> {
-        let (name, cell) = (&self.identity, services.http.cell.clone());
-        let (certificate, mut changes) = (&self.certificate, self.changes.clone());
-        let (admitted, trusted_ca) = (self.tenant.as_ref().map(Tenant::id), self.trusted_ca.clone());
-        let (was_elsewhere, passed_on_by) = (self.served_by.is_some(), self.passed_on_by.clone());
-        let mut creations = self.creations.clone();
-        async move {
-            loop {
-                let changed = match &mut creations {
-                    Some(creations) => tokio::select! {
-                        changed = changes.changed() => changed,
-                        created = creations.changed() => created,
-                    },
-                    None => changes.changed().await,
-                };
-                if creations.is_some() && cell.store().is_shared() {
-                    return NoTenant::Shared;
-                }
-                if changed.is_err() {
-                    // The cell has stopped, and the connection ends with it.
-                    std::future::pending::<()>().await;
-                }
-                let now = cell.tenant(name.tenant());
-                match (&now, admitted) {
-                    // Ids are compared, because another tenant may have got the name.
-                    (Some(tenant), Some(id)) if tenant.id() == id => {
-                        if let Err(reason) = check_welcome(tenant, certificate.as_ref(), &trusted_ca) {
-                            return reason;
-                        }
-                        if passed_on_by.as_ref().is_some_and(|of_cell| is_cell_revoked(&tenant.profile(), of_cell)) {
-                            return NoTenant::Revoked;
-                        }
-                        if tenant.reader().is_elsewhere() != was_elsewhere {
-                            return NoTenant::Moved;
-                        }
-                    }
-                    (None, None) => {}
-                    _ if name.is_left_behind() => return NoTenant::Moved,
-                    (Some(_) | None, _) => return NoTenant::Gone,
-                }
+    pub(crate) async fn expelled(&self, cell: &Cell) -> NoTenant {
+        // The others depend on other tenants too. They are few, or the cell has one tenant.
+        let Some(tenant) = self.tenant.as_ref().filter(|_| !self.is_nameless) else {
+            return Box::pin(until_refused(cell, || self.check_again(cell))).await;
+        };
+
+        loop {
+            let change = tenant.next_change();
+            if let Err(reason) = self.check_again(cell) {
+                return reason;
             }
+            change.await;
         }
+    }
+
+    /// Checks that the connection may go on.
+    fn check_again(&self, cell: &Cell) -> Result<(), NoTenant> {
+        if self.is_nameless && cell.store().is_shared() {
+            return Err(NoTenant::Shared);
+        }
+
+        let tenant = match (cell.tenant(self.identity.tenant()), &self.tenant) {
+            // Ids are compared, because another tenant may have got the name.
+            (Some(tenant), Some(admitted)) if tenant.id() == admitted.id() => tenant,
+            (None, None) => return Ok(()),
+            _ if self.identity.is_left_behind() => return Err(NoTenant::Moved),
+            (Some(_) | None, _) => return Err(NoTenant::Gone),
+        };
+
+        check_welcome(&tenant, self.certificate.as_ref(), &self.trusted_ca)?;
+        if self.passed_on_by.as_ref().is_some_and(|of_cell| is_cell_revoked(&tenant.profile(), of_cell)) {
+            return Err(NoTenant::Revoked);
+        }
+        if tenant.reader().is_elsewhere() != self.served_by.is_some() {
+            return Err(NoTenant::Moved);
+        }
+        Ok(())
     }
 }
 

@@ -242,7 +242,7 @@ async fn secured<S>(
     let Some((stream, mut shown)) = Box::pin(secure(terms, services, tls, stream, end)).await else { return };
     // A CA in the chain may become a tenant's. Few chains have such a CA, hence the box.
     let foreign = std::mem::take(&mut shown.foreign);
-    let watch = || until_refused(&services.http.cell, || check_signers(terms, &foreign));
+    let watch = || tls.separation.until_refused(&foreign, || check_signers(terms, &foreign));
     let refused = OptionFuture::from((!foreign.is_empty()).then(|| Box::pin(watch())));
     tokio::select! {
         () = identified(terms, services, stream, shown, draining, alive) => {}
@@ -264,7 +264,6 @@ async fn identified<S>(
         return Box::pin(of_operator(terms, services, stream, shown, draining, alive)).await;
     }
     let Some((stream, guest)) = Box::pin(admitted(terms, services, stream, *shown, &draining)).await else { return };
-    // The guest has followed the changes since before it was admitted, so that none is missed.
     let (turns, used) = (Arc::clone(&services.turns), Arc::clone(&guest.used));
     let alive = Alive { share: Some((Arc::clone(&turns), Arc::clone(&used))), ..alive };
     let (leave, to_leave) = oneshot::channel::<()>();
@@ -278,7 +277,7 @@ async fn identified<S>(
     let budget = Arc::<TurnBudget>::default();
     let served = pin!(served(terms, services, stream, client, Arc::clone(&budget), leaving, alive));
     let expelled = pin!(async {
-        let reason = guest.expelled(services).await;
+        let reason = guest.expelled(&services.http.cell).await;
         tracing::info!(tenant = guest.identity.tenant(), %reason, "close a connection");
         // The client reconnects with the certificate that counts now. None of its running requests
         // need fail for that.
@@ -419,12 +418,15 @@ where
 /// no detour.
 async fn arrived(services: &ListenerServices, identity: &ConnectionIdentity) {
     let cell = &services.http.cell;
-    let mut changes = cell.tenants_changed();
-    let is_awaited = || {
-        let transit = cell.tenant(identity.tenant()).and_then(|tenant| tenant.profile().transit.clone());
-        matches!(transit, Some(Transit::Awaited { .. }))
+    let decided = async {
+        while let Some(tenant) = cell.tenant(identity.tenant()) {
+            let change = tenant.next_change();
+            if !matches!(tenant.profile().transit, Some(Transit::Awaited { .. })) {
+                return;
+            }
+            change.await;
+        }
     };
-    let decided = async { while is_awaited() && changes.changed().await.is_ok() {} };
     let _ = tokio::time::timeout(ARRIVAL_TIMEOUT, decided).await;
 }
 

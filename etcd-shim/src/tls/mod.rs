@@ -6,6 +6,7 @@
 //! | `listener.rs` | TLS of a listener for clients or administrators |
 //! | `authorities.rs` | chooses between the cell's CA and a tenant's own |
 //! | `separation.rs` | keeps a tenant's CA from opening anything else |
+//! | `tenant_cas.rs` | the keys of all tenants' own CAs |
 //! | `members.rs` | TLS between members |
 //! | `other_cell.rs` | TLS to a cell to which clients are proxied |
 //! | `peer_rules.rs` | tells members from clients |
@@ -36,6 +37,7 @@ pub(crate) mod peer_rules;
 pub mod protocol;
 pub(crate) mod reload;
 pub(crate) mod separation;
+mod tenant_cas;
 
 pub use self::certificates::{TlsError, read_certificate};
 pub use self::filter::CertificateFilter;

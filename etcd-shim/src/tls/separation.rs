@@ -13,51 +13,24 @@
 //! What must hold: a CA on which the member itself relies is never refused. Otherwise a tenant
 //! that trusts the cell's CA would shut out all administrators and members.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
+use futures::future::select_all;
 use parking_lot::Mutex;
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
 use tenure_cell::Cell;
 use tenure_x509::{Certificate, KeyDigest, Roots, refusal};
+use tokio::runtime::Handle;
 
 use crate::tls::authorities::signers_of;
 use crate::tls::certificates::{Expiries, TlsError};
 use crate::tls::files::{PeerTlsFiles, TlsFiles};
 use crate::tls::reload::Reloaded;
-
-/// The CAs of all tenants.
-#[derive(Debug, Default)]
-struct OfTenants {
-    /// The counts of changed and of created tenants at which they were collected.
-    counts: Option<[u64; 2]>,
-    /// The key of each certificate, so that a new collection parses only new ones.
-    keys: HashMap<Bytes, Option<KeyDigest>>,
-    /// The tenants that trust each key.
-    owners: BTreeMap<KeyDigest, Vec<String>>,
-}
-
-impl OfTenants {
-    /// Collects them again if a tenant has changed.
-    fn refresh(&mut self, cell: &Cell) {
-        // The counts are read first, so that a change in between causes another collection.
-        let counts = Some([*cell.tenants_changed().borrow(), *cell.tenants_made().borrow()]);
-        if self.counts == counts {
-            return;
-        }
-        let known = std::mem::replace(self, OfTenants { counts, ..OfTenants::default() }).keys;
-        for (tenant, der) in of_tenants(cell) {
-            let key = known.get(&der).copied().unwrap_or_else(|| Some(Certificate::read(&der).ok()?.key_digest()));
-            self.keys.insert(der, key);
-            if let Some(key) = key {
-                self.owners.entry(key).or_default().push(tenant);
-            }
-        }
-    }
-}
+use crate::tls::tenant_cas::TenantCas;
 
 /// The CAs of the cell and those of its tenants. By default it knows none.
 #[derive(Debug, Default)]
@@ -66,7 +39,7 @@ pub(crate) struct Separation {
     /// Weak, because the cell holds the TLS between members, which holds this.
     cell: OnceLock<Weak<Cell>>,
     /// Collected only where a chain has a CA on which the member does not rely.
-    of_tenants: Mutex<OfTenants>,
+    of_tenants: Mutex<TenantCas>,
 }
 
 /// What the member's files say.
@@ -111,8 +84,47 @@ impl Separation {
     }
 
     /// Follows the tenants of a cell, for as long as the caller keeps it.
-    pub(crate) fn follow(&self, cell: &Arc<Cell>) {
+    pub(crate) fn follow(self: &Arc<Self>, cell: &Arc<Cell>) {
         self.cell.get_or_init(|| Arc::downgrade(cell));
+
+        let (mut changed, mut made) = (cell.tenants_changed(), cell.tenants_made());
+        let separation = Arc::downgrade(self);
+        cell.supervisor().needed_on(&Handle::current(), "tenant-cas", async move {
+            loop {
+                // The counters end with the cell.
+                let change = tokio::select! {
+                    change = changed.changed() => change,
+                    change = made.changed() => change,
+                };
+                let (Ok(()), Some(separation)) = (change, separation.upgrade()) else { return };
+                separation.wake_followers();
+            }
+        });
+    }
+
+    fn wake_followers(&self) {
+        let mut of_tenants = self.of_tenants.lock();
+        if of_tenants.is_followed()
+            && let Some(cell) = self.cell()
+        {
+            of_tenants.refresh(&cell);
+        }
+    }
+
+    /// Makes a check now, and whenever one of these [`foreign`](Separation::foreign) signers becomes
+    /// a tenant's CA or stops being one. Ends when the check fails.
+    pub(crate) async fn until_refused<E>(&self, foreign: &[KeyDigest], check: impl Fn() -> Result<(), E>) -> E {
+        let mut followers = Vec::from_iter(foreign.iter().map(|key| self.of_tenants.lock().follow(*key)));
+        loop {
+            if let Err(reason) = check() {
+                return reason;
+            }
+            if followers.is_empty() {
+                return std::future::pending().await;
+            }
+            // A key's sender stays while the key has a follower.
+            let _ = select_all(followers.iter_mut().map(|follower| Box::pin(follower.changed()))).await;
+        }
     }
 
     /// Returns the cell. `None`: it is not open yet, or it has stopped.
@@ -140,11 +152,11 @@ impl Separation {
         let Some(cell) = self.cell().filter(|_| !foreign.is_empty()) else { return Ok(()) };
         let mut of_tenants = self.of_tenants.lock();
         of_tenants.refresh(&cell);
-        let mut found = foreign.iter().filter_map(|key| of_tenants.owners.get(key));
-        match found.find(|names| !names.iter().any(|name| Some(name.as_str()) == listener)) {
-            Some(names) => Err(refusal(format!(
-                "its chain passes through the CA of tenant {}, which signs for that tenant alone",
-                names.first().map_or("", String::as_str)
+        let of_others =
+            |key| of_tenants.owners(key).next().filter(|_| of_tenants.owners(key).all(|name| Some(name) != listener));
+        match foreign.iter().find_map(of_others) {
+            Some(owner) => Err(refusal(format!(
+                "its chain passes through the CA of tenant {owner}, which signs for that tenant alone"
             ))),
             None => Ok(()),
         }
