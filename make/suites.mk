@@ -4,6 +4,7 @@
   test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
   test-clients test-sources fuzz sim sim-backup sim-disasters sim-life sim-undo bench bench-smoke \
   bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
+  bench-stages bench-growth bench-reclaim \
   bench-restores bench-large bench-inside bench-embedded bench-quiet-client
 
 test-rust: programs needs-nextest
@@ -161,6 +162,16 @@ bench-progress: build etcd-tools
 
 bench-age: build etcd-tools
 	$(FLEET) TestAge
+
+# Measure what limits a large cell. The first one writes its table in docs/start/sizing.md.
+bench-stages: build etcd-tools
+	$(FLEET) TestStages
+
+bench-growth: build etcd-tools
+	$(FLEET) TestGrowth
+
+bench-reclaim: build etcd-tools
+	$(FLEET) TestReclaim
 
 soak: build etcd-tools needs-haproxy
 	mkdir -p target/bench

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -183,6 +184,13 @@ func (l *load) ask(question string) (all window) {
 		all.add(seen)
 	}
 	return all
+}
+
+// signal stops or continues the control planes. They then make up for the requests that were due.
+func (l *load) signal(signal syscall.Signal) {
+	for _, process := range l.processes {
+		harness.Must(l.t, process.Process.Signal(signal))
+	}
 }
 
 func (l *load) end() {

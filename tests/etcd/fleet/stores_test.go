@@ -5,9 +5,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"tenure.dev/tests/harness"
 )
@@ -33,6 +36,15 @@ type store struct {
 	members      []*harness.Server
 	endpoints    []string
 	postgres     *postgres
+	// flags are further ones for each member.
+	flags []string
+	// backup has the variables that lead to the S3 server, which outlives the members.
+	backup []string
+	admins []string
+	// A meter counts what passes to the S3 server and to the admin API. It is optional.
+	meter *meter
+	// A distance lies between the members, and between each and its disk. It is optional.
+	distance *distance
 }
 
 // newStore makes certificates for clusters of this many members. They start with their first use.
@@ -46,47 +58,75 @@ func (s *store) file(name string) string { return filepath.Join(s.dir, name) }
 
 func (s *store) ctl(args ...string) string {
 	s.t.Helper()
+	return harness.Output(s.t, s.command(args...))
+}
+
+func (s *store) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(filepath.Dir(harness.Tenured.Path(s.t)), "tenurectl"), args...)
 	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "TENURECTL_CONFIG="+s.file("cells.json"))
-	return harness.Output(s.t, cmd)
+	cmd.Env = append(cmd.Env, s.backup...)
+	return cmd
+}
+
+func (s *store) startBackup() {
+	s3 := harness.StartS3(s.t, "")
+	if s.meter != nil {
+		s3.URL = s.meter.beforeStore(s.t, s3.URL)
+	}
+	s.backup = s3.Variables()
+	harness.Must(s.t, os.WriteFile(s.file("backup.key"), []byte(strings.Repeat("5a", 32)), 0o600))
 }
 
 func (s *store) startCluster() {
-	var peers, cluster, admins, probed, variables []string
+	var peers, advertised, cluster, probed []string
 	for i := range s.size {
-		peers = append(peers, "https://"+harness.FreeAddress(s.t))
-		cluster = append(cluster, fmt.Sprintf("m%d=%s", i, peers[i]))
+		address := harness.FreeAddress(s.t)
+		peers = append(peers, "https://"+address)
+		if s.distance != nil {
+			address = s.distance.beforeMember(s.t, address)
+		}
+		advertised = append(advertised, "https://"+address)
+		cluster = append(cluster, fmt.Sprintf("m%d=%s", i, advertised[i]))
 	}
 	program, ca := harness.Etcd, s.file("cell/ca.crt")
 	if s.hosting == tenants {
-		program, variables = harness.Tenured, harness.StartS3(s.t, "").Variables()
-		harness.Must(s.t, os.WriteFile(s.file("backup.key"), []byte(strings.Repeat("5a", 32)), 0o600))
+		program = harness.Tenured
+		if s.backup == nil {
+			s.startBackup()
+		}
 	}
-	s.endpoints = nil
+	s.endpoints, s.admins = nil, nil
 	for i, peer := range peers {
 		url := "https://" + harness.FreeAddress(s.t)
 		member := harness.Prepare(s.t, program.Path(s.t), "--name", fmt.Sprint("m", i),
 			"--listen-client-urls", url, "--advertise-client-urls", url, "--client-cert-auth", "--trusted-ca-file", ca,
 			"--cert-file", s.file("cell/m/server.crt"), "--key-file", s.file("cell/m/server.key"),
-			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(cluster, ","),
+			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", advertised[i], "--initial-cluster", strings.Join(cluster, ","),
 			"--peer-client-cert-auth", "--peer-trusted-ca-file", ca,
 			"--peer-cert-file", s.file("cell/m/peer.crt"), "--peer-key-file", s.file("cell/m/peer.key"))
-		member.Flags = []string{"--data-dir", member.DataDir}
-		if !measures {
+		member.Flags = append([]string{"--data-dir", member.DataDir}, s.flags...)
+		if !measures || s.distance != nil {
 			// A busy machine holds members up for seconds. That must cost no leader and no request.
 			member.Flags = append(member.Flags, "--election-timeout", "5000")
 		}
 		if s.hosting == tenants {
-			admins = append(admins, "https://"+harness.FreeAddress(s.t))
-			member.Flags = append(member.Flags, "--shared-cell", "--listen-admin-urls", admins[i],
+			admin := harness.FreeAddress(s.t)
+			member.Flags = append(member.Flags, "--shared-cell", "--listen-admin-urls", "https://"+admin,
 				"--issuer-cert-file", ca, "--issuer-key-file", s.file("cell/ca.key"),
 				"--backup", harness.S3Place, "--backup-key-file", s.file("backup.key"))
+			if s.meter != nil {
+				admin = s.meter.beforeAdmin(s.t, member, admin)
+			}
+			s.admins = append(s.admins, "https://"+admin)
+		}
+		if s.distance != nil {
+			s.distance.disks = append(s.distance.disks, member.AddFaults())
 		}
 		if s.hasBalancer {
 			probed = append(probed, harness.FreeAddress(s.t))
 			member.Flags = append(member.Flags, "--listen-metrics-urls", "http://"+probed[i])
 		}
-		member.AddVariables(variables...)
+		member.AddVariables(s.backup...)
 		if s.hasCloudDisk {
 			faults := member.AddFaults()
 			faults.SlowSync(time.Millisecond)
@@ -99,12 +139,50 @@ func (s *store) startCluster() {
 		member.AwaitReady()
 	}
 	if s.hosting == tenants {
-		s.ctl("cell", "add", "c", "--endpoint", strings.Join(admins, ","), "--cacert", ca,
+		s.ctl("cell", "add", "c", "--endpoint", strings.Join(s.admins, ","), "--cacert", ca,
 			"--cert", s.file("cell/admin.crt"), "--key", s.file("cell/admin.key"))
 	}
 	if s.hasBalancer {
 		s.startBalancer(probed)
 	}
+}
+
+// client returns a client of a tenant, at these endpoints.
+func (s *store) client(tenant string, endpoints ...string) *clientv3.Client {
+	if _, err := os.Stat(s.file(tenant)); err != nil {
+		s.ctl("tenant", "credentials", tenant, "--out", tenant)
+	}
+	at := placement{Endpoints: endpoints, CA: s.file("cell/ca.crt"), Cert: s.file(tenant + "/client.crt"), Key: s.file(tenant + "/client.key")}
+	client := at.connect(at.credentials(), 0)
+	s.t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// leader returns the place of the leader among the members, and the ids of all.
+func (s *store) leader(client *clientv3.Client) (place int, ids []uint64) {
+	harness.Await(s.t, "a leader", func() bool {
+		var leader uint64
+		ids = nil
+		for _, endpoint := range s.endpoints {
+			status := must(client.Status(harness.Context(s.t), endpoint))
+			leader, ids = status.Leader, append(ids, status.Header.MemberId)
+		}
+		place = slices.Index(ids, leader)
+		return place >= 0
+	})
+	return place, ids
+}
+
+// awaitCopies returns when the backup has a copy of each tenant. A large cell takes minutes.
+func (s *store) awaitCopies() {
+	for range harness.Attempts(time.Hour) {
+		// The command fails while the backup lacks a tenant.
+		if s.command("backup", "status").Run() == nil {
+			return
+		}
+		time.Sleep(sized(0, 2*time.Second))
+	}
+	s.t.Fatal("the backup does not have all tenants")
 }
 
 func tenantName(plane int) string { return fmt.Sprint("t", plane) }

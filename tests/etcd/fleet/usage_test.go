@@ -11,6 +11,10 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
+
+	"tenure.dev/tests/harness"
 )
 
 const mib = 1 << 20
@@ -75,6 +79,23 @@ func (s *store) usage() usage {
 		u.diskKiB += field(stat, "stat", 7) / 2
 	}
 	return u
+}
+
+// processTime returns the CPU time of a member, more exactly than usage does.
+func processTime(member *harness.Server) time.Duration {
+	// This is the id that clock_getcpuclockid(3) makes.
+	var spent unix.Timespec
+	check(unix.ClockGettime(int32(^member.Pid()<<3|2), &spent))
+	return time.Duration(spent.Nano())
+}
+
+// threadTimes returns the CPU time of a member's threads, by their names.
+func threadTimes(member *harness.Server) map[string]time.Duration {
+	times := map[string]time.Duration{}
+	for _, dir := range must(filepath.Glob(fmt.Sprintf("/proc/%d/task/*", member.Pid()))) {
+		times[strings.TrimSpace(read(dir+"/comm"))] += time.Duration(field("ns: "+read(dir+"/schedstat"), "ns:", 1))
+	}
+	return times
 }
 
 // storedMiB returns the space that the data directories take. A file with two names counts once.
