@@ -257,16 +257,7 @@ impl Cell {
         });
         let (cell, of_cell) = (weak(), Arc::clone(background));
         member.start_task("reclaim", async move {
-            of_cell
-                .reclaimer
-                .run(async move |tenant, command| match cell.upgrade() {
-                    // Every member knows which tenants have rows left, because any may lead one
-                    // day. Only the leader proposes.
-                    Some(cell) if !cell.raft.status().is_leader => Err(CellError::NoLeader),
-                    Some(cell) => reclaim::step(&cell, tenant, command).await,
-                    None => Err(CellError::Stopped),
-                })
-                .await;
+            of_cell.reclaimer.run(|tenant| reclaim::step(cell.clone(), tenant)).await;
         });
     }
 
@@ -567,6 +558,7 @@ fn open_member(
         key_writes: observer.key_writes.clone(),
         costs: Vec::new(),
         turns: Arc::clone(&turns),
+        background: Arc::clone(&background),
     };
     let is_set_up = Arc::new(AtomicBool::new(false));
     if !options.is_embedded {

@@ -1,5 +1,6 @@
 //! One step of a reclaim on the leader, which leaves alone what the backup does not have yet.
 
+use std::sync::Weak;
 use std::sync::atomic::Ordering;
 
 use tenure_storage::limits::RECLAIM_ROWS_MAX;
@@ -8,14 +9,22 @@ use tenure_storage::{Command, LifeCommand, Refusal, Reply, TenantId};
 use crate::error::CellError;
 use crate::member::failure::for_tenant;
 use crate::member::inner::Inner;
+use crate::member::reclaim::RowsLeft;
 
-/// Proposes `command`, or a step that stops at the backup's end.
-pub(crate) async fn step(cell: &Inner, tenant: TenantId, command: Command) -> Result<Reply, CellError> {
+/// Proposes a step, which stops at the backup's end.
+pub(crate) async fn step(cell: Weak<Inner>, tenant: TenantId) -> Result<RowsLeft, CellError> {
+    let cell = cell.upgrade().ok_or(CellError::Stopped)?;
+    // Every member knows which tenants have rows left, because any may lead one day. Only the leader
+    // proposes.
+    if !cell.raft.status().is_leader {
+        return Err(CellError::NoLeader);
+    }
+
     // After a panic the tenant waits for its next compaction, because a failure pauses all tenants.
-    for_tenant("reclaim", tenant, propose(cell, tenant, command)).await.unwrap_or(Ok(Reply::Reclaim { more: false }))
+    for_tenant("reclaim", tenant, propose(&cell, tenant)).await.unwrap_or(Ok(RowsLeft::None))
 }
 
-async fn propose(cell: &Inner, tenant: TenantId, command: Command) -> Result<Reply, CellError> {
+async fn propose(cell: &Inner, tenant: TenantId) -> Result<RowsLeft, CellError> {
     let retention = &cell.retention;
     let reached = retention.reached.lock().remove(&tenant);
     let reader = cell.store.reader(tenant).ok_or(Refusal::TenantNotFound)?;
@@ -24,17 +33,22 @@ async fn propose(cell: &Inner, tenant: TenantId, command: Command) -> Result<Rep
         return Err(CellError::NoLeader);
     }
     if reader.profile().stopped_because().is_some() {
-        return Ok(Reply::Reclaim { more: false });
+        return Ok(RowsLeft::None);
     }
+
     let until = if cell.store.timeline().is_backed_up() { retention.reclaimable(tenant) } else { i64::MAX };
-    let command =
-        if until == i64::MAX { command } else { LifeCommand::Reclaim { until, rows_max: RECLAIM_ROWS_MAX }.into() };
-    let more = reached != Some(until) && cell.propose(tenant, command).await?.result? == Reply::Reclaim { more: true };
-    let state = reader.state();
-    let waits = !more && until < state.compact_revision;
-    if waits {
-        retention.reached.lock().insert(tenant, until);
-        retention.wanted.notify_one();
+    let command = match until {
+        i64::MAX => Command::Reclaim { rows_max: RECLAIM_ROWS_MAX },
+        _ => LifeCommand::Reclaim { until, rows_max: RECLAIM_ROWS_MAX }.into(),
+    };
+    if reached != Some(until) && cell.propose(tenant, command).await?.result? == (Reply::Reclaim { more: true }) {
+        return Ok(RowsLeft::Some);
     }
-    Ok(Reply::Reclaim { more: more || waits })
+    if until >= reader.state().compact_revision {
+        return Ok(RowsLeft::None);
+    }
+
+    retention.reached.lock().insert(tenant, until);
+    retention.wanted.notify_one();
+    Ok(RowsLeft::ForBackup)
 }

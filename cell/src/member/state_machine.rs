@@ -35,7 +35,7 @@ use crate::member::kept_states::KeptStates;
 use crate::member::lessor::Lessor;
 use crate::member::logins::Logins;
 use crate::member::memory_watch::KeyWrites;
-use crate::member::reclaim::Reclaimer;
+use crate::member::reclaim::{Reclaimer, writes_of};
 use crate::member::tenant_changes::TenantChanges;
 use crate::member::watch_delivery::Deliveries;
 
@@ -58,6 +58,7 @@ pub(crate) struct CellStateMachine {
     /// What each command of the last round took.
     pub(crate) costs: Vec<WriteCost>,
     pub(crate) turns: Arc<Turns>,
+    pub(crate) background: Arc<Background>,
 }
 
 /// An outcome on its way to the request that waits for it.
@@ -197,6 +198,7 @@ impl raft::StateMachine for CellStateMachine {
         let (wanted, entries): (Vec<_>, Vec<_>) =
             entries.into_iter().map(|entry| (entry.wanted, (entry.index, entry.commands))).unzip();
         self.costs.clear();
+        let mut writes = 0;
         let mut began = Instant::now();
         let applied = self.state_machine.apply_round(&entries, |entry, place, tenant, outcome| {
             let ended = Instant::now();
@@ -208,11 +210,13 @@ impl raft::StateMachine for CellStateMachine {
                 is_reclaim,
             });
             began = ended;
+            writes += outcome.result.as_ref().map_or(0, writes_of);
             let is_wanted = wanted[entry].get(place).copied().unwrap_or(false);
             let held = if is_wanted { self.undelivered.hold(tenant, outcome.data_bytes()) } else { None };
             answers[entry].push(held.map(|held| Answer { outcome, _held: held }));
         })?;
         self.turns.writes.charge(&self.costs, began);
+        self.background.reclaimer.count_writes(writes);
         answers.truncate(applied);
         Ok(answers)
     }
