@@ -222,6 +222,9 @@ groups:
   - name: tenure-tenants
     # Values of a tenant that are the same on all members fire once. Values that each member counts
     # by itself are summed.
+    #
+    # In a cell with more than 500 tenants, a member gives a tenant series of its own when the cause
+    # of one of these alerts appears. A lower threshold therefore sees only the busiest tenants.
     rules:
       - alert: TenureTenantAlmostFull
         expr: >-

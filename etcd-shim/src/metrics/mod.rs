@@ -13,9 +13,11 @@
 //! | `operations.rs` | puts, deletes, ranges and leases of the scraping tenant |
 //! | `rpc.rs` | calls, for each tenant |
 //! | `tenants.rs` | `tenure_tenant_*`, which compares all tenants |
+//! | `choice.rs` | which tenants have such series of their own |
 //! | `text.rs` | Prometheus' text format |
 
 mod backup;
+mod choice;
 mod clients;
 mod durations;
 mod operations;

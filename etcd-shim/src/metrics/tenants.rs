@@ -1,16 +1,16 @@
 //! The metrics `tenure_tenant_*`: what each tenant stores and does, for the operator of the cell.
 //!
-//! At most [`TENANTS_SHOWN_MAX`] tenants have series of their own. These are the oldest ones, so
-//! that a series does not come and go. The rest is summed up as "other", without values that have
-//! no sum (revisions). Counts of calls are those of this member alone.
+//! In a large cell only some tenants have series of their own (`choice.rs`). The rest is summed up
+//! as "other", without values that have no sum (revisions). Counts of calls are those of this
+//! member alone.
 //!
-//! What must hold: a counter never decreases. Prometheus would take it for the counter of a new
-//! process and count all of it again. So "other" keeps the counts of tenants that have left it,
-//! either because they were deleted, or because they got series of their own after the deletion of
-//! an older tenant.
+//! What must hold: a counter never decreases, and never jumps. Prometheus would show either as a
+//! peak that never was. So "other" adds what its tenants have counted since the scrape before, and
+//! keeps that when they leave it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tenure_archive::loss::Loss;
@@ -18,16 +18,21 @@ use tenure_raft_server::HistogramSnapshot;
 use tenure_storage::profile::STOPPED_LABEL;
 use tenure_storage::{AlarmKind, SpaceCause, TenantId, TenantPhase};
 
+use super::choice::{Choice, Sighting, Trouble};
 use super::text::{buckets, family};
 use crate::metrics::rpc::{RpcMetrics, TenantTraffic};
 use tenure_cell::fairness::usage::Reason;
-use tenure_cell::{Cell, Tenant};
+use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 
-/// Upper limit on the tenants with series of their own.
+/// So many busy tenants have series of their own. Tenants in trouble have them too.
 pub(crate) const TENANTS_SHOWN_MAX: usize = 500;
 
 /// Name for the sum of the others. A tenant with this name is always one of them.
 const OTHER: &str = "other";
+
+/// The codes that `TenureTenantCallsFail` counts, and the methods that it leaves out.
+const FAILURES: [&str; 5] = ["Unknown", "DeadlineExceeded", "Internal", "Unavailable", "DataLoss"];
+const STREAMS: [&str; 2] = ["Watch", "LeaseKeepAlive"];
 
 /// Values that only grow.
 #[derive(Clone, Default)]
@@ -60,61 +65,106 @@ impl Counters {
         }
     }
 
-    fn add(&mut self, other: &Counters) {
-        self.received_bytes += other.received_bytes;
-        self.sent_bytes += other.sent_bytes;
-        self.rests += other.rests;
-        self.bulk_writes += other.bulk_writes;
-        for (sum, times) in self.held_back.iter_mut().zip(other.held_back) {
-            *sum += times;
+    /// Adds what a tenant has counted between two scrapes.
+    fn add(&mut self, before: &Counters, now: &Counters) {
+        let add = |sum: &mut u64, before: u64, now: u64| *sum += now.saturating_sub(before);
+        add(&mut self.received_bytes, before.received_bytes, now.received_bytes);
+        add(&mut self.sent_bytes, before.sent_bytes, now.sent_bytes);
+        add(&mut self.rests, before.rests, now.rests);
+        add(&mut self.bulk_writes, before.bulk_writes, now.bulk_writes);
+        for (at, sum) in self.held_back.iter_mut().enumerate() {
+            add(sum, before.held_back[at], now.held_back[at]);
         }
-        for (sum, times) in self.refused_for_space.iter_mut().zip(other.refused_for_space) {
-            *sum += times;
+        for (at, sum) in self.refused_for_space.iter_mut().enumerate() {
+            add(sum, before.refused_for_space[at], now.refused_for_space[at]);
         }
-        for (call, times) in &other.requests {
-            *self.requests.entry(*call).or_default() += times;
+        for (call, times) in &now.requests {
+            add(self.requests.entry(*call).or_default(), before.requests.get(call).copied().unwrap_or(0), *times);
         }
-        match (&mut self.latency, &other.latency) {
-            (_, None) => {}
-            (sum @ None, Some(latency)) => *sum = Some(latency.clone()),
-            (Some(sum), Some(latency)) => {
-                for ((_, sum), (_, count)) in sum.buckets.iter_mut().zip(&latency.buckets) {
-                    *sum += count;
-                }
-                sum.count += latency.count;
-                sum.sum_seconds += latency.sum_seconds;
-            }
+
+        let Some(now) = &now.latency else { return };
+        let buckets = now.buckets.iter().map(|(bound, _)| (*bound, 0)).collect();
+        let none = HistogramSnapshot { buckets, sum_seconds: 0.0, count: 0 };
+        let before = before.latency.as_ref().unwrap_or(&none);
+        let sum = self.latency.get_or_insert_with(|| none.clone());
+        for (((_, sum), (_, before)), (_, now)) in sum.buckets.iter_mut().zip(&before.buckets).zip(&now.buckets) {
+            add(sum, *before, *now);
         }
+        add(&mut sum.count, before.count, now.count);
+        sum.sum_seconds += now.sum_seconds - before.sum_seconds;
     }
-}
 
-/// The counts of "other". A tenant is one of the others from its first scrape on. Once it has left
-/// them it does not return.
-#[derive(Default)]
-struct Others {
-    /// Counts of the tenants that have left, as of the last scrape with them.
-    left: Option<Counters>,
-    now: BTreeMap<TenantId, Counters>,
-}
+    fn is_empty(&self) -> bool {
+        self.latency.is_none() && self.refused_for_space.iter().all(|times| *times == 0)
+    }
 
-impl Others {
-    /// Returns the sum of all counts, and makes `now` the present others. `None`: there has never
-    /// been any.
-    fn sum(&mut self, now: BTreeMap<TenantId, Counters>) -> Option<Counters> {
-        for (tenant, counters) in std::mem::replace(&mut self.now, now) {
-            if !self.now.contains_key(&tenant) {
-                self.left.get_or_insert_default().add(&counters);
+    /// Returns whether more than one in twenty calls have failed.
+    fn have_calls_failed(&self) -> bool {
+        let (mut calls, mut failed) = (0, 0);
+        for ((_, code), times) in self.requests.iter().filter(|((method, _), _)| !STREAMS.contains(method)) {
+            calls += times;
+            if FAILURES.contains(code) {
+                failed += times;
             }
         }
-        let mut sum = self.left.clone();
-        self.now.values().for_each(|counters| sum.get_or_insert_default().add(counters));
-        sum
+        failed * 20 > calls
+    }
+
+    /// Returns whether more than one in a hundred calls may have taken a second.
+    fn were_calls_slow(&self) -> bool {
+        let Some(latency) = &self.latency else { return false };
+        let fast = latency.buckets.iter().rfind(|(bound, _)| *bound <= 1.0).map_or(0, |(_, calls)| *calls);
+        latency.count.saturating_sub(fast) * 100 > latency.count
     }
 }
 
 /// The part of the metrics that a member remembers from one scrape to the next.
 #[derive(Default)]
-pub(crate) struct OtherTenants(Mutex<Others>);
+pub(crate) struct OtherTenants(Mutex<LastScrape>);
+
+#[derive(Default)]
+struct LastScrape {
+    /// Of each tenant that has counted anything.
+    counters: BTreeMap<TenantId, Counters>,
+    /// `None`: all tenants have always had series of their own.
+    of_other: Option<Counters>,
+    choice: Choice,
+}
+
+impl LastScrape {
+    /// Takes the values of all tenants. Returns those that have series of their own, and the others.
+    fn split(&mut self, all: Vec<(Tenant, Shown)>, places: usize) -> (Vec<(String, Shown)>, Vec<Shown>) {
+        let (before, none) = (std::mem::take(&mut self.counters), Counters::default());
+        let before = |tenant: &Tenant| before.get(&tenant.id()).unwrap_or(&none);
+
+        let mut sightings = Vec::new();
+        for (tenant, values) in all.iter().filter(|(tenant, _)| tenant.name() != OTHER) {
+            let mut counted = Counters::default();
+            counted.add(before(tenant), &values.counters);
+            sightings.push(Sighting {
+                tenant: tenant.id(),
+                is_first: tenant.name() == DEFAULT_TENANT,
+                requests: counted.requests.values().sum(),
+                troubles: values.troubles(&counted),
+            });
+        }
+        self.choice.choose(&sightings, places, Instant::now());
+
+        let (mut shown, mut others) = (Vec::new(), Vec::new());
+        for (tenant, values) in all {
+            if !values.counters.is_empty() {
+                self.counters.insert(tenant.id(), values.counters.clone());
+            }
+            if self.choice.has(tenant.id()) {
+                shown.push((tenant.name().to_string(), values));
+            } else {
+                self.of_other.get_or_insert_default().add(before(&tenant), &values.counters);
+                others.push(values);
+            }
+        }
+        (shown, others)
+    }
+}
 
 /// The values of one tenant, or the sums for "other". Each value is one line of the response.
 #[derive(Default)]
@@ -132,44 +182,83 @@ struct Shown {
 }
 
 impl Shown {
-    /// Adds the present values of a tenant. Returns its counters.
-    fn add(&mut self, tenant: &Tenant, rpc_metrics: &RpcMetrics, shows_revisions: bool) -> Counters {
+    fn of(tenant: &Tenant, rpc_metrics: &RpcMetrics) -> Self {
         let state = tenant.reader().state();
-        self.stored_bytes += state.db_size_bytes();
-        self.live_bytes += state.db_in_use_bytes();
-        self.quota_bytes += u64::try_from(tenant.quota_bytes()).unwrap_or(0);
-        self.keys += state.usage.live_keys;
-        self.watchers += tenant.reader().watch_counts().1 as u64;
-        self.revisions = shows_revisions.then_some((state.revision, state.compact_revision));
+        let mut alarms = BTreeMap::new();
         for alarm in &state.alarms {
             let name = match alarm.kind {
                 AlarmKind::NOSPACE => "NOSPACE",
                 AlarmKind::CORRUPT => "CORRUPT",
                 AlarmKind(_) => continue,
             };
-            *self.alarms.entry(name).or_default() += 1;
+            *alarms.entry(name).or_default() += 1;
         }
+
         let traffic = rpc_metrics.traffic(tenant.id());
-        self.connections += traffic.as_ref().map_or(0, |traffic| traffic.used.connections() as u64);
         let refused_for_space = tenant.reader().applied_counts().refused_for_space;
-        Counters { refused_for_space, ..traffic.map(Counters::of).unwrap_or_default() }
+        Shown {
+            connections: traffic.as_ref().map_or(0, |traffic| traffic.used.connections() as u64),
+            counters: Counters { refused_for_space, ..traffic.map(Counters::of).unwrap_or_default() },
+            stored_bytes: state.db_size_bytes(),
+            live_bytes: state.db_in_use_bytes(),
+            quota_bytes: u64::try_from(tenant.quota_bytes()).unwrap_or(0),
+            keys: state.usage.live_keys,
+            watchers: tenant.reader().watch_counts().1 as u64,
+            alarms,
+            revisions: Some((state.revision, state.compact_revision)),
+        }
+    }
+
+    /// Returns the values of "other", which has these tenants now.
+    fn sum(counters: Counters, tenants: &[Shown]) -> Self {
+        let mut sum = Shown { counters, ..Shown::default() };
+        for tenant in tenants {
+            sum.stored_bytes += tenant.stored_bytes;
+            sum.live_bytes += tenant.live_bytes;
+            sum.quota_bytes = sum.quota_bytes.saturating_add(tenant.quota_bytes);
+            sum.keys += tenant.keys;
+            sum.watchers += tenant.watchers;
+            sum.connections += tenant.connections;
+            for (alarm, active) in &tenant.alarms {
+                *sum.alarms.entry(alarm).or_default() += active;
+            }
+        }
+        sum
+    }
+
+    fn is_almost_full(&self) -> bool {
+        self.quota_bytes > 0 && self.stored_bytes > self.quota_bytes / 5 * 4
+    }
+
+    /// Returns the troubles of a tenant that has `counted` this since the scrape before. Each
+    /// condition holds at some member whenever that of its alert does.
+    fn troubles(&self, counted: &Counters) -> Vec<Trouble> {
+        let history_bytes = self.stored_bytes.saturating_sub(self.live_bytes);
+        let conditions = [
+            (Trouble::Alarm, !self.alarms.is_empty()),
+            (Trouble::RefusesWrites, counted.refused_for_space.iter().any(|times| *times > 0)),
+            (Trouble::CallsFail, counted.have_calls_failed()),
+            (Trouble::CallsSlow, counted.were_calls_slow()),
+            (Trouble::AlmostFull, self.is_almost_full()),
+            (Trouble::DoesNotCompact, history_bytes > 4 * self.live_bytes && history_bytes > 1_000_000_000),
+            (Trouble::Throttled, counted.bulk_writes > 0 || counted.held_back.iter().any(|times| *times > 0)),
+        ];
+        conditions.into_iter().filter_map(|(trouble, holds)| holds.then_some(trouble)).collect()
     }
 }
 
-/// Appends all metrics about tenants. At most `shown_max` of them have series of their own.
-pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, others: &OtherTenants, shown_max: usize) {
+/// Appends all metrics about tenants. `places` stands for [`TENANTS_SHOWN_MAX`].
+pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, others: &OtherTenants, places: usize) {
+    // Held while the counters are read, so that each scrape finds later ones than the one before.
+    let mut last_scrape = others.0.lock();
+
     let mut phases = [("active", 0_u64), ("read-only", 0), ("suspended", 0), ("deleting", 0)];
-    let mut shown: Vec<(String, Shown)> = Vec::new();
-    let mut other: Option<Shown> = None;
     let stopped_arrivals = cell.arrivals().into_iter().filter(|arrival| arrival.source == STOPPED_LABEL);
-    let mut stopped: std::collections::BTreeSet<String> = stopped_arrivals.map(|arrival| arrival.name).collect();
+    let mut stopped: BTreeSet<String> = stopped_arrivals.map(|arrival| arrival.name).collect();
     let mut losses = Vec::new();
-    let mut others_almost_full = 0;
-    let mut known = std::collections::BTreeSet::new();
-    let mut counted_by_others = BTreeMap::new();
+    let mut all = Vec::new();
     for name in cell.tenant_names() {
         let Some(tenant) = cell.tenant(&name) else { continue };
-        known.insert(tenant.id());
         let phase = match tenant.profile().phase {
             TenantPhase::Active => 0,
             TenantPhase::ReadOnly => 1,
@@ -178,22 +267,18 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
         phases[phase].1 += 1;
         stopped.extend(tenant.profile().stopped_because().map(|_| name.clone()));
         losses.extend(Loss::of_profile(&tenant.profile()).map(|loss| (name.clone(), loss)));
-        if shown.len() < shown_max && name != OTHER {
-            let mut of_tenant = Shown::default();
-            of_tenant.counters = of_tenant.add(&tenant, rpc_metrics, true);
-            shown.push((name, of_tenant));
-        } else {
-            others_almost_full += u64::from(is_almost_full(&tenant));
-            let counters = other.get_or_insert_default().add(&tenant, rpc_metrics, false);
-            counted_by_others.insert(tenant.id(), counters);
-        }
+        let values = Shown::of(&tenant, rpc_metrics);
+        all.push((tenant, values));
     }
     phases[3].1 = cell.deleted_tenants().len() as u64;
-    rpc_metrics.retain(&known);
-    if let Some(counters) = others.0.lock().sum(counted_by_others) {
-        other.get_or_insert_default().counters = counters;
+    rpc_metrics.retain(&all.iter().map(|(tenant, _)| tenant.id()).collect());
+
+    let (mut shown, others) = last_scrape.split(all, places);
+    let others_almost_full = others.iter().filter(|other| other.is_almost_full()).count();
+    if let Some(counters) = last_scrape.of_other.clone() {
+        shown.push((OTHER.to_string(), Shown::sum(counters, &others)));
     }
-    shown.extend(other.map(|other| (OTHER.to_string(), other)));
+    drop(last_scrape);
 
     family(out, "tenure_tenants", "gauge", "Tenants of the cell, by state");
     for (phase, tenants) in phases {
@@ -223,11 +308,6 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
     refused_for_space(out, &shown);
     alarms(out, &shown);
     latency(out, &shown);
-}
-
-fn is_almost_full(tenant: &Tenant) -> bool {
-    let quota_bytes = u64::try_from(tenant.quota_bytes()).unwrap_or(u64::MAX);
-    tenant.reader().db_size_bytes() > quota_bytes / 5 * 4
 }
 
 /// Appends the metrics that are one number for each tenant.
@@ -324,6 +404,9 @@ fn latency(out: &mut String, shown: &[(String, Shown)]) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use tenure_cell::TenantUpdate;
     use tenure_storage::{Command, KeyRange, Limit, PutRequest, WatchSpec};
     use tonic::Code;
 
@@ -349,47 +432,53 @@ mod tests {
         tenants
     }
 
+    fn call(rpc_metrics: &RpcMetrics, tenant: &Tenant, code: Code) {
+        let mut call = rpc_metrics.begin(tenant.id(), "/etcdserverpb.KV/Put").unwrap();
+        call.traffic().received(100, 1);
+        call.traffic().sent(10, 1);
+        call.end(code);
+    }
+
     async fn busy(cell: &Cell, rpc_metrics: &RpcMetrics, name: &str, times: usize) {
         let tenant = cell.tenant(name).unwrap();
-        let put = PutRequest::new("k", "v");
+        tenant.propose(Command::Put(PutRequest::new("k", "v"))).await.unwrap().result.unwrap();
         for _ in 0..times {
-            tenant.propose(Command::Put(put.clone())).await.unwrap().result.unwrap();
-            let mut call = rpc_metrics.begin(tenant.id(), "/etcdserverpb.KV/Put").unwrap();
-            call.traffic().received(100, 1);
-            call.traffic().sent(10, 1);
-            call.end(if times.is_multiple_of(2) { Code::Ok } else { Code::ResourceExhausted });
-            rpc_metrics.used(tenant.id()).count(Reason::Streams);
+            call(rpc_metrics, &tenant, if times.is_multiple_of(2) { Code::Ok } else { Code::ResourceExhausted });
         }
+    }
+
+    async fn raise_alarm(tenant: &Tenant) {
         let alarm = Command::Alarm { activate: true, member_id: tenant.member_id(), kind: AlarmKind::NOSPACE };
         tenant.propose(alarm).await.unwrap().result.unwrap();
     }
 
     // A cell has more tenants than a Prometheus should have series. The values of hidden tenants
-    // must not be lost. The shown ones must stay shown when a tenant is created whose name comes
-    // earlier in the alphabet.
+    // must not be lost.
     #[tokio::test]
-    async fn those_that_are_not_shown_are_summed_up() {
+    async fn the_busiest_are_shown_and_the_others_are_summed_up() {
         let test = TestCell::open().await;
         let (cell, sources) = (test.context().cell, Sources::default());
         let rpc_metrics = &sources.rpc;
-        for name in ["z", "y", "x", "a"] {
+        for name in ["x", "a", "z", "y"] {
             let mut limits = tenure_storage::TenantLimits::default();
             limits.set(Limit::StoredBytes, Some(1 << 20));
             cell.create_tenant_with(name, limits, Default::default()).await.unwrap();
         }
-        for (times, name) in ["default", OTHER, "z", "y", "x", "a"].into_iter().enumerate() {
-            busy(&cell, rpc_metrics, name, times + 1).await;
+        for (name, times) in [("default", 1), (OTHER, 2), ("x", 5), ("a", 6), ("z", 7), ("y", 8)] {
+            busy(&cell, rpc_metrics, name, times).await;
         }
         let x = test.tenant("x");
         let watch = x.reader().watch_stream(std::sync::Arc::new(|| {}));
         watch.create(WatchSpec::new(KeyRange::key("k"), 0));
         let used = [x.id(), test.tenant("a").id()].map(|id| rpc_metrics.used(id));
         let _connections = used.each_ref().map(|used| used.connect(&x.profile(), 1).unwrap());
+        raise_alarm(&test.tenant(OTHER)).await;
+        rpc_metrics.used(test.tenant(OTHER).id()).count(Reason::Streams);
 
-        let all = series(&cell, &sources, 500);
+        let all = series(&cell, &Sources { others: Default::default(), ..sources.clone() }, 500);
         assert_eq!(all.keys().collect::<Vec<_>>(), ["a", "default", OTHER, "x", "y", "z"]);
         let few = series(&cell, &sources, 3);
-        assert_eq!(few.keys().collect::<Vec<_>>(), ["default", OTHER, "y", "z"], "those that are there longest");
+        assert_eq!(few.keys().collect::<Vec<_>>(), ["default", OTHER, "y", "z"]);
         for shown in ["default", "y", "z"] {
             assert_eq!(few[shown], all[shown], "{shown}");
         }
@@ -410,11 +499,11 @@ mod tests {
         for (name, labels, expected) in [
             ("requests_total", ",method=\"Put\",code=\"OK\"}", 8),
             ("requests_total", ",method=\"Put\",code=\"ResourceExhausted\"}", 5),
-            ("throttled_total", ",reason=\"streams\"}", 13),
+            ("throttled_total", ",reason=\"streams\"}", 1),
             ("received_bytes_total", "}", 1_300),
             ("sent_bytes_total", "}", 130),
             ("request_duration_seconds_count", "}", 13),
-            ("alarms", ",alarm=\"NOSPACE\"}", 3),
+            ("alarms", ",alarm=\"NOSPACE\"}", 1),
             ("keys", "}", 3),
             ("watchers", "}", 1),
             ("connections", "}", 2),
@@ -425,44 +514,66 @@ mod tests {
         assert_eq!(series(&cell, &sources, 0).keys().collect::<Vec<_>>(), [OTHER]);
     }
 
-    /// Returns the counters of "other", by name and labels.
-    fn counters_of_other(cell: &Cell, sources: &Sources) -> Series {
-        let all = series(cell, sources, 2);
-        let is_counter = |name: &str| ["_total", "_bucket", "_count", "_sum"].iter().any(|end| name.ends_with(end));
-        all[OTHER].iter().filter(|((name, _), _)| is_counter(name)).map(|(key, value)| (key.clone(), *value)).collect()
-    }
-
-    // Prometheus takes a falling sum for a restart. It would count all of it again, which would
-    // show as a peak that never was.
     #[tokio::test]
-    async fn what_others_have_counted_never_goes_back() {
+    async fn the_cause_of_an_alert_gives_any_tenant_series_of_its_own() {
         let test = TestCell::open().await;
         let (cell, sources) = (test.context().cell, Sources::default());
-        let rpc_metrics = &sources.rpc;
-        for (times, name) in ["shown", "w", "x", "y"].into_iter().enumerate() {
-            cell.create_tenant_with(name, Default::default(), Default::default()).await.unwrap();
-            busy(&cell, rpc_metrics, name, times + 1).await;
+        let places = 5;
+        for name in ["b1", "b2", "b3", "b4"] {
+            cell.create_tenant(name).await.unwrap();
+            busy(&cell, &sources.rpc, name, 100).await;
         }
-        let mut before = counters_of_other(&cell, &sources);
-        let requests = |of: &Series| -> f64 {
-            of.iter().filter(|((name, _), _)| name.ends_with("requests_total")).map(|(_, value)| value).sum()
+        for name in ["alarm", "fails", "full", "throttled", "well"] {
+            call(&sources.rpc, &cell.create_tenant(name).await.unwrap(), Code::Ok);
+        }
+        let shown = || Vec::from_iter(series(&cell, &sources, places).into_keys()).join(" ");
+        assert_eq!(shown(), "b1 b2 b3 b4 default other");
+
+        raise_alarm(&test.tenant("alarm")).await;
+        call(&sources.rpc, &test.tenant("fails"), Code::Unavailable);
+        let limits = vec![(Limit::StoredBytes, Some(1))];
+        cell.update_tenant(&test.tenant("full"), TenantUpdate { limits, labels: Vec::new() }).await.unwrap();
+        sources.rpc.used(test.tenant("throttled").id()).count(Reason::Streams);
+        assert_eq!(shown(), "alarm b1 b2 b3 b4 default fails full other throttled");
+    }
+
+    #[test]
+    fn calls_count_as_slow_from_the_bucket_that_has_one_second() {
+        let were_slow = |slow_calls| {
+            let histogram = tenure_raft_server::DurationHistogram::default();
+            (0..100).for_each(|_| histogram.observe(Duration::from_millis(500)));
+            (0..slow_calls).for_each(|_| histogram.observe(Duration::from_millis(600)));
+            Counters { latency: Some(histogram.snapshot()), ..Counters::default() }.were_calls_slow()
         };
-        assert_eq!(requests(&before), 2.0 + 3.0 + 4.0);
-        // The order of deletion: one of the others, one with series of its own, whose slot "w"
-        // gets, then the rest one by one.
-        for gone in ["x", "shown", "w", "y"] {
-            let tenant = test.tenant(gone);
-            cell.delete_tenant(&tenant).await.unwrap();
-            let now = counters_of_other(&cell, &sources);
-            for (key, value) in &before {
-                assert!(now[key] >= *value, "{gone} is gone: {key:?} from {value} to {}", now[key]);
-            }
-            before = now;
+        assert!(!were_slow(1));
+        assert!(were_slow(2));
+    }
+
+    // Prometheus takes a falling sum for a restart, and would count all of it again. A sum that
+    // jumps by a tenant's whole past shows a peak that never was, too.
+    #[tokio::test]
+    async fn the_others_count_only_what_they_do_while_they_are_among_them() {
+        let test = TestCell::open().await;
+        let (cell, sources) = (test.context().cell, Sources::default());
+        let requests_of_other = || -> f64 {
+            let all = series(&cell, &sources, 2);
+            all[OTHER].iter().filter(|((name, _), _)| name.ends_with("requests_total")).map(|(_, value)| value).sum()
+        };
+        for (name, times) in [("first", 10), ("next", 3), ("ends", 4)] {
+            cell.create_tenant(name).await.unwrap();
+            busy(&cell, &sources.rpc, name, times).await;
         }
-        assert_eq!(requests(&before), 9.0);
-        cell.create_tenant_with("z", Default::default(), Default::default()).await.unwrap();
-        cell.create_tenant_with("late", Default::default(), Default::default()).await.unwrap();
-        busy(&cell, rpc_metrics, "late", 5).await;
-        assert_eq!(requests(&counters_of_other(&cell, &sources)), 9.0 + 5.0);
+        assert_eq!(requests_of_other(), 3.0 + 4.0);
+
+        cell.delete_tenant(&test.tenant("ends")).await.unwrap();
+        assert_eq!(requests_of_other(), 7.0);
+
+        // The two change places.
+        busy(&cell, &sources.rpc, "next", 100).await;
+        busy(&cell, &sources.rpc, "first", 2).await;
+        assert_eq!(requests_of_other(), 7.0 + 2.0);
+
+        cell.delete_tenant(&test.tenant("next")).await.unwrap();
+        assert_eq!(requests_of_other(), 9.0);
     }
 }

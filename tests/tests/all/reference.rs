@@ -35,7 +35,8 @@ const METRICS: &str = "# Metrics
 This is what `/metrics` describes. [Alerts](../operations/alerts.md) says which to watch, and \
 [Where Tenure differs from etcd](compatibility.md#metrics) which differ from etcd's.
 
-- `tenure_tenant_*` have the label `tenant`. Beyond 500 tenants, the others share `tenant=\"other\"`.
+- `tenure_tenant_*` have the label `tenant`. Only a member's 500 busiest tenants have their own, and up to \
+100 for each alert. The others share `tenant=\"other\"`.
 - `tenure_backup_*` need `--backup`, and only the leader has the gauges among them.
 - `grpc_server_handling_seconds` needs `--metrics=extensive`.
 ";
