@@ -43,6 +43,12 @@ impl EtcdError {
         }
     }
 
+    /// Internal. Returns the text for an etcd that `--to` names, whose flags all begin so.
+    #[doc(hidden)]
+    pub fn of_target(&self) -> String {
+        self.to_string().replace(" --from", " --to")
+    }
+
     /// Returns true if the etcd has compacted the revision that was asked for.
     pub fn is_compacted(&self) -> bool {
         self.to_string().contains("has been compacted")
@@ -122,6 +128,11 @@ fn next_of_call(status: &Status) -> &'static str {
         ("permission denied", "only a user with the role root can copy an etcd: name one with --from-user"),
         ("not supported for learner", "name a voting member with --from"),
         ("no leader", "start the other members of the etcd"),
+        ("too many operations", "start it with --max-txn-ops 1000000"),
+        ("request is too large", "start it with a higher --max-request-bytes"),
+        ("larger than max", "start it with a higher --max-request-bytes"),
+        ("database space exceeded", "start it with a higher --quota-backend-bytes, and run etcdctl alarm disarm"),
+        ("duplicate key", "no txn can repeat a revision that changes a key twice, so the mirror needs a new --seed"),
         ("unknown service", "it must be an etcd 3.4 or newer"),
     ];
     let next = wanted.into_iter().find_map(|(part, next)| status.message().contains(part).then_some(next));

@@ -28,7 +28,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longest time for a page of keys, and for the start of a watch. A kine reads much of its database
 /// for either. A lost connection is noticed sooner, by its pings.
-const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Calls under way at the same time, where many are needed.
 const CALLS_AHEAD: usize = 32;
@@ -51,7 +51,7 @@ const TOKEN: &str = "token";
 /// A member of an etcd that can serve a copy.
 #[derive(Clone)]
 pub struct Etcd {
-    channel: Channel,
+    pub(crate) channel: Channel,
     token: Option<AsciiMetadataValue>,
     endpoint: String,
     /// The same for all members.
@@ -280,7 +280,7 @@ impl Etcd {
         }
     }
 
-    fn request<T>(&self, message: T) -> Request<T> {
+    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(token) = &self.token {
             request.metadata_mut().insert(TOKEN, token.clone());
@@ -288,11 +288,14 @@ impl Etcd {
         request
     }
 
-    async fn within<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, EtcdError> {
+    pub(crate) async fn within<T>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, EtcdError> {
         self.within_time(CALL_TIMEOUT, call).await
     }
 
-    async fn within_time<T>(
+    pub(crate) async fn within_time<T>(
         &self,
         timeout: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,

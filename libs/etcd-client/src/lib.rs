@@ -11,13 +11,16 @@
 //! - The types of etcd's protobuf stay in here.
 //! - Each error is one line that ends with the next step.
 //!
-//! Left out: everything that changes an etcd, but for its members ([`EtcdMemberChange`]).
+//! Left out: everything that changes an etcd, but for its members ([`EtcdMemberChange`]) and for
+//! what a mirror writes (`mirroring.rs`).
 
 mod connect;
 mod error;
 mod etcd;
 mod kine;
 mod members;
+#[doc(hidden)]
+pub mod mirroring;
 mod proto;
 mod watch;
 
