@@ -213,4 +213,4 @@ bench-inside: build etcd-tools
 .PHONY: test-alerts
 test-alerts:
 	@command -v promtool >/dev/null || { echo "tenure: install promtool first, which comes with Prometheus" >&2; exit 1; }
-	promtool test rules tests/alerts.yaml
+	promtool test rules tests/alerts.yaml tests/mirror-alerts.yaml

@@ -1,6 +1,7 @@
 //! The procedures that bring a tenant's data into a cell, or out of it: [`restore`], [`cell`],
 //! [`import`], [`clone`], [`moves`], [`drain`] and [`verify`]. [`preflight`] and [`retire`] only
 //! check. `locate.rs` finds a tenant's past for all of them, and `snapshot.rs` saves it as a file.
+//! `mirror/mod.rs` keeps an etcd equal to a tenant, and says how it differs from the others.
 //!
 //! Each is a list of [`Step`]s. It tells its [`Progress`] before each step, and waits for it. So a
 //! test can act between two steps, or drop the procedure there as if its process had been killed.
@@ -20,6 +21,8 @@ mod history;
 pub mod import;
 #[doc(hidden)]
 pub mod locate;
+#[doc(hidden)]
+pub mod mirror;
 pub mod moves;
 pub mod preflight;
 mod progress;

@@ -274,6 +274,7 @@ const WITHOUT_DATA: &[&str] = &[
     "tenant move",
     "completion",
     "tenant import",
+    "tenant mirror",
     "tenant snapshot",
     "backup verify",
     "backup keys",

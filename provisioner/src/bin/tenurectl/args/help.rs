@@ -16,7 +16,10 @@ pub(super) const TASKS: &[(&str, &[&str])] = &[
     ("Find what is wrong", &["check", "top", "report", "cell status", "tenant clients"]),
     ("Look inside a tenant", &["tenant inspect", "tenant usage", "tenant log", "tenant diff", "tenant show"]),
     ("Get data back", &["tenant undo", "tenant restore", "tenant undelete", "cell restore"]),
-    ("Migrate, copy and move tenants", &["tenant import", "tenant snapshot", "tenant clone", "tenant move"]),
+    (
+        "Migrate, copy and move tenants",
+        &["tenant import", "tenant mirror", "tenant snapshot", "tenant clone", "tenant move"],
+    ),
     ("Set limits and free space", &["tenant limits", "cell limits", "tenant compact", "tenant disarm"]),
     (
         "Suspend and protect tenants",

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use super::backup::show_store;
 use super::credentials::{CredentialsArgs, RenewalArgs};
 use super::limits::{LimitArgs, show_all_limits};
+use super::mirror::MirrorArgs;
 use super::past::PastCommands;
 use super::transfer::{ImportArgs, MoveArgs, RestoreArgs, SnapshotArgs, UndeleteArgs};
 
@@ -47,6 +48,13 @@ pub(crate) enum TenantCommands {
         name: String,
         #[command(flatten)]
         args: Box<ImportArgs>,
+    },
+    /// Keeps an etcd equal to a tenant, or falls back to it.
+    Mirror {
+        /// Name of the tenant.
+        name: String,
+        #[command(flatten)]
+        args: Box<MirrorArgs>,
     },
     /// Saves a tenant, or all, as a snapshot that etcdutl restores.
     ///

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use tenure_etcd_client::{EtcdAddress, EtcdTls};
 use tenure_provisioner::selection::KeySelection;
 use tenure_provisioner::transfer::restore::procedure::RevisionBump;
 
@@ -12,6 +13,7 @@ use super::going_back::WatchArgs;
 use super::limits::LimitArgs;
 use super::moment::{moment, seconds};
 use super::past::AtArgs;
+use crate::target::Mistake;
 
 #[derive(Args, Clone, Copy)]
 pub(crate) struct MoveArgs {
@@ -63,23 +65,19 @@ impl SelectionArgs {
     }
 }
 
-/// What to import, and how.
+/// Who reads the etcd or the tenant that `--from` names.
 #[derive(Args)]
-pub(crate) struct ImportArgs {
-    /// The etcd or kine: https://HOST:PORT, http://HOST:PORT, unix:PATH or unixs:PATH of a member.
-    /// May be repeated for more members.
-    #[arg(long, value_name = "URL", required_unless_present = "open_copy", value_delimiter = ',')]
-    pub(crate) from: Vec<String>,
-    /// PEM file with the CA certificate of the etcd. Default: the CAs of this system.
+pub(crate) struct FromAccessArgs {
+    /// PEM file with the CA certificate of --from. Default: the CAs of this system.
     #[arg(long, value_name = "FILE")]
-    pub(crate) from_cacert: Option<PathBuf>,
-    /// PEM file with a client certificate for the etcd.
+    from_cacert: Option<PathBuf>,
+    /// PEM file with a client certificate for --from.
     #[arg(long, value_name = "FILE")]
-    pub(crate) from_cert: Option<PathBuf>,
+    from_cert: Option<PathBuf>,
     /// PEM file with the private key of --from-cert.
     #[arg(long, value_name = "FILE")]
-    pub(crate) from_key: Option<PathBuf>,
-    /// A user of the etcd with the role root, USER:PASSWORD.
+    from_key: Option<PathBuf>,
+    /// A user with the role root, USER:PASSWORD.
     #[arg(
         long,
         value_name = "USER:PASSWORD",
@@ -87,7 +85,33 @@ pub(crate) struct ImportArgs {
         hide_env_values = true,
         hide_short_help = true
     )]
-    pub(crate) from_user: Option<String>,
+    from_user: Option<String>,
+}
+
+impl FromAccessArgs {
+    pub(crate) fn address(&self, endpoints: Vec<String>) -> Result<EtcdAddress, Mistake> {
+        let tls =
+            EtcdTls { cacert: self.from_cacert.clone(), cert: self.from_cert.clone(), key: self.from_key.clone() };
+        Ok(EtcdAddress { endpoints, tls, user: user_of("--from-user", self.from_user.as_deref())? })
+    }
+}
+
+/// Returns the name and the password in the value of a flag.
+pub(super) fn user_of(flag: &str, value: Option<&str>) -> Result<Option<(String, String)>, Mistake> {
+    let Some(value) = value else { return Ok(None) };
+    let (name, password) = value.split_once(':').ok_or_else(|| Mistake(format!("{flag}: want USER:PASSWORD")))?;
+    Ok(Some((name.to_string(), password.to_string())))
+}
+
+/// What to import, and how.
+#[derive(Args)]
+pub(crate) struct ImportArgs {
+    /// The etcd or kine: https://HOST:PORT, http://HOST:PORT, unix:PATH or unixs:PATH of a member.
+    /// May be repeated for more members.
+    #[arg(long, value_name = "URL", required_unless_present = "open_copy", value_delimiter = ',')]
+    pub(crate) from: Vec<String>,
+    #[command(flatten)]
+    pub(crate) from_access: FromAccessArgs,
     #[command(flatten)]
     pub(crate) selection: SelectionArgs,
     /// Ends the import and opens the tenant, once nothing has been written to the etcd for

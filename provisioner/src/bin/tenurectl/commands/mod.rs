@@ -12,6 +12,7 @@ pub(crate) mod exit;
 mod going_back;
 mod into_etcd;
 mod lockout;
+mod mirror;
 mod moves;
 mod next_ca;
 mod object_names;
@@ -106,6 +107,9 @@ fn left_by_interrupt(command: &Commands) -> Option<String> {
         Commands::Tenant(TenantCommands::Import { name, .. }) => {
             format!("the import is unfinished until a run with --cut-over succeeds; {}", or_cancel(name))
         }
+        Commands::Tenant(TenantCommands::Mirror { args, .. }) if args.fall_back => {
+            "the tenant may be suspended, and the etcd is not ready; the same command goes on from here".to_string()
+        }
         Commands::Tenant(TenantCommands::Undelete { name, .. }) => or_cancel(name),
         Commands::Tenant(TenantCommands::Clone { name, .. }) => {
             format!("the cell completes the copy by itself, unless you run tenurectl tenant restore {name} --cancel")
@@ -182,6 +186,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             }
             TenantCommands::Restore { name, args } => restore::restore(target, format, name, *args).await,
             TenantCommands::Import { name, args } => restore::import(target, format, name, *args).await,
+            TenantCommands::Mirror { name, args } => mirror::run(target, format, &name, *args).await,
             TenantCommands::Snapshot(args) => snapshot::run(target, format, args).await,
             TenantCommands::Clone { from, name, at_revision, limits, labels } => {
                 let new = restore::new_tenant(&name, &limits, &labels, false)?;

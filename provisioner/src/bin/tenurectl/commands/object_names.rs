@@ -74,6 +74,7 @@ fn tenant_of(command: &mut TenantCommands) -> Option<&mut String> {
         | TenantCommands::Import { name, .. }
         | TenantCommands::Labels { name, .. }
         | TenantCommands::Limits { name, .. }
+        | TenantCommands::Mirror { name, .. }
         | TenantCommands::Move { name, .. }
         | TenantCommands::Protect { name }
         | TenantCommands::ReadOnly { name }

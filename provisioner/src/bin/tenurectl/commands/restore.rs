@@ -1,10 +1,9 @@
 //! Commands that make a tenant of a file, an etcd, a backup or another tenant.
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_archive::Until;
-use tenure_etcd_client::{EtcdAddress, EtcdTls};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::output::{Format, moment, table};
 use tenure_provisioner::transfer::clone::clone_tenant;
@@ -152,11 +151,8 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
     args.from.iter().try_for_each(|url| check_source(url))?;
     let terminal = Terminal::default();
     let import = async {
-        let user = args.from_user.as_ref().map(|user| user.split_once(':').context("--from-user: want USER:PASSWORD"));
-        let user = user.transpose()?.map(|(name, password)| (name.to_string(), password.to_string()));
-        let tls = EtcdTls { cacert: args.from_cacert, cert: args.from_cert, key: args.from_key };
-        let (address, spool) =
-            (EtcdAddress { endpoints: args.from, tls, user }, args.spool.unwrap_or_else(std::env::temp_dir));
+        let address = args.from_access.address(args.from)?;
+        let spool = args.spool.unwrap_or_else(std::env::temp_dir);
         let source =
             EtcdSource::connect(address, args.selection.read(), args.selection.allow_unreadable_values, spool).await?;
         let source = source.allow_several_control_planes(args.selection.allow_several_control_planes);

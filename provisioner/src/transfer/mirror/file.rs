@@ -1,0 +1,163 @@
+//! The snapshots on which a mirror's etcd starts: at its beginning, and after the loss of the cell.
+//!
+//! Each is the snapshot of one side with other leases. A file under the wanted name is whole.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use chrono::Utc;
+use tenure_etcd_client::{Etcd, EtcdAddress, EtcdError};
+use tenure_etcd_file::snapshot::{SnapshotEnd, SnapshotWriter};
+use tenure_etcd_file::{Change, ChangeKind, ChangePosition, EtcdFile, FileError, SavedLease};
+use tenure_storage::key_value::KeyValue;
+use tenure_storage::rise::raised_revision;
+
+use super::error::MirrorError;
+use super::leases::{Stamp, held, released};
+use super::replica::{FENCE_KEY, Replica};
+use crate::import::{SpoolError, fetch_snapshot, path_of};
+use crate::output;
+
+/// How far the clock of a lost cell may have been ahead of this one.
+const CLOCK_MARGIN_MS: i64 = 86_400_000;
+
+/// A snapshot that was written and verified.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct MirrorFile {
+    /// The last of the tenant's revisions that it has.
+    pub revision: i64,
+    /// It has every write that was acknowledged before this second.
+    pub complete_seconds: i64,
+}
+
+/// Saves the tenant as the first state of its mirror.
+///
+/// # Errors
+/// [`MirrorError`].
+pub async fn seed(name: &str, from: &EtcdAddress, path: &Path) -> Result<MirrorFile, MirrorError> {
+    let path = usable(path)?;
+    let tenant = Etcd::connect(from).await.map_err(MirrorError::Tenant)?;
+    let complete_seconds = Utc::now().timestamp();
+    // A member makes its snapshot of what it has applied.
+    let present = tenant.revision().await.map_err(MirrorError::Tenant)?;
+    let snapshot = fetch(&tenant, &path, MirrorError::Tenant).await?;
+
+    let stamp = Stamp::new(name, complete_seconds);
+    let revision = rewrite(snapshot, path, move |end| {
+        if end.revision < present {
+            return Err(MirrorError::EmptyRevision(present));
+        }
+        end.leases.push(SavedLease { id: stamp.id, ttl_seconds: 1 });
+        end.leases.iter_mut().for_each(|lease| lease.ttl_seconds = held(lease.ttl_seconds));
+        Ok(None)
+    });
+    Ok(MirrorFile { revision: revision.await?, complete_seconds })
+}
+
+/// Saves the etcd for clients that may know later revisions of the tenant, and leaves it unchanged.
+///
+/// The file's revision is above all that a cell can have reached, and the earlier ones count as
+/// compacted. So every client reads everything again.
+///
+/// # Errors
+/// [`MirrorError`].
+pub async fn rescue(name: &str, to: &EtcdAddress, path: &Path) -> Result<MirrorFile, MirrorError> {
+    let path = usable(path)?;
+    let replica = Replica::open(name, to).await?;
+    let snapshot = fetch(&replica.etcd, &path, MirrorError::Etcd).await?;
+
+    let name = name.to_string();
+    let revision = rewrite(snapshot, path, move |end| {
+        end.leases.retain(|lease| Stamp::of(&name, lease.id).is_none());
+        end.leases.iter_mut().for_each(|lease| lease.ttl_seconds = released(lease.ttl_seconds));
+        end.revision = raised_revision(end.revision, Utc::now().timestamp_millis() + CLOCK_MARGIN_MS);
+        end.compact_revision = end.revision;
+        Ok(Some(fence(&name, end.revision)))
+    });
+    Ok(MirrorFile { revision: revision.await?, complete_seconds: replica.stamped_seconds() })
+}
+
+/// Returns the put that keeps a running mirror from writing to the restarted etcd.
+fn fence(name: &str, revision: i64) -> Change {
+    let put = KeyValue {
+        key: FENCE_KEY,
+        create_revision: revision,
+        mod_revision: revision,
+        version: 1,
+        value: name.as_bytes(),
+        lease: 0,
+    };
+    Change { at: ChangePosition { main: revision, sub: 0 }, kind: ChangeKind::Put, record: put.encode() }
+}
+
+/// Returns the absolute path. A rename would replace a link or a device itself.
+fn usable(path: &Path) -> io::Result<PathBuf> {
+    if std::fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) {
+        return Err(io::Error::other("the path is a link, a directory or a device: name a regular file"));
+    }
+    let path = std::path::absolute(path)?;
+    if !directory_of(&path).is_dir() {
+        return Err(io::Error::other("its directory does not exist: make it, or name another file"));
+    }
+    Ok(path)
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}
+
+async fn fetch(etcd: &Etcd, beside: &Path, failed: fn(EtcdError) -> MirrorError) -> Result<File, MirrorError> {
+    fetch_snapshot(etcd, directory_of(beside), &mut |_, _| {}).await.map_err(|error| match error {
+        SpoolError::Etcd(error) => failed(error),
+        SpoolError::Io { error, .. } => error.into(),
+        SpoolError::Space { wanted_bytes, .. } => {
+            io::Error::other(format!("its directory needs room for twice {}", output::bytes(wanted_bytes))).into()
+        }
+    })
+}
+
+/// Writes a snapshot again, with another end and perhaps a last change. Returns the revision that
+/// the snapshot had.
+async fn rewrite(
+    snapshot: File,
+    path: PathBuf,
+    change: impl FnOnce(&mut SnapshotEnd) -> Result<Option<Change>, MirrorError> + Send + 'static,
+) -> Result<i64, MirrorError> {
+    let work = move || -> Result<i64, MirrorError> {
+        let source = EtcdFile::open(&path_of(&snapshot)).map_err(io::Error::other)?;
+        let mut end = end_of(&source).map_err(io::Error::other)?;
+        let revision = end.revision;
+        let last = change(&mut end)?;
+
+        let new = tempfile::Builder::new().prefix(".tenure-").tempfile_in(directory_of(&path))?;
+        let mut writer = SnapshotWriter::new(new.as_file());
+        for change in source.changes(None) {
+            writer.push(&change.map_err(io::Error::other)?)?;
+        }
+        if let Some(last) = last {
+            writer.push(&last)?;
+        }
+        let written = writer.finish(end).map_err(io::Error::other)?;
+        written.verify(new.path(), &mut |_, _| {}).map_err(io::Error::other)?;
+
+        new.persist(&path).map_err(io::Error::from)?;
+        tenure_durable::sync_name(&path)?;
+        Ok(revision)
+    };
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+fn end_of(file: &EtcdFile) -> Result<SnapshotEnd, FileError> {
+    let info = file.info();
+    Ok(SnapshotEnd {
+        revision: info.revision,
+        compact_revision: info.compact_revision,
+        are_users_enabled: info.are_users_enabled,
+        auth_revision: info.auth_revision,
+        leases: file.leases().collect::<Result<_, _>>()?,
+        users: file.users().collect::<Result<_, _>>()?,
+        roles: file.roles().collect::<Result<_, _>>()?,
+    })
+}

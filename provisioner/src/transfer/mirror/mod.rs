@@ -1,0 +1,37 @@
+//! Internal. Keeps a stock etcd equal to a tenant, so that it can judge the tenant and take over.
+//!
+//! Life of a mirror:
+//!
+//! 1. [`seed`] writes a snapshot for `etcdutl`, because etcd's API cannot set a revision.
+//! 2. [`Mirror`] watches the tenant as a client does, and repeats each revision as one txn
+//!    (`replica.rs`). It compares both sides at each new connection, and then regularly
+//!    (`compare.rs`).
+//! 3. [`FallBack`] lets the etcd take over from a suspended tenant. It reads the last changes by
+//!    the admin API, because a suspended tenant serves no client. Without a cell, [`rescue`] writes
+//!    a snapshot with a raised revision.
+//!
+//! What must hold:
+//!
+//! - The etcd has no revision but the tenant's. So no lease expires there, and the mirror keeps no
+//!   key of its own. What it must remember is in leases, which take no revision (`leases.rs`).
+//! - The mirror has no other state. After any failure it connects again, and compares.
+//! - Memory holds one message of the watch, one page of keys, and the ids of the leases.
+//!
+//! Left out: changes of users, because only a snapshot has their passwords. The mirror stops then.
+
+mod compare;
+mod error;
+mod fall_back;
+mod file;
+mod follow;
+mod leases;
+mod metrics;
+mod replica;
+mod status;
+
+pub use self::error::MirrorError;
+pub use self::fall_back::FallBack;
+pub use self::file::{MirrorFile, rescue, seed};
+pub use self::follow::{Mirror, MirrorNotice};
+pub use self::metrics::serve_metrics;
+pub use self::status::MirrorStatus;
