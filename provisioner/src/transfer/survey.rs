@@ -91,6 +91,8 @@ pub(super) struct KeySurvey {
     selected_bytes: u64,
     /// The hashes of the selected keys that exist. Once it is full, it stays so.
     live_keys: HashSet<u64>,
+    has_nodes: bool,
+    has_pods: bool,
     large: LargeValues,
 }
 
@@ -131,6 +133,8 @@ impl KeySurvey {
         }
         self.selected_bytes += 2 * key.len() as u64 + value_bytes + VERSION_OVERHEAD_BYTES;
         self.large.note(key, value_bytes);
+        self.has_nodes |= is_in_folder(key, b"minions");
+        self.has_pods |= is_in_folder(key, b"pods");
     }
 
     /// Takes all changes of a file.
@@ -166,6 +170,13 @@ impl KeySurvey {
             }
             warnings.push(text);
         }
+        if self.has_nodes && !self.has_pods {
+            warnings.push(
+                "the source has Nodes and no Pod. If --etcd-servers-overrides keeps the Pods in another etcd, keep \
+                 that flag: without it they vanish, and the kubelets stop their containers"
+                    .to_string(),
+            );
+        }
         if (1..=self.selected_bytes).contains(&self.quota_bytes) {
             warnings.push(format!(
                 "the data takes about {} and the tenant's limit is {}, so clients could create nothing: raise the limit \
@@ -192,6 +203,11 @@ impl KeySurvey {
             listed(selected.into_iter())
         )))
     }
+}
+
+/// Returns whether a key may be that of a Node, whose folder is `minions`, or of another resource.
+fn is_in_folder(key: &[u8], folder: &[u8]) -> bool {
+    key.split(|byte| *byte == b'/').rev().skip(1).any(|part| part == folder)
 }
 
 fn remember(all: &mut BTreeSet<Vec<u8>>, prefix: &[u8]) {
@@ -240,6 +256,21 @@ mod tests {
             survey.note(b"/deleted/key", None);
             let judged = format!("{:?}", survey.judge());
             assert!(judged.contains(wanted), "{prefix}: {judged}");
+        }
+    }
+
+    #[test]
+    fn nodes_without_any_pod_cause_a_warning() {
+        for (keys, warns) in [
+            (&["/a/minions/n1"][..], true),
+            (&["/a/minions/n1", "/a/clusterroles/pods", "/b/pods/shop/web"], true),
+            (&["/a/minions/n1", "/a/pods/shop/web"], false),
+            (&["/a/namespaces/minions", "/b/minions/n1"], false),
+        ] {
+            let mut survey =
+                KeySurvey { prefix: "/a/".into(), large: LargeValues::above(1_000), ..KeySurvey::default() };
+            keys.iter().for_each(|key| survey.note(key.as_bytes(), Some(b"value")));
+            assert_eq!(survey.judge().unwrap().concat().contains("Nodes and no Pod"), warns, "{keys:?}");
         }
     }
 
