@@ -88,7 +88,7 @@ func TestMirroredControlPlane(t *testing.T) {
 // startPrintedEtcd runs the two commands that tenurectl tenant mirror has printed.
 func startPrintedEtcd(t *testing.T, printed, url string) *harness.Server {
 	t.Helper()
-	lines := strings.Split(printed, "\n")
+	lines := strings.Split(printed, " &&\n")
 	restore, start := strings.Fields(lines[0]), strings.Fields(lines[1])
 	harness.Output(t, exec.Command(harness.Tool(t, restore[0]), restore[1:]...))
 	etcd := harness.Prepare(t, harness.Tool(t, start[0]), append(start[1:], "--listen-client-urls", url,

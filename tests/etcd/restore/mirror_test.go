@@ -59,7 +59,7 @@ func (m *mirror) args(more ...string) []string {
 // startEtcd runs the two commands that tenurectl has printed.
 func (m *mirror) startEtcd(printed string) {
 	m.t.Helper()
-	lines := strings.Split(strings.TrimSpace(printed), "\n")
+	lines := strings.Split(printed, " &&\n")
 	restore, start := strings.Fields(lines[0]), strings.Fields(lines[1])
 	harness.Output(m.t, exec.Command(harness.Tool(m.t, restore[0]), restore[1:]...))
 	m.etcd = harness.Prepare(m.t, harness.Tool(m.t, start[0]), append(start[1:], "--listen-client-urls", m.copy.url,
@@ -343,6 +343,10 @@ func TestFallBackWithoutCell(t *testing.T) {
 	c.Kill()
 	has(t, c.fails(m.args("--fall-back")...), "nothing is changed", "--without-cell")
 
+	inUse := strings.TrimSuffix(m.etcd.Flag("--data-dir"), ".etcd")
+	has(t, c.refused(m.args("--fall-back", "--without-cell", inUse+".new")...), "seed.etcd exists")
+	has(t, c.refused(m.args("--fall-back", "--without-cell", harness.File(t, "precious"))...), "it exists")
+
 	var printed, said bytes.Buffer
 	rescue := c.command(m.args("--fall-back", "--without-cell", filepath.Join(t.TempDir(), "rescued.db"))...)
 	rescue.Stdout, rescue.Stderr = &printed, &said
@@ -442,6 +446,12 @@ func TestMirrorStops(t *testing.T) {
 			harness.Must(t, err)
 			m.stops(0, "other users")
 			has(t, m.refused(m.args("--fall-back")...), "nothing is changed", "other users")
+		},
+		"full-etcd": func(t *testing.T, m *mirror) {
+			alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE}
+			_, err := pb.NewMaintenanceClient(m.copy.client(t).ActiveConnection()).Alarm(harness.Context(t), alarm)
+			harness.Must(t, err)
+			has(t, m.refused(m.args("--fall-back")...), "nothing is changed", "--quota-backend-bytes")
 		},
 		"wrong-etcd": func(t *testing.T, m *mirror) {
 			m.follower.Kill()

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tenure_etcd_client::EtcdError;
 
 use crate::cells::CellsError;
+use crate::fleet::FailureKind;
 use crate::output::printable;
 use crate::transfer::error::TransferError;
 
@@ -66,6 +67,17 @@ pub enum MirrorError {
 }
 
 impl MirrorError {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other methods sort the rest")]
+    pub fn kind(&self) -> FailureKind {
+        match self {
+            Self::Cell(error) => error.kind(),
+            Self::History(error) => error.kind(),
+            _ if self.may_pass() => FailureKind::Unavailable,
+            _ if self.is_final() && !self.is_difference() => FailureKind::Conflict,
+            _ => FailureKind::Other,
+        }
+    }
+
     /// Returns whether a comparison has found different data.
     pub(super) fn is_difference(&self) -> bool {
         matches!(self, Self::Differs { .. } | Self::Ahead { .. })

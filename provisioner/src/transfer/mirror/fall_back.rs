@@ -16,7 +16,7 @@ use futures::TryStreamExt as _;
 use sha2::{Digest as _, Sha256};
 use tenure_admin_api::v1 as api;
 use tenure_archive::PastEnd;
-use tenure_etcd_client::mirroring::EtcdWrite;
+use tenure_etcd_client::mirroring::{EtcdGuard, EtcdWrite};
 use tenure_etcd_client::{Etcd, EtcdAddress, EtcdChange, UsersState};
 use tenure_storage::key_value::KeyValue;
 use tenure_storage::{Auth, PastChange, Piece, Revision, TenantPhase};
@@ -110,7 +110,8 @@ impl FallBack<'_> {
         replica.check_revision().await?;
 
         let fence = EtcdWrite::Put { key: FENCE_KEY.into(), value: self.name.to_string().into(), lease: 0 };
-        let fenced_at = replica.etcd.txn(Vec::new(), vec![fence]).await.map_err(MirrorError::Etcd)?;
+        let once = EtcdGuard::ChangedBefore(FENCE_KEY.into(), end.past.end.revision + 1);
+        let fenced_at = replica.etcd.txn(vec![once], vec![fence]).await.map_err(MirrorError::Etcd)?;
         if fenced_at != Some(end.past.end.revision + 1) {
             return Err(MirrorError::Overtaken);
         }

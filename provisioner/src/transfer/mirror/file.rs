@@ -92,10 +92,10 @@ fn fence(name: &str, revision: i64) -> Change {
     Change { at: ChangePosition { main: revision, sub: 0 }, kind: ChangeKind::Put, record: put.encode() }
 }
 
-/// Returns the absolute path. A rename would replace a link or a device itself.
+/// Returns the absolute path. An existing file may be the only copy of an earlier state.
 fn usable(path: &Path) -> io::Result<PathBuf> {
-    if std::fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) {
-        return Err(io::Error::other("the path is a link, a directory or a device: name a regular file"));
+    if std::fs::symlink_metadata(path).is_ok() {
+        return Err(io::Error::other("it exists: name a new one"));
     }
     let path = std::path::absolute(path)?;
     if !directory_of(&path).is_dir() {
@@ -142,7 +142,7 @@ async fn rewrite(
         let written = writer.finish(end).map_err(io::Error::other)?;
         written.verify(new.path(), &mut |_, _| {}).map_err(io::Error::other)?;
 
-        new.persist(&path).map_err(io::Error::from)?;
+        new.persist_noclobber(&path).map_err(io::Error::from)?;
         tenure_durable::sync_name(&path)?;
         Ok(revision)
     };

@@ -93,13 +93,13 @@ pub(super) async fn hand_over(etcd: &Etcd, id: i64, ttl_seconds: i64) -> Result<
     {
         etcd.grant(stand_in, held(ttl_seconds)).await?;
         attach(etcd, &lease.keys, stand_in).await?;
-        etcd.revoke(id).await?;
+        drop_if_unused(etcd, id).await?;
     }
 
     if let Some(waiting) = etcd.lease(stand_in).await? {
         etcd.grant(id, released(held(ttl_seconds))).await?;
         attach(etcd, &waiting.keys, id).await?;
-        etcd.revoke(stand_in).await?;
+        drop_if_unused(etcd, stand_in).await?;
     }
     Ok(())
 }

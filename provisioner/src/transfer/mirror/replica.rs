@@ -107,10 +107,12 @@ impl Replica {
         Ok(Replica { etcd, revision, stamps, leases, txns_together: 1 })
     }
 
-    /// Fails now if the etcd would refuse the end of a lease with many keys later.
+    /// Fails now if the etcd is full, or would refuse the end of a lease with many keys later. The
+    /// guards never hold, so nothing is written.
     pub(super) async fn try_a_large_txn(&self) -> Result<(), MirrorError> {
-        let guards = vec![EtcdGuard::ChangedAt(FENCE_KEY.into(), 0); TRIED_OPERATIONS];
-        self.etcd.txn(guards, Vec::new()).await.map_err(MirrorError::Etcd)?;
+        let guards = vec![EtcdGuard::ChangedBefore(FENCE_KEY.into(), 0); TRIED_OPERATIONS];
+        let put = EtcdWrite::Put { key: FENCE_KEY.into(), value: Default::default(), lease: 0 };
+        self.etcd.txn(guards, vec![put]).await.map_err(MirrorError::Etcd)?;
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use tenure_provisioner::fleet::FailureKind;
 use tenure_provisioner::fleet::placement::PlaceError;
 use tenure_provisioner::past::PastError;
 use tenure_provisioner::transfer::TransferError;
+use tenure_provisioner::transfer::mirror::MirrorError;
 
 use crate::commands::lockout::Lockout;
 use crate::target::Mistake;
@@ -32,6 +33,8 @@ fn kind_of(cause: &(dyn Error + 'static)) -> FailureKind {
     if let Some(error) = cause.downcast_ref::<TransferError>() {
         error.kind()
     } else if let Some(error) = cause.downcast_ref::<CellsError>() {
+        error.kind()
+    } else if let Some(error) = cause.downcast_ref::<MirrorError>() {
         error.kind()
     } else if let Some(error) = cause.downcast_ref::<PlaceError>() {
         error.kind()

@@ -1,6 +1,6 @@
 //! `tenant mirror`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
@@ -23,6 +23,16 @@ use crate::target::{Mistake, Target};
 const ETCD_FLAGS: &str = "--max-txn-ops 1000000 --max-request-bytes 67108864 --quota-backend-bytes 8589934592";
 
 pub(super) async fn run(target: &Target, format: Format, name: &str, args: MirrorArgs) -> anyhow::Result<()> {
+    if name.contains('/') {
+        bail!(Mistake("give the Tenant's status.nameInCell, because a mirror must work without the cell".to_string()));
+    }
+    // An etcd that starts on earlier data would repeat revisions.
+    if let Some(data_dir) = args.seed.as_deref().or(args.without_cell.as_deref()).map(data_dir_of)
+        && data_dir.exists()
+    {
+        bail!(Mistake(format!("{} exists, and would be the new etcd's data: name another file", data_dir.display())));
+    }
+
     if let Some(path) = &args.seed {
         let file = seed(name, &args.from_access.address(args.from.clone())?, path).await?;
         eprintln!(
@@ -115,10 +125,14 @@ async fn fall_back_without_cell(format: Format, name: &str, to: &EtcdAddress, pa
     print_start(format, path, file)
 }
 
+fn data_dir_of(snapshot: &Path) -> PathBuf {
+    snapshot.with_extension("etcd")
+}
+
 /// Prints the commands that start an etcd on a snapshot.
 fn print_start(format: Format, path: &Path, file: MirrorFile) -> anyhow::Result<()> {
     let word = |path: &Path| printable(&shell_word(&path.display().to_string()));
-    let data_dir = word(&path.with_extension("etcd"));
+    let data_dir = word(&data_dir_of(path));
     let commands = [
         format!("etcdutl snapshot restore {} --data-dir {data_dir}", word(path)),
         format!("etcd --data-dir {data_dir} {ETCD_FLAGS}"),
@@ -126,5 +140,5 @@ fn print_start(format: Format, path: &Path, file: MirrorFile) -> anyhow::Result<
     let at = moment(file.complete_seconds * 1_000);
     let data =
         || json!({ "file": path.display().to_string(), "revision": file.revision, "at": at, "commands": commands });
-    print_as(format, || commands.join("\n") + "\n", data)
+    print_as(format, || commands.join(" &&\n") + "\n", data)
 }

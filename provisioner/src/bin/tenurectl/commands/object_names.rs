@@ -55,6 +55,8 @@ fn tenants_of(command: &mut Commands) -> Vec<&mut String> {
 fn tenant_of(command: &mut TenantCommands) -> Option<&mut String> {
     match command {
         TenantCommands::Create { .. } | TenantCommands::List { .. } | TenantCommands::Undelete { .. } => None,
+        // A mirror must work while no cell answers.
+        TenantCommands::Mirror { .. } => None,
         TenantCommands::Clients { name }
         | TenantCommands::Resume { name, .. }
         | TenantCommands::Rotate { name, .. } => name.as_mut(),
@@ -74,7 +76,6 @@ fn tenant_of(command: &mut TenantCommands) -> Option<&mut String> {
         | TenantCommands::Import { name, .. }
         | TenantCommands::Labels { name, .. }
         | TenantCommands::Limits { name, .. }
-        | TenantCommands::Mirror { name, .. }
         | TenantCommands::Move { name, .. }
         | TenantCommands::Protect { name }
         | TenantCommands::ReadOnly { name }
