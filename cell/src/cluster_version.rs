@@ -6,7 +6,8 @@
 //! What must hold: once [`Cell::downgrade`] has returned, no member applies an entry of the newer
 //! rules again. Each member has made its state durable beyond them, so it neither replays them nor
 //! needs them from a leader. A member that is added later begins with a snapshot that knows it,
-//! which is later still. So the logs need no truncation. No member has blob files either.
+//! which is later still. So the logs need no truncation. No member has blob files either, and
+//! the backup's newest catalog has the older format.
 
 use std::time::Duration;
 
@@ -29,8 +30,8 @@ use crate::status::StatusReason;
 /// Time that a member may take to make its state durable.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// The part of that time for which a member waits until its blob files are emptied, and the time
-/// between two looks at them.
+/// The part of that time for which a member waits until its blob files are emptied and the backup
+/// has the older format, and the time between two looks at them.
 const BLOB_FILES_PATIENCE: Duration = Duration::from_secs(10);
 const BLOB_FILES_LOOK: Duration = Duration::from_millis(50);
 
@@ -260,6 +261,12 @@ impl Inner {
                  a minute. If that number does not fall, the member's log says why"
             )));
         }
+        if answer.has_newer_backup {
+            return Err(Status::failed_precondition(format!(
+                "{name} has not written the backup in the older release's format yet: mend what tenurectl backup \
+                 status shows, and repeat the command"
+            )));
+        }
         Ok(answer)
     }
 
@@ -274,10 +281,22 @@ impl Inner {
         flushed.map_err(|_| CellError::Stopped)?.map_err(|fault| self.report(fault))?;
 
         let deadline = Instant::now() + BLOB_FILES_PATIENCE;
-        while self.store.leftover_blob_bytes() > 0 && Instant::now() < deadline {
+        while (self.store.leftover_blob_bytes() > 0 || self.has_newer_backup()) && Instant::now() < deadline {
+            if self.has_newer_backup() {
+                self.retention.wanted.notify_one();
+            }
             sleep(BLOB_FILES_LOOK).await;
         }
-        Ok(PeerAnswer { leftover_blob_bytes: self.store.leftover_blob_bytes(), ..PeerAnswer::default() })
+        Ok(PeerAnswer {
+            leftover_blob_bytes: self.store.leftover_blob_bytes(),
+            has_newer_backup: self.has_newer_backup(),
+            ..PeerAnswer::default()
+        })
+    }
+
+    /// Returns whether this member leads, and the release before may be unable to read its backup.
+    fn has_newer_backup(&self) -> bool {
+        self.lessor.led_term().is_some() && self.retention.may_have_format_3()
     }
 
     async fn ask_peer(&self, id: u64, call: Call, within: Duration) -> Option<PeerAnswer> {

@@ -66,7 +66,7 @@ impl Rules {
 
     /// Large values lie in RocksDB's blob files, which the release before would neither verify nor
     /// clean up. An administrator can have a command of the cell skipped, and nothing refuses the
-    /// record of a tenant's missing writes.
+    /// record of a tenant's missing writes. The backup has format 3.
     pub(crate) const WITH_BLOB_FILES: Rules = Rules(10);
 
     /// Newest rules that this release knows.
@@ -138,6 +138,13 @@ impl Rules {
     /// the note of a stop reaches a tenant that moves or has no room for a label.
     #[doc(hidden)]
     pub fn record_all_skips(self) -> bool {
+        self >= Rules::WITH_BLOB_FILES
+    }
+
+    /// Internal. Returns true if the backup may amend its catalog, which earlier releases cannot
+    /// read.
+    #[doc(hidden)]
+    pub fn amend_backup_catalog(self) -> bool {
         self >= Rules::WITH_BLOB_FILES
     }
 

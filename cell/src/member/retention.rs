@@ -43,6 +43,11 @@ impl Retention {
         self.keeper.get().map_or(if self.is_on() { 0 } else { i64::MAX }, |keeper| keeper.reclaimable(tenant))
     }
 
+    /// Returns whether this member keeps a backup that it has not left in format 2.
+    pub(crate) fn may_have_format_3(&self) -> bool {
+        self.keeper.get().is_some_and(|keeper| !keeper.has_format_2())
+    }
+
     /// Returns whether the rows of a deleted tenant may be dropped.
     pub(crate) fn may_release(&self, tenant: TenantId) -> bool {
         self.keeper.get().map_or(!self.is_on(), |keeper| keeper.has_all_of(tenant))

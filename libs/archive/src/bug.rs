@@ -20,6 +20,8 @@ pub(crate) enum PlantedBug {
     OverlookHoles,
     /// A writer whose clock has gone back writes into hours that listings leave out.
     IgnoreEarlierHours,
+    /// A pack leaves out what its objects have changed in the catalog.
+    PackWithoutAmendments,
 }
 
 #[cfg(test)]

@@ -6,10 +6,10 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | [`StoredBackup`] | finds a tenant at a moment in either format, lists moments, shreds |
-//! | `writer/` | writes format 2, checks it, and lets it expire |
+//! | [`StoredBackup`] | finds a tenant at a moment in any format, lists moments, shreds |
+//! | `writer/` | writes format 2 or 3, checks it, and lets it expire |
 //! | `summary.rs` | says what each folder of a store has: its cell, and where its tenants stayed |
-//! | `v2/` | the objects of format 2, and how they are read |
+//! | `v2/` | the objects of formats 2 and 3, and how they are read |
 //! | `v1/` | [`CellArchive`] and format 1, which version 0.1.0 writes |
 //! | `sim/` | the simulation of a tenant's life, with a model and planted bugs |
 //!

@@ -22,6 +22,7 @@ func TestReleasedCell(t *testing.T) {
 	t.Parallel()
 	t.Run("0.1.0", func(t *testing.T) { openReleasedCell(t, "backed-up") })
 	t.Run("0.2.0", func(t *testing.T) { openReleasedCell(t, "with-timelines") })
+	t.Run("0.4.0", func(t *testing.T) { openReleasedCell(t, "with-whole-catalogs") })
 }
 
 func openReleasedCell(t *testing.T, fixture string) {

@@ -77,6 +77,17 @@ impl Replicated {
         self.members[self.leader].store()
     }
 
+    /// Lowers or raises the cluster version, which decides the format.
+    pub(super) fn set_rules(&mut self, rules: Rules) {
+        let number = rules.number();
+        let command = if rules < self.store().rules() {
+            LifeCommand::LowerRules { number }.into()
+        } else {
+            Command::RaiseRules { number, members: Vec::new() }
+        };
+        self.propose(TenantId(0), command).unwrap();
+    }
+
     pub(super) fn fork(&mut self) -> LifeCommand {
         self.next_timeline += 1;
         let (from, timeline) = (self.store().timeline().id, self.next_timeline);

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use tenure_storage::{Command, PutRequest, Revision, TenantCommand, TenantId};
+use tenure_storage::{
+    AccessCommand, CellRecord, Command, IssuedCertificate, PutRequest, Revision, Rules, TenantCommand, TenantId,
+};
 use tokio::time::sleep;
 
 use super::cell::{Disk, SimCell};
@@ -72,6 +74,22 @@ impl Rig {
     /// Returns a copy of the store, which counts only what the caller asks of it.
     fn replica(&self) -> SimStore {
         SimStore::with(self.store.0.lock().objects.clone())
+    }
+
+    /// Returns the bytes that the leader writes in two rounds after a change.
+    async fn bytes_after(&mut self, change: impl FnOnce(&Rig)) -> u64 {
+        let before = self.cell.keeper().status().bytes;
+        change(self);
+        self.live(4).await;
+        self.cell.keeper().status().bytes - before
+    }
+
+    /// Returns the newest catalog as it is stored.
+    async fn stored_catalog(&self) -> Catalog {
+        let folder = self.folder();
+        let links = folder.list(&["changes"]).await.unwrap().links;
+        let newest = links.iter().rfind(|link| link.name.has_catalog).unwrap();
+        folder.catalog(&folder.open(newest.name, 0).await.unwrap()).await.unwrap()
     }
 
     fn folder(&self) -> Folder {
@@ -190,4 +208,64 @@ async fn a_restarted_leader_asks_nothing_for_resting_tenants() {
     }
     eprintln!("requests of a restarted leader with {FEW} and with {MANY} tenants: {requests:?}");
     assert_eq!(requests[0], requests[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_or_a_certificate_adds_only_its_own_bytes() {
+    let certificate = IssuedCertificate {
+        serial: Bytes::from_static(b"serial"),
+        user: "kube-apiserver".to_string(),
+        uri: String::new(),
+        not_before_ms: 0,
+        not_after_ms: i64::MAX,
+    };
+    let mut costs = Vec::new();
+    for count in [FEW, MANY] {
+        let mut rig = Rig::with_tenants(count, Sizes { quiet_seconds: 1_000, ..Sizes::default() }).await;
+        let record = Command::Access(AccessCommand::Record(certificate.clone()));
+        costs.push([
+            rig.bytes_after(|rig| _ = rig.create("new")).await,
+            rig.bytes_after(|rig| rig.propose(rig.id("new"), record)).await,
+            rig.bytes_after(|rig| rig.propose(rig.id("t0"), Command::Tenant(TenantCommand::Delete))).await,
+        ]);
+
+        let backup = rig.backup(&rig.replica());
+        let records = backup.records().await.unwrap();
+        assert!(records.contains(&CellRecord::Issued("new".to_string(), vec![certificate.clone()])));
+        assert!(records.contains(&CellRecord::Former("t0".to_string())));
+        let tenants = backup.tenants(None).await.unwrap();
+        assert!(tenants.contains("new") && !tenants.contains("t0"));
+    }
+
+    eprintln!("bytes of a tenant, a certificate and a deletion among {FEW} and {MANY} tenants: {costs:?}");
+    assert!(costs[0].iter().zip(costs[1]).all(|(few, many)| many <= few * 11 / 10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lowered_cluster_version_leads_back_to_a_whole_catalog_of_format_2() {
+    let mut rig = Rig::with_tenants(FEW, Sizes::default()).await;
+    rig.bytes_after(|rig| _ = rig.create("amended")).await;
+    assert!(rig.stored_catalog().await.wrapped.is_some());
+
+    rig.store.0.lock().mood = Mood::Away;
+    rig.bytes_after(|rig| rig.cell.state.lock().set_rules(Rules::OF_RELEASE_BEFORE)).await;
+    assert!(!rig.cell.keeper().has_format_2());
+
+    rig.bytes_after(|rig| rig.store.0.lock().mood = Mood::Well).await;
+    assert!(rig.cell.keeper().has_format_2());
+    assert_eq!(rig.stored_catalog().await.tenants.len(), FEW + 1);
+
+    rig.bytes_after(|rig| _ = rig.create("later")).await;
+    assert_eq!(rig.stored_catalog().await.tenants.len(), FEW + 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_amendment_counts_as_missing_settings() {
+    let mut rig = Rig::with_tenants(FEW, Sizes { quiet_seconds: 1_000, ..Sizes::default() }).await;
+    rig.bytes_after(|rig| _ = rig.create("amended")).await;
+    let newest = rig.folder().list(&["changes"]).await.unwrap().links.pop().unwrap().name;
+
+    let store = rig.replica();
+    store.0.lock().objects.insert(rig.folder().at(&newest.place()), (Bytes::new(), 0));
+    assert!(rig.backup(&store).may_lack_settings().await.unwrap());
 }

@@ -22,18 +22,18 @@ mod world;
 
 use std::ops::Range;
 
-use self::world::World;
+use self::world::{Formats, World};
 use crate::bug::{PLANTED, PlantedBug};
 use crate::moment::HAS_SHORT_HOURS;
 
 /// Returns the broken promise with the steps that led there.
-fn run(seed: u64) -> Result<(), String> {
+fn run(seed: u64, formats: Formats) -> Result<(), String> {
     HAS_SHORT_HOURS.set(true);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        let mut world = World::new(seed);
+        let mut world = World::new(seed, formats);
         let result = world.live().await;
-        result.map_err(|broken| format!("seed {seed}: {broken}\n{}", world.steps.join("\n")))
+        result.map_err(|broken| format!("seed {seed}, {formats:?}: {broken}\n{}", world.steps.join("\n")))
     })
 }
 
@@ -47,20 +47,36 @@ fn seeds() -> Range<u64> {
     }
 }
 
+/// The seeds take turns with the formats. The four kinds of stores take turns too, so each format
+/// meets each kind.
+fn formats_of(seed: u64) -> Formats {
+    [Formats::Third, Formats::Second, Formats::Changing][usize::try_from(seed % 3).unwrap()]
+}
+
 #[test]
 fn no_seed_breaks_a_promise() {
-    let broken: Vec<String> = seeds().filter_map(|seed| run(seed).err()).take(8).collect();
+    let broken: Vec<String> = seeds().filter_map(|seed| run(seed, formats_of(seed)).err()).take(8).collect();
     assert!(broken.is_empty(), "{}", broken.join("\n\n"));
 }
 
 #[test]
 fn every_planted_bug_is_found() {
     use PlantedBug::{
-        DropFirst, GuardsOfThen, IgnoreForks, OverlookHoles, SettingsNeedRevision, TrustClock, TrustMemory,
+        DropFirst, GuardsOfThen, IgnoreForks, OverlookHoles, PackWithoutAmendments, SettingsNeedRevision, TrustClock,
+        TrustMemory,
     };
-    for bug in [IgnoreForks, SettingsNeedRevision, TrustMemory, TrustClock, DropFirst, GuardsOfThen, OverlookHoles] {
+    for bug in [
+        IgnoreForks,
+        SettingsNeedRevision,
+        TrustMemory,
+        TrustClock,
+        DropFirst,
+        GuardsOfThen,
+        OverlookHoles,
+        PackWithoutAmendments,
+    ] {
         PLANTED.set(Some(bug));
-        let found = (0..200).find_map(|seed| run(seed).err());
+        let found = (0..200).find_map(|seed| run(seed, Formats::Third).err());
         eprintln!("{bug:?}: {}", found.expect("the bug is found").lines().next().unwrap());
     }
 }

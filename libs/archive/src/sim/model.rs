@@ -53,6 +53,8 @@ pub(super) struct Model {
     pub(super) ended_before: usize,
     /// The revoked serials of each UID, with the tick at which they were revoked.
     pub(super) revoked: BTreeMap<u128, BTreeSet<(u32, Bytes)>>,
+    /// The names that were used once and deleted, each with the tick of that.
+    pub(super) passing: Vec<(u32, String)>,
 }
 
 impl Model {

@@ -9,8 +9,8 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use tenure_storage::{
-    ArrivalCommand, AuthCommand, Command, DeleteRangeRequest, KeyRange, LeaseId, LifeCommand, MemoryEngine, Profile,
-    PutRequest, Store, TenantCommand, TenantId, TenantPhase,
+    ArrivalCommand, AuthCommand, CellRecord, Command, DeleteRangeRequest, KeyRange, LeaseId, LifeCommand, MemoryEngine,
+    Profile, PutRequest, Rules, Store, TenantCommand, TenantId, TenantPhase,
 };
 use tokio::time::sleep;
 
@@ -21,6 +21,8 @@ use crate::backup::StoredBackup;
 use crate::error::ArchiveError;
 use crate::keys::OperatorKeys;
 use crate::location::BackupPlace;
+use crate::v2::head::FolderHead;
+use crate::v2::messages::Listed;
 use crate::v2::names::DAMAGED;
 use crate::wanted::{PastEnd, RAISED_REVISIONS, Until, batches};
 
@@ -43,8 +45,18 @@ macro_rules! promise {
     };
 }
 
+/// The formats that the cluster version lets a run write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Formats {
+    Second,
+    Third,
+    /// The cluster version is lowered and raised now and then.
+    Changing,
+}
+
 pub(super) struct World {
     random: StdRng,
+    formats: Formats,
     pub(super) steps: Vec<String>,
     tick: u32,
     /// The wall clock is so far from the tick.
@@ -85,12 +97,13 @@ pub(super) fn place(store: &SimStore, keys: &[u8]) -> BackupPlace {
 }
 
 impl World {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, formats: Formats) -> Self {
         let store = SimStore::with(BTreeMap::new());
         // Half of the stores have a retention policy, or give no right to delete.
         store.0.lock().locked_seconds = [0, 70, 0, u64::MAX][usize::try_from(seed % 4).unwrap()];
         World {
             random: StdRng::seed_from_u64(seed),
+            formats,
             steps: Vec::new(),
             tick: 0,
             offset: 1_800_000_000,
@@ -134,10 +147,14 @@ impl World {
         let misfortunes = [0, 2, 5, 12][self.random.random_range(0..4)];
         for tick in 1..=TICKS {
             self.tick = tick;
+            self.choose_format();
             self.sample();
             sleep(Duration::from_millis(400)).await;
             for _ in 0..self.random.random_range(0..5) {
                 self.act(false);
+            }
+            if self.random.random_range(0..12) == 0 {
+                self.pass_by();
             }
             if self.beside.is_some() {
                 self.act(true);
@@ -170,6 +187,37 @@ impl World {
             sleep(Duration::from_millis(600)).await;
         }
         Ok(())
+    }
+
+    fn choose_format(&mut self) {
+        let present = self.state().rules();
+        let wanted = match self.formats {
+            Formats::Second => Rules::OF_RELEASE_BEFORE,
+            Formats::Third => Rules::NEWEST,
+            Formats::Changing if self.random.random_range(0..20) != 0 => present,
+            Formats::Changing if present == Rules::NEWEST => Rules::OF_RELEASE_BEFORE,
+            Formats::Changing => Rules::NEWEST,
+        };
+        if wanted != present {
+            self.say(format_args!("the cluster version is {}", wanted.number()));
+            self.cell.state.lock().set_rules(wanted);
+        }
+    }
+
+    /// Creates and deletes a tenant whose name never comes again.
+    fn pass_by(&mut self) {
+        let name = format!("passing-{}", self.tick);
+        let create = TenantCommand::Create {
+            name: name.clone(),
+            limits: Default::default(),
+            labels: Default::default(),
+            created_at_ms: self.now() * 1_000,
+        };
+        let mut state = self.cell.state.lock();
+        state.propose(TenantId(0), Command::Tenant(create)).unwrap();
+        let id = state.store().tenant_id(&name).unwrap();
+        state.propose(id, Command::Tenant(TenantCommand::Delete)).unwrap();
+        self.model.passing.push((self.tick, name));
     }
 
     /// Begins a second.
@@ -510,6 +558,48 @@ impl World {
         unreachable!("the third attempt returns")
     }
 
+    /// Checks that the backup has the names that the cell has deleted up to its last second.
+    async fn check_names(&self, backup: &StoredBackup, until_seconds: i64) -> Checked {
+        let records = backup.records().await.map_err(|error| format!("read the records: {error}"))?;
+        for (tick, name) in &self.model.passing {
+            let is_owed = self.offset + i64::from(*tick) < until_seconds && self.state().is_former_name(name).unwrap();
+            promise!(!is_owed || records.contains(&CellRecord::Former(name.clone())), "4: the backup lacks {name}");
+        }
+        Ok(())
+    }
+
+    /// Checks that packs say of the cell what their objects say. A replica that ends with the
+    /// newest pack is read with that pack, and without it.
+    async fn check_packs(&self) -> Checked {
+        let name = self.state().timeline().folder.clone();
+        let mut objects = self.store.0.lock().objects.clone();
+        let folder_of = |objects: &Objects| place(&SimStore::with(objects.clone()), &self.keys).folder(&name);
+        let folder = folder_of(&objects);
+        let links = folder.list(&[""]).await.unwrap().links;
+        let Some(pack) = links.iter().map(|link| link.name).rfind(|link| link.is_pack) else { return Ok(()) };
+        for later in links.iter().filter(|link| link.name.last > pack.last) {
+            objects.remove(&folder.at(&later.name.place()));
+        }
+
+        let Ok(Ok(packed)) = FolderHead::read(&folder_of(&objects), &[""]).await else { return Ok(()) };
+        objects.remove(&folder.at(&pack.place()));
+        let Ok(Ok(loose)) = FolderHead::read(&folder_of(&objects), &[""]).await else { return Ok(()) };
+
+        let told = |head: &FolderHead| {
+            // A pack's rows may count some changes again, which only makes a copy come sooner.
+            let tenants = head.tenants.values().map(|tenant| Listed { changed_bytes: 0, ..tenant.clone() });
+            (Vec::from_iter(tenants), head.catalog.clone())
+        };
+        promise!(
+            packed.last.last != loose.last.last || told(&packed) == told(&loose),
+            "1: {} says\n{:?}, and its objects say\n{:?}",
+            pack.place(),
+            told(&packed),
+            told(&loose)
+        );
+        Ok(())
+    }
+
     async fn check(&mut self) -> Checked {
         let name = NAMES[self.random.random_range(0..NAMES.len())];
         let upkeep =
@@ -601,6 +691,11 @@ impl World {
             is_listed == restored.is_ok() || self.may_rot || self.shared.contains(&seconds),
             "2: {name} as of {seconds} gives {restored:?}; listed: {spans:?}"
         );
+
+        if is_green && is_calm && !self.may_rot {
+            self.check_names(&backup, status.until_seconds).await?;
+        }
+        self.check_packs().await?;
 
         let store = self.state();
         for reader in store.tenants().into_iter().filter_map(|(id, _)| store.reader(id)).filter(|_| is_calm) {

@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
+use prost::Message as _;
 use tenure_storage::{CellRecord, Profile};
 use tokio::sync::OnceCell;
 
+use super::catalog::AMENDED_FORMAT;
 use super::chain::Chain;
 use super::folder::{Folder, Inventory, Opened, TOGETHER};
 use super::messages::{Catalog, Listed, SectionRow};
@@ -42,8 +44,10 @@ pub(crate) struct FolderHead {
     pub(crate) tenants: BTreeMap<u32, Listed>,
     /// The ids that have had each name, in ascending order.
     ids: HashMap<String, Vec<u32>>,
-    /// Without its tenants. Its records are in ascending order.
+    /// With its amendments, and without its tenants. Its records are in ascending order.
     pub(crate) catalog: Catalog,
+    /// The catalog has format 3, so any later object may amend it.
+    may_be_amended: bool,
     cache: IndexCache,
 }
 
@@ -72,7 +76,8 @@ impl IndexCache {
             let counter = if keeps_whole { &self.object_bytes } else { &self.index_bytes };
             counter.fetch_add(opened.whole.len() as u64, Ordering::Relaxed);
             opened.contents.rows.shrink_to_fit();
-            let index_bytes = opened.contents.rows.len() * size_of::<SectionRow>();
+            let amended_bytes: usize = opened.contents.amendments.iter().map(|of| of.encoded_len()).sum();
+            let index_bytes = opened.contents.rows.len() * size_of::<SectionRow>() + amended_bytes;
             self.index_bytes.fetch_add(index_bytes as u64, Ordering::Relaxed);
             Ok(Arc::new(opened))
         });
@@ -131,6 +136,16 @@ impl FolderHead {
         };
         let opened = folder.open(newest, if newest.is_pack { 0 } else { WHOLE_BYTES }).await?;
         let mut catalog = folder.catalog(&opened).await?;
+        let may_be_amended = catalog.wrapped.is_some();
+        if let Some(wrapped) = catalog.wrapped.take() {
+            if wrapped.format != AMENDED_FORMAT {
+                let version = u8::try_from(wrapped.format).unwrap_or(u8::MAX);
+                return Err(ArchiveError::Version { object: newest.place(), version });
+            }
+            catalog = wrapped.catalog;
+        }
+        catalog.sort();
+
         let mut tenants: BTreeMap<u32, Listed> = catalog.tenants.drain(..).map(|tenant| (tenant.id, tenant)).collect();
         let cache = IndexCache::default();
 
@@ -140,6 +155,9 @@ impl FolderHead {
         // The catalog of a pack may precede some of its rows.
         let mut later = stream::iter([Ok(Arc::new(opened))]).chain(later).boxed();
         while let Some(opened) = later.try_next().await? {
+            for amendment in &opened.contents.amendments {
+                amendment.apply_to(&mut catalog, &mut tenants);
+            }
             for row in &opened.contents.rows {
                 tenants.entry(row.tenant).and_modify(|tenant| tenant.add(row));
             }
@@ -151,11 +169,22 @@ impl FolderHead {
         for tenant in tenants.values() {
             ids.entry(tenant.name.clone()).or_default().push(tenant.id);
         }
-        catalog.records.sort();
 
         let last = chain.last().unwrap_or(newest);
         let (applied_index, is_announced) = newest_contents;
-        Ok(Ok(FolderHead { folder, inventory, chain, last, applied_index, is_announced, tenants, ids, catalog, cache }))
+        Ok(Ok(FolderHead {
+            folder,
+            inventory,
+            chain,
+            last,
+            applied_index,
+            is_announced,
+            tenants,
+            ids,
+            catalog,
+            may_be_amended,
+            cache,
+        }))
     }
 
     /// Returns the tenants that have had a name, the oldest first.
@@ -201,7 +230,9 @@ impl FolderHead {
     /// Returns whether an object is missing after the last whole second that may have had settings.
     pub(crate) fn may_lack_settings(&self) -> bool {
         let mut later = self.inventory.links.iter().map(|link| link.name).filter(|link| link.last > self.last.last);
-        let follow = |before: u64, link: ChainLink| (link.previous <= before && !link.has_catalog).then_some(link.last);
+        let may_have_settings = |link: ChainLink| link.has_catalog || (self.may_be_amended && !link.is_partial);
+        let follow =
+            |before: u64, link: ChainLink| (link.previous <= before && !may_have_settings(link)).then_some(link.last);
         later.try_fold(self.last.last, follow).is_none()
     }
 

@@ -5,7 +5,7 @@ use prost::Message;
 
 use crate::description::CellDescription;
 
-/// Version of the format, the first byte of each object.
+/// The first byte of each object. Format 3 has it too, because only its catalogs differ.
 pub(crate) const VERSION: u8 = 2;
 
 /// What an object of changes or a pack holds. The rows' bytes follow it in their order, and then
@@ -21,6 +21,9 @@ pub(crate) struct Contents {
     /// Ordered by tenant, then by number.
     #[prost(message, repeated, tag = "3")]
     pub(crate) rows: Vec<SectionRow>,
+    /// The oldest first. In a pack with a catalog, only those that follow that catalog.
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) amendments: Vec<Amendment>,
 }
 
 /// Sections of one tenant that follow each other. Each is its object's number (8 bytes), its length
@@ -96,6 +99,32 @@ pub(crate) struct Catalog {
     /// Those under which the cell has deleted only a forwarding record, or the copy of a move.
     #[prost(string, repeated, tag = "7")]
     pub(crate) forwarded_names: Vec<String>,
+    /// In format 3 this counts, and the other fields only keep readers of format 2 out.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub(crate) wrapped: Option<Box<WrappedCatalog>>,
+}
+
+/// A catalog that amendments may follow.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct WrappedCatalog {
+    #[prost(uint32, tag = "1")]
+    pub(crate) format: u32,
+    #[prost(message, required, tag = "2")]
+    pub(crate) catalog: Catalog,
+}
+
+/// What one round changes in the catalog, beyond what its rows say.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Amendment {
+    /// The new or changed tenants, the new records and names, and the new `has_forgotten`.
+    #[prost(message, required, tag = "1")]
+    pub(crate) added: Catalog,
+    /// The records and names that no longer hold.
+    #[prost(message, required, tag = "2")]
+    pub(crate) removed: Catalog,
+    /// The tenants that have expired.
+    #[prost(uint32, repeated, tag = "3")]
+    pub(crate) forgotten: Vec<u32>,
 }
 
 /// A tenant under one id. A restore in place gives the same UID another id.

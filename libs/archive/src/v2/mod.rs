@@ -1,4 +1,4 @@
-//! Format 2 (docs/reference/backup-format.md), and how it is read.
+//! Formats 2 and 3 (docs/reference/backup-format.md), and how they are read.
 //!
 //! The objects of changes form a chain, because each names the one before it. The sections of one
 //! tenant form a chain too. A moment can be restored if a whole copy of the tenant precedes it, and
@@ -10,6 +10,7 @@
 //! | `folder.rs` | lists, reads and writes single objects |
 //! | `hours.rs` | decides which hours a listing leaves out |
 //! | `chain.rs` | orders the listed objects, and finds the missing ones |
+//! | `catalog.rs` | amends a catalog, which is what format 3 adds |
 //! | `head.rs` | reads what the newest objects say of each tenant |
 //! | `reach.rs` | decides which moments can be restored, and from which sections |
 //! | `replay.rs` | joins a copy and sections into pieces |
@@ -17,6 +18,7 @@
 //!
 //! What must hold: a list of moments and a restore decide by the same code, from the store alone.
 
+pub(crate) mod catalog;
 pub(crate) mod chain;
 pub(crate) mod changes;
 pub(crate) mod folder;

@@ -100,7 +100,7 @@ impl<L: Leader> Upkeep<L> {
         let mut known = self.0.known.lock();
         known.salts.remove(&tenant);
         if known.tenants.remove(&tenant).is_some() {
-            known.wants_catalog = true;
+            known.wants_amendment = true;
             known.has_forgotten = true;
         }
     }

@@ -16,7 +16,7 @@ use crate::description::CellDescription;
 use crate::location::BackupPlace;
 use crate::moment::hour_name;
 use crate::v2::folder::Salt;
-use crate::v2::messages::Listed;
+use crate::v2::messages::{Catalog, Listed};
 use crate::v2::names::{ChainLink, CopyName, CopyPart, salt_place};
 use crate::wanted::Keep;
 
@@ -96,7 +96,14 @@ pub(super) struct Known {
     pub(super) applied_index: u64,
     pub(super) tenants: BTreeMap<u32, Tracked>,
     pub(super) salts: HashMap<u32, Salt>,
+    /// The next object needs a whole catalog.
     pub(super) wants_catalog: bool,
+    /// The catalog has changed, although the cell has not.
+    pub(super) wants_amendment: bool,
+    /// The newest catalog with its amendments, if this writer has written it in format 3.
+    pub(super) amended: Option<Arc<Catalog>>,
+    /// This writer has written the newest catalog in format 2, and has begun no round of format 3.
+    pub(super) has_format_2: bool,
     pub(super) has_forgotten: bool,
     /// Readers cannot reach the newest object until there is another catalog.
     pub(super) is_cut_off: bool,
@@ -313,6 +320,11 @@ impl<V: Reader> Keeper<V> {
 
     fn known(&self) -> Option<Arc<Mutex<Known>>> {
         self.known.lock().clone()
+    }
+
+    /// Returns whether this leader has left the backup as version 0.4.0 reads and continues it.
+    pub fn has_format_2(&self) -> bool {
+        self.known().is_some_and(|known| known.lock().has_format_2)
     }
 
     /// Notes how an attempt to write ended.

@@ -1,4 +1,4 @@
-//! Writes the backup of a cell, in format 2, and keeps proving that it can be restored.
+//! Writes the backup of a cell, in format 2 or 3, and keeps proving that it can be restored.
 //!
 //! Every member has a [`Keeper`], which captures all tenants once a second (`samples.rs`). The
 //! leader also has a [`BackupWriter`]. Every few seconds it writes what the captures show as one

@@ -3,7 +3,8 @@
 //! 1. The samples tell which tenants have changed, and their state in each second.
 //! 2. Each of them gets a section: those states, and its changes as the newest capture has them. A
 //!    tenant whose changes are not all there any more begins anew, with a copy.
-//! 3. The log announces the object, and the store gets it. A large round has partial objects first,
+//! 3. If the catalog has changed, the object gets an amendment, or in format 2 the whole catalog.
+//! 4. The log announces the object, and the store gets it. A large round has partial objects first,
 //!    which count only with the last.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -13,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tenure_storage::apply::SKIPPED_REVISIONS;
-use tenure_storage::{Capture, CellRecord, LeaseChange, LifeCommand, Revision, TenantId};
+use tenure_storage::{Capture, CellRecord, LeaseChange, LifeCommand, Revision, Rules, TenantId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -25,7 +26,7 @@ use crate::bug::PlantedBug;
 use crate::keys::random;
 use crate::loss::KeptBackup;
 use crate::v2::folder::{Salt, TOGETHER, frame};
-use crate::v2::messages::{Catalog, Contents, Listed, SecondMark, Seconds, SectionRow, Segment};
+use crate::v2::messages::{Amendment, Catalog, Contents, Listed, SecondMark, Seconds, SectionRow, Segment};
 use crate::v2::names::{ChainLink, CopyName, STEP, damage_place};
 
 /// Writes the backup for one term.
@@ -108,7 +109,52 @@ struct Draft {
     /// The length of the rows' changes.
     changed_bytes: u64,
     changed: BTreeMap<u32, Listed>,
-    wants_catalog: bool,
+    changes_catalog: bool,
+    amendments: Vec<Amendment>,
+}
+
+/// What a round has to say of the catalog, as far as that is known when it begins.
+struct CatalogWish {
+    is_whole: bool,
+    is_changed: bool,
+    /// The cluster version allows format 3.
+    may_amend: bool,
+    /// The catalog that readers have, if an amendment may follow it.
+    before: Option<Arc<Catalog>>,
+}
+
+impl CatalogWish {
+    /// The rules must be read under the lock of `known`. Otherwise a downgrade could be told of
+    /// format 2 while a round of format 3 begins.
+    fn of(known: &mut Known, rules: Rules) -> Self {
+        let may_amend = rules.amend_backup_catalog();
+        if may_amend {
+            known.has_format_2 = false;
+        }
+
+        let goes_back = !may_amend && !known.has_format_2;
+        CatalogWish {
+            is_whole: known.wants_catalog || goes_back,
+            is_changed: known.wants_amendment,
+            may_amend,
+            before: known.amended.clone().filter(|_| may_amend),
+        }
+    }
+
+    /// Notes that the round's object is in the store, with this state of the catalog. A wish that
+    /// has come during the round stays for the next one.
+    fn fulfil(self, known: &mut Known, catalog: Option<Catalog>) {
+        if self.is_whole {
+            known.wants_catalog = false;
+        }
+        if self.is_changed {
+            known.wants_amendment = false;
+        }
+
+        let Some(catalog) = catalog else { return };
+        known.has_format_2 = !self.may_amend;
+        known.amended = self.may_amend.then(|| Arc::new(catalog));
+    }
 }
 
 impl BackupEnd {
@@ -532,12 +578,14 @@ impl<L: Leader> BackupWriter<L> {
     /// Returns true if the clock has jumped after this round.
     async fn write_round(&mut self, round: Round<L::View>) -> Result<bool, WriteError> {
         let session = Arc::clone(&self.session);
-        let (head, due, wants_catalog) = {
+        let (head, due, wish) = {
             let mut known = session.known.lock();
             give_up_lost_copies(&mut known, &round.tenants);
-            (known.head, self.copies.due(&known, round.until_seconds), known.wants_catalog)
+            let wish = CatalogWish::of(&mut known, session.leader.rules());
+            (known.head, self.copies.due(&known, round.until_seconds), wish)
         };
-        if round.is_quiet_after(head, session.keeper.sizes.quiet_seconds) && due.is_empty() && !wants_catalog {
+        let has_work = !due.is_empty() || wish.is_whole || wish.is_changed;
+        if round.is_quiet_after(head, session.keeper.sizes.quiet_seconds) && !has_work {
             return Ok(false);
         }
 
@@ -554,9 +602,7 @@ impl<L: Leader> BackupWriter<L> {
         for id in changed {
             begun.extend(self.add(&round, id, &salts[&id.0], &mut draft).await?);
         }
-        let catalog = self.catalog(&round, &mut draft, wants_catalog).await?;
-        let has_catalog = catalog.is_some();
-        let link = self.put(&round, &mut draft, false, catalog).await?;
+        let (link, catalog) = self.put_last(&round, &mut draft, &wish).await?;
 
         // The store has the object, so the round counts from here on.
         let mut known = session.known.lock();
@@ -567,11 +613,8 @@ impl<L: Leader> BackupWriter<L> {
             known.packed_until = link.until;
         }
 
-        // A wish for a catalog that has come during the round stays for the next one.
-        if wants_catalog {
-            known.wants_catalog = false;
-        }
-        if has_catalog {
+        wish.fulfil(&mut known, catalog);
+        if link.has_catalog {
             known.is_cut_off = false;
             self.catalog_number = link.last;
         }
@@ -640,7 +683,7 @@ impl<L: Leader> BackupWriter<L> {
         let profile = last.sample.profile.encode();
         let has_new_profile = known.as_ref().is_none_or(|known| known.profile != profile);
         if has_new_profile || last.sample.has_ended() {
-            draft.wants_catalog = true;
+            draft.changes_catalog = true;
         }
 
         let readable_after = if self.undecodable.contains(&id) { i64::MAX } else { now.reclaimed_revision };
@@ -798,25 +841,50 @@ impl<L: Leader> BackupWriter<L> {
         }
     }
 
-    /// Ends the tenants that have vanished. Returns the catalog if the object needs one.
-    async fn catalog(
-        &self,
+    /// Writes the object that ends a round. Also returns the catalog, if the object tells of it.
+    async fn put_last(
+        &mut self,
         round: &Round<L::View>,
         draft: &mut Draft,
-        is_wanted: bool,
-    ) -> Result<Option<Catalog>, WriteError> {
-        let session = &*self.session;
-        let is_due = self.number > self.catalog_number + STEP * session.keeper.sizes.catalog_objects;
-        if !(is_wanted || is_due || draft.wants_catalog || round.is_cell_changed) {
-            return Ok(None);
+        wish: &CatalogWish,
+    ) -> Result<(ChainLink, Option<Catalog>), WriteError> {
+        let is_due = self.number > self.catalog_number + STEP * self.session.keeper.sizes.catalog_objects;
+        let is_whole = wish.is_whole || is_due;
+        if !(is_whole || wish.is_changed || draft.changes_catalog || round.is_cell_changed) {
+            return Ok((self.put(round, draft, false, None).await?, None));
         }
 
+        let catalog = self.catalog(round, draft).await?;
+        if !is_whole && let Some(before) = &wish.before {
+            draft.amendments.extend(Amendment::between(before, &catalog));
+        }
+
+        let stored = if !draft.amendments.is_empty() {
+            None
+        } else if wish.may_amend {
+            Some(catalog.clone().wrap())
+        } else {
+            Some(catalog.clone())
+        };
+        Ok((self.put(round, draft, false, stored).await?, Some(catalog)))
+    }
+
+    /// Ends the tenants that have vanished, and returns the catalog after the round.
+    async fn catalog(&self, round: &Round<L::View>, draft: &mut Draft) -> Result<Catalog, WriteError> {
+        let session = &*self.session;
         let capture = round.capture.clone();
         let read = move || {
-            let records = capture.records()?.iter().map(CellRecord::encode).collect();
-            Ok((records, capture.former_names()?, capture.tenant_ids()?))
+            let former = capture.former_names()?;
+            let mut own = Catalog {
+                records: capture.records()?.iter().map(CellRecord::encode).collect(),
+                adopted_names: former.adopted,
+                forwarded_names: former.forwarded,
+                ..Catalog::default()
+            };
+            own.sort();
+            Ok((own, capture.tenant_ids()?))
         };
-        let (records, former, mut present): (_, _, Vec<TenantId>) =
+        let (own, mut present): (_, Vec<TenantId>) =
             session.leader.read(TenantId(0), read).await.map_err(WriteError::Cell)?;
         present.sort_unstable();
 
@@ -838,15 +906,13 @@ impl<L: Leader> BackupWriter<L> {
         let timeline = session.leader.timeline();
         let former_folders =
             if timeline.id == 0 { session.leader.first_folders().1 } else { timeline.former_folders.clone() };
-        Ok(Some(Catalog {
+        Ok(Catalog {
             tenants: tenants.into_values().collect(),
-            records,
             former_folders,
             has_forgotten: known.has_forgotten,
             cell: session.keeper.description.lock().clone(),
-            adopted_names: former.adopted,
-            forwarded_names: former.forwarded,
-        }))
+            ..own
+        })
     }
 
     async fn put(
@@ -878,7 +944,12 @@ impl<L: Leader> BackupWriter<L> {
             has_catalog: catalog.is_some(),
             ..ChainLink::default()
         };
-        let contents = Contents { applied_index: round.index, is_announced, rows: std::mem::take(&mut draft.rows) };
+        let contents = Contents {
+            applied_index: round.index,
+            is_announced,
+            rows: std::mem::take(&mut draft.rows),
+            amendments: std::mem::take(&mut draft.amendments),
+        };
         let link = session.folder.put_link(link, &contents, std::mem::take(&mut draft.sections), catalog).await?;
 
         session.keeper.count(link.bytes);

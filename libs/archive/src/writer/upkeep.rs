@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::keeper::{Known, Needed};
 use super::session::{Leader, Upkeep};
+use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
 use crate::v2::chain::Chain;
 use crate::v2::folder::{INDEX_READ_BYTES, Inventory, Opened, Stored};
@@ -174,13 +175,17 @@ impl<L: Leader> Upkeep<L> {
     async fn write_pack(&self, group: Vec<ChainLink>) -> Result<(), ArchiveError> {
         let (Some(&first), Some(&last)) = (group.first(), group.last()) else { return Ok(()) };
         let (mut tenants, mut contents) = (BTreeMap::<u32, Vec<(SectionRow, Vec<Bytes>)>>::new(), Contents::default());
-        // It hides the loss of any of its objects, so it needs their last catalog.
+        // It hides the loss of any of its objects, so it needs their last catalog, as amended.
         let (with_catalog, mut catalog) = (group.iter().rfind(|link| link.has_catalog).copied(), None);
         let read = |link| self.read_whole(link).inspect_err(move |error| self.note_failure(Needed::Link(link), error));
         let mut all = stream::iter(group).map(read).buffered(PACK_READS).boxed();
         while let Some(opened) = all.try_next().await? {
             if with_catalog == Some(opened.link) {
                 catalog = Some(self.0.folder.catalog(&opened).await?);
+                contents.amendments.clear();
+            }
+            if !PlantedBug::PackWithoutAmendments.is_planted() {
+                contents.amendments.extend_from_slice(&opened.contents.amendments);
             }
             for (row, range) in opened.rows() {
                 let (rows, section) =
