@@ -270,6 +270,15 @@ impl StoredBackup {
         Ok(matches!(&*self.state(0).await?, FolderState::Second(head) if head.may_lack_settings()))
     }
 
+    /// Internal. Fails if [`StoredBackup::records`] lacks names of deleted tenants.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Damaged`] then.
+    #[doc(hidden)]
+    pub async fn require_deleted_names(&self) -> Result<(), ArchiveError> {
+        if let FolderState::Second(head) = &*self.state(0).await? { head.require_names() } else { Ok(()) }
+    }
+
     /// Returns the names of the tenants that the cell served at a second, or at the backup's end.
     ///
     /// # Errors
@@ -510,7 +519,7 @@ impl FoundTenant {
         let (facts, name) = (&mut self.facts, &self.name);
         // A tenant that was deleted leaves only its name once its moments have expired.
         facts.is_deleted |=
-            head.catalog.has_forgotten && (head.has_former_name(name) || head.named(name).next().is_some());
+            head.catalog.has_forgotten && (head.may_have_deleted(name) || head.named(name).next().is_some());
         for tenant in head.named(name) {
             let mut later = Profile::with_lineage(head.profile(tenant)?, name);
             if later.lineage(name).uid == facts.newest.lineage(name).uid {

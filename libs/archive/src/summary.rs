@@ -224,6 +224,9 @@ async fn of_first_format(
 }
 
 async fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<FolderSummary, ArchiveError> {
+    // Without the names, the older stay of a deleted tenant would pass for a lost tenant.
+    head.require_names()?;
+
     let catalog = &head.catalog;
     let mut summary = FolderSummary {
         former_folders: catalog.former_folders.clone(),

@@ -168,6 +168,10 @@ pub async fn carry_out(
     if written != whole && (how.at_seconds.is_none() || backup.may_lack_settings().await?) {
         rebuilt.left_out.push(TransferError::BackupIncomplete { whole, written });
     }
+    if let Err(lost) = backup.require_deleted_names().await {
+        let what = "read the names of deleted tenants, whose certificates would open a new tenant of such a name";
+        rebuilt.left_out.push(TransferError::from(lost).during(what));
+    }
     rebuilt.left_out.extend(adopt(&mut cell.clone(), backup.records().await?, &plan, progress).await?);
     let own = BackupReader::in_store(backup.clone()).await?;
     let (mut wanted, mut later) = (Vec::new(), BTreeMap::new());

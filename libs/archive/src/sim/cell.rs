@@ -20,11 +20,12 @@ use crate::writer::{BackupWriter, Keeper, Leader, Sizes, Upkeep, WriteError};
 
 pub(super) const KEEP: Keep = Keep { seconds: 40, copies: 2 };
 
-const SIZES: Sizes = Sizes {
+pub(super) const SIZES: Sizes = Sizes {
     quiet_seconds: 4,
     section_bytes: 200,
     catalog_objects: 8,
     recent_objects: 14,
+    repeated_names: 2,
     pack_objects: 6,
     pack_bytes: 8 << 10,
     packed_seconds: 8,

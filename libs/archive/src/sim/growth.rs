@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use prost::Message as _;
 use tenure_storage::{
     AccessCommand, CellRecord, Command, IssuedCertificate, PutRequest, Revision, Rules, TenantCommand, TenantId,
 };
 use tokio::time::sleep;
 
-use super::cell::{Disk, SimCell};
+use super::cell::{Disk, SIZES, SimCell};
 use super::store::{Mood, SimStore};
 use super::world::place;
+use crate::summary::SummaryScope;
 use crate::v2::folder::Folder;
 use crate::v2::head::FolderHead;
 use crate::v2::messages::{Catalog, Contents, SectionRow};
@@ -23,7 +25,6 @@ use crate::{StoredBackup, Until};
 const FEW: usize = 20;
 const MANY: usize = 400;
 
-/// A cell whose backup has the real sizes.
 struct Rig {
     store: SimStore,
     cell: SimCell,
@@ -268,4 +269,65 @@ async fn a_damaged_amendment_counts_as_missing_settings() {
     let store = rig.replica();
     store.0.lock().objects.insert(rig.folder().at(&newest.place()), (Bytes::new(), 0));
     assert!(rig.backup(&store).may_lack_settings().await.unwrap());
+}
+
+/// Returns a cell that has one tenant, long after it has deleted so many others.
+async fn after_deletions(count: usize) -> Rig {
+    let mut rig = Rig::with_tenants(count + 1, Sizes { section_bytes: 1 << 20, pack_bytes: 1 << 20, ..SIZES }).await;
+    for number in 1..=count {
+        rig.propose(rig.id(&format!("t{number}")), Command::Tenant(TenantCommand::Delete));
+    }
+    rig.live(120).await;
+    rig
+}
+
+async fn deleted_names(rig: &Rig, store: &SimStore) -> Result<usize, String> {
+    let mut summaries = Box::pin(place(store, &[1]).summaries(vec![rig.folder().name], SummaryScope::default()));
+    let summary = summaries.try_next().await.unwrap().unwrap();
+    let records = rig.backup(store).records().await.unwrap();
+    let count = records.iter().filter(|record| matches!(record, CellRecord::Former(_))).count();
+    if summary.unreadable.is_empty() { Ok(count) } else { Err(summary.unreadable) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_tenants_leave_the_catalog_and_their_names_stay_known() {
+    let mut bytes = Vec::new();
+    for count in [FEW, MANY] {
+        let mut rig = after_deletions(count).await;
+        assert_eq!(deleted_names(&rig, &rig.replica()).await, Ok(count));
+
+        // A new leader goes on with the list, and a name of it comes into use again.
+        rig.cell.elect(1);
+        rig.create("t1");
+        rig.live(3).await;
+        assert_eq!(deleted_names(&rig, &rig.replica()).await, Ok(count - 1));
+        bytes.push(rig.stored_catalog().await.encoded_len());
+
+        rig.live(200).await;
+        assert!(rig.folder().list(&["copies/00000000"]).await.unwrap().parts.len() <= 6);
+    }
+    eprintln!("bytes of the catalog after {FEW} and after {MANY} deletions: {bytes:?}");
+    assert!(bytes[1] <= bytes[0] * 11 / 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_names_are_told_and_written_again() {
+    let mut rig = after_deletions(FEW).await;
+    let twins = rig.stored_catalog().await.wrapped.unwrap().name_list;
+    let [first, second] = [0, 1].map(|twin| rig.folder().at(&twins[twin]));
+    rig.store.0.lock().objects.remove(&first);
+    assert_eq!(deleted_names(&rig, &rig.replica()).await, Ok(FEW));
+
+    rig.store.0.lock().objects.remove(&second);
+    assert!(deleted_names(&rig, &rig.replica()).await.unwrap_err().contains("damaged"));
+    let backup = rig.backup(&rig.replica());
+    assert!(backup.may_lack_settings().await.unwrap() && backup.require_deleted_names().await.is_err());
+    backup.find("t0", Until::Newest).await.unwrap();
+
+    let upkeep = rig.cell.upkeep.lock().clone().unwrap();
+    upkeep.check(Duration::ZERO).await;
+    assert!(rig.cell.keeper().status().problem.is_some());
+    rig.live(3).await;
+    assert_eq!(rig.cell.keeper().status().problem, None);
+    assert_eq!(deleted_names(&rig, &rig.replica()).await, Ok(FEW));
 }

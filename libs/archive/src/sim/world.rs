@@ -560,6 +560,7 @@ impl World {
 
     /// Checks that the backup has the names that the cell has deleted up to its last second.
     async fn check_names(&self, backup: &StoredBackup, until_seconds: i64) -> Checked {
+        backup.require_deleted_names().await.map_err(|error| format!("2: the status is green: {error}"))?;
         let records = backup.records().await.map_err(|error| format!("read the records: {error}"))?;
         for (tick, name) in &self.model.passing {
             let is_owed = self.offset + i64::from(*tick) < until_seconds && self.state().is_former_name(name).unwrap();

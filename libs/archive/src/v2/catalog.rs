@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::messages::{Amendment, Catalog, Listed, WrappedCatalog};
+use super::name_list::NameList;
 
 pub(crate) const AMENDED_FORMAT: u32 = 3;
 
@@ -18,13 +19,20 @@ pub(crate) const AMENDED_FORMAT: u32 = 3;
 const UNKNOWN_RECORD: &[u8] = &[u8::MAX, 0];
 
 impl Catalog {
-    /// Returns the catalog as format 3 stores it.
-    pub(crate) fn wrap(self) -> Catalog {
+    /// Returns the catalog as format 3 stores it, without the names that a list has.
+    pub(crate) fn wrap(self, list: Option<&NameList>) -> Catalog {
+        let mut wrapped = WrappedCatalog { format: AMENDED_FORMAT, catalog: self, ..WrappedCatalog::default() };
+        if let Some(list) = list {
+            wrapped.name_list = list.twins.iter().map(|part| part.place()).collect();
+            wrapped.outdated = list.names.records_beyond(&wrapped.catalog);
+            wrapped.catalog.replace_records(&list.names, &Catalog::default());
+        }
+
         Catalog {
             records: vec![Bytes::from_static(UNKNOWN_RECORD)],
             // A writer of format 2 that begins here knows none of the ended tenants.
             has_forgotten: true,
-            wrapped: Some(Box::new(WrappedCatalog { format: AMENDED_FORMAT, catalog: self })),
+            wrapped: Some(Box::new(wrapped)),
             ..Catalog::default()
         }
     }
@@ -34,6 +42,10 @@ impl Catalog {
         self.records.sort();
         self.adopted_names.sort();
         self.forwarded_names.sort();
+    }
+
+    pub(crate) fn record_count(&self) -> usize {
+        self.records.len() + self.adopted_names.len() + self.forwarded_names.len()
     }
 
     /// Returns the records and names that another catalog lacks.
@@ -142,7 +154,7 @@ mod tests {
     #[test]
     fn a_reader_of_format_2_finds_nothing_and_refuses() {
         let former_folders = vec!["former".to_string()];
-        let stored = Catalog { tenants: vec![Listed::default()], former_folders, ..Catalog::default() }.wrap();
+        let stored = Catalog { tenants: vec![Listed::default()], former_folders, ..Catalog::default() }.wrap(None);
         assert!(stored.tenants.is_empty() && stored.former_folders.is_empty());
         assert!(CellRecord::decode(stored.records[0].clone()).is_err());
     }

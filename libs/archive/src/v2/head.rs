@@ -14,6 +14,7 @@ use super::catalog::AMENDED_FORMAT;
 use super::chain::Chain;
 use super::folder::{Folder, Inventory, Opened, TOGETHER};
 use super::messages::{Catalog, Listed, SectionRow};
+use super::name_list::NameList;
 use super::names::ChainLink;
 use crate::error::ArchiveError;
 
@@ -48,7 +49,16 @@ pub(crate) struct FolderHead {
     pub(crate) catalog: Catalog,
     /// The catalog has format 3, so any later object may amend it.
     may_be_amended: bool,
+    pub(crate) names: DeletedNames,
     cache: IndexCache,
+}
+
+/// Where the newest catalog has the names of deleted tenants.
+pub(crate) enum DeletedNames {
+    InCatalog,
+    InList(Arc<NameList>),
+    /// The list at this place is lost. The catalog has only the latest names.
+    Lost(String),
 }
 
 /// What was read for one tenant and serves the next.
@@ -98,6 +108,30 @@ pub(crate) async fn around_damage<T, F: Future<Output = Result<T, ArchiveError>>
     read().await
 }
 
+/// Returns what the catalog of an object says in either format, with the names of its list.
+async fn unwrap(
+    folder: &Folder,
+    link: ChainLink,
+    mut stored: Catalog,
+) -> Result<(Catalog, DeletedNames), ArchiveError> {
+    let Some(wrapped) = stored.wrapped.take() else {
+        stored.sort();
+        return Ok((stored, DeletedNames::InCatalog));
+    };
+    if wrapped.format != AMENDED_FORMAT {
+        let version = u8::try_from(wrapped.format).unwrap_or(u8::MAX);
+        return Err(ArchiveError::Version { object: link.place(), version });
+    }
+
+    let mut catalog = wrapped.catalog;
+    let Some(place) = wrapped.name_list.first() else { return Ok((catalog, DeletedNames::InCatalog)) };
+    let Some(list) = NameList::read(folder, &wrapped.name_list).await? else {
+        return Ok((catalog, DeletedNames::Lost(place.clone())));
+    };
+    catalog.replace_records(&Catalog::default(), &list.names.records_beyond(&wrapped.outdated));
+    Ok((catalog, DeletedNames::InList(Arc::new(list))))
+}
+
 impl FolderHead {
     /// Lists these places and reads the newest state. Without one, it returns the listing.
     pub(crate) async fn read(folder: &Folder, places: &[&str]) -> Result<Result<FolderHead, Inventory>, ArchiveError> {
@@ -135,16 +169,9 @@ impl FolderHead {
             None => chain,
         };
         let opened = folder.open(newest, if newest.is_pack { 0 } else { WHOLE_BYTES }).await?;
-        let mut catalog = folder.catalog(&opened).await?;
-        let may_be_amended = catalog.wrapped.is_some();
-        if let Some(wrapped) = catalog.wrapped.take() {
-            if wrapped.format != AMENDED_FORMAT {
-                let version = u8::try_from(wrapped.format).unwrap_or(u8::MAX);
-                return Err(ArchiveError::Version { object: newest.place(), version });
-            }
-            catalog = wrapped.catalog;
-        }
-        catalog.sort();
+        let stored = folder.catalog(&opened).await?;
+        let may_be_amended = stored.wrapped.is_some();
+        let (mut catalog, names) = unwrap(&folder, newest, stored).await?;
 
         let mut tenants: BTreeMap<u32, Listed> = catalog.tenants.drain(..).map(|tenant| (tenant.id, tenant)).collect();
         let cache = IndexCache::default();
@@ -183,6 +210,7 @@ impl FolderHead {
             ids,
             catalog,
             may_be_amended,
+            names,
             cache,
         }))
     }
@@ -192,9 +220,18 @@ impl FolderHead {
         self.ids.get(name).into_iter().flatten().map(|id| &self.tenants[id])
     }
 
-    /// Returns whether the cell has recorded that a deleted tenant had this name.
-    pub(crate) fn has_former_name(&self, name: &str) -> bool {
-        self.catalog.records.binary_search(&CellRecord::Former(name.to_string()).encode()).is_ok()
+    /// Returns whether the cell may have recorded that a deleted tenant had this name.
+    pub(crate) fn may_have_deleted(&self, name: &str) -> bool {
+        let record = CellRecord::Former(name.to_string()).encode();
+        self.require_names().is_err() || self.catalog.records.binary_search(&record).is_ok()
+    }
+
+    /// Fails if the names of deleted tenants are not all there.
+    pub(crate) fn require_names(&self) -> Result<(), ArchiveError> {
+        match &self.names {
+            DeletedNames::Lost(place) => Err(ArchiveError::Damaged(place.clone())),
+            DeletedNames::InCatalog | DeletedNames::InList(_) => Ok(()),
+        }
     }
 
     /// Reads indexes, some at a time. Tenants that are restored together read each one once.
@@ -227,13 +264,14 @@ impl FolderHead {
             .collect()
     }
 
-    /// Returns whether an object is missing after the last whole second that may have had settings.
+    /// Returns whether an object is missing after the last whole second that may have had settings,
+    /// or if the names of deleted tenants are.
     pub(crate) fn may_lack_settings(&self) -> bool {
         let mut later = self.inventory.links.iter().map(|link| link.name).filter(|link| link.last > self.last.last);
         let may_have_settings = |link: ChainLink| link.has_catalog || (self.may_be_amended && !link.is_partial);
         let follow =
             |before: u64, link: ChainLink| (link.previous <= before && !may_have_settings(link)).then_some(link.last);
-        later.try_fold(self.last.last, follow).is_none()
+        later.try_fold(self.last.last, follow).is_none() || self.require_names().is_err()
     }
 
     /// Returns the error for content that is authentic and cannot be decoded.

@@ -111,6 +111,12 @@ pub(crate) struct WrappedCatalog {
     pub(crate) format: u32,
     #[prost(message, required, tag = "2")]
     pub(crate) catalog: Catalog,
+    /// The places of two objects, either of which has the deleted names that `catalog` leaves out.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) name_list: Vec<String>,
+    /// What that list has, and no longer holds.
+    #[prost(message, required, tag = "4")]
+    pub(crate) outdated: Catalog,
 }
 
 /// What one round changes in the catalog, beyond what its rows say.

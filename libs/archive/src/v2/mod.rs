@@ -11,6 +11,7 @@
 //! | `hours.rs` | decides which hours a listing leaves out |
 //! | `chain.rs` | orders the listed objects, and finds the missing ones |
 //! | `catalog.rs` | amends a catalog, which is what format 3 adds |
+//! | `name_list.rs` | keeps the names of deleted tenants beside the catalog |
 //! | `head.rs` | reads what the newest objects say of each tenant |
 //! | `reach.rs` | decides which moments can be restored, and from which sections |
 //! | `replay.rs` | joins a copy and sections into pieces |
@@ -25,6 +26,7 @@ pub(crate) mod folder;
 pub(crate) mod head;
 mod hours;
 pub(crate) mod messages;
+pub(crate) mod name_list;
 pub(crate) mod names;
 pub(crate) mod reach;
 pub(crate) mod replay;

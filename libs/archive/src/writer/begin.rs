@@ -11,13 +11,14 @@ use tenure_storage::{CellRecord, CellTimeline, LifeCommand, Profile, TenantPhase
 use tokio::time::Instant;
 
 use super::keeper::{Keeper, Known, PresentCopy, Tracked};
+use super::name_lists::NameLists;
 use super::round::BackupWriter;
 use super::session::{Leader, Session, WriteError};
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
 use crate::going_back::{LostWrites, TenantRevisions, raise_commands};
 use crate::keys::random;
-use crate::v2::head::FolderHead;
+use crate::v2::head::{DeletedNames, FolderHead};
 use crate::v2::names::{STEP, parse_folder};
 use crate::wanted::{OVERLAP_SECONDS, batches};
 
@@ -64,6 +65,9 @@ impl<L: Leader> BackupWriter<L> {
         let first = first.max(newest.map_or(0, |newest| newest.name.last + 2 * STEP));
         if let Ok(head) = &head {
             (known.head, known.applied_index) = (Some(head.last), head.applied_index);
+            if let DeletedNames::InList(list) = &head.names {
+                known.name_lists = NameLists::continuing(list, folder.keys.first());
+            }
             for listed in head.tenants.values() {
                 let tracked = Tracked { listed: listed.clone(), copy: PresentCopy::Unlisted, copying: None };
                 known.tenants.insert(listed.id, tracked);

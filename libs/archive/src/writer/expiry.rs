@@ -9,6 +9,7 @@ use futures::TryStreamExt as _;
 use tokio::time::Instant;
 
 use super::keeper::Tracked;
+use super::name_lists::NameLists;
 use super::session::{Leader, Upkeep};
 use super::upkeep::hash_of;
 use crate::bug::PlantedBug;
@@ -16,6 +17,7 @@ use crate::error::ArchiveError;
 use crate::keys::OperatorKeys;
 use crate::v2::chain::{Chain, parts_of, whole_copies};
 use crate::v2::folder::{Inventory, Stored};
+use crate::v2::name_list::NO_TENANT;
 use crate::v2::names::{ChainLink, CopyName, damage_place, folder_name, parse_folder, salt_place};
 use crate::wanted::{Keep, short_retention};
 
@@ -43,12 +45,14 @@ impl<L: Leader> Upkeep<L> {
     /// Returns what may be deleted now. `packed` has some of the hours that `inventory` leaves out.
     pub(super) fn expired(&self, inventory: &Inventory, packed: &Inventory, chain: &Chain) -> Expired {
         let tenants = self.0.known.lock().tenants.clone();
+        let name_lists = self.0.known.lock().name_lists.clone();
         let expiry = Expiry {
             inventory,
             packed,
             chain,
             keys: &self.0.folder.keys,
             tenants: &tenants,
+            name_lists,
             sound: &self.0.sound.lock().0,
             keep: self.0.keeper.keep,
             packed_seconds: self.0.keeper.sizes.packed_seconds,
@@ -127,6 +131,7 @@ struct Expiry<'a> {
     chain: &'a Chain,
     keys: &'a OperatorKeys,
     tenants: &'a BTreeMap<u32, Tracked>,
+    name_lists: NameLists,
     /// The objects that were read, by the hashes of their places.
     sound: &'a HashSet<u64>,
     keep: Keep,
@@ -152,6 +157,7 @@ impl Expiry<'_> {
         let Some(now_seconds) = self.chain.0.last().map(|newest| newest.written_seconds) else { return expired };
         if let Some(horizon) = self.horizon() {
             expired.needed_after = self.add_copies(horizon, &mut expired);
+            self.add_name_lists(horizon, &mut expired);
             expired.first_format_before = self.has_all_copies().then_some(now_seconds - self.keep.seconds);
         }
         let kept_from = self.second_newest_catalog();
@@ -189,7 +195,7 @@ impl Expiry<'_> {
     fn add_copies(&self, horizon: ChainLink, expired: &mut Expired) -> u64 {
         let oldest = horizon.last;
         let mut needed_after = horizon.previous;
-        let copied = self.inventory.parts.iter().map(|part| part.name.copy.tenant);
+        let copied = self.inventory.parts.iter().map(|part| part.name.copy.tenant).filter(|id| *id != NO_TENANT);
         for id in self.tenants.keys().copied().chain(copied).collect::<BTreeSet<u32>>() {
             let parts = parts_of(self.inventory, id).iter();
             let is_over = |tracked: &Tracked| {
@@ -214,6 +220,15 @@ impl Expiry<'_> {
             expired.objects.extend(parts.map(|part| (part.written_seconds, part.name.place())));
         }
         needed_after
+    }
+
+    /// Adds the lists of names that are older than the horizon, and that the writer has given up.
+    fn add_name_lists(&self, horizon: ChainLink, expired: &mut Expired) {
+        for part in parts_of(self.inventory, NO_TENANT) {
+            if part.name.copy.number <= horizon.last && !self.name_lists.has(part.name) {
+                expired.objects.push((part.written_seconds, part.name.place()));
+            }
+        }
     }
 
     fn has_all_copies(&self) -> bool {

@@ -10,6 +10,7 @@ use tenure_storage::engine::Reader;
 use tenure_storage::{Capture, Fault, Journal, TenantId};
 use tokio::time::Instant;
 
+use super::name_lists::NameLists;
 use super::samples::{STEP_SECONDS_MAX, Samples, read_second};
 use crate::bug::PlantedBug;
 use crate::description::CellDescription;
@@ -38,6 +39,8 @@ pub struct Sizes {
     pub(crate) catalog_objects: u64,
     /// The last objects, among which a new leader first looks for the newest catalog.
     pub(crate) recent_objects: u64,
+    /// Names of deleted tenants in the catalog from which on they are moved into a list.
+    pub(crate) repeated_names: usize,
     /// Objects and bytes of one pack.
     pub(crate) pack_objects: usize,
     pub(crate) pack_bytes: u64,
@@ -58,6 +61,7 @@ impl Default for Sizes {
             section_bytes: 4 << 20,
             catalog_objects: 64,
             recent_objects: 512,
+            repeated_names: 1_000,
             pack_objects: 128,
             pack_bytes: 32 << 20,
             packed_seconds: 60 * 60,
@@ -104,6 +108,7 @@ pub(super) struct Known {
     pub(super) amended: Option<Arc<Catalog>>,
     /// This writer has written the newest catalog in format 2, and has begun no round of format 3.
     pub(super) has_format_2: bool,
+    pub(super) name_lists: NameLists,
     pub(super) has_forgotten: bool,
     /// Readers cannot reach the newest object until there is another catalog.
     pub(super) is_cut_off: bool,

@@ -4,8 +4,8 @@
 //! leader also has a [`BackupWriter`]. Every few seconds it writes what the captures show as one
 //! object (`round.rs`), and now and then it copies a tenant as a whole (`copies.rs`). Beside it,
 //! [`Upkeep`] compares the store with what was written (`check.rs`), reads and packs objects
-//! (`upkeep.rs`), and deletes what has expired (`expiry.rs`). The cell supplies the log and the
-//! threads, as a [`Leader`].
+//! (`upkeep.rs`), keeps the catalog short (`name_lists.rs`), and deletes what has expired
+//! (`expiry.rs`). The cell supplies the log and the threads, as a [`Leader`].
 //!
 //! What must hold:
 //!
@@ -23,6 +23,7 @@ mod check;
 mod copies;
 mod expiry;
 mod keeper;
+mod name_lists;
 mod round;
 mod samples;
 mod session;

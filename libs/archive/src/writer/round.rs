@@ -27,6 +27,7 @@ use crate::keys::random;
 use crate::loss::KeptBackup;
 use crate::v2::folder::{Salt, TOGETHER, frame};
 use crate::v2::messages::{Amendment, Catalog, Contents, Listed, SecondMark, Seconds, SectionRow, Segment};
+use crate::v2::name_list::NameList;
 use crate::v2::names::{ChainLink, CopyName, STEP, damage_place};
 
 /// Writes the backup for one term.
@@ -121,6 +122,7 @@ struct CatalogWish {
     may_amend: bool,
     /// The catalog that readers have, if an amendment may follow it.
     before: Option<Arc<Catalog>>,
+    name_list: Option<Arc<NameList>>,
 }
 
 impl CatalogWish {
@@ -138,17 +140,22 @@ impl CatalogWish {
             is_changed: known.wants_amendment,
             may_amend,
             before: known.amended.clone().filter(|_| may_amend),
+            name_list: known.name_lists.chosen.clone().filter(|_| may_amend),
         }
     }
 
     /// Notes that the round's object is in the store, with this state of the catalog. A wish that
     /// has come during the round stays for the next one.
-    fn fulfil(self, known: &mut Known, catalog: Option<Catalog>) {
+    fn fulfil(self, known: &mut Known, link: ChainLink, catalog: Option<Catalog>) {
         if self.is_whole {
             known.wants_catalog = false;
         }
         if self.is_changed {
             known.wants_amendment = false;
+        }
+
+        if link.has_catalog {
+            known.name_lists.named = self.name_list;
         }
 
         let Some(catalog) = catalog else { return };
@@ -613,7 +620,7 @@ impl<L: Leader> BackupWriter<L> {
             known.packed_until = link.until;
         }
 
-        wish.fulfil(&mut known, catalog);
+        wish.fulfil(&mut known, link, catalog);
         if link.has_catalog {
             known.is_cut_off = false;
             self.catalog_number = link.last;
@@ -862,7 +869,7 @@ impl<L: Leader> BackupWriter<L> {
         let stored = if !draft.amendments.is_empty() {
             None
         } else if wish.may_amend {
-            Some(catalog.clone().wrap())
+            Some(catalog.clone().wrap(wish.name_list.as_deref()))
         } else {
             Some(catalog.clone())
         };

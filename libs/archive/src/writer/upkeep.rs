@@ -43,6 +43,7 @@ impl<L: Leader> Upkeep<L> {
             tracing::warn!(%error, "{what} objects of the backup; the next pass tries again");
         };
         self.read_some(&inventory, &chain).await.unwrap_or_else(|error| warn("read", error));
+        self.keep_names(&inventory, &chain).await.unwrap_or_else(|error| warn("write", error));
         let packed = self.list_packed_hours(&inventory).await.map_err(|error| warn("list", error)).unwrap_or_default();
         let expired = self.expired(&inventory, &packed, &chain);
         self.pack(&inventory, chain.after(expired.needed_after)).await.unwrap_or_else(|error| warn("pack", error));

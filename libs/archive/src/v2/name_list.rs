@@ -1,0 +1,79 @@
+//! The names of deleted tenants, once they are too many to be repeated in each catalog.
+//!
+//! A name never expires, because it keeps a deleted customer's certificates and older stays out.
+//! A list is stored twice, as two copies of a tenant that no cell has. So it is listed, checked and
+//! counted as copies are, and a writer of format 2 lets it expire.
+
+use prost::Message as _;
+use tenure_storage::CellRecord;
+
+use super::folder::{Folder, offload, open, seal};
+use super::messages::{Catalog, VERSION};
+use super::names::{ChainLink, CopyName, CopyPart};
+use crate::error::ArchiveError;
+
+/// The tenant under which the lists are stored.
+pub(crate) const NO_TENANT: u32 = 0;
+
+pub(crate) struct NameList {
+    /// Either has all names.
+    pub(crate) twins: Vec<CopyPart>,
+    /// As [`Catalog::deleted_names`] returns them.
+    pub(crate) names: Catalog,
+}
+
+impl Catalog {
+    /// Returns the part of the catalog that grows with each name that is deleted.
+    pub(crate) fn deleted_names(&self) -> Catalog {
+        let mut records = self.records.clone();
+        records.retain(|record| matches!(CellRecord::decode(record.clone()), Ok(CellRecord::Former(_))));
+        Catalog {
+            records,
+            adopted_names: self.adopted_names.clone(),
+            forwarded_names: self.forwarded_names.clone(),
+            ..Catalog::default()
+        }
+    }
+}
+
+impl NameList {
+    /// Writes the names that the catalog has after the object `head`.
+    pub(crate) async fn write(folder: &Folder, head: ChainLink, names: Catalog) -> Result<Self, ArchiveError> {
+        let key_id = folder.keys.first();
+        let mut twins = Vec::new();
+        // The revision only tells the twins apart.
+        for revision in [0, 1] {
+            let ChainLink { last: number, era, until: seconds, .. } = head;
+            let copy = CopyName { tenant: NO_TENANT, number, era, seconds, key: key_id, revision };
+            let part = CopyPart { copy, is_last: true, ..CopyPart::default() };
+
+            let key = folder.key(key_id, &[])?;
+            let own = names.clone();
+            let sealed = offload(own.encoded_len(), move || seal(&key, &part.label(), &own)).await;
+            let content = [&[VERSION][..], &sealed].concat();
+
+            let part = CopyPart { bytes: content.len() as u64, checksum: crc32fast::hash(&content), ..part };
+            folder.put(&part.place(), content.into()).await?;
+            twins.push(part);
+        }
+        Ok(NameList { twins, names })
+    }
+
+    /// Reads the list that a catalog names. `None`: both twins are missing or damaged.
+    pub(crate) async fn read(folder: &Folder, places: &[String]) -> Result<Option<Self>, ArchiveError> {
+        let twins: Vec<CopyPart> = places.iter().filter_map(|place| CopyPart::parse(place)).collect();
+        let mut failure = None;
+        for part in twins.clone() {
+            match folder.part(part).await {
+                Ok(sealed) => {
+                    if let Some(names) = open(&folder.key(part.copy.key, &[])?, &part.label(), &sealed) {
+                        return Ok(Some(NameList { twins, names }));
+                    }
+                }
+                Err(ArchiveError::Damaged(_)) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.map_or(Ok(None), Err)
+    }
+}
