@@ -75,7 +75,7 @@ const SUITES: &[(&str, Option<CipherSuite>)] = &[
 
 impl Default for TlsProtocol {
     fn default() -> Self {
-        TlsProtocol { provider: Arc::new(rustls::crypto::ring::default_provider()), versions: rustls::ALL_VERSIONS }
+        TlsProtocol { provider: Arc::new(tenure_x509::provider()), versions: rustls::ALL_VERSIONS }
     }
 }
 

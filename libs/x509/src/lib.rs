@@ -26,6 +26,7 @@ mod der;
 pub mod dial;
 mod extensions;
 pub mod files;
+mod key_exchange;
 mod keys;
 #[doc(hidden)]
 pub mod memory;
@@ -39,6 +40,8 @@ pub mod signature;
 mod verifier;
 
 pub use crate::certificate::{Certificate, KeyDigest, reason_of, refusal, unix_time};
+#[doc(hidden)]
+pub use crate::key_exchange::provider;
 pub use crate::keys::certified_key;
 pub use crate::path::Purpose;
 pub use crate::revoked::RevokedSerials;

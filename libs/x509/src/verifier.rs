@@ -37,8 +37,8 @@ where
 /// Returns the configuration of a client that trusts `roots` and shows `own`. It has no ALPN.
 pub fn client_config(roots: Roots, own: Option<Arc<SingleCertAndKey>>) -> ClientConfig {
     let verifier = verifier_of_servers(move |leaf, between, name, now| roots.verify_server(leaf, between, name, now));
-    let builder =
-        ClientConfig::builder_with_provider(Arc::new(default_provider())).with_safe_default_protocol_versions();
+    let builder = ClientConfig::builder_with_provider(Arc::new(crate::key_exchange::provider()))
+        .with_safe_default_protocol_versions();
     let builder = builder.expect("the provider has suites for both versions");
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     match own {
