@@ -59,6 +59,12 @@ impl Rig {
     async fn live(&mut self, seconds: i64) {
         for _ in 0..seconds {
             self.put(1);
+            self.rest(1).await;
+        }
+    }
+
+    async fn rest(&mut self, seconds: i64) {
+        for _ in 0..seconds {
             self.seconds += 1;
             self.cell.tick(self.seconds);
             sleep(Duration::from_secs(1)).await;
@@ -256,4 +262,35 @@ async fn refused_deletions_are_shown_and_not_asked_for_at_each_pass() {
     // This is one attempt, and hundreds of objects have expired.
     rig.live(24).await;
     assert_eq!(refused(&rig) - before, 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_ends_with_its_deletion_although_a_later_writer_never_knew_of_it() {
+    for has_only_copy_of_end in [false, true] {
+        let mut rig = Rig::new();
+        rig.live(5).await;
+        let earlier = rig.cell.state.lock().disk.clone();
+        if has_only_copy_of_end {
+            rig.store.0.lock().objects.retain(|path, _| !path.as_ref().contains("/copies/"));
+            assert!(rig.problem().await.is_some());
+        }
+
+        let acme = rig.cell.state.lock().store().tenant_id("acme").unwrap();
+        rig.cell.state.lock().propose(acme, Command::Tenant(TenantCommand::Delete)).unwrap();
+        let gone_seconds = rig.seconds + 1;
+        rig.rest(12).await;
+
+        // A copy of the cell sees no objects, as when both begin to write at once.
+        let of_first = rig.store.0.lock().objects.clone();
+        rig.store.0.lock().objects.retain(|path, _| path.as_ref().contains("/keys/"));
+        rig.cell = SimCell::start(earlier, &place(&rig.store, &[1]), 2);
+        rig.live(5).await;
+        rig.store.0.lock().objects.extend(of_first);
+
+        let backup = rig.cell.backup(&place(&rig.store, &[1]));
+        backup.find("acme", Until::Seconds(gone_seconds)).await.unwrap();
+        assert!(backup.find("acme", Until::Seconds(gone_seconds + 3)).await.is_err());
+        let listed = backup.survey(Some("acme"), true).await.unwrap().remove(0).restorable.unwrap();
+        assert_eq!(listed[0].1, gone_seconds);
+    }
 }

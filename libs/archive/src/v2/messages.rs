@@ -65,6 +65,10 @@ pub(crate) struct SectionRow {
     /// The number of the tenant's keys after them. Version 0.2.0 does not write it.
     #[prost(uint64, optional, tag = "13")]
     pub(crate) keys: Option<u64>,
+    /// The second in which the tenant ended, if these sections are its last. Version 0.4.0 tells
+    /// that only in the catalog.
+    #[prost(int64, optional, tag = "14")]
+    pub(crate) gone_seconds: Option<i64>,
 }
 
 /// Both ends belong to it.

@@ -31,7 +31,14 @@ struct Run {
     end: Point,
     /// Sections are missing before the next run. Any hole may have had them.
     is_broken: bool,
+    /// The tenant has ended here. The catalog does not say so if its writer began on an empty
+    /// folder, from a state in which the tenant was there.
+    gone: Option<Point>,
     unknown: Vec<(u64, Seconds)>,
+}
+
+fn gone_in(row: &SectionRow) -> Option<Point> {
+    row.gone_seconds.map(|seconds| Point { number: row.last, seconds })
 }
 
 /// The runs of a tenant, as its rows tell them in their order.
@@ -57,9 +64,10 @@ impl Runs {
     fn add(&mut self, row: &SectionRow, is_damaged: bool) {
         let run = self.continued(row.follows, Point { number: row.first, seconds: row.from_seconds - 1 });
         if is_damaged {
-            return self.0.push(Run { follows: row.last, last: row.last, ..Run::default() });
+            return self.0.push(Run { follows: row.last, last: row.last, gone: gone_in(row), ..Run::default() });
         }
         run.last = row.last;
+        run.gone = gone_in(row);
         run.unknown.extend(row.unknown.iter().map(|seconds| (row.last, *seconds)));
     }
 
@@ -81,7 +89,8 @@ impl Runs {
             Some(_) => Point { number: copy.number, seconds: copy.seconds },
             None => run.end,
         };
-        (run, end)
+        let gone = run.gone.filter(|gone| (copy.number..=end.number).contains(&gone.number));
+        (run, gone.unwrap_or(end))
     }
 
     /// Returns the seconds that a copy and its sections can restore.
@@ -215,16 +224,21 @@ impl FolderHead {
         last: u64,
     ) -> Result<(Runs, Vec<(SectionRow, RowPlace)>), ArchiveError> {
         // Only later rows tell whether a hole has had one of this tenant.
-        let has_hole =
-            self.chain.hole_after(copy.number).is_some_and(|before| before.is_none_or(|link| link.last < last));
+        let hole = self.chain.hole_after(copy.number);
+        let has_hole = hole.is_some_and(|before| before.is_none_or(|link| link.last < last));
         let is_all = has_hole || last >= tenant.last;
-        let links = self.chain.after(copy.number).iter().map(|link| link.name);
+        // The copy may be one of the tenant's end, which the catalog beyond a hole need not know.
+        let after = if hole.is_some() { copy.number.saturating_sub(1) } else { copy.number };
+        let links = self.chain.after(after).iter().map(|link| link.name);
         let links: Vec<ChainLink> =
             links.take_while(|link| link.previous < if is_all { tenant.last } else { last }).collect();
         let (mut runs, mut rows, end) = (Runs::new(), Vec::new(), links.last().copied());
         let mut all = self.open_all(links).boxed();
         while let Some(opened) = all.try_next().await? {
             let link = opened.link;
+            if let Some((copied, _)) = opened.rows_of(tenant.id).find(|(row, _)| row.last == copy.number) {
+                runs.0[0].gone = gone_in(copied);
+            }
             for (row, range) in opened.rows_of(tenant.id).filter(|(row, _)| row.last > copy.number) {
                 runs.add(row, self.inventory.is_damaged(|| link.place(), tenant.id));
                 let read =

@@ -826,6 +826,7 @@ impl<L: Leader> BackupWriter<L> {
                 compact_revision: first.sample.compact_revision,
                 digest: last.sample.digest(),
                 keys: Some(last.sample.keys),
+                gone_seconds: (rest.is_none() && last.sample.has_ended()).then_some(last.seconds),
                 unknown: std::mem::take(&mut unknown),
                 changed_bytes,
                 bytes: section.len() as u64,
