@@ -72,7 +72,7 @@ impl BackupReader {
 
     /// Returns a reader whose tenants share one listing of the backup, as it is now. A cell
     /// otherwise opens its own backup anew for each call.
-    pub(super) async fn for_many_tenants(&self) -> Result<Self, CellsError> {
+    pub(super) async fn for_many_tenants(&self) -> Result<Self, TransferError> {
         let Via::Cell(mut cell) = self.via.clone() else { return Ok(self.clone()) };
         if !self.other_folders.is_empty() || !cell.features().is_current {
             return Ok(self.clone());
@@ -81,9 +81,13 @@ impl BackupReader {
         let request = api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false };
         let own = call!(cell.get_backup(request))?;
 
-        // The member keeps the listing of this call, whatever it finds, for calls that name the
-        // folders. Those would otherwise get the listing of an earlier command.
-        let _ = self.past("default", Until::Newest).await;
+        // The member keeps the listing of this call for calls that name the folders. Those would
+        // otherwise get the listing of an earlier command. It lists even if it finds no tenant.
+        if let Err(error) = self.past("default", Until::Newest).await
+            && error.status().is_none_or(|status| status.code() != Code::NotFound)
+        {
+            return Err(error);
+        }
         Ok(BackupReader { other_folders: [vec![own.cell], own.former_folders].concat(), ..self.clone() })
     }
 

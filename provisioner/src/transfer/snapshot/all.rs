@@ -63,7 +63,7 @@ impl Saver {
                 return save_from(cells.clone(), Some(store), Some(backup), name, until, path, progress).await;
             }
             (None, [cell], Until::Seconds(_)) => {
-                let open = async { Ok(BackupReader::of_cell(cell.clone()).await?.for_many_tenants().await?) };
+                let open = async { BackupReader::of_cell(cell.clone()).await?.for_many_tenants().await };
                 if let Ok(backup) = self.backup(Source::Cell(cell.cell.name.clone()), open).await
                     && let Ok(saved) = save_from(cells.clone(), None, Some(backup), name, until, path, progress).await
                 {

@@ -215,6 +215,23 @@ async fn a_verification_succeeds_beside_the_copies_of_stopped_ones() {
 }
 
 #[tokio::test]
+async fn a_verification_of_all_tenants_does_not_begin_without_a_new_listing() {
+    let (cell, backup) = &with_backup().await;
+    let stored = in_store(cell).await;
+    let default = cell.tenant("default").await.unwrap().id;
+
+    // The call that has the member list the backup fails, and the leader cannot mend that.
+    let salt = cell.dir.path().join("backup").join(stored.name()).join(format!("keys/{default:08x}"));
+    std::fs::remove_file(&salt).unwrap();
+    std::fs::create_dir(&salt).unwrap();
+
+    let steps = Steps::default();
+    let verified = verify(&mut cell.admin("cell").await, backup, Vec::new(), backup.until_seconds, &steps).await;
+    assert!(matches!(verified, Err(TransferError::Backup(_))), "{verified:?}");
+    assert_eq!(steps.taken(), []);
+}
+
+#[tokio::test]
 async fn a_clone_goes_on_after_any_step() {
     let cell = &TestCell::start("").await;
     cell.filled("acme").await;
