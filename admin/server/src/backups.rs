@@ -218,10 +218,10 @@ impl AdminCalls {
         let (cell, jobs, asked) = (self.cell.clone(), &self.restores.jobs, request.clone());
         let until = until_of(request.at_seconds, request.at_revision)?;
         // The call that has found the tenant has read every index that this one needs.
-        let known = jobs.last(|(done, _, of)| {
-            let is_same = of.name() == backup.name() && done.source == request.source;
-            request.id != 0 && is_same && done.end.is_empty()
-        });
+        let has_found = |(done, _, of): &(api::RestoreFromBackupResponse, _, Arc<StoredBackup>)| {
+            of.name() == backup.name() && done.source == request.source && done.end.is_empty()
+        };
+        let known = if request.id == 0 { None } else { jobs.last(has_found) };
         let restore = async move {
             let found = match known {
                 Some((_, found, _)) => found,

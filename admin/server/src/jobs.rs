@@ -4,6 +4,7 @@
 //! member finds no task there and begins one, which goes on where the first one was. The cell takes
 //! each piece once, whoever sends it.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ type JobOutcome<T> = watch::Receiver<Option<Result<T, Status>>>;
 type Job<Q, T> = (Q, JobOutcome<T>);
 
 /// Running jobs. An entry exists while its task runs.
-pub(crate) struct Jobs<Q, T>(Arc<Mutex<Vec<Job<Q, T>>>>);
+pub(crate) struct Jobs<Q, T>(Arc<Mutex<VecDeque<Job<Q, T>>>>);
 
 impl<Q, T> Default for Jobs<Q, T> {
     fn default() -> Self {
@@ -59,13 +60,19 @@ impl<Q: PartialEq + Send + 'static, T: Clone + Send + Sync + 'static> Jobs<Q, T>
                 Some((_, outcome)) => outcome.clone(),
                 None => {
                     let ((ended, outcome), all) = (watch::channel(None), Arc::clone(&self.0));
-                    running.push((request, outcome.clone()));
+                    running.push_back((request, outcome.clone()));
                     tenure_tasks::spawn("job", async move {
                         let result = tenure_tasks::caught("job", job).await;
                         let result = result.unwrap_or_else(|panicked| Err(Status::internal(panicked.to_string())));
                         ended.send_replace(Some(result));
                         sleep(KEEP).await;
-                        all.lock().retain(|(_, of)| !of.same_channel(&ended.subscribe()));
+
+                        // The oldest jobs come first, so this one is found at once.
+                        let own = ended.subscribe();
+                        let mut all = all.lock();
+                        if let Some(at) = all.iter().position(|(_, of)| of.same_channel(&own)) {
+                            all.remove(at);
+                        }
                     });
                     outcome
                 }

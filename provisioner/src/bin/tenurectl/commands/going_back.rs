@@ -43,7 +43,7 @@ impl GoingBack {
     /// Does the same for one tenant, unless it `has_data` that is not Kubernetes'.
     pub(super) async fn of_tenant(cell: &Reached, name: &str, has_data: bool, args: WatchArgs) -> Self {
         // A tenant that cannot be read must still be restored.
-        let found = if has_data { open(cell, name).await.ok() } else { None };
+        let found = if has_data { open(cell, &mut None, name).await.ok() } else { None };
         match found.map(|(_, traces)| traces) {
             Some(ClientTraces { is_kubernetes: false, has_compaction_key: false }) => GoingBack::default(),
             traces => {
@@ -70,8 +70,9 @@ impl GoingBack {
     pub(super) async fn watch(&self, cell: &Reached, tenants: &[api::Tenant]) -> anyhow::Result<()> {
         let (mut watched, mut problems) = (Vec::new(), Vec::new());
         let unwatched = |name: &str, error: PastError| format!("{name:?} could not be watched: {error}");
+        let mut connection = None;
         for tenant in tenants.iter().filter(|_| self.had_compaction_key || !self.watch.is_zero()) {
-            match open(cell, &tenant.name).await {
+            match open(cell, &mut connection, &tenant.name).await {
                 Ok((reader, traces)) => {
                     if self.had_compaction_key && !traces.has_compaction_key {
                         eprintln!(
@@ -118,9 +119,20 @@ fn restored_revision(tenant: &api::Tenant) -> i64 {
     forked.max(usage.compact_revision).max(1)
 }
 
-async fn open(cell: &Reached, name: &str) -> Result<(PastReader<'static>, ClientTraces), PastError> {
-    let mut reader = PastReader::open(vec![cell.cell.reach().await?], name, &Silent).await?;
+/// Reads a tenant's traces. The tenants share a `connection`, which is made anew after a failure.
+async fn open(
+    cell: &Reached,
+    connection: &mut Option<Reached>,
+    name: &str,
+) -> Result<(PastReader<'static>, ClientTraces), PastError> {
+    let reached = match connection.take() {
+        Some(reached) => reached,
+        None => cell.cell.reach().await?,
+    };
+    let mut reader = PastReader::open(vec![reached.clone()], name, &Silent).await?;
     let traces = traces(&mut reader).await?;
+
+    *connection = Some(reached);
     Ok((reader, traces))
 }
 
