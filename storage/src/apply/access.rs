@@ -41,7 +41,7 @@ impl Registry {
                 }
                 all.push(new);
                 pending.overlay.put(Family::Meta, key, IssuedCertificate::encode_all(&all));
-                pending.notices.push(Notice::Recorded);
+                pending.notices.extend([Notice::Recorded, Notice::Named(tenant.row.name.clone())]);
             }
             AccessCommand::Stop { index, skips } => self.obey(pending, StopOrder { tenant: id, index, skips })?,
             AccessCommand::Skip { index, place, in_doubt } => {

@@ -385,6 +385,7 @@ fn adopt_certificates<R: Reader>(
     let surplus = certificates.len().saturating_sub(ISSUED_CERTIFICATES_MAX);
     certificates.drain(..surplus);
     pending.overlay.put(Family::Meta, key, IssuedCertificate::encode_all(&certificates));
+    pending.notices.push(Notice::Named(name.to_string()));
     Ok(())
 }
 
@@ -393,6 +394,7 @@ fn adopt_name<R: Reader>(pending: &mut Pending<R>, name: &str) -> Result<bool, F
     let is_new = pending.overlay.get(Family::Meta, &meta::former_key(name))?.is_none();
     if is_new {
         pending.overlay.put(Family::Meta, meta::former_key(name), Bytes::from_static(meta::ADOPTED));
+        pending.notices.push(Notice::Named(name.to_string()));
     }
     Ok(is_new)
 }

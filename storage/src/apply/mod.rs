@@ -440,12 +440,14 @@ impl<E: Engine> StateMachine<E> {
             | Notice::Raised { .. }
             | Notice::Timeline
             | Notice::Recorded
+            | Notice::Named(_)
             | Notice::Defaults => None,
         }))?;
         let mut journal = self.store.shared.journal.lock();
         self.store.engine.write_draining(&mut batch)?;
         if let Some(journal) = journal.as_mut() {
             note(journal, &dirty, &notices, leases);
+            note_names(journal, &self.registry, &notices);
         }
         journal.take_if(|journal| journal.is_full());
         drop(journal);
@@ -527,7 +529,7 @@ impl<E: Engine> StateMachine<E> {
                 Notice::Access => self.show_access(),
                 Notice::Defaults => self.show_defaults(),
                 Notice::Timeline => shared.timeline.store(Arc::new(self.registry.timeline.clone())),
-                Notice::Recorded => {}
+                Notice::Recorded | Notice::Named(_) => {}
             }
         }
     }
@@ -674,6 +676,19 @@ impl<E: Engine> StateMachine<E> {
     /// Same as [`StateMachine::apply`].
     pub fn begin_flush(&mut self) -> Result<(), Fault> {
         self.store.engine.begin_flush()
+    }
+}
+
+/// Adds the names whose records a batch may have changed, each with the tenant that has it now.
+fn note_names(journal: &mut Journal, registry: &Registry, notices: &[Notice]) {
+    for notice in notices {
+        if let Notice::Named(name) = notice {
+            journal.names.insert(name.clone(), registry.names.get(name).copied());
+        } else if let Notice::Created { tenant, .. } | Notice::Tenant(tenant, _) = notice
+            && let Some(known) = registry.tenants.get(tenant)
+        {
+            journal.names.insert(known.row.name.clone(), Some(*tenant));
+        }
     }
 }
 

@@ -80,6 +80,8 @@ pub(super) enum Notice {
     Timeline,
     /// Rows of the cell changed that are not kept in memory.
     Recorded,
+    /// Such rows of this name have changed, or the name has become free.
+    Named(String),
 }
 
 impl Notice {
@@ -103,7 +105,8 @@ impl Notice {
             | Notice::Defaults
             | Notice::Access
             | Notice::Timeline
-            | Notice::Recorded => None,
+            | Notice::Recorded
+            | Notice::Named(_) => None,
         }
     }
 }

@@ -189,6 +189,7 @@ impl Registry {
             }
         }
         pending.overlay.put(Family::Meta, meta::former_key(&row.name), Bytes::from(mark));
+        pending.notices.push(Notice::Named(row.name.clone()));
         // The backup cannot read a tenant that is undecodable, so waiting for it is of no use.
         let is_undecodable = self.undecodable.remove(&id);
         if self.timeline.is_backed_up() && !is_undecodable {

@@ -23,8 +23,8 @@ use crate::tenant::access::{Access, IssuedCertificate};
 use crate::tenant::profile::{Profile, TenantLimits};
 use crate::types::{LeaseId, Revision, TenantId};
 
-/// Changes of leases between two captures. With more, the journal is dropped.
-const LEASE_CHANGES_MAX: usize = 1 << 18;
+/// Changes of leases and of names between two captures. With more, the journal is dropped.
+const CHANGES_MAX: usize = 1 << 18;
 
 /// What the step to the next row costs, in bytes that take as long to hash.
 const ROW_COST_BYTES: usize = 64;
@@ -38,6 +38,10 @@ pub struct Journal {
     pub leases: Vec<LeaseChange>,
     /// The result of [`Capture::records`] may have changed.
     pub is_cell_changed: bool,
+    /// Internal. The names for which the result of [`Capture::records_of`] may have changed, each
+    /// with the tenant that has it.
+    #[doc(hidden)]
+    pub names: BTreeMap<String, Option<TenantId>>,
 }
 
 /// The grant or the end of a lease.
@@ -53,7 +57,7 @@ pub struct LeaseChange {
 
 impl Journal {
     pub(crate) fn is_full(&self) -> bool {
-        self.leases.len() > LEASE_CHANGES_MAX
+        self.leases.len() + self.names.len() > CHANGES_MAX
     }
 }
 
@@ -89,6 +93,16 @@ pub struct FormerNames {
     pub adopted: Vec<String>,
     /// The cell has deleted a forwarding record, or the copy of a move.
     pub forwarded: Vec<String>,
+}
+
+impl FormerNames {
+    fn add(&mut self, name: String, mark: &[u8]) {
+        if mark == meta::ADOPTED {
+            self.adopted.push(name);
+        } else if mark.len() > size_of::<u128>() {
+            self.forwarded.push(name);
+        }
+    }
 }
 
 /// Where [`Capture::rows`] goes on. The default is the beginning.
@@ -259,14 +273,67 @@ impl<V: Reader> Capture<V> {
     pub fn former_names(&self) -> Result<FormerNames, Fault> {
         let mut names = FormerNames::default();
         self.visit(|key, mark| {
-            let Some(name) = meta::decode_former_key(key) else { return Ok(()) };
-            if mark == meta::ADOPTED {
-                names.adopted.push(name);
-            } else if mark.len() > size_of::<u128>() {
-                names.forwarded.push(name);
+            if let Some(name) = meta::decode_former_key(key) {
+                names.add(name, mark);
             }
             Ok(())
         })?;
         Ok(names)
+    }
+
+    /// Internal. Returns those of [`Capture::records`] that have no name.
+    #[doc(hidden)]
+    pub fn own_records(&self) -> Result<Vec<CellRecord>, Fault> {
+        let stored = self.0.get(Family::Meta, &meta::access_key())?;
+        let mut access = stored.map(Access::decode).transpose()?.unwrap_or_default();
+        access.stays_shared = access.stays_shared || self.has_several_tenants()?;
+
+        let mut records = vec![CellRecord::Access(access)];
+        if let Some(stored) = self.0.get(Family::Meta, &meta::defaults_key())? {
+            records.push(CellRecord::Defaults(TenantLimits::decode_row(stored)?));
+        }
+        Ok(records)
+    }
+
+    fn has_several_tenants(&self) -> Result<bool, Fault> {
+        // The cell's own rows precede those of the first tenant.
+        let mut cursor = self.0.cursor(Family::Meta, &meta::tenant_key(TenantId(1)), &meta::all_bounds().upper)?;
+        let mut tenants = 0;
+        while tenants < 2
+            && let Some((key, _)) = cursor.entry()
+        {
+            tenants += usize::from(meta::decode_tenant_key(key).is_some());
+            cursor.advance()?;
+        }
+        Ok(tenants == 2)
+    }
+
+    /// Internal. Returns what [`Capture::records`] and [`Capture::former_names`] have of one name.
+    /// `holder` is the tenant that has the name.
+    #[doc(hidden)]
+    pub fn records_of(&self, name: &str, holder: Option<TenantId>) -> Result<(Vec<CellRecord>, FormerNames), Fault> {
+        let mut records = Vec::new();
+        let mut former = FormerNames::default();
+        if let Some(mark) = self.0.get(Family::Meta, &meta::former_key(name))? {
+            former.add(name.to_string(), &mark);
+            if holder.is_none() {
+                records.push(CellRecord::Former(name.to_string()));
+            }
+        }
+
+        if let Some(stored) = self.0.get(Family::Meta, &meta::issued_key(name))?
+            && let Ok(issued) = IssuedCertificate::decode_all(Some(stored))
+        {
+            records.push(CellRecord::Issued(name.to_string(), issued));
+        }
+
+        if let Some(id) = holder
+            && let Some(stored) = self.0.get(Family::Meta, &meta::profile_key(id))?
+            && let Ok(profile) = Profile::decode(stored)
+            && profile.has_left()
+        {
+            records.push(CellRecord::Tenant(name.to_string(), Box::new(profile)));
+        }
+        Ok((records, former))
     }
 }

@@ -1,5 +1,6 @@
 //! A cell of two members with real storage. Its log is a list, and the simulation says who leads.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use tokio::time::sleep;
 
 use crate::backup::StoredBackup;
 use crate::location::BackupPlace;
+use crate::v2::messages::Catalog;
 use crate::v2::names::folder_name;
 use crate::wanted::Keep;
 use crate::writer::{BackupWriter, Keeper, Leader, Sizes, Upkeep, WriteError};
@@ -156,6 +158,8 @@ pub(super) struct SimCell {
     pub(super) upkeep: Arc<Mutex<Option<Upkeep<SimLeader>>>>,
     /// The tasks of the leader, and those of the leader before, which does not know it yet.
     tasks: [JoinSet<()>; 2],
+    /// The cell's records and names in each sample, by the index of the log.
+    pub(super) records: BTreeMap<u64, Catalog>,
 }
 
 impl SimCell {
@@ -176,8 +180,13 @@ impl SimCell {
             state.propose(TenantId(0), first).unwrap();
         }
         let keepers = [(); 2].map(|()| Arc::new(Keeper::new(place, KEEP, sizes)));
-        let mut cell =
-            SimCell { state: Arc::new(Mutex::new(state)), keepers, upkeep: Arc::default(), tasks: Default::default() };
+        let mut cell = SimCell {
+            state: Arc::new(Mutex::new(state)),
+            keepers,
+            upkeep: Arc::default(),
+            tasks: Default::default(),
+            records: BTreeMap::new(),
+        };
         cell.elect(0);
         cell
     }
@@ -238,7 +247,12 @@ impl SimCell {
         for (member, keeper) in self.keepers.iter().enumerate() {
             state.catch_up(member);
             let store = state.members[member].store();
-            keeper.sample(seconds, member == state.leader, || store.capture()).unwrap();
+            let capture = || {
+                let (capture, journal) = store.capture();
+                self.records.entry(capture.index().unwrap()).or_insert_with(|| Catalog::of_cell(&capture).unwrap());
+                (capture, journal)
+            };
+            keeper.sample(seconds, member == state.leader, capture).unwrap();
         }
         let (store, keeper) = (state.store(), &self.keepers[state.leader]);
         for (id, _) in store.states().into_iter().filter(|(_, of)| of.reclaimed_revision < of.compact_revision) {

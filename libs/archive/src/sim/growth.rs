@@ -7,7 +7,8 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use prost::Message as _;
 use tenure_storage::{
-    AccessCommand, CellRecord, Command, IssuedCertificate, PutRequest, Revision, Rules, TenantCommand, TenantId,
+    AccessCommand, CellRecord, Command, IssuedCertificate, LifeCommand, PutRequest, Revision, Rules, TenantCommand,
+    TenantId,
 };
 use tokio::time::sleep;
 
@@ -240,6 +241,23 @@ async fn a_tenant_or_a_certificate_adds_only_its_own_bytes() {
 
     eprintln!("bytes of a tenant, a certificate and a deletion among {FEW} and {MANY} tenants: {costs:?}");
     assert!(costs[0].iter().zip(costs[1]).all(|(few, many)| many <= few * 11 / 10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn amendments_tell_adopted_names_and_that_the_cell_has_become_shared() {
+    let mut rig = Rig::with_tenants(1, Sizes::default()).await;
+    let whole = rig.stored_catalog().await;
+    let adopt = LifeCommand::Adopt { records: vec![CellRecord::Former("adopted".to_string())], are_later: false };
+    rig.bytes_after(|rig| rig.propose(TenantId(0), adopt.into())).await;
+    for name in ["", "second", "adopted"] {
+        if !name.is_empty() {
+            rig.bytes_after(|rig| _ = rig.create(name)).await;
+        }
+        let head = FolderHead::read(&rig.folder(), &["changes"]).await.unwrap().unwrap();
+        let had = &rig.cell.records[&head.applied_index];
+        assert_eq!((&head.catalog.records, &head.catalog.adopted_names), (&had.records, &had.adopted_names));
+    }
+    assert_eq!(rig.stored_catalog().await, whole);
 }
 
 #[tokio::test(start_paused = true)]

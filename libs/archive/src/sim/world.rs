@@ -9,15 +9,15 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use tenure_storage::{
-    ArrivalCommand, AuthCommand, CellRecord, Command, DeleteRangeRequest, KeyRange, LeaseId, LifeCommand, MemoryEngine,
-    Profile, PutRequest, Rules, Store, TenantCommand, TenantId, TenantPhase,
+    AccessCommand, ArrivalCommand, AuthCommand, CellRecord, Command, DeleteRangeRequest, IssuedCertificate, KeyRange,
+    LeaseId, LifeCommand, MemoryEngine, Profile, PutRequest, Rules, Store, TenantCommand, TenantId, TenantPhase,
 };
 use tokio::time::sleep;
 
 use super::cell::{Disk, KEEP, SimCell};
 use super::model::{self, Held, Manner, Model};
 use super::store::{Mood, Objects, SimStore};
-use crate::backup::StoredBackup;
+use crate::backup::{FolderState, StoredBackup};
 use crate::error::ArchiveError;
 use crate::keys::OperatorKeys;
 use crate::location::BackupPlace;
@@ -264,7 +264,14 @@ impl World {
             (_, 74..80) => Command::LeaseRevoke { id: LeaseId(lease) },
             (_, 80..83) => Command::Auth(AuthCommand::AddUser { name: lease.to_string(), password: None }),
             (_, 83..86) => Command::Auth(AuthCommand::DeleteUser { name: lease.to_string() }),
-            (_, 86..90) => Command::Tenant(TenantCommand::Update {
+            (_, 86..88) => Command::Access(AccessCommand::Record(IssuedCertificate {
+                serial: number.to_string().into(),
+                user: String::new(),
+                uri: String::new(),
+                not_before_ms: 0,
+                not_after_ms: i64::MAX,
+            })),
+            (_, 88..90) => Command::Tenant(TenantCommand::Update {
                 limits: Vec::new(),
                 labels: vec![("n".to_string(), Some(number.to_string()))],
             }),
@@ -569,6 +576,16 @@ impl World {
         Ok(())
     }
 
+    /// Checks that the catalog with its amendments has the records that the cell had then.
+    async fn check_records(&self, backup: &StoredBackup) -> Checked {
+        let state = backup.state(0).await.map_err(|error| format!("read the catalog: {error}"))?;
+        let FolderState::Second(head) = &*state else { return Err("2: the folder has no catalog".to_string()) };
+        let had = &self.cell.records[&head.applied_index];
+        let differences = [had.records_beyond(&head.catalog), head.catalog.records_beyond(had)];
+        promise!(differences.iter().all(|of| of.record_count() == 0), "4: the catalog lacks and adds {differences:?}");
+        Ok(())
+    }
+
     /// Checks that packs say of the cell what their objects say. A replica that ends with the
     /// newest pack is read with that pack, and without it.
     async fn check_packs(&self) -> Checked {
@@ -695,6 +712,7 @@ impl World {
 
         if is_green && is_calm && !self.may_rot {
             self.check_names(&backup, status.until_seconds).await?;
+            self.check_records(&backup).await?;
         }
         self.check_packs().await?;
 

@@ -9,8 +9,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tenure_storage::engine::Reader;
+use tenure_storage::{Capture, CellRecord, Fault, TenantId};
 
-use super::messages::{Amendment, Catalog, Listed, WrappedCatalog};
+use super::messages::{Catalog, Listed, NameRecords, WrappedCatalog};
 use super::name_list::NameList;
 
 pub(crate) const AMENDED_FORMAT: u32 = 3;
@@ -19,6 +21,41 @@ pub(crate) const AMENDED_FORMAT: u32 = 3;
 const UNKNOWN_RECORD: &[u8] = &[u8::MAX, 0];
 
 impl Catalog {
+    /// Returns the records and names of a cell. That reads rows of all tenants.
+    pub(crate) fn of_cell<V: Reader>(capture: &Capture<V>) -> Result<Catalog, Fault> {
+        let former = capture.former_names()?;
+        let mut catalog = Catalog {
+            records: capture.records()?.iter().map(CellRecord::encode).collect(),
+            adopted_names: former.adopted,
+            forwarded_names: former.forwarded,
+            ..Catalog::default()
+        };
+        catalog.sort();
+        Ok(catalog)
+    }
+
+    /// Replaces all that the catalog has of these names.
+    pub(crate) fn amend(&mut self, names: BTreeMap<String, NameRecords>) {
+        if names.is_empty() {
+            return;
+        }
+
+        self.records.retain(|record| name_of(record).is_none_or(|name| !names.contains_key(&name)));
+        self.adopted_names.retain(|name| !names.contains_key(name));
+        self.forwarded_names.retain(|name| !names.contains_key(name));
+
+        for (name, amended) in names {
+            self.records.extend(amended.records);
+            if amended.is_adopted {
+                self.adopted_names.push(name.clone());
+            }
+            if amended.is_forwarded {
+                self.forwarded_names.push(name);
+            }
+        }
+        self.sort();
+    }
+
     /// Returns the catalog as format 3 stores it, without the names that a list has.
     pub(crate) fn wrap(self, list: Option<&NameList>) -> Catalog {
         let mut wrapped = WrappedCatalog { format: AMENDED_FORMAT, catalog: self, ..WrappedCatalog::default() };
@@ -77,79 +114,48 @@ fn replace<T: Clone + Ord>(all: &mut Vec<T>, removed: &[T], added: &[T]) {
     all.dedup();
 }
 
-/// Returns a tenant's entry without what its rows tell.
-fn without_rows(tenant: &Listed) -> Listed {
-    Listed { begun: 0, last: 0, revision: 0, digest: 0, changed_bytes: 0, keys: None, ..tenant.clone() }
+/// Returns `None` for a record of a later release.
+fn name_of(record: &Bytes) -> Option<String> {
+    match CellRecord::decode(record.clone()).ok()? {
+        CellRecord::Former(name) | CellRecord::Issued(name, _) | CellRecord::Tenant(name, _) => Some(name),
+        CellRecord::Access(_) | CellRecord::Defaults(_) => Some(String::new()),
+        CellRecord::Folder(_) | _ => None,
+    }
 }
 
-impl Amendment {
-    /// Returns what leads from one catalog to a later one. `None`: the cell's description or its
-    /// folders have changed, which only a whole catalog tells.
-    pub(crate) fn between(before: &Catalog, after: &Catalog) -> Option<Self> {
-        if before.cell != after.cell || before.former_folders != after.former_folders {
-            return None;
-        }
-
-        let mut added = Catalog { has_forgotten: after.has_forgotten, ..after.records_beyond(before) };
-        let mut former: BTreeMap<u32, &Listed> = before.tenants.iter().map(|tenant| (tenant.id, tenant)).collect();
-        for tenant in &after.tenants {
-            if former.remove(&tenant.id).map(without_rows) != Some(without_rows(tenant)) {
-                added.tenants.push(tenant.clone());
-            }
-        }
-        Some(Amendment { added, removed: before.records_beyond(after), forgotten: former.into_keys().collect() })
+impl Listed {
+    /// Returns the entry without what its rows tell.
+    pub(crate) fn without_rows(&self) -> Listed {
+        Listed { begun: 0, last: 0, revision: 0, digest: 0, changed_bytes: 0, keys: None, ..self.clone() }
     }
+}
 
-    /// Changes a catalog, whose tenants are kept beside it. Packs of two leaders may overlap, so an
-    /// amendment may come again, with all that followed it.
-    pub(crate) fn apply_to(&self, catalog: &mut Catalog, tenants: &mut BTreeMap<u32, Listed>) {
-        catalog.replace_records(&self.removed, &self.added);
-        catalog.has_forgotten |= self.added.has_forgotten;
+impl NameRecords {
+    /// Returns the records without a name, and those of these names. Each name comes with the
+    /// tenant that has it.
+    pub(crate) fn read<V: Reader>(
+        capture: &Capture<V>,
+        names: BTreeMap<String, Option<TenantId>>,
+    ) -> Result<Vec<Self>, Fault> {
+        let records = capture.own_records()?.iter().map(CellRecord::encode).collect();
+        let mut all = vec![NameRecords { records, ..NameRecords::default() }];
 
-        for id in &self.forgotten {
-            tenants.remove(id);
+        for (name, holder) in names {
+            let (records, former) = capture.records_of(&name, holder)?;
+            all.push(NameRecords {
+                name,
+                records: records.iter().map(CellRecord::encode).collect(),
+                is_adopted: !former.adopted.is_empty(),
+                is_forwarded: !former.forwarded.is_empty(),
+            });
         }
-        tenants.extend(self.added.tenants.iter().map(|tenant| (tenant.id, tenant.clone())));
+        Ok(all)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::collection::{btree_map, btree_set};
-    use proptest::prelude::*;
-    use tenure_storage::CellRecord;
-
     use super::*;
-
-    fn catalogs() -> impl Strategy<Value = Catalog> {
-        let names = || btree_set("[a-d]", 0..4).prop_map(Vec::from_iter);
-        (btree_map(1..5u32, 0..3u64, 0..4), names(), names(), names()).prop_map(
-            |(tenants, records, adopted_names, forwarded_names)| Catalog {
-                tenants: tenants
-                    .into_iter()
-                    .map(|(id, gone_number)| Listed { id, gone_number, ..Listed::default() })
-                    .collect(),
-                records: records.into_iter().map(Bytes::from).collect(),
-                adopted_names,
-                forwarded_names,
-                ..Catalog::default()
-            },
-        )
-    }
-
-    proptest! {
-        #[test]
-        fn amendments_lead_to_the_last_catalog_also_if_they_come_again(all in [catalogs(), catalogs(), catalogs()]) {
-            let amendments = [0, 1].map(|at| Amendment::between(&all[at], &all[at + 1]).unwrap());
-            let mut catalog = all[0].clone();
-            let mut tenants = catalog.tenants.drain(..).map(|tenant| (tenant.id, tenant)).collect();
-            for at in [0, 1, 0, 1] {
-                amendments[at].apply_to(&mut catalog, &mut tenants);
-            }
-            catalog.tenants = tenants.into_values().collect();
-            prop_assert_eq!(&catalog, &all[2]);
-        }
-    }
 
     #[test]
     fn a_reader_of_format_2_finds_nothing_and_refuses() {

@@ -177,13 +177,20 @@ impl FolderHead {
         let cache = IndexCache::default();
 
         let mut newest_contents = (0, false);
+        let mut amended_names = BTreeMap::new();
         let later: Vec<ChainLink> = chain.after(newest.last).iter().map(|link| link.name).collect();
         let later = stream::iter(later).map(|link| cache.open(&folder, link)).buffered(TOGETHER);
         // The catalog of a pack may precede some of its rows.
         let mut later = stream::iter([Ok(Arc::new(opened))]).chain(later).boxed();
         while let Some(opened) = later.try_next().await? {
+            // Packs of two leaders may overlap. An amendment then comes again, with all later ones.
             for amendment in &opened.contents.amendments {
-                amendment.apply_to(&mut catalog, &mut tenants);
+                amended_names.extend(amendment.names.iter().map(|of| (of.name.clone(), of.clone())));
+                tenants.extend(amendment.tenants.iter().map(|tenant| (tenant.id, tenant.clone())));
+                for id in &amendment.forgotten {
+                    tenants.remove(id);
+                    catalog.has_forgotten = true;
+                }
             }
             for row in &opened.contents.rows {
                 tenants.entry(row.tenant).and_modify(|tenant| tenant.add(row));
@@ -191,6 +198,7 @@ impl FolderHead {
             newest_contents = (opened.contents.applied_index, opened.contents.is_announced);
         }
         drop(later);
+        catalog.amend(amended_names);
 
         let mut ids = HashMap::<String, Vec<u32>>::new();
         for tenant in tenants.values() {

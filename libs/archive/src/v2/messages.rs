@@ -126,15 +126,29 @@ pub(crate) struct WrappedCatalog {
 /// What one round changes in the catalog, beyond what its rows say.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Amendment {
-    /// The new or changed tenants, the new records and names, and the new `has_forgotten`.
-    #[prost(message, required, tag = "1")]
-    pub(crate) added: Catalog,
-    /// The records and names that no longer hold.
-    #[prost(message, required, tag = "2")]
-    pub(crate) removed: Catalog,
+    /// The tenants that are new or have changed.
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) tenants: Vec<Listed>,
+    /// Each replaces all that the catalog has of its name.
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) names: Vec<NameRecords>,
     /// The tenants that have expired.
     #[prost(uint32, repeated, tag = "3")]
     pub(crate) forgotten: Vec<u32>,
+}
+
+/// What a [`Catalog`] has of one name, beside its tenants.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct NameRecords {
+    /// Empty for the records that have no name.
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub(crate) records: Vec<Bytes>,
+    #[prost(bool, tag = "3")]
+    pub(crate) is_adopted: bool,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_forwarded: bool,
 }
 
 /// A tenant under one id. A restore in place gives the same UID another id.

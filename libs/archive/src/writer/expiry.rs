@@ -104,7 +104,7 @@ impl<L: Leader> Upkeep<L> {
         let mut known = self.0.known.lock();
         known.salts.remove(&tenant);
         if known.tenants.remove(&tenant).is_some() {
-            known.wants_amendment = true;
+            known.forgotten.push(tenant);
             known.has_forgotten = true;
         }
     }

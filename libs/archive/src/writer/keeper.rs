@@ -102,10 +102,10 @@ pub(super) struct Known {
     pub(super) salts: HashMap<u32, Salt>,
     /// The next object needs a whole catalog.
     pub(super) wants_catalog: bool,
-    /// The catalog has changed, although the cell has not.
-    pub(super) wants_amendment: bool,
-    /// The newest catalog with its amendments, if this writer has written it in format 3.
-    pub(super) amended: Option<Arc<Catalog>>,
+    /// The tenants that have expired, and that the catalog still has.
+    pub(super) forgotten: Vec<u32>,
+    /// The newest whole catalog, if this writer has written it in format 3.
+    pub(super) amendable: Option<Arc<Catalog>>,
     /// This writer has written the newest catalog in format 2, and has begun no round of format 3.
     pub(super) has_format_2: bool,
     pub(super) name_lists: NameLists,

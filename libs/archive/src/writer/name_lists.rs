@@ -77,7 +77,7 @@ impl<L: Leader> Upkeep<L> {
                 known.name_lists = NameLists::default();
             }
             known.name_lists.mature(inventory, newest.written_seconds - sizes.packed_seconds);
-            (known.amended.clone(), known.name_lists.clone())
+            (known.amendable.clone(), known.name_lists.clone())
         };
         let (Some(catalog), None) = (catalog, &lists.young) else { return Ok(()) };
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tenure_storage::apply::SKIPPED_REVISIONS;
-use tenure_storage::{Capture, CellRecord, LeaseChange, LifeCommand, Revision, Rules, TenantId};
+use tenure_storage::{Capture, LeaseChange, LifeCommand, Revision, Rules, TenantId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -26,7 +26,9 @@ use crate::bug::PlantedBug;
 use crate::keys::random;
 use crate::loss::KeptBackup;
 use crate::v2::folder::{Salt, TOGETHER, frame};
-use crate::v2::messages::{Amendment, Catalog, Contents, Listed, SecondMark, Seconds, SectionRow, Segment};
+use crate::v2::messages::{
+    Amendment, Catalog, Contents, Listed, NameRecords, SecondMark, Seconds, SectionRow, Segment,
+};
 use crate::v2::name_list::NameList;
 use crate::v2::names::{ChainLink, CopyName, STEP, damage_place};
 
@@ -87,6 +89,10 @@ struct Round<V> {
     tenants: TenantSamples,
     /// The changes of leases after the backup's last object, up to the capture.
     leases: HashMap<TenantId, Vec<LeaseChange>>,
+    /// The names whose records may have changed in that time, each with the tenant that has it.
+    names: BTreeMap<String, Option<TenantId>>,
+    /// The tenants whose rows the cell has dropped in that time.
+    dropped: Vec<TenantId>,
 }
 
 /// What a tenant's first section of a round says about its seconds.
@@ -117,10 +123,10 @@ struct Draft {
 /// What a round has to say of the catalog, as far as that is known when it begins.
 struct CatalogWish {
     is_whole: bool,
-    is_changed: bool,
+    forgotten: Vec<u32>,
     /// The cluster version allows format 3.
     may_amend: bool,
-    /// The catalog that readers have, if an amendment may follow it.
+    /// The newest whole catalog, if an amendment may follow it.
     before: Option<Arc<Catalog>>,
     name_list: Option<Arc<NameList>>,
 }
@@ -137,30 +143,25 @@ impl CatalogWish {
         let goes_back = !may_amend && !known.has_format_2;
         CatalogWish {
             is_whole: known.wants_catalog || goes_back,
-            is_changed: known.wants_amendment,
+            forgotten: known.forgotten.clone(),
             may_amend,
-            before: known.amended.clone().filter(|_| may_amend),
+            before: known.amendable.clone().filter(|_| may_amend),
             name_list: known.name_lists.chosen.clone().filter(|_| may_amend),
         }
     }
 
-    /// Notes that the round's object is in the store, with this state of the catalog. A wish that
-    /// has come during the round stays for the next one.
-    fn fulfil(self, known: &mut Known, link: ChainLink, catalog: Option<Catalog>) {
+    /// Notes that the round's object is in the store, with this whole catalog. A wish that has come
+    /// during the round stays for the next one.
+    fn fulfil(self, known: &mut Known, catalog: Option<Catalog>) {
         if self.is_whole {
             known.wants_catalog = false;
         }
-        if self.is_changed {
-            known.wants_amendment = false;
-        }
-
-        if link.has_catalog {
-            known.name_lists.named = self.name_list;
-        }
+        known.forgotten.drain(..self.forgotten.len());
 
         let Some(catalog) = catalog else { return };
+        known.name_lists.named = self.name_list;
         known.has_format_2 = !self.may_amend;
-        known.amended = self.may_amend.then(|| Arc::new(catalog));
+        known.amendable = self.may_amend.then(|| Arc::new(catalog));
     }
 }
 
@@ -278,6 +279,11 @@ fn collect_leases(all: &[Arc<Second>], known_index: u64) -> HashMap<TenantId, Ve
     leases
 }
 
+fn collect_dropped(all: &[Arc<Second>]) -> Vec<TenantId> {
+    let changed = all.iter().flat_map(|second| &second.tenants);
+    changed.filter(|(_, sample, _)| sample.is_none()).map(|(id, ..)| *id).collect()
+}
+
 impl<V> Round<V> {
     /// Returns `None` if no second is new.
     fn of(mut samples: Samples, capture: Capture<V>, end: BackupEnd) -> Option<Self> {
@@ -311,6 +317,8 @@ impl<V> Round<V> {
             tenants,
             // The capture also has the changes after a jump of the clock.
             leases: collect_leases(&all, end.known_index()),
+            names: all.iter().flat_map(|second| second.names.clone()).collect(),
+            dropped: collect_dropped(&all),
         })
     }
 
@@ -591,7 +599,7 @@ impl<L: Leader> BackupWriter<L> {
             let wish = CatalogWish::of(&mut known, session.leader.rules());
             (known.head, self.copies.due(&known, round.until_seconds), wish)
         };
-        let has_work = !due.is_empty() || wish.is_whole || wish.is_changed;
+        let has_work = !due.is_empty() || wish.is_whole || !wish.forgotten.is_empty();
         if round.is_quiet_after(head, session.keeper.sizes.quiet_seconds) && !has_work {
             return Ok(false);
         }
@@ -620,7 +628,7 @@ impl<L: Leader> BackupWriter<L> {
             known.packed_until = link.until;
         }
 
-        wish.fulfil(&mut known, link, catalog);
+        wish.fulfil(&mut known, catalog);
         if link.has_catalog {
             known.is_cut_off = false;
             self.catalog_number = link.last;
@@ -849,7 +857,7 @@ impl<L: Leader> BackupWriter<L> {
         }
     }
 
-    /// Writes the object that ends a round. Also returns the catalog, if the object tells of it.
+    /// Writes the object that ends a round. Also returns the whole catalog, if the object has it.
     async fn put_last(
         &mut self,
         round: &Round<L::View>,
@@ -858,40 +866,60 @@ impl<L: Leader> BackupWriter<L> {
     ) -> Result<(ChainLink, Option<Catalog>), WriteError> {
         let is_due = self.number > self.catalog_number + STEP * self.session.keeper.sizes.catalog_objects;
         let is_whole = wish.is_whole || is_due;
-        if !(is_whole || wish.is_changed || draft.changes_catalog || round.is_cell_changed) {
-            return Ok((self.put(round, draft, false, None).await?, None));
+        let is_changed = !wish.forgotten.is_empty() || draft.changes_catalog || round.is_cell_changed;
+        if is_whole || (is_changed && !self.can_amend(round, draft, wish)) {
+            let catalog = self.catalog(round, draft).await?;
+            let stored = if wish.may_amend { catalog.clone().wrap(wish.name_list.as_deref()) } else { catalog.clone() };
+            return Ok((self.put(round, draft, false, Some(stored)).await?, Some(catalog)));
         }
 
-        let catalog = self.catalog(round, draft).await?;
-        if !is_whole && let Some(before) = &wish.before {
-            draft.amendments.extend(Amendment::between(before, &catalog));
+        if is_changed {
+            let amendment = self.amendment(round, draft, wish).await?;
+            draft.amendments.push(amendment);
+        }
+        Ok((self.put(round, draft, false, None).await?, None))
+    }
+
+    /// Returns whether an amendment can tell all that has changed. It tells nothing of the cell's
+    /// former folders, nor of a tenant that has vanished without a last section.
+    fn can_amend(&self, round: &Round<L::View>, draft: &Draft, wish: &CatalogWish) -> bool {
+        let Some(before) = &wish.before else { return false };
+        if !round.is_continuous || before.former_folders != self.session.leader.timeline().former_folders {
+            return false;
         }
 
-        let stored = if !draft.amendments.is_empty() {
-            None
-        } else if wish.may_amend {
-            Some(catalog.clone().wrap(wish.name_list.as_deref()))
-        } else {
-            Some(catalog.clone())
+        let known = self.session.known.lock();
+        round.dropped.iter().all(|id| {
+            let tracked = known.tenants.get(&id.0).map(|tracked| &tracked.listed);
+            draft.changed.get(&id.0).or(tracked).is_none_or(Listed::is_gone)
+        })
+    }
+
+    /// Returns what the round changes in the catalog. It reads nothing of the other tenants.
+    async fn amendment(
+        &self,
+        round: &Round<L::View>,
+        draft: &Draft,
+        wish: &CatalogWish,
+    ) -> Result<Amendment, WriteError> {
+        let capture = round.capture.clone();
+        let changed_names = round.names.clone();
+        let read = move || NameRecords::read(&capture, changed_names);
+        let names = self.session.leader.read(TenantId(0), read).await.map_err(WriteError::Cell)?;
+
+        let known = self.session.known.lock();
+        let is_news = |listed: &&Listed| {
+            known.tenants.get(&listed.id).is_none_or(|before| before.listed.without_rows() != listed.without_rows())
         };
-        Ok((self.put(round, draft, false, stored).await?, Some(catalog)))
+        let tenants = draft.changed.values().filter(is_news).cloned().collect();
+        Ok(Amendment { tenants, names, forgotten: wish.forgotten.clone() })
     }
 
     /// Ends the tenants that have vanished, and returns the catalog after the round.
     async fn catalog(&self, round: &Round<L::View>, draft: &mut Draft) -> Result<Catalog, WriteError> {
         let session = &*self.session;
         let capture = round.capture.clone();
-        let read = move || {
-            let former = capture.former_names()?;
-            let mut own = Catalog {
-                records: capture.records()?.iter().map(CellRecord::encode).collect(),
-                adopted_names: former.adopted,
-                forwarded_names: former.forwarded,
-                ..Catalog::default()
-            };
-            own.sort();
-            Ok((own, capture.tenant_ids()?))
-        };
+        let read = move || Ok((Catalog::of_cell(&capture)?, capture.tenant_ids()?));
         let (own, mut present): (_, Vec<TenantId>) =
             session.leader.read(TenantId(0), read).await.map_err(WriteError::Cell)?;
         present.sort_unstable();

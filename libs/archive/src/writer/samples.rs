@@ -63,6 +63,8 @@ pub(super) struct Second {
     pub(super) tenants: Vec<(TenantId, Option<Arc<TenantSample>>, bool)>,
     pub(super) leases: Vec<LeaseChange>,
     pub(super) is_cell_changed: bool,
+    /// The names whose records may have changed, each with the tenant that has it.
+    pub(super) names: BTreeMap<String, Option<TenantId>>,
 }
 
 impl Second {
@@ -79,7 +81,7 @@ impl Second {
     fn bytes(&self) -> usize {
         let set = self.tenants.iter().filter_map(|(_, sample, is_set)| sample.as_ref().filter(|_| *is_set));
         let settings: usize = set.map(|sample| sample.auth.len() + 2 * sample.profile.encode().len()).sum();
-        settings + 128 * (self.tenants.len() + self.leases.len())
+        settings + 128 * (self.tenants.len() + self.leases.len() + self.names.len())
     }
 
     pub(super) fn has_changes(&self) -> bool {
@@ -121,9 +123,12 @@ pub(super) fn read_second<V: Reader>(
     if journal.is_none() {
         undecodable.clear();
     }
-    let (changed, leases, is_cell_changed) = match journal {
-        Some(journal) => (journal.tenants, journal.leases, journal.is_cell_changed),
-        None => (capture.tenant_ids()?.into_iter().map(|id| (id, true)).collect(), Vec::new(), true),
+    let (changed, leases, is_cell_changed, names) = match journal {
+        Some(journal) => {
+            let is_cell_changed = journal.is_cell_changed || !journal.names.is_empty();
+            (journal.tenants, journal.leases, is_cell_changed, journal.names)
+        }
+        None => (capture.tenant_ids()?.into_iter().map(|id| (id, true)).collect(), Vec::new(), true, BTreeMap::new()),
     };
     let with_leases: BTreeSet<TenantId> = leases.iter().map(|change| change.tenant).collect();
     let mut tenants = Vec::new();
@@ -165,7 +170,7 @@ pub(super) fn read_second<V: Reader>(
             tenants.push((id, Some(Arc::new(sample)), is_set));
         }
     }
-    Ok(Second { seconds, index: capture.index()?, taken_at: Instant::now(), tenants, leases, is_cell_changed })
+    Ok(Second { seconds, index: capture.index()?, taken_at: Instant::now(), tenants, leases, is_cell_changed, names })
 }
 
 impl Samples {

@@ -20,7 +20,15 @@ fn acme_at(revision: i64) -> TenantSample {
 /// Returns a second in which acme has got this state, or nothing has changed.
 fn second(seconds: i64, index: u64, acme: Option<TenantSample>) -> Second {
     let tenants = Vec::from_iter(acme.map(|sample| (ACME, Some(Arc::new(sample)), false)));
-    Second { seconds, index, taken_at: Instant::now(), tenants, leases: Vec::new(), is_cell_changed: false }
+    Second {
+        seconds,
+        index,
+        taken_at: Instant::now(),
+        tenants,
+        leases: Vec::new(),
+        is_cell_changed: false,
+        names: BTreeMap::new(),
+    }
 }
 
 fn backup_until(until: i64, index: u64, is_proven: bool) -> BackupEnd {
