@@ -61,6 +61,10 @@ pub struct FolderSummary {
     /// The names that the cell has proxied once, in ascending order.
     #[prost(string, repeated, tag = "13")]
     pub once_forwarded: Vec<String>,
+    /// The list of deleted names cannot be read, and stays have expired. So the cell may have
+    /// deleted a tenant of any name.
+    #[prost(bool, tag = "14")]
+    pub lacks_deleted_names: bool,
 }
 
 /// A forwarding record: the cell proxies the clients of this tenant to these URLs.
@@ -224,9 +228,6 @@ async fn of_first_format(
 }
 
 async fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<FolderSummary, ArchiveError> {
-    // Without the names, the older stay of a deleted tenant would pass for a lost tenant.
-    head.require_names()?;
-
     let catalog = &head.catalog;
     let mut summary = FolderSummary {
         former_folders: catalog.former_folders.clone(),
@@ -234,10 +235,15 @@ async fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<Fol
         until_seconds: head.last.until,
         cell: catalog.cell.clone(),
         has_forgotten: catalog.has_forgotten,
+        lacks_deleted_names: catalog.has_forgotten && head.require_names().is_err(),
         ..FolderSummary::default()
     };
     let salts = head.folder.list(&["keys"]).await?.salts;
     let mut deleted_names = BTreeSet::new();
+    if summary.lacks_deleted_names {
+        // Version 0.4.0 does not know that field.
+        deleted_names.extend(scope.tenant.clone());
+    }
     for listed in head.tenants.values().filter(|listed| scope.has(&listed.name)) {
         let is_shredded = !salts.contains(&listed.id);
         summary.stays.extend(stay_of(head, listed)?.map(|stay| Stay { is_shredded, ..stay }));

@@ -13,7 +13,7 @@ use tenure_storage::{
 use tokio::time::sleep;
 
 use super::cell::{Disk, SIZES, SimCell};
-use super::store::{Mood, SimStore};
+use super::store::{HARMS, Mood, SimStore};
 use super::world::place;
 use crate::summary::SummaryScope;
 use crate::v2::folder::Folder;
@@ -73,9 +73,8 @@ impl Rig {
         }
     }
 
-    /// Returns a copy of the store, which counts only what the caller asks of it.
     fn replica(&self) -> SimStore {
-        SimStore::with(self.store.0.lock().objects.clone())
+        self.store.replica()
     }
 
     /// Returns the bytes that the leader writes in two rounds after a change.
@@ -299,12 +298,16 @@ async fn after_deletions(count: usize) -> Rig {
     rig
 }
 
-async fn deleted_names(rig: &Rig, store: &SimStore) -> Result<usize, String> {
-    let mut summaries = Box::pin(place(store, &[1]).summaries(vec![rig.folder().name], SummaryScope::default()));
+/// Returns how many deleted names the backup has. `None`: its summary says that it lacks some.
+async fn deleted_names(rig: &Rig) -> Option<usize> {
+    let mut summaries =
+        Box::pin(place(&rig.replica(), &[1]).summaries(vec![rig.folder().name], SummaryScope::default()));
     let summary = summaries.try_next().await.unwrap().unwrap();
-    let records = rig.backup(store).records().await.unwrap();
+    assert!(summary.stays.iter().any(|stay| stay.name == "t0"), "{summary:?}");
+
+    let records = rig.backup(&rig.replica()).records().await.unwrap();
     let count = records.iter().filter(|record| matches!(record, CellRecord::Former(_))).count();
-    if summary.unreadable.is_empty() { Ok(count) } else { Err(summary.unreadable) }
+    (!summary.lacks_deleted_names).then_some(count)
 }
 
 #[tokio::test(start_paused = true)]
@@ -312,13 +315,13 @@ async fn deleted_tenants_leave_the_catalog_and_their_names_stay_known() {
     let mut bytes = Vec::new();
     for count in [FEW, MANY] {
         let mut rig = after_deletions(count).await;
-        assert_eq!(deleted_names(&rig, &rig.replica()).await, Ok(count));
+        assert_eq!(deleted_names(&rig).await, Some(count));
 
         // A new leader goes on with the list, and a name of it comes into use again.
         rig.cell.elect(1);
         rig.create("t1");
         rig.live(3).await;
-        assert_eq!(deleted_names(&rig, &rig.replica()).await, Ok(count - 1));
+        assert_eq!(deleted_names(&rig).await, Some(count - 1));
         bytes.push(rig.stored_catalog().await.encoded_len());
 
         rig.live(200).await;
@@ -329,23 +332,33 @@ async fn deleted_tenants_leave_the_catalog_and_their_names_stay_known() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_names_are_told_and_written_again() {
-    let mut rig = after_deletions(FEW).await;
-    let twins = rig.stored_catalog().await.wrapped.unwrap().name_list;
-    let [first, second] = [0, 1].map(|twin| rig.folder().at(&twins[twin]));
-    rig.store.0.lock().objects.remove(&first);
-    assert_eq!(deleted_names(&rig, &rig.replica()).await, Ok(FEW));
+async fn lost_names_stop_no_restore_and_no_leader_and_are_written_again() {
+    for (harm, is_leader_new) in HARMS.into_iter().flat_map(|harm| [(harm, false), (harm, true)]) {
+        let mut rig = after_deletions(FEW).await;
+        let twins = rig.stored_catalog().await.wrapped.unwrap().name_list;
+        rig.store.harm(&rig.folder().at(&twins[0]), harm);
+        assert_eq!(deleted_names(&rig).await, Some(FEW));
 
-    rig.store.0.lock().objects.remove(&second);
-    assert!(deleted_names(&rig, &rig.replica()).await.unwrap_err().contains("damaged"));
-    let backup = rig.backup(&rig.replica());
-    assert!(backup.may_lack_settings().await.unwrap() && backup.require_deleted_names().await.is_err());
-    backup.find("t0", Until::Newest).await.unwrap();
+        rig.store.harm(&rig.folder().at(&twins[1]), harm);
+        assert_eq!(deleted_names(&rig).await, None);
+        let backup = rig.backup(&rig.replica());
+        assert!(backup.require_deleted_names().await.is_err());
+        // A forced cell would write nothing otherwise.
+        assert!(!backup.may_lack_settings().await.unwrap());
+        assert!(!backup.find("t0", Until::Newest).await.unwrap().facts.is_deleted);
 
-    let upkeep = rig.cell.upkeep.lock().clone().unwrap();
-    upkeep.check(Duration::ZERO).await;
-    assert!(rig.cell.keeper().status().problem.is_some());
-    rig.live(3).await;
-    assert_eq!(rig.cell.keeper().status().problem, None);
-    assert_eq!(deleted_names(&rig, &rig.replica()).await, Ok(FEW));
+        if is_leader_new {
+            rig.cell.elect(1);
+            rig.live(1).await;
+        }
+        let upkeep = rig.cell.upkeep.lock().clone().unwrap();
+        upkeep.check(Duration::ZERO).await;
+        assert!(rig.cell.keeper().status().problem.unwrap().contains("names"), "{harm:?}");
+
+        for seconds in [3, 30] {
+            rig.live(seconds).await;
+            assert_eq!(rig.cell.keeper().status().problem, None, "{harm:?}");
+            assert_eq!(deleted_names(&rig).await, Some(FEW));
+        }
+    }
 }

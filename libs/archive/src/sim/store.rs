@@ -29,6 +29,15 @@ pub(super) enum Mood {
     Late,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Harm {
+    Lost,
+    Changed,
+    Denied,
+}
+
+pub(super) const HARMS: [Harm; 3] = [Harm::Lost, Harm::Changed, Harm::Denied];
+
 /// Each with the second at which it was written.
 pub(super) type Objects = BTreeMap<Path, (Bytes, u64)>;
 
@@ -41,6 +50,8 @@ pub(super) struct Bucket {
     /// A read of more bytes fails.
     pub(super) read_bytes_max: u64,
     pub(super) serves_ranges: bool,
+    /// These objects are listed, and cannot be read.
+    pub(super) denied: BTreeSet<Path>,
     /// A younger object cannot be deleted.
     pub(super) locked_seconds: u64,
     /// All but deletions. A listing takes one for each thousand names.
@@ -61,12 +72,31 @@ impl SimStore {
             ahead_seconds: 0,
             read_bytes_max: u64::MAX,
             serves_ranges: true,
+            denied: BTreeSet::new(),
             locked_seconds: 0,
             requests: 0,
             read_bytes: 0,
             refused_deletions: 0,
             began: Instant::now(),
         })))
+    }
+
+    /// Returns a copy that is well, and counts only what the caller asks of it.
+    pub(super) fn replica(&self) -> Self {
+        let bucket = self.0.lock();
+        let replica = SimStore::with(bucket.objects.clone());
+        replica.0.lock().denied.clone_from(&bucket.denied);
+        replica
+    }
+
+    pub(super) fn harm(&self, path: &Path, harm: Harm) {
+        let mut bucket = self.0.lock();
+        let Some((content, _)) = bucket.objects.get_mut(path) else { return };
+        match harm {
+            Harm::Lost => _ = bucket.objects.remove(path),
+            Harm::Changed => *content = vec![0; content.len()].into(),
+            Harm::Denied => _ = bucket.denied.insert(path.clone()),
+        }
     }
 
     fn insert(&self, path: Path, content: Bytes) {
@@ -135,6 +165,9 @@ impl ObjectStore for SimStore {
         let all = object.0.len() as u64;
         let range = options.range.as_ref().map_or(Ok(0..all), |range| range.as_range(all)).map_err(|_| away())?;
         let mut bucket = self.0.lock();
+        if bucket.denied.contains(path) {
+            return Err(Error::PermissionDenied { path: path.to_string(), source: "archived".into() });
+        }
         bucket.read_bytes += range.end - range.start;
         let is_partial = bucket.serves_ranges && range != (0..all);
         if (options.range.is_some() && !is_partial) || range.end - range.start > bucket.read_bytes_max {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -16,11 +17,12 @@ use tokio::time::sleep;
 
 use super::cell::{Disk, KEEP, SimCell};
 use super::model::{self, Held, Manner, Model};
-use super::store::{Mood, Objects, SimStore};
+use super::store::{HARMS, Mood, Objects, SimStore};
 use crate::backup::{FolderState, StoredBackup};
 use crate::error::ArchiveError;
 use crate::keys::OperatorKeys;
 use crate::location::BackupPlace;
+use crate::summary::{FolderSummary, SummaryScope};
 use crate::v2::head::FolderHead;
 use crate::v2::messages::Listed;
 use crate::v2::names::DAMAGED;
@@ -31,6 +33,10 @@ const NAMES: [&str; 3] = ["acme", "globex", "resting"];
 
 /// Ticks after a misfortune within which the backup is whole again.
 const RECOVERY_TICKS: u32 = 14;
+
+/// Ticks between two harms to the lists of names, and those within which a leader mends one.
+const NAMES_HARM_TICKS: u32 = 31;
+const NAMES_RECOVERY_TICKS: u32 = 10;
 
 /// A name, a second and its tick.
 type Restored = (String, i64, u32);
@@ -82,6 +88,9 @@ pub(super) struct World {
     forgot: u32,
     /// The tick of the last election.
     elected: u32,
+    /// The store harms the lists of names, and has last done so at a tick.
+    harms_names: bool,
+    names_harmed: u32,
     /// An object may be damaged without anybody knowing it yet.
     may_rot: bool,
     /// Moments that were restored, with their ticks. They stay for the retention.
@@ -120,6 +129,8 @@ impl World {
             troubled: 0,
             forgot: 0,
             elected: 0,
+            harms_names: seed % 5 < 2,
+            names_harmed: 0,
             may_rot: false,
             restored: Vec::new(),
             seen: BTreeMap::new(),
@@ -140,7 +151,7 @@ impl World {
 
     /// Returns the backup as a reader finds it for whom the store is well.
     fn backup(&self) -> StoredBackup {
-        self.cell.backup(&place(&SimStore::with(self.store.0.lock().objects.clone()), &self.keys))
+        self.cell.backup(&place(&self.store.replica(), &self.keys))
     }
 
     pub(super) async fn live(&mut self) -> Checked {
@@ -180,6 +191,9 @@ impl World {
                 self.say("another leader");
                 self.elected = tick;
                 self.cell.elect(self.random.random_range(0..2));
+            }
+            if self.harms_names && tick % NAMES_HARM_TICKS == 0 {
+                self.harm_names().await?;
             }
             if tick % 8 == 0 {
                 self.check().await?;
@@ -395,6 +409,37 @@ impl World {
         self.say(format_args!("harm {kind} to {path}"));
         (self.restored, self.forgot) = (Vec::new(), self.forgot.max(self.tick));
         self.seen.clear();
+    }
+
+    /// Harms all lists of names. That excuses no restore, so it counts as no misfortune.
+    async fn harm_names(&mut self) -> Checked {
+        let before = self.summary().await?;
+        let harm = HARMS[self.random.random_range(0..HARMS.len())];
+        let paths: Vec<_> = self.store.0.lock().objects.keys().cloned().collect();
+        for path in paths.iter().filter(|path| path.as_ref().contains("/copies/00000000/")) {
+            self.store.harm(path, harm);
+        }
+        self.names_harmed = self.tick;
+        self.say(format_args!("the lists of names are {harm:?}"));
+
+        let after = self.summary().await?;
+        promise!(after.stays == before.stays, "2: the stays are lost with the names: {after:?}");
+        let is_told = after.lacks_deleted_names || !after.has_forgotten;
+        promise!(is_told || after.deleted_names == before.deleted_names, "4: names are lost in silence: {after:?}");
+
+        if self.random.random() {
+            self.say("another leader");
+            self.elected = self.tick;
+            self.cell.elect(self.random.random_range(0..2));
+        }
+        Ok(())
+    }
+
+    async fn summary(&self) -> Checked<FolderSummary> {
+        let folders = vec![self.state().timeline().folder.clone()];
+        let summaries = place(&self.store.replica(), &self.keys).summaries(folders, SummaryScope::default());
+        let mut all: Vec<_> = summaries.try_collect().await.map_err(|error| format!("read the summary: {error}"))?;
+        Ok(all.remove(0))
     }
 
     /// Starts the cell from an earlier state of its disks.
@@ -637,6 +682,7 @@ impl World {
                 || self.may_rot
                 || !is_checked
                 || self.tick < self.elected + 4
+                || (self.names_harmed != 0 && self.tick < self.names_harmed + NAMES_RECOVERY_TICKS)
                 || (is_green && status.behind.as_secs() < 10),
             "the backup has not recovered: {status:?}"
         );

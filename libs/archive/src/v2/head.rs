@@ -57,7 +57,7 @@ pub(crate) struct FolderHead {
 pub(crate) enum DeletedNames {
     InCatalog,
     InList(Arc<NameList>),
-    /// The list at this place is lost. The catalog has only the latest names.
+    /// The list at this place cannot be read. The catalog has only the latest names.
     Lost(String),
 }
 
@@ -124,9 +124,12 @@ async fn unwrap(
     }
 
     let mut catalog = wrapped.catalog;
-    let Some(place) = wrapped.name_list.first() else { return Ok((catalog, DeletedNames::InCatalog)) };
-    let Some(list) = NameList::read(folder, &wrapped.name_list).await? else {
-        return Ok((catalog, DeletedNames::Lost(place.clone())));
+    if wrapped.name_list.is_empty() {
+        return Ok((catalog, DeletedNames::InCatalog));
+    }
+    let list = match NameList::read(folder, &wrapped.name_list).await {
+        Ok(list) => list,
+        Err(failure) => return Ok((catalog, DeletedNames::Lost(failure))),
     };
     catalog.replace_records(&Catalog::default(), &list.names.records_beyond(&wrapped.outdated));
     Ok((catalog, DeletedNames::InList(Arc::new(list))))
@@ -272,14 +275,13 @@ impl FolderHead {
             .collect()
     }
 
-    /// Returns whether an object is missing after the last whole second that may have had settings,
-    /// or if the names of deleted tenants are.
+    /// Returns whether an object is missing after the last whole second that may have had settings.
     pub(crate) fn may_lack_settings(&self) -> bool {
         let mut later = self.inventory.links.iter().map(|link| link.name).filter(|link| link.last > self.last.last);
         let may_have_settings = |link: ChainLink| link.has_catalog || (self.may_be_amended && !link.is_partial);
         let follow =
             |before: u64, link: ChainLink| (link.previous <= before && !may_have_settings(link)).then_some(link.last);
-        later.try_fold(self.last.last, follow).is_none() || self.require_names().is_err()
+        later.try_fold(self.last.last, follow).is_none()
     }
 
     /// Returns the error for content that is authentic and cannot be decoded.

@@ -1,8 +1,10 @@
 //! The names of deleted tenants, once they are too many to be repeated in each catalog.
 //!
 //! A name never expires, because it keeps a deleted customer's certificates and older stays out.
-//! A list is stored twice, as two copies of a tenant that no cell has. So it is listed, checked and
-//! counted as copies are, and a writer of format 2 lets it expire.
+//! A list is stored twice, as two copies of a tenant that no cell has. So it is listed and counted
+//! as copies are, and a writer of format 2 lets it expire.
+//!
+//! What must hold: a list that cannot be read, for whatever reason, costs a reader only its names.
 
 use prost::Message as _;
 use tenure_storage::CellRecord;
@@ -59,21 +61,32 @@ impl NameList {
         Ok(NameList { twins, names })
     }
 
-    /// Reads the list that a catalog names. `None`: both twins are missing or damaged.
-    pub(crate) async fn read(folder: &Folder, places: &[String]) -> Result<Option<Self>, ArchiveError> {
+    /// Reads the list that a catalog names. The error says which twin was tried last, and why a
+    /// store that has it does not return it.
+    pub(crate) async fn read(folder: &Folder, places: &[String]) -> Result<Self, String> {
         let twins: Vec<CopyPart> = places.iter().filter_map(|place| CopyPart::parse(place)).collect();
-        let mut failure = None;
+        let mut failure = places.join(" and ");
         for part in twins.clone() {
-            match folder.part(part).await {
-                Ok(sealed) => {
-                    if let Some(names) = open(&folder.key(part.copy.key, &[])?, &part.label(), &sealed) {
-                        return Ok(Some(NameList { twins, names }));
-                    }
-                }
-                Err(ArchiveError::Damaged(_)) => {}
-                Err(error) => failure = Some(error),
+            match read_twin(folder, part).await {
+                Ok(names) => return Ok(NameList { twins, names }),
+                Err(ArchiveError::Damaged(place)) => failure = place,
+                Err(error) => failure = format!("{} ({error})", part.place()),
             }
         }
-        failure.map_or(Ok(None), Err)
+        Err(failure)
     }
+
+    /// Returns how many twins the store returns as they were written.
+    pub(crate) async fn sound_twins(&self, folder: &Folder) -> usize {
+        let mut sound = 0;
+        for part in &self.twins {
+            sound += usize::from(folder.part(*part).await.is_ok());
+        }
+        sound
+    }
+}
+
+async fn read_twin(folder: &Folder, part: CopyPart) -> Result<Catalog, ArchiveError> {
+    let sealed = folder.part(part).await?;
+    open(&folder.key(part.copy.key, &[])?, &part.label(), &sealed).ok_or_else(|| ArchiveError::Damaged(part.place()))
 }

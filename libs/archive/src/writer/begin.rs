@@ -18,7 +18,7 @@ use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
 use crate::going_back::{LostWrites, TenantRevisions, raise_commands};
 use crate::keys::random;
-use crate::v2::head::{DeletedNames, FolderHead};
+use crate::v2::head::FolderHead;
 use crate::v2::names::{STEP, parse_folder};
 use crate::wanted::{OVERLAP_SECONDS, batches};
 
@@ -65,9 +65,7 @@ impl<L: Leader> BackupWriter<L> {
         let first = first.max(newest.map_or(0, |newest| newest.name.last + 2 * STEP));
         if let Ok(head) = &head {
             (known.head, known.applied_index) = (Some(head.last), head.applied_index);
-            if let DeletedNames::InList(list) = &head.names {
-                known.name_lists = NameLists::continuing(list, folder.keys.first());
-            }
+            known.name_lists = NameLists::continuing(&head.names, folder.keys.first());
             for listed in head.tenants.values() {
                 let tracked = Tracked { listed: listed.clone(), copy: PresentCopy::Unlisted, copying: None };
                 known.tenants.insert(listed.id, tracked);
@@ -152,6 +150,14 @@ async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L) -> Result<(),
     );
     let propose = async |command| leader.propose(Some(command)).await.map_err(WriteError::Cell);
     for head in &ahead {
+        if let Err(error) = head.require_names() {
+            tracing::warn!(
+                %error,
+                "the cell cannot read which names it has deleted since: revoke the earlier certificates of a name \
+                 that comes into use again"
+            );
+            keeper.done.lock().losses += 1;
+        }
         for records in batches(later_records(head, leader)?) {
             propose(LifeCommand::Adopt { records, are_later: true }).await?;
         }

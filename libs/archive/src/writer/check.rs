@@ -94,6 +94,8 @@ impl<L: Leader> Upkeep<L> {
                 inventory.salts.insert(id);
             }
         }
+        self.check_names().await;
+
         let (timeline, mut known) = (session.leader.timeline(), session.known.lock());
         let is_foreign = |number: u64| {
             number > session.first && timeline.is_backed_up() && !timeline.continues(number) && number > last
@@ -110,9 +112,8 @@ impl<L: Leader> Upkeep<L> {
         });
         let is_whole = catalog.is_some_and(|catalog| chain.hole_after(catalog.name.last).is_none())
             && chain.last().is_some_and(|link| link.last == last);
-        let has_lost_twin = known.name_lists.check(&inventory);
-        known.is_cut_off = head.is_some() && (!is_whole || known.name_lists.is_lost(&inventory));
-        known.wants_catalog |= known.is_cut_off || has_lost_twin;
+        known.is_cut_off = head.is_some() && !is_whole;
+        known.wants_catalog |= known.is_cut_off;
         let next = known.head.map_or(session.first - 1, |head| head.last + 1);
         for (id, tracked) in believed.iter().filter(|(_, tracked)| head.is_some() && !tracked.listed.is_gone()) {
             let is_lost = chain.present_copy(&inventory, &folder.keys, &tracked.listed).is_none();

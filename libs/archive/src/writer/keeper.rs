@@ -25,6 +25,8 @@ use crate::wanted::Keep;
 /// not cost the backup the changes that a tenant has just compacted.
 const AWAY_AFTER: Duration = Duration::from_secs(30);
 
+const NAMES_LOST: &str = "the store does not return the names of deleted tenants, until the next object has them again";
+
 /// When objects end, and when tenants are copied. The simulation makes all of them small.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -379,6 +381,7 @@ impl<V: Reader> Keeper<V> {
             let unreadable = known.unreadable.first().map(|(_, error)| format!("read the backup: {error}"));
             status.problem = status.problem.or(known.check_error.clone()).or(unreadable).or(lost);
             status.problem = status.problem.or_else(|| known.undecodable_problem(&self.unsampled.lock()));
+            status.problem = status.problem.or_else(|| known.name_lists.is_lost.then(|| NAMES_LOST.to_string()));
         }
         let samples = self.samples.lock();
         let unwritten = samples.seconds.iter().find(|second| !second.is_before(end) && second.has_changes());

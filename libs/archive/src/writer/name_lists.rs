@@ -8,7 +8,8 @@ use std::sync::Arc;
 use super::session::{Leader, Upkeep};
 use crate::error::ArchiveError;
 use crate::v2::chain::{Chain, parts_of};
-use crate::v2::folder::{Inventory, Stored};
+use crate::v2::folder::Inventory;
+use crate::v2::head::DeletedNames;
 use crate::v2::messages::Catalog;
 use crate::v2::name_list::{NO_TENANT, NameList};
 use crate::v2::names::CopyPart;
@@ -21,62 +22,88 @@ pub(super) struct NameLists {
     /// The next catalog names this one.
     pub(super) chosen: Option<Arc<NameList>>,
     /// The newest catalog names this one.
-    pub(super) named: Option<Arc<NameList>>,
-}
-
-/// Returns the twins of a list that a listing shows whole.
-fn whole_twins<'a>(list: &'a NameList, inventory: &'a Inventory) -> impl Iterator<Item = &'a Stored<CopyPart>> {
-    parts_of(inventory, NO_TENANT).iter().filter(|part| part.is_whole && list.twins.contains(&part.name))
-}
-
-fn is_whole(list: &NameList, inventory: &Inventory) -> bool {
-    whole_twins(list, inventory).count() == list.twins.len()
+    named: Option<Arc<NameList>>,
+    /// Neither twin of the named list can be read.
+    pub(super) is_lost: bool,
 }
 
 impl NameLists {
     /// Goes on with the list of an earlier writer, unless another key seals now.
-    pub(super) fn continuing(list: &Arc<NameList>, key: u32) -> Self {
-        let has_key = list.twins.iter().all(|part| part.copy.key == key);
-        NameLists { young: None, chosen: has_key.then(|| Arc::clone(list)), named: Some(Arc::clone(list)) }
+    pub(super) fn continuing(names: &DeletedNames, key: u32) -> Self {
+        match names {
+            DeletedNames::InCatalog => NameLists::default(),
+            DeletedNames::Lost(_) => NameLists { is_lost: true, ..NameLists::default() },
+            DeletedNames::InList(list) => {
+                let has_key = list.twins.iter().all(|part| part.copy.key == key);
+                let chosen = has_key.then(|| Arc::clone(list));
+                NameLists { chosen, named: Some(Arc::clone(list)), ..NameLists::default() }
+            }
+        }
     }
 
     pub(super) fn has(&self, part: CopyPart) -> bool {
         [&self.young, &self.chosen, &self.named].into_iter().flatten().any(|list| list.twins.contains(&part))
     }
 
-    /// Gives up the chosen list if it has lost a twin. Returns whether the named one has.
-    pub(super) fn check(&mut self, inventory: &Inventory) -> bool {
-        self.chosen.take_if(|list| !is_whole(list, inventory));
-        self.named.as_ref().is_some_and(|list| !is_whole(list, inventory))
-    }
-
-    /// Returns whether readers of the newest catalog lack its list.
-    pub(super) fn is_lost(&self, inventory: &Inventory) -> bool {
-        self.named.as_ref().is_some_and(|list| whole_twins(list, inventory).next().is_none())
-    }
-
-    /// Chooses the young list if it was written by this second of the store's clock.
-    fn mature(&mut self, inventory: &Inventory, written_by: i64) {
-        self.young.take_if(|list| !is_whole(list, inventory));
-        let is_old = |list: &mut Arc<NameList>| whole_twins(list, inventory).all(|of| of.written_seconds <= written_by);
-        if let Some(list) = self.young.take_if(is_old) {
-            self.chosen = Some(list);
-        }
+    /// Notes that the newest catalog names this list, or none.
+    pub(super) fn note_named(&mut self, list: Option<Arc<NameList>>) {
+        self.named = list;
+        self.is_lost = false;
     }
 }
 
 impl<L: Leader> Upkeep<L> {
+    /// Reads the lists that readers need now or next, and gives up one that lacks a twin. Reading
+    /// also finds an object that is listed, and is denied, archived or changed.
+    pub(super) async fn check_names(&self) {
+        let NameLists { chosen, named, .. } = self.0.known.lock().name_lists.clone();
+        let mut needed = Vec::from_iter(chosen.into_iter().chain(named));
+        needed.dedup_by(|one, other| Arc::ptr_eq(one, other));
+
+        for list in needed {
+            let sound_twins = list.sound_twins(&self.0.folder).await;
+            if sound_twins == list.twins.len() {
+                continue;
+            }
+
+            tracing::warn!("the store does not return the list of deleted tenants' names: they are written again");
+            let mut known = self.0.known.lock();
+            known.name_lists.chosen.take_if(|chosen| Arc::ptr_eq(chosen, &list));
+            if known.name_lists.named.as_ref().is_some_and(|named| Arc::ptr_eq(named, &list)) {
+                known.wants_catalog = true;
+                known.name_lists.is_lost = sound_twins == 0;
+            }
+        }
+    }
+
+    /// Chooses the young list if it was written by this second of the store's clock, and is sound.
+    async fn mature_names(&self, inventory: &Inventory, written_by: i64) {
+        let Some(young) = self.0.known.lock().name_lists.young.clone() else { return };
+        let mut twins = parts_of(inventory, NO_TENANT).iter().filter(|part| young.twins.contains(&part.name));
+        if twins.any(|part| part.written_seconds > written_by) {
+            return;
+        }
+
+        let is_sound = young.sound_twins(&self.0.folder).await == young.twins.len();
+        let lists = &mut self.0.known.lock().name_lists;
+        lists.young = None;
+        if is_sound {
+            lists.chosen = Some(young);
+        }
+    }
+
     /// Writes a list if the catalog repeats many names. A list is also renewed as a copy is, so
     /// that no lifecycle rule of the store takes it.
     pub(super) async fn keep_names(&self, inventory: &Inventory, chain: &Chain) -> Result<(), ArchiveError> {
         let sizes = self.0.keeper.sizes;
         let Some(newest) = chain.0.last() else { return Ok(()) };
+        self.mature_names(inventory, newest.written_seconds - sizes.packed_seconds).await;
+
         let (catalog, lists) = {
             let mut known = self.0.known.lock();
             if known.has_format_2 {
                 known.name_lists = NameLists::default();
             }
-            known.name_lists.mature(inventory, newest.written_seconds - sizes.packed_seconds);
             (known.amendable.clone(), known.name_lists.clone())
         };
         let (Some(catalog), None) = (catalog, &lists.young) else { return Ok(()) };

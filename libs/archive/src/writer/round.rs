@@ -159,7 +159,7 @@ impl CatalogWish {
         known.forgotten.drain(..self.forgotten.len());
 
         let Some(catalog) = catalog else { return };
-        known.name_lists.named = self.name_list;
+        known.name_lists.note_named(self.name_list);
         known.has_format_2 = !self.may_amend;
         known.amendable = self.may_amend.then(|| Arc::new(catalog));
     }

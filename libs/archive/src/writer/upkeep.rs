@@ -15,6 +15,7 @@ use crate::error::ArchiveError;
 use crate::v2::chain::Chain;
 use crate::v2::folder::{INDEX_READ_BYTES, Inventory, Opened, Stored};
 use crate::v2::messages::{Contents, SectionRow};
+use crate::v2::name_list::NO_TENANT;
 use crate::v2::names::{ChainLink, STEP, damage_place};
 
 /// Objects and bytes that one pass reads to find damage. The newest come first. A larger backup
@@ -64,7 +65,9 @@ impl<L: Leader> Upkeep<L> {
             folder.damages.lock().remove(&(folder.name.clone(), place.clone()));
         }
         let links = chain.links().map(|link| (link.last, link.bytes, Needed::Link(link)));
-        let parts = inventory.parts.iter().filter(|part| part.is_whole).map(|part| part.name);
+        // The check reads the lists of names that are needed.
+        let parts = inventory.parts.iter().filter(|part| part.is_whole && part.name.copy.tenant != NO_TENANT);
+        let parts = parts.map(|part| part.name);
         let mut unread: Vec<_> =
             links.chain(parts.map(|part| (part.copy.number, part.bytes, Needed::Part(part)))).collect();
         for (id, _) in self.0.known.lock().tenants.iter().filter(|(_, tracked)| !tracked.listed.is_gone()) {

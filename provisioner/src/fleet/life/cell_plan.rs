@@ -260,9 +260,7 @@ impl CellRestore<'_> {
                 StayEnd::Deleted => LifeError::DeletedElsewhere(newest.into()),
                 StayEnd::Moved => LifeError::MovedAway(newest.into()),
             },
-            Newest::Expired { last_known, in_folder } => {
-                LifeError::Expired { last_known: last_known.into(), folder: in_folder }
-            }
+            Newest::Expired { last_known, in_folder } => self.evidence.refusal_of_expired(last_known, in_folder),
             Newest::InDoubt(states) => LifeError::InDoubt { name: life.name.clone(), uid: life.uid.clone(), states },
         })
     }

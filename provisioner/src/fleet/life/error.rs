@@ -23,6 +23,14 @@ pub enum LifeError {
     )]
     Expired { last_known: Box<KnownState>, folder: String },
     #[error(
+        "{name:?} may have been deleted later, in the cell of the folder {folder}, whose list of deleted names cannot be \
+         read: if it was not, tenurectl tenant restore {name} --at {at} brings it back, and it needs new credentials. \
+         If no cell reads it, add --backup and --backup-cell {}",
+        .last_known.folder,
+        name = .last_known.stay.name, at = moment(.last_known.stay.until_seconds * 1_000)
+    )]
+    MayBeDeleted { last_known: Box<KnownState>, folder: String },
+    #[error(
         "{} has moved {name:?} to a cell that is not known, or whose backup lacks it: add that cell, or see what \
          tenurectl backup list {name} has of earlier moments",
         .0.place(), name = .0.stay.name
@@ -113,6 +121,7 @@ impl LifeError {
         match self {
             Self::SeveralTenants(states) | Self::InDoubt { states, .. } => states.iter().collect(),
             Self::Expired { last_known: state, .. }
+            | Self::MayBeDeleted { last_known: state, .. }
             | Self::MovedAway(state)
             | Self::DeletedElsewhere(state)
             | Self::LivesOn(state)

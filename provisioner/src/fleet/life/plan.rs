@@ -79,7 +79,7 @@ pub fn plan_undelete(evidence: &Evidence, name: &str, wish: &UndeleteWish) -> Re
     let state = match life.newest() {
         Newest::Certain(state) => state,
         Newest::Expired { last_known, in_folder } => {
-            return Err(LifeError::Expired { last_known: last_known.into(), folder: in_folder });
+            return Err(evidence.refusal_of_expired(last_known, in_folder));
         }
         newest @ (Newest::InDoubt(_) | Newest::Unknown) => {
             let states = newest.candidates().to_vec();
@@ -134,7 +134,7 @@ pub fn plan_take_over<'a>(evidence: &'a Evidence, name: &str, cell: &str) -> Res
             return Err(LifeError::OlderCopy { copy: copy.clone().into(), later: later.clone().into() });
         }
         if let Newest::Expired { last_known, in_folder } = life.newest() {
-            return Err(LifeError::Expired { last_known: last_known.into(), folder: in_folder });
+            return Err(evidence.refusal_of_expired(last_known, in_folder));
         }
         return Ok(Some(life));
     }

@@ -7,6 +7,7 @@ use tenure_archive::OVERLAP_SECONDS;
 use tenure_archive::summary::{FolderSummary, StayEnd};
 use tenure_storage::Profile;
 
+use super::error::LifeError;
 use super::evidence::Evidence;
 use super::state::KnownState;
 use crate::fleet::hosted::{has_suspension_by_hand, suspend_by_hand};
@@ -115,6 +116,15 @@ impl Evidence {
         let name = state.stay.name.clone();
         let uid = state.stay.uid.clone();
         lives.entry((name.clone(), uid.clone())).or_insert_with(|| TenantLife::new(self, name, uid))
+    }
+
+    /// Returns the refusal of a state that is [`Newest::Expired`].
+    pub(crate) fn refusal_of_expired(&self, last_known: KnownState, folder: String) -> LifeError {
+        let last_known = last_known.into();
+        if self.folder(&folder).is_some_and(|folder| folder.lacks_deleted_names) {
+            return LifeError::MayBeDeleted { last_known, folder };
+        }
+        LifeError::Expired { last_known, folder }
     }
 
     /// Returns the folder in which a folder's cell went on with all its tenants, if there is one.
@@ -280,10 +290,11 @@ impl<'a> TenantLife<'a> {
     /// may if it has taken over from the stay's cell, or if some of its stays have expired.
     ///
     /// West is lost with acme. The cell that is rebuilt from west's folder deletes acme. A week
-    /// later its folder has only the name left.
+    /// later its folder has only the name left. If it has lost its names, it may have had any.
     fn was_deleted_in(&self, folder: &FolderSummary, state: &KnownState) -> bool {
         let may_have_had_it = self.has_taken_over(folder, state) || folder.has_forgotten;
-        may_have_had_it && folder.deleted_names.binary_search(&self.name).is_ok()
+        let may_have_name = folder.lacks_deleted_names || folder.deleted_names.binary_search(&self.name).is_ok();
+        may_have_had_it && may_have_name
     }
 
     /// Returns whether a folder's cell has taken over from the stay's cell, and has then moved the

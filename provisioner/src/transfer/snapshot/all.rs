@@ -7,7 +7,7 @@ use tenure_archive::summary::StayEnd;
 use tenure_archive::{StoredBackup, Until};
 
 use super::{SavedSnapshot, save, save_from};
-use crate::fleet::life::{Evidence, KnownState, Newest, TenantLife, Witnesses};
+use crate::fleet::life::{Evidence, KnownState, LifeError, Newest, TenantLife, Witnesses};
 use crate::fleet::{CellClient, Residence, retry};
 use crate::transfer::backup::BackupReader;
 use crate::transfer::error::TransferError;
@@ -110,6 +110,7 @@ pub async fn list(
             .retain(|folder| folder.name == *named || (former.contains(&folder.name) && folder.unreadable.is_empty()));
     }
     let mut listing = Listing { tenants: Vec::new(), problems: problems(&evidence, store.is_some()) };
+    listing.problems.extend(left_out_in_doubt(&evidence));
     for state in listed_states(&evidence, store.is_some(), seconds) {
         let owner = evidence.owner(&state.folder).and_then(|cell| witnesses.cell(&cell.name));
         listing.tenants.push(ListedTenant {
@@ -144,6 +145,24 @@ fn problems(evidence: &Evidence, is_of_store: bool) -> Vec<String> {
     });
     let folders = evidence.unreadable().filter(|folder| is_of_store && !evidence.is_former(folder));
     cells.chain(folders.map(|folder| format!("the folder {}: {}", folder.name, folder.unreadable))).collect()
+}
+
+/// Returns why tenants are not saved that may never have been deleted.
+fn left_out_in_doubt(evidence: &Evidence) -> Vec<String> {
+    if !evidence.folders.iter().any(|folder| folder.lacks_deleted_names) {
+        return Vec::new();
+    }
+
+    let mut reasons = Vec::new();
+    for life in evidence.lives() {
+        if let Newest::Expired { last_known, in_folder } = life.newest()
+            && last_known.end() == StayEnd::Open
+            && let doubt @ LifeError::MayBeDeleted { .. } = evidence.refusal_of_expired(last_known, in_folder)
+        {
+            reasons.push(doubt.to_string());
+        }
+    }
+    reasons
 }
 
 /// Returns the stays to save. Only the folders decide, because a cell tells that it has deleted a

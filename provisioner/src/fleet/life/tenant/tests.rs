@@ -150,6 +150,17 @@ fn was_deleted_in() {
 }
 
 #[test]
+fn a_folder_without_its_names_may_have_deleted_any_tenant_but_its_own() {
+    let without_names = |folder| FolderSummary { has_forgotten: true, lacks_deleted_names: true, ..folder };
+    assert_eq!(newest_in(vec![without_names(west(Open))]), "west");
+    assert_eq!(newest_in(vec![west(Open), without_names(folder("east", &[], [0, 20]))]), "west");
+
+    let evidence = of_folders(vec![west(Open), without_names(rebuilt(&[]))]);
+    let Newest::Expired { last_known, in_folder } = evidence.lives()[0].newest() else { panic!("acme returns") };
+    assert!(matches!(evidence.refusal_of_expired(last_known, in_folder), LifeError::MayBeDeleted { .. }));
+}
+
+#[test]
 fn has_gone_on_through() {
     assert_eq!(newest_in(vec![west(Open), with_forwarded_name(rebuilt(&["west"]))]), "expired in rebuilt");
     assert_eq!(newest_in(vec![west(Open), with_forwarded_name(rebuilt(&[]))]), "west");
