@@ -7,7 +7,7 @@
 //! rules again. Each member has made its state durable beyond them, so it neither replays them nor
 //! needs them from a leader. A member that is added later begins with a snapshot that knows it,
 //! which is later still. So the logs need no truncation. No member has blob files either, and
-//! the backup's newest catalog has the older format.
+//! the newest catalog of each of the cell's folders has the older format, if it can.
 
 use std::time::Duration;
 
@@ -295,8 +295,9 @@ impl Inner {
     }
 
     /// Returns whether this member leads, and the release before may be unable to read its backup.
+    /// The member then works on that.
     fn has_newer_backup(&self) -> bool {
-        self.lessor.led_term().is_some() && self.retention.may_have_format_3()
+        self.lessor.led_term().is_some() && !self.retention.ask_for_format_2()
     }
 
     async fn ask_peer(&self, id: u64, call: Call, within: Duration) -> Option<PeerAnswer> {

@@ -43,9 +43,9 @@ impl Retention {
         self.keeper.get().map_or(if self.is_on() { 0 } else { i64::MAX }, |keeper| keeper.reclaimable(tenant))
     }
 
-    /// Returns whether this member keeps a backup that it has not left in format 2.
-    pub(crate) fn may_have_format_3(&self) -> bool {
-        self.keeper.get().is_some_and(|keeper| !keeper.has_format_2())
+    /// Has this leader take its backup back to format 2, if it keeps one. Returns whether it has.
+    pub(crate) fn ask_for_format_2(&self) -> bool {
+        self.keeper.get().is_none_or(|keeper| keeper.ask_for_format_2())
     }
 
     /// Returns whether the rows of a deleted tenant may be dropped.

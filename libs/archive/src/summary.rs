@@ -198,7 +198,7 @@ async fn summary(backup: StoredBackup, scope: SummaryScope) -> Result<FolderSumm
 }
 
 /// A store may deny one folder alone, by rights for its prefix or because it is archived.
-fn is_of_whole_store(error: &ArchiveError) -> bool {
+pub(crate) fn is_of_whole_store(error: &ArchiveError) -> bool {
     matches!(error, ArchiveError::Store(error) if !matches!(error, object_store::Error::PermissionDenied { .. }))
 }
 

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use super::cell::{Disk, SIZES, SimCell};
 use super::store::{HARMS, Mood, SimStore};
 use super::world::place;
+use crate::moment::HAS_SHORT_HOURS;
 use crate::summary::SummaryScope;
 use crate::v2::folder::Folder;
 use crate::v2::head::FolderHead;
@@ -267,14 +268,39 @@ async fn a_lowered_cluster_version_leads_back_to_a_whole_catalog_of_format_2() {
 
     rig.store.0.lock().mood = Mood::Away;
     rig.bytes_after(|rig| rig.cell.state.lock().set_rules(Rules::OF_RELEASE_BEFORE)).await;
-    assert!(!rig.cell.keeper().has_format_2());
+    assert!(!rig.cell.keeper().ask_for_format_2());
 
     rig.bytes_after(|rig| rig.store.0.lock().mood = Mood::Well).await;
-    assert!(rig.cell.keeper().has_format_2());
+    assert!(rig.cell.keeper().ask_for_format_2());
     assert_eq!(rig.stored_catalog().await.tenants.len(), FEW + 1);
 
     rig.bytes_after(|rig| _ = rig.create("later")).await;
     assert_eq!(rig.stored_catalog().await.tenants.len(), FEW + 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_downgrade_gives_former_folders_a_catalog_of_format_2() {
+    // The former folder has twelve hours, and no pack.
+    HAS_SHORT_HOURS.set(true);
+    let mut rig = Rig::with_tenants(FEW, Sizes::default()).await;
+    rig.live(120).await;
+    rig.bytes_after(|rig| _ = rig.create("amended")).await;
+    let former = rig.folder();
+    let fork = rig.cell.state.lock().fork();
+    rig.bytes_after(|rig| rig.propose(TenantId(0), fork.into())).await;
+    let before = FolderHead::read(&former, &["changes"]).await.unwrap().unwrap();
+
+    rig.cell.state.lock().set_rules(Rules::OF_RELEASE_BEFORE);
+    assert!(!rig.cell.keeper().ask_for_format_2());
+    rig.live(4).await;
+    assert!(rig.cell.keeper().ask_for_format_2());
+
+    let after = FolderHead::read(&former, &["changes"]).await.unwrap().unwrap();
+    let stored = former.catalog(&former.open(after.last, 0).await.unwrap()).await.unwrap();
+    assert_eq!(stored, Catalog { tenants: before.tenants.values().cloned().collect(), ..before.catalog.clone() });
+    assert_eq!(stored.tenants.len(), FEW + 1);
+    let ends = |head: &FolderHead| Vec::from_iter(head.chain.links().map(|link| (link.last, link.until)));
+    assert_eq!(ends(&after), ends(&before));
 }
 
 #[tokio::test(start_paused = true)]

@@ -216,6 +216,9 @@ impl World {
             self.say(format_args!("the cluster version is {}", wanted.number()));
             self.cell.state.lock().set_rules(wanted);
         }
+        if self.formats == Formats::Changing && wanted < Rules::NEWEST {
+            self.cell.keeper().ask_for_format_2();
+        }
     }
 
     /// Creates and deletes a tenant whose name never comes again.

@@ -48,7 +48,7 @@ pub(crate) struct FolderHead {
     /// With its amendments, and without its tenants. Its records are in ascending order.
     pub(crate) catalog: Catalog,
     /// The catalog has format 3, so any later object may amend it.
-    may_be_amended: bool,
+    pub(super) may_be_amended: bool,
     pub(crate) names: DeletedNames,
     cache: IndexCache,
 }

@@ -12,6 +12,7 @@
 //! | `chain.rs` | orders the listed objects, and finds the missing ones |
 //! | `catalog.rs` | amends a catalog, which is what format 3 adds |
 //! | `name_list.rs` | keeps the names of deleted tenants beside the catalog |
+//! | `lower.rs` | takes a former folder back to format 2 |
 //! | `head.rs` | reads what the newest objects say of each tenant |
 //! | `reach.rs` | decides which moments can be restored, and from which sections |
 //! | `replay.rs` | joins a copy and sections into pieces |
@@ -25,6 +26,7 @@ pub(crate) mod changes;
 pub(crate) mod folder;
 pub(crate) mod head;
 mod hours;
+pub(crate) mod lower;
 pub(crate) mod messages;
 pub(crate) mod name_list;
 pub(crate) mod names;

@@ -109,8 +109,8 @@ fn left_folders(timeline: &CellTimeline) -> impl Iterator<Item = &String> {
     timeline.former_folders.iter().take_while(|name| is_of_timeline(name))
 }
 
-/// Returns whether a folder has format 2.
-fn is_of_timeline(name: &str) -> bool {
+/// Returns whether a folder has format 2 or 3.
+pub(super) fn is_of_timeline(name: &str) -> bool {
     parse_folder(name).is_some_and(|(_, _, tail)| tail.is_some())
 }
 

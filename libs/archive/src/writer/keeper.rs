@@ -10,6 +10,7 @@ use tenure_storage::engine::Reader;
 use tenure_storage::{Capture, Fault, Journal, TenantId};
 use tokio::time::Instant;
 
+use super::downgrade::Lowering;
 use super::name_lists::NameLists;
 use super::samples::{STEP_SECONDS_MAX, Samples, read_second};
 use crate::bug::PlantedBug;
@@ -110,6 +111,7 @@ pub(super) struct Known {
     pub(super) amendable: Option<Arc<Catalog>>,
     /// This writer has written the newest catalog in format 2, and has begun no round of format 3.
     pub(super) has_format_2: bool,
+    pub(super) lowering: Lowering,
     pub(super) name_lists: NameLists,
     pub(super) has_forgotten: bool,
     /// Readers cannot reach the newest object until there is another catalog.
@@ -325,13 +327,8 @@ impl<V: Reader> Keeper<V> {
         self.capture.lock().take();
     }
 
-    fn known(&self) -> Option<Arc<Mutex<Known>>> {
+    pub(super) fn known(&self) -> Option<Arc<Mutex<Known>>> {
         self.known.lock().clone()
-    }
-
-    /// Returns whether this leader has left the backup as version 0.4.0 reads and continues it.
-    pub fn has_format_2(&self) -> bool {
-        self.known().is_some_and(|known| known.lock().has_format_2)
     }
 
     /// Notes how an attempt to write ended.
@@ -382,6 +379,7 @@ impl<V: Reader> Keeper<V> {
             status.problem = status.problem.or(known.check_error.clone()).or(unreadable).or(lost);
             status.problem = status.problem.or_else(|| known.undecodable_problem(&self.unsampled.lock()));
             status.problem = status.problem.or_else(|| known.name_lists.is_lost.then(|| NAMES_LOST.to_string()));
+            status.problem = status.problem.or_else(|| known.lowering.problem());
         }
         let samples = self.samples.lock();
         let unwritten = samples.seconds.iter().find(|second| !second.is_before(end) && second.has_changes());

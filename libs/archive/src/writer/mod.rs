@@ -5,7 +5,8 @@
 //! object (`round.rs`), and now and then it copies a tenant as a whole (`copies.rs`). Beside it,
 //! [`Upkeep`] compares the store with what was written (`check.rs`), reads and packs objects
 //! (`upkeep.rs`), keeps the catalog short (`name_lists.rs`), and deletes what has expired
-//! (`expiry.rs`). The cell supplies the log and the threads, as a [`Leader`].
+//! (`expiry.rs`). `downgrade.rs` leads back to format 2. The cell supplies the log and the threads,
+//! as a [`Leader`].
 //!
 //! What must hold:
 //!
@@ -21,6 +22,7 @@
 mod begin;
 mod check;
 mod copies;
+mod downgrade;
 mod expiry;
 mod keeper;
 mod name_lists;

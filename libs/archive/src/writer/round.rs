@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::copies::{Copies, PastState, next_segment};
+use super::downgrade::{Lowering, lower_former_folders};
 use super::keeper::{Known, PresentCopy, Tracked, Uncopied};
 use super::samples::{STEP_SECONDS_MAX, Samples, Second, TenantSample, TenantSamples, unless_undecodable};
 use super::session::{Leader, Session, Upkeep, WriteError};
@@ -38,6 +39,8 @@ pub struct BackupWriter<L: Leader> {
     copies: Copies<L>,
     /// The check that lists the copies of earlier writers, while it runs.
     listing: JoinSet<()>,
+    /// The attempt to take the former folders back to format 2, while it runs.
+    lowering: JoinSet<()>,
     /// The number of the next object.
     number: u64,
     /// The backup's last object is known to be this cell's past.
@@ -138,6 +141,7 @@ impl CatalogWish {
         let may_amend = rules.amend_backup_catalog();
         if may_amend {
             known.has_format_2 = false;
+            known.lowering = Lowering::Unasked;
         }
 
         let goes_back = !may_amend && !known.has_format_2;
@@ -514,6 +518,7 @@ impl<L: Leader> BackupWriter<L> {
         BackupWriter {
             copies: Copies::new(Arc::clone(&session)),
             listing: JoinSet::new(),
+            lowering: JoinSet::new(),
             session,
             number,
             is_proven,
@@ -548,6 +553,7 @@ impl<L: Leader> BackupWriter<L> {
 
         let copied = self.copies.reap();
         self.list_copies();
+        self.lower_folders();
 
         // Each era has a round of its own.
         while let Some(round) = self.next_round() {
@@ -572,6 +578,15 @@ impl<L: Leader> BackupWriter<L> {
                 "backup-check",
                 async move { upkeep.check(Duration::ZERO).await },
             );
+        }
+    }
+
+    /// Begins to lower the former folders if a downgrade waits for that. No round waits for it.
+    fn lower_folders(&mut self) {
+        while self.lowering.try_join_next().is_some() {}
+        let is_asked = matches!(self.session.known.lock().lowering, Lowering::Asked(_));
+        if is_asked && self.lowering.is_empty() && !self.session.leader.rules().amend_backup_catalog() {
+            tenure_tasks::spawn_in(&mut self.lowering, "backup-lower", lower_former_folders(Arc::clone(&self.session)));
         }
     }
 
