@@ -227,6 +227,13 @@ fn costs_and_paths() {
 /// occupy a thread for long.
 #[test]
 fn a_hostile_txn_is_checked_in_bounded_time() {
+    // 16 times the operations would take 256 times as long if each were compared with each other.
+    let (small, large) = (cpu_of_hostile_txn(10), cpu_of_hostile_txn(40));
+    assert!(large < 80 * small, "{small:?} and {large:?}");
+}
+
+/// Returns the CPU of the check of forty levels above `40 * siblings * siblings` operations.
+fn cpu_of_hostile_txn(siblings: usize) -> std::time::Duration {
     let key = |n: usize| Bytes::from(format!("{n:06}"));
     let mut next = 0;
     let mut leaf = || {
@@ -242,10 +249,11 @@ fn a_hostile_txn_is_checked_in_bounded_time() {
         });
         nested(ops.collect())
     };
-    let siblings = (0..40).map(|_| nested((0..40).map(|_| leaf()).collect())).collect();
-    // Forty levels above 64,000 operations.
+    let siblings = (0..siblings).map(|_| nested((0..siblings).map(|_| leaf()).collect())).collect();
     let deep = (0..40).fold(nested(siblings), |op, _| nested(vec![del("x"), op]));
-    let start = std::time::Instant::now();
+
+    let cpu = || std::time::Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime));
+    let before = cpu().unwrap();
     assert_eq!(txn(&of(vec![deep], vec![]), 1_000), OK);
-    assert!(start.elapsed() < std::time::Duration::from_secs(3), "took {:?}", start.elapsed());
+    cpu().unwrap() - before
 }
