@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
+use tenure_admin_api::reason::RefusalReason;
 use tenure_admin_api::{ADMIN_URI, v1 as api};
 use tenure_provisioner::fleet::AdminRefusal;
 use tenure_provisioner::fleet::life::Witnesses;
@@ -86,7 +87,10 @@ async fn other_folders(cell: ManagedScope<'_>, link: &mut CellLink) -> Result<(V
     let mut folders = match link.client.list_backup(request).await {
         Err(refusal) if AdminRefusal::of(&refusal) == AdminRefusal::UnknownCall => Vec::new(),
         Err(refusal) => {
-            return Err(Problem::new(Reason::Founding, format!("look for an earlier backup: {}", refusal.message())));
+            // A wrong region or key lasts until a person acts, and `helm --wait` would not show it.
+            let is_of_store = RefusalReason::of(&refusal) == Some(RefusalReason::BackupStoreFailed);
+            let reason = if is_of_store { Reason::CellRefused } else { Reason::Founding };
+            return Err(Problem::new(reason, format!("look for an earlier backup: {}", refusal.message())));
         }
         Ok(backup) => backup.into_inner().other_folders,
     };
