@@ -33,7 +33,7 @@ pub(super) async fn advance(
     let is_founded = !survey.used().is_empty() && !survey.are_copies();
     capacity::set_default(cell.spec, status, !survey.claims.is_empty());
     if !is_founded {
-        set_condition(cell.object, &mut status.conditions, (FOUNDED, false), "NoData", "no Tenant uses the cell yet");
+        set_condition(cell.object, &mut status.conditions, (FOUNDED, false), "NoData", "the cell has no data to serve");
     }
     let outcome = advance_surveyed(cell, survey, status).await;
     if is_founded && outcome.as_ref().err().is_none_or(|problem| problem.reason != Reason::Outdated) {

@@ -252,6 +252,8 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
             }
             TenantStep::Refuse(problem) if deletion.is_some() => return Err(or_keep(problem)),
             TenantStep::Refuse(problem) => {
+                upkeep::doubt_backup(scope, &problem);
+
                 // The condition tells of the problem, which matters more.
                 if let Err(Problem { message, .. }) = kamaji::spare_waiting(scope, &survey, &problem).await {
                     tracing::warn!(name = scope.object.name_any(), message, "keep Kamaji from waiting");

@@ -116,6 +116,15 @@ fn report_backup(scope: &mut TenantScope<'_>, link: &CellLink) {
     set_condition(&scope.object, &mut scope.status.conditions, (BACKUP_CURRENT, is_current), &of_cell.reason, &message);
 }
 
+/// Takes back that the backup is current, because a tenant that is not kept up may be in a lost cell.
+pub(super) fn doubt_backup(scope: &mut TenantScope<'_>, problem: &Problem) {
+    let conditions = &mut scope.status.conditions;
+    if conditions.iter().any(|condition| condition.type_ == BACKUP_CURRENT && condition.status == "True") {
+        let message = "the backup is not looked at while the Tenant is not ready";
+        set_condition(&scope.object, conditions, (BACKUP_CURRENT, None), problem.reason.as_str(), message);
+    }
+}
+
 /// Returns what fills a tenant. The cell reads all keys for that, so an answer stays while their
 /// number hardly changes.
 async fn why_full(scope: &TenantScope<'_>, link: &mut CellLink, tenant: &api::Tenant) -> Result<Problem, Problem> {

@@ -101,7 +101,10 @@ func TestLostCluster(t *testing.T) {
 	m.awaitReason("cell/main", "BackupCurrent", "Restorable")
 	folder := m.field("cell/main", ".status.backupFolder")
 	lose("secret/tenure-main-ca pvc/data-tenure-main-{0,1,2}")
+	m.sh(`kubectl -n lost patch secret s3 -p '{"stringData": {"AWS_SECRET_ACCESS_KEY": "wrong"}}'`)
 	create("own.json", "annotations", "finalizers")
+	m.awaitProblem("cell/main", "CellRefused", "look for an earlier backup")
+	m.sh(`kubectl -n lost patch secret s3 -p '{"stringData": {"AWS_SECRET_ACCESS_KEY": "secret"}}'`)
 	m.awaitProblem("cell/main", "EarlierBackup", "bootstrap")
 	m.awaitProblem("tenant/hosted", "CellNotFounded", "main")
 	m.externalCell("beside", "lost")
@@ -122,8 +125,10 @@ func TestLostCluster(t *testing.T) {
 
 	t.Log("only the volumes, with the field still set")
 	m.awaitReason("cell/main", "BackupCurrent", "Restorable")
+	m.awaitReason("tenant/hosted", "BackupCurrent", "Restorable")
 	m.sh("kubectl -n lost delete pvc --all --wait=false; kubectl -n lost delete pods -l tenure.dev/cell=main")
 	m.awaitReason("cell/main", "Founded", "NoData")
+	m.awaitField("tenant/hosted", `.status.conditions[?(@.type=="BackupCurrent")].status`, "^Unknown$")
 	check()
 
 	// New credentials of the bucket restart the members.
