@@ -4,14 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use tenure_admin_api::v1::GetMemberResponse;
 use tenure_admin_api::v1::known_client::Risk;
+use tenure_admin_api::v1::{GetMemberResponse, Tenant};
 
 use super::finding::Finding;
 use super::operated::{CellChange, tenant_object};
 use super::report::CellReport;
 use crate::fleet::census::{SeenClient, some_of};
-use crate::fleet::labels::IDLE_LABEL;
+use crate::fleet::labels::{ERASED_LABEL, IDLE_LABEL};
 use crate::fleet::life::{Evidence, has_ca_of};
 use crate::fleet::members::is_crowded;
 
@@ -83,12 +83,20 @@ fn of_risks(cell: &CellReport) -> Vec<Finding> {
 fn of_deserted(cell: &CellReport) -> Option<Finding> {
     let deserted = Vec::from_iter(cell.served().filter(|tenant| cell.census.has_lost_clients(tenant)));
     let first = deserted.first()?;
+    let run = format!("run {}", cell.command(&format!("tenant labels {} {IDLE_LABEL}=true", first.name)));
     let declare_idle = match tenant_object(first) {
-        Some(object) => format!("add {IDLE_LABEL}: \"true\" to spec.labels of the Tenant {object}"),
-        None => format!("run {}", cell.command(&format!("tenant labels {} {IDLE_LABEL}=true", first.name))),
+        // A tenant that was kept has the labels of its deleted object.
+        Some(object) => {
+            format!("add {IDLE_LABEL}: \"true\" to spec.labels of the Tenant {object}, or if that is deleted, {run}")
+        }
+        None => run,
     };
 
-    let names = Vec::from_iter(deserted.iter().map(|tenant| format!("{:?}", tenant.name)));
+    let name_of = |tenant: &&Tenant| {
+        let cause = if tenant.labels.contains_key(ERASED_LABEL) { " (erased by Kamaji)" } else { "" };
+        format!("{:?}{cause}", tenant.name)
+    };
+    let names = Vec::from_iter(deserted.iter().map(name_of));
     let what = format!(
         "these tenants have lost all their clients: {}. Clients take up to two minutes to return after a restart. \
          Otherwise see that they run and reach the members, and restart them with the present credentials. Only if \
