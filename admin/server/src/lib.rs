@@ -44,6 +44,7 @@ mod evidence;
 pub mod issuer;
 mod jobs;
 mod keys;
+mod label_index;
 mod moves;
 mod reasons;
 mod restore;

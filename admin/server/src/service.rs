@@ -128,6 +128,7 @@ pub(super) struct AdminCalls {
     pub(super) clones: Jobs<api::CloneTenantRequest, Tenant>,
     pub(super) restores: crate::backup_jobs::BackupRestores,
     pub(super) scans: Arc<Semaphore>,
+    pub(super) labels: parking_lot::Mutex<crate::label_index::LabelIndex>,
 }
 
 impl AdminService {
@@ -146,10 +147,20 @@ impl AdminService {
     ) -> AdminServer<Self> {
         highest.set(Limit::Watchers, Some(WATCHERS_PER_TENANT_MAX as u64));
         issuer.iter().for_each(IssuerFiles::warn_of_key);
-        let (host, (clones, restores)) = (Box::new(host), Default::default());
+        let (host, (clones, restores, labels)) = (Box::new(host), Default::default());
         let scans = Arc::new(Semaphore::new(BACKUP_SCANS_MAX));
-        let calls =
-            AdminCalls { cell, host, issuer, sharing, highest, started_at_ms: now_ms(), clones, restores, scans };
+        let calls = AdminCalls {
+            cell,
+            host,
+            issuer,
+            sharing,
+            highest,
+            started_at_ms: now_ms(),
+            clones,
+            restores,
+            scans,
+            labels,
+        };
         AdminServer::new(AdminService(Arc::new(calls))).max_decoding_message_size(tenure_admin_api::MESSAGE_BYTES_MAX)
     }
 

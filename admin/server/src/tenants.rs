@@ -153,7 +153,7 @@ impl AdminCalls {
             let profile = tenant.profile();
             request.labels.iter().all(|(name, value)| profile.labels.get(name) == Some(value))
         };
-        let mut wanted = tenants_after(self.cell.clone(), request.page_token.clone()).filter(has_labels);
+        let mut wanted = self.candidates(&request).filter(has_labels);
         let mut tenants: Vec<_> = wanted.by_ref().take(page).map(|tenant| self.describe(&tenant)).collect();
 
         let mut next_page_token = String::new();
@@ -170,6 +170,17 @@ impl AdminCalls {
             }));
         }
         Ok(api::ListTenantsResponse { tenants, next_page_token })
+    }
+
+    /// Returns the tenants that the page may have, ordered by name.
+    fn candidates(&self, request: &api::ListTenantsRequest) -> Box<dyn Iterator<Item = Tenant> + '_> {
+        let labels = Vec::from_iter(request.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        let Some(mut names) = self.labels.lock().candidates(&self.cell, &labels) else {
+            return Box::new(tenants_after(self.cell.clone(), request.page_token.clone()));
+        };
+
+        names.retain(|name| *name > request.page_token);
+        Box::new(names.into_iter().filter_map(|name| self.cell.tenant(&name)))
     }
 
     pub(super) async fn list_all(

@@ -354,7 +354,7 @@ async fn pages_and_streams_list_each_of_many_tenants_once() {
     let creations = names.iter().map(|name| scene.tenure.cell().create_tenant(name));
     futures::future::try_join_all(creations).await.unwrap();
     let labels = [("team".to_string(), "a".to_string())];
-    let update = api::UpdateTenantRequest { name: "t99".into(), labels: labels.clone().into(), ..Default::default() };
+    let update = api::UpdateTenantRequest { name: "t99".into(), labels: labels.into(), ..Default::default() };
     scene.admin.update_tenant(update).await.unwrap();
     names.push("default".to_string());
     names.sort();
@@ -366,9 +366,19 @@ async fn pages_and_streams_list_each_of_many_tenants_once() {
     assert_eq!(rest.next_page_token, "");
     assert_eq!(Vec::from_iter(first.tenants.into_iter().chain(rest.tenants).map(|tenant| tenant.name)), names);
 
-    let labelled = api::ListTenantsRequest { labels: labels.into(), ..Default::default() };
-    let labelled = scene.admin.list_tenants(labelled).await.unwrap().into_inner().tenants;
-    assert_eq!(Vec::from_iter(labelled.into_iter().map(|tenant| tenant.name)), ["t99"]);
+    assert_eq!(labelled_names(&mut scene, "").await, ["t99"]);
+
+    // The index of labels follows later changes.
+    for (name, team) in [("t99", "b"), ("t3", "a"), ("t100", "a"), ("t4", "a")] {
+        let labels = [("team".to_string(), team.to_string())].into();
+        let update = api::UpdateTenantRequest { name: name.into(), labels, ..Default::default() };
+        scene.admin.update_tenant(update).await.unwrap();
+    }
+    let cell = scene.tenure.cell();
+    cell.delete_tenant(&cell.tenant("t4").unwrap()).await.unwrap();
+    names.retain(|name| name != "t4");
+    assert_eq!(labelled_names(&mut scene, "").await, ["t100", "t3"]);
+    assert_eq!(labelled_names(&mut scene, "t100").await, ["t3"]);
 
     let identity = scene.credentials("t7").await.0;
     let _open = connect(scene.tenure.addresses()[0], &scene.authority, Some(&identity), b"h2").await.unwrap();
@@ -381,6 +391,13 @@ async fn pages_and_streams_list_each_of_many_tenants_once() {
     let messages = scene.admin.list_many_credentials(asked).await.unwrap().into_inner();
     let counts: Vec<_> = messages.map_ok(|of| (of.tenant, of.certificates.len())).try_collect().await.unwrap();
     assert_eq!(counts, [("t7".into(), 1), ("nobody".into(), 0), ("t8".into(), 0)]);
+}
+
+async fn labelled_names(scene: &mut Scene, page_token: &str) -> Vec<String> {
+    let labels = [("team".to_string(), "a".to_string())].into();
+    let request = api::ListTenantsRequest { labels, page_token: page_token.into(), ..Default::default() };
+    let page = scene.admin.list_tenants(request).await.unwrap().into_inner();
+    page.tenants.into_iter().map(|tenant| tenant.name).collect()
 }
 
 async fn streamed_names(scene: &mut Scene, only_connected: bool) -> Vec<String> {
