@@ -3,8 +3,8 @@
 //! These are the busiest tenants, and some that are in each kind of [`Trouble`]. So each alert on a
 //! tenant can name any tenant.
 //!
-//! What must hold: a tenant keeps its place while its trouble lasts, because an alert needs the
-//! series for up to an hour. No trouble takes the places of another kind.
+//! What must hold: a tenant loses its place only to one whose trouble is much worse, because an
+//! alert needs the series for up to an hour. No trouble takes the places of another kind.
 //!
 //! Each member chooses by its own calls. A member that leaves a tenant out has too few failed or
 //! slow calls of it for an alert. So a ratio over the other members is never too low to fire one.
@@ -17,14 +17,14 @@ use tenure_storage::TenantId;
 /// Each kind of trouble has one place for so many places of busy tenants.
 const BUSY_PER_TROUBLED: usize = 5;
 
-/// Time after which half of a tenant's requests are forgotten.
+/// Time after which half of a tenant's weight is forgotten.
 const HALF_LIFE: Duration = Duration::from_secs(600);
 
-/// A tenant takes the place of one of the busiest only if it is so many times as busy.
+/// A tenant takes the place of another only if it has so many times the weight.
 const LEAD: f64 = 2.0;
 
-/// Time for which a trouble counts after it was last seen. No alert's rate looks further back.
-const TROUBLE_KEPT_FOR: Duration = Duration::from_secs(900);
+/// Time for which a weight counts after it has last grown. No alert's rate looks further back.
+const KEPT_FOR: Duration = Duration::from_secs(900);
 
 /// What may fire an alert of `deploy/prometheus/alerts.yaml`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,72 +44,85 @@ pub(super) struct Sighting {
     /// It counts as the busiest, whatever it does.
     pub(super) is_first: bool,
     pub(super) requests: u64,
-    pub(super) troubles: Vec<Trouble>,
+    /// Each with its severity, which compares only within that kind.
+    pub(super) troubles: Vec<(Trouble, f64)>,
 }
 
 #[derive(Default)]
 pub(super) struct Choice {
     chosen_at: Option<Instant>,
-    /// The requests of each tenant that has made any. Older ones count less.
-    requests: BTreeMap<TenantId, f64>,
-    busiest: BTreeSet<TenantId>,
-    /// The tenants that have a place for each trouble, with when they last had that trouble.
-    troubled: BTreeMap<Trouble, BTreeMap<TenantId, Instant>>,
+    busy: Ranking,
+    troubled: BTreeMap<Trouble, Ranking>,
 }
 
 impl Choice {
-    /// Chooses up to `places` busy tenants, and those in trouble. `sightings` has all tenants, the
-    /// oldest first. Among equals the older one wins.
+    /// Chooses up to `places` busy tenants, and those in trouble. `sightings` has all tenants.
     pub(super) fn choose(&mut self, sightings: &[Sighting], places: usize, now: Instant) {
-        self.count_requests(sightings, now);
+        let elapsed = self.chosen_at.replace(now).map_or(Duration::ZERO, |before| now - before);
+        for ranking in self.troubled.values_mut().chain([&mut self.busy]) {
+            ranking.age(elapsed, now);
+        }
 
-        let mut busy = Vec::from_iter(sightings.iter().map(|sighting| (self.weight(sighting), sighting.tenant)));
-        busy.sort_by(|(one, _), (other, _)| other.total_cmp(one));
-        self.busiest = busy.into_iter().take(places).map(|(_, tenant)| tenant).collect();
+        for sighting in sightings {
+            let requests = if sighting.is_first { f64::INFINITY } else { sighting.requests as f64 };
+            self.busy.add(sighting.tenant, requests, now);
+            for (trouble, severity) in &sighting.troubles {
+                self.troubled.entry(*trouble).or_default().add(sighting.tenant, *severity, now);
+            }
+        }
 
-        self.place_troubled(sightings, places.div_ceil(BUSY_PER_TROUBLED), now);
+        self.busy.place(sightings.iter().map(|sighting| sighting.tenant).collect(), places);
+        for ranking in self.troubled.values_mut() {
+            let without_series = ranking.weights.keys().filter(|tenant| !self.busy.placed.contains(tenant));
+            ranking.place(without_series.copied().collect(), places.div_ceil(BUSY_PER_TROUBLED));
+        }
     }
 
     pub(super) fn has(&self, tenant: TenantId) -> bool {
-        self.busiest.contains(&tenant) || self.troubled.values().any(|placed| placed.contains_key(&tenant))
+        self.troubled.values().chain([&self.busy]).any(|ranking| ranking.placed.contains(&tenant))
     }
+}
 
-    fn count_requests(&mut self, sightings: &[Sighting], now: Instant) {
-        let elapsed = self.chosen_at.replace(now).map_or(Duration::ZERO, |before| now - before);
+/// The tenants that compete for one kind of place.
+#[derive(Default)]
+struct Ranking {
+    weights: BTreeMap<TenantId, Weight>,
+    placed: BTreeSet<TenantId>,
+}
+
+/// A tenant's requests, or the severities of its trouble. Older ones count less.
+struct Weight {
+    sum: f64,
+    added_at: Instant,
+}
+
+impl Ranking {
+    fn age(&mut self, elapsed: Duration, now: Instant) {
+        self.weights.retain(|_, weight| now < weight.added_at + KEPT_FOR);
+
         let kept_part = 0.5_f64.powf(elapsed.div_duration_f64(HALF_LIFE));
-
-        let before = std::mem::take(&mut self.requests);
-        for sighting in sightings {
-            let kept = before.get(&sighting.tenant).map_or(0.0, |requests| requests * kept_part);
-            let requests = kept + sighting.requests as f64;
-            if requests > 0.0 {
-                self.requests.insert(sighting.tenant, requests);
-            }
+        for weight in self.weights.values_mut() {
+            weight.sum *= kept_part;
         }
     }
 
-    fn weight(&self, sighting: &Sighting) -> f64 {
-        if sighting.is_first {
-            return f64::INFINITY;
+    fn add(&mut self, tenant: TenantId, amount: f64, now: Instant) {
+        if amount > 0.0 {
+            let before = self.weights.get(&tenant).map_or(0.0, |weight| weight.sum);
+            self.weights.insert(tenant, Weight { sum: before + amount, added_at: now });
         }
-        let requests = self.requests.get(&sighting.tenant).copied().unwrap_or(0.0);
-        if self.busiest.contains(&sighting.tenant) { requests * LEAD } else { requests }
     }
 
-    fn place_troubled(&mut self, sightings: &[Sighting], places: usize, now: Instant) {
-        for placed in self.troubled.values_mut() {
-            placed.retain(|_, seen_at| now < *seen_at + TROUBLE_KEPT_FOR);
-        }
+    /// Gives the places to the heaviest candidates. Among equals the older tenant wins.
+    fn place(&mut self, candidates: Vec<TenantId>, places: usize) {
+        let mut ranked = Vec::from_iter(candidates.into_iter().map(|tenant| (self.claim(tenant), tenant)));
+        ranked.sort_by(|(one, older), (other, newer)| other.total_cmp(one).then(older.cmp(newer)));
+        self.placed = ranked.into_iter().take(places).map(|(_, tenant)| tenant).collect();
+    }
 
-        for sighting in sightings {
-            for trouble in &sighting.troubles {
-                let placed = self.troubled.entry(*trouble).or_default();
-                let gets_place = placed.len() < places && !self.busiest.contains(&sighting.tenant);
-                if gets_place || placed.contains_key(&sighting.tenant) {
-                    placed.insert(sighting.tenant, now);
-                }
-            }
-        }
+    fn claim(&self, tenant: TenantId) -> f64 {
+        let sum = self.weights.get(&tenant).map_or(0.0, |weight| weight.sum);
+        if self.placed.contains(&tenant) { sum * LEAD } else { sum }
     }
 }
 
@@ -126,7 +139,7 @@ mod tests {
         }
 
         /// Scrapes once a minute. Returns the tenants that the last scrape has chosen.
-        fn during<const N: usize>(&mut self, minutes: u32, each: [(u64, Option<Trouble>); N]) -> Vec<u32> {
+        fn during<const N: usize>(&mut self, minutes: u32, each: [(u64, Option<(Trouble, f64)>); N]) -> Vec<u32> {
             let sighting = |(id, (requests, trouble))| Sighting {
                 tenant: TenantId(id),
                 is_first: false,
@@ -154,15 +167,25 @@ mod tests {
     #[test]
     fn an_idle_tenant_has_series_while_an_alert_may_need_them() {
         let (mut scrapes, busy) = (Scrapes::new(), (100, None));
-        assert_eq!(scrapes.during(1, [busy, busy, (0, Some(Trouble::RefusesWrites))]), [0, 1, 2]);
+        assert_eq!(scrapes.during(1, [busy, busy, (0, Some((Trouble::RefusesWrites, 1.0)))]), [0, 1, 2]);
         assert_eq!(scrapes.during(14, [busy, busy, (0, None)]), [0, 1, 2]);
         assert_eq!(scrapes.during(1, [busy, busy, (0, None)]), [0, 1]);
     }
 
     #[test]
+    fn a_tenant_whose_calls_are_all_slow_displaces_one_with_a_slow_list() {
+        let (mut scrapes, busy) = (Scrapes::new(), (100, None));
+        let slow = |part| (0, Some((Trouble::CallsSlow, part)));
+        assert_eq!(scrapes.during(60, [busy, busy, slow(0.02), (0, None)]), [0, 1, 2]);
+        assert_eq!(scrapes.during(60, [busy, busy, slow(0.02), slow(0.03)]), [0, 1, 2]);
+        assert_eq!(scrapes.during(1, [busy, busy, slow(0.02), slow(1.0)]), [0, 1, 3]);
+    }
+
+    #[test]
     fn a_stall_of_all_tenants_neither_ends_nor_hides_another_trouble() {
         let (mut scrapes, busy, well) = (Scrapes::new(), (100, None), (0, None));
-        let [slow, full, alarm] = [Trouble::CallsSlow, Trouble::AlmostFull, Trouble::Alarm].map(|of| (0, Some(of)));
+        let [slow, full, alarm] =
+            [Trouble::CallsSlow, Trouble::AlmostFull, Trouble::Alarm].map(|of| (0, Some((of, 1.0))));
         assert_eq!(scrapes.during(1, [busy, busy, well, well, full, well]), [0, 1, 4]);
         assert_eq!(scrapes.during(1, [busy, busy, slow, slow, full, slow]), [0, 1, 2, 4]);
         assert_eq!(scrapes.during(1, [busy, busy, slow, full, full, alarm]), [0, 1, 2, 4, 5]);

@@ -98,23 +98,23 @@ impl Counters {
         self.latency.is_none() && self.refused_for_space.iter().all(|times| *times == 0)
     }
 
-    /// Returns whether more than one in twenty calls have failed.
-    fn have_calls_failed(&self) -> bool {
-        let (mut calls, mut failed) = (0, 0);
+    /// Returns the part of the calls that have failed.
+    fn failed_part(&self) -> f64 {
+        let (mut calls, mut failed) = (0_u64, 0_u64);
         for ((_, code), times) in self.requests.iter().filter(|((method, _), _)| !STREAMS.contains(method)) {
             calls += times;
             if FAILURES.contains(code) {
                 failed += times;
             }
         }
-        failed * 20 > calls
+        failed as f64 / calls.max(1) as f64
     }
 
-    /// Returns whether more than one in a hundred calls may have taken a second.
-    fn were_calls_slow(&self) -> bool {
-        let Some(latency) = &self.latency else { return false };
+    /// Returns the part of the calls that may have taken a second.
+    fn slow_part(&self) -> f64 {
+        let Some(latency) = &self.latency else { return 0.0 };
         let fast = latency.buckets.iter().rfind(|(bound, _)| *bound <= 1.0).map_or(0, |(_, calls)| *calls);
-        latency.count.saturating_sub(fast) * 100 > latency.count
+        latency.count.saturating_sub(fast) as f64 / latency.count.max(1) as f64
     }
 }
 
@@ -232,18 +232,22 @@ impl Shown {
 
     /// Returns the troubles of a tenant that has `counted` this since the scrape before. Each
     /// condition holds at some member whenever that of its alert does.
-    fn troubles(&self, counted: &Counters) -> Vec<Trouble> {
+    fn troubles(&self, counted: &Counters) -> Vec<(Trouble, f64)> {
         let history_bytes = self.stored_bytes.saturating_sub(self.live_bytes);
+        let (failed_part, slow_part) = (counted.failed_part(), counted.slow_part());
+        let refusals: u64 = counted.refused_for_space.iter().sum();
+        let throttled = counted.bulk_writes + counted.held_back.iter().sum::<u64>();
+
         let conditions = [
-            (Trouble::Alarm, !self.alarms.is_empty()),
-            (Trouble::RefusesWrites, counted.refused_for_space.iter().any(|times| *times > 0)),
-            (Trouble::CallsFail, counted.have_calls_failed()),
-            (Trouble::CallsSlow, counted.were_calls_slow()),
-            (Trouble::AlmostFull, self.is_almost_full()),
-            (Trouble::DoesNotCompact, history_bytes > 4 * self.live_bytes && history_bytes > 1_000_000_000),
-            (Trouble::Throttled, counted.bulk_writes > 0 || counted.held_back.iter().any(|times| *times > 0)),
+            (Trouble::Alarm, !self.alarms.is_empty(), 1.0),
+            (Trouble::RefusesWrites, refusals > 0, 1.0),
+            (Trouble::CallsFail, failed_part > 0.05, failed_part),
+            (Trouble::CallsSlow, slow_part > 0.01, slow_part),
+            (Trouble::AlmostFull, self.is_almost_full(), 1.0),
+            (Trouble::DoesNotCompact, history_bytes > 4 * self.live_bytes && history_bytes > 1_000_000_000, 1.0),
+            (Trouble::Throttled, throttled > 0, throttled as f64),
         ];
-        conditions.into_iter().filter_map(|(trouble, holds)| holds.then_some(trouble)).collect()
+        conditions.into_iter().filter_map(|(trouble, holds, severity)| holds.then_some((trouble, severity))).collect()
     }
 }
 
@@ -543,7 +547,7 @@ mod tests {
             let histogram = tenure_raft_server::DurationHistogram::default();
             (0..100).for_each(|_| histogram.observe(Duration::from_millis(500)));
             (0..slow_calls).for_each(|_| histogram.observe(Duration::from_millis(600)));
-            Counters { latency: Some(histogram.snapshot()), ..Counters::default() }.were_calls_slow()
+            Counters { latency: Some(histogram.snapshot()), ..Counters::default() }.slow_part() > 0.01
         };
         assert!(!were_slow(1));
         assert!(were_slow(2));
