@@ -25,7 +25,7 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-var growthRows = []string{"create", "label", "list", "`check`", "a change of leader", "`snapshot --all`", "`cell restore`"}
+var growthRows = []string{"create", "label", "credentials", "delete", "list", "`check`", "a change of leader", "`snapshot --all`", "`cell restore`"}
 
 // expense is what some work has cost. The CPU is that of three members and of tenurectl. Calls go to
 // the admin API, requests go there or to the S3 server, and the bytes are those of both.
@@ -125,6 +125,10 @@ func measureGrowth(t *testing.T, size int) map[string]expense {
 	}
 	of["label"] = changed(func() { label++; c.ctl("tenant", "labels", tenantName(1), fmt.Sprint("number=", label)) })
 	of["create"] = changed(func() { c.ctl("tenant", "create", tenantName(c.tenants)); c.tenants++ })
+
+	of["credentials"] = changed(func() { c.ctl("tenant", "credentials", tenantName(1), "--out", "credentials", "--force") })
+	c.awaitCopies()
+	of["delete"] = changed(func() { c.tenants--; c.ctl("tenant", "delete", tenantName(c.tenants), "--yes") })
 
 	c.awaitCopies()
 	c.loseMembers()

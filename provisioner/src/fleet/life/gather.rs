@@ -182,8 +182,16 @@ impl Witnesses {
 }
 
 async fn ask_cell(mut cell: CellClient, name: Option<&str>) -> Result<CellEvidence, CellsError> {
-    let request = api::ListTenantsRequest { deleting: true, ..Default::default() };
-    let mut tenants = retry!(cell, cell.tenants(request.clone()).await)?;
+    let mut request = api::ListTenantsRequest { deleting: true, ..Default::default() };
+    let mut tenants = Vec::new();
+    if let Some(name) = name {
+        // This comes first, so that a tenant is not missed while it is deleted.
+        tenants.extend(retry!(cell, cell.tenant(name).await)?);
+        // A page beyond all names has only the tenants that are being deleted.
+        request.page_token = char::MAX.to_string();
+    }
+    tenants.extend(retry!(cell, cell.tenants(request.clone()).await)?);
+
     tenants.retain(|tenant| name.is_none_or(|name| tenant.name == name));
     let status = retry!(cell.get_cell(api::GetCellRequest {}))?;
     let (name, now_seconds) = (cell.cell.name.clone(), status.now_ms / 1_000);
