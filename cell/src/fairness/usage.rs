@@ -154,6 +154,8 @@ pub struct TenantUse {
     open_requests: AtomicUsize,
     refusals_held: AtomicUsize,
     connections: AtomicUsize,
+    /// Those of the connections that are a mirror's.
+    mirrors: AtomicUsize,
     held_back: [AtomicU64; Reason::ALL.len()],
     cpu_ns: AtomicU64,
     recent: Recent,
@@ -294,6 +296,13 @@ impl TenantUse {
         open
     }
 
+    /// Internal. Counts an admitted connection as a mirror's, until the returned value is dropped.
+    #[doc(hidden)]
+    pub fn count_as_mirror(self: &Arc<Self>) -> OpenCount {
+        self.mirrors.fetch_add(1, Ordering::Relaxed);
+        OpenCount { of: Arc::clone(self), counter: |of| &of.mirrors }
+    }
+
     fn open(self: &Arc<Self>, most: usize, counter: fn(&TenantUse) -> &AtomicUsize) -> Option<OpenCount> {
         let added = counter(self).fetch_add(1, Ordering::Relaxed);
         let open = OpenCount { of: Arc::clone(self), counter };
@@ -339,8 +348,9 @@ impl TenantUse {
         Duration::from_nanos(self.cpu_ns.load(Ordering::Relaxed))
     }
 
+    /// Returns the connections of clients. A mirror is none, because it would hide their loss.
     pub fn connections(&self) -> usize {
-        self.connections.load(Ordering::Relaxed)
+        self.connections.load(Ordering::Relaxed).saturating_sub(self.mirrors.load(Ordering::Relaxed))
     }
 
     /// Returns how often something had to wait or was refused, by reason.

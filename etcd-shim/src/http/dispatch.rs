@@ -5,8 +5,9 @@
 //! another request, and it is refused if the wait would be too long. Beyond the number of open
 //! requests it is refused at once.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use http::header::USER_AGENT;
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
@@ -25,10 +26,13 @@ use crate::http::request_body::{Arriving, CountedBody, RequestRoom};
 use crate::http::running::Running;
 use crate::http::services::{Serves, Services};
 use tenure_cell::Tenant;
-use tenure_cell::fairness::usage::TenantUse;
+use tenure_cell::fairness::usage::{OpenCount, TenantUse};
 
 /// The tenant id for requests that belong to no tenant.
 pub(crate) const NO_TENANT: TenantId = TenantId(0);
+
+/// How the user agent of `tenurectl tenant mirror` begins.
+const MIRROR_AGENT: &[u8] = b"tenure-mirror";
 
 /// Dispatches the requests of one connection.
 pub(crate) struct Dispatch {
@@ -40,6 +44,8 @@ pub(crate) struct Dispatch {
     secure: bool,
     grpc_is: GrpcIs,
     upgrade: Mutex<Option<Box<Upgrade>>>,
+    /// Set if the connection is a mirror's.
+    mirror: OnceLock<OpenCount>,
 }
 
 /// The request after which a connection is a WebSocket.
@@ -52,7 +58,16 @@ struct Upgrade {
 impl Dispatch {
     /// Creates the dispatcher of a connection. `secure`: the connection uses TLS.
     pub(crate) fn new(services: Services, used: Option<Arc<TenantUse>>, serves: Serves, secure: bool) -> Self {
-        Dispatch { services, used, serves, secure, grpc_is: GrpcIs::on(serves, secure), upgrade: Mutex::default() }
+        let grpc_is = GrpcIs::on(serves, secure);
+        Dispatch { services, used, serves, secure, grpc_is, upgrade: Mutex::default(), mirror: OnceLock::new() }
+    }
+
+    /// Learns from the connection's first request whether it is a mirror's.
+    pub(crate) fn note_mirror(&self, first: &Request<Incoming>) {
+        let is_mirror = first.headers().get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(MIRROR_AGENT));
+        if is_mirror && let Some(used) = &self.used {
+            self.mirror.get_or_init(|| used.count_as_mirror());
+        }
     }
 
     pub(crate) fn services(&self) -> &Services {

@@ -548,6 +548,9 @@ async fn served<S>(
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         let mut context = own.next_call(&identity, may_be_short(&request));
         context.note_called(&request);
+        if context.number == 1 {
+            dispatch.note_mirror(&request);
+        }
         let (dispatch, identity) = (Arc::clone(&dispatch), Arc::clone(&identity));
         let open = open.open();
         let tenant = identity.tenant_in(&dispatch.services().cell);

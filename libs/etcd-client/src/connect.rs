@@ -48,8 +48,8 @@ trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
-/// Connects to one member.
-pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls) -> Result<Channel, EtcdError> {
+/// Connects to one member. `agent` goes before the user agent of the gRPC library.
+pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls, agent: Option<&str>) -> Result<Channel, EtcdError> {
     let wrong = || EtcdError::Endpoint(endpoint.to_string());
     let (scheme, rest) = endpoint.split_once(':').ok_or_else(wrong)?;
     let socket = scheme.starts_with("unix").then(|| PathBuf::from(rest.strip_prefix("//").unwrap_or(rest)));
@@ -67,7 +67,10 @@ pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls) -> Result<Channel, Et
         "https" | "unixs" => Some(Arc::new(client_config(tls)?)),
         _ => return Err(wrong()),
     };
-    let to = Endpoint::from_shared(dialer.uri()).map_err(|_| wrong())?;
+    let mut to = Endpoint::from_shared(dialer.uri()).map_err(|_| wrong())?;
+    if let Some(agent) = agent {
+        to = to.user_agent(agent).map_err(|_| wrong())?;
+    }
     let connector = tower::service_fn(move |_: Uri| {
         let (dialer, tls, socket) = (dialer.clone(), tls.clone(), socket.clone());
         async move {

@@ -77,9 +77,13 @@ impl Etcd {
     /// # Errors
     /// [`EtcdError`], from the last endpoint.
     pub async fn connect(address: &EtcdAddress) -> Result<Etcd, EtcdError> {
+        Etcd::connect_as(address, None).await
+    }
+
+    pub(crate) async fn connect_as(address: &EtcdAddress, agent: Option<&str>) -> Result<Etcd, EtcdError> {
         let mut last = EtcdError::Endpoint(String::new());
         for endpoint in &address.endpoints {
-            match Etcd::connect_to(endpoint, address).await {
+            match Etcd::connect_to(endpoint, address, agent).await {
                 Ok(etcd) => return Ok(etcd),
                 Err(error) => last = error,
             }
@@ -87,8 +91,8 @@ impl Etcd {
         Err(last)
     }
 
-    async fn connect_to(endpoint: &str, address: &EtcdAddress) -> Result<Etcd, EtcdError> {
-        let channel = connect(endpoint, &address.tls).await?;
+    async fn connect_to(endpoint: &str, address: &EtcdAddress, agent: Option<&str>) -> Result<Etcd, EtcdError> {
+        let channel = connect(endpoint, &address.tls, agent).await?;
         let endpoint = endpoint.to_string();
         let mut etcd = Etcd { channel, token: None, endpoint, cluster_id: 0, version: String::new(), is_kine: false };
         if let Some((name, password)) = &address.user {

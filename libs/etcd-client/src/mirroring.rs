@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tonic::Code;
 
+use crate::connect::EtcdAddress;
 use crate::error::EtcdError;
 use crate::etcd::{Etcd, SCAN_TIMEOUT};
 use crate::proto::etcdserverpb as pb;
@@ -12,6 +13,9 @@ use crate::proto::etcdserverpb::kv_client::KvClient;
 use crate::proto::etcdserverpb::lease_client::LeaseClient;
 use crate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::proto::etcdserverpb::request_op::Request;
+
+/// A member of a cell knows a mirror by this user agent.
+const MIRROR_AGENT: &str = "tenure-mirror";
 
 /// A condition on the revision of a key's last change. That of a missing key is 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +58,11 @@ pub struct EtcdHash {
 
 #[doc(hidden)]
 impl Etcd {
+    /// Internal. Connects to a tenant, and does not count as one of its clients.
+    pub async fn connect_as_mirror(address: &EtcdAddress) -> Result<Etcd, EtcdError> {
+        Etcd::connect_as(address, Some(MIRROR_AGENT)).await
+    }
+
     /// Internal. Writes if all guards hold, and returns the revision then. `None`: a guard failed.
     pub async fn txn(&self, guards: Vec<EtcdGuard>, writes: Vec<EtcdWrite>) -> Result<Option<i64>, EtcdError> {
         let txn = pb::TxnRequest {

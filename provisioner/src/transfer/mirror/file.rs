@@ -38,7 +38,7 @@ pub struct MirrorFile {
 /// [`MirrorError`].
 pub async fn seed(name: &str, from: &EtcdAddress, path: &Path) -> Result<MirrorFile, MirrorError> {
     let path = usable(path)?;
-    let tenant = Etcd::connect(from).await.map_err(MirrorError::Tenant)?;
+    let tenant = Etcd::connect_as_mirror(from).await.map_err(MirrorError::Tenant)?;
     let complete_seconds = Utc::now().timestamp();
     // A member makes its snapshot of what it has applied.
     let present = tenant.revision().await.map_err(MirrorError::Tenant)?;

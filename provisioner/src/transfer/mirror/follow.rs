@@ -102,10 +102,10 @@ impl Mirror<'_> {
         let etcd = replica.etcd.clone();
         self.status.lock().connected(replica.revision, replica.stamped_seconds() * 1_000);
 
-        let tenant = Etcd::connect(&self.from).await.map_err(MirrorError::Tenant)?;
+        let tenant = Etcd::connect_as_mirror(&self.from).await.map_err(MirrorError::Tenant)?;
         require_history(&tenant, &replica).await?;
         // Changes that are not read yet fill their connection, and would hold up all other calls.
-        let watched = Etcd::connect(&self.from).await.map_err(MirrorError::Tenant)?;
+        let watched = Etcd::connect_as_mirror(&self.from).await.map_err(MirrorError::Tenant)?;
         let watch = watched.watch(replica.revision + 1).await.map_err(MirrorError::Tenant)?;
         // Either side may be another one than before, so nothing is written until they agree.
         self.compare(&tenant, &etcd).await?;
