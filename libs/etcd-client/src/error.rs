@@ -99,6 +99,8 @@ pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
 fn of_connecting(endpoint: &str, error: &str) -> &'static str {
     let wanted = [
         ("UnknownIssuer", "name the CA that signed the etcd's certificate with --from-cacert"),
+        // Two CAs may have one name, as those of kubeadm do.
+        ("BadSignature", "name the CA that signed the etcd's certificate with --from-cacert"),
         ("NotValidForName", "its certificate names other hosts: use one of those in --from"),
         ("CertificateRequired", "it wants a client certificate: give --from-cert and --from-key"),
         ("certificate required", "it wants a client certificate: give --from-cert and --from-key"),
@@ -132,6 +134,11 @@ fn next_of_call(status: &Status) -> &'static str {
         ("request is too large", "start it with a higher --max-request-bytes"),
         ("larger than max", "start it with a higher --max-request-bytes"),
         ("database space exceeded", "start it with a higher --quota-backend-bytes, and run etcdctl alarm disarm"),
+        (
+            "corrupt cluster",
+            "it has the alarm CORRUPT. If --without-cell has set that, and no client uses the etcd of that file, run \
+             etcdctl alarm disarm",
+        ),
         ("duplicate key", "no txn can repeat a revision that changes a key twice, so the mirror needs a new --seed"),
         ("unknown service", "it must be an etcd 3.4 or newer"),
     ];

@@ -7,6 +7,7 @@ use crate::connect::EtcdAddress;
 use crate::error::EtcdError;
 use crate::etcd::{Etcd, SCAN_TIMEOUT};
 use crate::proto::etcdserverpb as pb;
+use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::kv_client::KvClient;
@@ -122,6 +123,21 @@ impl Etcd {
         let mut client = MaintenanceClient::new(self.channel.clone());
         let answer = self.within_time(SCAN_TIMEOUT, client.hash_kv(request)).await?;
         Ok(EtcdHash { hash: answer.hash, compact_revision: answer.compact_revision })
+    }
+
+    /// Internal. Makes the etcd refuse every write, also after a restart, until it is disarmed.
+    ///
+    /// The alarm is CORRUPT, because NOSPACE lets deletions pass.
+    pub async fn refuse_writes(&self) -> Result<(), EtcdError> {
+        let mut client = MaintenanceClient::new(self.channel.clone());
+        let status = self.within(client.status(self.request(pb::StatusRequest {}))).await?;
+
+        let alarm = pb::AlarmRequest {
+            action: AlarmAction::Activate.into(),
+            member_id: status.header.unwrap_or_default().member_id,
+            alarm: pb::AlarmType::Corrupt.into(),
+        };
+        self.within(client.alarm(self.request(alarm))).await.map(drop)
     }
 
     /// Internal. Returns whether clients must sign in. Enabling that raises no auth revision.

@@ -56,10 +56,11 @@ pub async fn seed(name: &str, from: &EtcdAddress, path: &Path) -> Result<MirrorF
     Ok(MirrorFile { revision: revision.await?, complete_seconds })
 }
 
-/// Saves the etcd for clients that may know later revisions of the tenant, and leaves it unchanged.
+/// Saves the etcd for clients that may know later revisions of the tenant.
 ///
 /// The file's revision is above all that a cell can have reached, and the earlier ones count as
-/// compacted. So every client reads everything again.
+/// compacted. So every client reads everything again. The running etcd then refuses writes, because
+/// it would give those clients' revisions other contents.
 ///
 /// # Errors
 /// [`MirrorError`].
@@ -76,7 +77,10 @@ pub async fn rescue(name: &str, to: &EtcdAddress, path: &Path) -> Result<MirrorF
         end.compact_revision = end.revision;
         Ok(Some(fence(&name, end.revision)))
     });
-    Ok(MirrorFile { revision: revision.await?, complete_seconds: replica.stamped_seconds() })
+    let revision = revision.await?;
+
+    replica.etcd.refuse_writes().await.map_err(MirrorError::Etcd)?;
+    Ok(MirrorFile { revision, complete_seconds: replica.stamped_seconds() })
 }
 
 /// Returns the put that keeps a running mirror from writing to the restarted etcd.

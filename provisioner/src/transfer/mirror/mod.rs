@@ -8,7 +8,7 @@
 //!    (`compare.rs`).
 //! 3. [`FallBack`] lets the etcd take over from a suspended tenant. It reads the last changes by
 //!    the admin API, because a suspended tenant serves no client. Without a cell, [`rescue`] writes
-//!    a snapshot with a raised revision.
+//!    a snapshot with a raised revision, and closes the etcd until its owner starts it on that.
 //!
 //! What must hold:
 //!

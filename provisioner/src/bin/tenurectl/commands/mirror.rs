@@ -118,7 +118,7 @@ async fn fall_back_without_cell(format: Format, name: &str, to: &EtcdAddress, pa
         moment(file.complete_seconds * 1_000)
     );
     eprintln!(
-        "tenurectl: give no client the etcd as it runs now, because it would repeat revisions. Stop it, and start it \
+        "tenurectl: the etcd refuses writes now, because it would repeat revisions. Stop it and the mirror, and start it \
          with these commands and its other flags. Then give the clients its address, and restart the controllers. If \
          the cell is back, run tenurectl tenant suspend {name} at once"
     );
