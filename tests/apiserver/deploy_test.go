@@ -36,6 +36,11 @@ func TestDeploy(t *testing.T) {
 			t.Errorf("no %s among %v", wanted, kinds)
 		}
 	}
+	mirror := &unstructured.Unstructured{}
+	text, err := os.ReadFile("../../deploy/kubernetes/example/mirror.yaml")
+	harness.Must(t, err)
+	harness.Must(t, yaml.Unmarshal(text, &mirror.Object))
+	harness.Must(t, dryRun(t, cp, mirror))
 	// The check can fail.
 	misspelt := objects[slices.Index(kinds, "StatefulSet")].DeepCopy()
 	harness.Must(t, unstructured.SetNestedField(misspelt.Object, "tenure", "spec", "serviceNam"))
@@ -131,7 +136,7 @@ func dryRun(t *testing.T, cp *controlPlane, object *unstructured.Unstructured) e
 	resource := schema.GroupVersionResource{
 		Group: kind.Group, Version: kind.Version, Resource: map[string]string{
 			"StatefulSet": "statefulsets", "Service": "services", "PodDisruptionBudget": "poddisruptionbudgets",
-			"ServiceAccount": "serviceaccounts", "Secret": "secrets", "NetworkPolicy": "networkpolicies",
+			"ServiceAccount": "serviceaccounts", "Secret": "secrets", "NetworkPolicy": "networkpolicies", "Deployment": "deployments",
 		}[kind.Kind],
 	}
 	body, err := yaml.Marshal(object.Object)

@@ -60,7 +60,12 @@ func StartCustomer(t testing.TB) *Customer {
 	t.Helper()
 	key := File(t, strings.Repeat("5a", 32))
 	cell := StartTenured(t, []string{"acme"}, "--backup", "file://"+t.TempDir(), "--backup-key-file", key)
-	return &Customer{Cell: cell, home: t.TempDir()}
+	return NewCustomer(t, cell)
+}
+
+// NewCustomer returns the shell for a member that runs already.
+func NewCustomer(t testing.TB, member *Server) *Customer {
+	return &Customer{Cell: member, home: t.TempDir()}
 }
 
 // StartControllers points kubectl and helm at a kube-apiserver of the tenant, and launches a

@@ -5,10 +5,9 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -17,6 +16,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"tenure.dev/tests/harness"
@@ -28,19 +28,18 @@ type mirror struct {
 	name         string
 	tenant, copy account
 	// client is one of the tenant.
-	client         *clientv3.Client
-	etcd, follower *harness.Server
-	metrics        string
+	client   *clientv3.Client
+	etcd     *harness.Server
+	follower *harness.Mirror
 }
 
 // seedMirror starts an etcd on a seed of the tenant. Nothing follows yet.
 func seedMirror(t testing.TB, c *cell, name string, tenant account) *mirror {
 	t.Helper()
-	m := &mirror{operator: c.operator, name: name, tenant: tenant, client: tenant.client(t), metrics: harness.FreeAddress(t)}
+	m := &mirror{operator: c.operator, name: name, tenant: tenant, client: tenant.client(t)}
 	m.copy = account{url: "http://" + harness.FreeAddress(t)}.as(tenant.user, tenant.password)
 	m.startEtcd(m.run(m.args("--seed", filepath.Join(t.TempDir(), "seed.db"))...))
-	m.follower = harness.Prepare(t, harness.Built(t, "tenurectl"), m.args("--listen-metrics", m.metrics, "--compare-every", "500ms")...)
-	m.follower.AddVariables("TENURECTL_CONFIG=" + filepath.Join(m.dir, "cells.json"))
+	m.follower = harness.PrepareMirror(t, m.args("--compare-every", "500ms")...)
 	return m
 }
 
@@ -56,53 +55,24 @@ func (m *mirror) args(more ...string) []string {
 	return append(args, more...)
 }
 
-// startEtcd runs the two commands that tenurectl has printed.
 func (m *mirror) startEtcd(printed string) {
 	m.t.Helper()
-	lines := strings.Split(printed, " &&\n")
-	restore, start := strings.Fields(lines[0]), strings.Fields(lines[1])
-	harness.Output(m.t, exec.Command(harness.Tool(m.t, restore[0]), restore[1:]...))
-	m.etcd = harness.Prepare(m.t, harness.Tool(m.t, start[0]), append(start[1:], "--listen-client-urls", m.copy.url,
-		"--advertise-client-urls", m.copy.url, "--listen-peer-urls", "http://"+harness.FreeAddress(m.t))...)
-	m.etcd.Start()
-}
-
-// metric returns -1 while the mirror does not answer.
-func (m *mirror) metric(name string) int64 {
-	_, page := harness.Page("http://" + m.metrics + "/metrics")
-	_, rest, _ := strings.Cut(page, fmt.Sprintf("\ntenure_mirror_%s{tenant=%q} ", name, m.name))
-	line, _, _ := strings.Cut(rest, "\n")
-	value, err := strconv.ParseFloat(line, 64)
-	if err != nil {
-		return -1
-	}
-	return int64(value)
+	m.etcd = harness.StartPrintedEtcd(m.t, printed, m.copy.url)
 }
 
 // agrees waits for a comparison that includes the tenant's present revision, and returns that.
 func (m *mirror) agrees() int64 {
 	m.t.Helper()
-	reaches := func(metric string, goal int64) {
-		m.t.Helper()
-		harness.Await(m.t, fmt.Sprint("the mirror's ", metric, " at ", goal), func() bool {
-			if m.metric("stopped") == 1 {
-				m.t.Fatal("the mirror has stopped")
-			}
-			return m.metric(metric) >= goal
-		})
-	}
 	revision := revisionOf(m.t, m.client)
-	reaches("revision", revision)
-	// The first one may have begun earlier.
-	reaches("agreements_total", m.metric("agreements_total")+2)
+	m.follower.Agrees(revision)
 	return revision
 }
 
 // stops waits until the mirror has stopped with these words. Without metrics it exits with them.
 func (m *mirror) stops(differs int64, words ...string) {
 	m.t.Helper()
-	harness.Await(m.t, "the mirror's stop", func() bool { return m.metric("stopped") == 1 && m.follower.Says("stopped, and") })
-	harness.Equal(m.t, "the metric differs", m.metric("differs"), differs)
+	harness.Await(m.t, "the mirror's stop", func() bool { return m.follower.Metric("stopped") == 1 && m.follower.Says("stopped, and") })
+	harness.Equal(m.t, "the metric differs", m.follower.Metric("differs"), differs)
 	for _, word := range words {
 		harness.Equal(m.t, "the mirror says "+word, m.follower.Says(word), true)
 	}
@@ -242,10 +212,10 @@ func TestMirror(t *testing.T) {
 	harness.Equal(t, "hashes were compared", m.follower.Says(", hash "), true)
 
 	f.must("tenant", "suspend", "acme")
-	harness.Await(t, "a lag", func() bool { return m.metric("lag_seconds") >= 3 })
+	harness.Await(t, "a lag", func() bool { return m.follower.Metric("lag_seconds") >= 3 })
 	f.must("tenant", "resume", "acme")
 	m.agrees()
-	harness.Await(t, "the end of the lag", func() bool { return m.metric("lag_seconds") < 3 })
+	harness.Await(t, "the end of the lag", func() bool { return m.follower.Metric("lag_seconds") < 3 })
 
 	keptLease(t, client, "kept/")
 	var writer sync.WaitGroup
@@ -352,6 +322,16 @@ func TestFallBackWithoutCell(t *testing.T) {
 	rescue.Stdout, rescue.Stderr = &printed, &said
 	harness.Must(t, rescue.Run())
 	has(t, said.String(), fmt.Sprint("all writes after revision ", mirrored, " are missing"))
+
+	// Somebody starts the etcd on its former data, or forgets the restart.
+	for _, step := range []func(){func() {}, m.etcd.Restart} {
+		step()
+		_, err = m.copy.client(t).Delete(harness.Context(t), "long/0")
+		harness.Equal(t, "a write that would repeat a revision", err, rpctypes.ErrCorrupt)
+	}
+	has(t, c.refused(m.args()...), "--without-cell has set that")
+	c.run(m.args("--fall-back", "--without-cell", filepath.Join(t.TempDir(), "again.db"))...)
+
 	m.etcd.Kill()
 	m.startEtcd(printed.String())
 
@@ -505,4 +485,91 @@ func TestSeedOfARevisionWithoutAChange(t *testing.T) {
 	m.follower.Launch()
 	put(t, acme, "/a/3", "")
 	m.agrees()
+}
+
+// TestMirrorHidesNoLostClients leaves the mirror alone with a tenant that has had a watcher.
+func TestMirrorHidesNoLostClients(t *testing.T) {
+	t.Parallel()
+	c := startCell(t)
+	c.run("tenant", "create", "acme")
+	m := seedMirror(t, c, "acme", c.account("acme"))
+	m.follower.Launch()
+	isReported := func() bool {
+		said, _ := c.command("check").CombinedOutput()
+		return bytes.Contains(said, []byte(`have lost all their clients: "acme"`))
+	}
+
+	// The cell takes a moment to record a watcher, so the first one may leave too early.
+	harness.Await(t, "the loss of the clients", func() bool {
+		_, err := m.client.Put(harness.Context(t), "k", "v")
+		harness.Must(t, err)
+		m.client.Watch(t.Context(), "k")
+		m.agrees()
+		harness.Equal(t, "a report while a client is connected", isReported(), false)
+
+		_ = m.client.Close()
+		m.follower.Agrees(1)
+		found := isReported()
+		m.client = m.tenant.client(t)
+		return found
+	})
+}
+
+// TestMirrorAsDeployed runs the arguments of the unit and of the manifest, with an etcd that wants
+// certificates of another CA. Then the etcd takes over.
+func TestMirrorAsDeployed(t *testing.T) {
+	t.Parallel()
+	c := startCell(t)
+	c.run("tenant", "create", "acme")
+	c.run("cell", "init", "--out", "pki", "--member", "etcd=127.0.0.1")
+	pki := filepath.Join(c.dir, "pki")
+	m := &mirror{operator: c.operator, name: "acme", tenant: c.account("acme")}
+	m.client, m.copy.url = m.tenant.client(t), "https://"+harness.FreeAddress(t)
+	m.copy.tls = transport.TLSInfo{TrustedCAFile: pki + "/ca.crt", CertFile: pki + "/admin.crt", KeyFile: pki + "/admin.key"}
+	m.etcd = harness.StartPrintedEtcd(t, c.run(m.args("--seed", filepath.Join(t.TempDir(), "seed.db"))...), m.copy.url,
+		"--cert-file", pki+"/etcd/server.crt", "--key-file", pki+"/etcd/server.key", "--trusted-ca-file", pki+"/ca.crt", "--client-cert-auth")
+
+	from, to := m.tenant.tls, m.copy.tls
+	access := []string{"--to-cacert", to.TrustedCAFile, "--to-cert", to.CertFile, "--to-key", to.KeyFile}
+	has(t, c.refused(m.args("--fall-back", "--without-cell", "rescued.db", "--to-cacert", from.TrustedCAFile)...), "with --to-cacert")
+	has(t, c.refused(m.args("--fall-back", "--without-cell", "rescued.db", "--to-cacert", to.TrustedCAFile)...), "--to-cert")
+
+	metrics := harness.FreeAddress(t)
+	local := strings.NewReplacer(
+		"0.0.0.0:2383", metrics, "%i", "acme", "NAME", "acme", "[", "", ",", "", "]", "", "#", "", "\\", "",
+		"https://10.0.0.1:2379", m.tenant.url, "$(TENANT)", m.tenant.url,
+		"http://127.0.0.1:2379", m.copy.url+" "+strings.Join(access, " "), "$(ETCD)", m.copy.url,
+		"/etc/tenure/acme/", filepath.Dir(from.CertFile)+"/",
+		"/tenant/ca.crt", from.TrustedCAFile, "/tenant/tls.crt", from.CertFile, "/tenant/tls.key", from.KeyFile,
+		"/etcd/ca.crt", to.TrustedCAFile, "/etcd/tls.crt", to.CertFile, "/etcd/tls.key", to.KeyFile,
+	)
+	const unit, manifest = "systemd/tenure-mirror@.service", "kubernetes/example/mirror.yaml"
+	for _, line := range []string{
+		deployed(t, unit, `ExecStart=(.*) \$FLAGS`) + deployed(t, unit, `FLAGS=((?:.*\\\n)*.*)`),
+		deployed(t, manifest, `command: (.*)`) + deployed(t, manifest, `- (NAME|--\S+)`),
+	} {
+		words := strings.Fields(local.Replace(line))
+		m.follower = &harness.Mirror{Server: harness.Prepare(t, harness.Built(t, words[0]), words[1:]...), Address: metrics}
+		// Neither has a home.
+		m.follower.AddVariables("HOME=/nonexistent", "XDG_CONFIG_HOME=")
+		m.follower.Launch()
+		put(t, m.tenant, "deployed", line)
+		revision := revisionOf(t, m.client)
+		harness.Await(t, line, func() bool { return m.follower.Metric("revision") == revision && m.follower.Says("equal at") })
+		harness.Equal(t, "the exit status after SIGTERM", m.follower.Terminate().ExitCode(), 0)
+	}
+
+	c.run(m.args(append(access, "--fall-back")...)...)
+	put(t, m.copy, "afterwards", "")
+}
+
+// deployed returns the group of each match in a file of deploy, with a space behind it.
+func deployed(t *testing.T, path, pattern string) (words string) {
+	t.Helper()
+	text, err := os.ReadFile("../../../deploy/" + path)
+	harness.Must(t, err)
+	for _, found := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1) {
+		words += found[1] + " "
+	}
+	return words
 }
