@@ -2,9 +2,9 @@
 
 .PHONY: test-rust test-go test-etcd test-apiserver test-operator test-cluster release-suites release-builds \
   test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
-  test-clients test-sources fuzz sim sim-backup sim-disasters sim-life sim-undo bench bench-smoke \
+  test-clients test-sources test-mirror fuzz sim sim-backup sim-disasters sim-life sim-undo bench bench-smoke \
   bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
-  bench-stages bench-growth bench-reclaim \
+  bench-stages bench-growth bench-reclaim bench-mirror \
   bench-restores bench-large bench-inside bench-embedded bench-quiet-client
 
 test-rust: programs needs-nextest
@@ -88,13 +88,18 @@ test-moments: programs tools
 	cd tests/etcd && TENURE_FULL=1 TENURE_MOMENTS_SECONDS=$${TENURE_MOMENTS_SECONDS:-3600} \
 	  go test -count=1 -v -timeout 3h -run 'TestMoments$$' ./restore
 
+# Mirrors a control plane through faults for TENURE_MIRROR_SECONDS, and then falls back.
+test-mirror: programs tools
+	TENURE_FULL=1 TENURE_MIRROR_SECONDS=$${TENURE_MIRROR_SECONDS:-1800} \
+	  go test -C tests/apiserver . -count=1 -v -timeout 0 -run TestMirroredControlPlane
+
 # Runs gRPC clients in five languages, and Patroni, against cells of three members. It installs
 # their packages.
 test-clients: programs tools
 	tests/clients/build.sh $(abspath $(TENURE_TOOLS))/clients
 	cd tests/etcd && go test -count=1 -v -timeout 30m ./libraries
 
-# Restores and imports from etcd 3.4, 3.5 and 3.6. `test` does so from 3.7.
+# Restores and imports from etcd 3.4, 3.5 and 3.6, and mirrors to the last two. `test` has 3.7.
 test-sources: programs tools
 	tests/etcd/restore/sources.sh
 
@@ -172,6 +177,10 @@ bench-growth: build etcd-tools
 
 bench-reclaim: build etcd-tools
 	$(FLEET) TestReclaim
+
+# Measures a mirror, and writes its figures in docs/start/way-back.md.
+bench-mirror: build etcd-tools
+	$(FLEET) TestMirror
 
 soak: build etcd-tools needs-haproxy
 	mkdir -p target/bench

@@ -3,9 +3,10 @@
 //
 // The tests measure what a control plane costs (`make bench-fleet`), how crowds get through
 // (`make bench-crowd`), what age costs a list (`make bench-age`), what limits a large cell
-// (`make bench-stages`, `bench-growth` and `bench-reclaim`) and whether anything grows over hours
-// (`make soak`). Those targets set TENURE_FLEET=1. Without it, the same tests run a few control
-// planes for some seconds. TENURED names the server, and tenurectl stands beside it.
+// (`make bench-stages`, `bench-growth` and `bench-reclaim`), what a mirror costs
+// (`make bench-mirror`) and whether anything grows over hours (`make soak`). Those targets set
+// TENURE_FLEET=1. Without it, the same tests run a few control planes for some seconds. TENURED
+// names the server, and tenurectl stands beside it.
 //
 // Left out: the order of the requests within a phase of the recording.
 package fleet
