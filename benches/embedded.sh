@@ -1,6 +1,9 @@
 #!/usr/bin/env bash
 # Measures the crate `tenure` and then etcd's package `embed`, and prints one table. Both keep their
 # data in TMPDIR, which must be on a disk. The arguments go to cargo.
+#
+# Each is one member with its in-process client and its default settings. There are 10,000 keys of
+# 256 bytes. Gets are linearizable, and every put is synced.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tenure=$(cargo bench --locked -p tenure --no-default-features --bench embedded "$@")
