@@ -42,6 +42,11 @@ pub enum ArchiveError {
     Gap(i64, i64),
 }
 
+/// A store may deny one folder alone, by rights for its prefix or because it is archived.
+pub(crate) fn is_of_whole_store(error: &ArchiveError) -> bool {
+    matches!(error, ArchiveError::Store(error) if !matches!(error, object_store::Error::PermissionDenied { .. }))
+}
+
 /// Returns an error with those of its causes that its own text leaves out. Without them an
 /// untrusted certificate and a closed port are both "error sending request".
 fn with_causes(error: &dyn std::error::Error) -> String {

@@ -13,7 +13,7 @@ use tenure_storage::{CellRecord, Lineage, Profile, Transit};
 
 use crate::backup::{FolderState, StoredBackup};
 pub use crate::description::{CellDescription, MemberDescription};
-use crate::error::ArchiveError;
+use crate::error::{ArchiveError, is_of_whole_store};
 use crate::location::BackupPlace;
 use crate::v1::cell_archive::CellArchive;
 use crate::v1::ledger::Ledger;
@@ -195,11 +195,6 @@ async fn summary(backup: StoredBackup, scope: SummaryScope) -> Result<FolderSumm
         };
     }
     Ok(summary)
-}
-
-/// A store may deny one folder alone, by rights for its prefix or because it is archived.
-pub(crate) fn is_of_whole_store(error: &ArchiveError) -> bool {
-    matches!(error, ArchiveError::Store(error) if !matches!(error, object_store::Error::PermissionDenied { .. }))
 }
 
 async fn of_first_format(

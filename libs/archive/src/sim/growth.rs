@@ -20,6 +20,7 @@ use crate::summary::SummaryScope;
 use crate::v2::folder::Folder;
 use crate::v2::head::FolderHead;
 use crate::v2::messages::{Catalog, Contents, SectionRow};
+use crate::v2::name_list::NameList;
 use crate::v2::names::{ChainLink, STEP};
 use crate::writer::Sizes;
 use crate::{StoredBackup, Until};
@@ -387,4 +388,19 @@ async fn lost_names_stop_no_restore_and_no_leader_and_are_written_again() {
             assert_eq!(deleted_names(&rig).await, Some(FEW));
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_list_for_which_the_store_has_not_answered_is_worth_another_attempt() {
+    let rig = Rig::with_tenants(FEW, Sizes::default()).await;
+    let folder = rig.folder();
+    let head = FolderHead::read(&folder, &["changes"]).await.unwrap().unwrap();
+    let list = NameList::write(&folder, head.last, Catalog::default()).await.unwrap();
+    let places = Vec::from_iter(list.twins.iter().map(|twin| twin.place()));
+
+    rig.store.0.lock().read_bytes_max = 0;
+    assert!(NameList::read(&folder, &places).await.is_err_and(|list| list.may_pass));
+
+    places.iter().for_each(|place| rig.store.harm(&folder.at(place), super::store::Harm::Denied));
+    assert!(NameList::read(&folder, &places).await.is_err_and(|list| !list.may_pass));
 }

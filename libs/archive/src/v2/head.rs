@@ -14,7 +14,7 @@ use super::catalog::AMENDED_FORMAT;
 use super::chain::Chain;
 use super::folder::{Folder, Inventory, Opened, TOGETHER};
 use super::messages::{Catalog, Listed, SectionRow};
-use super::name_list::NameList;
+use super::name_list::{NameList, UnreadList};
 use super::names::ChainLink;
 use crate::error::ArchiveError;
 
@@ -57,8 +57,8 @@ pub(crate) struct FolderHead {
 pub(crate) enum DeletedNames {
     InCatalog,
     InList(Arc<NameList>),
-    /// The list at this place cannot be read. The catalog has only the latest names.
-    Lost(String),
+    /// The catalog has only the latest names.
+    Lost(UnreadList),
 }
 
 /// What was read for one tenant and serves the next.
@@ -240,9 +240,18 @@ impl FolderHead {
     /// Fails if the names of deleted tenants are not all there.
     pub(crate) fn require_names(&self) -> Result<(), ArchiveError> {
         match &self.names {
-            DeletedNames::Lost(place) => Err(ArchiveError::Damaged(place.clone())),
+            DeletedNames::Lost(list) => Err(ArchiveError::Damaged(list.place.clone())),
             DeletedNames::InCatalog | DeletedNames::InList(_) => Ok(()),
         }
+    }
+
+    /// Fails if the names are missing only because the store has not answered. Whoever would give
+    /// them up for good tries again instead.
+    pub(crate) fn require_answer_on_names(&self) -> Result<(), ArchiveError> {
+        if let DeletedNames::Lost(UnreadList { place, may_pass: true }) = &self.names {
+            return Err(object_store::Error::Generic { store: "backup", source: place.clone().into() }.into());
+        }
+        Ok(())
     }
 
     /// Reads indexes, some at a time. Tenants that are restored together read each one once.

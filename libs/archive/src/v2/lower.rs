@@ -19,6 +19,8 @@ pub(crate) async fn lower(folder: &Folder) -> Result<bool, ArchiveError> {
     if !head.may_be_amended {
         return Ok(true);
     }
+    head.require_answer_on_names()?;
+
     // Readers could take either of two packs with one number.
     if head.last.is_pack || head.may_lack_settings() || head.require_names().is_err() {
         return Ok(false);

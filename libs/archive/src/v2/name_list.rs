@@ -12,7 +12,7 @@ use tenure_storage::CellRecord;
 use super::folder::{Folder, offload, open, seal};
 use super::messages::{Catalog, VERSION};
 use super::names::{ChainLink, CopyName, CopyPart};
-use crate::error::ArchiveError;
+use crate::error::{ArchiveError, is_of_whole_store};
 
 /// The tenant under which the lists are stored.
 pub(crate) const NO_TENANT: u32 = 0;
@@ -22,6 +22,14 @@ pub(crate) struct NameList {
     pub(crate) twins: Vec<CopyPart>,
     /// As [`Catalog::deleted_names`] returns them.
     pub(crate) names: Catalog,
+}
+
+/// Why a list cannot be read.
+pub(crate) struct UnreadList {
+    /// The twin that was tried last, and why a store that has it does not return it.
+    pub(crate) place: String,
+    /// The store has not answered for a twin, so a later attempt may succeed.
+    pub(crate) may_pass: bool,
 }
 
 impl Catalog {
@@ -61,16 +69,18 @@ impl NameList {
         Ok(NameList { twins, names })
     }
 
-    /// Reads the list that a catalog names. The error says which twin was tried last, and why a
-    /// store that has it does not return it.
-    pub(crate) async fn read(folder: &Folder, places: &[String]) -> Result<Self, String> {
+    /// Reads the list that a catalog names.
+    pub(crate) async fn read(folder: &Folder, places: &[String]) -> Result<Self, UnreadList> {
         let twins: Vec<CopyPart> = places.iter().filter_map(|place| CopyPart::parse(place)).collect();
-        let mut failure = places.join(" and ");
+        let mut failure = UnreadList { place: places.join(" and "), may_pass: false };
         for part in twins.clone() {
             match read_twin(folder, part).await {
                 Ok(names) => return Ok(NameList { twins, names }),
-                Err(ArchiveError::Damaged(place)) => failure = place,
-                Err(error) => failure = format!("{} ({error})", part.place()),
+                Err(ArchiveError::Damaged(place)) => failure.place = place,
+                Err(error) => {
+                    failure.may_pass |= is_of_whole_store(&error);
+                    failure.place = format!("{} ({error})", part.place());
+                }
             }
         }
         Err(failure)

@@ -150,6 +150,7 @@ async fn catch_up<L: Leader>(keeper: &Keeper<L::View>, leader: &L) -> Result<(),
     );
     let propose = async |command| leader.propose(Some(command)).await.map_err(WriteError::Cell);
     for head in &ahead {
+        head.require_answer_on_names()?;
         if let Err(error) = head.require_names() {
             tracing::warn!(
                 %error,

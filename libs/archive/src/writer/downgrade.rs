@@ -10,7 +10,7 @@ use tenure_storage::engine::Reader;
 use super::begin::is_of_timeline;
 use super::keeper::Keeper;
 use super::session::{Leader, Session};
-use crate::summary::is_of_whole_store;
+use crate::error::is_of_whole_store;
 use crate::v2::lower::lower;
 
 /// How far a writer has come with the former folders.
