@@ -158,6 +158,9 @@ impl Cell {
         // rules.
         let highest = poll.rules.number().max(blockage.as_ref().map_or(0, |blockage| blockage.raised_rules));
         if poll.is_held() && !poll.is_lowered && highest <= number {
+            if blockage.is_none() {
+                self.0.lower_former_folders(&poll, number).await?;
+            }
             return Ok(poll.version());
         }
         if let Some(blockage) = blockage {
@@ -242,6 +245,21 @@ impl Inner {
             })
         };
         self.store.tenants().into_iter().filter_map(of_tenant).take(OBSTACLES_MAX).collect()
+    }
+
+    /// Has a leader of the newer release lower the backup's former folders. A cell that was forced
+    /// from an old copy has never left its version, and its former folder may have.
+    async fn lower_former_folders(&self, poll: &RulesPoll, number: u32) -> Result<(), Status> {
+        if self.store.timeline().former_folders.is_empty() {
+            return Ok(());
+        }
+
+        let leader_id = self.raft.status().leader_id;
+        let leader = poll.answers.iter().find(|(member, _)| member.id == leader_id);
+        match leader {
+            Some((leader, answer)) if answer.rules_newest > number => self.ask_to_flush(leader).await.map(drop),
+            Some(_) | None => Ok(()),
+        }
     }
 
     async fn ask_to_flush(&self, member: &Member) -> Result<PeerAnswer, Status> {
