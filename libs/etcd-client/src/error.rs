@@ -104,6 +104,7 @@ fn of_connecting(endpoint: &str, error: &str) -> &'static str {
         ("NotValidForName", "its certificate names other hosts: use one of those in --from"),
         ("CertificateRequired", "it wants a client certificate: give --from-cert and --from-key"),
         ("certificate required", "it wants a client certificate: give --from-cert and --from-key"),
+        ("AccessDenied", "a cell answers so for a suspended tenant or a revoked certificate: see tenurectl tenant get"),
         ("received fatal alert", "it refused the certificate: --from-cert must be signed by the etcd's client CA"),
         ("InvalidContentType", "it speaks no TLS: name it with http://"),
         ("handshake eof", "it speaks no TLS: name it with http://"),
