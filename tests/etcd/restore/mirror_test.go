@@ -382,6 +382,8 @@ func TestMirrorStops(t *testing.T) {
 		"foreign-write": func(t *testing.T, m *mirror) {
 			put(t, m.copy, "foreign", "")
 			m.stops(1, "Somebody else has written", "differs is foreign.")
+			harness.Equal(t, "a hint to give the cell up", strings.Contains(m.refused(m.args("--fall-back")...), "--without-cell"), false)
+			has(t, m.stderr(m.args("--fall-back", "--without-cell", filepath.Join(t.TempDir(), "rescued.db"))...), "this etcd differs")
 		},
 		"foreign-write-under-load": func(t *testing.T, m *mirror) {
 			startLoad(t, m.client).awaitMore()

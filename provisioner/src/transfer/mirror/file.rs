@@ -30,6 +30,8 @@ pub struct MirrorFile {
     pub revision: i64,
     /// It has every write that was acknowledged before this second.
     pub complete_seconds: i64,
+    /// A comparison has found the etcd different, so its revisions may not be the tenant's.
+    pub has_differed: bool,
 }
 
 /// Saves the tenant as the first state of its mirror.
@@ -53,7 +55,7 @@ pub async fn seed(name: &str, from: &EtcdAddress, path: &Path) -> Result<MirrorF
         end.leases.iter_mut().for_each(|lease| lease.ttl_seconds = held(lease.ttl_seconds));
         Ok(None)
     });
-    Ok(MirrorFile { revision: revision.await?, complete_seconds })
+    Ok(MirrorFile { revision: revision.await?, complete_seconds, has_differed: false })
 }
 
 /// Saves the etcd for clients that may know later revisions of the tenant.
@@ -69,6 +71,7 @@ pub async fn rescue(name: &str, to: &EtcdAddress, path: &Path) -> Result<MirrorF
     let replica = Replica::open(name, to).await?;
     let snapshot = fetch(&replica.etcd, &path, MirrorError::Etcd).await?;
 
+    let has_differed = replica.has_differed(name);
     let name = name.to_string();
     let revision = rewrite(snapshot, path, move |end| {
         end.leases.retain(|lease| Stamp::of(&name, lease.id).is_none());
@@ -80,7 +83,7 @@ pub async fn rescue(name: &str, to: &EtcdAddress, path: &Path) -> Result<MirrorF
     let revision = revision.await?;
 
     replica.etcd.refuse_writes().await.map_err(MirrorError::Etcd)?;
-    Ok(MirrorFile { revision, complete_seconds: replica.stamped_seconds() })
+    Ok(MirrorFile { revision, complete_seconds: replica.stamped_seconds(), has_differed })
 }
 
 /// Returns the put that keeps a running mirror from writing to the restarted etcd.

@@ -38,6 +38,8 @@ pub enum MirrorNotice<'a> {
         lag_seconds: f64,
     },
     NotCompared(&'a MirrorError),
+    /// The etcd differs, and a fall-back without the cell will not know that.
+    NotNoted(&'a MirrorError),
     Retrying(&'a MirrorError),
 }
 
@@ -49,6 +51,7 @@ impl fmt::Display for MirrorNotice<'_> {
                 write!(f, "equal at revision {revision}, {proof}, at most {lag_seconds:.1} s behind")
             }
             Self::NotCompared(error) => write!(f, "not compared this time: {error}"),
+            Self::NotNoted(error) => write!(f, "--without-cell will not warn of this difference: {error}"),
             Self::Retrying(error) => write!(f, "{error}; trying again"),
         }
     }
@@ -73,6 +76,12 @@ impl Mirror<'_> {
         loop {
             let began_ms = now_ms();
             let Err(error) = self.connect_and_follow().await;
+            if error.is_difference()
+                && let Err(unnoted) = self.note_difference().await
+            {
+                (self.tell)(MirrorNotice::NotNoted(&unnoted));
+            }
+
             let has_compared = self.status.lock().agreements > 0;
             if error.is_final() || !(has_compared || error.may_pass()) {
                 self.status.lock().stopped(&error);
@@ -94,6 +103,10 @@ impl Mirror<'_> {
             pause = if has_caught_up { PAUSE_MIN } else { PAUSE_MAX.min(2 * pause) };
             sleep(pause).await;
         }
+    }
+
+    async fn note_difference(&self) -> Result<(), MirrorError> {
+        Replica::open(self.name, &self.to).await?.note_difference(self.name).await
     }
 
     async fn connect_and_follow(&self) -> Result<Infallible, MirrorError> {

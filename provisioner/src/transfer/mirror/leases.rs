@@ -49,6 +49,11 @@ impl Stamp {
         Stamp { id: (mark << 32) | seconds.clamp(0, u32::MAX.into()) }
     }
 
+    /// Returns the stamp that an etcd gets beside its newest one when a comparison finds it different.
+    pub(super) fn of_difference(tenant: &str) -> Self {
+        Stamp::new(tenant, 1)
+    }
+
     /// Returns the stamp that a lease is, if it is one of this tenant.
     pub(super) fn of(tenant: &str, id: i64) -> Option<Self> {
         let stamp = Stamp { id };

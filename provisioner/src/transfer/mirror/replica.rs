@@ -189,6 +189,16 @@ impl Replica {
         self.stamps.last().map_or(0, |stamp| stamp.seconds())
     }
 
+    /// Returns whether the last mirror has stopped because the etcd differs from this tenant.
+    pub(super) fn has_differed(&self, tenant: &str) -> bool {
+        self.stamps.contains(&Stamp::of_difference(tenant))
+    }
+
+    /// Notes a difference for a later fall-back without the cell, which cannot compare.
+    pub(super) async fn note_difference(&self, tenant: &str) -> Result<(), MirrorError> {
+        self.etcd.grant(Stamp::of_difference(tenant).id, held(1)).await.map_err(MirrorError::Etcd)
+    }
+
     /// Replaces the stamp. The etcd has one at any time.
     pub(super) async fn stamp(&mut self, new: Stamp) -> Result<(), MirrorError> {
         if self.stamps.contains(&new) {

@@ -90,10 +90,10 @@ async fn follow(name: &str, args: &MirrorArgs) -> anyhow::Result<()> {
 }
 
 async fn fall_back(target: &Target, format: Format, name: &str, to: &EtcdAddress) -> anyhow::Result<()> {
-    let unchanged = "nothing is changed (--without-cell FILE takes the etcd as it is, and may lose writes)";
-    let (cell, _) = target.tenant(name).await.context(unchanged)?;
+    let unreached = "nothing is changed (if the cell is lost, --without-cell FILE takes the etcd as it is)";
+    let (cell, _) = target.tenant(name).await.context(unreached)?;
     let mut fall_back = FallBack { cell: cell.into(), name, to };
-    fall_back.check().await.context(unchanged)?;
+    fall_back.check().await.context("nothing is changed")?;
 
     suspend(target, format, name.to_string()).await?;
     let revision = fall_back.finish().await.with_context(|| {
@@ -111,12 +111,19 @@ async fn fall_back(target: &Target, format: Format, name: &str, to: &EtcdAddress
 
 async fn fall_back_without_cell(format: Format, name: &str, to: &EtcdAddress, path: &Path) -> anyhow::Result<()> {
     let file = rescue(name, to, path).await?;
-    eprintln!(
-        "tenurectl: warning: all writes after revision {} are missing. Those were made after {}, and a backup of the \
-         cell may have some of them",
-        file.revision,
-        moment(file.complete_seconds * 1_000)
-    );
+    let complete_at = moment(file.complete_seconds * 1_000);
+    if file.has_differed {
+        eprintln!(
+            "tenurectl: warning: the mirror had stopped because this etcd differs from the tenant. So earlier data may \
+             be wrong too, and any write after {complete_at} may be missing. Prefer a backup of the cell"
+        );
+    } else {
+        eprintln!(
+            "tenurectl: warning: all writes after revision {} are missing. Those were made after {complete_at}, and a \
+             backup of the cell may have some of them",
+            file.revision
+        );
+    }
     eprintln!(
         "tenurectl: the etcd refuses writes now, because it would repeat revisions. Stop it and the mirror, and start it \
          with these commands and its other flags. Then give the clients its address, and restart the controllers. If \
