@@ -71,6 +71,14 @@ impl Waiting {
     }
 }
 
+/// Returns how many txns to send together, after so many have arrived in order.
+///
+/// A txn that is out of order is written to the etcd's log in vain, so the number follows the
+/// successes. It grows by more than one, because Go starts the last request of a burst first.
+fn txns_together_after(written: usize) -> usize {
+    TXNS_TOGETHER_MAX.min(2 * written + 2)
+}
+
 fn write_of(change: &EtcdChange) -> EtcdWrite {
     let key = change.key.clone();
     if change.is_deletion {
@@ -88,7 +96,7 @@ pub(super) struct Replica {
     stamps: BTreeSet<Stamp>,
     /// The other leases.
     leases: BTreeSet<i64>,
-    /// Txns that the next write sends together: one more than have arrived in order last time.
+    /// Txns that the next write sends together.
     txns_together: usize,
 }
 
@@ -147,7 +155,7 @@ impl Replica {
         if written == 0 {
             return Err(MirrorError::Overtaken);
         }
-        self.txns_together = TXNS_TOGETHER_MAX.min(written + 1);
+        self.txns_together = txns_together_after(written);
         Ok(())
     }
 
@@ -300,6 +308,16 @@ mod tests {
             }
             assert_eq!(etcd.history, wanted, "{seed}");
         }
+    }
+
+    #[test]
+    fn an_etcd_that_takes_the_last_txn_first_gets_ever_more_together() {
+        let mut together = 1;
+        for _ in 0..TXNS_TOGETHER_MAX {
+            let written = (together - 1).max(1);
+            together = txns_together_after(written);
+        }
+        assert_eq!(together, TXNS_TOGETHER_MAX);
     }
 
     #[test]
