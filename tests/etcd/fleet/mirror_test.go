@@ -24,9 +24,9 @@ const (
 	probeKey = "probe"
 )
 
-// TestMirror measures the mirror of a tenant that takes 1,000 updates a second of random values. The
-// tenant's member, the mirror and the etcd share the machine. The lag lasts from the sending of a
-// put to the tenant until a watch of the etcd has it. TENURE_FLEET_SECONDS is the length.
+// TestMirror measures the mirror of a tenant that takes 1,000 updates a second of random values.
+// The tenant's member, the mirror and the etcd share the machine. The lag lasts from the sending of
+// a put to the tenant until a watch of the etcd has it. TENURE_FLEET_SECONDS is the length.
 func TestMirror(t *testing.T) {
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(2, 50))) * time.Second
 	rate := sized(50, 1_000)
@@ -68,6 +68,9 @@ func TestMirror(t *testing.T) {
 
 	if measures && reached < 0.98*float64(rate) {
 		t.Errorf("the tenant took only %.0f updates a second", reached)
+	}
+	if measures && quantile(lags, 0.5) > 1_000 {
+		t.Error("the mirror has not kept up")
 	}
 	text := fmt.Sprintf("At %.0f updates a second of 8 KB, the lag's median is %.0f ms and its p99 %.0f ms. "+
 		"The mirror takes %.2f cores and %.0f MiB, and the etcd %.2f cores.\n",
