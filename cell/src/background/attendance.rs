@@ -27,8 +27,8 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// A client without a watch is steady once its tenant has had a connection for this time.
 const STEADY_AFTER: Duration = Duration::from_secs(60);
 
-/// Tenants that one look records. Each takes an entry of the log, and all tenants of a cell need one
-/// after an upgrade.
+/// Tenants that one look records. Each takes an entry of the log, and all tenants of a cell need
+/// one after an upgrade.
 const RECORDS_MAX: usize = 64;
 
 /// Time between two questions of the leader.

@@ -14,8 +14,8 @@ use crate::member::reclaim::RowsLeft;
 /// Proposes a step, which stops at the backup's end.
 pub(crate) async fn step(cell: Weak<Inner>, tenant: TenantId) -> Result<RowsLeft, CellError> {
     let cell = cell.upgrade().ok_or(CellError::Stopped)?;
-    // Every member knows which tenants have rows left, because any may lead one day. Only the leader
-    // proposes.
+    // Every member knows which tenants have rows left, because any may lead one day. Only the
+    // leader proposes.
     if !cell.raft.status().is_leader {
         return Err(CellError::NoLeader);
     }

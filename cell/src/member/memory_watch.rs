@@ -11,7 +11,8 @@
 //! wait until the kill is near, because each tenant would cost the time to fill all of its memory.
 //!
 //! The commands of many tenants wait in the log together, so the member meets them in its replays.
-//! There a write of one key has a much lower bound, and a kube-apiserver sends hardly anything else.
+//! There a write of one key has a much lower bound, and a kube-apiserver sends hardly anything
+//! else.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

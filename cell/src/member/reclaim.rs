@@ -11,8 +11,9 @@
 //! - More writes shorten the pause, and then end it.
 //! - A round grows only while single steps fall behind.
 //!
-//! What must hold: beyond its first step, a round has at most [`ROWS_PER_WRITE`] rows for each write
-//! since the round before. So a write waits for one step, unless it waits for as many writes too.
+//! What must hold: beyond its first step, a round has at most [`ROWS_PER_WRITE`] rows for each
+//! write since the round before. So a write waits for one step, unless it waits for as many writes
+//! too.
 //!
 //! Every member keeps the set of tenants with rows left, because any member may lead next. The set
 //! has at most one entry for each tenant. It is not persisted: when a member opens its state,

@@ -132,7 +132,8 @@ struct LastScrape {
 }
 
 impl LastScrape {
-    /// Takes the values of all tenants. Returns those that have series of their own, and the others.
+    /// Takes the values of all tenants. Returns those that have series of their own, and the
+    /// others.
     fn split(&mut self, all: Vec<(Tenant, Shown)>, places: usize) -> (Vec<(String, Shown)>, Vec<Shown>) {
         let (before, none) = (std::mem::take(&mut self.counters), Counters::default());
         let before = |tenant: &Tenant| before.get(&tenant.id()).unwrap_or(&none);

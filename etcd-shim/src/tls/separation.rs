@@ -111,8 +111,8 @@ impl Separation {
         }
     }
 
-    /// Makes a check now, and whenever one of these [`foreign`](Separation::foreign) signers becomes
-    /// a tenant's CA or stops being one. Ends when the check fails.
+    /// Makes a check now, and whenever one of these [`foreign`](Separation::foreign) signers
+    /// becomes a tenant's CA or stops being one. Ends when the check fails.
     pub(crate) async fn until_refused<E>(&self, foreign: &[KeyDigest], check: impl Fn() -> Result<(), E>) -> E {
         let mut followers = Vec::from_iter(foreign.iter().map(|key| self.of_tenants.lock().follow(*key)));
         loop {

@@ -116,7 +116,8 @@ fn report_backup(scope: &mut TenantScope<'_>, link: &CellLink) {
     set_condition(&scope.object, &mut scope.status.conditions, (BACKUP_CURRENT, is_current), &of_cell.reason, &message);
 }
 
-/// Takes back that the backup is current, because a tenant that is not kept up may be in a lost cell.
+/// Takes back that the backup is current, because a tenant that is not kept up may be in a lost
+/// cell.
 pub(super) fn doubt_backup(scope: &mut TenantScope<'_>, problem: &Problem) {
     let conditions = &mut scope.status.conditions;
     if conditions.iter().any(|condition| condition.type_ == BACKUP_CURRENT && condition.status == "True") {

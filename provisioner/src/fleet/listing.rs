@@ -63,8 +63,8 @@ impl Reached {
     }
 }
 
-/// Returns whether a member may lack the call. It refuses an unknown call with another code if it is
-/// relayed, or a read-only administrator's. Any true refusal repeats itself in the older call.
+/// Returns whether a member may lack the call. It refuses an unknown call with another code if it
+/// is relayed, or a read-only administrator's. Any true refusal repeats itself in the older call.
 fn may_be_unknown(error: &CellsError) -> bool {
     let code = error.status().map(Status::code);
     matches!(code, Some(Code::Unimplemented | Code::InvalidArgument | Code::PermissionDenied))

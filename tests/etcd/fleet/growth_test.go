@@ -27,8 +27,8 @@ import (
 
 var growthRows = []string{"create", "label", "credentials", "delete", "list", "`check`", "a change of leader", "`snapshot --all`", "`cell restore`"}
 
-// expense is what some work has cost. The CPU is that of three members and of tenurectl. Calls go to
-// the admin API, requests go there or to the S3 server, and the bytes are those of both.
+// expense is what some work has cost. The CPU is that of three members and of tenurectl. Calls go
+// to the admin API, requests go there or to the S3 server, and the bytes are those of both.
 type expense struct{ cpuMicros, calls, requests, bytes float64 }
 
 func (e expense) per(count int) expense {

@@ -17,8 +17,9 @@ import (
 // floodPuts is the number of puts in each transaction of a flood.
 const floodPuts = 100
 
-// TestReclaim measures whether reclaims keep up with tenants that write as fast as they can, and how
-// long a quiet tenant's writes take beside them. TENURE_FLEET_SECONDS is the length of each row.
+// TestReclaim measures whether reclaims keep up with tenants that write as fast as they can, and
+// how long a quiet tenant's writes take beside them. TENURE_FLEET_SECONDS is the length of each
+// row.
 func TestReclaim(t *testing.T) {
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(1, 20))) * time.Second
 	s := newStore(t, tenants, 3)
@@ -67,8 +68,8 @@ func TestReclaim(t *testing.T) {
 	}
 }
 
-// flood returns the rows that the clients have written in this time. After each period, each compacts
-// to its revision of a period ago.
+// flood returns the rows that the clients have written in this time. After each period, each
+// compacts to its revision of a period ago.
 func flood(clients []*clientv3.Client, length, period time.Duration) int64 {
 	var puts []clientv3.Op
 	for number := range floodPuts {

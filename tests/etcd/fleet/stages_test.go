@@ -23,11 +23,12 @@ const (
 // TestStages measures the CPU of each stage that all writes pass one after the other, under full
 // control planes. TENURE_FLEET_PLANES and TENURE_FLEET_SECONDS change the size of the run.
 //
-// A small cell wakes raft and the log for each single write, and a large one for dozens together. So
-// the cell is a scale model. It has a fraction of largeCell, and its syncs and round trips take
+// A small cell wakes raft and the log for each single write, and a large one for dozens together.
+// So the cell is a scale model. It has a fraction of largeCell, and its syncs and round trips take
 // longer by the same factor. Each entry of the log then has as many writes as in the large cell.
 //
-// Left out: the processor's caches, which hold less of a larger state, and the engine's own threads.
+// Left out: the processor's caches, which hold less of a larger state, and the engine's own
+// threads.
 func TestStages(t *testing.T) {
 	planes, seconds := harness.Number(t, "TENURE_FLEET_PLANES", 0), harness.Number(t, "TENURE_FLEET_SECONDS", 0)
 	isWhole := planes == 0 && seconds == 0
@@ -145,8 +146,9 @@ func (m *model) compactAll() {
 	}
 }
 
-// measureBackup returns the cores of the backup's writer. It has no thread of its own. So the control
-// planes stand still while the leader writes a round, and a round with one write is subtracted.
+// measureBackup returns the cores of the backup's writer. It has no thread of its own. So the
+// control planes stand still while the leader writes a round, and a round with one write is
+// subtracted.
 func (m *model) measureBackup() float64 {
 	leader, _ := m.leader(m.clients[0])
 	outsideRaft := func() time.Duration {

@@ -49,7 +49,8 @@ impl Stamp {
         Stamp { id: (mark << 32) | seconds.clamp(0, u32::MAX.into()) }
     }
 
-    /// Returns the stamp that an etcd gets beside its newest one when a comparison finds it different.
+    /// Returns the stamp that an etcd gets beside its newest one when a comparison finds it
+    /// different.
     pub(super) fn of_difference(tenant: &str) -> Self {
         Stamp::new(tenant, 1)
     }
