@@ -153,6 +153,11 @@ fn hex<T: TryFrom<u64>>(word: &str) -> Option<T> {
     u64::from_str_radix(word, 16).ok()?.try_into().ok()
 }
 
+/// Returns whether a folder has format 2 or 3.
+pub(crate) fn is_of_timeline(name: &str) -> bool {
+    parse_folder(name).is_some_and(|(_, _, tail)| tail.is_some())
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -11,7 +11,7 @@ use tenure_storage::{CellRecord, CellTimeline, LifeCommand, Profile, TenantPhase
 use tokio::time::Instant;
 
 use super::keeper::{Keeper, Known, PresentCopy, Tracked};
-use super::name_lists::NameLists;
+use super::known_lists::NameLists;
 use super::round::BackupWriter;
 use super::session::{Leader, Session, WriteError};
 use crate::bug::PlantedBug;
@@ -19,7 +19,7 @@ use crate::error::ArchiveError;
 use crate::going_back::{LostWrites, TenantRevisions, raise_commands};
 use crate::keys::random;
 use crate::v2::head::FolderHead;
-use crate::v2::names::{STEP, parse_folder};
+use crate::v2::names::{STEP, is_of_timeline, parse_folder};
 use crate::wanted::{OVERLAP_SECONDS, batches};
 
 impl<L: Leader> BackupWriter<L> {
@@ -107,11 +107,6 @@ pub fn may_have_gone_back(timeline: &CellTimeline) -> bool {
 /// Returns the folders of the timelines that the cell has left, the newest first.
 fn left_folders(timeline: &CellTimeline) -> impl Iterator<Item = &String> {
     timeline.former_folders.iter().take_while(|name| is_of_timeline(name))
-}
-
-/// Returns whether a folder has format 2 or 3.
-pub(super) fn is_of_timeline(name: &str) -> bool {
-    parse_folder(name).is_some_and(|(_, _, tail)| tail.is_some())
 }
 
 /// Does what a cell owes its clients if its backup is ahead of it. They may have seen revisions

@@ -7,27 +7,11 @@ use std::sync::Arc;
 
 use tenure_storage::engine::Reader;
 
-use super::begin::is_of_timeline;
-use super::keeper::Keeper;
+use super::keeper::{Keeper, Lowering};
 use super::session::{Leader, Session};
 use crate::error::is_of_whole_store;
 use crate::v2::lower::lower;
-
-/// How far a writer has come with the former folders.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Lowering {
-    #[default]
-    Unasked,
-    /// With the reason for which the last attempt has failed.
-    Asked(Option<String>),
-    Done,
-}
-
-impl Lowering {
-    pub(super) fn problem(&self) -> Option<String> {
-        if let Lowering::Asked(problem) = self { problem.clone() } else { None }
-    }
-}
+use crate::v2::names::is_of_timeline;
 
 impl<V: Reader> Keeper<V> {
     /// Internal. Has this leader take all of the cell's folders back to format 2, once the cluster

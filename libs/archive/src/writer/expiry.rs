@@ -9,7 +9,7 @@ use futures::TryStreamExt as _;
 use tokio::time::Instant;
 
 use super::keeper::Tracked;
-use super::name_lists::NameLists;
+use super::known_lists::NameLists;
 use super::session::{Leader, Upkeep};
 use super::upkeep::hash_of;
 use crate::bug::PlantedBug;

@@ -10,8 +10,7 @@ use tenure_storage::engine::Reader;
 use tenure_storage::{Capture, Fault, Journal, TenantId};
 use tokio::time::Instant;
 
-use super::downgrade::Lowering;
-use super::name_lists::NameLists;
+use super::known_lists::NameLists;
 use super::samples::{STEP_SECONDS_MAX, Samples, read_second};
 use crate::bug::PlantedBug;
 use crate::description::CellDescription;
@@ -94,6 +93,22 @@ pub struct KeeperStatus {
     pub failures: u64,
     /// Times that a tenant had to be copied because the store had lost or damaged an object.
     pub losses: u64,
+}
+
+/// How far a writer has come with the former folders.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Lowering {
+    #[default]
+    Unasked,
+    /// With the reason for which the last attempt has failed.
+    Asked(Option<String>),
+    Done,
+}
+
+impl Lowering {
+    pub(super) fn problem(&self) -> Option<String> {
+        if let Lowering::Asked(problem) = self { problem.clone() } else { None }
+    }
 }
 
 /// What the writer of this term knows.

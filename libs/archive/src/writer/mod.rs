@@ -25,6 +25,7 @@ mod copies;
 mod downgrade;
 mod expiry;
 mod keeper;
+mod known_lists;
 mod name_lists;
 mod round;
 mod samples;

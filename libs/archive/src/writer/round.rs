@@ -19,8 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::copies::{Copies, PastState, next_segment};
-use super::downgrade::{Lowering, lower_former_folders};
-use super::keeper::{Known, PresentCopy, Tracked, Uncopied};
+use super::downgrade::lower_former_folders;
+use super::keeper::{Known, Lowering, PresentCopy, Tracked, Uncopied};
 use super::samples::{STEP_SECONDS_MAX, Samples, Second, TenantSample, TenantSamples, unless_undecodable};
 use super::session::{Leader, Session, Upkeep, WriteError};
 use crate::bug::PlantedBug;
