@@ -283,11 +283,6 @@ fn collect_leases(all: &[Arc<Second>], known_index: u64) -> HashMap<TenantId, Ve
     leases
 }
 
-fn collect_dropped(all: &[Arc<Second>]) -> Vec<TenantId> {
-    let changed = all.iter().flat_map(|second| &second.tenants);
-    changed.filter(|(_, sample, _)| sample.is_none()).map(|(id, ..)| *id).collect()
-}
-
 impl<V> Round<V> {
     /// Returns `None` if no second is new.
     fn of(mut samples: Samples, capture: Capture<V>, end: BackupEnd) -> Option<Self> {
@@ -322,7 +317,7 @@ impl<V> Round<V> {
             // The capture also has the changes after a jump of the clock.
             leases: collect_leases(&all, end.known_index()),
             names: all.iter().flat_map(|second| second.names.clone()).collect(),
-            dropped: collect_dropped(&all),
+            dropped: all.iter().flat_map(|second| second.dropped.clone()).collect(),
         })
     }
 

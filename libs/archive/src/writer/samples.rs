@@ -61,6 +61,8 @@ pub(super) struct Second {
     pub(super) taken_at: Instant,
     /// The new states, each with true if its settings may have changed. `None`: its rows are gone.
     pub(super) tenants: Vec<(TenantId, Option<Arc<TenantSample>>, bool)>,
+    /// The tenants whose rows are gone. An undecodable one has had no state to end in `tenants`.
+    pub(super) dropped: Vec<TenantId>,
     pub(super) leases: Vec<LeaseChange>,
     pub(super) is_cell_changed: bool,
     /// The names whose records may have changed, each with the tenant that has it.
@@ -131,7 +133,7 @@ pub(super) fn read_second<V: Reader>(
         None => (capture.tenant_ids()?.into_iter().map(|id| (id, true)).collect(), Vec::new(), true, BTreeMap::new()),
     };
     let with_leases: BTreeSet<TenantId> = leases.iter().map(|change| change.tenant).collect();
-    let mut tenants = Vec::new();
+    let (mut tenants, mut dropped) = (Vec::new(), Vec::new());
     for (id, is_set) in changed {
         let (known, is_set) = (known(id), undecodable.remove(&id) || is_set);
         let Some(tenant) = unless_undecodable(capture.tenant(id))? else {
@@ -140,6 +142,7 @@ pub(super) fn read_second<V: Reader>(
         };
         let Some(tenant) = tenant else {
             tenants.extend(known.map(|_| (id, None, true)));
+            dropped.push(id);
             continue;
         };
         let (name, profile, auth) = match known.as_ref().filter(|_| !is_set) {
@@ -170,7 +173,16 @@ pub(super) fn read_second<V: Reader>(
             tenants.push((id, Some(Arc::new(sample)), is_set));
         }
     }
-    Ok(Second { seconds, index: capture.index()?, taken_at: Instant::now(), tenants, leases, is_cell_changed, names })
+    Ok(Second {
+        seconds,
+        index: capture.index()?,
+        taken_at: Instant::now(),
+        tenants,
+        dropped,
+        leases,
+        is_cell_changed,
+        names,
+    })
 }
 
 impl Samples {

@@ -21,6 +21,7 @@ fn acme_at(revision: i64) -> TenantSample {
 fn second(seconds: i64, index: u64, acme: Option<TenantSample>) -> Second {
     let tenants = Vec::from_iter(acme.map(|sample| (ACME, Some(Arc::new(sample)), false)));
     Second {
+        dropped: Vec::new(),
         seconds,
         index,
         taken_at: Instant::now(),
