@@ -287,14 +287,24 @@ impl<'a> TenantLife<'a> {
     }
 
     /// Returns whether a folder's cell has deleted the name, and may have had this very tenant. It
-    /// may if it has taken over from the stay's cell, or if some of its stays have expired.
+    /// may if some of its stays have expired. It also may if it has taken over from the stay's
+    /// cell, unless it lists the tenant that it has deleted.
     ///
     /// West is lost with acme. The cell that is rebuilt from west's folder deletes acme. A week
     /// later its folder has only the name left. If it has lost its names, it may have had any.
     fn was_deleted_in(&self, folder: &FolderSummary, state: &KnownState) -> bool {
-        let may_have_had_it = self.has_taken_over(folder, state) || folder.has_forgotten;
+        let has_unlisted_deletion = self.has_taken_over(folder, state) && !self.lists_a_deletion(folder);
+        let may_have_had_it = has_unlisted_deletion || folder.has_forgotten;
         let may_have_name = folder.lacks_deleted_names || folder.deleted_names.binary_search(&self.name).is_ok();
         may_have_had_it && may_have_name
+    }
+
+    /// Returns whether a folder has the deletion of some tenant of this name.
+    ///
+    /// West deletes acme, and creates a second acme. West is forced from an old copy, which has the
+    /// first acme, and deletes that one again. The second acme was not deleted.
+    fn lists_a_deletion(&self, folder: &FolderSummary) -> bool {
+        folder.stays.iter().any(|stay| stay.name == self.name && stay.end() == StayEnd::Deleted)
     }
 
     /// Returns whether a folder's cell has taken over from the stay's cell, and has then moved the

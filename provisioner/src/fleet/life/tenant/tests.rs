@@ -150,6 +150,17 @@ fn was_deleted_in() {
 }
 
 #[test]
+fn lists_a_deletion() {
+    let first = Stay { uid: "2".to_string(), ..stay(Deleted, [11, 12], 9) };
+    let forced = FolderSummary { stays: vec![first], ..with_deleted_name(folder("forced", &["west"], [11, 12])) };
+    assert_eq!(newest_in(vec![west(Open), forced.clone()]), "west");
+    assert!(of_folders(vec![west(Open), forced.clone()]).lives()[0].unserved().is_some());
+
+    // The second acme's own deletion may have expired.
+    assert_eq!(newest_in(vec![west(Open), FolderSummary { has_forgotten: true, ..forced }]), "expired in forced");
+}
+
+#[test]
 fn a_folder_without_its_names_may_have_deleted_any_tenant_but_its_own() {
     let without_names = |folder| FolderSummary { has_forgotten: true, lacks_deleted_names: true, ..folder };
     assert_eq!(newest_in(vec![without_names(west(Open))]), "west");
