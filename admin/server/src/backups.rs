@@ -80,6 +80,14 @@ impl AdminCalls {
         self.describe_backup(request, true).await
     }
 
+    /// Has the leader look whether its store still has one tenant, or all.
+    async fn check_backup(&self, archiving: &Archiving, name: Option<&str>) -> Result<(), String> {
+        match name.and_then(|name| self.cell.store().tenant_id(name)) {
+            Some(tenant) => archiving.check_tenant(tenant).await,
+            None => archiving.check().await,
+        }
+    }
+
     async fn describe_backup(
         &self,
         request: api::GetBackupRequest,
@@ -87,7 +95,7 @@ impl AdminCalls {
     ) -> Result<api::GetBackupResponse, Status> {
         let archiving = self.archiving()?;
         let (backup, name) = (archiving.backup(), Some(request.tenant.as_str()).filter(|name| !name.is_empty()));
-        let unanswered = if request.without_tenants { archiving.check().await.err() } else { None };
+        let unanswered = if request.without_tenants { self.check_backup(archiving, name).await.err() } else { None };
         let (tenants, in_store) = match request.without_tenants {
             true => (Vec::new(), None),
             false => (

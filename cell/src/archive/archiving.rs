@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tenure_archive::summary::{CellDescription, MemberDescription};
 use tenure_archive::writer::{Keeper, KeeperStatus, Sizes, Upkeep, may_have_gone_back};
 use tenure_archive::{Archive, CellArchive, Keep, StoredBackup};
-use tenure_storage::Member;
+use tenure_storage::{Member, TenantId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::leader::CellLeader;
@@ -57,6 +57,10 @@ pub struct ArchiveProgress {
     pub error: Option<String>,
     /// Attempts that failed.
     pub failures: u64,
+}
+
+fn not_listed_in_time() -> String {
+    format!("the store has not listed the backup within {} s", CHECK_WAIT.as_secs())
 }
 
 impl Archiving {
@@ -150,10 +154,23 @@ impl Archiving {
         let check = tenure_tasks::spawn("backup-check", async move { checking.check(CHECK_FRESH).await });
         match timeout(CHECK_WAIT, check).await {
             Ok(checked) => checked.map_err(|error| format!("check the backup: {error}")),
-            Err(_) if upkeep.is_check_overdue(CHECK_WAIT / 2) => {
-                Err(format!("the store has not listed the backup within {} s", CHECK_WAIT.as_secs()))
-            }
+            Err(_) if upkeep.is_check_overdue(CHECK_WAIT / 2) => Err(not_listed_in_time()),
             Err(_) => Ok(()),
+        }
+    }
+
+    /// Internal. Does the same, but lists only one tenant's objects unless some are missing.
+    ///
+    /// # Errors
+    /// Those of [`Archiving::check`].
+    #[doc(hidden)]
+    pub async fn check_tenant(&self, tenant: TenantId) -> Result<(), String> {
+        let upkeep = self.leading.lock().as_ref().and_then(|(_, upkeep)| upkeep.clone());
+        let Some(upkeep) = upkeep else { return Ok(()) };
+        match timeout(CHECK_WAIT, upkeep.is_intact(tenant)).await {
+            Ok(Ok(true)) => Ok(()),
+            Ok(Ok(false) | Err(_)) => self.check().await,
+            Err(_) => Err(not_listed_in_time()),
         }
     }
 

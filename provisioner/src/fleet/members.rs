@@ -209,7 +209,16 @@ impl Members {
     /// # Errors
     /// [`CellsError::Call`], also if the cell [keeps none](is_without_backup).
     pub async fn backup(&mut self) -> Result<api::GetBackupResponse, CellsError> {
-        let request = api::GetBackupRequest { without_tenants: true, ..Default::default() };
+        self.backup_of("").await
+    }
+
+    /// Internal. Does the same, but the member looks in its store for one tenant alone.
+    ///
+    /// # Errors
+    /// See [`Members::backup`].
+    #[doc(hidden)]
+    pub async fn backup_of(&mut self, tenant: &str) -> Result<api::GetBackupResponse, CellsError> {
+        let request = api::GetBackupRequest { tenant: tenant.to_string(), without_tenants: true };
         let request = &request;
         let ask = |mut member: Reached| async move { call!(member.get_backup(request.clone())) };
         let answers = join_all(self.reached.clone().into_iter().map(ask)).await.into_iter();

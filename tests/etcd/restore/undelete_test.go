@@ -58,7 +58,7 @@ func TestUndelete(t *testing.T) {
 	east.moment()
 	for _, last := range []string{"the last write", "another last write"} {
 		put(t, valid["of the east"], "key", last)
-		has(t, east.stderr("tenant", "delete", "acme", "--yes"), "tenant undelete acme undoes this")
+		has(t, east.stderr("tenant", "delete", "acme", "--yes"), "tenant undelete acme --uid "+uid+" undoes this")
 		opens(t, false, valid)
 		for range 2 {
 			has(t, f.must("tenant", "undelete", "acme"), "east")

@@ -21,7 +21,7 @@ use crate::v2::folder::Folder;
 use crate::v2::head::FolderHead;
 use crate::v2::messages::{Catalog, Contents, SectionRow};
 use crate::v2::name_list::NameList;
-use crate::v2::names::{ChainLink, STEP};
+use crate::v2::names::{ChainLink, STEP, salt_place};
 use crate::writer::Sizes;
 use crate::{StoredBackup, Until};
 
@@ -211,6 +211,33 @@ async fn a_restarted_leader_asks_nothing_for_resting_tenants() {
     }
     eprintln!("requests of a restarted leader with {FEW} and with {MANY} tenants: {requests:?}");
     assert_eq!(requests[0], requests[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn checking_one_tenant_asks_nothing_of_the_others() {
+    let mut costs = Vec::new();
+    for count in [FEW, MANY] {
+        let mut rig = Rig::with_tenants(count, Sizes::default()).await;
+        let tenant = rig.create("new");
+        for _ in 0..3 {
+            rig.propose(tenant, Command::Put(PutRequest::new("key", "later")));
+            rig.live(3).await;
+        }
+
+        let upkeep = rig.cell.upkeep.lock().clone().unwrap();
+        let before = rig.store.0.lock().requests;
+        assert!(upkeep.is_intact(tenant).await.unwrap());
+        costs.push(rig.store.0.lock().requests - before);
+
+        for lost in [format!("copies/{:08x}", tenant.0), salt_place(tenant.0), "changes".to_string()] {
+            let all = rig.store.0.lock().objects.clone();
+            let lost = rig.folder().at(&lost);
+            rig.store.0.lock().objects.retain(|path, _| !path.prefix_matches(&lost));
+            assert!(!upkeep.is_intact(tenant).await.unwrap(), "{lost}");
+            rig.store.0.lock().objects = all;
+        }
+    }
+    assert!(costs[1] <= costs[0], "{costs:?}");
 }
 
 #[tokio::test(start_paused = true)]

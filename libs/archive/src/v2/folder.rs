@@ -178,6 +178,18 @@ impl Folder {
         Ok(found)
     }
 
+    /// Lists the same, with one tenant's copies and its salt.
+    pub(crate) async fn list_for_tenant(&self, tenant: u32, first: u64) -> Result<Inventory, ArchiveError> {
+        let mut found = Inventory::default();
+        self.list_changes(&mut found, first).await?;
+        self.list_into(&mut found, vec![self.at(&format!("copies/{tenant:08x}"))], 0).await?;
+        if self.salt(tenant).await?.is_some() {
+            found.salts.insert(tenant);
+        }
+        self.put_in_order(&mut found);
+        Ok(found)
+    }
+
     async fn list_changes(&self, found: &mut Inventory, first: u64) -> Result<(), ArchiveError> {
         let mut folders = self.store.list_with_delimiter(Some(&self.at("changes"))).await?.common_prefixes;
         folders.sort_unstable();

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tenure_storage::TenantId;
 use tokio::time::Instant;
 
 use super::keeper::{Known, Needed, PresentCopy, Tracked, Uncopied};
@@ -25,6 +26,31 @@ impl<L: Leader> Upkeep<L> {
         if checked_at.is_none_or(|at| at + fresh <= asked) {
             self.check_at(&mut checked_at).await;
         }
+    }
+
+    /// Internal. Returns whether the store still has what was written of one tenant's present. It
+    /// lists nothing of other tenants. A lost catalog does not count, because the writer can write
+    /// that again without the tenant.
+    ///
+    /// # Errors
+    /// If the store does not answer.
+    #[doc(hidden)]
+    pub async fn is_intact(&self, tenant: TenantId) -> Result<bool, ArchiveError> {
+        let folder = &self.0.folder;
+        let (head, tracked) = {
+            let known = self.0.known.lock();
+            (known.head, known.tenants.get(&tenant.0).cloned())
+        };
+        let Some(head) = head else { return Ok(false) };
+
+        // The cell keeps a deleted tenant until it is copied.
+        let Some(tracked) = tracked.filter(|tracked| tracked.copy.awaited().is_none()) else { return Ok(true) };
+        let PresentCopy::Whole(copy, _) = tracked.copy else { return Ok(false) };
+
+        let inventory = folder.list_for_tenant(tenant.0, copy.number).await?;
+        let chain = Chain::of(&inventory, &folder.keys, head.last);
+        self.probe(&chain).await?;
+        Ok(chain.present_copy(&inventory, &folder.keys, &tracked.listed).is_some())
     }
 
     /// Returns whether a check that takes long is a failure. It is none if the last one took more

@@ -42,7 +42,7 @@ pub(super) async fn undelete(target: &Target, format: Format, name: &str, args: 
 /// Returns whether, and for how long, the deletion of a tenant can be undone.
 pub(super) async fn of_deletion(cell: &Reached, tenant: &api::Tenant) -> String {
     let name = &tenant.name;
-    let backup = timeout(ADVICE_TIMEOUT, async { Members::of(&cell.cell).await?.backup().await }).await;
+    let backup = timeout(ADVICE_TIMEOUT, async { Members::of(&cell.cell).await?.backup_of(name).await }).await;
     let problem = match backup {
         Ok(Err(error)) if is_without_backup(&error) => {
             return "this cannot be undone, because the cell keeps no backup".to_string();
@@ -52,7 +52,7 @@ pub(super) async fn of_deletion(cell: &Reached, tenant: &api::Tenant) -> String 
         }
         Ok(Ok(state)) if state.problem.is_empty() => {
             let until = output::moment(cell.status.now_ms + state.retention_seconds * 1_000);
-            let uid = timeout(ADVICE_TIMEOUT, uid_flag(cell, tenant)).await.ok().flatten().unwrap_or_default();
+            let uid = uid_flag(tenant);
             return format!("tenurectl tenant undelete {name}{uid} undoes this until {until}");
         }
         Ok(Ok(state)) => state.problem,
@@ -64,11 +64,12 @@ pub(super) async fn of_deletion(cell: &Reached, tenant: &api::Tenant) -> String 
     )
 }
 
-/// Returns the flag that names a tenant, if the cell's store has another one of its name.
-async fn uid_flag(cell: &Reached, tenant: &api::Tenant) -> Option<String> {
-    let uid = &tenant.lineage.as_ref()?.uid;
-    let evidence = Witnesses::of_cells([cell.clone()]).ask::<anyhow::Error>(Some(&tenant.name)).await.ok()?;
-    evidence.lives().iter().any(|life| life.uid != *uid).then(|| format!(" --uid {uid}"))
+/// Returns the flag that names a tenant, if the cell may have had another one of its name. A tenant
+/// that is created under a used name refuses all earlier certificates.
+fn uid_flag(tenant: &api::Tenant) -> String {
+    let Some(lineage) = &tenant.lineage else { return String::new() };
+    let is_first_of_its_name = tenant.credentials_valid_from_ms == 0 && lineage.restored_seconds == 0;
+    if is_first_of_its_name { String::new() } else { format!(" --uid {}", lineage.uid) }
 }
 
 /// Returns the command that brings back the tenant which a restore has replaced. It waits until the
