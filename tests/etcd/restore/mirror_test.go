@@ -315,6 +315,8 @@ func TestFallBackWithoutCell(t *testing.T) {
 
 	inUse := strings.TrimSuffix(m.etcd.Flag("--data-dir"), ".etcd")
 	has(t, c.refused(m.args("--fall-back", "--without-cell", inUse+".new")...), "seed.etcd exists")
+	misnamed := &mirror{name: "globex", tenant: m.tenant, copy: m.copy}
+	has(t, c.refused(misnamed.args("--seed", "globex.db")...), `opens the tenant "acme"`)
 	has(t, c.refused(m.args("--fall-back", "--without-cell", harness.File(t, "precious"))...), "it exists")
 
 	var printed, said bytes.Buffer

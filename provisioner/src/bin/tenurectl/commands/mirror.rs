@@ -26,6 +26,9 @@ pub(super) async fn run(target: &Target, format: Format, name: &str, args: Mirro
     if name.contains('/') {
         bail!(Mistake("give the Tenant's status.nameInCell, because a mirror must work without the cell".to_string()));
     }
+    if let Some(other) = args.from_access.certified_tenant().filter(|certified| certified != name) {
+        bail!(Mistake(format!("--from-cert opens the tenant {other:?}: give the credentials of {name:?}")));
+    }
     // An etcd that starts on earlier data would repeat revisions.
     if let Some(data_dir) = args.seed.as_deref().or(args.without_cell.as_deref()).map(data_dir_of)
         && data_dir.exists()
