@@ -23,6 +23,7 @@ const floodPuts = 100
 func TestReclaim(t *testing.T) {
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(1, 20))) * time.Second
 	s := newStore(t, tenants, 3)
+	s.flags = []string{"--backup-interval", "1s"}
 	var floods []*clientv3.Client
 	for plane := range s.place(0, sized(2, 20)) {
 		floods = append(floods, s.client(tenantName(plane), s.endpoints...))
@@ -49,12 +50,16 @@ func TestReclaim(t *testing.T) {
 		return left, written
 	}
 
+	// The first seconds have nothing to reclaim.
+	flood(floods, length/4, time.Second)
 	left, written := row("floods that compact", false, func() int64 { return flood(floods, length, time.Second) })
 	// The last two seconds are not compacted yet, and reclaims also wait for the backup.
 	if measures && float64(left) > 8*float64(written)/length.Seconds() {
 		t.Errorf("%d of %d rows are left", left, written)
 	}
 	row("the same beside a quiet tenant", true, func() int64 { return flood(floods, length, time.Second) })
+	// Each of many floods stays within its share of apply, so only few are paced.
+	row("two of them beside a quiet tenant", true, func() int64 { return flood(floods[:2], length, time.Second) })
 
 	flood(floods, length/2, 2*length)
 	for _, client := range floods {
