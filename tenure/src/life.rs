@@ -2,10 +2,12 @@
 //! is free.
 //!
 //! What must hold: only [`Life::parts`] and the tasks of that runtime own anything of the member.
-//! So no handle or future that the host keeps can hold the directory open.
+//! So no handle or future that the host keeps can hold the directory open. And no member outlives
+//! the beginning of the host's `exit`, which destroys what the engine's threads use.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use tenure_cell::data_dir::DataDir;
 use tenure_cell::error::CellError;
 use tenure_etcd_shim::builder::embedded::{Embedded, InProcess};
 use tenure_etcd_shim::builder::runtime;
+use tenure_storage::RocksEngine;
 use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, oneshot};
 
@@ -28,6 +31,9 @@ const WORKERS_WITHOUT_LISTENERS: usize = 2;
 /// Longest time for which a drop blocks. A member whose disk hangs goes on closing by itself.
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Longest time for which an exit waits, because a member's disk may hang.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// How often and after which pause a start is repeated whose directory or port is in use. A child
 /// process of the host holds both between its `fork` and its `exec`.
 const IN_USE_RETRIES: usize = 10;
@@ -36,6 +42,10 @@ const IN_USE_PAUSE: Duration = Duration::from_millis(50);
 /// The members of this process that are not closed yet.
 static OPEN: Mutex<Vec<Arc<Life>>> = Mutex::new(Vec::new());
 static ONE_HAS_CLOSED: Condvar = Condvar::new();
+
+/// The id of the process that has those members, and whether it has called `exit`.
+static HOST_ID: AtomicU32 = AtomicU32::new(0);
+static HOST_EXITS: AtomicBool = AtomicBool::new(false);
 
 /// What calls work with.
 pub(crate) struct Parts {
@@ -73,7 +83,7 @@ impl Life {
                 earlier.closed.wait().await;
             }
         }
-        OPEN.lock().push(Arc::clone(&life));
+        life.claim_directory()?;
         let own = Arc::clone(&life);
         let thread = tenure_tasks::spawn_thread("tenure", move || {
             if let Err(panicked) = tenure_tasks::catch("tenure", || own.run(&settings, serves)) {
@@ -89,6 +99,18 @@ impl Life {
     fn others_in_directory(&self) -> Vec<Arc<Life>> {
         let is_other = |other: &&Arc<Life>| other.data_dir == self.data_dir && !std::ptr::eq(&***other, self);
         OPEN.lock().iter().filter(is_other).cloned().collect()
+    }
+
+    fn claim_directory(self: &Arc<Self>) -> Result<()> {
+        HOST_ID.store(std::process::id(), Ordering::SeqCst);
+        RocksEngine::before_exit(close_all);
+
+        let mut open = OPEN.lock();
+        if HOST_EXITS.load(Ordering::SeqCst) {
+            return Err(Error::of(CellError::Stopped));
+        }
+        open.push(Arc::clone(self));
+        Ok(())
     }
 
     fn release_directory(&self) {
@@ -163,11 +185,15 @@ impl Life {
         let _ = self.end.set(why);
     }
 
+    fn end_at_once(&self) {
+        let _ = self.abandoned.set(());
+        self.end_with(Error::of(CellError::Stopped));
+    }
+
     /// Ends the member at once, and blocks until it is closed. The host may be about to exit or to
     /// remove the directory, and the engine must not be writing then.
     pub(crate) fn abandon(&self) {
-        let _ = self.abandoned.set(());
-        self.end_with(Error::of(CellError::Stopped));
+        self.end_at_once();
         let is_open = |open: &mut Vec<Arc<Life>>| open.iter().any(|other| std::ptr::eq(&**other, self));
         ONE_HAS_CLOSED.wait_while_for(&mut OPEN.lock(), is_open, DROP_TIMEOUT);
     }
@@ -191,6 +217,22 @@ impl Life {
         }
         self.end.get().cloned().unwrap_or(error)
     }
+}
+
+/// Ends all members because the host exits, and blocks until they are closed.
+extern "C" fn close_all() {
+    // The child of a `fork` has the list of the members, but none of their threads.
+    let is_host = HOST_ID.load(Ordering::SeqCst) == std::process::id();
+    if !is_host || HOST_EXITS.swap(true, Ordering::SeqCst) {
+        return;
+    }
+
+    let members = OPEN.lock().clone();
+    for member in members {
+        // This wakes the host's tasks, on a thread whose thread-local values are gone.
+        let _ = tenure_tasks::catch("exit", || member.end_at_once());
+    }
+    ONE_HAS_CLOSED.wait_while_for(&mut OPEN.lock(), |open| !open.is_empty(), EXIT_TIMEOUT);
 }
 
 async fn start(settings: &Embedded) -> Result<(tenure_etcd_shim::Tenure, InProcess)> {

@@ -92,7 +92,7 @@ impl Tenure {
     /// once, and network clients get some seconds to finish.
     ///
     /// A leader hands over first, so that the others need no election. A program that exits
-    /// without this call loses no write.
+    /// without this call loses no write: `exit` ends the member, and waits until it is closed.
     pub async fn stop(self) {
         self.0.stop(Error::of(CellError::Stopped)).await;
     }

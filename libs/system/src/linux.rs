@@ -14,7 +14,7 @@ use std::time::Duration;
 use rustix::fs::Mode;
 use rustix::net::{SocketAddrUnix, sockopt};
 
-pub use crate::portable::Space;
+pub use crate::portable::{Space, at_exit};
 
 /// Returns the space of the file system that has `path`.
 pub fn space(path: &Path) -> io::Result<Space> {

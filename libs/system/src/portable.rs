@@ -57,3 +57,10 @@ pub fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
 pub fn ask_for_slices(_length: Duration) -> io::Result<()> {
     Ok(())
 }
+
+/// Has `exit` call `handler`, before all handlers and destructors that were registered earlier.
+pub fn at_exit(handler: extern "C" fn()) -> io::Result<()> {
+    // SAFETY: the handler is a function, so it is there for as long as this code is.
+    let failed = unsafe { libc::atexit(handler) };
+    if failed == 0 { Ok(()) } else { Err(io::ErrorKind::OutOfMemory.into()) }
+}

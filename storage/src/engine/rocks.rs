@@ -12,6 +12,7 @@ mod admission;
 mod blobs;
 mod collector;
 mod cursor;
+mod exit;
 mod options;
 mod pacing;
 mod rewrite;
@@ -150,6 +151,13 @@ impl RocksEngine {
     /// 512. It opens the others when it needs them.
     pub fn open_files_max() -> u16 {
         options::open_files_max()
+    }
+
+    /// Internal. Has `exit` call `handler`, perhaps twice, before it destroys what engines need.
+    /// Call it before the first engine is opened.
+    #[doc(hidden)]
+    pub fn before_exit(handler: extern "C" fn()) {
+        exit::set_handler(handler);
     }
 
     /// Opens or creates the database in `dir`.
@@ -554,6 +562,7 @@ fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fault> {
     // The engine's threads keep the priority of the process. With a lower one they would wait for
     // every busy program of the machine, and writes stop when flushes or compactions fall behind.
     let db = DB::open_cf_descriptors(&database_options(options), dir, families(&cache, options)).map_err(fault)?;
+    exit::note_open_database();
 
     // An engine compaction that is due could remove a file between the list and its check.
     db.disable_file_deletions().map_err(fault)?;

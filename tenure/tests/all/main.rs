@@ -12,6 +12,7 @@ mod tenants;
 mod three_members;
 
 mod controllers;
+mod exits;
 #[cfg(target_os = "linux")]
 mod guest;
 #[cfg(feature = "hosting")]
