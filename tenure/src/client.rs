@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryFutureExt as _;
 use futures::stream::{BoxStream, Stream, StreamExt as _};
-use tenure_cell::Tenant;
 use tenure_cell::client::{
     Client as CellClient, DeleteResult, KeyValue, PutResult, RangeResult, TxnResult, WatchEvent, WatchOptions,
 };
 use tenure_cell::error::CellError;
+use tenure_cell::{Cell, Tenant};
 use tenure_storage::{
     AlarmKind, Command, Compare, DeleteRangeRequest, KeyRange, LeaseId, PutRequest, RangeRequest, Refusal, TxnOp,
     TxnRequest,
@@ -21,7 +21,7 @@ use tenure_storage::{
 
 use crate::error::{Cause, Error, Result};
 use crate::followed::Followed;
-use crate::leases;
+use crate::leases::Leases;
 use crate::running::SharedMember;
 
 /// The keys and leases of one tenant. It is cheap to clone, and many tasks may use it at once.
@@ -32,7 +32,8 @@ use crate::running::SharedMember;
 /// Any call may be cancelled by dropping its future. A cancelled write may still be applied, wholly
 /// or not at all. A call that finds no majority of the members fails after about seven seconds.
 ///
-/// A client follows its tenant through a restore. Its watchers end then, and must read again.
+/// A client follows its tenant through a restore. Its watchers, leases and leaders do not: they
+/// fail with [`Compacted`](crate::ErrorKind::Compacted).
 #[derive(Clone)]
 pub struct Client {
     pub(crate) tenant: Followed,
@@ -59,6 +60,10 @@ impl Client {
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
         self.on_tenant(move |tenant| send(CellClient::new(tenant), request.clone()).map_err(Error::of)).await
+    }
+
+    pub(crate) fn leases(&self, cell: Cell) -> Leases {
+        Leases { cell, followed: self.tenant.clone(), known: Arc::clone(&self.member.leases) }
     }
 
     /// Returns a key with its value, if it exists.
@@ -136,22 +141,30 @@ impl Client {
     /// Grants a lease, which expires unless it is renewed within `ttl`. The TTL is rounded down to
     /// whole seconds, and raised to one and a half election timeouts: two seconds by default.
     pub async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId> {
-        Ok(self.ask(ttl, |client, ttl| async move { client.grant_lease(ttl).await }).await?.id)
+        let grant =
+            |leases: Leases| async move { leases.followed.ask(&leases.cell, |tenant| leases.grant(tenant, ttl)).await };
+        Ok(self.member.call(|cell| grant(self.leases(cell))).await?.id)
     }
 
     /// Renews a lease once, and returns its TTL.
+    ///
+    /// It fails with [`Compacted`](crate::ErrorKind::Compacted) if the tenant was restored since
+    /// this member granted or first renewed the lease. The lease's keys may be gone then, and
+    /// another program may hold its lock. So revoke the lease, and grant a new one.
     pub async fn renew_lease(&self, lease: LeaseId) -> Result<Duration> {
-        self.on_tenant(move |tenant| leases::renew(tenant, lease)).await
+        let renew = |leases: Leases| async move { leases.renew(lease).await.map(|(ttl, _)| ttl) };
+        self.member.call(|cell| renew(self.leases(cell))).await
     }
 
     /// Renews a lease now and after each third of its TTL, until the future is dropped. It returns
     /// only when the lease is lost, or may be because no renewal was confirmed for a whole TTL.
-    /// Run it in `select!` beside the work that needs the lease.
+    /// A restore of the tenant ends it at once. Run it in `select!` beside the work that needs the
+    /// lease.
     pub async fn keep_alive(&self, lease: LeaseId) -> Error {
         // The host runs the loop, so that a holder who hangs loses the lease.
         let mut expires = None;
         loop {
-            match self.member.call(|cell| leases::renew_and_wait(cell, self.tenant.clone(), lease, expires)).await {
+            match self.member.call(|cell| self.leases(cell).renew_and_wait(lease, expires)).await {
                 Ok(later) => expires = Some(later),
                 Err(lost) => return lost,
             }

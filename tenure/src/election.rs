@@ -8,17 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tenure_cell::Tenant;
 use tenure_cell::client::{Client as CellClient, KeyValue, OpResult, TxnResult, WatchOptions};
 use tenure_cell::queue::{LockQueue, Place, QueueError};
-use tenure_cell::{Cell, Tenant};
 use tenure_storage::{KeyRange, LeaseId, TenantId, TxnOp, TxnRequest};
 use tokio::sync::{SetOnce, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
-use crate::followed::Followed;
-use crate::leases::renew_and_wait;
+use crate::leases::Leases;
 use crate::running::RETRY_PAUSE;
 
 impl Client {
@@ -46,8 +45,9 @@ impl Client {
         let [name, value] = [name.as_ref(), value.as_ref()].map(Bytes::copy_from_slice);
         let (standing, (wanted, withdrawn)) = (Arc::<Standing>::default(), oneshot::channel());
         self.member.life.enter(|parts| {
-            let (cell, tenant, standing) = (parts.cell.clone(), self.tenant.clone(), Arc::clone(&standing));
-            tenure_tasks::spawn("campaign", Candidate { cell, tenant, name, value, ttl, standing }.run(withdrawn));
+            let leases = self.leases(parts.cell.clone());
+            let candidate = Candidate { leases, name, value, ttl, standing: Arc::clone(&standing) };
+            tenure_tasks::spawn("campaign", candidate.run(withdrawn));
         })?;
         let win = tokio::select! {
             biased;
@@ -164,8 +164,7 @@ impl Standing {
 }
 
 struct Candidate {
-    cell: Cell,
-    tenant: Followed,
+    leases: Leases,
     name: Bytes,
     value: Bytes,
     ttl: Duration,
@@ -184,7 +183,7 @@ impl Candidate {
             if self.standing.won.initialized() || !may_pass {
                 let _ = self.standing.lost.set(error);
             }
-            if let (Some(lease), Ok(tenant)) = (lease, self.tenant.local(&self.cell)) {
+            if let (Some(lease), Ok(tenant)) = (lease, self.leases.followed.local(&self.leases.cell)) {
                 // Otherwise the lease expires.
                 let _ = tenant.revoke_lease(lease).await;
             }
@@ -194,22 +193,23 @@ impl Candidate {
 
     /// Waits for the lead and keeps it. Returns what has ended either.
     async fn attempt(&self, lease: &mut Option<LeaseId>) -> Error {
-        let tenant = match self.tenant.find(&self.cell).await {
+        let Leases { cell, followed, .. } = &self.leases;
+        let tenant = match followed.find(cell).await {
             Ok(tenant) => tenant,
             Err(error) => return error,
         };
         let Err(error) = self.with_new_lease(&tenant, lease).await;
-        self.tenant.explain(&self.cell, &tenant, error).await
+        followed.explain(cell, &tenant, error).await
     }
 
     async fn with_new_lease(&self, tenant: &Tenant, lease: &mut Option<LeaseId>) -> Result<Infallible> {
         let asked = Instant::now();
-        let granted = CellClient::new(tenant.clone()).grant_lease(self.ttl).await.map_err(Error::of)?;
+        let granted = self.leases.grant(tenant.clone(), self.ttl).await?;
         *lease = Some(granted.id);
         let mut expires = asked + Duration::from_secs(granted.ttl_seconds.unsigned_abs());
         let keep_alive = async {
             loop {
-                expires = renew_and_wait(self.cell.clone(), self.tenant.clone(), granted.id, Some(expires)).await?;
+                expires = self.leases.clone().renew_and_wait(granted.id, Some(expires)).await?;
             }
         };
         tokio::select! {

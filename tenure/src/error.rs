@@ -36,7 +36,7 @@ pub enum ErrorKind {
     /// The lease has expired or was revoked, and its keys are gone. Grant a new one.
     LeaseNotFound,
     /// The revision was compacted, or the tenant was restored. Read the newest state, and watch
-    /// from its revision.
+    /// from its revision. After a restore, also take each lock again, with a new lease.
     Compacted,
     /// The disk is full, or a quota or another limit is reached. Reads and deletes still work. Free
     /// space, or raise the limit. After a tenant's quota was reached, also call

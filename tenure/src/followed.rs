@@ -15,7 +15,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// Longest wait until the member publishes a deletion that a read has seen in the engine.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Followed {
     pub(crate) name: Arc<str>,
     uid: u128,

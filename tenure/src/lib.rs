@@ -126,6 +126,7 @@ mod error;
 mod followed;
 #[cfg(feature = "hosting")]
 pub mod hosting;
+mod known_leases;
 mod leases;
 mod life;
 mod members;

@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::error::{Error, Result};
+use crate::known_leases::KnownLeases;
 use crate::life::{Life, Parts};
 
 /// Pause before a step is repeated that the member could not take.
@@ -26,6 +27,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Only the host owns this, never a task of the member. Dropping it ends the member.
 pub(crate) struct SharedMember {
     pub(crate) life: Arc<Life>,
+    pub(crate) leases: Arc<KnownLeases>,
 }
 
 /// A task of the member that ends when the host drops it.
@@ -50,7 +52,8 @@ impl<T> Feed<T> {
 impl SharedMember {
     pub(crate) async fn start(settings: Embedded, temporary: Option<TempDir>) -> Result<Arc<Self>> {
         let (serves, started) = oneshot::channel();
-        let member = SharedMember { life: Life::begin(settings, temporary, serves).await? };
+        let life = Life::begin(settings, temporary, serves).await?;
+        let member = SharedMember { life, leases: Arc::default() };
         if started.await.is_err() {
             member.life.closed.wait().await;
             return Err(member.ended().await);

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt as _;
 use rustls::pki_types::ServerName;
 use tempfile::TempDir;
 use tenure::hosting::{Authority, Backup, Credentials, Limit, RestorePoint};
-use tenure::{Client, ErrorKind, KeyRange, Tenure, TxnRequest};
+use tenure::{Client, ErrorKind, KeyRange, PutRequest, Tenure, TxnRequest};
 use tenure_x509::dial::{grpc_config, read_own, read_roots};
 
 use crate::kind;
@@ -182,4 +183,30 @@ async fn a_restore_never_looks_like_a_deletion() {
         store.restore("acme", RestorePoint::Snapshot(file.clone())).await.unwrap();
         assert_eq!(leader.lost().await.kind(), ErrorKind::Compacted);
     }
+}
+
+#[tokio::test]
+async fn a_lease_ends_with_a_restore_that_keeps_it_and_drops_its_lock() {
+    let store = Tenure::temporary().await.unwrap();
+    let acme = store.create_tenant("acme").await.unwrap();
+    let (kept, idle) = tokio::try_join!(acme.grant_lease(HOUR), acme.grant_lease(HOUR)).unwrap();
+    let before = acme.put("k", "").await.unwrap().revision;
+    acme.put_with(PutRequest::new("lock", "").with_lease(kept)).await.unwrap();
+    let mut keeping = acme.keep_alive(kept).boxed();
+    assert!((&mut keeping).now_or_never().is_none());
+
+    store.restore("acme", RestorePoint::Revision(before)).await.unwrap();
+    assert_eq!(acme.get("lock").await.unwrap(), None);
+    assert_eq!(keeping.await.kind(), ErrorKind::Compacted);
+
+    // So many leases come and go that the member forgets those that have ended.
+    let come_and_go = async || acme.revoke_lease(acme.grant_lease(HOUR).await?).await;
+    for _ in 0..22 {
+        futures::future::try_join_all((0..100).map(|_| come_and_go())).await.unwrap();
+    }
+    let later = store.client("acme").await.unwrap();
+    assert_eq!(kind(later.renew_lease(idle).await), ErrorKind::Compacted);
+    assert_eq!(later.keep_alive(kept).await.kind(), ErrorKind::Compacted);
+    later.revoke_lease(kept).await.unwrap();
+    assert_eq!(later.renew_lease(later.grant_lease(HOUR).await.unwrap()).await.unwrap(), HOUR);
 }
