@@ -10,11 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_cell::Tenant;
 use tenure_cell::client::{Client as CellClient, KeyValue, OpResult, TxnResult, WatchOptions};
-use tenure_cell::queue::{LockQueue, Place, QueueError};
 use tenure_storage::{KeyRange, LeaseId, TenantId, TxnOp, TxnRequest};
 use tokio::sync::{SetOnce, oneshot};
 use tokio::time::{Instant, sleep};
 
+use crate::candidates::{Candidates, Place};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
 use crate::leases::Leases;
@@ -25,9 +25,11 @@ impl Client {
     /// Candidates lead in the order of their arrival, and others see the leader's `value`. If the
     /// leader dies or its member stops, the next one leads after `ttl`.
     ///
-    /// `etcdctl elect NAME` and etcd's package `concurrency` take part in the same election.
-    /// Dropping the future withdraws the candidate.
+    /// A candidate is a key `NAME/ID` that has a lease, where `ID` is a hexadecimal number. Other
+    /// keys below the name do not count. Dropping the future withdraws the candidate.
     ///
+    /// `etcdctl elect NAME` and etcd's package `concurrency` take part in the same election, but
+    /// they wait for every older key below the name.
     /// Stop such clients before you restore the tenant. A [`Leader`] learns of a restore, but they
     /// do not watch their own key, and would go on beside the next leader.
     ///
@@ -69,8 +71,8 @@ impl Client {
     pub async fn leader(&self, name: impl AsRef<[u8]>) -> Result<Option<KeyValue>> {
         let name = Bytes::copy_from_slice(name.as_ref());
         self.on_tenant(move |tenant| {
-            let queue = LockQueue::new(&tenant, &name);
-            async move { Ok(queue.map_err(of_queue)?.holder().await.map_err(of_queue)?.0) }
+            let candidates = Candidates::new(tenant, &name);
+            async move { candidates?.leader().await }
         })
         .await
     }
@@ -105,9 +107,9 @@ impl Leader {
     /// # Ok(()) }
     /// ```
     pub async fn txn(&self, mut txn: TxnRequest) -> Result<TxnResult> {
-        let (leads, won_in) = (self.win.place.is_held(), self.win.tenant);
-        txn.compares.push(leads.clone());
-        txn.failure = vec![TxnOp::Txn(TxnRequest { success: txn.failure, ..TxnRequest::when([leads]) })];
+        let (leads, won_in) = (self.win.place.conditions(), self.win.tenant);
+        txn.compares.extend(leads.clone());
+        txn.failure = vec![TxnOp::Txn(TxnRequest { success: txn.failure, ..TxnRequest::when(leads) })];
         let mut done = self.client.on_tenant(move |tenant| unless_restored(tenant, won_in, txn.clone())).await?;
         if !done.succeeded {
             let Some(OpResult::Txn { succeeded: true, results }) = done.results.pop() else { return Err(deposed()) };
@@ -219,19 +221,18 @@ impl Candidate {
     }
 
     async fn lead(&self, tenant: &Tenant, lease: LeaseId) -> Result<Infallible> {
-        let queue = LockQueue::new(tenant, &self.name).map_err(of_queue)?;
-        let place = queue.join(lease.0, self.value.clone()).await.map_err(of_queue)?;
-        if let Some(revision) = queue.wait(&place).await.map_err(of_queue)? {
-            let deletion =
-                WatchOptions { no_put: true, ..WatchOptions::new(KeyRange::key(&place.key)) }.after(revision);
-            let mut watcher = CellClient::new(tenant.clone()).watch(deletion).map_err(Error::of)?;
-            let _ = self.standing.won.set(Win { place, tenant: tenant.id() });
-            watcher.next().await.map_err(Error::of)?;
-        }
-        Err(deposed())
-    }
-}
+        let candidates = Candidates::new(tenant.clone(), &self.name)?;
+        let place = candidates.join(lease, &self.value).await?;
+        let revision = candidates.wait(&place).await?.ok_or_else(deposed)?;
 
-fn of_queue(QueueError(error): QueueError) -> Error {
-    Error::of(error)
+        let changes = WatchOptions::new(KeyRange::key(&place.key)).after(revision);
+        let mut watcher = CellClient::new(tenant.clone()).watch(changes).map_err(Error::of)?;
+        let _ = self.standing.won.set(Win { place: place.clone(), tenant: tenant.id() });
+        loop {
+            let events = watcher.next().await.map_err(Error::of)?;
+            if events.iter().any(|event| !place.is_held_in(&event.kv)) {
+                return Err(deposed());
+            }
+        }
+    }
 }

@@ -120,6 +120,7 @@
 #![deny(missing_docs)]
 
 mod builder;
+mod candidates;
 mod client;
 mod election;
 mod error;

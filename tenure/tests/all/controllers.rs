@@ -117,3 +117,30 @@ async fn candidates_lead_in_turn_and_a_former_leader_is_fenced() {
     third.await.unwrap().resign().await.unwrap();
     assert_eq!(client.leader("e").await.unwrap(), None);
 }
+
+#[tokio::test]
+async fn only_candidates_count_among_the_keys_below_an_elections_name() {
+    let client = client().await;
+    let lease = client.grant_lease(HOUR).await.unwrap();
+    client.put("e/jobs/1", "data").await.unwrap();
+    client.put("e/1", "data with a number").await.unwrap();
+    client.put_with(PutRequest::new("e/worker", "data with a lease").with_lease(lease)).await.unwrap();
+    let _other = client.campaign("e/east", "another election", HOUR).await.unwrap();
+    assert_eq!(client.leader("e").await.unwrap(), None);
+
+    // One of etcd's clients has resumed its lead with another lease.
+    client.put_with(PutRequest::new("e/-7f", "resumed").with_lease(lease)).await.unwrap();
+    let mut keys = client.watch(KeyRange::prefix("e/")).unwrap();
+    let mut first = client.campaign("e", "first", HOUR).boxed();
+    assert!((&mut first).now_or_never().is_none());
+    keys.next().await.unwrap().unwrap();
+    assert_eq!(client.leader("e").await.unwrap().unwrap().value, "resumed");
+    client.delete("e/-7f").await.unwrap();
+    let first = first.await.unwrap();
+
+    // Without its lease the key is data, so it must not lead beside the next candidate.
+    client.put(client.leader("e").await.unwrap().unwrap().key, "data").await.unwrap();
+    let _second = client.campaign("e", "second", HOUR).await.unwrap();
+    assert_eq!(kind(first.txn(TxnRequest::default()).await), ErrorKind::LeaseNotFound);
+    assert_eq!(first.lost().await.kind(), ErrorKind::LeaseNotFound);
+}
