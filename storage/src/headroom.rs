@@ -19,7 +19,7 @@ use crate::limits::EMPTY_TENANT_BYTES;
 use crate::quota::db_size_bytes;
 use crate::rules::Rules;
 use crate::tenant::profile::{Profile, WHEN_FULL_LABEL};
-use crate::types::{PutRequest, Usage};
+use crate::types::{LeaseId, PutRequest, Usage};
 
 /// The key by which kube-apiservers agree on their compactions.
 pub(crate) const COMPACTOR_KEY: &[u8] = b"compact_rev_key";
@@ -60,7 +60,7 @@ pub(crate) enum Rank {
     Mark,
     /// The same for a Pod, and the updates with which a Namespace or a CRD is deleted.
     CleanUp,
-    /// A renewal by a node or a leader, and the grant of a lease.
+    /// A renewal by a node or a leader, the grant of a lease, and a candidate of an election.
     Heartbeat,
     /// The write with which a kube-apiserver begins a compaction.
     Compaction,
@@ -147,6 +147,9 @@ impl Headroom {
     /// The live objects take 150 MB. A Pod's growing status has the ceiling of its rank, 104 MB. If
     /// that Pod is being deleted, its status has the ceiling with an overdraft, 162 MB.
     pub(crate) fn put_ceiling_bytes(self, put: &PutRequest, growth_bytes: Option<u64>, usage: &Usage) -> u64 {
+        if self.rules.have_headroom_for_candidates() && is_candidate(put) {
+            return self.ceiling_bytes(Rank::Heartbeat);
+        }
         let rank = Rank::of_put(&put.key, growth_bytes, self.rules);
 
         // Only updates overdraw, and the ceilings from `Heartbeat` on include the overdraft.
@@ -206,6 +209,14 @@ impl Headroom {
     }
 }
 
+/// Returns whether a put asks for a lock or for a lead, as the controller must that would clean up.
+///
+/// The key `/janitor/1f` on the lease 0x1f does. It does not on another lease, or with 9 KiB.
+fn is_candidate(put: &PutRequest) -> bool {
+    let is_small = (put.key.len() + put.value.len()) as u64 <= GROWTH_BYTES_MAX;
+    is_small && put.lease != LeaseId::NONE && put.key.ends_with(format!("/{:x}", put.lease.0).as_bytes())
+}
+
 /// Returns the overdraft of an update. `None`: the update grows, and serves no deletion.
 ///
 /// A Pod is being deleted. The mark of that deletion may reach 112 + 75 MB. A status that adds
@@ -263,7 +274,6 @@ pub(crate) fn resource_of(key: &[u8]) -> &[u8] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::LeaseId;
 
     const MB: u64 = 1_000_000;
     const HEADROOM: Headroom = Headroom { limit_bytes: 100 * MB, rules: Rules::NEWEST };
@@ -299,6 +309,19 @@ mod tests {
         assert_eq!(ceiling_mb(POD, MARKED, Some(1_500), 150), 162);
         assert_eq!(ceiling_mb(POD, MARKED, None, 150), 100);
         assert_eq!(ceiling_mb("/registry/leases/kube-node-lease/n1", UNMARKED, Some(0), 150), 199);
+    }
+
+    #[test]
+    fn is_candidate() {
+        let ceiling_mb = |rules, key: &str, lease, value_bytes| {
+            let put = PutRequest::new(key, vec![0; value_bytes]).with_lease(LeaseId(lease));
+            Headroom { rules, ..HEADROOM }.put_ceiling_bytes(&put, None, &Usage::default()) / MB
+        };
+        assert_eq!(ceiling_mb(Rules::NEWEST, "/janitor/1f", 0x1f, 100), 199);
+        assert_eq!(ceiling_mb(Rules::NEWEST, "/janitor/1f", 0x20, 100), 100);
+        assert_eq!(ceiling_mb(Rules::NEWEST, "/janitor/1f", 0x1f, 9 << 10), 100);
+        assert_eq!(ceiling_mb(Rules::NEWEST, "/janitor/0", 0, 100), 100);
+        assert_eq!(ceiling_mb(Rules::of_number(9).unwrap(), "/janitor/1f", 0x1f, 100), 100);
     }
 
     #[test]

@@ -66,7 +66,8 @@ impl Rules {
 
     /// Large values lie in RocksDB's blob files, which the release before would neither verify nor
     /// clean up. An administrator can have a command of the cell skipped, and nothing refuses the
-    /// record of a tenant's missing writes. The backup has format 3.
+    /// record of a tenant's missing writes. The backup has format 3. A full tenant has headroom for
+    /// locks and elections.
     pub(crate) const WITH_BLOB_FILES: Rules = Rules(10);
 
     /// Newest rules that this release knows.
@@ -145,6 +146,10 @@ impl Rules {
     /// read.
     #[doc(hidden)]
     pub fn amend_backup_catalog(self) -> bool {
+        self >= Rules::WITH_BLOB_FILES
+    }
+
+    pub(crate) fn have_headroom_for_candidates(self) -> bool {
         self >= Rules::WITH_BLOB_FILES
     }
 

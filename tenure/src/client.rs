@@ -12,15 +12,12 @@ use futures::stream::{BoxStream, Stream, StreamExt as _};
 use tenure_cell::client::{
     Client as CellClient, DeleteResult, KeyValue, PutResult, RangeResult, TxnResult, WatchEvent, WatchOptions,
 };
-use tenure_cell::error::CellError;
 use tenure_cell::{Cell, Tenant};
-use tenure_storage::{
-    AlarmKind, Command, Compare, DeleteRangeRequest, KeyRange, LeaseId, PutRequest, RangeRequest, Refusal, TxnOp,
-    TxnRequest,
-};
+use tenure_storage::{Compare, DeleteRangeRequest, KeyRange, LeaseId, PutRequest, RangeRequest, TxnOp, TxnRequest};
 
 use crate::error::{Cause, Error, Result};
 use crate::followed::Followed;
+use crate::full::resume_writes;
 use crate::leases::Leases;
 use crate::running::SharedMember;
 
@@ -187,20 +184,6 @@ impl Client {
     pub async fn resume_writes(&self) -> Result<()> {
         self.on_tenant(|tenant| resume_writes(tenant).map_err(Error::of)).await
     }
-}
-
-async fn resume_writes(tenant: Tenant) -> Result<(), CellError> {
-    tenant.read_barrier().await?;
-    if tenant.is_deleted() {
-        return Err(Refusal::TenantNotFound.into());
-    }
-    // The next write would reach the quota again while compacted history still counts.
-    tenant.reclaim(tenant.reader().state().compact_revision).await?;
-    for alarm in tenant.reader().state().alarms.iter().filter(|it| it.kind == AlarmKind::NOSPACE) {
-        let disarm = Command::Alarm { activate: false, member_id: alarm.member_id, kind: alarm.kind };
-        tenant.propose(disarm).await?.result?;
-    }
-    Ok(())
 }
 
 impl fmt::Debug for Client {

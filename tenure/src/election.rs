@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::candidates::{Candidates, Place};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
+use crate::full::with_headroom;
 use crate::leases::Leases;
 use crate::running::RETRY_PAUSE;
 
@@ -27,6 +28,10 @@ impl Client {
     ///
     /// A candidate is a key `NAME/ID` that has a lease, where `ID` is a hexadecimal number. Other
     /// keys below the name do not count. Dropping the future withdraws the candidate.
+    ///
+    /// A tenant that has reached its quota still elects, if name and value have less than 8,000
+    /// bytes. One that is alone in its cell then gets the label `tenure.dev/when-full=heal`, in
+    /// place of etcd's alarm.
     ///
     /// `etcdctl elect NAME` and etcd's package `concurrency` take part in the same election, but
     /// they wait for every older key below the name.
@@ -206,7 +211,7 @@ impl Candidate {
 
     async fn with_new_lease(&self, tenant: &Tenant, lease: &mut Option<LeaseId>) -> Result<Infallible> {
         let asked = Instant::now();
-        let granted = self.leases.grant(tenant.clone(), self.ttl).await?;
+        let granted = with_headroom(&self.leases.cell, tenant, || self.leases.grant(tenant.clone(), self.ttl)).await?;
         *lease = Some(granted.id);
         let mut expires = asked + Duration::from_secs(granted.ttl_seconds.unsigned_abs());
         let keep_alive = async {
@@ -222,7 +227,7 @@ impl Candidate {
 
     async fn lead(&self, tenant: &Tenant, lease: LeaseId) -> Result<Infallible> {
         let candidates = Candidates::new(tenant.clone(), &self.name)?;
-        let place = candidates.join(lease, &self.value).await?;
+        let place = with_headroom(&self.leases.cell, tenant, || candidates.join(lease, &self.value)).await?;
         let revision = candidates.wait(&place).await?.ok_or_else(deposed)?;
 
         let changes = WatchOptions::new(KeyRange::key(&place.key)).after(revision);

@@ -125,6 +125,7 @@ mod client;
 mod election;
 mod error;
 mod followed;
+mod full;
 #[cfg(feature = "hosting")]
 pub mod hosting;
 mod known_leases;

@@ -144,3 +144,26 @@ async fn only_candidates_count_among_the_keys_below_an_elections_name() {
     assert_eq!(kind(first.txn(TxnRequest::default()).await), ErrorKind::LeaseNotFound);
     assert_eq!(first.lost().await.kind(), ErrorKind::LeaseNotFound);
 }
+
+#[tokio::test]
+async fn a_full_tenant_elects_the_controller_that_cleans_up() {
+    // `default` is alone in its cell, so it gets an alarm.
+    for name in ["acme", "default"] {
+        let store = Tenure::temporary().await.unwrap();
+        let client = store.create_tenant(name).await.unwrap();
+        store.set_quota(name, 200_000).await.unwrap();
+        let mut number = 0;
+        for bytes in [20_000, 1_000, 0] {
+            while client.put(format!("jobs/{number}"), vec![0; bytes]).await.is_ok() {
+                number += 1;
+            }
+        }
+
+        let leader = client.campaign("janitor", [0; 1_000], HOUR).await.unwrap();
+        assert_eq!(kind(client.put("jobs/more", "").await), ErrorKind::Exhausted);
+        let clean_up = TxnRequest::default().then(TxnOp::DeleteRange(KeyRange::prefix("jobs/").into()));
+        client.compact(leader.txn(clean_up).await.unwrap().revision).await.unwrap();
+        client.resume_writes().await.unwrap();
+        client.put("jobs/more", "").await.unwrap();
+    }
+}
