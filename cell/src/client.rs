@@ -269,13 +269,26 @@ impl Client {
         Ok(DeleteResult { revision, deleted, prev_kvs: decode_all(&prev_kvs)? })
     }
 
-    /// Evaluates the compares and executes one of the two lists, all in one revision.
+    /// Evaluates the compares and executes one of the two lists, all in one revision. A txn
+    /// without a put or a delete is a read, and does not go through the log.
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResult, ClientError> {
         check_txn(&request)?;
+        if only_reads(&request) {
+            return self.read_txn(request).await;
+        }
         let Outcome { revision, result } = self.tenant.propose(Command::Txn(request.clone())).await?;
         let Reply::Txn(reply) = result.map_err(CellError::from)? else {
             return Err(ClientError::MismatchedReply);
         };
+        Ok(TxnResult { revision, succeeded: reply.succeeded, results: op_results(&request, reply)? })
+    }
+
+    async fn read_txn(&self, request: TxnRequest) -> Result<TxnResult, ClientError> {
+        self.tenant.read_barrier().await?;
+        let permit = self.tenant.permit_by(|auth, caller| auth.rights(caller).check_txn(&request)).await?;
+        let (found, request) = self.tenant.read(move |reader| (reader.txn_read_only(&request), request)).await?;
+        let (revision, reply) = self.tenant.answered(found)?;
+        self.tenant.confirm(permit).await?;
         Ok(TxnResult { revision, succeeded: reply.succeeded, results: op_results(&request, reply)? })
     }
 
@@ -461,6 +474,14 @@ impl Watcher {
             }
         }
     }
+}
+
+fn only_reads(txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|op| match op {
+        TxnOp::Range(_) => true,
+        TxnOp::Txn(nested) => only_reads(nested),
+        TxnOp::Put(_) | TxnOp::DeleteRange(_) => false,
+    })
 }
 
 fn check_key(key: &[u8]) -> Result<(), CheckError> {

@@ -108,7 +108,8 @@ impl Client {
     }
 
     /// Checks the conditions of a transaction and runs one of its two lists, in one revision. A
-    /// list may put a key only once, and may not delete a key that it puts.
+    /// list may put a key only once, and may not delete a key that it puts. A transaction without
+    /// a put or a delete is a read, and writes nothing.
     pub async fn txn(&self, txn: TxnRequest) -> Result<TxnResult> {
         self.ask(txn, |client, txn| async move { client.txn(txn).await }).await
     }

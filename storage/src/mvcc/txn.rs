@@ -247,7 +247,7 @@ fn txn_within<R: Reader>(writer: &mut Writer<'_, R>, txn: &TxnRequest, mut bound
     Ok(reply)
 }
 
-/// Runs a txn that has only ranges, at one point in time and outside `apply`.
+/// Runs a txn that has only ranges and such txns, at one point in time and outside `apply`.
 ///
 /// `revision` and `compact_revision` are those of the same point in time.
 pub(crate) fn read_only<R: Reader>(
@@ -257,19 +257,33 @@ pub(crate) fn read_only<R: Reader>(
     revision: i64,
     compact_revision: i64,
 ) -> Step<TxnReply> {
+    let mut bytes_left = TXN_REPLY_BYTES_MAX;
+    read_within(&KeysAt { reader, tenant, at: revision }, txn, compact_revision, &mut bytes_left)
+}
+
+fn read_within<R: Reader>(
+    newest: &KeysAt<'_, R>,
+    txn: &TxnRequest,
+    compact_revision: i64,
+    bytes_left: &mut usize,
+) -> Step<TxnReply> {
+    let KeysAt { reader, tenant, at: revision } = *newest;
     let mut succeeded = true;
     for compare in &txn.compares {
         succeeded = succeeded && holds(reader, tenant, compare)?;
     }
-    let mut bytes_left = TXN_REPLY_BYTES_MAX;
     let mut responses = Vec::new();
     for op in branch(txn, succeeded) {
-        let TxnOp::Range(request) = op else { unreachable!("the caller checked that there are only ranges") };
+        if let TxnOp::Txn(inner) = op {
+            responses.push(TxnOpReply::Txn(accept!(read_within(newest, inner, compact_revision, bytes_left))));
+            continue;
+        }
+        let TxnOp::Range(request) = op else { unreachable!("the caller checked that the txn only reads") };
         if let Err(refusal) = check_range(request, revision, compact_revision) {
             return Ok(Err(refusal));
         }
         let keys = KeysAt { reader, tenant, at: read_at(request).min(revision) };
-        let Some(reply) = keys.range_collected(request, &mut bytes_left)? else {
+        let Some(reply) = keys.range_collected(request, bytes_left)? else {
             return Ok(Err(Refusal::TxnTooLarge));
         };
         responses.push(TxnOpReply::Range { revision, reply });

@@ -290,7 +290,7 @@ impl<E: Engine> TenantReader<E> {
     /// Same as [`TenantReader::range`], for the ranges of the branch that runs.
     ///
     /// # Panics
-    /// If the txn has operations other than ranges.
+    /// If the txn, or one that is nested in it, has a put or a delete.
     pub fn txn_read_only(&self, request: &TxnRequest) -> Result<(i64, TxnReply), ReadError> {
         let view = self.engine.view();
         let row = self.row(&view)?;

@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use rustls::pki_types::ServerName;
 use tempfile::TempDir;
 use tenure::hosting::{Authority, Backup, Credentials, Limit, RestorePoint};
-use tenure::{Client, ErrorKind, KeyRange, PutRequest, Tenure, TxnRequest};
+use tenure::{Client, Compare, ErrorKind, KeyRange, PutRequest, Tenure, TxnOp, TxnRequest};
 use tenure_x509::dial::{grpc_config, read_own, read_roots};
 
 use crate::kind;
@@ -209,4 +209,23 @@ async fn a_lease_ends_with_a_restore_that_keeps_it_and_drops_its_lock() {
     assert_eq!(later.keep_alive(kept).await.kind(), ErrorKind::Compacted);
     later.revoke_lease(kept).await.unwrap();
     assert_eq!(later.renew_lease(later.grant_lease(HOUR).await.unwrap()).await.unwrap(), HOUR);
+}
+
+/// A suspended tenant refuses every command of the log.
+#[tokio::test]
+async fn a_txn_that_only_reads_is_no_write() {
+    let store = Tenure::temporary().await.unwrap();
+    let acme = store.create_tenant("acme").await.unwrap();
+    let leader = acme.campaign("e", "", HOUR).await.unwrap();
+    acme.put("k", "v").await.unwrap();
+    let read = |key| TxnOp::Range(KeyRange::key(key).into());
+    let nested = TxnOp::Txn(TxnRequest::when([Compare::value("k", "v")]).then(read("k")).otherwise(read("none")));
+    let reads = TxnRequest::when([Compare::absent("k")]).otherwise(read("none")).otherwise(nested);
+    let may_write = reads.clone().then(TxnOp::Put(PutRequest::new("never", "")));
+    let through_log = acme.txn(may_write.clone()).await.unwrap();
+
+    store.suspend("acme").await.unwrap();
+    assert_eq!(kind(acme.txn(may_write).await), ErrorKind::Denied);
+    assert_eq!(acme.txn(reads.clone()).await.unwrap(), through_log);
+    assert_eq!(leader.txn(reads).await.unwrap(), through_log);
 }
