@@ -11,6 +11,7 @@
 //! | `AHEAD` | since when this program has known a newer cluster version than the cell has |
 //! | `DEATHS` | the commands of the log that have ended this member, in raft-server's format |
 //! | `VERIFIED` | when the last whole check of the data began, in seconds since 1970 |
+//! | `REVISIONS` | past revisions of the tenants, for `background/auto_compaction/saved.rs` |
 //! | `log/` | the raft log, in raft-server's format; with `--wal-dir` a link to it |
 //! | `state/` | the replicated state of all tenants, in storage's format |
 //! | `kept/` | tenants with writes that the cell has skipped, as snapshot files of etcd |

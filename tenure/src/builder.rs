@@ -216,6 +216,9 @@ impl Builder {
 
     /// Compacts the revisions that are older than `period`, in every tenant. By default, and with
     /// zero, they stay until [`Client::compact`](crate::Client::compact), and fill the quota.
+    ///
+    /// The period goes on across restarts. The time in which the member is down counts for a tenth
+    /// of the period at most, so that a wrong clock drops little.
     pub fn keep_history(self, period: Duration) -> Self {
         if period.is_zero() {
             self

@@ -14,14 +14,23 @@
 //! proposes, one tenant after the other. The memory for a tenant is bounded by the number of
 //! readings in a retention. A tenant with nothing to compact takes none.
 //!
+//! Some readings are saved, so that a member which restarts often compacts too. The time in which
+//! it was down counts for a tenth of the retention at most, because the machine's clock may be
+//! wrong.
+//!
 //! The clock decides here what is proposed, never what is applied.
+
+mod saved;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_storage::{Command, Outcome, TenantId, TenantPhase, TenantState};
 
+use self::saved::Saved;
+use crate::administration::now_ms;
 use crate::member::inner::Inner;
 
 /// The history that stays.
@@ -42,6 +51,12 @@ const PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
 /// Time between two readings if a number of revisions is kept.
 const REVISIONS_PERIOD: Duration = Duration::from_secs(5 * 60);
 
+/// Parts of the retention, for each of which one reading of a tenant is saved.
+const SAVED_PARTS: u32 = 16;
+
+/// Time between two looks at whether the member has replayed its log.
+const SET_UP_LOOK_PERIOD: Duration = Duration::from_millis(20);
+
 /// The revisions of one tenant at one reading.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen {
@@ -59,23 +74,51 @@ impl Seen {
 /// Decides which tenants to compact, and to which revision.
 pub(crate) struct AutoCompactor {
     kept: AutoCompaction,
-    looks: u64,
+    /// The time of the next reading, by a clock that each reading advances by one period.
+    next: Duration,
     /// Past revisions of tenants that have something to compact.
     pasts: BTreeMap<TenantId, Past>,
 }
 
 #[derive(Debug, Default)]
 struct Past {
-    /// Past revisions, each with the number of the reading that first found it. The oldest that
+    /// Past revisions, each with the time of the reading that first found it. The oldest that
     /// counts comes first.
-    revisions: VecDeque<(u64, i64)>,
-    /// The reading after which the tenant was last compacted.
-    compacted: Option<u64>,
+    revisions: VecDeque<(Duration, i64)>,
+    /// The time of the reading after which the tenant was last compacted.
+    compacted: Option<Duration>,
 }
 
 impl AutoCompactor {
     pub(crate) fn new(kept: AutoCompaction) -> Self {
-        AutoCompactor { kept, looks: 0, pasts: BTreeMap::new() }
+        AutoCompactor { kept, next: Duration::ZERO, pasts: BTreeMap::new() }
+    }
+
+    /// Goes on from the readings of an earlier run.
+    fn resume(&mut self, saved: Saved, now_ms: i64) {
+        let AutoCompaction::Periodic(retention) = self.kept else { return };
+        let away = Duration::from_millis(now_ms.saturating_sub(saved.at_ms).try_into().unwrap_or(0));
+        self.next = saved.at + away.min(retention / LOOKS);
+        for (tenant, since, revision) in saved.readings {
+            self.pasts.entry(tenant).or_default().revisions.push_back((since, revision));
+        }
+    }
+
+    /// Returns each tenant's last reading in each part of the retention. `None`: there is none.
+    fn to_save(&self, now_ms: i64) -> Option<Saved> {
+        let AutoCompaction::Periodic(retention) = self.kept else { return None };
+        let part_of = |since: Duration| since.as_nanos() / (retention / SAVED_PARTS).as_nanos().max(1);
+        let mut readings = Vec::new();
+        for (tenant, past) in &self.pasts {
+            let by_part = past.revisions.iter().map(|&(since, revision)| (part_of(since), (*tenant, since, revision)));
+            readings.extend(BTreeMap::from_iter(by_part).into_values());
+        }
+        (!readings.is_empty()).then(|| Saved { at: self.last(), at_ms: now_ms, readings })
+    }
+
+    /// Returns the time of the last reading.
+    fn last(&self) -> Duration {
+        self.next.saturating_sub(self.period())
     }
 
     /// Returns the time between two readings.
@@ -104,15 +147,16 @@ impl AutoCompactor {
     /// Records that a tenant was compacted after the last reading. A tenant that could not be is
     /// due again at the next one.
     pub(crate) fn compacted(&mut self, tenant: TenantId) {
+        let last = self.last();
         if let Some(past) = self.pasts.get_mut(&tenant) {
-            past.compacted = Some(self.looks - 1);
+            past.compacted = Some(last);
         }
     }
 
     fn look_at_pasts(&mut self, retention: Duration, tenants: impl IntoIterator<Item = Seen>) -> Vec<(TenantId, i64)> {
-        let looks_kept = u64::try_from(retention.as_nanos().div_ceil(self.period().as_nanos())).unwrap_or(u64::MAX);
-        let look = self.looks;
-        self.looks += 1;
+        let look = self.next;
+        self.next = look + self.period();
+        let is_old = |since: Duration| look.saturating_sub(since) >= retention;
         let mut pasts = std::mem::take(&mut self.pasts);
         let mut due = Vec::new();
         for Seen { tenant, revision, compact_revision } in tenants {
@@ -125,13 +169,13 @@ impl AutoCompactor {
                 revisions.push_back((look, revision));
             }
             // Keeps the newest revision that is at least a retention old, and all later ones.
-            while revisions.get(1).is_some_and(|(since, _)| since + looks_kept <= look) {
+            while revisions.get(1).is_some_and(|(since, _)| is_old(*since)) {
                 revisions.pop_front();
             }
-            let is_time = past.compacted.is_none_or(|compacted| look - compacted >= u64::from(LOOKS));
+            let is_time = past.compacted.is_none_or(|compacted| look - compacted >= self.period() * LOOKS);
             if is_time
                 && let Some((since, revision)) = past.revisions.front()
-                && since + looks_kept <= look
+                && is_old(*since)
                 && *revision > compact_revision
             {
                 due.push((tenant, *revision));
@@ -144,7 +188,16 @@ impl AutoCompactor {
 
 /// Proposes the compactions that are due, if this member leads.
 pub(crate) async fn compact_old(cell: Weak<Inner>, kept: AutoCompaction) {
+    // Before that the state may lack tenants, whose readings would be dropped.
+    while cell.upgrade().is_some_and(|cell| !cell.is_set_up.load(Ordering::Acquire)) {
+        tokio::time::sleep(SET_UP_LOOK_PERIOD).await;
+    }
+    let Some(data_dir) = cell.upgrade().map(|cell| cell.data_dir.path().to_path_buf()) else { return };
     let mut compactor = AutoCompactor::new(kept);
+    if let Some(saved) = Saved::read(&data_dir) {
+        compactor.resume(saved, now_ms());
+    }
+
     let mut look = tokio::time::interval(compactor.period());
     look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -172,6 +225,11 @@ pub(crate) async fn compact_old(cell: Weak<Inner>, kept: AutoCompaction) {
         }
         if tenants > 0 {
             tracing::info!(tenants, "completed auto compaction");
+        }
+
+        drop(cell);
+        if let Some(saved) = compactor.to_save(now_ms()) {
+            saved.write(data_dir.clone()).await;
         }
     }
 }
@@ -225,6 +283,38 @@ mod tests {
         assert_eq!(compactor.look([seen(2, 9, 9), seen(3, 5, -1)]), [(TenantId(3), 5)]);
         assert_eq!(compactor.look([seen(2, 9, 9), seen(3, 5, 5)]), []);
         assert!(compactor.pasts.is_empty());
+    }
+
+    /// Runs a member that lives for one reading at a time, and whose tenant gains one revision in
+    /// each life. Returns the first life that compacts, with the revision, and the most readings
+    /// that were saved.
+    fn first_compaction(between_starts_ms: i64) -> Option<(i64, i64, usize)> {
+        let mut saved = None::<Saved>;
+        let mut readings_max = 0;
+        for life in 0..1_000 {
+            let now_ms = life * between_starts_ms;
+            let mut compactor = AutoCompactor::new(AutoCompaction::Periodic(8 * HOUR));
+            if let Some(saved) = saved {
+                readings_max = readings_max.max(saved.readings.len());
+                compactor.resume(saved, now_ms);
+            }
+            if let [(_, revision)] = compactor.look([seen(1, 100 + life, -1)])[..] {
+                return Some((life, revision, readings_max));
+            }
+            saved = compactor.to_save(now_ms);
+        }
+        None
+    }
+
+    #[test]
+    fn a_retention_holds_across_restarts() {
+        // The first half hour's last reading is that of the life 29, and 480 lives are 8 hours.
+        assert_eq!(first_compaction(60_000), Some((29 + 480, 129, 17)));
+        // A loop of crashes and a clock that goes back age nothing.
+        assert_eq!(first_compaction(1), None);
+        assert_eq!(first_compaction(-60_000), None);
+        // A clock that jumps by years counts for a tenth of the retention.
+        assert_eq!(first_compaction(1 << 40), Some((10, 100, 10)));
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod members;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use tenure::options::RangeRequest;
 use tenure::{Builder, Client, ErrorKind, KeyRange, LeaseId, PutRequest, Tenure, WatchOptions};
 
 #[test]
@@ -110,6 +111,26 @@ async fn a_stop_ends_all_handles_and_the_data_stays() {
     let store = Builder::from_flags(flags).unwrap().listen("acme", "http://127.0.0.1:0").start().await.unwrap();
     assert_eq!(store.addresses().len(), 2);
     assert_eq!(store.client("acme").await.unwrap().get("k").await.unwrap().unwrap().value, "v");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_is_compacted_in_lives_that_are_shorter_than_its_period() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Tenure::builder(&dir).keep_history(Duration::from_secs(4));
+    let first = RangeRequest { revision: Some(1), ..KeyRange::key("k").into() };
+    let mut starts = tokio::time::interval(Duration::from_millis(400));
+    for _ in 0..60 {
+        let store = builder.clone().start().await.unwrap();
+        let client = store.client("default").await.unwrap();
+        client.put("k", "").await.unwrap();
+        starts.reset();
+        starts.tick().await;
+        if let Err(error) = client.range(first.clone()).await {
+            return assert_eq!(error.kind(), ErrorKind::Compacted);
+        }
+        store.stop().await;
+    }
+    panic!("the first revision is still there");
 }
 
 /// Returns a client of one of two members, and the other member.
