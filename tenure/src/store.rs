@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tenure_cell::error::CellError;
 use tenure_cell::{Cell, Tenant, TenantUpdate, may_be_deleted};
-use tenure_storage::Limit;
+use tenure_storage::{Arrival, ArrivalRefusal, Limit, Refusal};
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
@@ -136,7 +136,15 @@ async fn delete(cell: Cell, tenant: Tenant) -> Result<()> {
     if tenant.profile().is_protected() {
         return Err(Error::new(ErrorKind::Denied, tenure_admin_api::protected(tenant.name())));
     }
-    cell.delete_tenant(&tenant).await.map_err(Error::of)
+    cell.delete_tenant(&tenant).await.map_err(Error::of)?;
+
+    // An unfinished restore has a copy of the data, and can no longer replace the tenant.
+    let is_of_tenant = |arrival: &Arrival| arrival.is_replacement && arrival.name == tenant.name();
+    let Some(arrival) = cell.arrivals().into_iter().find(is_of_tenant) else { return Ok(()) };
+    match cell.cancel_arrival(arrival.id).await {
+        Err(CellError::Refused(Refusal::Arrival(ArrivalRefusal::NotFound))) => Ok(()),
+        cancelled => cancelled.map_err(Error::of),
+    }
 }
 
 impl fmt::Debug for Tenure {

@@ -13,6 +13,7 @@ use tenure_provisioner::transfer::snapshot::save_present;
 use tenure_provisioner::transfer::{NewTenant, Progress, ProgressEvent, TransferError};
 use tokio::time::{Instant, sleep};
 
+use super::unfinished::cancel;
 use crate::error::{Cause, Error, ErrorKind, Result};
 use crate::store::Tenure;
 
@@ -122,8 +123,11 @@ impl Tenure {
     /// **Stop the tenant's kube-controller-manager and operators meanwhile.** They remember what
     /// was deleted, and would delete restored objects again.
     ///
-    /// A deleted tenant comes back from the backup too, and needs new credentials. If the call is
-    /// interrupted, the same call goes on from there, at any member.
+    /// A deleted tenant comes back from the backup too, and needs new credentials.
+    ///
+    /// If the call is interrupted, the same call goes on from there, at any member. A restore to
+    /// another point takes its place. A restore whose future is dropped may still finish, unless
+    /// you [cancel](Tenure::cancel_restore) it.
     ///
     /// ```
     /// # async fn run(store: tenure::Tenure) -> tenure::Result<()> {
@@ -134,14 +138,19 @@ impl Tenure {
     pub async fn restore(&self, tenant: &str, to: RestorePoint) -> Result<()> {
         let name = tenant.to_string();
         self.administer(|cell| async move {
-            let past = |until| RestoreSource::Past { tenant: name.clone(), until, store: None };
-            let (source, replace) = match to {
-                RestorePoint::Time(moment) => (past(Until::Seconds(await_backup(&cell, moment).await?)), false),
+            let origin = match &to {
+                RestorePoint::Time(moment) => Origin::Past(Until::Seconds(await_backup(&cell, *moment).await?)),
                 RestorePoint::Revision(..1) => return Err(Error::invalid("restore: want a revision from 1 on")),
-                RestorePoint::Revision(revision) => (past(Until::Revision(revision)), false),
-                RestorePoint::Snapshot(path) => (file(path), true),
+                RestorePoint::Revision(revision) => Origin::Past(Until::Revision(*revision)),
+                RestorePoint::Snapshot(path) => Origin::File(path.clone()),
             };
-            write(cell, NewTenant { name, replace, ..NewTenant::default() }, source).await
+            let new = NewTenant { name, replace: matches!(to, RestorePoint::Snapshot(_)), ..NewTenant::default() };
+            match write(&cell, &new, &origin).await {
+                Err(error) if refusal_of(&error) == Some(AdminRefusal::OtherHistory) => {}
+                written => return written.map_err(failed),
+            }
+            cancel(cell.clone(), new.name.clone()).await?;
+            write(&cell, &new, &origin).await.map_err(failed)
         })
         .await
     }
@@ -166,8 +175,9 @@ impl Tenure {
     /// Makes a tenant of such a file, or of an etcd's snapshot. If a tenant with data has the name,
     /// it fails with [`ErrorKind::TenantExists`]: [`Tenure::restore`] replaces that one's data.
     pub async fn load_snapshot(&self, tenant: &str, path: impl AsRef<Path>) -> Result<()> {
-        let (new, source) = (NewTenant { name: tenant.into(), ..NewTenant::default() }, file(path.as_ref().into()));
-        self.administer(|cell| write(cell, new, source)).await
+        let new = NewTenant { name: tenant.into(), ..NewTenant::default() };
+        let origin = Origin::File(path.as_ref().into());
+        self.administer(|cell| async move { write(&cell, &new, &origin).await.map_err(failed) }).await
     }
 }
 
@@ -182,18 +192,43 @@ impl Progress for Logged {
     }
 }
 
-fn file(path: PathBuf) -> RestoreSource {
-    RestoreSource::File(FileSource { path, ..FileSource::default() })
+/// Where a restore reads.
+enum Origin {
+    Past(Until),
+    File(PathBuf),
 }
 
-async fn write(cell: CellClient, new: NewTenant, source: RestoreSource) -> Result<()> {
-    restore(&cell, RestoreOptions { new, source, keeps_revisions: false }, &Logged).await.map(drop).map_err(failed)
+async fn write(cell: &CellClient, new: &NewTenant, origin: &Origin) -> Result<(), TransferError> {
+    let source = match origin {
+        Origin::Past(until) => RestoreSource::Past { tenant: new.name.clone(), until: *until, store: None },
+        Origin::File(path) => RestoreSource::File(FileSource { path: path.clone(), ..FileSource::default() }),
+    };
+    restore(cell, RestoreOptions { new: new.clone(), source, keeps_revisions: false }, &Logged).await.map(drop)
+}
+
+fn refusal_of(error: &TransferError) -> Option<AdminRefusal> {
+    error.status().map(AdminRefusal::of)
+}
+
+/// Returns whether the cell keeps what a failed restore has written.
+fn is_unfinished(error: &TransferError) -> bool {
+    if let TransferError::During(_, cause) = error {
+        return is_unfinished(cause);
+    }
+    matches!(error, TransferError::Unfinished(..))
 }
 
 /// Returns an error without the advice that only fits a command line.
 fn failed(error: TransferError) -> Error {
-    if error.status().map(AdminRefusal::of) == Some(AdminRefusal::NoBackup) {
+    if refusal_of(&error) == Some(AdminRefusal::NoBackup) {
         return Error::invalid("this cell keeps no backup: see Builder::backup");
+    }
+    if refusal_of(&error) == Some(AdminRefusal::OtherHistory) {
+        return Error::invalid("another restore of this tenant is unfinished: Tenure::cancel_restore ends it");
+    }
+    if is_unfinished(&error) {
+        let text = format!("restore: {}: repeat the call, or end it with Tenure::cancel_restore", error.cause());
+        return Error::new(Cause::kind(&error), text);
     }
     if let TransferError::NothingToReplace(name) = error.cause() {
         return Error::new(ErrorKind::TenantNotFound, format!("no tenant {name:?}: Tenure::load_snapshot makes one"));

@@ -31,6 +31,7 @@ mod backup;
 mod credentials;
 pub(crate) mod settings;
 mod tenants;
+mod unfinished;
 
 pub use self::authority::Authority;
 pub use self::backup::{Backup, BackupStatus, RestorePoint};

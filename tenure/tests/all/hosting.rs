@@ -9,9 +9,11 @@ use rustls::pki_types::ServerName;
 use tempfile::TempDir;
 use tenure::hosting::{Authority, Backup, Credentials, Limit, RestorePoint};
 use tenure::{Client, Compare, ErrorKind, KeyRange, PutRequest, Tenure, TxnOp, TxnRequest};
+use tenure_cell::transfer::NewArrival;
+use tenure_cell::{Cell, CellConfig};
 use tenure_x509::dial::{grpc_config, read_own, read_roots};
 
-use crate::kind;
+use crate::{kind, start};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -228,4 +230,52 @@ async fn a_txn_that_only_reads_is_no_write() {
     assert_eq!(kind(acme.txn(may_write).await), ErrorKind::Denied);
     assert_eq!(acme.txn(reads.clone()).await.unwrap(), through_log);
     assert_eq!(leader.txn(reads).await.unwrap(), through_log);
+}
+
+/// Leaves an unfinished copy in place of `acme`, as an interrupted transfer from `source` does.
+async fn leave_unfinished(dir: &TempDir, source: &'static [u8]) {
+    let cell = Cell::open(CellConfig::new(dir.path())).await.unwrap();
+    let new = NewArrival { name: "acme".into(), source: source.into(), replace: true, ..NewArrival::default() };
+    cell.begin_arrival(new).await.unwrap();
+    cell.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unfinished_restore_gives_way_and_an_import_does_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut store, mut acme) = start(&dir).await;
+    let checksum = b"\x9f\x01 of a file";
+    for (source, gives_way) in [
+        (&b"tenant 2 1"[..], true),
+        (&b"backup f acme Seconds(7)"[..], true),
+        (&checksum[..], true),
+        (&b"etcd 8e9e05c52164694d"[..], false),
+    ] {
+        let wanted = RestorePoint::Revision(acme.put("k", "wanted").await.unwrap().revision);
+        acme.put("k", "later").await.unwrap();
+        store.stop().await;
+        leave_unfinished(&dir, source).await;
+
+        (store, acme) = start(&dir).await;
+        assert_eq!(kind(store.restore("acme", RestorePoint::Revision(i64::MAX)).await), ErrorKind::Invalid);
+        assert_eq!(store.restore("acme", wanted).await.is_ok(), gives_way);
+        assert_eq!(value(&acme).await == "wanted", gives_way);
+    }
+    assert_eq!(kind(store.cancel_restore("acme").await), ErrorKind::Invalid);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unfinished_restore_is_cancelled_and_ends_with_its_tenant() {
+    let dir = tempfile::tempdir().unwrap();
+    start(&dir).await.0.stop().await;
+    leave_unfinished(&dir, b"tenant 2 1").await;
+    let (store, _) = start(&dir).await;
+    assert!(store.cancel_restore("acme").await.unwrap());
+    assert!(!store.cancel_restore("acme").await.unwrap());
+    store.stop().await;
+
+    leave_unfinished(&dir, b"tenant 2 1").await;
+    let (store, _) = start(&dir).await;
+    store.delete_tenant("acme").await.unwrap();
+    assert!(!store.cancel_restore("acme").await.unwrap());
 }
