@@ -207,6 +207,9 @@ impl Cell {
         let (cell, background, bootstrap) = opened.map_err(|error| OpenError::Panicked(error.to_string()))??;
         cell.start_tasks(&config, &background);
         cell.0.start_task("compare", compare(Arc::downgrade(&cell.0), to_hash, config.data_checks.clone()));
+        if !options.is_embedded {
+            cell.0.start_task("peer-urls", warn_of_peer_urls(Arc::downgrade(&cell.0), config.clone()));
+        }
         if !options.zone.is_empty() {
             cell.0.start_task("zone", record_zone(Arc::downgrade(&cell.0), options.zone.clone()));
         }
@@ -220,7 +223,6 @@ impl Cell {
         member.start_task("expired-leases", revoke_expired(weak()));
         member.start_task("cluster-version", raise_rules::raise(weak()));
         member.start_task("stalls", announce_stalls(weak(), member.election_timeout));
-        member.start_task("peer-urls", warn_of_peer_urls(weak(), config.clone()));
         member.start_task("census", census::keep(weak()));
         member.start_task("disk-watch", watch_disk(weak()));
         member.start_task("short-replay", keep_replay_short(weak()));
@@ -431,6 +433,9 @@ impl Opening {
             () = cell.removed() => Err(OpenError::Removed),
             () = cell.among_strangers() => Err(OpenError::OtherCluster(cell.cluster_id())),
             error = cell.never_reached(), if !options.seeds.is_empty() => Err(OpenError::SetUp(error)),
+            error = cell.misplaced(&config, config.peers(bootstrap::nobody())), if options.is_embedded => {
+                Err(OpenError::SetUp(error))
+            }
             error = patience => Err(error),
         };
         let set_up = match set_up {

@@ -230,6 +230,9 @@ impl Builder {
     /// Opens the data directory, and returns when the member serves. A member of several waits for
     /// a majority without a time limit, so start them concurrently. Dropping the future ends the
     /// member.
+    ///
+    /// A member of several keeps its URL. If the others cannot reach it because that has changed,
+    /// the start fails with [`ErrorKind::Invalid`] after ten seconds.
     pub async fn start(self) -> Result<Tenure> {
         SharedMember::start(self.settings()?, None).await.map(Tenure)
     }

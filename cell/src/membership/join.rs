@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use prost::Message as _;
-use tenure_raft_server::transport::peers::{PeerIdentity, PeersConfig, call_member};
+use tenure_raft_server::transport::peers::{PeerIdentity, PeerStats, PeersConfig, call_member};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
@@ -32,6 +32,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Time that the leader has for one attempt.
 const ADD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time without a message after which a member asks whether it is where the others look for it.
+const SILENCE: Duration = Duration::from_secs(10);
 
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -159,6 +162,45 @@ impl Cell {
             self.member_id()
         );
         refusal(Code::Unavailable, text)
+    }
+
+    /// Returns only if the others look for this member where it does not listen. It does not tell
+    /// them its new URL, because its directory may be a copy of a member that still runs.
+    pub(crate) async fn misplaced(&self, config: &CellConfig, peers: PeersConfig) -> CellError {
+        loop {
+            sleep(SILENCE).await;
+            let Some(known) = self.other_urls_in_silence(config) else { continue };
+
+            // Two names may lead to one listener. Then the silence is that of the others.
+            let has_run = |stats: &PeerStats| stats.connected_for().is_some_and(|time| time >= SILENCE / 2);
+            let others_run = self.peer_stats().iter().any(|(_, stats)| has_run(stats));
+            let answer = ask(&peers, &Vec::from_iter(&known)).await;
+            if !others_run && answer.is_ok_and(|found| found.cluster_id == self.cluster_id()) {
+                continue;
+            }
+
+            let text = format!(
+                "the other members look for this member at {}, where it does not listen: give that URL to \
+                 Builder::cluster or Builder::join. To move it, call Tenure::remove_member at another member, and join \
+                 with an empty directory. To change to https, let all members but one leave first",
+                known.join(",")
+            );
+            return refusal(Code::FailedPrecondition, text);
+        }
+    }
+
+    /// Returns the cell's URLs of this member, if its settings have none of them and it has heard
+    /// from nobody.
+    fn other_urls_in_silence(&self, config: &CellConfig) -> Option<Vec<String>> {
+        let status = self.raft_status();
+        let has_heard = status.leader_id != 0 || self.peer_stats().iter().any(|(_, stats)| stats.received_bytes() > 0);
+        if has_heard || status.voters < 2 || status.applied_index < status.commit_index {
+            return None;
+        }
+        let known = sorted(&self.membership().member(self.member_id())?.peer_urls);
+        let listens_there =
+            config.listens_for_peers && sorted(&config.names.peer_urls).iter().any(|url| known.contains(url));
+        (!listens_there).then_some(known)
     }
 
     /// Has this member promoted, unless it votes already. A learner may take long to catch up.

@@ -125,3 +125,35 @@ async fn a_survivor_forces_a_new_cell_that_others_join() {
     let mut watcher = acme.watch(WatchOptions::new(KeyRange::key("k")).after(revision)).unwrap();
     assert_eq!(kind(watcher.next().await.unwrap()), ErrorKind::Compacted);
 }
+
+#[tokio::test]
+async fn a_member_that_the_others_cannot_find_is_refused_and_the_advice_moves_it() {
+    let machines = Machines::new();
+    let start = |name| machines.listing(name, &["m1", "m2", "m3"]).start();
+    let (m1, _m2, m3) = tokio::try_join!(start("m1"), start("m2"), start("m3")).unwrap();
+    let id = m3.id();
+    m3.stop().await;
+
+    let moved = machines.alone("m3").join("m3", &machines.url("elsewhere"), &[machines.url("m1")]).unwrap();
+    for builder in [moved.clone(), machines.alone("m3")] {
+        let refusal = builder.start().await.unwrap_err();
+        assert!(refusal.kind() == ErrorKind::Invalid && refusal.to_string().contains(&machines.url("m3")), "{refusal}");
+    }
+
+    m1.remove_member(id).await.unwrap();
+    std::fs::remove_dir_all(machines.0.path().join("m3")).unwrap();
+    assert_eq!(voters(&moved.start().await.unwrap()).await, ["m1", "m2", "m3"]);
+}
+
+#[tokio::test]
+async fn a_member_is_refused_when_its_whole_cell_has_moved() {
+    let machines = Machines::new();
+    let start = |name| machines.listing(name, &["m1", "m2"]).start();
+    let (m1, m2) = tokio::try_join!(start("m1"), start("m2")).unwrap();
+    tokio::join!(m1.stop(), m2.stop());
+
+    let moved = ["m1", "m2"].map(|name| (name, machines.url(&format!("new-{name}"))));
+    let start = |name| machines.alone(name).cluster(name, &moved).unwrap().start();
+    let (m1, m2) = tokio::join!(start("m1"), start("m2"));
+    assert_eq!([kind(m1), kind(m2)], [ErrorKind::Invalid; 2]);
+}
