@@ -154,6 +154,18 @@ impl OpenError {
         }
     }
 
+    /// Internal. Returns whether raft's log does not fit the settings or this release.
+    #[doc(hidden)]
+    pub fn is_misfit(&self) -> bool {
+        use raft::StartError::{Config, NotAMember, OtherMember};
+        matches!(
+            self,
+            OpenError::Raft(
+                Config(_) | NotAMember | OtherMember { .. } | raft::StartError::Fault(Fault::Rules { .. })
+            )
+        )
+    }
+
     /// Returns the error of a member that has failed during its set-up.
     fn of_failure(cause: FaultCause) -> Self {
         OpenError::Failed(failure::into_text(cause))

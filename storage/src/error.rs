@@ -264,7 +264,8 @@ impl Fault {
             Fault::Engine(text) => FaultKind::of_engine(text),
             Fault::Corrupt { what, .. } if LostPart::ALL.iter().any(|part| part.name() == *what) => FaultKind::Lost,
             Fault::Corrupt { .. } => FaultKind::Undecodable,
-            Fault::Rules { .. } | Fault::Outdated { .. } => FaultKind::Other,
+            Fault::Rules { .. } => FaultKind::LaterRelease,
+            Fault::Outdated { .. } => FaultKind::Outdated,
         }
     }
 

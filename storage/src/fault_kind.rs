@@ -37,6 +37,10 @@ pub enum FaultKind {
     FailedRead,
     /// Bytes have passed their checksum, and cannot be decoded. All members may have those bytes.
     Undecodable,
+    /// The data is sound, but older than what this member has acknowledged.
+    Outdated,
+    /// The data is of a later release.
+    LaterRelease,
     /// The failure says nothing about the data, as a full disk or a panic does.
     Other,
 }

@@ -228,8 +228,8 @@ impl Builder {
     }
 
     /// Opens the data directory, and returns when the member serves. A member of several waits for
-    /// a majority without a time limit, so start them concurrently. Dropping the future ends the
-    /// member.
+    /// a majority without a time limit, so start them concurrently. It logs each minute what it
+    /// waits for. Dropping the future ends the member.
     ///
     /// A member of several keeps its URL. If the others cannot reach it because that has changed,
     /// the start fails with [`ErrorKind::Invalid`] after ten seconds.

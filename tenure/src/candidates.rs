@@ -80,7 +80,7 @@ impl Candidates {
     /// or `None` if it is gone.
     pub(crate) async fn wait(&self, place: &Place) -> Result<Option<i64>> {
         while let (Some(ahead), revision) = self.find(Wanted::Before(place.create_revision)).await? {
-            tracing::debug!(tenant = self.tenant.name(), key = ?place.key, ahead = ?ahead.key, "wait for the lead");
+            tracing::info!(tenant = self.tenant.name(), key = ?place.key, ahead = ?ahead.key, "wait for the lead");
             if let Some(mut watcher) = self.queue.watch(Some(&ahead), revision).map_err(of_queue)? {
                 LockQueue::next(&mut watcher).await.map_err(of_queue)?;
             }

@@ -180,6 +180,7 @@ struct Candidate {
 
 impl Candidate {
     async fn run(self, mut withdrawn: oneshot::Receiver<()>) {
+        let mut said = None;
         while !self.standing.lost.initialized() {
             let mut lease = None;
             let error = tokio::select! {
@@ -189,6 +190,8 @@ impl Candidate {
             let may_pass = error.may_pass() || matches!(error.kind(), ErrorKind::LeaseNotFound | ErrorKind::Compacted);
             if self.standing.won.initialized() || !may_pass {
                 let _ = self.standing.lost.set(error);
+            } else if said.replace(error.kind()) != Some(error.kind()) {
+                tracing::warn!(tenant = &*self.leases.followed.name, election = ?self.name, %error, "campaign again");
             }
             if let (Some(lease), Ok(tenant)) = (lease, self.leases.followed.local(&self.leases.cell)) {
                 // Otherwise the lease expires.

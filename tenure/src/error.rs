@@ -3,11 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use tenure_cell::CreateTenantError;
 use tenure_cell::client::{ClientError, WatchError};
-use tenure_cell::data_dir::DataDirError;
 use tenure_cell::error::CellError;
-use tenure_cell::{CreateTenantError, OpenError};
-use tenure_etcd_shim::builder::StartError;
 use tenure_storage::{CreateRefusal, Refusal};
 
 /// The result of a call of this crate.
@@ -68,13 +66,17 @@ pub enum End {
     Stopped,
     /// It has left its cell, or was removed. It can join again only with an empty directory.
     Removed,
-    /// Its data fails a checksum, or differs from that of the others. Keep its directory, remove
-    /// the member, and join with an empty one.
+    /// Its data fails a checksum, differs from that of the others, or is an older copy. Keep its
+    /// directory, [remove](crate::Tenure::remove_member) the member, and
+    /// [join](crate::Builder::join) with an empty one.
     Damaged,
     /// Its directory or one of its ports is in use.
     InUse,
     /// Anything else, such as a failed disk or a bug. Report the text, and start the member again.
     Fault,
+    /// Its settings, its directory, its release and its cell do not fit together. Another start
+    /// fails alike, until a person has done what the text says.
+    Refused,
 }
 
 impl Error {
@@ -91,6 +93,7 @@ impl Error {
     /// match why.end() {
     ///     Some(tenure::End::Stopped | tenure::End::Removed) => {}
     ///     Some(tenure::End::Damaged) => eprintln!("replace this member: {why}"),
+    ///     Some(tenure::End::Refused) => eprintln!("call a person: {why}"),
     ///     _ => eprintln!("start this member again: {why}"),
     /// }
     /// # Ok(()) }
@@ -109,7 +112,10 @@ impl Error {
     }
 
     pub(crate) fn removed() -> Self {
-        Error::ended(End::Removed, "this member was removed from its cell")
+        Error::ended(
+            End::Removed,
+            "this member was removed from its cell: Builder::join adds it again, with an empty directory",
+        )
     }
 
     pub(crate) fn invalid(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
@@ -121,10 +127,7 @@ impl Error {
     }
 
     pub(crate) fn of(cause: impl Cause) -> Self {
-        match cause.end() {
-            Some(end) => Error::ended(end, cause),
-            None => Error::new(cause.kind(), cause),
-        }
+        Error::new(cause.kind(), cause)
     }
 }
 
@@ -143,11 +146,6 @@ impl std::error::Error for Error {
 /// An error of a crate below. `From` would make these types a part of this crate's API.
 pub(crate) trait Cause: std::error::Error + Send + Sync + 'static {
     fn kind(&self) -> ErrorKind;
-
-    /// Returns how the member has failed, if it has.
-    fn end(&self) -> Option<End> {
-        None
-    }
 }
 
 impl Cause for tenure_tasks::Panicked {
@@ -221,30 +219,6 @@ impl Cause for CreateTenantError {
         match self {
             CreateTenantError::Name(_) => ErrorKind::Invalid,
             CreateTenantError::Cell(error) => error.kind(),
-        }
-    }
-}
-
-impl Cause for StartError {
-    fn kind(&self) -> ErrorKind {
-        use StartError::*;
-        match self {
-            Open(OpenError::Tenant(error)) => error.kind(),
-            Open(OpenError::SetUp(error @ CellError::Membership(_))) => error.kind(),
-            Url { .. } | NoCertificate(_) | MixedPeers | Tls(_) | Backup(_) => ErrorKind::Invalid,
-            Listen(_) | Open(_) => ErrorKind::Failed,
-        }
-    }
-
-    fn end(&self) -> Option<End> {
-        use StartError::*;
-        match self {
-            Listen(error) if error.is_in_use() => Some(End::InUse),
-            Open(OpenError::DataDir(DataDirError::InUse(_))) => Some(End::InUse),
-            Open(OpenError::Removed) => Some(End::Removed),
-            Open(error) if error.is_damage() => Some(End::Damaged),
-            Listen(_) | Open(_) => (self.kind() == ErrorKind::Failed).then_some(End::Fault),
-            Url { .. } | NoCertificate(_) | MixedPeers | Tls(_) | Backup(_) => None,
         }
     }
 }

@@ -9,6 +9,7 @@ use tenure_storage::profile::WHEN_FULL_LABEL;
 use tenure_storage::{AlarmKind, Command, Refusal};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::waits::saying_why;
 
 pub(crate) async fn resume_writes(tenant: Tenant) -> Result<(), CellError> {
     tenant.read_barrier().await?;
@@ -16,7 +17,9 @@ pub(crate) async fn resume_writes(tenant: Tenant) -> Result<(), CellError> {
         return Err(Refusal::TenantNotFound.into());
     }
     // The next write would reach the quota again while compacted history still counts.
-    tenant.reclaim(tenant.reader().state().compact_revision).await?;
+    let reclaimed = tenant.reclaim(tenant.reader().state().compact_revision);
+    let why = "resume_writes waits until the compacted history is in the backup and freed: see Tenure::backup_status";
+    saying_why(reclaimed, || tracing::warn!(tenant = tenant.name(), "{why}")).await?;
     disarm(&tenant).await
 }
 

@@ -123,6 +123,7 @@ mod builder;
 mod candidates;
 mod client;
 mod election;
+mod ends;
 mod error;
 mod followed;
 mod full;
@@ -135,6 +136,7 @@ mod members;
 mod mirror;
 mod running;
 mod store;
+mod waits;
 
 #[doc(no_inline)]
 pub use bytes::Bytes;

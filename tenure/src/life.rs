@@ -23,7 +23,9 @@ use tenure_storage::RocksEngine;
 use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, oneshot};
 
+use crate::ends;
 use crate::error::{End, Error, Result};
+use crate::waits::{self, saying_why};
 
 /// Workers of a member without network clients. The host's own threads do most of a call.
 const WORKERS_WITHOUT_LISTENERS: usize = 2;
@@ -125,21 +127,40 @@ impl Life {
             Err(error) => return self.end_with(no_threads(error)),
         };
         runtime.block_on(async {
+            let opened = SetOnce::new();
+            let say_why = || {
+                if let Some(why) = opened.get().map(|services: &InProcess| waits::of_start(services.cell())) {
+                    tracing::warn!("this member {why}");
+                }
+            };
             let started = tokio::select! {
                 biased;
                 _ = self.end.wait() => return,
-                started = start(settings) => started,
+                started = saying_why(start(settings, &opened), say_why) => started,
             };
             match started {
-                Ok((member, services)) => self.serve(member, services, serves).await,
-                Err(error) => self.end_with(self.explain_start(error)),
+                Ok(member) => {
+                    self.publish(opened.wait().await);
+                    let _ = serves.send(());
+                    self.serve(member).await;
+                }
+                Err(error) => self.end_with(self.explain_start(error, opened.get().map(InProcess::cell))),
             }
         });
     }
 
-    fn explain_start(&self, error: Error) -> Error {
+    /// `cell` is there if the member had opened its data.
+    fn explain_start(&self, error: Error, cell: Option<&Cell>) -> Error {
+        let is_marked = DataDir::is_marked(&self.data_dir);
+        if let Some(cause) = cell.and_then(|cell| cell.failure().now_or_never()) {
+            return ends::of_fault(&cause, is_marked);
+        }
+
+        // The cell gets past a tenant's fatal command by itself, but not past one of its own.
+        let needs_order = cell.and_then(Cell::blockage).is_some_and(|blockage| blockage.tenant.is_none());
         match error.end() {
-            Some(End::Fault) if DataDir::is_marked(&self.data_dir) => Error::ended(End::Damaged, error),
+            Some(End::Fault) if is_marked => ends::damaged(error),
+            Some(End::Fault) if needs_order => Error::ended(End::Refused, error),
             Some(End::InUse) if !self.others_in_directory().is_empty() => {
                 let dir = self.data_dir.display();
                 Error::ended(End::InUse, format!("another member in this program has {dir} open: stop it first"))
@@ -148,12 +169,16 @@ impl Life {
         }
     }
 
-    async fn serve(&self, member: tenure_etcd_shim::Tenure, services: InProcess, serves: oneshot::Sender<()>) {
-        let cell = member.cell().clone();
+    /// Lets calls reach the member.
+    fn publish(&self, services: &InProcess) {
+        let cell = services.cell().clone();
         self.member_id.get_or_init(|| cell.member_id());
-        self.addresses.get_or_init(|| member.addresses().to_vec());
-        *self.parts.write() = Some(Parts { cell: cell.clone(), services, runtime: Handle::current() });
-        let _ = serves.send(());
+        self.addresses.get_or_init(|| services.addresses.clone());
+        *self.parts.write() = Some(Parts { cell, services: services.clone(), runtime: Handle::current() });
+    }
+
+    async fn serve(&self, member: tenure_etcd_shim::Tenure) {
+        let cell = member.cell().clone();
         tokio::select! {
             _ = self.end.wait() => {}
             error = self.failure(&cell) => self.end_with(error),
@@ -172,10 +197,7 @@ impl Life {
     async fn failure(&self, cell: &Cell) -> Error {
         tokio::select! {
             biased;
-            cause = cell.failure() => {
-                let is_damaged = cause.kind.is_damage() || DataDir::is_marked(&self.data_dir);
-                Error::ended(if is_damaged { End::Damaged } else { End::Fault }, &*cause.text)
-            }
+            cause = cell.failure() => ends::of_fault(&cause, DataDir::is_marked(&self.data_dir)),
             () = cell.removed() => Error::removed(),
         }
     }
@@ -235,10 +257,10 @@ extern "C" fn close_all() {
     ONE_HAS_CLOSED.wait_while_for(&mut OPEN.lock(), |open| !open.is_empty(), EXIT_TIMEOUT);
 }
 
-async fn start(settings: &Embedded) -> Result<(tenure_etcd_shim::Tenure, InProcess)> {
+async fn start(settings: &Embedded, opened: &SetOnce<InProcess>) -> Result<tenure_etcd_shim::Tenure> {
     let mut retries = 0..IN_USE_RETRIES;
-    let (member, services) = loop {
-        match settings.start().await.map_err(Error::of) {
+    let member = loop {
+        match settings.start(opened).await.map_err(ends::of_start) {
             Err(error) if error.end() == Some(End::InUse) && retries.next().is_some() => {
                 tokio::time::sleep(IN_USE_PAUSE).await;
             }
@@ -250,7 +272,7 @@ async fn start(settings: &Embedded) -> Result<(tenure_etcd_shim::Tenure, InProce
     if member.cell().membership().members.len() == 1 {
         member.cell().expect_timeline().await;
     }
-    Ok((member, services))
+    Ok(member)
 }
 
 fn no_threads(error: std::io::Error) -> Error {

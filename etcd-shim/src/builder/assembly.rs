@@ -1,6 +1,7 @@
 //! Starts a member from its settings: binds the listeners, opens the store, and serves.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,18 +86,20 @@ impl Builder {
     fn boxed_start(self) -> futures::future::BoxFuture<'static, Result<Tenure, StartError>> {
         Box::pin(async move {
             let (backup, data_dir) = (self.backup.open()?, self.cell.data_dir.clone());
-            Ok(self.assemble(data_dir, StartOptions::default(), backup).await?.0)
+            self.assemble(data_dir, StartOptions::default(), backup, |_, _| {}).await
         })
     }
 
     /// The store reaches its directory by `data_dir`. The socket file keeps the path of the
-    /// settings, because an absolute one may be too long for a socket.
+    /// settings, because an absolute one may be too long for a socket. `on_open` is called before
+    /// the member waits for a majority.
     pub(super) async fn assemble(
         mut self,
         data_dir: PathBuf,
         options: StartOptions,
         backup: Option<(Archive, Keep)>,
-    ) -> Result<(Tenure, ListenerServices), StartError> {
+        on_open: impl FnOnce(&ListenerServices, &[SocketAddr]),
+    ) -> Result<Tenure, StartError> {
         if let (Some(TlsFiles::Files { trusted_ca_file, .. }), Some(issuer)) = (&mut self.tls, &self.issuer) {
             trusted_ca_file.get_or_insert_with(|| issuer.cert_file.clone());
         }
@@ -113,7 +116,7 @@ impl Builder {
         metrics.rpc.is_extensive = self.extensive_metrics;
         let listeners = self.bind(&separation, &metrics.certificate_files).await?;
         self.name_chosen_ports(&listeners);
-        let addresses = listeners.iter().filter_map(Listener::local_addr).collect();
+        let addresses: Vec<_> = listeners.iter().filter_map(Listener::local_addr).collect();
         let peer_hosts = self.cell.names.peer_urls.iter().filter_map(|url| host_of(url));
         let peer_tls = match self.peer_tls.take() {
             Some(files) => {
@@ -213,6 +216,7 @@ impl Builder {
                 archiving.caught_up().await;
             }
         };
+        on_open(&services, &addresses);
         opening.complete_after(keep_backup).await?;
         separation.warn_of_tenants(&cell);
         if self.shared_cell {
@@ -228,7 +232,7 @@ impl Builder {
             cell.supervisor().needed(&mut serving, "listener", serve(listener, services.clone(), stopping.clone()));
         }
         let shutdown_delay = self.shutdown_delay;
-        Ok((Tenure { cell: followed, addresses, serving, stop, peer_serving, shutdown_delay }, services))
+        Ok(Tenure { cell: followed, addresses, serving, stop, peer_serving, shutdown_delay })
     }
 
     /// Replaces port 0 by the port that the system chose, in the URLs that clients are told.

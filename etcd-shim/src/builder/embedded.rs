@@ -1,5 +1,6 @@
 //! Internal. What the crate `tenure` needs of a member, beyond the released builder.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use futures::future::BoxFuture;
@@ -7,10 +8,11 @@ use tenure_admin::issuer::IssuerFiles;
 use tenure_archive::{Archive, Keep};
 use tenure_cell::data_dir::DataDir;
 use tenure_cell::urls::is_unspecified;
-use tenure_cell::{DEFAULT_TENANT, StartOptions, now_ms};
+use tenure_cell::{Cell, DEFAULT_TENANT, StartOptions, now_ms};
 use tenure_x509::memory::MemoryFiles;
 use tenure_x509::sign::{Bearer, Certified, SKEW_SECONDS, SignError};
 use tokio::io::DuplexStream;
+use tokio::sync::SetOnce;
 
 use super::assembly::{StartError, host_of};
 use super::running::Tenure;
@@ -132,14 +134,16 @@ impl Embedded {
         }
     }
 
-    /// Starts the member, which needs `self` for as long as it runs.
+    /// Starts the member, which needs `self` for as long as it runs. Sets `opened` when the member
+    /// has opened its data, before it waits for a majority.
     #[inline(never)]
-    pub fn start(&self) -> BoxFuture<'_, Result<(Tenure, InProcess), StartError>> {
+    pub fn start<'a>(&'a self, opened: &'a SetOnce<InProcess>) -> BoxFuture<'a, Result<Tenure, StartError>> {
         Box::pin(async move {
             let backup = if self.backup.is_some() { self.backup.clone() } else { self.builder.backup.open()? };
-            let (member, services) =
-                self.builder.clone().assemble(self.data_dir.clone(), self.options.clone(), backup).await?;
-            Ok((member, InProcess(services)))
+            let on_open = |services: &ListenerServices, addresses: &[SocketAddr]| {
+                let _ = opened.set(InProcess { services: services.clone(), addresses: addresses.to_vec() });
+            };
+            self.builder.clone().assemble(self.data_dir.clone(), self.options.clone(), backup, on_open).await
         })
     }
 }
@@ -151,19 +155,27 @@ fn hosts_of<'a>(urls: impl Iterator<Item = &'a String>) -> Vec<String> {
 
 /// What a member serves on its listeners, without a listener. Call it in the member's runtime.
 #[derive(Clone)]
-pub struct InProcess(ListenerServices);
+pub struct InProcess {
+    services: ListenerServices,
+    /// The TCP addresses of the listeners.
+    pub addresses: Vec<SocketAddr>,
+}
 
 impl InProcess {
+    pub fn cell(&self) -> &Cell {
+        &self.services.http.cell
+    }
+
     /// Opens a connection to the admin API.
     pub fn administer(&self) -> DuplexStream {
         let (of_client, of_server) = tokio::io::duplex(PIPE_BYTES);
-        tenure_tasks::spawn("connection", of_host(self.0.clone(), of_server));
+        tenure_tasks::spawn("connection", of_host(self.services.clone(), of_server));
         of_client
     }
 
     /// Returns the page `/metrics`, as an operator gets it.
     pub fn metrics(&self) -> String {
-        let http = &self.0.http;
+        let http = &self.services.http;
         metrics::render(&http.cell, http.cell.tenant(DEFAULT_TENANT).as_ref(), &http.metrics)
     }
 }

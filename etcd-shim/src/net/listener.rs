@@ -74,6 +74,12 @@ impl ListenError {
     pub fn is_in_use(&self) -> bool {
         self.error.kind() == io::ErrorKind::AddrInUse
     }
+
+    /// Internal. Returns the system's error.
+    #[doc(hidden)]
+    pub fn cause(&self) -> &io::Error {
+        &self.error
+    }
 }
 
 /// A bound socket, and the terms of its connections.

@@ -60,6 +60,15 @@ async fn a_start_says_by_a_type_why_it_fails() {
     assert_eq!(end(Tenure::builder(&other).listen("acme", &taken)).await, Some(End::InUse));
     assert_eq!(kind(Tenure::builder(&other).memory(512).start().await), ErrorKind::Invalid);
     store.stop().await;
+    let [foreign, of_etcd] = ["notes", "member/snap"].map(|inside| {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join(inside)).unwrap();
+        dir
+    });
+    for wrong in [foreign.path(), of_etcd.path(), &dir.path().join("IDENTITY/data")] {
+        let refusal = Tenure::builder(wrong).start().await.unwrap_err();
+        assert!(refusal.end() == Some(End::Refused) && !refusal.to_string().contains(" --"), "{refusal:?}");
+    }
     std::fs::write(dir.path().join("IDENTITY"), "rot").unwrap();
     assert_eq!(end(Tenure::builder(&dir)).await, Some(End::Damaged));
 }

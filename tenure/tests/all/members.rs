@@ -157,3 +157,47 @@ async fn a_member_is_refused_when_its_whole_cell_has_moved() {
     let (m1, m2) = tokio::join!(start("m1"), start("m2"));
     assert_eq!([kind(m1), kind(m2)], [ErrorKind::Invalid; 2]);
 }
+
+#[tokio::test]
+async fn a_founder_without_its_data_is_told_the_calls_that_bring_it_back() {
+    let machines = Machines::new();
+    let start = |name| machines.listing(name, &["m1", "m2", "m3"]).start();
+    let (m1, m2, m3) = tokio::try_join!(start("m1"), start("m2"), start("m3")).unwrap();
+    assert_eq!(voters(&m2).await, ["m1", "m2", "m3"]);
+    let id = m3.id();
+    m3.stop().await;
+    std::fs::remove_dir_all(machines.0.path().join("m3")).unwrap();
+
+    let is_told = async |call| {
+        let refusal = start("m3").await.unwrap_err();
+        assert!(refusal.end() == Some(End::Refused) && refusal.to_string().contains(call), "{refusal:?}");
+    };
+    is_told("Tenure::remove_member").await;
+    m1.remove_member(id).await.unwrap();
+    is_told("Builder::join").await;
+    assert_eq!(voters(&machines.joining("m3", "m1").start().await.unwrap()).await, ["m1", "m2", "m3"]);
+}
+
+#[tokio::test]
+async fn a_member_on_an_older_copy_of_its_data_is_to_be_replaced() {
+    let machines = Machines::new();
+    let start = |name| machines.listing(name, &["m1", "m2", "m3"]).start();
+    let (_m1, _m2, mut m3) = tokio::try_join!(start("m1"), start("m2"), start("m3")).unwrap();
+    let [data, copy] = ["m3", "copy"].map(|name| machines.0.path().join(name));
+    // A leader that is elected meanwhile does not know what the member had, and lets it catch up.
+    for _ in 0..5 {
+        m3.stop().await;
+        assert!(std::process::Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+        m3 = start("m3").await.unwrap();
+        m3.create_tenant("acme").await.unwrap().put("k", "v").await.unwrap();
+        m3.stop().await;
+
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::rename(&copy, &data).unwrap();
+        m3 = match start("m3").await {
+            Ok(caught_up) => caught_up,
+            Err(refusal) => return assert_eq!(refusal.end(), Some(End::Damaged), "{refusal}"),
+        };
+    }
+    panic!("no leader has noticed the older copy");
+}
