@@ -18,6 +18,8 @@ mod guest;
 #[cfg(feature = "hosting")]
 mod hosting;
 mod members;
+#[cfg(feature = "hosting")]
+mod model;
 
 use std::time::Duration;
 
