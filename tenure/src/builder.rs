@@ -28,6 +28,8 @@ pub struct Builder {
     /// `cluster` or `join` has been called.
     has_members: bool,
     forces_new_cell: bool,
+    /// `None`: the start waits for a majority without a limit.
+    patience: Option<Duration>,
     #[cfg(feature = "hosting")]
     hosting: HostingSettings,
 }
@@ -51,7 +53,7 @@ impl Tenure {
     /// ```
     pub async fn temporary() -> Result<Tenure> {
         let dir = TempDir::with_prefix("tenure-").map_err(|error| Error::ended(End::Fault, error))?;
-        SharedMember::start(Tenure::builder(&dir).settings()?, Some(dir)).await.map(Tenure)
+        SharedMember::start(Tenure::builder(&dir).settings()?, Some(dir), None).await.map(Tenure)
     }
 }
 
@@ -62,6 +64,7 @@ impl Builder {
             options: StartOptions::default(),
             has_members: false,
             forces_new_cell: false,
+            patience: None,
             #[cfg(feature = "hosting")]
             hosting: Default::default(),
         }
@@ -173,6 +176,34 @@ impl Builder {
         Builder { forces_new_cell: true, ..self }
     }
 
+    /// Has [`start`](Builder::start) return after `patience`, even if it has found no majority. The
+    /// member becomes a full one by itself when the others are back.
+    ///
+    /// Whenever such a member has no majority, it serves its own copy. That may be old, and after a
+    /// crash even older than what the program had read before.
+    ///
+    /// | call | without a majority |
+    /// |---|---|
+    /// | [`Tenure::client`], [`Tenure::tenants`] | know the tenants of the copy |
+    /// | [`Client::range_local`](crate::Client::range_local) | reads the copy |
+    /// | [`Client::mirror`](crate::Client::mirror) | begins with [`Update::Local`](crate::Update) |
+    /// | [`Tenure::status`] | has a problem |
+    /// | other reads, and writes | fail after about seven seconds |
+    ///
+    /// Network clients wait for the first majority. A start that fails after it has returned ends
+    /// the member, so watch [`Tenure::ended`]. A member's first [`join`](Builder::join) still needs
+    /// its cell, and [`force_new_cell`](Builder::force_new_cell) still waits for its backup.
+    ///
+    /// ```
+    /// # async fn run(builder: tenure::Builder) -> tenure::Result<()> {
+    /// let store = builder.open_without_majority(std::time::Duration::from_secs(3)).start().await?;
+    /// let zones = store.client("dns").await?.range_local(tenure::KeyRange::prefix("/")).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn open_without_majority(self, patience: Duration) -> Self {
+        Builder { patience: Some(patience), ..self }
+    }
+
     /// Sizes the member's caches and buffers for this much memory, which is at least 256 MiB. By
     /// default they are sized for all that the process may use. What a [`Client`](crate::Client)
     /// returns is not counted.
@@ -234,7 +265,8 @@ impl Builder {
     /// A member of several keeps its URL. If the others cannot reach it because that has changed,
     /// the start fails with [`ErrorKind::Invalid`] after ten seconds.
     pub async fn start(self) -> Result<Tenure> {
-        SharedMember::start(self.settings()?, None).await.map(Tenure)
+        let patience = self.patience.filter(|_| !self.forces_new_cell);
+        SharedMember::start(self.settings()?, None, patience).await.map(Tenure)
     }
 
     /// Refuses settings that cannot do what they say.

@@ -77,7 +77,12 @@ impl Client {
 
     /// Reads a range without asking other members. It needs no majority, but may miss new writes.
     pub async fn range_local(&self, range: impl Into<RangeRequest>) -> Result<RangeResult> {
-        self.ask(range.into(), |client, range| async move { client.range_local(range).await }).await
+        let (followed, range) = (self.tenant.clone(), range.into());
+        let read = move |tenant| {
+            let range = range.clone();
+            async move { CellClient::new(tenant).range_local(range).await.map_err(Error::of) }
+        };
+        self.member.call_locally(|cell| async move { followed.ask(&cell, read).await }).await
     }
 
     /// Writes a key, without a lease. On return a majority of the members has it on disk.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::TryFutureExt as _;
 use tenure_cell::Tenant;
 use tenure_cell::client::{Client as CellClient, KeyValue, OpResult, TxnResult, WatchOptions};
 use tenure_storage::{KeyRange, LeaseId, TenantId, TxnOp, TxnRequest};
@@ -19,6 +20,7 @@ use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
 use crate::full::with_headroom;
 use crate::leases::Leases;
+use crate::majority::await_set_up;
 use crate::running::RETRY_PAUSE;
 
 impl Client {
@@ -204,7 +206,7 @@ impl Candidate {
     /// Waits for the lead and keeps it. Returns what has ended either.
     async fn attempt(&self, lease: &mut Option<LeaseId>) -> Error {
         let Leases { cell, followed, .. } = &self.leases;
-        let tenant = match followed.find(cell).await {
+        let tenant = match await_set_up(cell).and_then(|()| followed.find(cell)).await {
             Ok(tenant) => tenant,
             Err(error) => return error,
         };

@@ -106,6 +106,7 @@
 //! |---|---|---|
 //! | hold a key while your program lives | [`Client::keep_alive`] | `one_member` |
 //! | survive the loss of a machine | [`Builder::cluster`] | `three_members` |
+//! | read while most machines are down | [`Builder::open_without_majority`] | |
 //! | grow and shrink a cell | [`Builder::join`], [`Tenure::leave`] | `managed_kubernetes` |
 //! | write a controller | [`Client::mirror`], [`Client::campaign`] | `managed_kubernetes` |
 //! | host control planes, with TLS and a backup | the module `hosting` | `managed_kubernetes` |
@@ -132,6 +133,7 @@ pub mod hosting;
 mod known_leases;
 mod leases;
 mod life;
+mod majority;
 mod members;
 mod mirror;
 mod running;

@@ -5,6 +5,7 @@
 //! So no handle or future that the host keeps can hold the directory open. And no member outlives
 //! the beginning of the host's `exit`, which destroys what the engine's threads use.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -21,10 +22,11 @@ use tenure_etcd_shim::builder::embedded::{Embedded, InProcess};
 use tenure_etcd_shim::builder::runtime;
 use tenure_storage::RocksEngine;
 use tokio::runtime::Handle;
-use tokio::sync::{SetOnce, oneshot};
+use tokio::sync::SetOnce;
 
 use crate::ends;
-use crate::error::{End, Error, Result};
+use crate::error::{End, Error, ErrorKind, Result};
+use crate::majority::await_replay;
 use crate::waits::{self, saying_why};
 
 /// Workers of a member without network clients. The host's own threads do most of a call.
@@ -60,10 +62,13 @@ pub(crate) struct Parts {
 #[derive(Default)]
 pub(crate) struct Life {
     data_dir: PathBuf,
+    /// How long the start waits for a majority before the member serves its own copy.
+    pub(crate) patience: Option<Duration>,
     pub(crate) member_id: OnceLock<u64>,
     pub(crate) addresses: OnceLock<Vec<SocketAddr>>,
     /// `None` until the member serves, and after its end.
     parts: RwLock<Option<Parts>>,
+    pub(crate) serves: SetOnce<()>,
     /// Why the member has ended. Setting it makes the member close.
     pub(crate) end: SetOnce<Error>,
     /// The host has dropped all handles, and waits.
@@ -72,14 +77,13 @@ pub(crate) struct Life {
 }
 
 impl Life {
-    /// Starts the member's thread, which tells `serves` when the member serves. It removes
-    /// `temporary` at its end.
+    /// Starts the member's thread. It removes `temporary` at its end.
     pub(crate) async fn begin(
         settings: Embedded,
         temporary: Option<TempDir>,
-        serves: oneshot::Sender<()>,
+        patience: Option<Duration>,
     ) -> Result<Arc<Life>> {
-        let life = Arc::new(Life { data_dir: settings.data_dir.clone(), ..Life::default() });
+        let life = Arc::new(Life { data_dir: settings.data_dir.clone(), patience, ..Life::default() });
         for earlier in life.others_in_directory() {
             if earlier.end.initialized() {
                 earlier.closed.wait().await;
@@ -88,7 +92,7 @@ impl Life {
         life.claim_directory()?;
         let own = Arc::clone(&life);
         let thread = tenure_tasks::spawn_thread("tenure", move || {
-            if let Err(panicked) = tenure_tasks::catch("tenure", || own.run(&settings, serves)) {
+            if let Err(panicked) = tenure_tasks::catch("tenure", || own.run(&settings)) {
                 own.end_with(Error::ended(End::Fault, panicked));
             }
             drop((settings, temporary));
@@ -121,7 +125,7 @@ impl Life {
         let _ = self.closed.set(());
     }
 
-    fn run(&self, settings: &Embedded, serves: oneshot::Sender<()>) {
+    fn run(&self, settings: &Embedded) {
         let runtime = match runtime(if settings.has_listeners() { usize::MAX } else { WORKERS_WITHOUT_LISTENERS }) {
             Ok(runtime) => runtime,
             Err(error) => return self.end_with(no_threads(error)),
@@ -135,18 +139,39 @@ impl Life {
             };
             let started = tokio::select! {
                 biased;
-                _ = self.end.wait() => return,
+                why = self.end.wait() => Err(why.clone()),
                 started = saying_why(start(settings, &opened), say_why) => started,
+                never = self.open_without_majority(&opened) => match never {},
             };
             match started {
                 Ok(member) => {
                     self.publish(opened.wait().await);
-                    let _ = serves.send(());
                     self.serve(member).await;
                 }
-                Err(error) => self.end_with(self.explain_start(error, opened.get().map(InProcess::cell))),
+                Err(error) => self.end_start(error, opened.get().map(InProcess::cell)),
             }
         });
+    }
+
+    /// Lets calls reach a member that still starts, if the host has asked for that.
+    async fn open_without_majority(&self, opened: &SetOnce<InProcess>) -> Infallible {
+        if let Some(patience) = self.patience {
+            tokio::time::sleep(patience).await;
+            let services = opened.wait().await;
+            await_replay(services.cell()).await;
+            self.publish(services);
+        }
+        std::future::pending().await
+    }
+
+    fn end_start(&self, error: Error, cell: Option<&Cell>) {
+        let mut error = self.explain_start(error, cell);
+        // A host that has the member already learns of this from `Tenure::ended`.
+        if self.serves.initialized() && error.end().is_none() {
+            error = Error::ended(if error.kind() == ErrorKind::Invalid { End::Refused } else { End::Fault }, error);
+        }
+        self.end_with(error);
+        *self.parts.write() = None;
     }
 
     /// `cell` is there if the member had opened its data.
@@ -175,6 +200,7 @@ impl Life {
         self.member_id.get_or_init(|| cell.member_id());
         self.addresses.get_or_init(|| services.addresses.clone());
         *self.parts.write() = Some(Parts { cell, services: services.clone(), runtime: Handle::current() });
+        let _ = self.serves.set(());
     }
 
     async fn serve(&self, member: tenure_etcd_shim::Tenure) {

@@ -67,6 +67,7 @@ impl Status {
         let problem = match cell.stall() {
             Some(stall) => Some(stall.to_string()),
             None if leader.is_none() => Some("has no leader".to_string()),
+            None if !cell.is_set_up() => Some("is starting".to_string()),
             None => cell.disk().is_full().then(|| "has a full disk".to_string()),
         };
         Status { leader, problem }
@@ -103,7 +104,7 @@ impl Tenure {
     /// # Ok(()) }
     /// ```
     pub async fn status_change(&self, known: &Status) -> Result<Status> {
-        self.0.call(|cell| status_change(cell, known.clone())).await
+        self.0.call_locally(|cell| status_change(cell, known.clone())).await
     }
 
     /// Returns all members, and asks each for its health. It also works without a majority.
@@ -116,7 +117,7 @@ impl Tenure {
     /// # Ok(()) }
     /// ```
     pub async fn members(&self) -> Result<Vec<Member>> {
-        self.0.call(members).await
+        self.0.call_locally(members).await
     }
 
     /// Removes a member for good, such as one whose machine is lost. Removing it again does

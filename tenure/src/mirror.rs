@@ -15,6 +15,7 @@ use tenure_storage::{EventKind, KeyRange};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
 use crate::followed::Followed;
+use crate::majority::is_cut_off;
 use crate::running::{Feed, RETRY_PAUSE};
 
 /// What a [`Mirror`] tells of its range.
@@ -28,13 +29,19 @@ pub enum Update {
     /// This member is cut off or overloaded, so what was told may be old. A `Reset` follows when
     /// the member is back.
     Stale,
+    /// All keys of the range in this member's own copy, which may be old. It comes only first, and
+    /// only after [`open_without_majority`](crate::Builder::open_without_majority). A `Reset`
+    /// follows when the member has a majority.
+    Local(RangeResult),
 }
 
 impl Update {
     /// Brings a copy of the range up to date. [`Client::mirror`] has an example.
     pub fn apply_to(self, copy: &mut BTreeMap<Bytes, KeyValue>) {
         match self {
-            Update::Reset(all) => *copy = all.kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect(),
+            Update::Reset(all) | Update::Local(all) => {
+                *copy = all.kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
+            }
             Update::Events(events) => {
                 for WatchEvent { kind, kv, .. } in events {
                     // Also before a put, because the map's old key shares the old value's memory.
@@ -64,7 +71,8 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn mirror(&self, range: KeyRange) -> Mirror {
-        Mirror(self.member.stream(|cell, feed| Source { range, feed, is_stale: false }.run(cell, self.tenant.clone())))
+        let told = if self.member.serves_own_copy() { Told::Nothing } else { Told::Newest };
+        Mirror(self.member.stream(|cell, feed| Source { range, feed, told }.run(cell, self.tenant.clone())))
     }
 }
 
@@ -72,8 +80,16 @@ impl Client {
 struct Source {
     range: KeyRange,
     feed: Feed<Update>,
-    /// The last update was [`Update::Stale`].
-    is_stale: bool,
+    told: Told,
+}
+
+/// What the host takes its copy for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Told {
+    /// It has none yet, and would take the member's own.
+    Nothing,
+    Newest,
+    Stale,
 }
 
 impl Source {
@@ -81,15 +97,13 @@ impl Source {
         loop {
             let error = match followed.find(&cell).await {
                 Ok(tenant) => {
-                    let Err(error) = self.list_and_watch(&tenant).await;
+                    let Err(error) = self.list_and_watch(&cell, &tenant).await;
                     followed.explain(&cell, &tenant, error).await
                 }
                 Err(error) => error,
             };
             if error.may_pass() {
-                if !std::mem::replace(&mut self.is_stale, true) {
-                    self.feed.send(Update::Stale).await?;
-                }
+                self.tell_stale(&cell, &followed).await?;
                 tokio::time::sleep(RETRY_PAUSE).await;
             } else if error.kind() != ErrorKind::Compacted {
                 return Err(error);
@@ -97,15 +111,33 @@ impl Source {
         }
     }
 
-    async fn list_and_watch(&mut self, tenant: &Tenant) -> Result<std::convert::Infallible> {
+    async fn tell_stale(&mut self, cell: &Cell, followed: &Followed) -> Result<()> {
+        let update = match self.told {
+            Told::Stale => return Ok(()),
+            Told::Newest => Update::Stale,
+            Told::Nothing => {
+                // The next attempt meets an error that lasts, or comes here again.
+                let Ok(tenant) = followed.local(cell) else { return Ok(()) };
+                match CellClient::new(tenant).range_local(self.range.clone().into()).await.map_err(Error::of) {
+                    Ok(own) => Update::Local(own),
+                    Err(error) if error.may_pass() || error.kind() == ErrorKind::TenantNotFound => return Ok(()),
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+        self.told = Told::Stale;
+        self.feed.send(update).await
+    }
+
+    async fn list_and_watch(&mut self, cell: &Cell, tenant: &Tenant) -> Result<std::convert::Infallible> {
         // Some stalls let a list through, and would end the watch again at once.
-        if self.is_stale && !tenant.is_led() {
+        if self.told != Told::Newest && is_cut_off(cell) {
             return Err(Error::of(CellError::NoLeader));
         }
         let client = CellClient::new(tenant.clone());
         let all = client.range(self.range.clone().into()).await.map_err(Error::of)?;
         let mut watcher = client.watch(WatchOptions::new(self.range.clone()).after(all.revision)).map_err(Error::of)?;
-        self.is_stale = false;
+        self.told = Told::Newest;
         self.feed.send(Update::Reset(all)).await?;
         loop {
             self.feed.send(Update::Events(watcher.next().await.map_err(Error::of)?)).await?;

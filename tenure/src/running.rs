@@ -8,18 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::Either;
+use futures::future::{BoxFuture, Either};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tempfile::TempDir;
 use tenure_cell::Cell;
 use tenure_cell::error::CellError;
 use tenure_etcd_shim::builder::embedded::Embedded;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::error::{Error, Result};
 use crate::known_leases::KnownLeases;
 use crate::life::{Life, Parts};
+use crate::majority::await_set_up;
 
 /// Pause before a step is repeated that the member could not take.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -50,15 +51,24 @@ impl<T> Feed<T> {
 }
 
 impl SharedMember {
-    pub(crate) async fn start(settings: Embedded, temporary: Option<TempDir>) -> Result<Arc<Self>> {
-        let (serves, started) = oneshot::channel();
-        let life = Life::begin(settings, temporary, serves).await?;
+    pub(crate) async fn start(
+        settings: Embedded,
+        temporary: Option<TempDir>,
+        patience: Option<Duration>,
+    ) -> Result<Arc<Self>> {
+        let life = Life::begin(settings, temporary, patience).await?;
         let member = SharedMember { life, leases: Arc::default() };
-        if started.await.is_err() {
-            member.life.closed.wait().await;
-            return Err(member.ended().await);
+        tokio::select! {
+            biased;
+            _ = member.life.serves.wait() => {}
+            _ = member.life.closed.wait() => return Err(member.ended().await),
         }
         Ok(Arc::new(member))
+    }
+
+    /// Returns whether the host takes this member's own copy when there is no majority.
+    pub(crate) fn serves_own_copy(&self) -> bool {
+        self.life.patience.is_some()
     }
 
     pub(crate) async fn stop(&self, why: Error) {
@@ -84,10 +94,27 @@ impl SharedMember {
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
     {
+        self.run(|parts| {
+            let call = call(parts).boxed();
+            if parts.cell.is_set_up() { call } else { after_set_up(parts.cell.clone(), call).boxed() }
+        })
+        .await
+    }
+
+    /// Runs a call that needs no majority.
+    pub(crate) async fn call_locally<T, F>(&self, call: impl FnOnce(Cell) -> F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        self.run(|parts| call(parts.cell.clone()).boxed()).await
+    }
+
+    async fn run<T: Send + 'static>(&self, call: impl FnOnce(&Parts) -> BoxFuture<'static, Result<T>>) -> Result<T> {
         // A loop of calls that never wait must not starve the host's other tasks.
         tokio::task::coop::consume_budget().await;
         let begun = self.life.enter(|parts| {
-            let mut call = call(parts).boxed();
+            let mut call = call(parts);
             match call.as_mut().now_or_never() {
                 Some(result) => Either::Left(result),
                 None => Either::Right(Task(tenure_tasks::spawn("call", call))),
@@ -130,6 +157,11 @@ impl SharedMember {
             done = wait => Ok(done),
         }
     }
+}
+
+async fn after_set_up<T>(cell: Cell, call: BoxFuture<'static, Result<T>>) -> Result<T> {
+    await_set_up(&cell).await?;
+    call.await
 }
 
 impl Drop for SharedMember {

@@ -11,6 +11,7 @@ use tenure_storage::{Arrival, ArrivalRefusal, Limit, Refusal};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
 use crate::followed::Followed;
+use crate::majority::is_cut_off;
 use crate::running::SharedMember;
 
 /// A running member of the store, with all tenants. It is cheap to clone.
@@ -24,7 +25,10 @@ pub struct Tenure(pub(crate) Arc<SharedMember>);
 impl Tenure {
     /// Returns the client of a tenant that exists. The tenant `default` always does.
     pub async fn client(&self, tenant: &str) -> Result<Client> {
-        let tenant = self.on_tenant(tenant, |_, tenant| async move { Ok(Followed::new(&tenant)) }).await?;
+        let tenant = match self.read_own_copy(|cell| cell.tenant(tenant).as_ref().map(Followed::new))?.flatten() {
+            Some(known) => known,
+            None => self.on_tenant(tenant, |_, tenant| async move { Ok(Followed::new(&tenant)) }).await?,
+        };
         Ok(Client { tenant, member: Arc::clone(&self.0) })
     }
 
@@ -62,6 +66,9 @@ impl Tenure {
 
     /// Returns the names of all tenants, oldest first. A restore makes a tenant the newest.
     pub async fn tenants(&self) -> Result<Vec<String>> {
+        if let Some(names) = self.read_own_copy(Cell::tenant_names)? {
+            return Ok(names);
+        }
         self.0.call(|cell| async move { catch_up(&cell).await.map(|()| cell.tenant_names()) }).await
     }
 
@@ -95,6 +102,11 @@ impl Tenure {
     /// without this call loses no write: `exit` ends the member, and waits until it is closed.
     pub async fn stop(self) {
         self.0.stop(Error::of(CellError::Stopped)).await;
+    }
+
+    /// Returns `None` if the majority is to be asked instead.
+    fn read_own_copy<T>(&self, read: impl FnOnce(&Cell) -> T) -> Result<Option<T>> {
+        self.0.life.enter(|parts| (self.0.serves_own_copy() && is_cut_off(&parts.cell)).then(|| read(&parts.cell)))
     }
 
     /// Also returns whether the tenant is new.

@@ -1,7 +1,10 @@
 //! Cells that grow and shrink.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use tempfile::TempDir;
-use tenure::{Builder, End, ErrorKind, KeyRange, MemberId, Tenure, WatchOptions};
+use tenure::{Builder, End, ErrorKind, KeyRange, MemberId, Tenure, Update, WatchOptions};
 
 use crate::kind;
 
@@ -200,4 +203,52 @@ async fn a_member_on_an_older_copy_of_its_data_is_to_be_replaced() {
         };
     }
     panic!("no leader has noticed the older copy");
+}
+
+#[tokio::test]
+async fn a_member_serves_its_own_copy_until_the_majority_is_back() {
+    let machines = Machines::new();
+    let listing = |name| machines.listing(name, &["m1", "m2", "m3"]);
+    let (m1, m2, m3) = tokio::try_join!(listing("m1").start(), listing("m2").start(), listing("m3").start()).unwrap();
+    m1.create_tenant("acme").await.unwrap().put("k", "old").await.unwrap();
+    m1.stop().await;
+    let of_m2 = m2.client("acme").await.unwrap();
+    while of_m2.put("k", "new").await.is_err() {}
+    tokio::join!(m2.stop(), m3.stop());
+
+    let m1 = listing("m1").open_without_majority(Duration::ZERO).start().await.unwrap();
+    assert!(m1.status().unwrap().problem.is_some());
+    assert_eq!(m1.tenants().await.unwrap(), ["default", "acme"]);
+    assert_eq!(m1.members().await.unwrap().len(), 3);
+    let acme = m1.client("acme").await.unwrap();
+    assert_eq!(acme.range_local(KeyRange::key("k")).await.unwrap().kvs[0].value, "old");
+    let (mut mirror, mut copy) = (acme.mirror(KeyRange::key("k")), BTreeMap::new());
+    let first = mirror.next().await.unwrap().unwrap();
+    assert!(matches!(first, Update::Local(_)));
+    first.apply_to(&mut copy);
+    assert_eq!(copy[&b"k"[..]].value, "old");
+    let (read, written, unknown) = tokio::join!(acme.get("k"), acme.put("k", "refused"), m1.client("globex"));
+    assert_eq!([kind(read), kind(written), kind(unknown)], [ErrorKind::Unavailable; 3]);
+
+    let (leader, m2) = tokio::join!(acme.campaign("e", "", Duration::from_secs(60)), listing("m2").start());
+    let (_leader, _m2) = (leader.unwrap(), m2.unwrap());
+    let Update::Reset(all) = mirror.next().await.unwrap().unwrap() else { panic!("want a reset") };
+    assert_eq!(all.kvs[0].value, "new");
+    assert_eq!(m1.status().unwrap().problem, None);
+}
+
+#[tokio::test]
+async fn a_member_without_a_majority_stops_and_tells_of_a_late_refusal() {
+    let machines = Machines::new();
+    let listing = |name| machines.listing(name, &["m1", "m2"]);
+    let (m1, m2) = tokio::try_join!(listing("m1").start(), listing("m2").start()).unwrap();
+    tokio::join!(m1.stop(), m2.stop());
+
+    let m1 = listing("m1").open_without_majority(Duration::ZERO).start().await.unwrap();
+    let client = m1.client("default").await.unwrap();
+    m1.stop().await;
+    assert_eq!(kind(client.range_local(KeyRange::key("k")).await), ErrorKind::Stopped);
+
+    let unreachable = machines.alone("m1").open_without_majority(Duration::ZERO).start().await.unwrap();
+    assert_eq!(unreachable.ended().await.end(), Some(End::Refused));
 }
