@@ -184,6 +184,8 @@ pub struct StartOptions {
     pub holds_version: bool,
     /// The memory to divide, in place of all that the process may use.
     pub memory_bytes: Option<usize>,
+    /// The most threads for large reads, in place of two for each processor.
+    pub reading_threads_max: Option<usize>,
     /// Peer URLs of a cell to which this member adds itself.
     pub seeds: Vec<String>,
     /// The crate `tenure` starts the member. Where etcd ignores the settings about members, this

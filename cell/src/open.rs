@@ -160,9 +160,7 @@ impl OpenError {
         use raft::StartError::{Config, NotAMember, OtherMember};
         matches!(
             self,
-            OpenError::Raft(
-                Config(_) | NotAMember | OtherMember { .. } | raft::StartError::Fault(Fault::Rules { .. })
-            )
+            OpenError::Raft(Config(_) | NotAMember | OtherMember { .. } | raft::StartError::Fault(Fault::Rules { .. }))
         )
     }
 
@@ -623,7 +621,8 @@ fn open_member(
         leadership: raft.leadership(),
         open_requests,
         raft,
-        read_pool: ReadPool::for_this_machine(Arc::clone(&turns), &supervisor).map_err(OpenError::Threads)?,
+        read_pool: ReadPool::for_this_machine(options.reading_threads_max, Arc::clone(&turns), &supervisor)
+            .map_err(OpenError::Threads)?,
         backups: Arc::new(Semaphore::new(memory.backups_max())),
         turns,
         tasks: Mutex::new(JoinSet::new()),

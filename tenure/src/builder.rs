@@ -25,8 +25,10 @@ const FOUNDS_OR_JOINS: &str = "a member founds a cell or joins one: call either 
 pub struct Builder {
     server: ServerBuilder,
     options: StartOptions,
-    /// `cluster` or `join` has been called.
-    has_members: bool,
+    /// Where the others reach this member, as `cluster` or `join` has said.
+    own_url: Option<String>,
+    /// Where it listens for them, if that is elsewhere.
+    listening_url: Option<String>,
     forces_new_cell: bool,
     /// `None`: the start waits for a majority without a limit.
     patience: Option<Duration>,
@@ -62,7 +64,8 @@ impl Builder {
         Builder {
             server,
             options: StartOptions::default(),
-            has_members: false,
+            own_url: None,
+            listening_url: None,
             forces_new_cell: false,
             patience: None,
             #[cfg(feature = "hosting")]
@@ -135,7 +138,7 @@ impl Builder {
     /// # Ok(()) }
     /// ```
     pub fn join(mut self, name: &str, url: &str, seeds: &[impl AsRef<str>]) -> Result<Self> {
-        if self.has_members {
+        if self.own_url.is_some() {
             return Err(Error::invalid(FOUNDS_OR_JOINS));
         }
         let others: Vec<&str> = seeds.iter().map(AsRef::as_ref).filter(|seed| *seed != url).collect();
@@ -151,9 +154,21 @@ impl Builder {
     }
 
     fn member(self, name: &str, url: &str) -> Self {
-        let server =
-            self.server.name(name).peer_listen(url).bootstrap(vec![url.to_string()], ids::CLUSTER_TOKEN_DEFAULT);
-        Builder { server, has_members: true, ..self }
+        let server = self.server.name(name).bootstrap(vec![url.to_string()], ids::CLUSTER_TOKEN_DEFAULT);
+        Builder { server, own_url: Some(url.to_string()), ..self }
+    }
+
+    /// Listens for the other members on `url`. They still reach this member at the URL of
+    /// [`cluster`](Builder::cluster) or [`join`](Builder::join), such as that of a Service.
+    ///
+    /// ```
+    /// # fn run(builder: tenure::Builder) -> tenure::Result<()> {
+    /// let builder = builder.join("m2", "http://m2.example:2380", &["http://m1.example:2380"])?;
+    /// let builder = builder.listen_for_members("http://0.0.0.0:2380");
+    /// # Ok(()) }
+    /// ```
+    pub fn listen_for_members(self, url: &str) -> Self {
+        Builder { listening_url: Some(url.to_string()), ..self }
     }
 
     /// Removes all other members, and goes on alone with the data of this one. **Writes that only
@@ -218,6 +233,20 @@ impl Builder {
         self
     }
 
+    /// Starts at most so many threads for ranges and for transactions that only read. By default
+    /// there are two for each processor, from 4 to 64. One tenant gets half of them, so with a
+    /// single thread each tenant's lists wait for those of the others.
+    ///
+    /// ```
+    /// # async fn run(builder: tenure::Builder) -> tenure::Result<()> {
+    /// let store = builder.reading_threads(2).start().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn reading_threads(mut self, most: usize) -> Self {
+        self.options.reading_threads_max = Some(most);
+        self
+    }
+
     /// Lets this user's `tenurectl --endpoint unix:DATA_DIR/admin.sock` administer the cell.
     ///
     /// ```
@@ -275,7 +304,22 @@ impl Builder {
             let least = StartOptions::MEMORY_BYTES_MIN >> 20;
             return Err(Error::invalid(format!("memory of {bytes} bytes: a member needs at least {least} MiB")));
         }
-        let mut settings = Embedded::new(self.server, self.options);
+        if self.options.reading_threads_max == Some(0) {
+            return Err(Error::invalid("reading_threads: want at least one"));
+        }
+
+        let has_tls = |url: &str| url.starts_with("https:") || url.starts_with("unixs:");
+        let server = match (self.own_url, self.listening_url) {
+            (None, None) => self.server,
+            (Some(own), None) => self.server.peer_listen(own),
+            (Some(own), Some(url)) if has_tls(&own) == has_tls(&url) => self.server.peer_listen(url),
+            (_, Some(url)) => {
+                return Err(Error::invalid(format!(
+                    "listen for members on {url:?}: want a URL of cluster or join too, and TLS on both or on neither"
+                )));
+            }
+        };
+        let mut settings = Embedded::new(server, self.options);
         if self.forces_new_cell {
             settings.force_new_cell().map_err(Error::invalid)?;
         }

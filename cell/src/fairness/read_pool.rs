@@ -107,13 +107,18 @@ type Job = Box<dyn FnOnce() -> u64 + Send>;
 
 impl ReadPool {
     /// Starts two threads for each processor, from 4 to 64 in all. There are more threads than
-    /// processors because some wait for the disk.
+    /// processors because some wait for the disk. `threads_max` lowers the number.
     ///
     /// # Errors
     /// If the system does not provide the threads.
-    pub(crate) fn for_this_machine(turns: Arc<Turns>, supervisor: &Supervisor) -> std::io::Result<Self> {
+    pub(crate) fn for_this_machine(
+        threads_max: Option<usize>,
+        turns: Arc<Turns>,
+        supervisor: &Supervisor,
+    ) -> std::io::Result<Self> {
         let processors = usable_processors();
-        ReadPool::new((2 * processors).clamp(4, 64), processors / 2, turns, supervisor)
+        let threads = (2 * processors).clamp(4, 64).min(threads_max.unwrap_or(usize::MAX));
+        ReadPool::new(threads, processors / 2, turns, supervisor)
     }
 
     fn new(threads: usize, beside_quiet: usize, turns: Arc<Turns>, supervisor: &Supervisor) -> std::io::Result<Self> {

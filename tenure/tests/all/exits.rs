@@ -1,4 +1,4 @@
-//! Hosts that exit or are killed while their member works. Each host is a child of its test.
+//! What shows only in a whole process: its exit and its threads. Each host is a child of its test.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -84,4 +84,22 @@ async fn an_exit_at_any_moment_of_a_start_keeps_its_code_and_the_data() {
         assert_eq!(ended.status.code(), Some(EXIT_CODE), "round {round}: {ended:?}");
     }
     assert_eq!(start(&dir).await.1.range(KeyRange::prefix("")).await.unwrap().count, 4_000);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_reading_threads_have_a_bound() {
+    if let Some((dir, _)) = as_host() {
+        let store = Tenure::builder(dir).reading_threads(1).start().await.unwrap();
+        store.client("default").await.unwrap().range(KeyRange::prefix("")).await.unwrap();
+        let threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+        let names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
+        assert_eq!(Vec::from_iter(names.filter(|name| name.starts_with("read-"))), ["read-0\n"]);
+        std::process::exit(EXIT_CODE);
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    assert!(Tenure::builder(&dir).reading_threads(0).start().await.is_err());
+    let ended = run_host("the_reading_threads_have_a_bound", &dir, 0);
+    assert_eq!(ended.status.code(), Some(EXIT_CODE), "{ended:?}");
 }

@@ -252,3 +252,20 @@ async fn a_member_without_a_majority_stops_and_tells_of_a_late_refusal() {
     let unreachable = machines.alone("m1").open_without_majority(Duration::ZERO).start().await.unwrap();
     assert_eq!(unreachable.ended().await.end(), Some(End::Refused));
 }
+
+#[tokio::test]
+async fn a_member_listens_elsewhere_than_the_others_reach_it() {
+    let machines = Machines::new();
+    let inner = machines.url("inner");
+    assert_eq!(kind(machines.alone("m1").listen_for_members(&inner).start().await), ErrorKind::Invalid);
+    let with_tls = machines.listing("m1", &["m1"]).listen_for_members("https://127.0.0.1:0");
+    assert_eq!(kind(with_tls.start().await), ErrorKind::Invalid);
+
+    // The link stands for a Service.
+    let outer = machines.0.path().join("m1.sock");
+    std::os::unix::fs::symlink("inner.sock", &outer).unwrap();
+    let _m1 = machines.listing("m1", &["m1"]).listen_for_members(&inner).start().await.unwrap();
+    let m2 = machines.joining("m2", "m1").start().await.unwrap();
+    assert!(m2.members().await.unwrap().iter().any(|member| member.peer_urls == [machines.url("m1")]));
+    assert!(outer.is_symlink());
+}
