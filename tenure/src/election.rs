@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::TryFutureExt as _;
 use tenure_cell::Tenant;
 use tenure_cell::client::{Client as CellClient, KeyValue, OpResult, TxnResult, WatchOptions};
-use tenure_storage::{KeyRange, LeaseId, TenantId, TxnOp, TxnRequest};
+use tenure_storage::{Compare, CompareResult, KeyRange, LeaseId, PutRequest, TenantId, TxnOp, TxnRequest};
 use tokio::sync::{SetOnce, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -123,6 +123,46 @@ impl Leader {
             done.results = results;
         }
         Ok(done)
+    }
+
+    /// Returns a number that is higher than that of each earlier leader of this election, also
+    /// after a restore. Send it with work outside the store. The receiver keeps the highest that it
+    /// has seen, and refuses work with a lower one.
+    ///
+    /// The numbers begin again in a tenant that takes a deleted one's name.
+    pub fn token(&self) -> i64 {
+        self.win.place.create_revision
+    }
+
+    /// Runs a transaction in another tenant, and fails as [`Leader::txn`] does if this candidate no
+    /// longer leads. The transaction never runs after one of a later leader.
+    ///
+    /// The key `fence` of that tenant keeps the highest [`token`](Leader::token). Use the same key
+    /// for all leaders of one election, and for nothing else. A new leader should begin with an
+    /// empty transaction, which shuts out its predecessors before it reads.
+    ///
+    /// ```
+    /// # async fn run(leader: tenure::Leader, acme: tenure::Client) -> tenure::Result<()> {
+    /// use tenure::{PutRequest, TxnOp, TxnRequest};
+    ///
+    /// let assign = TxnRequest::default().then(TxnOp::Put(PutRequest::new("/pods/a/node", "n1")));
+    /// leader.txn_in(&acme, "/fences/scheduler", assign).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn txn_in(&self, other: &Client, fence: impl AsRef<[u8]>, txn: TxnRequest) -> Result<TxnResult> {
+        // A restore of the other tenant takes its fence back too.
+        self.txn(TxnRequest::default()).await?;
+
+        // With leading zeros, the order of the bytes is that of the numbers.
+        let token = format!("{:019}", self.token());
+        let is_own = Compare::value(&fence, &token);
+        let is_later = Compare { result: CompareResult::Greater, ..is_own.clone() };
+        let raise = TxnRequest::when([is_own]).otherwise(TxnOp::Put(PutRequest::new(&fence, &token)));
+        let fenced = TxnRequest::when([is_later]).otherwise(TxnOp::Txn(txn)).otherwise(TxnOp::Txn(raise));
+
+        let done = other.txn(fenced).await?;
+        let Some(OpResult::Txn { succeeded, results }) = done.results.into_iter().next() else { return Err(deposed()) };
+        Ok(TxnResult { revision: done.revision, succeeded, results })
     }
 
     /// Lets the next candidate lead. Call it before you stop the member.

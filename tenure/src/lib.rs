@@ -112,6 +112,7 @@
 //! | host control planes, with TLS and a backup | the module `hosting` | `managed_kubernetes` |
 //! | test your program | [`Tenure::temporary`] | |
 //! | create, limit and delete tenants | [`Tenure::create_tenant`] | `tenants` |
+//! | run a controller for each tenant | [`Tenure::watch_tenants`], [`Leader::txn_in`] | |
 //! | serve etcdctl or a kube-apiserver too | [`Builder::listen`] | |
 //! | drop old revisions, which are kept by default | [`Builder::keep_history`] | |
 //! | use any other setting of the server `tenured` | [`Builder::from_flags`] | |
@@ -138,6 +139,7 @@ mod members;
 mod mirror;
 mod running;
 mod store;
+mod tenant_watch;
 mod waits;
 
 #[doc(no_inline)]
@@ -152,6 +154,7 @@ pub use crate::error::{End, Error, ErrorKind, Result};
 pub use crate::members::{Member, MemberId, Status};
 pub use crate::mirror::{Mirror, Update};
 pub use crate::store::Tenure;
+pub use crate::tenant_watch::{TenantEvent, TenantWatcher};
 
 /// The further options of reads, deletes and compares, such as a limit or an order.
 pub mod options {

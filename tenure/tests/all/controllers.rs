@@ -167,3 +167,30 @@ async fn a_full_tenant_elects_the_controller_that_cleans_up() {
         client.put("jobs/more", "").await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_token_fences_a_former_leader_in_another_tenant() {
+    let store = Tenure::temporary().await.unwrap();
+    let (registry, acme) = tokio::try_join!(store.client("default"), store.create_tenant("acme")).unwrap();
+    let write = |value| TxnRequest::when([Compare::absent("k")]).otherwise(TxnOp::Put(PutRequest::new("k", value)));
+    acme.put("k", "").await.unwrap();
+
+    let first = registry.campaign("e", "", HOUR).await.unwrap();
+    let written = first.txn_in(&acme, "fence", write("first")).await.unwrap();
+    assert!(!written.succeeded && matches!(written.results[..], [OpResult::Put(_)]), "{written:?}");
+    assert_eq!(first.txn_in(&acme, "fence", TxnRequest::default()).await.unwrap().revision, written.revision);
+
+    // The next token has more digits. Its election has another name, so that the first leader still
+    // passes its own check, as one does that is paused right after it.
+    for _ in 0..10 {
+        registry.put("k", "").await.unwrap();
+    }
+    let second = registry.campaign("later", "", HOUR).await.unwrap();
+    assert!(second.token() > first.token());
+    second.txn_in(&acme, "fence", write("second")).await.unwrap();
+    assert_eq!(kind(first.txn_in(&acme, "fence", write("late")).await), ErrorKind::LeaseNotFound);
+
+    registry.delete_range(KeyRange::prefix("later/")).await.unwrap();
+    assert_eq!(kind(second.txn_in(&acme, "fence", write("deposed")).await), ErrorKind::LeaseNotFound);
+    assert_eq!(acme.get("k").await.unwrap().unwrap().value, "second");
+}

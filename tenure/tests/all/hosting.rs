@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use rustls::pki_types::ServerName;
 use tempfile::TempDir;
 use tenure::hosting::{Authority, Backup, Credentials, Limit, RestorePoint};
-use tenure::{Client, Compare, ErrorKind, KeyRange, PutRequest, Tenure, TxnOp, TxnRequest};
+use tenure::{Client, Compare, ErrorKind, KeyRange, PutRequest, TenantEvent, Tenure, TxnOp, TxnRequest};
 use tenure_cell::transfer::NewArrival;
 use tenure_cell::{Cell, CellConfig};
 use tenure_x509::dial::{grpc_config, read_own, read_roots};
@@ -278,4 +278,24 @@ async fn an_unfinished_restore_is_cancelled_and_ends_with_its_tenant() {
     let (store, _) = start(&dir).await;
     store.delete_tenant("acme").await.unwrap();
     assert!(!store.cancel_restore("acme").await.unwrap());
+}
+
+#[tokio::test]
+async fn tenants_arrive_and_leave_and_a_restore_is_neither() {
+    let store = Tenure::temporary().await.unwrap();
+    let acme = store.create_tenant("acme").await.unwrap();
+    let mut tenants = store.watch_tenants();
+    let mut next = async || tenants.next().await.unwrap();
+    let arrived = |name: &str| TenantEvent::Arrived(name.into());
+    assert_eq!([next().await.unwrap(), next().await.unwrap()], ["default", "acme"].map(arrived));
+
+    store.restore("acme", RestorePoint::Revision(acme.put("k", "").await.unwrap().revision)).await.unwrap();
+    store.create_tenant("globex").await.unwrap();
+    assert_eq!(next().await.unwrap(), arrived("globex"));
+
+    store.delete_tenant("acme").await.unwrap();
+    store.create_tenant("acme").await.unwrap();
+    assert_eq!([next().await.unwrap(), next().await.unwrap()], [TenantEvent::Left("acme".into()), arrived("acme")]);
+    store.stop().await;
+    assert_eq!(kind(next().await), ErrorKind::Stopped);
 }

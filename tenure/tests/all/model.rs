@@ -158,6 +158,8 @@ struct World {
     mark: Option<Mark>,
     /// Counts the values and the files, so that each is unique.
     serial: usize,
+    /// The highest token of the leaders so far.
+    token: i64,
     /// Removed after the hosts have ended.
     dir: TempDir,
 }
@@ -165,7 +167,8 @@ struct World {
 impl World {
     async fn new(seed: u64, bug: Option<Bug>) -> World {
         let (rng, dir) = (StdRng::seed_from_u64(seed), tempfile::tempdir().unwrap());
-        let mut world = World { rng, bug, hosts: BTreeMap::new(), model: Model::default(), mark: None, serial: 0, dir };
+        let mut world =
+            World { rng, bug, hosts: BTreeMap::new(), model: Model::default(), mark: None, serial: 0, token: 0, dir };
         let hosts = futures::future::join_all(NAMES.map(|name| Host::start(world.builder(name)))).await;
         world.hosts.extend(NAMES.into_iter().zip(hosts));
         world
@@ -356,6 +359,8 @@ impl World {
     async fn check_leaders(&mut self) -> Checked {
         self.hosts.values_mut().for_each(Host::collect_wins);
         let write = || TxnRequest::default().then(TxnOp::Put(PutRequest::new("led", "")));
+        let tokens = self.hosts.values().flat_map(|host| &host.leaders).map(Leader::token);
+        self.token = tokens.fold(self.token, i64::max);
         let mut writers = 0;
         for host in self.hosts.values_mut() {
             for leader in std::mem::take(&mut host.leaders) {
@@ -363,6 +368,9 @@ impl World {
                     Some(Bug::UnfencedWrite) => retried(|| host.client.txn(write())).await,
                     _ => retried(|| leader.txn(write())).await,
                 };
+                if written.is_ok() && leader.token() < self.token {
+                    return Err(format!("two leaders: {} has written after {} won", leader.token(), self.token));
+                }
                 if written.is_ok() {
                     writers += 1;
                     host.leaders.push(leader);
@@ -401,8 +409,11 @@ async fn no_seed_breaks_a_promise() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn planted_bugs_are_found() {
-    let bugs =
-        [(Bug::LeaseOutlivesRestore, "two holders"), (Bug::UnfencedWrite, "two leaders"), (Bug::LostWrite, "wrong value")];
+    let bugs = [
+        (Bug::LeaseOutlivesRestore, "two holders"),
+        (Bug::UnfencedWrite, "two leaders"),
+        (Bug::LostWrite, "wrong value"),
+    ];
     'bugs: for (bug, finding) in bugs {
         for seed in 0..10 {
             if let Err(broken) = run(seed, Some(bug)).await {
