@@ -3,6 +3,12 @@
 //! One store holds many *tenants*. Each is a virtual etcd with its own keys, revisions, leases and
 //! quota. Your program reaches a tenant through a [`Client`], without a server or a network.
 //!
+//! # A first program
+//!
+//! You need Linux, a C++ compiler, libclang, Perl and make, because the first build compiles
+//! RocksDB and OpenSSL. Add this crate and `tokio` with its feature `full`, and put this into an
+//! async `main`. `data_dir` is any path, such as `"data"`.
+//!
 //! ```
 //! use std::time::Duration;
 //! use tenure::{KeyRange, PutRequest, Tenure};
@@ -99,6 +105,72 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # A controller
+//!
+//! Often only one of several programs may act. They hold an election, and the winner follows a
+//! range with a [`Mirror`]. It writes through its [`Leader`], which refuses once the lead is lost.
+//!
+//! ```
+//! use std::collections::BTreeMap;
+//! use std::time::Duration;
+//! use tenure::{Client, Compare, KeyRange, TxnOp, TxnRequest};
+//!
+//! /// Does each job and deletes it, until the lead is lost.
+//! async fn work(client: &Client) -> tenure::Result<()> {
+//!     let leader = client.campaign("/worker", "m1", Duration::from_secs(10)).await?;
+//!     let mut mirror = client.mirror(KeyRange::prefix("/jobs/"));
+//!     let mut jobs = BTreeMap::new();
+//!     loop {
+//!         tokio::select! {
+//!             why = leader.lost() => return Err(why),
+//!             Some(update) = mirror.next() => update?.apply_to(&mut jobs),
+//!         }
+//!         while let Some((key, job)) = jobs.pop_first() {
+//!             println!("do {:?}", job.value);
+//!             let is_unchanged = Compare::unchanged(&key, job.mod_revision);
+//!             let delete = TxnOp::DeleteRange(KeyRange::key(&key).into());
+//!             leader.txn(TxnRequest::when([is_unchanged]).then(delete)).await?;
+//!         }
+//!     }
+//! }
+//! # #[tokio::main]
+//! # async fn main() -> tenure::Result<()> {
+//! # let client = tenure::Tenure::temporary().await?.client("default").await?;
+//! # client.put("/jobs/1", "a job").await?;
+//! # let mut jobs = client.watch(KeyRange::prefix("/jobs/"))?;
+//! # tokio::select! { ended = work(&client) => ended, _ = jobs.next() => Ok(()) }
+//! # }
+//! ```
+//!
+//! # Three machines
+//!
+//! Each program starts one *member*, with its own name and the same list. Together they are a
+//! *cell*, which works while two of them run. Every member takes reads and writes.
+//!
+//! ```no_run
+//! # #[tokio::main]
+//! # async fn main() -> tenure::Result<()> {
+//! let members = [
+//!     ("m1", "http://10.0.0.1:2380"),
+//!     ("m2", "http://10.0.0.2:2380"),
+//!     ("m3", "http://10.0.0.3:2380"),
+//! ];
+//! let store = tenure::Tenure::builder("data")
+//!     .cluster("m1", &members)?
+//!     .memory(512 << 20)
+//!     .keep_history(std::time::Duration::from_secs(3_600))
+//!     .start()
+//!     .await?;
+//!
+//! // Wait for this beside your work. A member whose disk has failed does not recover.
+//! let why = store.ended().await;
+//! eprintln!("{:?}: {why}", why.end());
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Whoever reaches those URLs can act as a member, unless you use [`Builder::peer_tls`].
 //!
 //! # Further
 //!
