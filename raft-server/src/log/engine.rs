@@ -116,18 +116,17 @@ impl EngineLog {
         };
         let files = Arc::new(FilledFiles::open(Path::new(dir), config.target_file_size.0)?);
         let syncs = files.syncs.clone();
-        let strict = Config { recovery_mode: RecoveryMode::AbsoluteConsistency, ..config.clone() };
-        let (engine, kept) = match Engine::open_with_file_system(strict, Arc::clone(&files)) {
-            Ok(engine) => (engine, None),
-            // Most likely a torn tail, which the next attempt cuts off. In case it is more, it must
-            // not be lost.
-            Err(broken @ raft_engine::Error::Corruption(_)) => {
-                let kept = keep_newest_file(Path::new(dir))?;
-                let engine = Engine::open_with_file_system(config, files);
-                (engine.map_err(|error| fault(if is_cut_of_older_file(&error) { broken } else { error }))?, kept)
+        let engine = match Engine::open_with_file_system(config.clone(), Arc::clone(&files)) {
+            Ok(engine) => engine,
+            // Only a strict reading says what is broken in that file.
+            Err(refused) if is_cut_of_older_file(&refused) => {
+                let strict = Config { recovery_mode: RecoveryMode::AbsoluteConsistency, ..config };
+                let broken = Engine::open_with_file_system(strict, files).err();
+                return Err(fault(broken.unwrap_or(refused)));
             }
             Err(error) => return Err(fault(error)),
         };
+        let kept = files.uncut.get().cloned();
         syncs.check()?;
         let mark = Mutex::new(MarkFile::open(Path::new(dir))?);
         Ok(EngineLog { engine, syncs, batch: Mutex::new(LogBatch::default()), mark, kept })
@@ -407,19 +406,6 @@ fn take_position<'a>(bytes: &'a [u8], key: &[u8]) -> Result<(Position, &'a [u8])
 fn take_u64<'a>(bytes: &'a [u8], key: &[u8]) -> Result<(u64, &'a [u8]), Fault> {
     let (number, rest) = bytes.split_first_chunk().ok_or_else(|| corrupt(key))?;
     Ok((u64::from_le_bytes(*number), rest))
-}
-
-/// Copies the newest file of entries within its directory, under a name that raft-engine ignores.
-fn keep_newest_file(dir: &Path) -> Result<Option<PathBuf>, Fault> {
-    let mut files: Vec<PathBuf> =
-        std::fs::read_dir(dir)?.map(|file| Ok(file?.path())).collect::<std::io::Result<_>>()?;
-    files.retain(|path| path.extension().is_some_and(|kind| kind == "raftlog"));
-    let Some(newest) = files.into_iter().max() else { return Ok(None) };
-    let kept = newest.with_extension("uncut");
-    std::fs::copy(&newest, &kept)?;
-    std::fs::File::open(&kept)?.sync_all()?;
-    tenure_durable::sync_name(&kept)?;
-    Ok(Some(kept))
 }
 
 fn corrupt(key: &[u8]) -> Fault {

@@ -1,9 +1,10 @@
-//! A file of the log. It differs from raft-engine's own in three ways.
+//! A file of the log. It differs from raft-engine's own in four ways.
 //!
 //! - A child process does not inherit it.
 //! - It cannot be cut after a read of it has failed. raft-engine's recovery takes any error in the
 //!   newest file for a torn tail, and cuts the file there. A failed read says nothing about the
 //!   file. So the start fails with the read's error, and the next start finds the whole log.
+//! - It is copied before recovery cuts it, in case the cut takes more than a torn tail.
 //! - A failed sync goes to [`Syncs`], and not to raft-engine. raft-engine would panic, also in two
 //!   destructors, which aborts the process.
 //!
@@ -30,17 +31,46 @@ impl Syncs {
     }
 }
 
+/// The copy of the file of entries that recovery has cut.
+pub(super) type Uncut = Arc<OnceLock<PathBuf>>;
+
 pub(super) struct GuardedFile {
     file: File,
     path: PathBuf,
     /// The error of the first read that has failed.
-    failed_read: OnceLock<String>,
+    failed_read: OnceLock<FaultCause>,
     syncs: Syncs,
+    /// `None`: recovery cannot cut this file, or it has no entries.
+    uncut: Option<Uncut>,
 }
 
 impl GuardedFile {
     pub(super) fn new(file: File, path: &Path, syncs: Syncs) -> Self {
-        GuardedFile { file, path: path.to_path_buf(), failed_read: OnceLock::new(), syncs }
+        GuardedFile { file, path: path.to_path_buf(), failed_read: OnceLock::new(), syncs, uncut: None }
+    }
+
+    /// Has a cut by recovery leave a copy of the whole file, and note that copy in `uncut`.
+    pub(super) fn copied_before_cut(self, uncut: Uncut) -> Self {
+        GuardedFile { uncut: Some(uncut), ..self }
+    }
+
+    fn keep_copy(&self) -> io::Result<()> {
+        let Some(uncut) = &self.uncut else { return Ok(()) };
+        let copy = self.path.with_extension("uncut");
+        std::fs::copy(&self.path, &copy)?;
+        File::open(&copy)?.sync_all()?;
+        tenure_durable::sync_name(&copy)?;
+        let _ = uncut.set(copy);
+        Ok(())
+    }
+
+    fn check_may_shorten(&self) -> io::Result<()> {
+        self.syncs.check()?;
+        self.failed_read.get().map_or(Ok(()), |cause| Err(io::Error::other(cause.clone())))
+    }
+
+    fn shorten(&self, bytes: usize) -> io::Result<()> {
+        self.file.set_len(bytes as u64).map_err(|error| self.failed_truncation(&error))
     }
 
     fn failed(&self, call: &str, error: &io::Error) -> io::Error {
@@ -59,12 +89,11 @@ impl GuardedFile {
 }
 
 impl Handle for GuardedFile {
+    /// Only recovery calls this. A writer shortens its file through a [`FileCursor`].
     fn truncate(&self, offset: usize) -> io::Result<()> {
-        self.syncs.check()?;
-        match self.failed_read.get() {
-            Some(error) => Err(io::Error::other(error.clone())),
-            None => self.file.set_len(offset as u64).map_err(|error| self.failed_truncation(&error)),
-        }
+        self.check_may_shorten()?;
+        self.keep_copy()?;
+        self.shorten(offset)
     }
 
     fn file_size(&self) -> io::Result<usize> {
@@ -100,7 +129,7 @@ impl Read for FileCursor {
         let bytes = self.of.file.read_at(buffer, self.offset).map_err(|error| {
             let error = self.of.failed("read", &error);
             if error.kind() != io::ErrorKind::Interrupted {
-                let _ = self.of.failed_read.set(error.to_string());
+                let _ = self.of.failed_read.set(FaultCause::new(FaultKind::of_system(&error), &error));
             }
             error
         })?;
@@ -128,7 +157,8 @@ impl Write for FileCursor {
 
 impl WriteExt for FileCursor {
     fn truncate(&mut self, offset: usize) -> io::Result<()> {
-        self.of.truncate(offset)?;
+        self.of.check_may_shorten()?;
+        self.of.shorten(offset)?;
         self.offset = offset as u64;
         Ok(())
     }

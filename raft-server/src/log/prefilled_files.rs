@@ -30,7 +30,7 @@ use std::thread::JoinHandle;
 
 use raft_engine::env::{FileSystem, Permission};
 
-use super::guarded_file::{FileCursor, GuardedFile, Syncs};
+use super::guarded_file::{FileCursor, GuardedFile, Syncs, Uncut};
 
 /// Name of the filled file in the log's directory. raft-engine ignores names that are not its own.
 const SPARE: &str = "spare";
@@ -50,6 +50,7 @@ const BLOCK_BYTES: usize = 4 << 10;
 /// raft-engine's file system. See the module's essay.
 pub(super) struct FilledFiles {
     pub(super) syncs: Syncs,
+    pub(super) uncut: Uncut,
     spare: PathBuf,
     /// Requests the next spare. Dropped to end the thread.
     wanted: Option<SyncSender<()>>,
@@ -75,7 +76,7 @@ impl FilledFiles {
         let spare = filler.spare.clone();
         let (wanted, asked) = sync_channel(1);
         let thread = tenure_tasks::spawn_thread("log-spare", move || filler.run(&asked))?;
-        let files = FilledFiles { syncs: Syncs::default(), spare, wanted: Some(wanted), thread: Some(thread) };
+        let files = FilledFiles { syncs: Syncs::default(), uncut: Uncut::default(), spare, wanted: Some(wanted), thread: Some(thread) };
         files.want();
         Ok(files)
     }
@@ -175,7 +176,9 @@ impl FileSystem for FilledFiles {
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {
         let file = File::options().read(true).write(permission == Permission::ReadWrite).open(&path)?;
-        Ok(GuardedFile::new(file, path.as_ref(), self.syncs.clone()))
+        let file = GuardedFile::new(file, path.as_ref(), self.syncs.clone());
+        let is_newest = permission == Permission::ReadWrite && is_of_entries(path.as_ref());
+        Ok(if is_newest { file.copied_before_cut(Arc::clone(&self.uncut)) } else { file })
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
