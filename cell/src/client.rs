@@ -223,8 +223,23 @@ impl Client {
 
     /// Returns the newest version of a key.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
-        let found = self.range(RangeRequest::new(KeyRange::Single(key.into()))).await?;
+        let key = key.into();
+        self.tenant.read_barrier().await?;
+        if let Some(stored) = self.newest_version(&key)? {
+            return Ok(Some(KeyValue::decode(&stored)?));
+        }
+
+        let found = self.range_local(RangeRequest::new(KeyRange::Single(key))).await?;
         Ok(found.kvs.into_iter().next())
+    }
+
+    /// Returns `None` if a range has to decide, as it does for a caller who needs a permission.
+    fn newest_version(&self, key: &[u8]) -> Result<Option<Bytes>, CellError> {
+        let reader = self.tenant.reader();
+        if !self.tenant.acts_for_cell() || reader.is_elsewhere() {
+            return Ok(None);
+        }
+        reader.newest_version(key).map_err(|fault| self.tenant.report(fault))
     }
 
     /// Reads a range in a state that has every write acknowledged before the call. The whole result

@@ -513,7 +513,8 @@ fn open_member(
     if config.force_new_cluster && data_dir.has_state() && !config.data_checks.period.is_zero() {
         RocksEngine::verify_closed(&data_dir.state())?;
     }
-    let engine = Arc::new(RocksEngine::open(&data_dir.state(), &config.engine)?);
+    let open_engine = if options.is_embedded { RocksEngine::open_embedded } else { RocksEngine::open };
+    let engine = Arc::new(open_engine(&data_dir.state(), &config.engine)?);
     // The member's own tasks share the supervisor of the engine's threads.
     let supervisor = engine.supervisor().clone();
     engine.keep_free(disk.room_bytes());

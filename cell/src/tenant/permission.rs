@@ -36,6 +36,10 @@ impl Tenant {
         Tenant(Arc::clone(&self.0), Asks::Cell)
     }
 
+    pub(crate) fn acts_for_cell(&self) -> bool {
+        matches!(self.1, Asks::Cell)
+    }
+
     /// Returns the tenant's users and roles, if authentication is on.
     pub fn enabled_auth(&self) -> Option<Arc<Auth>> {
         self.reader().auth().filter(|auth| auth.enabled)
@@ -120,7 +124,7 @@ impl Tenant {
         match (self.enabled_auth(), permit.0) {
             (None, _) => Ok(()),
             (Some(now), Some(before)) if Arc::ptr_eq(&now, &before) => Ok(()),
-            (Some(_), _) if matches!(self.1, Asks::Cell) => Ok(()),
+            (Some(_), _) if self.acts_for_cell() => Ok(()),
             (Some(_), _) => Err(Refusal::Auth(AuthRefusal::OldRevision).into()),
         }
     }

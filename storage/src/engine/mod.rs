@@ -28,4 +28,6 @@ pub use self::batch::{Batch, Family};
 pub use self::interface::{Cursor, Engine, GetRow, IsRight, Pacing, Reader, Writers};
 pub use self::memory::MemoryEngine;
 #[cfg(feature = "rocksdb")]
+pub(crate) use self::rocks::NewestVersion;
+#[cfg(feature = "rocksdb")]
 pub use self::rocks::{RocksEngine, RocksLog, RocksOptions};

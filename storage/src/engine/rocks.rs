@@ -13,6 +13,7 @@ mod blobs;
 mod collector;
 mod cursor;
 mod exit;
+mod newest;
 mod options;
 mod pacing;
 mod rewrite;
@@ -42,6 +43,8 @@ use self::admission::Admission;
 use self::blobs::BlobFile;
 use self::collector::{Collected, Collector, drop_all_garbage};
 use self::cursor::RocksCursor;
+pub(crate) use self::newest::NewestVersion;
+use self::newest::NewestVersions;
 pub use self::options::RocksOptions;
 use self::options::{database_options, families, memtable_bytes};
 use self::pacing::Pacer;
@@ -64,6 +67,8 @@ pub struct RocksEngine {
     current: Arc<ArcSwap<Database>>,
     base: PathBuf,
     options: RocksOptions,
+    /// The memory of each database's [`NewestVersions`].
+    newest_bytes: usize,
     no_wal: WriteOptions,
     /// Options of reads without a view.
     latest: ReadOptions,
@@ -93,6 +98,7 @@ struct Database {
     db: DB,
     gate: WriteGate,
     admission: Admission,
+    newest: NewestVersions,
     /// `None` until the cluster version is known. Until then no blob file is made or emptied.
     uses_blob_files: Mutex<Option<bool>>,
     // After `db` in this order, so that RocksDB closes the files before they are removed.
@@ -166,13 +172,29 @@ impl RocksEngine {
     /// [`Fault::Engine`] with RocksDB's text, for instance if another process has locked the
     /// directory.
     pub fn open(dir: &Path, options: &RocksOptions) -> Result<Self, Fault> {
+        RocksEngine::open_with(dir, options, 0)
+    }
+
+    /// Internal. Does the same for a program that reads single keys without a network. An eighth of
+    /// the cache then holds the newest versions of those keys.
+    ///
+    /// # Errors
+    /// Same as [`RocksEngine::open`].
+    #[doc(hidden)]
+    pub fn open_embedded(dir: &Path, options: &RocksOptions) -> Result<Self, Fault> {
+        let newest_bytes = options.block_cache_bytes / 8;
+        let block_cache_bytes = options.block_cache_bytes - newest_bytes;
+        RocksEngine::open_with(dir, &RocksOptions { block_cache_bytes, ..options.clone() }, newest_bytes)
+    }
+
+    fn open_with(dir: &Path, options: &RocksOptions, newest_bytes: usize) -> Result<Self, Fault> {
         tenure_durable::create_directories(dir, tenure_durable::USUAL_DIRECTORY)?;
         let name = active_name(dir)?;
         remove_others(dir, Some(&name), None)?;
         let db = open_database(&dir.join(&name), options)?;
         let mut no_wal = WriteOptions::default();
         no_wal.disable_wal(true);
-        let database = Database::new(db, name);
+        let database = Database::new(db, name, newest_bytes);
         let current = Arc::new(ArcSwap::from_pointee(database));
         let kept_free_bytes = Arc::<AtomicU64>::default();
         let supervisor = Supervisor::default();
@@ -195,6 +217,7 @@ impl RocksEngine {
             current,
             base: dir.to_path_buf(),
             options: options.clone(),
+            newest_bytes,
             no_wal,
             latest: ReadOptions::default(),
             is_stopped: AtomicBool::new(false),
@@ -234,6 +257,16 @@ impl RocksEngine {
         self.kept_free_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// Returns the version that a row of [`Family::Head`] points to. `look_up` reads that version,
+    /// unless it is remembered.
+    pub(crate) fn newest_version(
+        &self,
+        head_key: &[u8],
+        look_up: impl FnOnce() -> Result<Option<NewestVersion>, Fault>,
+    ) -> Result<Option<NewestVersion>, Fault> {
+        self.current.load().newest.get(head_key, look_up)
+    }
+
     fn current(&self) -> Arc<Database> {
         self.current.load_full()
     }
@@ -243,6 +276,7 @@ impl RocksEngine {
         let pauses = self.throttle.pauses(written_bytes, || current.level0_files());
         pauses.take_while(|_| !self.is_stopped.load(Ordering::Acquire)).for_each(std::thread::sleep);
         current.gate.pass(batch, || current.db.write_opt(writes, &self.no_wal)).map_err(fault)?;
+        current.newest.forget(batch);
         self.sweeper.note(batch, written_bytes, current.uses_blob_files() == Some(true));
         self.collector.note_reclaimed(batch.removed().values().map(|removed| removed.large_bytes).sum());
         Ok(())
@@ -464,12 +498,13 @@ impl Collected for TendedDatabase {
 }
 
 impl Database {
-    fn new(db: DB, name: String) -> Self {
+    fn new(db: DB, name: String, newest_bytes: usize) -> Self {
         let files = Files { name, superseded_in: OnceLock::new() };
         Database {
             db,
             gate: WriteGate::default(),
             admission: Admission::default(),
+            newest: NewestVersions::new(newest_bytes),
             uses_blob_files: Mutex::new(None),
             files,
         }
@@ -772,7 +807,7 @@ impl Engine for RocksEngine {
             Ok(value.map(|value| Bytes::copy_from_slice(&value)))
         })?;
         tenure_durable::write_whole(&self.base.join(ACTIVE), format!("{name}\n").as_bytes(), 0o666)?;
-        let new = Database::new(db, name);
+        let new = Database::new(db, name, self.newest_bytes);
         self.current.store(Arc::new(new));
         // Fails only if it was already set, to the same value.
         let _ = before.files.superseded_in.set(self.base.clone());

@@ -8,6 +8,8 @@ use bytes::Bytes;
 use super::shared::StoreShared;
 use super::tenant::{AppliedCounts, StoredTenant, TenantState};
 use crate::engine::{Engine, Family, Reader};
+#[cfg(feature = "rocksdb")]
+use crate::engine::{NewestVersion, RocksEngine};
 use crate::error::{Fault, ReadError, Refusal};
 use crate::headroom::COMPACTOR_KEY;
 use crate::key::head::Head;
@@ -232,15 +234,21 @@ impl<E: Engine> TenantReader<E> {
         let revision = self.revision();
         let Some(head) = engine.latest(Family::Head, &head::encode_key(tenant, key))? else { return Ok(None) };
         let head = Head::decode(head)?;
-        let is_newer = head.at.main > revision || self.tenant.shown.load(Ordering::Acquire) > revision;
-        // The rows of a deleted tenant may be kept for the backup.
-        if head.tombstone || is_newer || self.is_deleted() {
+        if head.tombstone || self.needs_view(head.at.main, revision) {
             return Ok(None);
         }
 
         let version_key = version::encode(tenant, key, head.at, false);
         let delivered = engine.read_latest(Family::Kv, &version_key, |stored| read::deliver(request, stored, sink))?;
         Ok(delivered.transpose()?.map(|()| revision))
+    }
+
+    /// Returns whether a view has to decide about a key whose newest version has the revision
+    /// `written`. `published` was read before that version.
+    fn needs_view(&self, written: i64, published: i64) -> bool {
+        let is_newer = written > published || self.tenant.shown.load(Ordering::Acquire) > published;
+        // The rows of a deleted tenant may be kept for the backup.
+        is_newer || self.is_deleted()
     }
 
     fn range_with(
@@ -385,6 +393,31 @@ impl<E: Engine> TenantReader<E> {
     /// signal.
     pub fn watch_stream(&self, waker: Arc<dyn Fn() + Send + Sync>) -> WatchStream<E> {
         WatchStream::open(Arc::clone(&self.engine), self.tenant.id, Arc::clone(&self.tenant.hub), waker)
+    }
+}
+
+#[cfg(feature = "rocksdb")]
+impl TenantReader<RocksEngine> {
+    /// Internal. Returns the stored bytes of a key's newest version, which the engine may remember.
+    /// `None`: [`TenantReader::range`] has to decide.
+    ///
+    /// # Errors
+    /// Any [`Fault`] stops this member.
+    #[doc(hidden)]
+    pub fn newest_version(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let (engine, tenant) = (&self.engine, self.tenant.id);
+        let head_key = head::encode_key(tenant, key);
+        let look_up = || {
+            let head = engine.latest(Family::Head, &head_key)?.map(Head::decode).transpose()?;
+            let Some(head) = head.filter(|head| !head.tombstone) else { return Ok(None) };
+            let stored = engine.latest(Family::Kv, &version::encode(tenant, key, head.at, false))?;
+            Ok(stored.map(|stored| NewestVersion { revision: head.at.main, stored }))
+        };
+
+        // In this order, for the reason of `read_newest`.
+        let published = self.revision();
+        let Some(version) = engine.newest_version(&head_key, look_up)? else { return Ok(None) };
+        Ok(if self.needs_view(version.revision, published) { None } else { Some(version.stored) })
     }
 }
 

@@ -172,3 +172,25 @@ async fn a_lease_is_kept_alive_until_the_majority_is_lost() {
     other.stop().await;
     assert_eq!(keeping.await.unwrap().kind(), ErrorKind::Unavailable);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_get_beside_other_gets_has_every_write_before_it() {
+    let client = Tenure::temporary().await.unwrap().client("default").await.unwrap();
+    let mut readers = tokio::task::JoinSet::new();
+    for client in [client.clone(), client.clone()] {
+        readers.spawn(async move { while client.get("key").await.is_ok() {} });
+    }
+
+    for round in 0..300 {
+        let lease = client.grant_lease(Duration::from_secs(600)).await.unwrap();
+        for _ in 0..2 {
+            let put = client.put_with(PutRequest::new("key", "").with_lease(lease)).await.unwrap();
+            assert_eq!(client.get("key").await.unwrap().unwrap().mod_revision, put.revision);
+        }
+        match round % 2 {
+            0 => client.revoke_lease(lease).await.unwrap(),
+            _ => _ = client.delete_range(KeyRange::prefix("")).await.unwrap(),
+        }
+        assert_eq!(client.get("key").await.unwrap(), None);
+    }
+}
