@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tempfile::TempDir;
+use tenure_durable::Throwaway;
 use tenure_cell::background::auto_compaction::AutoCompaction;
 use tenure_cell::{ClusterState, StartOptions, ids, urls};
 use tenure_etcd_shim::builder::Builder as ServerBuilder;
@@ -44,7 +44,8 @@ impl Tenure {
     }
 
     /// Starts a store for a test. It is a real member, alone in a temporary directory that is
-    /// removed at its end. Its leases follow the real clock, also in a test with paused time.
+    /// removed at its end. It does not wait for the disk. Its leases follow the real clock, also in
+    /// a test with paused time.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -54,8 +55,8 @@ impl Tenure {
     /// # Ok(()) }
     /// ```
     pub async fn temporary() -> Result<Tenure> {
-        let dir = TempDir::with_prefix("tenure-").map_err(|error| Error::ended(End::Fault, error))?;
-        SharedMember::start(Tenure::builder(&dir).settings()?, Some(dir), None).await.map(Tenure)
+        let dir = Throwaway::with_prefix("tenure-").map_err(|error| Error::ended(End::Fault, error))?;
+        SharedMember::start(Tenure::builder(dir.path()).settings()?, Some(dir), None).await.map(Tenure)
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::{Condvar, Mutex, RwLock};
-use tempfile::TempDir;
+use tenure_durable::Throwaway;
 use tenure_cell::Cell;
 use tenure_cell::data_dir::DataDir;
 use tenure_cell::error::CellError;
@@ -80,7 +80,7 @@ impl Life {
     /// Starts the member's thread. It removes `temporary` at its end.
     pub(crate) async fn begin(
         settings: Embedded,
-        temporary: Option<TempDir>,
+        temporary: Option<Throwaway>,
         patience: Option<Duration>,
     ) -> Result<Arc<Life>> {
         let life = Arc::new(Life { data_dir: settings.data_dir.clone(), patience, ..Life::default() });

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use futures::stream::{self, BoxStream, StreamExt as _};
-use tempfile::TempDir;
+use tenure_durable::Throwaway;
 use tenure_cell::Cell;
 use tenure_cell::error::CellError;
 use tenure_etcd_shim::builder::embedded::Embedded;
@@ -53,7 +53,7 @@ impl<T> Feed<T> {
 impl SharedMember {
     pub(crate) async fn start(
         settings: Embedded,
-        temporary: Option<TempDir>,
+        temporary: Option<Throwaway>,
         patience: Option<Duration>,
     ) -> Result<Arc<Self>> {
         let life = Life::begin(settings, temporary, patience).await?;

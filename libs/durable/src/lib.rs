@@ -7,14 +7,20 @@
 //! What must hold: when a function returns `Ok`, the name is on the disk. That is also so for a
 //! name that existed before the call, because its maker may have been killed before its sync.
 //!
-//! Left out: the files inside RocksDB's directories, whose names RocksDB syncs.
+//! Left out: the files inside RocksDB's directories, whose names RocksDB syncs, and the store of a
+//! test (`throwaway.rs`).
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod throwaway;
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
+
+#[doc(hidden)]
+pub use crate::throwaway::{Throwaway, is_throwaway};
 
 /// Mode of a directory that only its owner may enter.
 pub const PRIVATE_DIRECTORY: u32 = 0o700;
@@ -27,6 +33,9 @@ pub const USUAL_DIRECTORY: u32 = 0o777;
 /// # Errors
 /// Errors of the operating system.
 pub fn sync_name(path: &Path) -> io::Result<()> {
+    if is_throwaway(path) {
+        return Ok(());
+    }
     match File::open(parent(path)).and_then(|directory| directory.sync_all()) {
         // A parent may be impossible to list, and a network's or a read-only file system may have
         // no sync for directories. Nothing more can be done for the name then.
@@ -79,7 +88,9 @@ pub fn write_whole(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
         .permissions(Permissions::from_mode(mode))
         .tempfile_in(parent(path))?;
     beside.write_all(content)?;
-    beside.as_file().sync_all()?;
+    if !is_throwaway(path) {
+        beside.as_file().sync_all()?;
+    }
     beside.persist(path)?;
     sync_name(path)
 }

@@ -40,13 +40,15 @@ pub(super) struct GuardedFile {
     /// The error of the first read that has failed.
     failed_read: OnceLock<FaultCause>,
     syncs: Syncs,
+    is_throwaway: bool,
     /// `None`: recovery cannot cut this file, or it has no entries.
     uncut: Option<Uncut>,
 }
 
 impl GuardedFile {
     pub(super) fn new(file: File, path: &Path, syncs: Syncs) -> Self {
-        GuardedFile { file, path: path.to_path_buf(), failed_read: OnceLock::new(), syncs, uncut: None }
+        let is_throwaway = tenure_durable::is_throwaway(path);
+        GuardedFile { file, path: path.to_path_buf(), failed_read: OnceLock::new(), syncs, is_throwaway, uncut: None }
     }
 
     /// Has a cut by recovery leave a copy of the whole file, and note that copy in `uncut`.
@@ -101,6 +103,9 @@ impl Handle for GuardedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        if self.is_throwaway {
+            return Ok(());
+        }
         if let Err(error) = self.file.sync_data() {
             let _ = self.syncs.0.set(self.failed("fdatasync", &error).to_string());
         }

@@ -133,7 +133,8 @@ impl Filler {
     }
 
     fn fill(&self, is_stopped: &dyn Fn() -> bool) -> io::Result<()> {
-        if self.spare.try_exists()? {
+        // Filled files only make syncs faster.
+        if tenure_durable::is_throwaway(&self.spare) || self.spare.try_exists()? {
             return Ok(());
         }
         let zeros = vec![0; usize::try_from(PIECE_BYTES).expect("a piece is small")];
