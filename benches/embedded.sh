@@ -3,7 +3,7 @@
 # data in TMPDIR, which must be on a disk. The arguments go to cargo.
 #
 # Each is one member with its in-process client and its default settings. There are 10,000 keys of
-# 256 bytes. Gets are linearizable, and every put is synced.
+# each size. Gets are linearizable, and every put is synced, except in Tenure's temporary store.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tenure=$(cargo bench --locked -p tenure --no-default-features --bench embedded "$@")

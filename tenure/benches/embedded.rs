@@ -5,10 +5,11 @@
 
 use std::time::{Duration, Instant};
 
-use tenure::{Client, KeyRange, Result, Tenure};
+use tenure::{Bytes, Client, KeyRange, Result, Tenure};
 
 const KEYS: usize = 10_000;
 const VALUE: [u8; 256] = [7; 256];
+const LARGE_VALUE_BYTES: usize = 8_000;
 const PHASE: Duration = Duration::from_secs(2);
 
 fn key(number: usize) -> String {
@@ -17,34 +18,46 @@ fn key(number: usize) -> String {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let store = Tenure::temporary().await?;
-    let client = store.client("default").await?;
-    println!("memory after the start, MiB\t{:.0}", memory_mib("VmRSS:"));
-    for first in (0..KEYS).step_by(100) {
-        futures::future::try_join_all((first..first + 100).map(|number| client.put(key(number), VALUE))).await?;
-    }
-    println!("gets a second, 1 reader\t{:.0}", rate(&client, 1, false).await?);
-    println!("gets a second, 100 readers\t{:.0}", rate(&client, 100, false).await?);
-    println!("durable puts a second, 1 writer\t{:.0}", rate(&client, 1, true).await?);
-    println!("from a put's call to its event, median, µs\t{}", event_delay(&client).await?.as_micros());
-    println!("durable puts a second, 100 writers\t{:.0}", rate(&client, 100, true).await?);
+    println!("first put of a temporary store, ms\t{}", start_time().await?.as_millis());
+    measure("256 B", VALUE.len()).await?;
+    measure("8 KB", LARGE_VALUE_BYTES).await?;
     println!("peak memory, MiB\t{:.0}", memory_mib("VmHWM:"));
-    store.stop().await;
-    println!("start of a new store until its first put, median, ms\t{}", start_time().await?.as_millis());
     Ok(())
 }
 
-async fn rate(client: &Client, callers: usize, writes: bool) -> Result<f64> {
+async fn measure(size: &str, value_bytes: usize) -> Result<()> {
+    let dir = tempfile::tempdir().expect("a directory for the data");
+    let store = Tenure::builder(&dir).start().await?;
+    let client = store.client("default").await?;
+    let value: Bytes = rand::random_iter().take(value_bytes).collect::<Vec<u8>>().into();
+    for first in (0..KEYS).step_by(100) {
+        futures::future::try_join_all((first..first + 100).map(|number| client.put(key(number), &value))).await?;
+    }
+
+    for callers in [1, 100] {
+        println!("{size} gets, {callers} at a time\t{:.0}", rate(&client, callers, None).await?);
+    }
+    for callers in [1, 100] {
+        println!("{size} puts, {callers} at a time\t{:.0}", rate(&client, callers, Some(&value)).await?);
+    }
+    println!("{size} put until its event, µs\t{}", event_delay(&client, &value).await?.as_micros());
+    store.stop().await;
+    Ok(())
+}
+
+/// Returns the puts of `value` in a second, or without one the gets.
+async fn rate(client: &Client, callers: usize, value: Option<&Bytes>) -> Result<f64> {
     let (began, mut tasks) = (Instant::now(), tokio::task::JoinSet::new());
     for caller in 0..callers {
         let client = client.clone();
+        let value = value.cloned();
         tasks.spawn(async move {
             let mut calls = 0;
             while began.elapsed() < PHASE {
                 let key = key(caller * 100 + calls * 7_919);
-                match writes {
-                    true => drop(client.put(key, VALUE).await?),
-                    false => assert!(client.get(key).await?.is_some()),
+                match &value {
+                    Some(value) => drop(client.put(key, value).await?),
+                    None => assert!(client.get(key).await?.is_some()),
                 }
                 calls += 1;
             }
@@ -55,12 +68,12 @@ async fn rate(client: &Client, callers: usize, writes: bool) -> Result<f64> {
     Ok(calls? as f64 / began.elapsed().as_secs_f64())
 }
 
-async fn event_delay(client: &Client) -> Result<Duration> {
+async fn event_delay(client: &Client, value: &Bytes) -> Result<Duration> {
     let (mut watcher, mut delays) = (client.watch(KeyRange::key("watched"))?, Vec::new());
     for _ in 0..1_000 {
         let began = Instant::now();
         let event = async { watcher.next().await.transpose().map(|_| began.elapsed()) };
-        delays.push(tokio::try_join!(event, client.put("watched", VALUE))?.0);
+        delays.push(tokio::try_join!(event, client.put("watched", value))?.0);
     }
     Ok(median(delays))
 }

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tenure_durable::Throwaway;
 use tenure_cell::background::auto_compaction::AutoCompaction;
 use tenure_cell::{ClusterState, StartOptions, ids, urls};
+use tenure_durable::Throwaway;
 use tenure_etcd_shim::builder::Builder as ServerBuilder;
 use tenure_etcd_shim::builder::embedded::Embedded;
 use tenure_etcd_shim::command_line::{CommandLine, Invocation, parse};

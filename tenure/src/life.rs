@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::{Condvar, Mutex, RwLock};
-use tenure_durable::Throwaway;
 use tenure_cell::Cell;
 use tenure_cell::data_dir::DataDir;
 use tenure_cell::error::CellError;
+use tenure_durable::Throwaway;
 use tenure_etcd_shim::builder::embedded::{Embedded, InProcess};
 use tenure_etcd_shim::builder::runtime;
 use tenure_storage::RocksEngine;

@@ -76,7 +76,13 @@ impl FilledFiles {
         let spare = filler.spare.clone();
         let (wanted, asked) = sync_channel(1);
         let thread = tenure_tasks::spawn_thread("log-spare", move || filler.run(&asked))?;
-        let files = FilledFiles { syncs: Syncs::default(), uncut: Uncut::default(), spare, wanted: Some(wanted), thread: Some(thread) };
+        let files = FilledFiles {
+            syncs: Syncs::default(),
+            uncut: Uncut::default(),
+            spare,
+            wanted: Some(wanted),
+            thread: Some(thread),
+        };
         files.want();
         Ok(files)
     }

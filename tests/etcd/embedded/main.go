@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log"
 	"net/url"
@@ -25,10 +26,7 @@ const (
 	phase = 2 * time.Second
 )
 
-var (
-	ctx   = context.Background()
-	value = strings.Repeat("\x07", 256)
-)
+var ctx = context.Background()
 
 func must[T any](result T, err error) T {
 	if err != nil {
@@ -40,8 +38,18 @@ func must[T any](result T, err error) T {
 func key(number int) string { return fmt.Sprintf("/keys/%05d", number%keys) }
 
 func main() {
+	fmt.Printf("first put of a temporary store, ms\t%d\n", startTime().Milliseconds())
+	measure("256 B", 256)
+	measure("8 KB", 8_000)
+	fmt.Printf("peak memory, MiB\t%.0f\n", memoryMiB("VmHWM:"))
+}
+
+func measure(size string, valueBytes int) {
 	client, stop := start()
-	fmt.Printf("memory after the start, MiB\t%.0f\n", memoryMiB("VmRSS:"))
+	defer stop()
+	random := make([]byte, valueBytes)
+	must(rand.Read(random))
+	value := string(random)
 	put := func(key string) { must(client.Put(ctx, key, value)) }
 	get := func(key string) {
 		if must(client.Get(ctx, key)).Count != 1 {
@@ -51,14 +59,13 @@ func main() {
 	for first := 0; first < keys; first += 100 {
 		together(100, func(caller int) { put(key(first + caller)) })
 	}
-	fmt.Printf("gets a second, 1 reader\t%.0f\n", rate(1, get))
-	fmt.Printf("gets a second, 100 readers\t%.0f\n", rate(100, get))
-	fmt.Printf("durable puts a second, 1 writer\t%.0f\n", rate(1, put))
-	fmt.Printf("from a put's call to its event, median, µs\t%d\n", eventDelay(client).Microseconds())
-	fmt.Printf("durable puts a second, 100 writers\t%.0f\n", rate(100, put))
-	fmt.Printf("peak memory, MiB\t%.0f\n", memoryMiB("VmHWM:"))
-	stop()
-	fmt.Printf("start of a new store until its first put, median, ms\t%d\n", startTime().Milliseconds())
+	for _, callers := range []int{1, 100} {
+		fmt.Printf("%s gets, %d at a time\t%.0f\n", size, callers, rate(callers, get))
+	}
+	for _, callers := range []int{1, 100} {
+		fmt.Printf("%s puts, %d at a time\t%.0f\n", size, callers, rate(callers, put))
+	}
+	fmt.Printf("%s put until its event, µs\t%d\n", size, eventDelay(client, value).Microseconds())
 }
 
 // start runs an etcd with its default settings in a new directory.
@@ -98,7 +105,7 @@ func rate(callers int, call func(key string)) float64 {
 	return float64(total.Load()) / time.Since(began).Seconds()
 }
 
-func eventDelay(client *clientv3.Client) time.Duration {
+func eventDelay(client *clientv3.Client, value string) time.Duration {
 	events := client.Watch(ctx, "watched")
 	return median(1_000, func() time.Duration {
 		var put sync.WaitGroup
@@ -115,7 +122,7 @@ func startTime() time.Duration {
 		began := time.Now()
 		client, stop := start()
 		defer stop()
-		must(client.Put(ctx, "first", value))
+		must(client.Put(ctx, "first", strings.Repeat("\x07", 256)))
 		return time.Since(began)
 	})
 }
