@@ -122,6 +122,8 @@ NATIVE := $(shell dpkg --print-architecture 2>/dev/null)
 CROSS = $(if $(filter amd64,$(NATIVE)),arm64)
 ARCHITECTURES ?= $(NATIVE) $(CROSS)
 BUILDS_CROSS = $(filter $(CROSS),$(ARCHITECTURES))
+# The oldest glibc on which the packaged programs must run: that of RHEL 9 and Amazon Linux 2023.
+export GLIBC_FLOOR = 2.34
 # Debian's glibc for arm64 is fetched again whenever the machine's glibc has been upgraded.
 export ARM64_GLIBC := $(abspath $(CACHE))/arm64-glibc/$(shell dpkg-query -W -f '$${Version}' libc6:amd64 2>/dev/null)
 ## Makes the tarballs, the Debian packages, the images and the chart in dist/. Needs Debian.

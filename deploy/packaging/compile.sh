@@ -35,9 +35,12 @@ static=$CARGO_TARGET_DIR/$target/static
 mkdir -p "$static"
 ln -sf "$($compiler -print-file-name=libstdc++.a)" "$static"
 echo 'GROUP(-lgcc_eh -lgcc)' > "$static/libgcc_s.a"
+# The name has a checksum, because cargo links anew only if the flags change.
+old_glibc=$static/old_glibc-$(cksum < deploy/packaging/old_glibc.c | cut -d ' ' -f 1).o
+$compiler -x c -O2 -fPIC -Wall -Wextra -c -o "$old_glibc" deploy/packaging/old_glibc.c
 
 cargo fetch --locked
-flags=("-Lnative=$static" "--remap-path-prefix=$CARGO_TARGET_DIR=target")
+flags=("-Lnative=$static" "-Clink-arg=$old_glibc" "--remap-path-prefix=$CARGO_TARGET_DIR=target")
 for registry in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*; do
   flags+=("--remap-path-prefix=$registry=crates")
 done

@@ -25,6 +25,8 @@ done
 declare -A programs_of
 for architecture in "${architectures[@]}"; do
   programs_of[$architecture]=$(deploy/packaging/compile.sh "$architecture")
+  deploy/packaging/check-glibc.sh "$GLIBC_FLOOR" "${programs_of[$architecture]}"/{tenured,tenurectl,tenure-operator} \
+    || { echo "tenure: build on Debian 12, or give up older systems: make dist GLIBC_FLOOR=VERSION" >&2; exit 1; }
 done
 
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
