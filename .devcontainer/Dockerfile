@@ -6,3 +6,5 @@ RUN apt-get update \
     && apt-get install -y --no-install-recommends g++ make perl pkg-config libssl-dev libclang-dev jq shellcheck mypy \
     && rm -rf /var/lib/apt/lists/*
 RUN rustup component add clippy rustfmt rust-src
+# The clone belongs to a user of the host.
+RUN git config --system --add safe.directory '*'

@@ -7,6 +7,7 @@
 # the system's OpenSSL, and Perl to compile that of the optimized programs.
 needs:
 	@[ "$$(uname -s)" = Linux ] || { echo "tenure: the server needs Linux: use the development container (CONTRIBUTING.md)" >&2; exit 1; }
+	@make/restore-links.sh
 	@command -v cargo >/dev/null || { echo "tenure: install Rust (rustup) first: cargo is not on the PATH" >&2; exit 1; }
 	@command -v c++ >/dev/null && perl -MFindBin -MIPC::Cmd -e 1 2>/dev/null && pkg-config --atleast-version 3 openssl && make/has-libclang.sh \
 	  || make/install.sh 'g++ make perl pkg-config libssl-dev libclang-dev' 'gcc-c++ make perl pkgconf-pkg-config openssl-devel clang-devel'
