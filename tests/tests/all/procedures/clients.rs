@@ -8,8 +8,8 @@ use tenure_etcd_shim::proto::etcdserverpb::PutResponse;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::client::Connection;
 use tenure_tests::cluster::free_address;
+use tenure_tests::requests;
 use tenure_tests::server::Server;
-use tenure_tests::{requests, small_or_full};
 use tenure_x509::dial::{Dialer, read_own, read_roots};
 use tenure_x509::sign::{Bearer, Certified, DAY_SECONDS, PrivateKey};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -234,10 +234,6 @@ fn a_tenant_gets_its_own_ca_while_its_client_runs() {
 
 #[test]
 fn a_renewal_fails_if_a_client_stays_away() {
-    // The command waits for 15 seconds.
-    if small_or_full(true, false) {
-        return;
-    }
     let site = Site::new(&[1]);
     let idle = site.host("acme", "west");
     let output = site.run("tenant rotate acme --out credentials/acme --revoke-old");
@@ -275,9 +271,6 @@ fn a_dead_balancer_is_a_problem() {
 
 #[test]
 fn a_wrong_advertised_url_is_a_problem() {
-    if small_or_full(true, false) {
-        return;
-    }
     let mut site = Site::new(&[3]);
     let (wrong, _claim) = free_address();
     site.cells[0].restart_with(2, &format!("--advertise-client-urls https://{wrong}"));
