@@ -197,6 +197,16 @@ async fn a_leader_hands_over_before_its_delay_to_a_member_that_stays() {
     assert_eq!(leader_of(&cluster).await, staying);
 }
 
+/// Renews a lease without end. A renewal that fails is followed by the next one.
+async fn keep_alive(mut client: Client, id: i64) {
+    let request = pb::LeaseKeepAliveRequest { id };
+    let mut renewal = tokio::time::interval(Duration::from_millis(100));
+    loop {
+        renewal.tick().await;
+        let _: Result<pb::LeaseKeepAliveResponse, _> = client.ask("/etcdserverpb.Lease/LeaseKeepAlive", &request).await;
+    }
+}
+
 // Without a quorum no client can keep a lease alive. So no lease may end during that time or
 // because of it: neither through the old leader, which hears no peer, nor through the next one.
 #[tokio::test(flavor = "multi_thread")]
@@ -216,11 +226,14 @@ async fn leases_outlive_the_loss_of_a_quorum() {
         let grant = pb::LeaseGrantRequest { ttl: i64::try_from(ttl.as_secs()).unwrap(), id: 0 };
         let granted: pb::LeaseGrantResponse = answer(&mut client, "/etcdserverpb.Lease/LeaseGrant", &grant).await;
         assert_eq!(granted.ttl, grant.ttl);
+        // On a busy machine the put and the kills may take longer than the lease lives.
+        let renewals = tokio::spawn(keep_alive(Client::new(cluster.members[stays].client), granted.id));
         let put = pb::PutRequest { key: Bytes::from(key), lease: granted.id, ..Default::default() };
         let _: pb::PutResponse = answer(&mut client, "/etcdserverpb.KV/Put", &put).await;
         for at in &gone {
             cluster.members[*at].kill();
         }
+        renewals.abort();
 
         let mut look = tokio::time::interval(Duration::from_millis(100));
         let lost = Instant::now();
