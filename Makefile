@@ -43,6 +43,10 @@ export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -gcflags=all=-dwarf=false 
 SHARED = --locked -p tenure-features
 export NEXTEST_PROFILE = $(if $(TENURE_FULL),full,default)
 export PROPTEST_CASES = $(if $(TENURE_FULL),256,48)
+# The cores that the tests may take.
+export TENURE_CORES := $(or $(TENURE_CORES),$(shell make/cores.sh))
+# Most tests of whole members wait for timers, so more of them run than there are cores.
+NEXTEST = $(CARGO) nextest run --test-threads $$(($(TENURE_CORES) * $(if $(TENURE_FULL),2,3)))
 ARGS ?=
 
 .DEFAULT_GOAL = run
@@ -67,7 +71,7 @@ demo: needs-go cell-programs kubernetes
 ## Tests one crate: make t P=cell F=lease. F is a part of the tests' names.
 t: rocksdb needs-nextest $(if $(filter tests,$(P)),programs)
 	@[ -n "$(P)" ] || { echo "tenure: name a crate, as in make t P=cell" >&2; exit 1; }
-	$(CARGO) nextest run $(SHARED) -p $(patsubst tenure-tenure,tenure,tenure-$(P)) --tests $(F)
+	$(NEXTEST) $(SHARED) -p $(patsubst tenure-tenure,tenure,tenure-$(P)) --tests $(F)
 
 ## Runs every suite at small counts, with real kube-apiservers.
 test: programs tools

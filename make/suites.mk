@@ -8,7 +8,7 @@
   bench-restores bench-large bench-inside bench-embedded bench-quiet-client
 
 test-rust: programs needs-nextest
-	$(CARGO) nextest run --locked --workspace
+	$(NEXTEST) --locked --workspace
 	RUSTDOCFLAGS=$(RPATH) $(CARGO) test --locked --workspace --doc
 
 # Tests in Go, with etcd's own clients and with Kubernetes.

@@ -34,9 +34,10 @@ if [ "${TENURE_FULL:-}" = 1 ]; then
   grep '/cluster$' <<< "$etcd" | test_packages cluster etcd -parallel 2 -timeout 60m
 else
   # Most tests wait for timers, but cells lose their leaders beside too many other tests.
-  test_packages apiserver apiserver -p 3 -parallel 3 -timeout 40m <<< "$apiserver" &
-  grep '/restore$' <<< "$etcd" | test_packages restore etcd -parallel 5 -timeout 40m &
-  grep -v '/restore$' <<< "$etcd" | test_packages etcd etcd -p 2 -parallel 3 -timeout 40m
+  cores=${TENURE_CORES:-$(../make/cores.sh)}
+  test_packages apiserver apiserver -p 3 -parallel $((cores + 1)) -timeout 40m <<< "$apiserver" &
+  grep '/restore$' <<< "$etcd" | test_packages restore etcd -parallel $((2 * cores + 1)) -timeout 40m &
+  grep -v '/restore$' <<< "$etcd" | test_packages etcd etcd -p 2 -parallel $((cores + 1)) -timeout 40m
   wait
 fi
 
