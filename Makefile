@@ -111,6 +111,7 @@ lint: rocksdb needs-go needs-linters needs-deny
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
 	cargo deny --locked check licenses bans sources
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
+	$(CARGO) check --locked --manifest-path fuzz/Cargo.toml --no-default-features
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --lib --no-deps
 
 ## Checks the dependencies for known vulnerabilities. Needs the internet.
