@@ -5,7 +5,7 @@
   test-clients test-sources test-mirror fuzz sim sim-backup sim-disasters sim-life sim-undo bench bench-smoke \
   bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
   bench-stages bench-growth bench-reclaim bench-mirror \
-  bench-restores bench-large bench-inside bench-embedded bench-quiet-client
+  bench-restores bench-large bench-inside bench-embedded bench-micro bench-quiet-client
 
 test-rust: programs needs-nextest
 	$(NEXTEST) --locked --workspace
@@ -188,6 +188,10 @@ soak: build etcd-tools needs-haproxy
 
 FLEET = TENURE_FLEET=1 TENURE_FULL=1 TENURED=$(abspath $(RELEASE))/tenured \
   go test -C tests/etcd ./fleet -count=1 -v -timeout 0 -run
+
+# Measures the hot paths one by one, with criterion. ARGS is a part of the benchmarks' names.
+bench-micro: $(ROCKSDB)
+	cargo bench --locked -p tenure-benches --bench hot -- $(ARGS)
 
 # Counts the instructions of a put, a kube txn and a get. ARGS names other builds of tenured.
 bench-instructions: build
