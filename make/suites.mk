@@ -2,8 +2,8 @@
 
 .PHONY: test-rust test-go test-etcd test-apiserver test-operator test-cluster release-suites release-builds \
   test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
-  test-clients test-sources test-mirror fuzz sim sim-backup sim-disasters sim-life sim-undo bench bench-smoke \
-  bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
+  test-clients test-sources test-mirror fuzz sim sim-backup sim-disasters sim-life sim-embedded sim-undo \
+  bench bench-smoke bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
   bench-stages bench-growth bench-reclaim bench-mirror \
   bench-restores bench-large bench-inside bench-embedded bench-micro bench-quiet-client
 
@@ -120,13 +120,18 @@ sim: $(ROCKSDB)
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) cargo test --release --locked -p tenure-raft-server --lib sim::tests::no_seed
 
 sim-backup:
-	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=archive F=no_seed NEXTEST_PROFILE=full
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=archive F=no_seed NEXTEST_PROFILE=seeds
 
 sim-disasters:
-	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=provisioner F=no_seed NEXTEST_PROFILE=full
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=provisioner F=no_seed NEXTEST_PROFILE=seeds
 
 sim-life:
-	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=tests F=life::no_seed NEXTEST_PROFILE=full
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=tests F=life::no_seed NEXTEST_PROFILE=seeds
+
+# This test takes 0 for no seeds at all.
+sim-embedded:
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(patsubst 0,1000000000,$(SEEDS)) \
+	  $(MAKE) t P=tenure F=model::no_seed NEXTEST_PROFILE=seeds
 
 sim-undo: programs kubernetes-tools
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) TENURE_FULL=1 \
