@@ -85,9 +85,7 @@ SHIPPED = $(abspath $(CACHE))/shipped
 ## Runs every suite at full counts, beside a real etcd and with faults, on the shipped programs.
 test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_RELEASE)/tenured programs
 	$(MAKE) dist ARCHITECTURES=$(NATIVE)
-	rm -rf $(SHIPPED) && mkdir $(SHIPPED)
-	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(SHIPPED) --strip-components 1
-	! grep -q TENURE_PLANTED_BUG $(SHIPPED)/tenured
+	$(MAKE) shipped
 	$(MAKE) -k -j2 release-suites release-builds
 	for program in tenured tenurectl tenure-operator; do \
 	  tar -x -O -f $(DIST)/tenure-*-linux-*.tar.gz --wildcards --no-wildcards-match-slash "*/$$program" | cmp - $(SHIPPED)/$$program \

@@ -1,7 +1,7 @@
 # Single suites of tests, simulations and benchmarks. CONTRIBUTING.md says when to run which.
 
-.PHONY: test-rust test-go test-etcd test-apiserver test-operator test-cluster release-suites release-builds \
-  test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
+.PHONY: shipped test-dist test-full test-rust test-go test-etcd test-apiserver test-operator test-cluster \
+  release-suites release-builds test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
   test-clients test-sources test-mirror fuzz sim sim-backup sim-disasters sim-life sim-embedded sim-undo \
   bench bench-smoke bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
   bench-stages bench-growth bench-reclaim bench-mirror \
@@ -32,9 +32,28 @@ test-cluster: needs-skopeo tools $(if $(TENURE_PACKAGES),dist,programs)
 	PATH=$(dir $(TENURED)):$(abspath $(TENURE_TOOLS)):$$PATH RIG_TOOLS=$(abspath $(CACHE))/rig TENURE_PACKAGES=$(TENURE_PACKAGES) \
 	  tests/cluster/run.sh $(ARGS)
 
+# Unpacks the programs that `make dist` has made for this machine.
+shipped:
+	rm -rf $(SHIPPED) && mkdir -p $(SHIPPED)
+	tar -x -f $(DIST)/tenure-*-linux-*.tar.gz -C $(SHIPPED) --strip-components 1
+	! grep -q TENURE_PLANTED_BUG $(SHIPPED)/tenured
+
+# Runs the small tier on the programs of `make dist`, and those for arm64 under qemu.
+test-dist: dist programs tools
+	$(MAKE) shipped
+	$(MAKE) -o programs -o tools TENURED=$(SHIPPED)/tenured test-rust test-go
+	$(if $(BUILDS_CROSS),$(MAKE) -o dist test-arm64)
+
+# Runs some suites as `test-release` does: make test-full SUITES=test-etcd
+test-full: $(CACHE)/released/$(RELEASED)/tenured programs
+	$(MAKE) dist ARCHITECTURES=$(NATIVE)
+	$(MAKE) shipped
+	$(MAKE) release-suites
+
+SUITES = test-upgrade test-rust test-go
 release-suites:
 	TENURE_FULL=1 TENURE_RELEASED=$(abspath $(CACHE))/released/$(RELEASED) \
-	  $(MAKE) -k -j1 -o programs TENURED=$(SHIPPED)/tenured test-upgrade test-rust test-go
+	  $(MAKE) -k -j1 -o programs TENURED=$(SHIPPED)/tenured $(SUITES)
 
 # These only compile, in the time that the suites spend waiting.
 release-builds:

@@ -1,0 +1,23 @@
+name: debian
+description: >-
+  Prepares the container in which the packages are built and tested. The container must be
+  privileged, and have the runner's Android SDK at /android.
+runs:
+  using: composite
+  steps:
+    - name: Make room for several builds on the runner's disk
+      shell: bash
+      run: find /android -mindepth 1 -delete
+    - name: Allow the user namespaces of the operator's tests
+      shell: bash
+      run: echo 0 > /proc/sys/kernel/apparmor_restrict_unprivileged_userns
+    - shell: bash
+      run: |
+        git config --global --add safe.directory '*'
+        make/install.sh 'jq e2fsprogs xfsprogs'
+    - uses: ./.github/actions/toolchain
+    - uses: actions/setup-go@v6
+      with:
+        go-version: "1.26"
+        cache: false
+    - uses: mamba-org/setup-micromamba@v2

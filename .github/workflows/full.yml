@@ -1,0 +1,43 @@
+name: full
+on:
+  schedule:
+    - cron: "17 3 * * 6"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  # GitHub ends a job after six hours, so each suite has its own. The programs get no profile,
+  # because recording one would take another build.
+  suite:
+    strategy:
+      fail-fast: false
+      matrix:
+        arguments:
+          - test-full SUITES=test-rust
+          - test-full SUITES=test-etcd
+          - test-full SUITES=test-apiserver
+          - test-full SUITES=test-operator
+          - test-full SUITES=test-upgrade
+          - test-semver
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init
+      # The power cuts need the loop devices that appear in the runner's /dev.
+      volumes: ["/dev:/dev", "/usr/local/lib/android:/android"]
+    timeout-minutes: 360
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # Earlier releases are built from the history.
+          fetch-depth: 0
+      - uses: ./.github/actions/debian
+      # With its shell named, a step fails if any command of a pipe does.
+      - shell: bash
+        run: make ${{ matrix.arguments }} PGO_PROFILE= 2>&1 | tee "$RUNNER_TEMP/output"
+      - name: Fail if the power cuts were skipped
+        run: |
+          if grep 'SKIPPED: no power was cut' "$RUNNER_TEMP/output"; then exit 1; fi
