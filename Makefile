@@ -103,7 +103,7 @@ lint: rocksdb needs-go needs-linters needs-deny
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver cluster; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
-	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* make/*.sh tests/arm64.sh tests/cluster/run.sh tests/cluster/rig/*.sh tests/go-test.sh tests/install.sh tests/semver.sh tests/systemd/packages*.sh
+	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* make/*.sh tests/arm64.sh tests/cluster/run.sh tests/cluster/rig/*.sh tests/go-test.sh tests/install.sh tests/semver.sh tests/smoke.sh tests/systemd/packages*.sh
 	mypy --strict --cache-dir=/dev/null deploy/packaging tests/semver_promised.py
 	shellcheck -x -P SCRIPTDIR -S warning demo/*.sh && mypy --strict --cache-dir=/dev/null demo docs/site
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
