@@ -1,11 +1,11 @@
 # Single suites of tests, simulations and benchmarks. CONTRIBUTING.md says when to run which.
 
 .PHONY: shipped test-dist test-full test-rust test-go test-etcd test-apiserver test-operator test-cluster \
-  release-suites release-builds test-upgrade test-arm64 test-semver test-faults test-systemd test-packages test-install test-moments \
-  test-clients test-sources test-mirror fuzz sim sim-backup sim-disasters sim-life sim-embedded sim-undo \
-  bench bench-smoke bench-fleet bench-crowd bench-progress bench-age soak bench-instructions bench-transfers \
-  bench-stages bench-growth bench-reclaim bench-mirror \
-  bench-restores bench-large bench-inside bench-embedded bench-micro bench-quiet-client
+  release-suites release-builds test-upgrade test-arm64 test-semver test-faults test-systemd test-packages \
+  test-install test-moments test-clients test-sources test-mirror fuzz sim sim-backup sim-disasters sim-life \
+  sim-embedded sim-undo bench bench-smoke bench-fleet bench-crowd bench-progress bench-age soak \
+  bench-instructions bench-transfers bench-stages bench-growth bench-reclaim bench-mirror bench-restores \
+  bench-large bench-inside bench-embedded bench-micro bench-quiet-client
 
 test-rust: programs needs-nextest
 	$(NEXTEST) --locked --workspace
