@@ -107,7 +107,7 @@ pub(crate) enum CellCommands {
         #[arg(long)]
         file: PathBuf,
     },
-    /// Ends an upgrade by raising a cluster version that is held.
+    /// Finishes an upgrade by raising a cluster version that is held.
     ///
     /// All members must be up and run the new release. The older release then no longer starts,
     /// unless `cell downgrade` lowers the cluster version again.
@@ -127,7 +127,7 @@ pub(crate) enum CellCommands {
         #[arg(long, value_name = "NUMBER")]
         to: Option<u32>,
     },
-    /// Lets a cell go on without an administrator's command that ends its members.
+    /// Lets a cell go on without an administrator's command that crashes its members.
     ///
     /// `tenurectl check` names the command and its entry. All other commands are kept. A held
     /// cluster version rises, because the release before cannot skip.

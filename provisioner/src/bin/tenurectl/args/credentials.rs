@@ -58,9 +58,9 @@ pub(crate) struct CredentialsArgs {
 /// The flags that renew the credentials of many tenants.
 #[derive(Args)]
 pub(crate) struct RenewalArgs {
-    /// Renews all credentials below --out that end within 30 days, or lack an address or a CA of
-    /// their cell, and all forwarding records. {tenant} in --namespace and --secret-name stands for
-    /// each tenant's name.
+    /// Renews all credentials below --out that expire within 30 days, or lack an address or a CA
+    /// of their cell, and all forwarding records. {tenant} in --namespace and --secret-name stands
+    /// for each tenant's name.
     #[arg(long, requires = "out", conflicts_with_all = ["name", "user"])]
     all: bool,
     /// With --all: prints what is due, but changes nothing.

@@ -236,7 +236,7 @@ pub(crate) enum TenantCommands {
         #[arg(long)]
         force: bool,
     },
-    /// Lists the connected and the refused clients, with the ends of their certificates.
+    /// Lists the connected and the refused clients, with their certificates' expiry dates.
     ///
     /// A row is one host with one certificate. A client stays listed for a day after it has left,
     /// unless the members restart.

@@ -25,7 +25,7 @@ pub(crate) struct TopArgs {
     /// Seconds from one measurement to the next.
     #[arg(long, default_value = "2", value_parser = seconds, hide_short_help = true)]
     pub(crate) interval: Duration,
-    /// Prints one measurement and ends.
+    /// Prints one measurement and exits.
     #[arg(long)]
     pub(crate) once: bool,
     /// Most tenants shown.

@@ -121,7 +121,7 @@ pub(crate) struct ImportArgs {
     pub(crate) from_access: FromAccessArgs,
     #[command(flatten)]
     pub(crate) selection: SelectionArgs,
-    /// Ends the import and opens the tenant, once nothing has been written to the etcd for
+    /// Finishes the import and opens the tenant, once nothing has been written to the etcd for
     /// --silence seconds. Without this the tenant follows the etcd until the command is
     /// interrupted.
     #[arg(long)]
