@@ -67,7 +67,7 @@ struct OperatorArgs {
     /// Default: they are not served.
     #[arg(long)]
     listen: Option<SocketAddr>,
-    /// Prints the CustomResourceDefinitions and ends.
+    /// Prints the CustomResourceDefinitions and exits.
     #[arg(long)]
     print_crds: bool,
 }

@@ -39,7 +39,7 @@ settings! {
     /// How clients log in to tenants that have users.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Users {
-        /// Seconds after which an unused login ends.
+        /// Seconds after which an unused login expires.
         #[flag(Clients, "auth-token-ttl", token_ttl())]
         pub token_ttl: Duration = TOKEN_TTL_DEFAULT,
         /// Cost of hashing a password, from 4 to 31. Each step doubles the work.

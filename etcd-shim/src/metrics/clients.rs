@@ -38,7 +38,7 @@ pub(super) fn render(out: &mut String, cell: &Cell, clients: &Clients) {
         }
     }
     ends.sort_unstable();
-    family(out, ENDS, "gauge", "When the first certificate ends with which a client of the tenant is connected");
+    family(out, ENDS, "gauge", "When the first certificate expires with which a client of the tenant is connected");
     for (seconds, tenant) in ends.iter().take(TENANTS_SHOWN_MAX) {
         let _ = writeln!(out, "{ENDS}{{tenant=\"{tenant}\"}} {seconds}");
     }

@@ -362,7 +362,7 @@ fn snapshots(
 /// that need it fail.
 fn of_certificates(out: &mut String, files: &CertificateFiles) {
     const NAME: &str = "tenure_certificate_not_after_seconds";
-    let help = "When the first certificate ends that this process uses from a file, in seconds since 1970; 0 if it can use none";
+    let help = "When the first certificate expires that this process uses from a file, in seconds since 1970; 0 if it can use none";
     family(out, NAME, "gauge", help);
     for (path, not_after) in files.not_after_seconds() {
         let file = path.display().to_string().replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
