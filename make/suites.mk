@@ -147,10 +147,8 @@ sim-disasters:
 sim-life:
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=tests F=life::no_seed NEXTEST_PROFILE=seeds
 
-# This test takes 0 for no seeds at all.
 sim-embedded:
-	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(patsubst 0,1000000000,$(SEEDS)) \
-	  $(MAKE) t P=tenure F=model::no_seed NEXTEST_PROFILE=seeds
+	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=tenure F=model::no_seed NEXTEST_PROFILE=seeds
 
 sim-undo: programs kubernetes-tools
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) TENURE_FULL=1 \

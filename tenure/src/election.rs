@@ -52,18 +52,29 @@ impl Client {
     /// ```
     pub async fn campaign(&self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) -> Result<Leader> {
         let [name, value] = [name.as_ref(), value.as_ref()].map(Bytes::copy_from_slice);
-        let (standing, (wanted, withdrawn)) = (Arc::<Standing>::default(), oneshot::channel());
+        loop {
+            if let Some(leader) = self.stand(name.clone(), value.clone(), ttl).await? {
+                return Ok(leader);
+            }
+        }
+    }
+
+    /// Returns `None` if the lead was won and lost again before the host has looked.
+    async fn stand(&self, name: Bytes, value: Bytes, ttl: Duration) -> Result<Option<Leader>> {
+        let standing = Arc::<Standing>::default();
+        let (wanted, withdrawn) = oneshot::channel();
         self.member.life.enter(|parts| {
             let leases = self.leases(parts.cell.clone());
             let candidate = Candidate { leases, name, value, ttl, standing: Arc::clone(&standing) };
             tenure_tasks::spawn("campaign", candidate.run(withdrawn));
         })?;
+
         let win = tokio::select! {
             biased;
-            error = standing.loss(self) => return Err(error),
+            error = standing.loss(self) => return if standing.won.initialized() { Ok(None) } else { Err(error) },
             win = standing.won.wait() => win.clone(),
         };
-        Ok(Leader { win, standing, _wanted: wanted, client: self.clone() })
+        Ok(Some(Leader { win, standing, _wanted: wanted, client: self.clone() }))
     }
 
     /// Returns the key and the value of the candidate that leads the election `name`.

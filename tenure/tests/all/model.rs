@@ -7,7 +7,7 @@
 //! No lease expires by itself. The test revokes one instead, so that a holder which is not told of
 //! a restore stays in the way.
 //!
-//! `TENURE_SIM_FIRST` and `TENURE_SIM_SEEDS` choose the seeds.
+//! `TENURE_SIM_FIRST` and `TENURE_SIM_SEEDS` choose the seeds. 0 seeds have no end.
 //!
 //! Left out: a killed host drops its handles, so its member hands nothing over but closes its
 //! files. `tests/` kills processes.
@@ -402,7 +402,11 @@ async fn no_seed_breaks_a_promise() {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let of_tier = if std::env::var_os("TENURE_FULL").is_some() { 30 } else { 2 };
     let first = number("TENURE_SIM_FIRST").unwrap_or(0);
-    for seed in first..first + number("TENURE_SIM_SEEDS").unwrap_or(of_tier) {
+    let end = match number("TENURE_SIM_SEEDS").unwrap_or(of_tier) {
+        0 => u64::MAX,
+        seeds => first + seeds,
+    };
+    for seed in first..end {
         run(seed, None).await.unwrap();
     }
 }
