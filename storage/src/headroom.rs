@@ -21,6 +21,9 @@ use crate::rules::Rules;
 use crate::tenant::profile::{Profile, WHEN_FULL_LABEL};
 use crate::types::{LeaseId, PutRequest, Usage};
 
+/// Internal. The beginning of the value with which a leader of the crate `tenure` fences a tenant.
+pub const FENCE_PREFIX: &str = "tenure-fence ";
+
 /// The key by which kube-apiservers agree on their compactions.
 pub(crate) const COMPACTOR_KEY: &[u8] = b"compact_rev_key";
 
@@ -147,7 +150,7 @@ impl Headroom {
     /// The live objects take 150 MB. A Pod's growing status has the ceiling of its rank, 104 MB. If
     /// that Pod is being deleted, its status has the ceiling with an overdraft, 162 MB.
     pub(crate) fn put_ceiling_bytes(self, put: &PutRequest, growth_bytes: Option<u64>, usage: &Usage) -> u64 {
-        if self.rules.have_headroom_for_candidates() && is_candidate(put) {
+        if self.rules.have_headroom_for_candidates() && (is_candidate(put) || is_fence(put)) {
             return self.ceiling_bytes(Rank::Heartbeat);
         }
         let rank = Rank::of_put(&put.key, growth_bytes, self.rules);
@@ -213,8 +216,18 @@ impl Headroom {
 ///
 /// The key `/janitor/1f` on the lease 0x1f does. It does not on another lease, or with 9 KiB.
 fn is_candidate(put: &PutRequest) -> bool {
-    let is_small = (put.key.len() + put.value.len()) as u64 <= GROWTH_BYTES_MAX;
-    is_small && put.lease != LeaseId::NONE && put.key.ends_with(format!("/{:x}", put.lease.0).as_bytes())
+    is_small(put) && put.lease != LeaseId::NONE && put.key.ends_with(format!("/{:x}", put.lease.0).as_bytes())
+}
+
+/// Returns whether a put shuts out former leaders, as a controller must that leads elsewhere.
+///
+/// The value `tenure-fence 42` does. It does not with a key of 9 KiB.
+fn is_fence(put: &PutRequest) -> bool {
+    is_small(put) && put.value.starts_with(FENCE_PREFIX.as_bytes())
+}
+
+fn is_small(put: &PutRequest) -> bool {
+    (put.key.len() + put.value.len()) as u64 <= GROWTH_BYTES_MAX
 }
 
 /// Returns the overdraft of an update. `None`: the update grows, and serves no deletion.
@@ -322,6 +335,15 @@ mod tests {
         assert_eq!(ceiling_mb(Rules::NEWEST, "/janitor/1f", 0x1f, 9 << 10), 100);
         assert_eq!(ceiling_mb(Rules::NEWEST, "/janitor/0", 0, 100), 100);
         assert_eq!(ceiling_mb(Rules::of_number(9).unwrap(), "/janitor/1f", 0x1f, 100), 100);
+    }
+
+    #[test]
+    fn is_fence() {
+        let ceiling_mb =
+            |key: &str, value| HEADROOM.put_ceiling_bytes(&PutRequest::new(key, value), None, &Usage::default()) / MB;
+        assert_eq!(ceiling_mb("fence", "tenure-fence 42"), 199);
+        assert_eq!(ceiling_mb("fence", "42"), 100);
+        assert_eq!(ceiling_mb(&"f".repeat(9 << 10), "tenure-fence 42"), 100);
     }
 
     #[test]

@@ -74,6 +74,8 @@ pub use crate::engine::{RocksEngine, RocksOptions};
 pub use crate::error::{ArrivalRefusal, Fault, MoveRefusal, ReadError, Refusal};
 #[doc(hidden)]
 pub use crate::fault_kind::{FaultCause, FaultKind, LostPart};
+#[doc(hidden)]
+pub use crate::headroom::FENCE_PREFIX;
 pub use crate::mvcc::history::{History, Record};
 pub use crate::mvcc::pieces::Pieces;
 pub use crate::mvcc::read::Sink;

@@ -9,15 +9,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryFutureExt as _;
-use tenure_cell::Tenant;
 use tenure_cell::client::{Client as CellClient, KeyValue, OpResult, TxnResult, WatchOptions};
-use tenure_storage::{Compare, CompareResult, KeyRange, LeaseId, PutRequest, TenantId, TxnOp, TxnRequest};
+use tenure_cell::{Cell, Tenant};
+use tenure_storage::{
+    Compare, CompareResult, FENCE_PREFIX, KeyRange, LeaseId, PutRequest, TenantId, TxnOp, TxnRequest,
+};
 use tokio::sync::{SetOnce, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::candidates::{Candidates, Place};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
+use crate::followed::Followed;
 use crate::full::with_headroom;
 use crate::leases::Leases;
 use crate::majority::await_set_up;
@@ -161,19 +164,20 @@ impl Leader {
     /// # Ok(()) }
     /// ```
     pub async fn txn_in(&self, other: &Client, fence: impl AsRef<[u8]>, txn: TxnRequest) -> Result<TxnResult> {
-        // A restore of the other tenant takes its fence back too.
-        self.txn(TxnRequest::default()).await?;
-
         // With leading zeros, the order of the bytes is that of the numbers.
-        let token = format!("{:019}", self.token());
-        let is_own = Compare::value(&fence, &token);
-        let is_later = Compare { result: CompareResult::Greater, ..is_own.clone() };
-        let raise = TxnRequest::when([is_own]).otherwise(TxnOp::Put(PutRequest::new(&fence, &token)));
-        let fenced = TxnRequest::when([is_later]).otherwise(TxnOp::Txn(txn)).otherwise(TxnOp::Txn(raise));
+        let own = PutRequest::new(&fence, format!("{FENCE_PREFIX}{:019}", self.token()));
+        // It has no put of its own, so that a full tenant takes it if it only reads or deletes.
+        let fenced = TxnRequest::when([Compare::value(&own.key, &own.value)]).then(TxnOp::Txn(txn));
+        loop {
+            // A restore of the other tenant takes its fence back too.
+            self.txn(TxnRequest::default()).await?;
 
-        let done = other.txn(fenced).await?;
-        let Some(OpResult::Txn { succeeded, results }) = done.results.into_iter().next() else { return Err(deposed()) };
-        Ok(TxnResult { revision: done.revision, succeeded, results })
+            let done = other.txn(fenced.clone()).await?;
+            if let Some(OpResult::Txn { succeeded, results }) = done.results.into_iter().next() {
+                return Ok(TxnResult { revision: done.revision, succeeded, results });
+            }
+            other.member.call(|cell| raise_fence(cell, other.tenant.clone(), own.clone())).await?;
+        }
     }
 
     /// Lets the next candidate lead. Call it before you stop the member.
@@ -203,6 +207,22 @@ async fn unless_restored(tenant: Tenant, won_in: TenantId, txn: TxnRequest) -> R
         return Err(Error::new(ErrorKind::Compacted, "the lead has ended, because the tenant was restored"));
     }
     CellClient::new(tenant).txn(txn).await.map_err(Error::of)
+}
+
+/// Puts a leader's token, unless the fence has a later one.
+async fn raise_fence(cell: Cell, followed: Followed, own: PutRequest) -> Result<()> {
+    let is_later = Compare { result: CompareResult::Greater, ..Compare::value(&own.key, &own.value) };
+    let raise = TxnRequest::when([is_later]).otherwise(TxnOp::Put(own));
+
+    let tenant = followed.find(&cell).await?;
+    let client = CellClient::new(tenant.clone());
+    match with_headroom(&cell, &tenant, || client.txn(raise.clone()).map_err(Error::of)).await {
+        Ok(done) if done.succeeded => Err(deposed()),
+        Ok(_) => Ok(()),
+        // The caller's next attempt finds the restored tenant.
+        Err(error) if followed.was_restored(&cell, &tenant, &error).await => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 fn deposed() -> Error {

@@ -160,9 +160,9 @@ async fn a_full_tenant_elects_the_controller_that_cleans_up() {
         }
 
         let leader = client.campaign("janitor", [0; 1_000], HOUR).await.unwrap();
-        assert_eq!(kind(client.put("jobs/more", "").await), ErrorKind::Exhausted);
+        assert_eq!(kind(client.put("jobs/more", [0; 20_000]).await), ErrorKind::Exhausted);
         let clean_up = TxnRequest::default().then(TxnOp::DeleteRange(KeyRange::prefix("jobs/").into()));
-        client.compact(leader.txn(clean_up).await.unwrap().revision).await.unwrap();
+        client.compact(leader.txn_in(&client, "fence", clean_up).await.unwrap().revision).await.unwrap();
         client.resume_writes().await.unwrap();
         client.put("jobs/more", "").await.unwrap();
     }
