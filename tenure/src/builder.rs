@@ -207,8 +207,8 @@ impl Builder {
     /// | other reads, and writes | fail after about seven seconds |
     ///
     /// Network clients wait for the first majority. A start that fails after it has returned ends
-    /// the member, so watch [`Tenure::ended`]. A member's first [`join`](Builder::join) still needs
-    /// its cell, and [`force_new_cell`](Builder::force_new_cell) still waits for its backup.
+    /// the member, so watch [`Tenure::ended`]. A member's first start still needs its cell, because
+    /// it has no copy. And [`force_new_cell`](Builder::force_new_cell) still waits for its backup.
     ///
     /// ```
     /// # async fn run(builder: tenure::Builder) -> tenure::Result<()> {

@@ -26,7 +26,7 @@ use tokio::sync::SetOnce;
 
 use crate::ends;
 use crate::error::{End, Error, ErrorKind, Result};
-use crate::majority::await_replay;
+use crate::majority::await_own_copy;
 use crate::waits::{self, saying_why};
 
 /// Workers of a member without network clients. The host's own threads do most of a call.
@@ -158,7 +158,7 @@ impl Life {
         if let Some(patience) = self.patience {
             tokio::time::sleep(patience).await;
             let services = opened.wait().await;
-            await_replay(services.cell()).await;
+            await_own_copy(services.cell()).await;
             self.publish(services);
         }
         std::future::pending().await

@@ -32,12 +32,15 @@ pub(crate) async fn await_set_up(cell: &Cell) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the member has applied what it knows to be committed, or cannot go on with that.
-pub(crate) async fn await_replay(cell: &Cell) {
+/// Waits until the member has a copy, and has applied what it knows to be committed or cannot go on
+/// with that. A member that founds or joins a cell has no copy, and would show an empty store.
+pub(crate) async fn await_own_copy(cell: &Cell) {
     loop {
         sleep(LOOK_PERIOD).await;
         let status = cell.raft_status();
-        if status.applied_index >= status.commit_index || cell.blockage().is_some() {
+        let has_replayed = status.applied_index >= status.commit_index || cell.blockage().is_some();
+        let has_copy = cell.membership().member(cell.member_id()).is_some_and(|own| !own.is_learner);
+        if has_replayed && has_copy {
             return;
         }
     }

@@ -254,6 +254,16 @@ async fn a_member_without_a_majority_stops_and_tells_of_a_late_refusal() {
 }
 
 #[tokio::test]
+async fn a_member_without_a_copy_shows_no_empty_store() {
+    let machines = Machines::new();
+    let m1 = machines.listing("m1", &["m1"]).start().await.unwrap();
+    m1.create_tenant("acme").await.unwrap();
+
+    let m2 = machines.joining("m2", "m1").open_without_majority(Duration::ZERO).start().await.unwrap();
+    assert_eq!(m2.tenants().await.unwrap(), ["default", "acme"]);
+}
+
+#[tokio::test]
 async fn a_member_listens_elsewhere_than_the_others_reach_it() {
     let machines = Machines::new();
     let inner = machines.url("inner");
