@@ -210,6 +210,7 @@ mod majority;
 mod members;
 mod mirror;
 mod running;
+mod sources;
 mod store;
 mod tenant_watch;
 mod waits;

@@ -13,6 +13,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::followed::Followed;
 use crate::majority::is_cut_off;
 use crate::running::SharedMember;
+use crate::sources::is_restore;
 
 /// A running member of the store, with all tenants. It is cheap to clone.
 ///
@@ -152,7 +153,8 @@ async fn delete(cell: Cell, tenant: Tenant) -> Result<()> {
 
     // An unfinished restore has a copy of the data, and can no longer replace the tenant.
     let is_of_tenant = |arrival: &Arrival| arrival.is_replacement && arrival.name == tenant.name();
-    let Some(arrival) = cell.arrivals().into_iter().find(is_of_tenant) else { return Ok(()) };
+    let unfinished = cell.arrivals().into_iter().find(is_of_tenant);
+    let Some(arrival) = unfinished.filter(|arrival| is_restore(&arrival.source)) else { return Ok(()) };
     match cell.cancel_arrival(arrival.id).await {
         Err(CellError::Refused(Refusal::Arrival(ArrivalRefusal::NotFound))) => Ok(()),
         cancelled => cancelled.map_err(Error::of),

@@ -9,14 +9,11 @@
 use tenure_admin_api::RESTORE_ID_METADATA;
 use tenure_admin_api::v1::CancelRestoreRequest;
 use tenure_provisioner::fleet::CellClient;
-use tenure_storage::profile::STOPPED_LABEL;
 
 use super::admin::refused;
 use crate::error::{Error, Result};
+use crate::sources::is_restore;
 use crate::store::Tenure;
-
-/// Letters of the shortest word with which a source begins.
-const WORD_LETTERS_MIN: usize = 4;
 
 /// These need the feature `hosting`.
 impl Tenure {
@@ -52,12 +49,4 @@ pub(super) async fn cancel(mut cell: CellClient, name: String) -> Result<bool> {
     let mut request = tonic::Request::new(CancelRestoreRequest { name });
     request.metadata_mut().insert(RESTORE_ID_METADATA, unfinished.id.into());
     Ok(cell.client.cancel_restore(request).await.map_err(refused)?.into_inner().cancelled)
-}
-
-/// A source begins with a word for its kind, except that of a file, which begins with a checksum.
-/// The cell replaces the source of a transfer that it has stopped.
-fn is_restore(source: &[u8]) -> bool {
-    let word = source.split(|byte| *byte == b' ').next().unwrap_or_default();
-    let is_word = word.len() >= WORD_LETTERS_MIN && word.iter().all(u8::is_ascii_graphic);
-    !is_word || [&b"backup"[..], b"tenant", STOPPED_LABEL.as_bytes()].contains(&word)
 }
