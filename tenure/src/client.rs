@@ -161,8 +161,10 @@ impl Client {
 
     /// Renews a lease now and after each third of its TTL, until the future is dropped. It returns
     /// only when the lease is lost, or may be because no renewal was confirmed for a whole TTL.
-    /// A restore of the tenant ends it at once. Run it in `select!` beside the work that needs the
-    /// lease.
+    /// Run it in `select!` beside the work that needs the lease.
+    ///
+    /// A restore of the tenant ends it at once. A member that is cut off misses the restore, so its
+    /// holder goes on for up to one TTL, although another program may take the lock meanwhile.
     pub async fn keep_alive(&self, lease: LeaseId) -> Error {
         // The host runs the loop, so that a holder who hangs loses the lease.
         let mut expires = None;
