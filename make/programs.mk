@@ -43,7 +43,9 @@ env:
 $(ARM64_GLIBC):
 	deploy/packaging/arm64-glibc.sh $@
 
-KUBERNETES = $(shell sed -n 's|.*k8s.io/kubernetes \(v[0-9.]*\).*|\1|p' tests/apiserver/go.mod)
+# The full tier runs the newest Kubernetes, for which go fetches the newer Go that it needs.
+KUBERNETES_MODULE = tests/$(if $(TENURE_FULL),kubernetes,apiserver)
+KUBERNETES = $(shell sed -n 's|.*k8s.io/kubernetes \(v[^ ]*\).*|\1|p' $(KUBERNETES_MODULE)/go.mod)
 KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
 
 # Builds the programs that the Go tests run, and the library that fault tests load between a member
@@ -61,7 +63,7 @@ kine: needs-go
 kubernetes: needs-go prebuilt
 	@mkdir -p $(TENURE_TOOLS)
 	$(if $(TAKES_PREBUILT),cp -f $(addprefix $(PREBUILT)/bin/kube,-apiserver -controller-manager -scheduler ctl) $(TENURE_TOOLS),\
-	  cd tests/apiserver && go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool)
+	  cd $(KUBERNETES_MODULE) && $(if $(TENURE_FULL),GOTOOLCHAIN=go1.27.3) go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool)
 
 etcd-tools: etcd $(if $(TENURE_FULL),needs-haproxy)
 	cc -shared -fPIC -O2 -Wall -Wextra -Werror -o $(TENURE_TOOLS)/faults.so tests/harness/faults/faults.c -ldl

@@ -90,6 +90,7 @@ func TestTwoControlPlanes(t *testing.T) {
 	})
 	step("lists are streamed", func(t *testing.T) { testListStream(t, both) })
 	step("progress requests let caches answer", func(t *testing.T) { testConsistentReads(t, both) })
+	step("gets wait for progress too", func(t *testing.T) { testConsistentGets(t, both) })
 	step("a neighbour's writes move no revision", func(t *testing.T) { testNeighbour(t, server, acme, globex) })
 	step("each compacts its own history", func(t *testing.T) { testCompaction(t, server, both) })
 	step("kill -9 of tenured", func(t *testing.T) { testCrash(t, server, both) })
@@ -363,10 +364,29 @@ func testConsistentReads(t *testing.T, both []*controlPlane) {
 	}
 }
 
+// testConsistentGets checks the same for one object, which Kubernetes 1.38 reads from its cache.
+func testConsistentGets(t *testing.T, both []*controlPlane) {
+	harness.FullOnly(t, "the small tier may run an earlier Kubernetes")
+	for _, cp := range both {
+		waitForCachedRead(t, cp, widgets, func(ctx context.Context) error {
+			_, err := widgets.of(cp).Get(ctx, "object-3", metav1.GetOptions{})
+			return err
+		})
+	}
+}
+
 // waitForCache waits until a list of the latest state comes from the watch cache. That happens once
 // the cache knows that it has seen everything up to the latest revision. No other client may list
 // objects of this kind meanwhile.
 func waitForCache(t *testing.T, cp *controlPlane, k kind) {
+	t.Helper()
+	waitForCachedRead(t, cp, k, func(ctx context.Context) error {
+		_, err := k.of(cp).List(ctx, metav1.ListOptions{})
+		return err
+	})
+}
+
+func waitForCachedRead(t *testing.T, cp *controlPlane, k kind, read func(context.Context) error) {
 	t.Helper()
 	fromCache := fmt.Sprintf(`fallback="false",group="%s",resource="%s",success="true"`, k.Group, k.Resource)
 	served := func() float64 {
@@ -377,11 +397,11 @@ func waitForCache(t *testing.T, cp *controlPlane, k kind) {
 			return err
 		}
 		before := served()
-		if _, err := k.of(cp).List(ctx, metav1.ListOptions{}); err != nil {
+		if err := read(ctx); err != nil {
 			return err
 		}
 		if served() == before {
-			return errors.New("the list came from etcd")
+			return errors.New("the read came from etcd")
 		}
 		return nil
 	})
