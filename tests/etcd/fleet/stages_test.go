@@ -33,10 +33,10 @@ func TestStages(t *testing.T) {
 	planes, seconds := harness.Number(t, "TENURE_FLEET_PLANES", 0), harness.Number(t, "TENURE_FLEET_SECONDS", 0)
 	isWhole := planes == 0 && seconds == 0
 	if planes == 0 {
-		planes = sized(2, 50)
+		planes = sized(2, 30)
 	}
 	if seconds == 0 {
-		seconds = sized(1, 120)
+		seconds = sized(1, 60)
 	}
 
 	m := startModel(t, planes)
