@@ -31,6 +31,7 @@ func TestMirror(t *testing.T) {
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(2, 50))) * time.Second
 	rate := sized(50, 1_000)
 	s := newStore(t, tenants, 1)
+	s.lacksBackup = true
 	at := s.place(0, 1)[0]
 	tenant := s.client(tenantName(0), s.endpoints...)
 
@@ -56,7 +57,10 @@ func TestMirror(t *testing.T) {
 	updates := updateSteadily(t, tenant, rate, length)
 	reached := float64(updates) / time.Since(began).Seconds()
 	last := must(tenant.Delete(harness.Context(t), probeKey)).Header.Revision
-	harness.Await(t, "the last update", func() bool { return mirror.Metric("revision") >= last })
+	harness.Await(t, "the last update", func() bool { return mirror.Metric("revision") >= last || mirror.Metric("stopped") == 1 })
+	if mirror.Metric("stopped") == 1 {
+		t.Fatal("the mirror has fallen behind a compaction")
+	}
 	work.Wait()
 
 	cores := func(server *harness.Server, before time.Duration) float64 {

@@ -43,7 +43,6 @@ func TestStages(t *testing.T) {
 	cores := m.measureThreads(time.Duration(seconds) * time.Second)
 	cores["backup"] = m.measureBackup()
 	m.load.signal(syscall.SIGCONT)
-	m.load.settle().mustHaveNoFailure(t)
 
 	table := "| stage | µs a second for each control plane | control planes that fill a core |\n|---|---:|---:|\n"
 	add := func(stage string, cores float64) {
@@ -77,6 +76,8 @@ type model struct {
 func startModel(t *testing.T, planes int) *model {
 	m := &model{store: newStore(t, tenants, 3), interval: sized(time.Second, 5*time.Second)}
 	m.meter, m.distance, m.flags = &meter{}, &distance{}, []string{"--backup-interval", m.interval.String()}
+	// A read round is repeated after two heartbeats, so those must outlast a round trip.
+	m.flags = append(m.flags, "--heartbeat-interval", sized("100", "500"))
 	settings := m.settings(sized("small", "full"), 0, planes)
 	for plane := range settings.Placements {
 		// A balancer would spread the connections as evenly.
@@ -117,6 +118,8 @@ func (m *model) measureThreads(length time.Duration) map[string]float64 {
 	m.distance.set(sized(time.Millisecond, largeCellDistance*largeCell/time.Duration(len(m.clients))))
 	time.Sleep(length / 12)
 	busy := m.coresDuring(func() { time.Sleep(length) })
+	// Later requests may fail, because a stopped client misses its own deadlines.
+	m.load.take().mustHaveNoFailure(m.t)
 
 	m.load.signal(syscall.SIGSTOP)
 	history := time.Since(began)
@@ -181,10 +184,10 @@ func (m *model) measureBackup() float64 {
 	// The first rounds find the backup's beat, and make up for the time in which the load stood still.
 	median := func(hasLoad bool) time.Duration {
 		var rounds []time.Duration
-		for range sized(1, 10) {
+		for range sized(1, 6) {
 			rounds = append(rounds, round(hasLoad))
 		}
-		rounds = rounds[sized(0, 3):]
+		rounds = rounds[sized(0, 1):]
 		slices.Sort(rounds)
 		return rounds[len(rounds)/2]
 	}

@@ -45,6 +45,8 @@ type store struct {
 	meter *meter
 	// A distance lies between the members, and between each and its disk. It is optional.
 	distance *distance
+	// lacksBackup spares the machine the backup and its S3 server.
+	lacksBackup bool
 }
 
 // newStore makes certificates for clusters of this many members. They start with their first use.
@@ -91,7 +93,7 @@ func (s *store) startCluster() {
 	program, ca := harness.Etcd, s.file("cell/ca.crt")
 	if s.hosting == tenants {
 		program = harness.Tenured
-		if s.backup == nil {
+		if s.backup == nil && !s.lacksBackup {
 			s.startBackup()
 		}
 	}
@@ -112,8 +114,10 @@ func (s *store) startCluster() {
 		if s.hosting == tenants {
 			admin := harness.FreeAddress(s.t)
 			member.Flags = append(member.Flags, "--shared-cell", "--listen-admin-urls", "https://"+admin,
-				"--issuer-cert-file", ca, "--issuer-key-file", s.file("cell/ca.key"),
-				"--backup", harness.S3Place, "--backup-key-file", s.file("backup.key"))
+				"--issuer-cert-file", ca, "--issuer-key-file", s.file("cell/ca.key"))
+			if !s.lacksBackup {
+				member.Flags = append(member.Flags, "--backup", harness.S3Place, "--backup-key-file", s.file("backup.key"))
+			}
 			if s.meter != nil {
 				admin = s.meter.beforeAdmin(s.t, member, admin)
 			}
