@@ -29,3 +29,9 @@ cargo run
 
 cd "$checkout"
 cargo package --locked --workspace --exclude=tenure-{benches,features,operator,tests,tidy}
+
+# The site that renders the documentation has no network, and no time for RocksDB or OpenSSL.
+docs_args=$(sed -n 's/^cargo-args = \[\(.*\)\]$/\1/p' tenure/Cargo.toml | tr -d ,)
+env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC CARGO_TARGET_DIR="$work/docs" xargs cargo doc --offline --no-deps -p tenure <<< "$docs_args"
+compiled=$(find "$work/docs" -name librocksdb.a -o -name libcrypto.a)
+[ -z "$compiled" ] || { echo "tenure: the documentation has compiled $compiled" >&2; exit 1; }
