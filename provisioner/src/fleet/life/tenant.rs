@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tenure_admin_api::v1 as api;
 use tenure_archive::OVERLAP_SECONDS;
-use tenure_archive::summary::{FolderSummary, StayEnd};
+use tenure_archive::summary::{FolderSummary, Stay, StayEnd};
 use tenure_storage::Profile;
 
 use super::error::LifeError;
@@ -287,24 +287,39 @@ impl<'a> TenantLife<'a> {
     }
 
     /// Returns whether a folder's cell has deleted the name, and may have had this very tenant. It
-    /// may if some of its stays have expired. It also may if it has taken over from the stay's
-    /// cell, unless it lists the tenant that it has deleted.
+    /// may if it has taken over from the stay's cell, or if some of its stays have expired.
     ///
     /// West is lost with acme. The cell that is rebuilt from west's folder deletes acme. A week
     /// later its folder has only the name left. If it has lost its names, it may have had any.
     fn was_deleted_in(&self, folder: &FolderSummary, state: &KnownState) -> bool {
-        let has_unlisted_deletion = self.has_taken_over(folder, state) && !self.lists_a_deletion(folder);
-        let may_have_had_it = has_unlisted_deletion || folder.has_forgotten;
+        if self.has_deleted_a_predecessor_again(folder, state) {
+            return false;
+        }
+
+        let may_have_had_it = self.has_taken_over(folder, state) || folder.has_forgotten;
         let may_have_name = folder.lacks_deleted_names || folder.deleted_names.binary_search(&self.name).is_ok();
         may_have_had_it && may_have_name
     }
 
-    /// Returns whether a folder has the deletion of some tenant of this name.
+    /// Returns whether a folder lists the deletion of a tenant of this name that the stay's folder
+    /// had deleted before, and that nobody has restored. Its cell then comes from a time before
+    /// the stay. Stays expire in their order, so the folder would also list any later one.
     ///
     /// West deletes acme, and creates a second acme. West is forced from an old copy, which has the
     /// first acme, and deletes that one again. The second acme was not deleted.
-    fn lists_a_deletion(&self, folder: &FolderSummary) -> bool {
-        folder.stays.iter().any(|stay| stay.name == self.name && stay.end() == StayEnd::Deleted)
+    fn has_deleted_a_predecessor_again(&self, folder: &FolderSummary, state: &KnownState) -> bool {
+        let Some(former) = self.evidence.folder(&state.folder) else { return false };
+        let is_deleted_namesake =
+            |stay: &&Stay| stay.name == self.name && stay.uid != self.uid && stay.end() == StayEnd::Deleted;
+
+        for first in former.stays.iter().filter(is_deleted_namesake) {
+            let mut deleted = folder.stays.iter().filter(is_deleted_namesake);
+            let is_deleted_again = deleted.any(|again| again.uid == first.uid && again.restored_seconds == 0);
+            if is_deleted_again && first.until_seconds <= state.stay.since_seconds {
+                return true;
+            }
+        }
+        false
     }
 
     /// Returns whether a folder's cell has taken over from the stay's cell, and has then moved the

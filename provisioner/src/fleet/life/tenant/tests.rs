@@ -1,6 +1,5 @@
 //! A test with the name of a rule begins with the case in that rule's comment.
 
-use tenure_archive::summary::Stay;
 use tenure_archive::summary::StayEnd::{Awaited, Deleted, Moved, Open};
 use tenure_storage::TenantPhase;
 
@@ -150,14 +149,19 @@ fn was_deleted_in() {
 }
 
 #[test]
-fn lists_a_deletion() {
-    let first = Stay { uid: "2".to_string(), ..stay(Deleted, [11, 12], 9) };
-    let forced = FolderSummary { stays: vec![first], ..with_deleted_name(folder("forced", &["west"], [11, 12])) };
-    assert_eq!(newest_in(vec![west(Open), forced.clone()]), "west");
-    assert!(of_folders(vec![west(Open), forced.clone()]).lives()[0].unserved().is_some());
+fn has_deleted_a_predecessor_again() {
+    let first = |stay| Stay { uid: "2".to_string(), ..stay };
+    let stays = vec![first(stay(Deleted, [0, 4], 5)), stay(Open, [5, 10], 5)];
+    let west = FolderSummary { stays, ..folder("west", &[], [0, 10]) };
+    let forced = |again| FolderSummary {
+        stays: vec![first(again)],
+        has_forgotten: true,
+        ..with_deleted_name(folder("forced", &["west"], [11, 12]))
+    };
+    assert_eq!(newest_in(vec![west.clone(), forced(stay(Deleted, [11, 12], 9))]), "west");
 
-    // The second acme's own deletion may have expired.
-    assert_eq!(newest_in(vec![west(Open), FolderSummary { has_forgotten: true, ..forced }]), "expired in forced");
+    // The first acme may have been undeleted after the second one's deletion, which has expired.
+    assert_eq!(newest_in(vec![west, forced(restored(Deleted, [11, 12], 4))]), "expired in forced");
 }
 
 #[test]
