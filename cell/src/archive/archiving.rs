@@ -147,11 +147,15 @@ impl Archiving {
     /// # Errors
     /// Says that the store has not answered in time, or that the check has panicked.
     pub async fn check(&self) -> Result<(), String> {
+        self.check_unless_within(CHECK_FRESH).await
+    }
+
+    async fn check_unless_within(&self, fresh: Duration) -> Result<(), String> {
         let upkeep = self.leading.lock().as_ref().and_then(|(_, upkeep)| upkeep.clone());
         let Some(upkeep) = upkeep else { return Ok(()) };
         // It goes on without this caller, and a store that hangs fails it.
         let checking = upkeep.clone();
-        let check = tenure_tasks::spawn("backup-check", async move { checking.check(CHECK_FRESH).await });
+        let check = tenure_tasks::spawn("backup-check", async move { checking.check(fresh).await });
         match timeout(CHECK_WAIT, check).await {
             Ok(checked) => checked.map_err(|error| format!("check the backup: {error}")),
             Err(_) if upkeep.is_check_overdue(CHECK_WAIT / 2) => Err(not_listed_in_time()),
@@ -169,7 +173,8 @@ impl Archiving {
         let Some(upkeep) = upkeep else { return Ok(()) };
         match timeout(CHECK_WAIT, upkeep.is_intact(tenant)).await {
             Ok(Ok(true)) => Ok(()),
-            Ok(Ok(false) | Err(_)) => self.check().await,
+            // The last check may have come just before the loss.
+            Ok(Ok(false) | Err(_)) => self.check_unless_within(Duration::ZERO).await,
             Err(_) => Err(not_listed_in_time()),
         }
     }
