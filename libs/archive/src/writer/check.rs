@@ -28,7 +28,7 @@ impl<L: Leader> Upkeep<L> {
         }
     }
 
-    /// Internal. Returns whether the store still has what was written of one tenant's present. It
+    /// Internal. Returns whether the store has a copy of one tenant, and the changes since. It
     /// lists nothing of other tenants. A lost catalog does not count, because the writer can write
     /// that again without the tenant.
     ///
@@ -41,10 +41,7 @@ impl<L: Leader> Upkeep<L> {
             let known = self.0.known.lock();
             (known.head, known.tenants.get(&tenant.0).cloned())
         };
-        let Some(head) = head else { return Ok(false) };
-
-        // The cell keeps a deleted tenant until it is copied.
-        let Some(tracked) = tracked.filter(|tracked| tracked.copy.awaited().is_none()) else { return Ok(true) };
+        let (Some(head), Some(tracked)) = (head, tracked) else { return Ok(false) };
         let PresentCopy::Whole(copy, _) = tracked.copy else { return Ok(false) };
 
         let inventory = folder.list_for_tenant(tenant.0, copy.number).await?;
