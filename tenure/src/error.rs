@@ -111,6 +111,10 @@ impl Error {
         Error { end: Some(end), ..Error::new(ErrorKind::Failed, cause) }
     }
 
+    pub(crate) fn with_end(self, end: End) -> Self {
+        Error { end: Some(end), ..self }
+    }
+
     pub(crate) fn removed() -> Self {
         Error::ended(
             End::Removed,

@@ -166,9 +166,10 @@ impl Life {
 
     fn end_start(&self, error: Error, cell: Option<&Cell>) {
         let mut error = self.explain_start(error, cell);
-        // A host that has the member already learns of this from `Tenure::ended`.
-        if self.serves.initialized() && error.end().is_none() {
-            error = Error::ended(if error.kind() == ErrorKind::Invalid { End::Refused } else { End::Fault }, error);
+        if error.end().is_none() {
+            let end = if error.kind() == ErrorKind::Invalid { End::Refused } else { End::Fault };
+            // A host that has the member already sees its calls fail, and not its start.
+            error = if self.serves.initialized() { Error::ended(end, error) } else { error.with_end(end) };
         }
         self.end_with(error);
         *self.parts.write() = None;

@@ -264,6 +264,18 @@ async fn a_member_without_a_copy_shows_no_empty_store() {
 }
 
 #[tokio::test]
+async fn a_member_that_has_lost_its_disk_is_not_told_to_start_again() {
+    let machines = Machines::new();
+    let _m1 = machines.listing("m1", &["m1"]).start().await.unwrap();
+    let _m2 = machines.joining("m2", "m1").start().await.unwrap();
+    machines.joining("m3", "m1").start().await.unwrap().stop().await;
+    std::fs::remove_dir_all(machines.0.path().join("m3")).unwrap();
+
+    let refusal = machines.joining("m3", "m1").start().await.unwrap_err();
+    assert_eq!((refusal.kind(), refusal.end()), (ErrorKind::Invalid, Some(End::Refused)));
+}
+
+#[tokio::test]
 async fn a_member_listens_elsewhere_than_the_others_reach_it() {
     let machines = Machines::new();
     let inner = machines.url("inner");
