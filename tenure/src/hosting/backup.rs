@@ -234,7 +234,9 @@ fn failed(error: TransferError) -> Error {
         return Error::new(ErrorKind::TenantNotFound, format!("no tenant {name:?}: Tenure::load_snapshot makes one"));
     }
     if let TransferError::OtherUid(_) = error.cause() {
-        let text = "restore: another tenant had the name at that moment: tenurectl tenant restore --as brings it back";
+        let text = "restore: another tenant had the name at that moment. If the present one is empty, call \
+                    Tenure::delete_tenant and restore again. Otherwise tenurectl tenant restore --as brings the \
+                    earlier one back beside it";
         return Error::new(ErrorKind::TenantExists, text);
     }
     if let TransferError::OrFlag { cause, .. } = &error {
