@@ -279,7 +279,8 @@ impl Builder {
     /// zero, they stay until [`Client::compact`](crate::Client::compact), and fill the quota.
     ///
     /// The period goes on across restarts. The time in which the member is down counts for a tenth
-    /// of the period at most, so that a wrong clock drops little.
+    /// of the period at most, so that a wrong clock drops little. A tenant that comes near its
+    /// [quota](Tenure::set_quota) loses its history sooner.
     pub fn keep_history(self, period: Duration) -> Self {
         if period.is_zero() {
             self

@@ -34,9 +34,9 @@ impl Client {
     /// A candidate is a key `NAME/ID` that has a lease, where `ID` is a hexadecimal number. Other
     /// keys below the name do not count. Dropping the future withdraws the candidate.
     ///
-    /// A tenant that has reached its quota still elects, if name and value have less than 8,000
-    /// bytes. One that is alone in its cell then gets the label `tenure.dev/when-full=heal`, in
-    /// place of etcd's alarm.
+    /// A full tenant still elects until it holds almost twice its quota, if name and value have
+    /// less than 8,000 bytes. One that is alone in its cell then gets the label
+    /// `tenure.dev/when-full=heal`, in place of etcd's alarm.
     ///
     /// `etcdctl elect NAME` and etcd's package `concurrency` take part in the same election, but
     /// they wait for every older key below the name.
