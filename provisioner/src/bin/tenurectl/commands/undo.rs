@@ -42,6 +42,7 @@ pub(super) async fn undelete(target: &Target, format: Format, name: &str, args: 
 /// Returns whether, and for how long, the deletion of a tenant can be undone.
 pub(super) async fn of_deletion(cell: &Reached, tenant: &api::Tenant) -> String {
     let name = &tenant.name;
+    let uid = uid_flag(tenant);
     let backup = timeout(ADVICE_TIMEOUT, async { Members::of(&cell.cell).await?.backup_of(name).await }).await;
     let problem = match backup {
         Ok(Err(error)) if is_without_backup(&error) => {
@@ -52,7 +53,6 @@ pub(super) async fn of_deletion(cell: &Reached, tenant: &api::Tenant) -> String 
         }
         Ok(Ok(state)) if state.problem.is_empty() => {
             let until = output::moment(cell.status.now_ms + state.retention_seconds * 1_000);
-            let uid = uid_flag(tenant);
             return format!("tenurectl tenant undelete {name}{uid} undoes this until {until}");
         }
         Ok(Ok(state)) => state.problem,
@@ -60,7 +60,8 @@ pub(super) async fn of_deletion(cell: &Reached, tenant: &api::Tenant) -> String 
         Err(_) => "it does not answer".to_string(),
     };
     format!(
-        "warning: tenurectl tenant undelete {name} undoes this only if the backup is well, which is not shown: {problem}"
+        "warning: tenurectl tenant undelete {name}{uid} undoes this only if the backup is well, which is not shown: \
+         {problem}"
     )
 }
 
