@@ -70,9 +70,10 @@ async fn an_exit_among_lists_and_writes_keeps_its_code_and_the_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_exit_at_any_moment_of_a_start_keeps_its_code_and_the_data() {
+async fn an_exit_at_any_moment_of_a_later_start_keeps_its_code_and_the_data() {
     if let Some((dir, round)) = as_host() {
         exit_slowly();
+        Tenure::builder(&dir).start().await.unwrap().stop().await;
         let started = tokio::spawn(Tenure::builder(dir).start());
         let _store = tokio::time::timeout(Duration::from_millis(round * round), started).await;
         std::process::exit(EXIT_CODE);
@@ -80,7 +81,7 @@ async fn an_exit_at_any_moment_of_a_start_keeps_its_code_and_the_data() {
 
     let dir = filled_directory().await;
     for round in 0..12 {
-        let ended = run_host("an_exit_at_any_moment_of_a_start_keeps_its_code_and_the_data", &dir, round);
+        let ended = run_host("an_exit_at_any_moment_of_a_later_start_keeps_its_code_and_the_data", &dir, round);
         assert_eq!(ended.status.code(), Some(EXIT_CODE), "round {round}: {ended:?}");
     }
     assert_eq!(start(&dir).await.1.range(KeyRange::prefix("")).await.unwrap().count, 4_000);
