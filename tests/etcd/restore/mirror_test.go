@@ -443,9 +443,10 @@ func TestMirrorStops(t *testing.T) {
 			m.etcd.Restart()
 			has(t, m.refused(m.args()...), "start it with --max-txn-ops")
 
+			m.run("tenant", "create", "other")
 			other := *m
-			other.name = "default"
-			has(t, m.refused(other.args()...), `no mirror of "default"`)
+			other.name, other.tenant = "other", (&cell{operator: m.operator, url: m.tenant.url}).account("other")
+			has(t, m.refused(other.args()...), `no mirror of "other"`)
 
 			// This one has even the same keys and revisions, but its leases would expire.
 			m.copy.url = harness.RestoreEtcd(t, m.tenant.snapshot(t)).Endpoint()
