@@ -77,14 +77,20 @@ impl Cell {
         check_tenant_name(&name)?;
         self.know_rules(Rules::have_arrivals, ArrivalRefusal::NotCapable.into()).await?;
         self.read_barrier().await?;
-        self.check_not_stopped(|of| of.name == name)?;
+
         let replaces = match (replace, self.tenant(&name)) {
             (false, _) => None,
             (true, Some(tenant)) => Some(tenant.id()),
             (true, None) => return Err(CellError::from(Refusal::TenantNotFound).into()),
         };
-        let begin = ArrivalCommand::Begin { name, source, limits, labels, created_at_ms: now_ms(), replaces };
-        Ok(self.arrive(TenantId(0), begin.into()).await?)
+        let begin =
+            ArrivalCommand::Begin { name: name.clone(), source, limits, labels, created_at_ms: now_ms(), replaces };
+        let begun = self.arrive(TenantId(0), begin.into()).await;
+
+        // The order that stops an arrival changes its source. That order may lie just before this
+        // command in the log, so only the state after the command tells.
+        self.check_not_stopped(|of| of.name == name)?;
+        Ok(begun?)
     }
 
     /// Adds pieces, each of which continues the one before. Returns the position after the last.
