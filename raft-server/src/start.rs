@@ -246,7 +246,7 @@ pub(crate) fn assemble<S: StateMachine>(
         inquiry: Default::default(),
         replay_end,
         comeback_ticks: 0,
-        probe: None,
+        probes: Vec::new(),
         snapshots: Snapshots {
             snapshotter,
             making: false,

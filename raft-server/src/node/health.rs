@@ -55,8 +55,13 @@ impl<R: Send + 'static> Node<R> {
     fn probe_reads(&mut self) {
         let period_ticks = (self.config.election_timeout_ticks / 2).max(RETRY_TICKS);
         if self.health.confirm.ticks % period_ticks == period_ticks - 1 {
+            // Earlier probes go on, because a far leader's answer may take longer than the period.
+            self.probes.retain_mut(|probe| probe.try_recv() == Err(oneshot::error::TryRecvError::Empty));
+
             let (sender, receiver) = oneshot::channel();
-            self.probe = self.shared.reads.join(sender).ok().map(|()| receiver);
+            if self.shared.reads.join(sender).is_ok() {
+                self.probes.push(receiver);
+            }
         }
     }
 

@@ -88,6 +88,7 @@
 //!   answer them too. Raft's own heartbeats go on beside them. A follower's clock hears only those;
 //!   the leader's check of its quorum also hears the few answers that raft's thread handles.
 //! - Messages may be lost. Raft repeats a round under a new name after [`rounds::RETRY_TICKS`].
+//!   The first name stays valid, because the answer of a far member takes longer than that.
 //!
 //! # Left out
 //!

@@ -87,8 +87,8 @@ pub(crate) enum RoundEvent<'a> {
     RaftConfirms,
     /// A tick of raft's clock passed.
     Tick,
-    /// Rounds with these readers got no answer. `term`: the current one.
-    RoundsLost { readers: Vec<WaitingReader>, term: u64 },
+    /// The rounds under way may be lost. `term`: the current one.
+    RoundsLost { term: u64 },
     /// The member ends.
     Closes,
 }
@@ -129,7 +129,14 @@ struct Round {
     members: BTreeMap<u64, Vec<u8>>,
 }
 
-/// See the module's essay. Bound: `read_waiters_max` readers, and one name for each member.
+impl Round {
+    fn is_awaited(&self) -> bool {
+        !self.readers.is_empty() || !self.members.is_empty()
+    }
+}
+
+/// See the module's essay. Bound: `read_waiters_max` readers, and one name for each member in each
+/// round. No round outlasts `timeout_ticks`.
 pub(crate) struct ReadRounds {
     state: RoundState,
     role: ReadRole,
@@ -229,10 +236,10 @@ impl ReadRounds {
             // ended.
             (RoundState::TaskStarted, RoundEvent::RaftConfirms) => (RoundState::TaskStarted, RoundAction::Wait),
             (_, RoundEvent::RaftConfirms | RoundEvent::Tick) => (RoundState::RaftPolls, RoundAction::Wait),
-            (state, RoundEvent::RoundsLost { readers, .. }) if readers.is_empty() => (state, RoundAction::Wait),
-            (state, RoundEvent::RoundsLost { readers, term }) => {
-                // Members that waited for these rounds ask again by themselves, under a new name.
-                (state, RoundAction::AskRaft(self.begin_for(term, None, readers, BTreeMap::new())))
+            // The repetition has no readers of its own. They stay in their rounds, because a far
+            // member's answer is only late. Whichever answer comes first confirms them.
+            (state, RoundEvent::RoundsLost { term }) => {
+                (state, RoundAction::AskRaft(self.begin_for(term, None, Vec::new(), BTreeMap::new())))
             }
             (_, RoundEvent::Closes) => {
                 self.role = ReadRole::None;
@@ -247,7 +254,9 @@ impl ReadRounds {
     fn wants_round(&self) -> bool {
         let asks = matches!(self.role, ReadRole::Asks { .. }) && self.has_sender;
         let rounds_max = if asks { ASKED_ROUNDS_MAX } else { 1 };
-        self.underway.len() < rounds_max && !(self.joining.is_empty() && self.joining_members.is_empty())
+        let awaited_rounds = self.underway.iter().filter(|round| round.is_awaited()).count();
+        let somebody_waits = !self.joining.is_empty() || !self.joining_members.is_empty();
+        somebody_waits && awaited_rounds < rounds_max
     }
 
     /// Returns the member to ask without raft's thread, if there is one, and the current term.
@@ -389,7 +398,7 @@ impl ReadRounds {
 
     /// Ends the round `name` and those that began before it, on raft's thread. Their readers may
     /// read once `index` is applied. Returns the members to answer, with the names of their own
-    /// rounds. The name of a round that was repeated since is ignored.
+    /// rounds.
     pub(crate) fn confirm(&mut self, name: &[u8], index: u64) -> BTreeMap<u64, Vec<u8>> {
         let Some(last) = self.position_of(name) else { return BTreeMap::new() };
         self.confirmations = (self.confirmations.0 + 1, index);
@@ -426,47 +435,56 @@ impl ReadRounds {
     /// Counts one tick: fails readers that have waited too long, and repeats rounds that have no
     /// answer. `term`: the current one.
     pub(crate) fn on_tick(&mut self, term: u64) -> RoundAction {
-        let timeout_ticks = self.timeout_ticks;
-        let timed_out = &mut self.timed_out;
-        let mut expire = |readers: &mut Vec<WaitingReader>| {
-            // A reader that went away has released its slot, so it must not be kept here.
-            readers.retain(|reader| !reader.sender.is_closed());
-            readers.iter_mut().for_each(|reader| reader.waited_ticks += 1);
-            let before = readers.len();
-            answer(readers.extract_if(.., |reader| reader.waited_ticks > timeout_ticks), Err(ReadError::Timeout));
-            *timed_out += (before - readers.len()) as u64;
-        };
-        expire(&mut self.joining);
-        self.confirmed.iter_mut().for_each(|(_, readers)| expire(readers));
-        self.confirmed.retain(|(_, readers)| !readers.is_empty());
-        for round in &mut self.underway {
-            expire(&mut round.readers);
-            round.asked_ticks += 1;
+        self.age_waiters();
+
+        // A round that nobody awaits is kept only while its answer would confirm an earlier one.
+        while self.underway.front().is_some_and(|round| !round.is_awaited()) {
+            self.underway.pop_front();
         }
-        if self.underway.iter().any(|round| round.follower.is_some() && round.asked_ticks >= RETRY_TICKS) {
+
+        if self.underway.iter().any(|round| round.follower.is_some() && round.asked_ticks == RETRY_TICKS) {
             self.follower_turn += 1;
         }
+
         let action = self.step(RoundEvent::Tick);
         debug_assert_eq!(action, RoundAction::Wait);
-        let is_over = |round: &Round| round.readers.is_empty() && round.members.is_empty();
-        self.repeat(term, |round| round.asked_ticks >= RETRY_TICKS || is_over(round))
+
+        match self.underway.back() {
+            Some(newest) if newest.asked_ticks >= RETRY_TICKS => self.step(RoundEvent::RoundsLost { term }),
+            Some(_) | None => RoundAction::Wait,
+        }
     }
 
-    /// Repeats the rounds for which the member `id` was asked: it cannot be reached. `term`: the
+    /// Adds a tick to all who wait, and gives up those who have waited too long.
+    fn age_waiters(&mut self) {
+        self.timed_out += expire(&mut self.joining, self.timeout_ticks);
+
+        for (_, readers) in &mut self.confirmed {
+            self.timed_out += expire(readers, self.timeout_ticks);
+        }
+        self.confirmed.retain(|(_, readers)| !readers.is_empty());
+
+        for round in &mut self.underway {
+            self.timed_out += expire(&mut round.readers, self.timeout_ticks);
+            round.asked_ticks += 1;
+            if round.asked_ticks > self.timeout_ticks {
+                round.members.clear();
+            }
+        }
+    }
+
+    /// Repeats the round for which the member `id` was asked: it cannot be reached. `term`: the
     /// current one.
     pub(crate) fn on_unreachable(&mut self, id: u64, term: u64) -> RoundAction {
         if self.asked_follower() != Some(id) {
             return RoundAction::Wait;
         }
         self.follower_turn += 1;
-        self.repeat(term, |round| round.follower.is_some_and(|(asked, _)| asked == id))
-    }
 
-    fn repeat(&mut self, term: u64, is_lost: impl Fn(&Round) -> bool) -> RoundAction {
-        let (lost, underway): (VecDeque<_>, _) = std::mem::take(&mut self.underway).into_iter().partition(is_lost);
-        self.underway = underway;
-        let readers = lost.into_iter().flat_map(|round| round.readers).collect();
-        self.step(RoundEvent::RoundsLost { readers, term })
+        match self.underway.back().and_then(|newest| newest.follower) {
+            Some((asked, _)) if asked == id => self.step(RoundEvent::RoundsLost { term }),
+            Some(_) | None => RoundAction::Wait,
+        }
     }
 
     /// Refuses all readers, those that wait and those that come.
@@ -479,6 +497,17 @@ impl ReadRounds {
         answer(self.underway.drain(..).flat_map(|round| round.readers), Err(error));
         answer(std::mem::take(&mut self.confirmed).into_iter().flat_map(|(_, readers)| readers), Err(error));
     }
+}
+
+/// Adds a tick to each reader, and fails those that have waited too long. Returns their number.
+fn expire(readers: &mut Vec<WaitingReader>, timeout_ticks: usize) -> u64 {
+    // A reader that went away has released its slot, so it must not be kept here.
+    readers.retain(|reader| !reader.sender.is_closed());
+    readers.iter_mut().for_each(|reader| reader.waited_ticks += 1);
+
+    let before = readers.len();
+    answer(readers.extract_if(.., |reader| reader.waited_ticks > timeout_ticks), Err(ReadError::Timeout));
+    (before - readers.len()) as u64
 }
 
 fn answer(readers: impl IntoIterator<Item = WaitingReader>, result: Result<u64, ReadError>) {

@@ -76,7 +76,7 @@ type model struct {
 func startModel(t *testing.T, planes int) *model {
 	m := &model{store: newStore(t, tenants, 3), interval: sized(time.Second, 5*time.Second)}
 	m.meter, m.distance, m.flags = &meter{}, &distance{}, []string{"--backup-interval", m.interval.String()}
-	// A read round is repeated after two heartbeats, so those must outlast a round trip.
+	// Raft's timers must fit the longer round trips.
 	m.flags = append(m.flags, "--heartbeat-interval", sized("100", "500"))
 	settings := m.settings(sized("small", "full"), 0, planes)
 	for plane := range settings.Placements {

@@ -58,7 +58,6 @@ const STATES: [RoundState; 4] = [RoundState::Idle, RoundState::TaskStarted, Roun
 /// Returns every event once, and raft's poll twice, because its effect depends on whether a round
 /// can begin.
 fn events(read_point: &AtomicU64) -> Vec<(&'static str, RoundEvent<'_>)> {
-    let lost = WaitingReader { sender: oneshot::channel().0, waited_ticks: 0 };
     vec![
         ("readers wait", RoundEvent::ReadersWait),
         ("task runs", RoundEvent::TaskRuns { read_point }),
@@ -69,7 +68,7 @@ fn events(read_point: &AtomicU64) -> Vec<(&'static str, RoundEvent<'_>)> {
         ("role changes", RoundEvent::RoleChanges(ReadRole::None)),
         ("raft confirms", RoundEvent::RaftConfirms),
         ("tick", RoundEvent::Tick),
-        ("rounds lost", RoundEvent::RoundsLost { readers: vec![lost], term: 3 }),
+        ("rounds lost", RoundEvent::RoundsLost { term: 3 }),
         ("closes", RoundEvent::Closes),
     ]
 }
@@ -183,19 +182,43 @@ fn a_round_serves_only_those_who_came_before_it() {
 }
 
 #[test]
-fn lost_rounds_are_repeated_and_late_answers_ignored() {
+fn lost_rounds_are_repeated() {
     let mut rounds = rounds_of(1);
     let mut waiting = reader(&mut rounds);
     let lost = begin_by_raft(&mut rounds, 3);
     assert_eq!(rounds.on_tick(3), RoundAction::Wait);
     let again = name_for_raft(rounds.on_tick(4));
     assert_eq!((term_of(&lost), term_of(&again)), (Some(3), Some(4)));
-    rounds.confirm(&lost, 5);
-    on_applied(&mut rounds, 5);
-    assert!(waiting.try_recv().is_err());
     rounds.confirm(&again, 6);
     on_applied(&mut rounds, 6);
     assert_eq!(waiting.try_recv(), Ok(Ok(6)));
+}
+
+#[test]
+fn an_answer_confirms_its_round_however_often_that_was_repeated() {
+    let mut rounds = rounds_of(1);
+    let mut early = reader(&mut rounds);
+    rounds.join_member(2, b"far".to_vec());
+    let slow = begin_by_raft(&mut rounds, 3);
+    let mut late = reader(&mut rounds);
+    let actions: Vec<_> = (0..7).map(|_| rounds.on_tick(3)).collect();
+    let repeated: Vec<_> = actions.into_iter().filter(|action| *action != RoundAction::Wait).collect();
+    assert_eq!(repeated.len(), 3);
+
+    assert_eq!(rounds.confirm(&slow, 5), BTreeMap::from([(2, b"far".to_vec())]));
+    on_applied(&mut rounds, 5);
+    assert_eq!(early.try_recv(), Ok(Ok(5)));
+
+    // The repetitions neither hold up the next round nor confirm it.
+    let next = begin_by_raft(&mut rounds, 3);
+    for action in repeated {
+        rounds.confirm(&name_for_raft(action), 5);
+    }
+    on_applied(&mut rounds, 6);
+    assert!(late.try_recv().is_err());
+    rounds.confirm(&next, 6);
+    on_applied(&mut rounds, 6);
+    assert_eq!(late.try_recv(), Ok(Ok(6)));
 }
 
 #[test]
@@ -246,13 +269,15 @@ fn members_that_ask_share_the_leaders_rounds() {
 }
 
 #[test]
-fn a_round_for_members_alone_ends_when_it_is_lost() {
+fn a_round_for_members_alone_times_out_with_its_repetitions() {
     let mut rounds = rounds_of(1);
     rounds.join_member(2, b"name".to_vec());
     let lost = begin_by_raft(&mut rounds, 3);
-    assert_eq!((rounds.on_tick(3), rounds.is_underway(&lost)), (RoundAction::Wait, true));
-    assert_eq!((rounds.on_tick(3), rounds.is_underway(&lost)), (RoundAction::Wait, false), "it asks again by itself");
-    assert!(rounds.confirm(&lost, 5).is_empty());
+    for _ in 0..10 {
+        let _ = rounds.on_tick(3);
+    }
+    assert!(rounds.is_underway(&lost));
+    assert_eq!((rounds.on_tick(3), rounds.underway.len()), (RoundAction::Wait, 0));
 }
 
 #[test]
@@ -429,7 +454,7 @@ fn a_leader_asks_another_follower_when_one_does_not_answer() {
     let (_, lost) = ask_follower(&mut rounds, 20);
     assert_eq!(rounds.on_tick(3), RoundAction::Wait);
     let again = name_for_raft(rounds.on_tick(3));
-    assert_eq!((rounds.is_underway(&lost), rounds.index_followed(2, &again, 3)), (false, None));
+    assert_eq!((rounds.is_underway(&lost), rounds.index_followed(2, &again, 3)), (true, None));
     rounds.confirm(&again, 20);
     on_applied(&mut rounds, 20);
     assert_eq!(waits.try_recv(), Ok(Ok(20)));
@@ -438,7 +463,7 @@ fn a_leader_asks_another_follower_when_one_does_not_answer() {
     let (asked, name) = ask_follower(&mut rounds, 20);
     assert_eq!((asked, rounds.on_unreachable(2, 3)), (3, RoundAction::Wait), "the round does not need that member");
     let again = name_for_raft(rounds.on_unreachable(3, 3));
-    assert_eq!((rounds.is_underway(&name), rounds.is_underway(&again)), (false, true));
+    assert_eq!((rounds.is_underway(&name), rounds.is_underway(&again)), (true, true));
     rounds.confirm(&again, 20);
     let _last = reader(&mut rounds);
     assert_eq!(ask_follower(&mut rounds, 20).0, 2);
