@@ -60,7 +60,7 @@ use crate::member::comparisons::Comparisons;
 use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
 use crate::member::failure::{self, Failure};
-use crate::member::fatal_commands::circumstances;
+use crate::member::fatal_commands::{circumstances, killed_at_bytes};
 use crate::member::health::LastHealth;
 use crate::member::hold::Hold;
 use crate::member::inner::Inner;
@@ -581,7 +581,7 @@ fn open_member(
         let watch = MemoryWatch {
             record: deaths,
             key_writes: Some(key_writes),
-            limit_bytes: process_bytes as u64,
+            limit_bytes: killed_at_bytes(process_bytes) as u64,
             cache_bytes: cache_bytes as u64,
             request_bytes_max: options.request_bytes_max as u64,
         };

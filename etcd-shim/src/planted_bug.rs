@@ -5,12 +5,8 @@
 
 use std::hint::black_box;
 
-use tenure_cell::member::fatal_commands::PLANTED_BUG;
+use tenure_cell::member::fatal_commands::{PLANTED_BUG, PLANTED_KILL_BYTES};
 use tenure_storage::profile::STOPPED_LABEL;
-
-/// The memory at which the bug stands in for the kernel, unless a control group's limit comes
-/// first.
-const KILLED_AT_MIB: usize = 1_024;
 
 pub(crate) fn plant_if_asked() {
     if std::env::var_os("TENURE_PLANTED_BUG").is_some_and(|value| value == "1") {
@@ -30,7 +26,7 @@ fn strike(command: &[u8]) {
         std::process::abort();
     }
     if has("planted-memory") {
-        (0..KILLED_AT_MIB).for_each(|_| _ = black_box(vec![1_u8; 1 << 20].leak()));
+        (0..PLANTED_KILL_BYTES >> 20).for_each(|_| _ = black_box(vec![1_u8; 1 << 20].leak()));
     }
     if has("planted-memory") || has("planted-kill") {
         let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);

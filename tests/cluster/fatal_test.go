@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -32,7 +31,8 @@ func TestOneBugInManyTenants(t *testing.T) {
 	endpoint := "https://10.200.0.11:" + c.sh("kubectl -n tenure get service outside -o jsonpath='{.spec.ports[?(@.port==2379)].nodePort}'")
 
 	c.sh("tenurectl cell discover")
-	for restartsMax, death := range []string{"panic", "abort", "memory"} {
+	restartsAfter := map[string]string{"panic": "0", "abort": "1", "memory": "1"}
+	for _, death := range []string{"panic", "abort", "memory"} {
 		if death == "memory" {
 			// The kernel must strike before the planted bug does. New pods also count from 0 again.
 			c.set("managed.resources.requests.memory=768Mi,cell.managed.resources.limits.memory=768Mi")
@@ -52,7 +52,7 @@ func TestOneBugInManyTenants(t *testing.T) {
 		stop()
 
 		for count := range strings.FieldsSeq(c.sh(restarts)) {
-			harness.Equal(t, "restarts by the kubelet after the "+death, count, strconv.Itoa(restartsMax))
+			harness.Equal(t, "restarts by the kubelet after the "+death, count, restartsAfter[death])
 		}
 	}
 

@@ -15,6 +15,19 @@ pub static RESTART: OnceLock<fn()> = OnceLock::new();
 #[cfg(debug_assertions)]
 pub static PLANTED_BUG: OnceLock<fn(&[u8])> = OnceLock::new();
 
+/// Internal. The memory at which a planted bug stands in for the kernel.
+#[cfg(debug_assertions)]
+pub const PLANTED_KILL_BYTES: usize = 1 << 30;
+
+/// Returns the memory at which this process is killed.
+pub(crate) fn killed_at_bytes(process_bytes: usize) -> usize {
+    #[cfg(debug_assertions)]
+    if PLANTED_BUG.get().is_some() {
+        return process_bytes.min(PLANTED_KILL_BYTES);
+    }
+    process_bytes
+}
+
 /// Internal. Records that the calling thread's command ends the process. For the handler of a fatal
 /// signal, which only a program may install. Returns what [`dies_again`] would.
 pub fn blame_this_thread() -> bool {

@@ -5,8 +5,8 @@
 //! That does not hold for an embedded member, whose host has memory of its own. It has no such
 //! thread.
 //!
-//! A kubelet delays the start after each kill for longer. So once a command has ended the member,
-//! the thread watches for some minutes more, and restarts the program before the next kill.
+//! A kubelet delays the start after each kill but the first. So the thread restarts the program
+//! just before a kill. Once a command has ended the member, it watches for some minutes more.
 //! Clients are served then, so only growth beyond a command's bound counts. A large member does not
 //! wait until the kill is near, because each tenant would cost the time to fill all of its memory.
 //!
@@ -85,8 +85,7 @@ impl MemoryWatch {
             }
 
             if let Some((working, restart)) = blamed.as_ref().zip(RESTART.get())
-                && follows_death
-                && self.is_hopeless(&growth)
+                && self.should_restart(&growth)
             {
                 self.record.die_as_expected(|| {
                     tracing::error!(entries = ?working.entries, "restart, because a command takes far too much memory");
@@ -120,12 +119,28 @@ impl MemoryWatch {
         self.is_runaway_write(growth) || growth.exceeds(COMMAND_BYTES_MAX)
     }
 
+    /// Returns whether the member restarts now, because of work that is blamed.
+    ///
+    /// Before a first death nothing shows that the work cannot end, so it gets all the memory that
+    /// can be spared. After a death that has taught nothing, a restart would be one of many.
+    fn should_restart(&self, growth: &Growth) -> bool {
+        if self.record.follows_no_death() {
+            return self.is_about_to_kill(growth);
+        }
+        self.record.follows_death() && self.is_hopeless(growth)
+    }
+
+    /// Returns whether unsound work has taken all but the reserve.
+    fn is_about_to_kill(&self, growth: &Growth) -> bool {
+        let is_kill_near = growth.last_bytes >= self.limit_bytes - self.limit_bytes / RESERVE_PARTS;
+        is_kill_near && self.is_beyond_bound(growth)
+    }
+
     /// Returns whether it is of no use to wait for the end of the blamed work.
     fn is_hopeless(&self, growth: &Growth) -> bool {
-        let is_kill_near = growth.last_bytes >= self.limit_bytes - self.limit_bytes / RESERVE_PARTS;
         // A sound command may also fill the engine's cache, which is empty after a start.
         let is_unsound = self.is_runaway_write(growth) || growth.exceeds(BLAMED_BYTES_MAX + self.cache_bytes);
-        is_unsound || (is_kill_near && self.is_beyond_bound(growth))
+        is_unsound || self.is_about_to_kill(growth)
     }
 }
 
@@ -292,6 +307,19 @@ mod tests {
         assert!(!restarts(1, &[(None, 100), (Some(1), 400), (Some(1), 401)]), "a write after that delete");
         assert!(!restarts(1, &[(Some(1), 100), (Some(2), 130), (Some(3), 160)]), "many sound writes");
         assert!(!restarts(15, &[(Some(1), 100), (Some(1), 200)]), "the largest values");
+    }
+
+    #[test]
+    fn before_a_first_death_the_member_restarts_only_just_before_the_kill() {
+        let restarts_at = |first_mib, last_mib| {
+            let (watch, mut growth) = (watch(8_000, 1), Growth::default());
+            growth.add(sample(1, 2, None, first_mib), &watch);
+            growth.add(sample(1, 2, None, last_mib), &watch);
+            watch.should_restart(&growth)
+        };
+        assert!(restarts_at(100, 7_100));
+        assert!(!restarts_at(100, 6_900), "a command that may still end");
+        assert!(!restarts_at(6_900, 7_100), "a sound command in a full member");
     }
 
     #[test]

@@ -71,8 +71,8 @@ pub struct Working {
 pub struct DeathRecord {
     file: File,
     pub(super) findings: Mutex<Findings>,
-    /// The last life has ended with a death from which this one has learned.
-    follows_death: bool,
+    /// What this life has learned from the death of the last one. `None`: none is recorded.
+    learned: Option<Learned>,
     /// The last entry that an earlier life may have applied.
     reached_before: AtomicU64,
     /// The batch that is being applied. `first` is 0 between batches.
@@ -185,7 +185,7 @@ impl DeathRecord {
         let mut record = DeathRecord {
             file,
             findings: Mutex::new(findings),
-            follows_death: false,
+            learned: None,
             reached_before: AtomicU64::new(u64::MAX),
             first: AtomicU64::new(0),
             end: AtomicU64::new(0),
@@ -198,7 +198,7 @@ impl DeathRecord {
             // First, so that one death never counts twice.
             record.write_sector(DEATH_OFFSET, &[])?;
             *record.reached_before.get_mut() = death.reached_index.unwrap_or(u64::MAX);
-            record.follows_death = record.findings.get_mut().conclude(death) == Learned::Progress;
+            record.learned = Some(record.findings.get_mut().conclude(death));
         }
 
         let mut findings = record.findings.lock();
@@ -266,7 +266,12 @@ impl DeathRecord {
 
     /// Returns whether a command has ended the last life, and this one gets further.
     pub fn follows_death(&self) -> bool {
-        self.follows_death
+        self.learned == Some(Learned::Progress)
+    }
+
+    /// Returns whether the last life has left no evidence, as after a stop or a first kill.
+    pub fn follows_no_death(&self) -> bool {
+        self.learned.is_none()
     }
 
     /// Returns whether a client may have the result of the entry from another member.
@@ -321,9 +326,11 @@ impl DeathRecord {
     }
 
     /// Calls `die`, unless the work that is to blame has finished. It cannot finish meanwhile.
+    ///
+    /// The file must have the blame, because the next start would otherwise die in the same way.
     pub fn die_as_expected(&self, die: impl FnOnce()) {
         let is_expected = self.is_death_expected.lock();
-        if *is_expected {
+        if *is_expected && matches!(read_death(&self.file), Ok(Some(_))) {
             die();
         }
     }
@@ -347,7 +354,7 @@ impl DeathRecord {
 
         // A dying process can tell nobody. Without the record the member dies once more.
         let is_written = record.write_death(record.working().as_ref()).is_ok();
-        is_written && record.follows_death
+        is_written && record.follows_death()
     }
 
     /// Writes what [`read_death`] reads.

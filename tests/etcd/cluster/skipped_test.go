@@ -137,8 +137,8 @@ func TestMemberThatWasAwayKeepsSkippedWrites(t *testing.T) {
 // Control planes are alike, so many tenants meet one bug.
 func TestOneBugInManyTenants(t *testing.T) {
 	t.Parallel()
-	// A kubelet delays each start after the first one. The first kill for memory leaves no evidence.
-	for death, startsMax := range map[string]int64{"panic": 0, "abort": 1, "memory": 2} {
+	// A kubelet delays each start after the first one.
+	for death, startsMax := range map[string]int64{"panic": 0, "abort": 1, "memory": 1} {
 		t.Run(death, func(t *testing.T) {
 			if death == "memory" {
 				harness.FullOnly(t, "it fills gigabytes")
@@ -232,7 +232,7 @@ func TestOneBugTakesMemoryInManyTenants(t *testing.T) {
 	}
 
 	// The first kill leaves no evidence.
-	harness.Equal(t, "starts by the service manager", m.Run()-firstRun, 2)
+	harness.Equal(t, "starts by the service manager", m.Run()-firstRun, 1)
 }
 
 func TestAdministratorsFatalCommandIsSkippedByOrder(t *testing.T) {
