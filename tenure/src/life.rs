@@ -4,9 +4,6 @@
 //! What must hold: only [`Life::parts`] and the tasks of that runtime own anything of the member.
 //! So no handle or future that the host keeps can hold the directory open. And no member outlives
 //! the beginning of the host's `exit`, which destroys what the engine's threads use.
-//!
-//! Left out: an `exit` on another thread during the process's first start. That `exit` may have
-//! begun before the handler is registered, or find objects of RocksDB that are newer than it.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

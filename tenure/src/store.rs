@@ -101,7 +101,6 @@ impl Tenure {
     ///
     /// A leader hands over first, so that the others need no election. A program that exits
     /// without this call loses no write: `exit` ends the member, and waits until it is closed.
-    /// An `exit` during the program's first start may still crash it, so drop that future first.
     pub async fn stop(self) {
         self.0.stop(Error::of(CellError::Stopped)).await;
     }

@@ -159,8 +159,8 @@ impl RocksEngine {
         options::open_files_max()
     }
 
-    /// Internal. Has `exit` call `handler`, perhaps twice, before it destroys what engines need.
-    /// Call it before the first engine is opened.
+    /// Internal. Has `exit` call `handler`, several times, before it destroys what engines
+    /// need. Call it before the first engine is opened.
     #[doc(hidden)]
     pub fn before_exit(handler: extern "C" fn()) {
         exit::set_handler(handler);

@@ -87,6 +87,24 @@ async fn an_exit_at_any_moment_of_a_later_start_keeps_its_code_and_the_data() {
     assert_eq!(start(&dir).await.1.range(KeyRange::prefix("")).await.unwrap().count, 4_000);
 }
 
+// RocksDB makes its static objects within the first milliseconds.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exit_at_any_moment_of_the_first_start_keeps_its_code() {
+    if let Some((dir, round)) = as_host() {
+        exit_slowly();
+        tokio::spawn(Tenure::builder(dir).start());
+        std::thread::sleep(Duration::from_micros(round * round));
+        std::process::exit(EXIT_CODE);
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    for round in 0..100 {
+        let ended = run_host("an_exit_at_any_moment_of_the_first_start_keeps_its_code", &dir, round);
+        assert_eq!(ended.status.code(), Some(EXIT_CODE), "round {round}: {ended:?}");
+    }
+    start(&dir).await.1.put("key", "").await.unwrap();
+}
+
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn the_reading_threads_have_a_bound() {
