@@ -29,6 +29,13 @@ const COMMAND_EARNED_IN_MIN: Duration = Duration::from_millis(1);
 /// noisy.
 const APPLY_CHARGE_MAX: Duration = Duration::from_millis(20);
 
+/// Time costs more in a batch of several tenants that takes longer than this.
+const CALM_BATCH_MAX: Duration = Duration::from_millis(10);
+
+/// Most time in which a tenant earns the time of one command, also in the longest batch. One such
+/// command leaves a tenant modest.
+const TIME_EARNED_IN_MAX: Duration = Duration::from_secs(1);
+
 /// A tenant may write at once what it earns in this time. That is 16 MiB, or several Helm upgrades.
 const BURST: Duration = Duration::from_secs(4);
 
@@ -65,12 +72,32 @@ pub(crate) struct WriteCost {
 }
 
 impl WriteCost {
-    /// Returns the time in which a tenant earns this cost.
-    fn earned_in(self) -> Duration {
-        let of_bytes = Duration::from_nanos((self.bytes as u64).saturating_mul(1_000_000_000) / BYTES_PER_SECOND);
-        let of_apply = self.apply_time.min(APPLY_CHARGE_MAX) * PART_OF_APPLY;
-        of_bytes + of_apply.max(COMMAND_EARNED_IN_MIN)
+    fn charged_time(self) -> Duration {
+        self.apply_time.min(APPLY_CHARGE_MAX)
     }
+
+    /// Returns the time in which a tenant earns this cost.
+    fn earned_in(self, crowding: u32) -> Duration {
+        let of_bytes = Duration::from_nanos((self.bytes as u64).saturating_mul(1_000_000_000) / BYTES_PER_SECOND);
+        let of_apply = (self.charged_time() * PART_OF_APPLY).saturating_mul(crowding);
+        of_bytes + of_apply.clamp(COMMAND_EARNED_IN_MIN, TIME_EARNED_IN_MAX)
+    }
+}
+
+/// Returns the commands of a batch, in groups of one tenant.
+fn turns_in(costs: &[WriteCost]) -> impl Iterator<Item = &[WriteCost]> {
+    costs.chunk_by(|one, next| one.tenant == next.tenant)
+}
+
+/// Returns how many times its usual price the time in a batch has.
+///
+/// Twenty tenants fill `apply`, although each stays within its part. Their batch takes 100 ms, and
+/// every other write waits for it. So they pay ten times. A tenant that is alone always pays once.
+fn crowding_of(costs: &[WriteCost]) -> u32 {
+    let batch_time: Duration = costs.iter().map(|cost| cost.charged_time()).sum();
+    let calm_batches = batch_time.as_micros().div_ceil(CALM_BATCH_MAX.as_micros());
+    let turns = turns_in(costs).count() as u128;
+    u32::try_from(calm_batches.min(turns)).unwrap_or(u32::MAX)
 }
 
 impl Default for WritePace {
@@ -83,10 +110,13 @@ impl Default for WritePace {
 impl WritePace {
     /// Charges the commands of one apply batch.
     pub(crate) fn charge(&self, costs: &[WriteCost], now: Instant) {
+        let crowding = crowding_of(costs);
+
         let mut accounts = self.accounts.lock();
-        for of_tenant in costs.chunk_by(|one, next| one.tenant == next.tenant) {
+        for of_tenant in turns_in(costs) {
             let tenant = of_tenant[0].tenant;
-            let cost: Duration = of_tenant.iter().filter(|cost| !cost.is_reclaim).map(|cost| cost.earned_in()).sum();
+            let of_clients = of_tenant.iter().filter(|cost| !cost.is_reclaim);
+            let cost: Duration = of_clients.map(|cost| cost.earned_in(crowding)).sum();
             // The cell's own commands are neither a flood nor a neighbour.
             if tenant == TenantId(0) || cost.is_zero() {
                 continue;
@@ -172,6 +202,33 @@ mod tests {
         let cost = WriteCost { tenant: FLOOD, bytes: 256, apply_time: Duration::from_micros(5), is_reclaim: false };
         let end = write_for_a_minute(&pace, cost, 1_200, Instant::now());
         assert!(pace.is_noisy(FLOOD, end));
+    }
+
+    /// Returns whether the first of the tenants is noisy, after each has had a twentieth of the
+    /// time of `apply` for a minute. A quiet tenant writes in each batch too, and stays modest.
+    fn is_noisy_among(tenants: u32) -> bool {
+        let (pace, mut now) = (WritePace::default(), Instant::now());
+        let cost = |id, micros| WriteCost {
+            tenant: TenantId(id),
+            bytes: 100,
+            apply_time: Duration::from_micros(micros),
+            is_reclaim: false,
+        };
+        let mut batch = Vec::from_iter((1..=tenants).map(|id| cost(id, 5_000)));
+        batch.push(cost(1_000, 100));
+
+        for _ in 0..600 {
+            now += Duration::from_millis(100);
+            pace.charge(&batch, now);
+        }
+        assert!(!pace.is_noisy(TenantId(1_000), now) && pace.has_modest_writer_beside(FLOOD, now));
+        pace.is_noisy(FLOOD, now)
+    }
+
+    #[test]
+    fn tenants_that_fill_apply_together_are_noisy_although_each_is_within_its_part() {
+        assert!(!is_noisy_among(1));
+        assert!(is_noisy_among(20));
     }
 
     #[test]

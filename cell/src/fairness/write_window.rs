@@ -17,6 +17,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_storage::{Command, TxnOp, TxnRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
@@ -154,6 +155,21 @@ impl WriteWindow {
     }
 }
 
+/// Returns what the further operations of a txn count. A txn of a hundred small puts holds up a
+/// quiet write for about as long as a hundred single puts.
+pub(crate) fn further_operations_bytes(command: &Command) -> usize {
+    let Command::Txn(txn) = command else { return 0 };
+    operations_of(txn).saturating_sub(1) * WRITE_BYTES
+}
+
+/// Returns the operations of the longer branch.
+fn operations_of(txn: &TxnRequest) -> usize {
+    let of_one = |operation: &TxnOp| if let TxnOp::Txn(inner) = operation { operations_of(inner) } else { 1 };
+    let of_success: usize = txn.success.iter().map(of_one).sum();
+    let of_failure: usize = txn.failure.iter().map(of_one).sum();
+    of_success.max(of_failure)
+}
+
 /// Returns the time from one window of such writes to the next, in times that the window took.
 ///
 /// Larger writes make better use of their time, so they pause longer. The pause is a third of the
@@ -232,6 +248,17 @@ mod tests {
         };
         join_all(writes.iter().map(write)).await;
         proposed.take()
+    }
+
+    #[test]
+    fn each_operation_of_a_txn_counts_as_a_write() {
+        let put = TxnOp::Put(tenure_storage::PutRequest::new("k", "v"));
+        let txn = |success, failure| TxnRequest { compares: Vec::new(), success, failure };
+        let counted = |txn| further_operations_bytes(&Command::Txn(txn));
+
+        assert_eq!(counted(txn(vec![put.clone()], vec![put.clone()])), 0, "a kube-apiserver's update");
+        let inner = TxnOp::Txn(txn(Vec::new(), vec![put.clone(); 99]));
+        assert_eq!(counted(txn(vec![put, inner], Vec::new())), 99 * WRITE_BYTES);
     }
 
     #[tokio::test(start_paused = true)]

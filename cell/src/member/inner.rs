@@ -37,7 +37,7 @@ use crate::fairness::flush_wait::Flushes;
 use crate::fairness::read_pool::ReadPool;
 use crate::fairness::task_turns::Turns;
 use crate::fairness::usage::TenantUse;
-use crate::fairness::write_window::{InWindow, WriteLines};
+use crate::fairness::write_window::{InWindow, WriteLines, further_operations_bytes};
 use crate::ids;
 use crate::member::attendance::Attendance;
 use crate::member::comparisons::Comparisons;
@@ -209,12 +209,13 @@ impl Inner {
         used: Option<&TenantUse>,
         command: Command,
     ) -> Result<Outcome, CellError> {
+        let operations_bytes = further_operations_bytes(&command);
         let (envelope, lane, cost_bytes) = self.wrap(tenant, caller, command)?;
         let mut admitted = match used {
             Some(used)
                 if WriteLines::is_large(envelope.len()) || self.turns.paces_write(used, std::time::Instant::now()) =>
             {
-                Some(Box::pin(self.admit(used, envelope.len(), cost_bytes)).await?)
+                Some(Box::pin(self.admit(used, envelope.len(), cost_bytes + operations_bytes)).await?)
             }
             Some(_) | None => None,
         };
