@@ -3,6 +3,7 @@ package fleet
 import (
 	"crypto/rand"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -24,12 +25,15 @@ const (
 	probeKey = "probe"
 )
 
-// TestMirror measures the mirror of a tenant that takes 1,000 updates a second of random values.
-// The tenant's member, the mirror and the etcd share the machine. The lag lasts from the sending of
-// a put to the tenant until a watch of the etcd has it. TENURE_FLEET_SECONDS is the length.
+// TestMirror measures how fast a mirror catches up with updates of random values, and then its lag
+// behind steady ones. The lag lasts from the sending of a put to the tenant until a watch of the
+// etcd has it. TENURE_FLEET_SECONDS is the length.
+//
+// The clients, the tenant's member, the mirror and the etcd share the machine. So the steady rate
+// is 1,000 a second only from four cores on.
 func TestMirror(t *testing.T) {
 	length := time.Duration(harness.Number(t, "TENURE_FLEET_SECONDS", sized(2, 50))) * time.Second
-	rate := sized(50, 1_000)
+	rate := sized(50, min(1_000, 250*runtime.NumCPU()))
 	s := newStore(t, tenants, 1)
 	s.lacksBackup = true
 	at := s.place(0, 1)[0]
@@ -42,12 +46,14 @@ func TestMirror(t *testing.T) {
 	}
 	etcd := harness.StartPrintedEtcd(t, s.ctl(slices.Concat(args, []string{"--seed", s.file("seed.db")})...), url)
 	mirror := harness.PrepareMirror(t, append(args, "--compare-every", sized("1s", mirrorPeriod.String()))...)
-	mirror.Launch()
-	harness.Await(t, "the first comparison", func() bool { return mirror.Metric("agreements_total") > 0 })
+	caughtUp := catchUp(t, tenant, mirror)
+	if measures && caughtUp < 1_000 {
+		t.Errorf("the mirror writes only %.0f updates a second", caughtUp)
+	}
 
 	copied := must(clientv3.New(clientv3.Config{Endpoints: []string{url}, Logger: zap.NewNop()}))
 	defer copied.Close()
-	probes := copied.Watch(t.Context(), probeKey, clientv3.WithRev(1))
+	probes := copied.Watch(t.Context(), probeKey, clientv3.WithRev(mirror.Metric("revision")+1))
 	var lags []time.Duration
 	var work sync.WaitGroup
 	work.Go(func() { lags = lagsOf(probes) })
@@ -76,10 +82,22 @@ func TestMirror(t *testing.T) {
 	if measures && quantile(lags, 0.5) > 1_000 {
 		t.Error("the mirror has not kept up")
 	}
-	text := fmt.Sprintf("At %.0f updates a second of 8 KB, the lag's median is %.0f ms and its p99 %.0f ms. "+
-		"The mirror takes %.2f cores and %.0f MiB, and the etcd %.2f cores.\n",
-		reached, quantile(lags, 0.5), quantile(lags, 0.99), mirrorCores, peakMiB, etcdCores)
+	text := fmt.Sprintf("The mirror catches up at %.0f updates a second of 8 KB. "+
+		"At a steady %.0f, the lag's median is %.0f ms and its p99 %.0f ms. "+
+		"The mirror then takes %.2f cores and %.0f MiB, and the etcd %.2f cores.\n",
+		caughtUp, reached, quantile(lags, 0.5), quantile(lags, 0.99), mirrorCores, peakMiB, etcdCores)
 	publish(t, true, "docs/start/way-back.md", "mirror", text+origin())
+}
+
+// catchUp starts the mirror behind many updates, and returns how many it writes in a second.
+func catchUp(t *testing.T, tenant *clientv3.Client, mirror *harness.Mirror) float64 {
+	updates := updateSteadily(t, tenant, sized(50, 2_000), sized(time.Second, 5*time.Second))
+	last := must(tenant.Delete(harness.Context(t), probeKey)).Header.Revision
+
+	began := time.Now()
+	mirror.Launch()
+	harness.Await(t, "the mirror has caught up", func() bool { return mirror.Metric("revision") >= last })
+	return float64(updates) / time.Since(began).Seconds()
 }
 
 // updateSteadily returns the number of its updates. It also writes the probe, and compacts as a

@@ -27,6 +27,7 @@ mod follow;
 mod leases;
 mod metrics;
 mod replica;
+mod spacing;
 mod status;
 
 pub use self::error::MirrorError;

@@ -5,19 +5,23 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use futures::future::try_join_all;
 use tenure_etcd_client::mirroring::{EtcdGuard, EtcdWrite};
 use tenure_etcd_client::{Etcd, EtcdAddress, EtcdChange};
 
 use super::error::MirrorError;
 use super::leases::{self, Stamp, held};
+use super::spacing::send_spaced;
 
 /// The key that a fall-back writes first. It has the tenant's name, and fails all later txns of a
 /// mirror.
 pub(super) const FENCE_KEY: &[u8] = b"tenure.dev/fallen-back";
 
 /// Txns that are under way at the same time, so that the etcd syncs its log once for all.
-pub(super) const TXNS_TOGETHER_MAX: usize = 16;
+pub(super) const TXNS_TOGETHER_MAX: usize = 32;
+
+/// Their values end after so many bytes. The etcd may need longer than the gap for a large txn, and
+/// logs all txns in vain that overtake it.
+const BYTES_TOGETHER_MAX: usize = 512 << 10;
 
 /// The operations of a txn that tries the etcd's `--max-txn-ops`, whose default is 128.
 const TRIED_OPERATIONS: usize = 1_000;
@@ -56,11 +60,14 @@ impl Waiting {
         let mut txns = Vec::new();
         let Some(first) = self.0.front() else { return txns };
         let mut after = EtcdGuard::ChangedBefore(FENCE_KEY.into(), first.revision);
+        let mut bytes = 0;
 
         for (WholeRevision { revision, changes }, expected) in self.0.iter().zip(first.revision..).take(count) {
-            if *revision != expected {
+            if *revision != expected || bytes >= BYTES_TOGETHER_MAX {
                 break;
             }
+            bytes += changes.iter().map(|change| change.value.len()).sum::<usize>();
+
             let once = changes.first().map(|change| EtcdGuard::ChangedBefore(change.key.clone(), *revision));
             txns.push(([after].into_iter().chain(once).collect(), changes.iter().map(write_of).collect()));
 
@@ -69,14 +76,6 @@ impl Waiting {
         }
         txns
     }
-}
-
-/// Returns how many txns to send together, after so many have arrived in order.
-///
-/// A txn that is out of order is written to the etcd's log in vain, so the number follows the
-/// successes. It grows by more than one, because Go starts the last request of a burst first.
-fn txns_together_after(written: usize) -> usize {
-    TXNS_TOGETHER_MAX.min(2 * written + 2)
 }
 
 fn write_of(change: &EtcdChange) -> EtcdWrite {
@@ -96,8 +95,6 @@ pub(super) struct Replica {
     stamps: BTreeSet<Stamp>,
     /// The other leases.
     leases: BTreeSet<i64>,
-    /// Txns that the next write sends together.
-    txns_together: usize,
 }
 
 impl Replica {
@@ -112,7 +109,7 @@ impl Replica {
             return Err(MirrorError::NoMirror(tenant.to_string()));
         }
         leases.retain(|id| Stamp::of(tenant, *id).is_none());
-        Ok(Replica { etcd, revision, stamps, leases, txns_together: 1 })
+        Ok(Replica { etcd, revision, stamps, leases })
     }
 
     /// Fails now if the etcd is full, or would refuse the end of a lease with many keys later. The
@@ -139,9 +136,9 @@ impl Replica {
         let ended = self.missing_leases(waiting).into_iter().map(|id| (id, ENDED_LEASE_SECONDS));
         self.hold(ended.collect()).await?;
 
-        let txns = waiting.txns(self.txns_together);
+        let txns = waiting.txns(TXNS_TOGETHER_MAX);
         let sent = txns.into_iter().map(|(guards, writes)| self.etcd.txn(guards, writes));
-        let answers = try_join_all(sent).await.map_err(MirrorError::Etcd)?;
+        let answers = send_spaced(sent).await.map_err(MirrorError::Etcd)?;
 
         let mut written = 0;
         for revision in answers.into_iter().map_while(|answer| answer) {
@@ -155,13 +152,12 @@ impl Replica {
         if written == 0 {
             return Err(MirrorError::Overtaken);
         }
-        self.txns_together = txns_together_after(written);
         Ok(())
     }
 
     /// Returns the leases that the next write may name, and that the etcd lacks.
     pub(super) fn missing_leases(&self, waiting: &Waiting) -> Vec<i64> {
-        let changes = waiting.0.iter().take(self.txns_together).flat_map(|next| &next.changes);
+        let changes = waiting.0.iter().take(TXNS_TOGETHER_MAX).flat_map(|next| &next.changes);
         self.lacking(changes.map(|change| change.lease).filter(|id| *id != 0).collect())
     }
 
@@ -311,13 +307,12 @@ mod tests {
     }
 
     #[test]
-    fn an_etcd_that_takes_the_last_txn_first_gets_ever_more_together() {
-        let mut together = 1;
-        for _ in 0..TXNS_TOGETHER_MAX {
-            let written = (together - 1).max(1);
-            together = txns_together_after(written);
-        }
-        assert_eq!(together, TXNS_TOGETHER_MAX);
+    fn a_large_txn_is_the_last_that_goes_together() {
+        let mut waiting = random_history(&mut StdRng::seed_from_u64(0));
+        assert!(waiting.txns(TXNS_TOGETHER_MAX).len() > 1);
+
+        waiting.0[0].changes[0].value = vec![0; BYTES_TOGETHER_MAX].into();
+        assert_eq!(waiting.txns(TXNS_TOGETHER_MAX).len(), 1);
     }
 
     #[test]
