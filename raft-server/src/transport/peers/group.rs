@@ -82,7 +82,9 @@ impl Peers {
     pub fn set_names<'a>(&self, names: impl IntoIterator<Item = (u64, &'a str)>) {
         let members = self.0.members.read();
         for (id, name) in names {
-            if let Some(peer) = members.get(&id).filter(|_| !name.is_empty()) {
+            if !name.is_empty()
+                && let Some(peer) = members.get(&id)
+            {
                 name.clone_into(&mut peer.name.lock());
             }
         }
@@ -101,6 +103,7 @@ impl Peers {
     fn follow(&self, directory: &Directory) {
         let own = self.0.config.identity.member_id;
         let members = directory.members();
+
         let mut known = self.0.members.write();
         known.retain(|id, peer| {
             let kept = members.contains_key(id);
@@ -109,12 +112,14 @@ impl Peers {
             }
             kept
         });
+
         for (id, urls) in members.into_iter().filter(|(id, _)| *id != own) {
             match known.get(&id) {
                 Some(peer) => peer.move_to(urls),
                 None => drop(known.insert(id, self.begin(id, urls))),
             }
         }
+
         let latest = directory.latest();
         if latest.index > 0 {
             self.0.announced.send_replace(latest.encode(own));
@@ -130,8 +135,10 @@ impl Peers {
             tasks.push(self.0.supervisor.needed_on(&self.0.runtime, "peer-stream", stream.run()).abort_handle());
             queue
         });
+
         let probe = probe(Arc::downgrade(&self.0), id, urls.subscribe(), Arc::clone(&stats));
         tasks.push(self.0.supervisor.needed_on(&self.0.runtime, "peer-probe", probe).abort_handle());
+
         Arc::new(Peer {
             id,
             name: Mutex::default(),
@@ -212,6 +219,7 @@ impl Transport for PeerTransport {
         let urls = registry.members.read().get(&offer.from).map(|peer| peer.urls.borrow().clone()).unwrap_or_default();
         let fetch = fetch::run(Arc::downgrade(&registry), offer, urls);
         let task = registry.supervisor.needed_on(&registry.runtime, "fetch-snapshot", fetch);
+
         if let Some(before) = registry.fetching.lock().replace(task.abort_handle()) {
             before.abort();
         }

@@ -17,10 +17,12 @@ impl LoggedLines {
     pub(super) fn is_news(&self, line: String, within: Duration, now: Instant) -> bool {
         let mut logged = self.0.lock();
         logged.retain(|(_, last)| now.saturating_duration_since(*last) < within);
+
         if let Some((_, last)) = logged.iter_mut().find(|(known, _)| *known == line) {
             *last = now;
             return false;
         }
+
         let has_room = logged.len() < LINES_MAX;
         if has_room {
             logged.push((line, now));

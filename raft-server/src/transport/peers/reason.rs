@@ -64,6 +64,7 @@ impl CertificateNotes {
             AlertDescription::CertificateUnknown => "its log says why",
             alert => return format!("it gave up the TLS handshake: {alert:?}"),
         };
+
         match self.0.own.get() {
             Some(subject) => format!("it refuses our certificate ({subject}): {wrong}"),
             None => format!("it refuses our certificate: {wrong}"),

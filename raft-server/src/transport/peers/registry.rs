@@ -57,14 +57,20 @@ impl PeerRegistry {
     }
 
     pub(super) fn send(&self, messages: impl IntoIterator<Item = PeerMessage>) {
-        let (members, late_after) = (self.members.read(), heartbeats_late_after(self.config.timeout));
+        let members = self.members.read();
+        let late_after = heartbeats_late_after(self.config.timeout);
+
         let mut turns = Vec::new();
         for message in messages {
             let Some(peer) = members.get(&message.to()) else { continue };
             let queue = peer.queue_for(&message);
-            turns.extend(queue.connection.try_turn().map(|turn| (queue, turn)));
+            if let Some(turn) = queue.connection.try_turn() {
+                turns.push((queue, turn));
+            }
+
             let has_entries = is_append(&message);
-            if !peer.send(message, late_after, self.queue_bytes_max.load(Ordering::Relaxed))
+            let is_queued = peer.send(message, late_after, self.queue_bytes_max.load(Ordering::Relaxed));
+            if !is_queued
                 && has_entries
                 && let Some(local) = self.local()
             {
@@ -73,6 +79,7 @@ impl PeerRegistry {
                 local.report_unreachable(peer.id);
             }
         }
+
         for (queue, turn) in turns {
             if queue.bytes.load(Ordering::Relaxed) <= SENT_HERE_BYTES_MAX {
                 turn.poll();
@@ -135,6 +142,7 @@ impl Peer {
         if let Some(term) = heartbeat {
             self.stats.observe_heartbeat(term, Instant::now(), late_after);
         }
+
         let is_queued =
             queue.bytes.fetch_add(bytes, Ordering::Relaxed) <= bytes_max && queue.sender.try_send(message).is_ok();
         if !is_queued {
@@ -156,8 +164,8 @@ pub(super) struct PeerQueue {
 /// Returns the leader's term, if the message is a heartbeat.
 fn heartbeat_term(message: &PeerMessage) -> Option<u64> {
     match message {
-        PeerMessage::Raft(message) => (message.get_msg_type() == MessageType::MsgHeartbeat).then_some(message.term),
-        PeerMessage::Forward(_) | PeerMessage::Forwarded(_) => None,
+        PeerMessage::Raft(message) if message.get_msg_type() == MessageType::MsgHeartbeat => Some(message.term),
+        PeerMessage::Raft(_) | PeerMessage::Forward(_) | PeerMessage::Forwarded(_) => None,
     }
 }
 
@@ -177,10 +185,10 @@ pub(super) fn is_bulk(message: &PeerMessage) -> bool {
 /// Returns the bytes that a message counts for in its queue.
 pub(super) fn size(message: &PeerMessage) -> usize {
     const AROUND_BYTES: usize = 64;
-    AROUND_BYTES
-        + match message {
-            PeerMessage::Raft(message) => message.entries.iter().map(entry_bytes).sum(),
-            PeerMessage::Forward(message) => message.commands.iter().map(|(_, _, command)| command.len() + 16).sum(),
-            PeerMessage::Forwarded(message) => message.refused.len() * 8,
-        }
+    let content_bytes: usize = match message {
+        PeerMessage::Raft(message) => message.entries.iter().map(entry_bytes).sum(),
+        PeerMessage::Forward(message) => message.commands.iter().map(|(_, _, command)| command.len() + 16).sum(),
+        PeerMessage::Forwarded(message) => message.refused.len() * 8,
+    };
+    AROUND_BYTES + content_bytes
 }

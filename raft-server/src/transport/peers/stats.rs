@@ -97,7 +97,10 @@ impl PeerStats {
     /// it can, or has not tried yet.
     pub fn unreachable_reason(&self) -> Option<String> {
         let reasons = self.unreachable.lock();
-        (!reasons.is_empty()).then(|| reasons.values().cloned().collect::<Vec<_>>().join("; "))
+        if reasons.is_empty() {
+            return None;
+        }
+        Some(reasons.values().cloned().collect::<Vec<_>>().join("; "))
     }
 
     pub(super) fn set_unreachable(&self, url: String, why: String) {
@@ -121,7 +124,7 @@ impl PeerStats {
     pub(super) fn set_connected(&self, connected: bool) {
         let mut since = self.connected_since.lock();
         if connected != self.connected.swap(connected, Ordering::Relaxed) {
-            *since = connected.then(Instant::now);
+            *since = if connected { Some(Instant::now()) } else { None };
             *self.shortest_round_trip.lock() = None;
             self.disconnections.fetch_add(u64::from(!connected), Ordering::Relaxed);
         }
@@ -162,7 +165,8 @@ impl SnapshotStats {
     pub(super) fn end(&self, complete: bool) {
         if let Some(began) = self.began.lock().take() {
             self.duration.observe(began.elapsed());
-            if complete { &self.succeeded } else { &self.failed }.fetch_add(1, Ordering::Relaxed);
+            let count = if complete { &self.succeeded } else { &self.failed };
+            count.fetch_add(1, Ordering::Relaxed);
         }
     }
 }

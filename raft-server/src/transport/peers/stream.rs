@@ -65,6 +65,7 @@ impl PeerStream {
         let (sender, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let bytes = Arc::new(AtomicUsize::new(0));
         let connection = Arc::new(SharedTask::new(registry.runtime.clone()));
+
         let stream = PeerStream {
             registry: Arc::downgrade(registry),
             to,
@@ -88,6 +89,7 @@ impl PeerStream {
                 "" => CallError::Unreachable("it has no peer URL".to_owned()),
                 url => self.connected(&registry, url).await,
             };
+
             // So that the broken connection takes no further message.
             self.connection.clear();
             self.stats.set_connected(false);
@@ -101,15 +103,18 @@ impl PeerStream {
                     local.report_removed();
                 }
             }
+
             // A failure at an old address is of no interest.
             if *self.urls.borrow() == urls {
                 self.tell(&registry, url, &error);
             }
+
             if began.elapsed() > registry.config.timeout {
                 pause = PAUSE_MIN;
             }
             drop(registry);
             self.queue.lock().drop_all();
+
             // A new URL is tried at once.
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -126,6 +131,7 @@ impl PeerStream {
             CallError::Refused(status) => format!("connect to {url}: {}", status.message()),
         };
         self.stats.set_unreachable(url, why.clone());
+
         // A member whose attempts time out fails once in one and a half times the timeout.
         let within = 2 * registry.config.timeout + PAUSE_MAX;
         if self.stats.logged.is_news(why.clone(), within, Instant::now()) {
@@ -149,6 +155,7 @@ impl PeerStream {
             Ok(grpc) => grpc,
             Err(error) => return error,
         };
+
         let queue = Arc::clone(&self.queue);
         let frames = futures::stream::poll_fn(move |context| queue.lock().poll_next(context));
         let request = announcing(registry, self.to, frames);
@@ -162,6 +169,7 @@ impl PeerStream {
                 return CallError::Unreachable("the member has another URL now".to_owned());
             }
         };
+
         match answer {
             Ok(_) => CallError::Unreachable(format!("connection to {url}: {CLOSED}")),
             Err(status) if status.code() == Code::Unavailable => CallError::Unreachable(status.message().to_owned()),
@@ -188,6 +196,7 @@ impl Frames {
     /// Returns the messages that are there as one frame.
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let Some(first) = std::task::ready!(self.messages.poll_recv(context)) else { return Poll::Ready(None) };
+
         let mut bytes = size(&first);
         let mut messages = vec![first];
         while messages.len() < FRAME_MESSAGES_MAX && bytes < FRAME_BYTES_MAX {
@@ -197,6 +206,7 @@ impl Frames {
             messages.push(message);
         }
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+
         let frame = wire::encode(&messages);
         self.stats.sent_bytes.fetch_add(frame.len() as u64, Ordering::Relaxed);
         Poll::Ready(Some(frame))
@@ -225,6 +235,7 @@ async fn greet(config: &PeersConfig, link: Link, to: u64, stats: Arc<PeerStats>)
             tokio::time::sleep(PAUSE_MAX).await;
             continue;
         }
+
         answered += 1;
         stats.set_connected(true);
         stats.set_reached();
@@ -242,11 +253,13 @@ pub(super) async fn probe(
 ) {
     let mut kept: Option<tonic::client::Grpc<Link>> = None;
     let Some(mut announced) = registry.upgrade().map(|registry| registry.announced.subscribe()) else { return };
+
     loop {
         tokio::select! {
             () = tokio::time::sleep(PROBE_PERIOD) => {}
             changed = announced.changed() => if changed.is_err() { return },
         }
+
         let Some(registry) = registry.upgrade() else { return };
         let urls = urls.borrow().clone();
         if kept.is_none() {
@@ -256,6 +269,7 @@ pub(super) async fn probe(
             };
         }
         let Some(grpc) = &mut kept else { continue };
+
         let began = Instant::now();
         let request = announcing(&registry, to, Bytes::new());
         let asked = async {
