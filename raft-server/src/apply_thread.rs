@@ -97,16 +97,21 @@ struct Blocked {
 
 impl Level {
     fn has_entries_beyond(&self, applied: u64) -> bool {
-        !self.replaced && self.commit_index > self.blocked.as_ref().map_or(applied, |blocked| blocked.searched_index)
+        let seen_index = self.blocked.as_ref().map_or(applied, |blocked| blocked.searched_index);
+        !self.replaced && self.commit_index > seen_index
     }
 
     fn copy(&self) -> Option<&SnapshotOffer> {
-        self.blocked.as_ref()?.copy.as_ref().filter(|_| !self.replaced)
+        if self.replaced {
+            return None;
+        }
+        self.blocked.as_ref()?.copy.as_ref()
     }
 
     fn wants_state(&self, index: u64) -> bool {
-        let waiting = self.blocked.as_ref().filter(|blocked| blocked.copy.is_none() && !self.replaced);
-        waiting.is_some_and(|blocked| (blocked.at.index..=self.commit_index).contains(&index))
+        let Some(blocked) = &self.blocked else { return false };
+        let needs_copy = blocked.copy.is_none() && !self.replaced;
+        needs_copy && (blocked.at.index..=self.commit_index).contains(&index)
     }
 }
 
@@ -172,9 +177,10 @@ impl ApplySignal {
     pub(crate) fn replace_state(&self, copy: SnapshotOffer) {
         let mut level = self.state.lock();
         let is_wanted = level.wants_state(copy.at.index);
-        match level.blocked.as_mut().filter(|_| is_wanted) {
-            Some(blocked) => blocked.copy = Some(copy),
-            None => snapshot::remove(&copy.path),
+        if is_wanted && let Some(blocked) = &mut level.blocked {
+            blocked.copy = Some(copy);
+        } else {
+            snapshot::remove(&copy.path);
         }
         self.bell.notify_one();
     }
@@ -218,6 +224,7 @@ impl ApplySignal {
             if level.has_entries_beyond(applied) {
                 return Some(Work::Apply(level.commit_index));
             }
+
             self.bell.wait(&mut level);
         }
     }
@@ -273,6 +280,7 @@ pub(crate) fn run<S: StateMachine>(
         let applier = applier.lock();
         (Arc::clone(&applier.shared), Arc::clone(&applier.signal))
     };
+
     while let Some(work) = signal.wait_beyond(shared.status.applied_index.load(Ordering::Acquire)) {
         applier.lock().work(work, &mut notify)?;
     }
@@ -295,6 +303,7 @@ impl<S: StateMachine> ApplyHere for Mutex<Applier<S>> {
         if !applier.signal.raise_quietly(applier.applied(), commit_index) {
             return Ok(None);
         }
+
         let mut progress = ApplyNotice::Applied;
         while applier.applied() < commit_index && applier.signal.blocked_at().is_none() {
             applier.work(Work::Apply(commit_index), &mut |made| {
@@ -333,6 +342,7 @@ impl<S: StateMachine> Applier<S> {
                 if !self.gate.fatal_at(applied + 1).is_empty() {
                     return self.pass_fatal_entry(commit_index, notify);
                 }
+
                 let end = self.gate.end_of_batch(applied + 1).min(commit_index + 1);
                 // `None` if a snapshot was announced meanwhile and has replaced the entries in the
                 // log.
@@ -391,8 +401,11 @@ impl<S: StateMachine> Applier<S> {
         while searched < commit_index {
             let later = self.log.entries_between(searched + 1, commit_index + 1, self.apply_bytes_max)?;
             let Some(later) = later else { return Ok(None) };
+
             for command in commands_of(&later)?.iter().map(Glance::at) {
-                if let Some((_, skip)) = Skip::ordered_by(&command).filter(|(skipped, _)| *skipped == index) {
+                if let Some((skipped_index, skip)) = Skip::ordered_by(&command)
+                    && skipped_index == index
+                {
                     self.found.skips.insert(skip);
                 }
                 self.found.raised_rules = self.found.raised_rules.max(command.raised_rules().unwrap_or(0));
@@ -427,6 +440,7 @@ impl<S: StateMachine> Applier<S> {
     fn apply(&mut self, entries: &[Entry]) -> Result<Option<usize>, Fault> {
         let indexes = entries.iter().map(|entry| entry.index);
         assert!(indexes.eq((self.applied() + 1..).take(entries.len())), "entries are applied in order, without a gap");
+
         let mut places = Vec::with_capacity(entries.len());
         let mut committed = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -436,6 +450,7 @@ impl<S: StateMachine> Applier<S> {
             places.push((at, commands.len(), origins));
             committed.push(CommittedEntry { index: at.index, commands, wanted });
         }
+
         let began = Instant::now();
         let first = self.applied() + 1;
         let indexes = first..first + entries.len() as u64;
@@ -443,32 +458,44 @@ impl<S: StateMachine> Applier<S> {
         let discard = |state: &mut S| Ok(state.discard_batch(&commands_of(entries)?)? && state.applied_index() < first);
         let replies = self.gate.watch(indexes, &mut self.state_machine, |state| state.apply(committed), discard)?;
         let Some(replies) = replies else { return Ok(None) };
+
         places.truncate(replies.len());
         let last = places.last().expect("one entry at least is applied").0.index;
+
         let took = began.elapsed();
         self.shared.metrics.backend_commit_duration.observe(took);
         if took > self.slow_apply {
-            self.shared.metrics.slow_applies.fetch_add(1, Ordering::Relaxed);
-            let (took_ms, expected_ms) = (took.as_millis(), self.slow_apply.as_millis());
-            let (tenant, tenant_time) = self.state_machine.slowest_tenant().unzip();
-            let (tenant_ms, entries) = (tenant_time.map(|time| time.as_millis()), places.len());
-            tracing::warn!(took_ms, expected_ms, tenant, tenant_ms, through = last, entries, "apply took too long");
+            self.report_slow_apply(took, last, places.len());
         }
+
         assert!(
             replies.iter().map(Vec::len).eq(places.iter().map(|(_, count, _)| *count)),
             "one reply for each command"
         );
         assert_eq!(self.state_machine.applied_index(), last, "the applied index follows the log");
         self.shared.status.applied_index.store(last, Ordering::Release);
-        let (mut answered, places_count) = (Vec::new(), places.len());
+
+        let places_count = places.len();
+        let mut answered = Vec::new();
         for ((at, _, origins), replies) in places.into_iter().zip(replies) {
             self.on_term(at.term);
             self.answer(at, &origins, replies, &mut answered);
         }
+
         if !answered.is_empty() {
             self.shared.complete(answered);
         }
         Ok(Some(places_count))
+    }
+
+    fn report_slow_apply(&self, took: Duration, through: u64, entries: usize) {
+        self.shared.metrics.slow_applies.fetch_add(1, Ordering::Relaxed);
+
+        let took_ms = took.as_millis();
+        let expected_ms = self.slow_apply.as_millis();
+        let (tenant, tenant_time) = self.state_machine.slowest_tenant().unzip();
+        let tenant_ms = tenant_time.map(|time| time.as_millis());
+        tracing::warn!(took_ms, expected_ms, tenant, tenant_ms, through, entries, "apply took too long");
     }
 
     /// Returns lost proposals to the lanes: those of earlier terms that are not applied by now
@@ -497,6 +524,7 @@ impl<S: StateMachine> Applier<S> {
                 // A change of members that raft postponed: it became an empty entry.
                 return self.shared.refuse(batch.proposals, ProposeError::Dropped);
             }
+
             assert_eq!(batch.proposals.len(), replies.len(), "an entry carries the commands it was proposed with");
             let local =
                 batch.proposals.into_iter().zip(replies).filter_map(|(proposal, reply)| match proposal.waiter {
@@ -505,10 +533,12 @@ impl<S: StateMachine> Applier<S> {
                 });
             return answered.extend(local);
         }
+
         let mut own = origins.iter().filter(|(_, origin)| origin.life == self.shared.life).peekable();
         if own.peek().is_none() {
             return;
         }
+
         let mut replies = replies.into_iter().enumerate();
         for (place, origin) in own {
             let reply = replies.find(|(at, _)| at == place).map(|(_, reply)| reply);
@@ -540,6 +570,7 @@ impl<S: StateMachine> Applier<S> {
         self.signal.unblock();
         self.probed_bytes = 0;
         self.term = self.term.max(at.term);
+
         // Nobody can tell which of these commands the snapshot contains.
         self.shared.refuse(self.shared.waiting.take_all(), ProposeError::Dropped);
         tracing::info!(index = at.index, term = at.term, "installed a snapshot");
@@ -547,12 +578,11 @@ impl<S: StateMachine> Applier<S> {
 
     /// Returns whether the durable index has grown, so that the log can be truncated.
     fn maybe_flush(&mut self) -> Result<bool, Fault> {
-        let (applied, durable) = {
-            let status = &self.shared.status;
-            (status.applied_index.load(Ordering::Relaxed), status.durable_index.load(Ordering::Relaxed))
-        };
+        let applied = self.shared.status.applied_index.load(Ordering::Relaxed);
+        let durable = self.shared.status.durable_index.load(Ordering::Relaxed);
         let unflushed = self.log.bytes_after(durable);
         self.probed_bytes = self.probed_bytes.min(unflushed);
+
         let many_entries = self.flush_entries > 0 && applied - durable.max(self.flushed_at) >= self.flush_entries;
         // A flush in the background takes its time. Starting another at once would not help.
         let more_bytes =
@@ -560,6 +590,7 @@ impl<S: StateMachine> Applier<S> {
         if !many_entries && !more_bytes && self.flushed_at <= durable {
             return Ok(false);
         }
+
         let now = if unflushed >= 2 * self.log_bytes_flush {
             self.state_machine.flush()?
         } else {
@@ -569,10 +600,10 @@ impl<S: StateMachine> Applier<S> {
             }
             self.state_machine.durable_index()?
         };
-        if !many_entries && !more_bytes {
-            return Ok(self.publish_durable(now));
+
+        if many_entries || more_bytes {
+            self.probed_bytes = unflushed;
         }
-        self.probed_bytes = unflushed;
         Ok(self.publish_durable(now))
     }
 
@@ -608,6 +639,7 @@ pub(crate) fn decode(entry: &Entry) -> Result<Frame, Fault> {
             change.map_err(|_| corrupt("change of members in raft entry"))?.context
         }
     };
+
     frame::decode(frame).map_err(|error| {
         tracing::error!(index, %error, "decode raft entry");
         corrupt("raft entry")

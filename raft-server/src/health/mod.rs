@@ -105,16 +105,19 @@ impl Health {
     pub(crate) fn on_tick(&mut self, term: u64, is_leader: bool, is_unfit: bool) {
         self.abstain_ticks = self.abstain_ticks.saturating_sub(1);
         self.slow_ticks = self.slow_ticks.saturating_sub(1).max(usize::from(is_unfit));
+
         let own_ticks = self.log.ticks.max(self.apply.ticks);
         if self.is_slow(own_ticks) {
             let slow_ticks = (SLOW_FACTOR * own_ticks).min(SLOW_TIMEOUTS_MAX * self.timeout_ticks);
             self.slow_ticks = self.slow_ticks.max(slow_ticks);
         }
+
         self.blamed = self.blamed.and_then(|(term, ticks)| Some((term, ticks.checked_sub(1)?)));
         if self.forward.ticks >= self.timeout_ticks {
             let first = self.blamed.map_or(term, |(first, _)| first);
             self.blamed = Some((first, BLAME_TIMEOUTS * self.timeout_ticks));
         }
+
         if !is_leader {
             self.followers.clear();
             self.hand_over_ticks = 0;
@@ -154,12 +157,14 @@ impl Health {
     /// Returns the note for this member's answers to heartbeats.
     pub(crate) fn follower_note(&self, term: u64) -> Note {
         let may_blame = self.blamed.is_none_or(|(blamed, _)| blamed == term);
-        Note { is_slow: self.slow_ticks > 0, is_forwarding: self.forward.ticks > 0 && may_blame, ..Note::default() }
+        let is_forwarding = self.forward.ticks > 0 && may_blame;
+        Note { is_slow: self.slow_ticks > 0, is_forwarding, ..Note::default() }
     }
 
     /// Returns the note for this leader's heartbeats.
     pub(crate) fn leader_note(&self, voters: &[u64]) -> Note {
-        Note { is_slow: self.slow_ticks > 0 && !voters.iter().any(|id| self.is_prompt(*id)), ..Note::default() }
+        let is_slow = self.slow_ticks > 0 && !voters.iter().any(|id| self.is_prompt(*id));
+        Note { is_slow, ..Note::default() }
     }
 
     /// Returns whether another member answers this leader, and keeps up with its own work.
@@ -189,14 +194,20 @@ impl Health {
             (Stall::Forward, unheard.max().unwrap_or(0)),
         ];
         let stalled = standstills.into_iter().find(|(_, ticks)| *ticks >= HAND_OVER_TIMEOUTS * self.timeout_ticks);
+
         let can_vote = !self.is_slow(self.log.ticks);
-        let Some((stall, _)) = stalled.filter(|_| !prompt.is_empty() && is_quorum(&prompt, can_vote)) else {
-            self.hand_over_ticks = 0;
-            return None;
+        let stall = match stalled {
+            Some((stall, _)) if !prompt.is_empty() && is_quorum(&prompt, can_vote) => stall,
+            _ => {
+                self.hand_over_ticks = 0;
+                return None;
+            }
         };
+
         self.hand_over_ticks += 1;
         let is_overdue = 2 * self.hand_over_ticks > self.timeout_ticks;
-        Some((if is_overdue && is_quorum(&prompt, false) { HandOver::StepDown } else { HandOver::Transfer }, stall))
+        let step = if is_overdue && is_quorum(&prompt, false) { HandOver::StepDown } else { HandOver::Transfer };
+        Some((step, stall))
     }
 
     /// Takes in that this member has stepped down. Its log may be the longest, so it would win the
@@ -223,8 +234,9 @@ impl Health {
             // A leader that is still here has nobody to hand over to.
             (Stall::Commit, self.commit, LONG_STALL_TIMEOUTS),
         ];
-        let mut stalled = standstills.into_iter();
-        stalled.find(|(_, work, timeouts)| work.ticks >= timeouts * self.timeout_ticks).map(|(stall, ..)| stall)
+
+        let stalled = standstills.into_iter().find(|(_, work, timeouts)| work.ticks >= timeouts * self.timeout_ticks);
+        stalled.map(|(stall, ..)| stall)
     }
 }
 

@@ -31,12 +31,15 @@ impl Note {
 
     /// `None`: the message has no note, as those of read rounds and of version 0.2.0.
     pub(crate) fn decode(bits: u64) -> Option<Note> {
-        let note = Note {
+        if bits & Note::PRESENT == 0 {
+            return None;
+        }
+
+        Some(Note {
             is_slow: bits & Note::SLOW != 0,
             is_forwarding: bits & Note::FORWARDING != 0,
             is_making_snapshot: bits & Note::MAKING_SNAPSHOT != 0,
             is_applied_elsewhere: bits & Note::APPLIED_ELSEWHERE != 0,
-        };
-        (bits & Note::PRESENT != 0).then_some(note)
+        })
     }
 }

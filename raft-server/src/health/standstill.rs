@@ -16,7 +16,8 @@ pub(crate) struct Standstill {
 
 impl Standstill {
     pub(crate) fn on_tick(&mut self, Work { done, due }: Work) {
-        self.ticks = if done < due && done == self.done { self.ticks + 1 } else { 0 };
+        let stands_still = done < due && done == self.done;
+        self.ticks = if stands_still { self.ticks + 1 } else { 0 };
         self.done = done;
     }
 }

@@ -58,10 +58,12 @@ impl GuardedFile {
 
     fn keep_copy(&self) -> io::Result<()> {
         let Some(uncut) = &self.uncut else { return Ok(()) };
+
         let copy = self.path.with_extension("uncut");
         std::fs::copy(&self.path, &copy)?;
         File::open(&copy)?.sync_all()?;
         tenure_durable::sync_name(&copy)?;
+
         let _ = uncut.set(copy);
         Ok(())
     }
@@ -106,6 +108,7 @@ impl Handle for GuardedFile {
         if self.is_throwaway {
             return Ok(());
         }
+
         if let Err(error) = self.file.sync_data() {
             let _ = self.syncs.0.set(self.failed("fdatasync", &error).to_string());
         }
@@ -131,6 +134,7 @@ impl Read for FileCursor {
         if buffer.is_empty() {
             return Ok(0);
         }
+
         let bytes = self.of.file.read_at(buffer, self.offset).map_err(|error| {
             let error = self.of.failed("read", &error);
             if error.kind() != io::ErrorKind::Interrupted {

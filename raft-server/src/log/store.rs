@@ -48,6 +48,7 @@ impl LogWrite {
             self.entries.truncate(kept);
         }
         self.entries.extend(later.entries);
+
         self.hard_state = later.hard_state.or(self.hard_state.take());
         self.conf = later.conf.or(self.conf.take());
     }
@@ -140,6 +141,7 @@ pub(crate) fn entry_bytes(entry: &Entry) -> usize {
 /// keeps. That may change meanwhile, and the file of a truncated entry may be used again.
 pub(super) fn verify_entries(store: &dyn LogStore, first: impl Fn() -> u64, last: u64) -> Result<(), Fault> {
     const STEP_BYTES: u64 = 1 << 20;
+
     let mut next = first();
     while next <= last {
         match store.entries(next, last + 1, STEP_BYTES) {

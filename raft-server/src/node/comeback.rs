@@ -30,6 +30,7 @@ impl<R: Send + 'static> Node<R> {
         if has_election_begun || raft.vote != self.config.id || !raft.promotable() {
             self.comeback_ticks = 0;
         }
+
         let Some(ticks) = self.comeback_ticks.checked_sub(1) else { return };
         self.comeback_ticks = ticks;
 

@@ -40,7 +40,8 @@ impl<R: Send + 'static> Node<R> {
     /// Returns whether another member and this one are a quorum. A learner beside a sole voter is
     /// no quorum with it.
     pub(super) fn is_quorum_with(&self, id: u64) -> bool {
-        let (own, conf) = (self.config.id, &self.conf.state);
+        let own = self.config.id;
+        let conf = &self.conf.state;
         id != own
             && (conf.voters.contains(&id) || conf.voters_outgoing.contains(&id))
             && self.raw.raft.prs().has_quorum(&[own, id].into_iter().collect())
@@ -57,12 +58,15 @@ impl<R: Send + 'static> Node<R> {
         while self.commits.awaited.front().is_some_and(|(index, _)| *index <= persisted)
             && let Some((index, members)) = self.commits.awaited.pop_front()
         {
-            members.into_iter().for_each(|id| self.vouch_to(id, index));
+            for id in members {
+                self.vouch_to(id, index);
+            }
         }
     }
 
     fn vouch_to(&mut self, to: u64, index: u64) {
-        let (raft, term) = (&self.raw.raft, self.raw.raft.term);
+        let raft = &self.raw.raft;
+        let term = raft.term;
         let is_open = index > raft.raft_log.committed && raft.raft_log.match_term(index, term);
         if !is_open || !self.is_leader() || raft.has_pending_conf() {
             return;
@@ -70,8 +74,10 @@ impl<R: Send + 'static> Node<R> {
         if !self.is_quorum_with(to) || !self.was_sent(to, index) {
             return;
         }
+
         self.shared.status.read_point.fetch_max(index, Ordering::AcqRel);
         self.commits.vouched.insert(to, index);
+
         // After raft's own messages, one of which may carry the entry.
         self.raw.raft.msgs.push(Message {
             msg_type: MessageType::MsgAppend,
@@ -104,6 +110,7 @@ impl<R: Send + 'static> Node<R> {
             return;
         }
         self.commits.told_index = committed;
+
         let before = self.raw.raft.msgs.len();
         self.raw.raft.bcast_append();
         for mut message in self.raw.raft.msgs.split_off(before) {
@@ -123,6 +130,7 @@ impl<R: Send + 'static> Node<R> {
         let is_notice = message.context == NOTICE && message.term == self.raw.raft.term;
         let before = self.raw.raft.msgs.len();
         self.step(message);
+
         let answers = &mut self.raw.raft.msgs;
         if is_notice && answers.len() > before {
             answers.pop_if(|answer| answer.msg_type == MessageType::MsgAppendResponse && !answer.reject);

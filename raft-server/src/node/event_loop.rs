@@ -62,6 +62,7 @@ impl<R: Send + 'static> Node<R> {
                 return event;
             }
         }
+
         // After a stall, time continues from now: a burst of ticks would start elections for
         // nothing.
         let tick = Duration::from_millis(self.config.tick_ms);
@@ -112,10 +113,12 @@ impl<R: Send + 'static> Node<R> {
         } else {
             self.raw.tick();
         }
+
         self.lead_again();
         self.remind_transferee();
         self.measure_distance();
         self.repeat_unreached_reads();
+
         let (again, timed_out) = {
             let mut reads = self.shared.reads.rounds.lock();
             (reads.on_tick(self.raw.raft.term), reads.timed_out)
@@ -124,6 +127,7 @@ impl<R: Send + 'static> Node<R> {
         if self.shared.metrics.reads_failed.swap(timed_out, Ordering::Relaxed) < timed_out {
             self.shared.metrics.read_rounds_repeated.fetch_add(1, Ordering::Relaxed);
         }
+
         if self.raw.raft.leader_id == 0 {
             // Proposals whose callers went away must not use up the capacity for new ones.
             self.shared.queue.lock().lanes.retain(|proposal| !proposal.is_abandoned());
@@ -131,13 +135,18 @@ impl<R: Send + 'static> Node<R> {
         if self.sending.on_tick() {
             self.send_again();
         }
+
         self.watch_health();
         self.help_blocked_members();
         self.offer_snapshots();
         self.publish_progress();
+
         // A leader keeps what a member still lacks, up to the size of the cache.
-        let lacking = self.raw.raft.prs().iter().filter(|_| self.is_leader()).map(|(_, of)| of.matched);
-        self.log.release_before(lacking.fold(self.raw.raft.raft_log.applied, u64::min), APPLIED_BYTES_KEPT);
+        let mut kept_from = self.raw.raft.raft_log.applied;
+        if self.is_leader() {
+            kept_from = self.raw.raft.prs().iter().map(|(_, of)| of.matched).fold(kept_from, u64::min);
+        }
+        self.log.release_before(kept_from, APPLIED_BYTES_KEPT);
     }
 
     pub(crate) fn on_applied(&mut self) {
@@ -156,6 +165,7 @@ impl<R: Send + 'static> Node<R> {
         if self.snapshots.making || self.snapshots.installing.is_some() {
             return Ok(());
         }
+
         // The apply thread may be ahead of what raft has heard.
         let durable = self.shared.status.durable_index.load(Ordering::Acquire);
         let mut through = durable.min(self.raw.raft.raft_log.applied);
@@ -169,6 +179,7 @@ impl<R: Send + 'static> Node<R> {
                 through = through.min(at.index.max(self.log.index_before_last(kept)));
             }
         }
+
         if through > self.log.truncated().index {
             self.writes.push_truncate(self.log.hide_through(through)?);
         }
@@ -185,11 +196,13 @@ impl<R: Send + 'static> Node<R> {
         self.send_read_answers();
         self.begin_read_round();
         self.finish_joint_change();
+
         self.on_all_ready()?;
         // What was ready may have ended a round while readers wait for the next.
         while self.begin_read_round() {
             self.on_all_ready()?;
         }
+
         self.flush();
         self.forget_vouched();
         self.make_snapshot();
@@ -219,7 +232,7 @@ impl<R: Send + 'static> Node<R> {
     /// they were sent. Leadership may end anywhere in a turn: with a message, or with the entry
     /// that removes this member.
     fn notice_new_term(&mut self) {
-        let leads_term = self.is_leader().then_some(self.raw.raft.term);
+        let leads_term = if self.is_leader() { Some(self.raw.raft.term) } else { None };
         if self.leads_term.is_some() && self.leads_term != leads_term {
             self.underway.clear();
             self.commits.awaited.clear();
@@ -228,6 +241,7 @@ impl<R: Send + 'static> Node<R> {
             let mut queue = self.shared.queue.lock();
             queue.lanes.retain(|proposal| matches!(proposal.waiter, Waiter::Local(_)));
         }
+
         if self.leads_term != leads_term && self.apply.blocked_at().is_some() {
             // The answers to a heartbeat tell a new leader who else is blocked.
             self.raw.ping();

@@ -106,10 +106,12 @@ impl<R: Send + 'static> Node<R> {
         if own.blocked_at.is_some() {
             self.allow_candidacy();
         }
+
         self.renew_inquiry();
         if !self.is_leader() {
             return;
         }
+
         let mut reports = self.inquiry.on_tick(self.config.election_timeout_ticks);
         for (id, report) in &reports {
             let Some(fatal) = report.blocked_at.filter(|fatal| fatal.index <= own.applied_index) else { continue };
@@ -180,7 +182,8 @@ impl<R: Send + 'static> Node<R> {
         waited_timeouts: usize,
     ) {
         let is_doubted = self.inquiry.doubted == Some(fatal);
-        if waited_timeouts < if is_doubted { PATIENCE_TIMEOUTS } else { SHORT_PATIENCE_TIMEOUTS } {
+        let patience_timeouts = if is_doubted { PATIENCE_TIMEOUTS } else { SHORT_PATIENCE_TIMEOUTS };
+        if waited_timeouts < patience_timeouts {
             return;
         }
 
@@ -339,11 +342,13 @@ impl<R: Send + 'static> Node<R> {
 
     fn offer_state(&mut self, to: u64, fatal: FatalCommand, applied_index: u64) {
         self.snapshots.idle_ticks = 0;
+
         let Some(member) = self.inquiry.members.get_mut(&to) else { return };
         member.offer_ticks = member.offer_ticks.saturating_sub(1);
         if member.offer_ticks > 0 || self.snapshots.making || applied_index < member.copy_index_min {
             return;
         }
+
         let Some(snapshot) = self.log.outgoing.get(member.copy_index_min.max(fatal.index), to) else { return };
         member.offer_ticks = OFFER_TICKS;
         self.send(vec![Message {

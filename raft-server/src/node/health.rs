@@ -20,10 +20,12 @@ impl<R: Send + 'static> Node<R> {
         let (confirmed_rounds, read_point) = self.shared.reads.rounds.lock().confirmations();
         self.measure_work(applied_index, confirmed_rounds, read_point);
         self.probe_reads();
+
         if self.is_leader() {
             self.health.on_leader_note(self.health.leader_note(&self.conf.state.voters));
             self.hand_over_if_stalled();
         }
+
         // A sole voter writes its log on this thread, and its clients have no other member.
         let timeouts = if self.is_sole_voter() { LONG_STALL_TIMEOUTS } else { STALL_TIMEOUTS };
         let patience_ms = (timeouts * self.config.election_timeout_ticks) as u64 * self.config.tick_ms;
@@ -35,17 +37,17 @@ impl<R: Send + 'static> Node<R> {
         let is_leader = self.is_leader();
         let is_unfit = self.append_paused() || self.lacks_entries() || self.lags_in_applying();
         let reads_freely = self.shared.status.reads_freely.load(Ordering::Acquire);
-        let (raft, health) = (&self.raw.raft, &mut self.health);
+        let raft = &self.raw.raft;
         let log = &raft.raft_log;
-        let is_forwarding = (self.sending.term, self.sending.leader) == (raft.term, raft.leader_id);
-        let only_if = |is_due: bool, work: Work| if is_due { work } else { Work::default() };
+        let is_forwarding = self.sending.term == raft.term && self.sending.leader == raft.leader_id;
+
+        let health = &mut self.health;
         health.log.on_tick(Work { done: log.persisted, due: log.last_index() });
         health.apply.on_tick(Work { done: applied_index, due: log.committed.min(log.persisted) });
         health.commit.on_tick(only_if(is_leader, Work { done: log.committed, due: log.last_index() }));
         health.receive.on_tick(only_if(!is_leader, Work { done: log.committed, due: read_point }));
-        health
-            .forward
-            .on_tick(only_if(is_forwarding, Work { done: self.sending.acknowledged, due: self.sending.next }));
+        let forwarded = Work { done: self.sending.acknowledged, due: self.sending.next };
+        health.forward.on_tick(only_if(is_forwarding, forwarded));
         health.confirm.on_tick(only_if(!reads_freely, Work { done: confirmed_rounds, due: u64::MAX }));
         health.on_tick(raft.term, is_leader, is_unfit);
     }
@@ -73,6 +75,7 @@ impl<R: Send + 'static> Node<R> {
         {
             return Some(if fatal.tenant.is_some() { Stall::FatalCommand } else { Stall::FatalCommandOfCell });
         }
+
         let snapshots = &self.snapshots;
         let awaits_snapshot = snapshots.fetching.is_some() || self.health.leader_note_heard().is_making_snapshot;
         Some(match self.health.stall()? {
@@ -94,16 +97,20 @@ impl<R: Send + 'static> Node<R> {
     }
 
     fn hand_over_if_stalled(&mut self) {
-        let (own, members) = (self.config.id, self.raw.raft.prs());
+        let own = self.config.id;
+        let members = self.raw.raft.prs();
         let others: Vec<u64> = self.conf.state.voters.iter().copied().filter(|id| *id != own).collect();
         let is_quorum = |others: &[u64], with_own: bool| {
-            members.has_quorum(&others.iter().copied().chain(with_own.then_some(own)).collect())
+            let own_vote = if with_own { Some(own) } else { None };
+            members.has_quorum(&others.iter().copied().chain(own_vote).collect())
         };
         let Some((step, stall)) = self.health.hand_over(&others, is_quorum) else { return };
         let Some(successor) = self.raw.raft.lead_transferee.or_else(|| self.successor()) else { return };
+
         if self.health.hand_over_ticks == 1 {
             tracing::warn!(work = ?stall, to = format!("{successor:x}"), "work stands still: hand over leadership");
         }
+
         match step {
             HandOver::Transfer if self.raw.raft.lead_transferee.is_some() => {}
             HandOver::Transfer => self.raw.transfer_leader(successor),
@@ -120,7 +127,8 @@ impl<R: Send + 'static> Node<R> {
 
     /// Returns the voter that is most fit to lead next.
     pub(super) fn successor(&self) -> Option<u64> {
-        let (own, health) = (self.config.id, &self.health);
+        let own = self.config.id;
+        let health = &self.health;
         let voters = self.raw.raft.prs().iter().filter(|(id, _)| **id != own && self.conf.state.voters.contains(id));
         let answering = voters.filter(|(id, progress)| progress.recent_active || health.is_prompt(**id));
         let fittest = answering
@@ -144,11 +152,16 @@ impl<R: Send + 'static> Node<R> {
 
     /// Takes in the note of another member's message, if it has one.
     pub(super) fn read_note(&mut self, message: &Message) {
-        let (note, is_current) = (Note::decode(message.reject_hint), message.term >= self.raw.raft.term);
-        if let Some(note) = note.filter(|_| is_current && message.msg_type == MessageType::MsgHeartbeat) {
+        let note = Note::decode(message.reject_hint);
+        let is_current = message.term >= self.raw.raft.term;
+        if message.msg_type == MessageType::MsgHeartbeat
+            && is_current
+            && let Some(note) = note
+        {
             self.health.on_leader_note(note);
             self.read_report(message, note);
         }
+
         let is_member = || self.raw.raft.prs().get(message.from).is_some();
         if message.msg_type == MessageType::MsgHeartbeatResponse && is_current && self.is_leader() && is_member() {
             self.health.on_follower_note(message.from, note);
@@ -157,4 +170,8 @@ impl<R: Send + 'static> Node<R> {
             }
         }
     }
+}
+
+fn only_if(is_due: bool, work: Work) -> Work {
+    if is_due { work } else { Work::default() }
 }

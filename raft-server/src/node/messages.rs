@@ -21,12 +21,14 @@ impl<R: Send + 'static> Node<R> {
             // entries.
             return Err(Fault::Outdated { last_index, acknowledged_index: message.commit });
         }
+
         self.on_raft_message(message);
         Ok(())
     }
 
     pub(super) fn on_raft_message(&mut self, mut message: Box<Message>) {
         self.read_note(&message);
+
         match message.get_msg_type() {
             // Commands arrive as `Forward`.
             MessageType::MsgPropose => return,
@@ -34,18 +36,21 @@ impl<R: Send + 'static> Node<R> {
             MessageType::MsgReadIndex if message.entries.is_empty() => return,
             MessageType::MsgReadIndex if self.is_leader() => {
                 let name = message.take_entries().iter_mut().next().map(Entry::take_data).unwrap_or_default().to_vec();
+
                 // So that the answer depends on the current state.
                 self.publish_read_role();
                 if self.shared.reads.rounds.lock().answers_in_term(message.from, &name).is_some() {
                     let read_point = self.shared.status.read_point.load(Ordering::Acquire);
                     return self.answer_read_requests([(message.from, name)], read_point);
                 }
+
                 // Like a reader, the member joins the next round.
                 return self.shared.reads.rounds.lock().join_member(message.from, name);
             }
             MessageType::MsgReadIndex => {}
             MessageType::MsgHeartbeatResponse if !message.context.is_empty() => {
-                let (name, mut reads) = (&message.context, self.shared.reads.rounds.lock());
+                let name = &message.context;
+                let mut reads = self.shared.reads.rounds.lock();
                 if let Some(index) = reads.index_followed(message.from, name, message.term) {
                     let members = reads.confirm(name, index);
                     drop(reads);
@@ -56,6 +61,7 @@ impl<R: Send + 'static> Node<R> {
             MessageType::MsgAppend => {
                 let full = self.writes.bytes() > self.config.append_queue_bytes_max
                     || (self.append_paused() && !message.entries.is_empty());
+
                 // The leader sends the entries after a snapshot again once it is installed.
                 if full || self.snapshots.installing.is_some() {
                     self.shared.metrics.messages_dropped.fetch_add(1, Ordering::Relaxed);

@@ -16,12 +16,14 @@ impl<R: Send + 'static> Node<R> {
         let is_leader = raft.state == StateRole::Leader;
         let now = Leadership { term: raft.term, leader_id: raft.leader_id, is_leader };
         let reads_freely = self.may_read_freely();
+
         let status = &self.shared.status;
         status.term.store(now.term, Ordering::Release);
         status.leader_id.store(now.leader_id, Ordering::Release);
         status.is_leader.store(is_leader, Ordering::Release);
         status.last_index.store(self.raw.raft.raft_log.last_index(), Ordering::Release);
         status.reads_freely.store(reads_freely, Ordering::Release);
+
         self.shared.leadership.send_if_modified(|before| {
             if now.leader_id != 0 && now.leader_id != before.leader_id {
                 self.shared.metrics.leader_changes.fetch_add(1, Ordering::Relaxed);
@@ -38,13 +40,11 @@ impl<R: Send + 'static> Node<R> {
             }
             return;
         }
+
         let own = self.config.id;
         let conf = &self.conf.state;
-        *progress = self
-            .raw
-            .raft
-            .prs()
-            .iter()
+        let members = self.raw.raft.prs().iter();
+        *progress = members
             .map(|(id, of)| Progress {
                 id: *id,
                 matched_index: of.matched,
@@ -59,6 +59,7 @@ impl<R: Send + 'static> Node<R> {
     pub(super) fn publish_read_role(&mut self) {
         let raft = &self.raw.raft;
         self.shared.status.raise_commit_index(raft.raft_log.committed);
+
         let is_leader = raft.state == StateRole::Leader;
         let of = ReadRoleSource {
             term: raft.term,
@@ -70,6 +71,7 @@ impl<R: Send + 'static> Node<R> {
         if of == self.read_role {
             return;
         }
+
         let role = match of {
             ReadRoleSource { term, has_committed: true, .. } => {
                 let members = raft.prs().iter().map(|(id, _)| *id);
@@ -78,6 +80,7 @@ impl<R: Send + 'static> Node<R> {
             ReadRoleSource { term, leader_id: leader @ 1.., is_leader: false, .. } => ReadRole::Asks { term, leader },
             ReadRoleSource { .. } => ReadRole::None,
         };
+
         self.read_role = of;
         self.shared.reads.rounds.lock().set_role(role);
     }
@@ -91,7 +94,9 @@ impl<R: Send + 'static> Node<R> {
             self.read_floor = None;
             return false;
         }
-        let (term, committed) = (raft.term, raft.raft_log.committed);
+
+        let term = raft.term;
+        let committed = raft.raft_log.committed;
         let floor = match self.read_floor {
             Some(floor) if floor.term == term => floor,
             _ => *self.read_floor.insert(Position { index: committed, term }),

@@ -21,11 +21,14 @@ impl<R: Send + 'static> Node<R> {
         if action != RoundAction::PublishRole {
             return false;
         }
+
         // So that the round depends on the current state.
         self.publish_read_role();
         let reads = &self.shared.reads;
-        let (term, read_point) = (self.raw.raft.term, &reads.status.read_point);
+        let term = self.raw.raft.term;
+        let read_point = &reads.status.read_point;
         let action = reads.rounds.lock().step(RoundEvent::RaftBegins { term, read_point });
+
         if let RoundAction::AskRaft(name) = action {
             self.raw.read_index(name);
             return true;
@@ -46,9 +49,10 @@ impl<R: Send + 'static> Node<R> {
                 self.send(vec![answer]);
                 continue;
             }
+
             // The newest answer also answers those before. The oldest stays: it is due first.
-            let held = self.commits.read_answers.iter().enumerate().filter(|(_, held)| held.to == to);
-            if let Some((second, _)) = { held }.nth(1) {
+            let mut held = self.commits.read_answers.iter().enumerate().filter(|(_, held)| held.to == to);
+            if let Some((second, _)) = held.nth(1) {
                 self.commits.read_answers.remove(second);
             }
             self.commits.read_answers.push(answer);

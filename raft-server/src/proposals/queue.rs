@@ -23,9 +23,12 @@ impl<R> ProposalQueue<R> {
         is_underway: bool,
         config: &Config,
     ) -> Option<Vec<Proposal<R>>> {
-        let (cost_bytes_max, items_max) = (config.batch_bytes_max, config.batch_commands_max);
         self.will_poll = is_underway || !has_room;
-        let is_due = !is_underway || self.lanes.has_full_batch(cost_bytes_max, items_max);
-        (has_room && is_due && self.lanes.items() > 0).then(|| self.lanes.take_batch(cost_bytes_max, items_max))
+
+        let is_due = !is_underway || self.lanes.has_full_batch(config.batch_bytes_max, config.batch_commands_max);
+        if !has_room || !is_due || self.lanes.items() == 0 {
+            return None;
+        }
+        Some(self.lanes.take_batch(config.batch_bytes_max, config.batch_commands_max))
     }
 }

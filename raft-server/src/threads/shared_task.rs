@@ -88,8 +88,12 @@ impl SharedTask {
     /// Takes the turn, unless another thread has it or the task has work of unknown size to do.
     pub(crate) fn try_turn(&self) -> Option<Turn<'_>> {
         let is_idle = self.bell.state.load(Ordering::Acquire) == 0;
-        let futures = if is_idle { self.futures.try_lock() } else { None };
-        futures.map(|futures| self.begin_turn(futures))
+        if !is_idle {
+            return None;
+        }
+
+        let futures = self.futures.try_lock()?;
+        Some(self.begin_turn(futures))
     }
 
     fn begin_turn<'a>(&'a self, futures: MutexGuard<'a, Futures>) -> Turn<'a> {
@@ -111,6 +115,7 @@ impl Turn<'_> {
         let Some(futures) = &mut self.futures else { return };
         let _in_runtime = self.of.runtime.enter();
         let waker = Waker::from(Arc::clone(&self.of.bell));
+
         for _ in 0..ROUNDS_MAX {
             if self.of.bell.state.fetch_and(!IS_DUE, Ordering::AcqRel) & IS_DUE == 0 {
                 break;
