@@ -30,6 +30,7 @@ impl Registry {
             AccessCommand::Record(new) => {
                 let Some(tenant) = self.tenants.get(&id) else { return Ok(Err(Refusal::TenantNotFound)) };
                 let key = meta::issued_key(&tenant.row.name);
+
                 // The list only informs, so one that cannot be decoded begins anew.
                 let mut all =
                     IssuedCertificate::decode_all(pending.overlay.get(Family::Meta, &key)?).unwrap_or_default();
@@ -39,6 +40,7 @@ impl Registry {
                     };
                     all.remove(all.iter().position(is_void).unwrap_or(0));
                 }
+
                 all.push(new);
                 pending.overlay.put(Family::Meta, key, IssuedCertificate::encode_all(&all));
                 pending.notices.extend([Notice::Recorded, Notice::Named(tenant.row.name.clone())]);
@@ -55,7 +57,9 @@ impl Registry {
     /// Forgets the certificates of a tenant that is about to be deleted. The cell stays shared:
     /// a deletion must not let anybody in.
     pub(super) fn end_access<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId) {
-        if let Some(tenant) = self.tenants.get(&id).filter(|_| self.cell.rules.have_access()) {
+        if self.cell.rules.have_access()
+            && let Some(tenant) = self.tenants.get(&id)
+        {
             pending.overlay.delete(Family::Meta, meta::issued_key(&tenant.row.name));
             self.set_access(pending, Access { stays_shared: true, ..self.access.clone() });
         }

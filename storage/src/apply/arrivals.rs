@@ -45,6 +45,7 @@ impl Registry {
         if !self.cell.rules.have_arrivals() {
             return Ok(Err(ArrivalRefusal::NotCapable.into()));
         }
+
         match command {
             ArrivalCommand::Begin { name, source, limits, labels, created_at_ms, replaces } => {
                 let labels = labels.into_iter().map(|(name, value)| (name, Some(value))).collect();
@@ -84,14 +85,18 @@ impl Registry {
         if self.tenants.len() + self.deleted.len() + self.arrivals.len() >= TENANTS_MAX {
             return Err(Refusal::TooManyTenants);
         }
+
         let id = TenantId(self.cell.next_tenant);
         self.cell.next_tenant += 1;
-        let (tenant, source, after) = (TenantRow::new(name), Bytes::copy_from_slice(&source), Revision::default());
-        let arrival = ArrivalRow { tenant, after, source, replaces };
+        let after = Revision::default();
+        let source = Bytes::copy_from_slice(&source);
+        let arrival = ArrivalRow { tenant: TenantRow::new(name), after, source, replaces };
+
         pending.overlay.put(Family::Meta, meta::arrival_key(id), arrival.encode());
         if profile != Profile::default() {
             pending.overlay.put(Family::Meta, meta::arriving_profile_key(id), profile.encode());
         }
+
         self.arrivals.insert(id, arrival);
         self.arrived_event_bytes.insert(id, EventBytes::default());
         pending.notices.push(Notice::Arrivals);
@@ -101,11 +106,13 @@ impl Registry {
     /// Adds a piece. If it is refused, nothing has changed.
     fn write_piece<R: Reader>(&mut self, pending: &mut Pending<R>, id: TenantId, piece: &Piece) -> Step<Reply> {
         let Some(arrival) = self.arrivals.get_mut(&id) else { return Ok(Err(ArrivalRefusal::NotFound.into())) };
+
         // A history that was pruned is complete, but for its leases.
         let is_pruned = piece.changes.first().is_some_and(|first| first.at.main <= arrival.tenant.compact_revision);
         if piece.after != arrival.after || is_pruned {
             return Ok(Err(ArrivalRefusal::NotNext { after: arrival.after }.into()));
         }
+
         let mut row = arrival.tenant.clone();
         pending.overlay.begin();
         let mut writer = Writer::new(&mut pending.overlay, id, &mut row, self.cell.rules, false);
@@ -116,10 +123,12 @@ impl Registry {
             return Ok(Err(refusal));
         }
         pending.overlay.keep();
+
         if let Some(bytes) = self.arrived_event_bytes.get_mut(&id) {
             bytes.add(added_event_bytes);
         }
-        (arrival.tenant, arrival.after) = (row, piece.last());
+        arrival.tenant = row;
+        arrival.after = piece.last();
         pending.overlay.put(Family::Meta, meta::arrival_key(id), arrival.encode());
         pending.notices.push(Notice::Arrivals);
         Ok(Ok(Reply::Arrival { id, after: arrival.after, began: false }))
@@ -138,13 +147,18 @@ impl Registry {
             Ok(rows) => rows,
             Err(refusal) => return Ok(Err(refusal)),
         };
+
         let ArrivalRow { after, replaces, .. } = *arrival;
         let replaced = replaces.map(|replaced| &self.tenants[&replaced]);
-        if let Some(used) = replaced.filter(|replaced| opening.relists() && !replaced.is_empty()) {
+        if let Some(used) = replaced
+            && opening.relists()
+            && !used.is_empty()
+        {
             // Those that have read everything watch from the next revision on.
             row.revision = row.revision.max(used.row.revision + 1) + 1;
             row.compact_revision = row.revision;
         }
+
         let place = OpeningPlace { id, name: &row.name, replaced };
         let profile = accept!(match opening {
             ArrivalOpening::Restored { .. } => self.open_restored(pending, place, end.revision),
@@ -154,14 +168,17 @@ impl Registry {
         if self.has_too_many_leases(&row, &profile) {
             return Ok(Err(Refusal::TooManyLeases));
         }
+
         if let Some(replaced) = replaces
             && let Err(refusal) = self.check_unprotected(replaced).and_then(|()| self.delete_tenant(pending, replaced))
         {
             return Ok(Err(refusal));
         }
-        let profile = match self.is_skipping(id) {
-            true => profile.stopped("only a part of its data has arrived, so it needs a restore".to_string()),
-            false => profile,
+
+        let profile = if self.is_skipping(id) {
+            profile.stopped("only a part of its data has arrived, so it needs a restore".to_string())
+        } else {
+            profile
         };
         let tenant = Registered { profile: Arc::new(profile), auth: end.auth.map(Arc::new), ..Registered::new(row) };
         self.publish_arrival(pending, id, tenant, auth_row);
@@ -175,10 +192,11 @@ impl Registry {
         if !revisions.contains(&end.revision) || !(-1..=end.revision).contains(&end.compact_revision) {
             return Err(ArrivalRefusal::WrongEnd.into());
         }
+
         row.revision = end.revision;
         row.compact_revision = end.compact_revision.max(row.compact_revision);
-        let row_of = |auth: &Auth| auth.encode().filter(|_| !auth.has_too_many_permissions());
-        let auth_row = end.auth.as_ref().map(|auth| row_of(auth).ok_or(AuthRefusal::TooMany)).transpose()?;
+
+        let auth_row = end.auth.as_ref().map(row_of_users).transpose()?;
         self.check_replaces(&row.name, arrival.replaces)?;
         Ok((row, auth_row))
     }
@@ -187,7 +205,8 @@ impl Registry {
     /// a tenant whose own limit was lowered must stay restorable.
     fn has_too_many_leases(&self, row: &TenantRow, profile: &Profile) -> bool {
         let limits = [profile.limits.get(Limit::Leases), self.defaults.get(Limit::Leases)];
-        self.cell.rules.are_contained() && row.usage.leases > limits.into_iter().flatten().fold(LEASES_MAX, u64::max)
+        let leases_max = limits.into_iter().flatten().fold(LEASES_MAX, u64::max);
+        self.cell.rules.are_contained() && row.usage.leases > leases_max
     }
 
     /// Checks that the name belongs to the tenant that an arrival replaces, or else to none.
@@ -212,6 +231,7 @@ impl Registry {
         if replaced.profile.transit.is_some() {
             return Ok(Err(Refusal::Moved));
         }
+
         let mut profile = Profile::clone(&replaced.profile);
         if self.timeline.id != 0 {
             profile.lineage = Some(profile.lineage(name).forked(self.seed(id), revision));
@@ -235,9 +255,11 @@ impl Registry {
         if way != WholeWay::ReplacesData && replaced.is_some_and(|replaced| !replaced.is_empty()) {
             return Ok(Err(ArrivalRefusal::TenantExists.into()));
         }
+
         let had = profile.lineage(name);
         let lineage = had.forked(self.seed(id), had.fork_revision);
         profile.lineage = Some(Lineage { restored_seconds: had.restored_seconds, ..lineage });
+
         let former = pending.overlay.get(Family::Meta, &meta::former_key(name))?;
         let was_deleted_here = former.as_ref().is_some_and(|mark| mark != meta::ADOPTED);
         let was_last = former.is_some_and(|mark| mark[..] == had.uid.to_be_bytes());
@@ -275,8 +297,10 @@ impl Registry {
         if is_used && !transit.is_some_and(Transit::is_elsewhere) {
             return Ok(Err(ArrivalRefusal::TenantExists.into()));
         }
+
         let asked = new_profile(pending, id, name)?;
         let mut signed_from_ms = signed_from_ms(&profile, replaced, &asked);
+
         // Its own record was deleted here, and no other tenant has had the name since.
         let former = pending.overlay.get(Family::Meta, &meta::former_key(name))?;
         let uid = profile.lineage(name).uid.to_be_bytes();
@@ -285,6 +309,7 @@ impl Registry {
         {
             signed_from_ms = i64::from_be_bytes(own);
         }
+
         // Version 0.1.0 took revocations for a tenant that had left, and kept them here.
         if let Some(left) = replaced.filter(|replaced| replaced.transit.is_some())
             && left.created_at_ms == profile.created_at_ms
@@ -295,9 +320,11 @@ impl Registry {
                 signed_from_ms = signed_from_ms.max(left.credentials_valid_from_ms);
             }
         }
+
         if self.cell.rules.have_timelines() && signed_from_ms != profile.signed_from_ms() {
             profile.lineage = Some(Lineage { signed_from_ms, ..profile.lineage(name) });
         }
+
         let until_then = transit.and_then(Transit::served_by).cloned();
         Ok(Ok(Profile { transit: Some(Transit::Awaited { until_then }), ..profile }))
     }
@@ -312,6 +339,7 @@ impl Registry {
     ) {
         self.arrivals.remove(&id);
         tenant.event_bytes = self.arrived_event_bytes.remove(&id).unwrap_or_default();
+
         pending.overlay.delete(Family::Meta, meta::arrival_key(id));
         pending.overlay.delete(Family::Meta, meta::arriving_profile_key(id));
         if *tenant.profile != Profile::default() {
@@ -320,6 +348,7 @@ impl Registry {
         if let Some(auth_row) = auth_row {
             pending.overlay.put(Family::Meta, meta::auth_key(id), auth_row);
         }
+
         self.names.insert(tenant.row.name.clone(), id);
         if tenant.row.compact_revision > tenant.row.reclaimed_revision {
             pending.notices.push(Notice::ReclaimPending(id));
@@ -335,6 +364,7 @@ impl Registry {
         let Some(ArrivalRow { tenant, after, .. }) = self.arrivals.remove(&id) else {
             return Err(ArrivalRefusal::NotFound.into());
         };
+
         self.arrived_event_bytes.remove(&id);
         self.clear_tenant(pending, id, tenant.name);
         pending.notices.push(Notice::Arrivals);
@@ -381,10 +411,19 @@ struct OpeningPlace<'a> {
     replaced: Option<&'a Registered>,
 }
 
+fn row_of_users(auth: &Auth) -> Result<Bytes, AuthRefusal> {
+    let row = auth.encode().ok_or(AuthRefusal::TooMany)?;
+    if auth.has_too_many_permissions() {
+        return Err(AuthRefusal::TooMany);
+    }
+    Ok(row)
+}
+
 /// Returns the profile that an operator asked for when the arrival began.
 fn new_profile<R: Reader>(pending: &Pending<R>, id: TenantId, name: &str) -> Result<Profile, Fault> {
     let stored = pending.overlay.get(Family::Meta, &meta::arriving_profile_key(id))?;
     let mut profile = stored.map(Profile::decode).transpose()?.unwrap_or_default();
+
     // As for a tenant that is created: certificates of a deleted one with this name do not count.
     if pending.overlay.get(Family::Meta, &meta::former_key(name))?.is_some() {
         profile.credentials_valid_from_ms = next_second_ms(profile.created_at_ms);
@@ -415,6 +454,7 @@ fn write_all<R: Reader>(writer: &mut Writer<'_, R>, piece: &Piece) -> Step<()> {
         }
         accept!(writer.arrive_lease(*lease, *ttl_seconds));
     }
+
     let mut last = piece.after;
     for change in &piece.changes {
         if change.at <= last {

@@ -37,6 +37,7 @@ impl Registry {
         if !self.membership.members.iter().map(|member| member.id).eq(members.iter().copied()) {
             return Ok(Err(Refusal::MembersChanged));
         }
+
         self.cell.rules = Rules::of_number(number).ok_or(Fault::Rules { number })?;
         Ok(Ok(()))
     }
@@ -46,6 +47,7 @@ impl Registry {
         let Some(older) = Rules::of_number(number).filter(|older| *older >= Rules::LOWEST) else {
             return Err(ArrivalRefusal::NotCapable.into());
         };
+
         if older < self.cell.rules {
             self.cell.rules = older;
             pending.overlay.put(Family::Meta, meta::lowered_key(older), Bytes::new());
@@ -59,6 +61,7 @@ impl Registry {
             Ok(touched) => touched,
             Err(refusal) => return Outcome { revision: 0, result: Err(refusal) },
         };
+
         for id in touched {
             match membership.member(id) {
                 Some(member) => pending.overlay.put(Family::Meta, meta::member_key(id), meta::encode_member(member)),
@@ -68,6 +71,7 @@ impl Registry {
                 }
             }
         }
+
         pending.notices.push(Notice::MembersChanged);
         Outcome { revision: 0, result: Ok(Reply::Members) }
     }

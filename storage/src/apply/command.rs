@@ -64,17 +64,21 @@ impl<R: Reader> Execution<'_, R> {
         if let Err(refusal) = self.check_profile(&command) {
             return Ok(Err(refusal));
         }
+
         let is_compaction = matches!(command, Command::Compact { .. });
         if is_compaction {
             accept!(self.check_caller(&command));
         }
+
         if let Err(refusal) = self.check_alarms(&command) {
             return Ok(Err(refusal));
         }
         accept!(self.check_space(&command));
+
         if !is_compaction {
             accept!(self.check_caller(&command));
         }
+
         match command {
             Command::Put(put) => self.change(|writer| {
                 accept!(writer.check_put(&put));
@@ -142,11 +146,14 @@ impl<R: Reader> Execution<'_, R> {
     /// are deleted.
     fn check_caller(&self, command: &Command) -> Step<()> {
         let Some((auth, caller)) = self.who else { return Ok(Ok(())) };
+
         let rights = auth.rights(caller);
         let mut leases = BTreeSet::new();
         let checked = match command {
             Command::Put(put) => {
-                leases.extend(Some(put.lease).filter(|lease| *lease != LeaseId::NONE));
+                if put.lease != LeaseId::NONE {
+                    leases.insert(put.lease);
+                }
                 rights.check_put(put)
             }
             Command::DeleteRange(delete) => rights.check_delete(&delete.range, delete.prev_kv),
@@ -174,10 +181,14 @@ impl<R: Reader> Execution<'_, R> {
         if let Err(refusal) = checked {
             return Ok(Err(refusal.into()));
         }
+
         if rights.are_all() {
             return Ok(Ok(()));
         }
-        let (mut rows, rows_max, mut allowed) = (0, DELETED_KEYS_MAX as u64, Ok(()));
+
+        let rows_max = DELETED_KEYS_MAX as u64;
+        let mut rows = 0;
+        let mut allowed = Ok(());
         for lease in leases {
             visit_attached(&self.pending.overlay, self.tenant, lease, b"", &mut |key| {
                 rows += 1 + if self.rules.are_contained() { key.len() as u64 / ROW_WORK_BYTES } else { 0 };
@@ -199,12 +210,14 @@ impl<R: Reader> Execution<'_, R> {
         if !matches!(command, Command::Reclaim { .. }) {
             check_transit(self.profile)?;
         }
+
         match self.profile.phase {
             TenantPhase::Active => {}
             TenantPhase::ReadOnly if command.quota_cost_bytes() > 0 => return Err(Refusal::ReadOnly),
             TenantPhase::Suspended if !matches!(command, Command::Reclaim { .. }) => return Err(Refusal::Suspended),
             TenantPhase::ReadOnly | TenantPhase::Suspended => {}
         }
+
         if matches!(command, Command::LeaseGrant { .. }) {
             let leases_max = self.leases_max.filter(|max| *max > 0).unwrap_or_else(|| self.rules.leases_max());
             if self.row.usage.leases >= leases_max {
@@ -218,6 +231,7 @@ impl<R: Reader> Execution<'_, R> {
     fn change<T>(&mut self, run: impl FnOnce(&mut Writer<'_, R>) -> Step<T>) -> Step<T> {
         let mut writer = Writer::new(&mut self.pending.overlay, self.tenant, self.row, self.rules, self.capture_prev);
         let reply = accept!(run(&mut writer));
+
         self.quota.event_bytes.add(writer.added_event_bytes);
         let changes = writer.finish();
         if !changes.events.is_empty() {
@@ -246,6 +260,7 @@ impl<R: Reader> Execution<'_, R> {
             | Command::RaiseRules { .. }
             | Command::Members(_) => false,
         };
+
         let active = |kind| self.row.alarms.iter().any(|alarm| alarm.kind == kind);
         if changes_keys && active(AlarmKind::CORRUPT) {
             return Err(Refusal::Corrupt);
@@ -257,7 +272,9 @@ impl<R: Reader> Execution<'_, R> {
     }
 
     fn check_space(&mut self, command: &Command) -> Step<()> {
-        let (cost_bytes, tenant, usage) = (command.quota_cost_bytes(), self.tenant, self.row.usage);
+        let cost_bytes = command.quota_cost_bytes();
+        let tenant = self.tenant;
+        let usage = self.row.usage;
         let is_refused = match self.quota.headroom {
             _ if cost_bytes == 0 => false,
             Some(headroom) => {
@@ -284,6 +301,7 @@ impl<R: Reader> Execution<'_, R> {
         if revision > self.row.revision {
             return Err(Refusal::FutureRevision);
         }
+
         if self.rules.compactions_look_again() && self.row.reclaim_cursor.main == self.row.compact_revision {
             // The previous compaction kept tombstones at its own revision. This one releases them,
             // so it visits the rows of that revision again.

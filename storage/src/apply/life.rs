@@ -221,7 +221,7 @@ impl Registry {
     pub(super) fn identify(&self, id: TenantId, profile: &mut Profile) {
         // Two copies of a data directory have the same seeds.
         let uid = lineage::hash(&[&self.seed(id).to_le_bytes(), &profile.created_at_ms.to_le_bytes()]);
-        profile.lineage = (self.timeline.id != 0).then(|| lineage::Lineage::new(uid));
+        profile.lineage = if self.timeline.id != 0 { Some(lineage::Lineage::new(uid)) } else { None };
     }
 
     fn served(&self) -> Vec<TenantId> {

@@ -53,7 +53,7 @@ use crate::command::reply::{Outcome, Reply};
 use crate::command::{Command, Envelope, Skip};
 use crate::engine::{Engine, Family, GetRow, Reader, Writers};
 use crate::error::{Fault, Refusal};
-use crate::key::meta::{self, ArrivalRow, CellRow};
+use crate::key::meta::{self, CellRow};
 use crate::mvcc::overlay::Overlay;
 pub use crate::quota::{LEASE_COST_BYTES, QUOTA_BYTES_DEFAULT, exceeds_quota};
 use crate::store::{Arrival, Journal, LeaseChange, Store, StoreShared, StoredTenant};
@@ -117,6 +117,7 @@ impl<E: Engine> StateMachine<E> {
         let registry = Registry::load(&engine.view())?;
         engine.use_blob_files(registry.cell.rules.have_blob_files())?;
         let shared = Arc::new(StoreShared::new(&registry.cell));
+
         let mut machine = StateMachine {
             store: Store { engine, shared },
             observer,
@@ -135,6 +136,7 @@ impl<E: Engine> StateMachine<E> {
         for (id, tenant) in &mut self.registry.tenants {
             tenant.event_bytes = space::EventBytes::count(&view, *id);
         }
+
         let of_arrivals = self.registry.arrivals.keys().map(|id| (*id, space::EventBytes::count(&view, *id)));
         self.registry.arrived_event_bytes = of_arrivals.collect();
     }
@@ -145,10 +147,12 @@ impl<E: Engine> StateMachine<E> {
         shared.show_cell(&self.registry.cell);
         self.show_access();
         shared.timeline.store(Arc::new(self.registry.timeline.clone()));
+
         for dropped in shared.tenants().iter().filter(|known| !self.registry.tenants.contains_key(&known.id)) {
             self.end(dropped);
             shared.remove(dropped.id);
         }
+
         for (id, Registered { row, auth, .. }) in &self.registry.tenants {
             match shared.tenant(*id) {
                 Some(known) => {
@@ -167,10 +171,12 @@ impl<E: Engine> StateMachine<E> {
                 self.observer.reclaim_pending(*id);
             }
         }
+
         *shared.deleted.write() = self.registry.deleted.clone();
         for id in self.registry.deleted.keys() {
             self.observer.tenant_changed(*id, TenantChange::Deleted);
         }
+
         *shared.defaults.write() = Arc::clone(&self.registry.defaults);
         self.show_arrivals();
         self.show_members();
@@ -194,8 +200,8 @@ impl<E: Engine> StateMachine<E> {
     }
 
     fn show_arrivals(&self) {
-        let shown = |(id, arrival): (&TenantId, &ArrivalRow)| Arrival::of(*id, arrival);
-        *self.store.shared.arrivals.write() = self.registry.arrivals.iter().map(shown).collect();
+        *self.store.shared.arrivals.write() =
+            self.registry.arrivals.iter().map(|(id, arrival)| Arrival::of(*id, arrival)).collect();
     }
 
     fn show_members(&self) {
@@ -220,6 +226,7 @@ impl<E: Engine> StateMachine<E> {
     /// If the copy is older than the state.
     pub fn install(&mut self, dir: &Path, index: u64) -> Result<(), Fault> {
         assert!(index >= self.registry.cell.applied_index, "a state is replaced by a later one");
+
         self.store.shared.counts.forget_live();
         let shared = Arc::clone(&self.store.shared);
         // Set from the moment the copy replaces the state until its tenants and their users are
@@ -242,6 +249,7 @@ impl<E: Engine> StateMachine<E> {
             }
         })?;
         drop(journal);
+
         self.store.shared.counts.written();
         self.registry = Registry::load(&self.store.engine.view())?;
         self.store.engine.use_blob_files(self.registry.cell.rules.have_blob_files())?;
@@ -322,6 +330,7 @@ impl<E: Engine> StateMachine<E> {
         mut tell: impl FnMut(usize, usize, TenantId, Outcome),
     ) -> Result<usize, Fault> {
         assert!(!entries.is_empty(), "a round has an entry");
+
         let engine = Arc::clone(&self.store.engine);
         let mut pending = Pending {
             overlay: Overlay::new(engine.view()),
@@ -331,13 +340,16 @@ impl<E: Engine> StateMachine<E> {
             compared: None,
             needs_flush: false,
         };
+
         let mut applied = 0;
         // Writing the batch counts as the work of the command that has added most to it.
-        let (mut largest_bytes, mut largest_owner) = (0, None);
+        let mut largest_bytes = 0;
+        let mut largest_owner = None;
         for (place, (index, commands)) in entries.iter().enumerate() {
             if place > 0 && (pending.overlay.written_bytes() >= ROUND_BYTES || pending.compared.is_some()) {
                 break;
             }
+
             let index = *index;
             assert!(
                 index > self.registry.cell.applied_index,
@@ -345,26 +357,33 @@ impl<E: Engine> StateMachine<E> {
                 self.registry.cell.applied_index
             );
             self.registry.cell.applied_index = index;
+
             let skips = std::mem::take(&mut self.to_skip);
             for skip in &skips {
                 self.registry.begin_skipping(&mut pending, *skip);
             }
+
             for (at, command) in commands.iter().enumerate() {
-                let (owner, bytes_before) = (Envelope::owner(command), pending.overlay.written_bytes());
+                let owner = Envelope::owner(command);
+                let bytes_before = pending.overlay.written_bytes();
                 if owner.is_none() && skips.iter().any(|skip| skip.covers(at)) {
                     self.registry.skip_command_of_cell(command);
                     tell(place, at, TenantId(0), Outcome { revision: 0, result: Err(Refusal::Suspended) });
                     continue;
                 }
+
                 let (tenant, outcome) = self.apply_encoded(&mut pending, owner, at, command)?;
                 tell(place, at, tenant, outcome);
+
                 let added_bytes = pending.overlay.written_bytes().saturating_sub(bytes_before);
                 if added_bytes > largest_bytes {
-                    (largest_bytes, largest_owner) = (added_bytes, owner);
+                    largest_bytes = added_bytes;
+                    largest_owner = owner;
                 }
             }
             applied += 1;
         }
+
         self.is_writing = true;
         self.write(pending, largest_owner)?;
         self.is_writing = false;
@@ -382,10 +401,12 @@ impl<E: Engine> StateMachine<E> {
         if let Some(tenant) = owner.filter(|tenant| self.registry.is_skipping(*tenant)) {
             return Ok((tenant, Outcome { revision: 0, result: Err(Refusal::Suspended) }));
         }
+
         self.observer.working_for(owner, Some((place, command)));
         if let Some(tenant) = owner.filter(|tenant| self.registry.undecodable.contains(tenant)) {
             return Err(Fault::Corrupt { what: "counters, settings or users", key: meta::tenant_key(tenant) });
         }
+
         let envelope = Envelope::decode(command.clone())?;
         if matches!(envelope.command, Command::Access(AccessCommand::Stop { .. })) {
             // A member that cannot obey needs a copy of the state, as for any fatal command.
@@ -403,6 +424,7 @@ impl<E: Engine> StateMachine<E> {
             batch.put(Family::Meta, meta::tenant_key(*tenant), self.registry.tenants[tenant].row.encode());
         }
         self.observer.working_for(owner, None);
+
         // Published before the engine has the batch. So no reader takes a missing row for
         // corruption, or shows a user data that the user may no longer read.
         for notice in &notices {
@@ -418,6 +440,7 @@ impl<E: Engine> StateMachine<E> {
             }
         }
         batch.put(Family::Meta, meta::cell_key(), self.registry.cell.encode());
+
         let counts = &self.store.shared.counts;
         if notices.iter().any(|notice| matches!(notice, Notice::Raised { .. })) {
             counts.forget_live();
@@ -443,6 +466,7 @@ impl<E: Engine> StateMachine<E> {
             | Notice::Named(_)
             | Notice::Defaults => None,
         }))?;
+
         let mut journal = self.store.shared.journal.lock();
         self.store.engine.write_draining(&mut batch)?;
         if let Some(journal) = journal.as_mut() {
@@ -451,6 +475,7 @@ impl<E: Engine> StateMachine<E> {
         }
         journal.take_if(|journal| journal.is_full());
         drop(journal);
+
         let arrival = notices.iter().any(|notice| matches!(notice, Notice::Arrivals));
         self.store.engine.note_writers(Writers { arrival, clients: !dirty.is_empty() });
         counts.written();
@@ -458,6 +483,7 @@ impl<E: Engine> StateMachine<E> {
         if needs_flush {
             self.store.engine.flush()?;
         }
+
         self.publish(&dirty, notices);
         if let Some(tenant) = compared {
             self.observer.compare(self.registry.cell.applied_index, tenant);
@@ -470,19 +496,21 @@ impl<E: Engine> StateMachine<E> {
     fn publish(&self, dirty: &BTreeSet<TenantId>, mut notices: Vec<Notice>) {
         let shared = &self.store.shared;
         shared.show_cell(&self.registry.cell);
+
         for tenant in dirty {
             match shared.tenant(*tenant) {
                 Some(known) => shared.publish(&known, &self.registry.tenants[tenant].row),
                 None => tracing::debug!(%tenant, "tenant appears with its creation"),
             }
         }
+
         // A tenant that replaces another one comes first, so that nobody misses its name.
         notices.sort_by_key(|notice| {
-            (
-                matches!(notice, Notice::Revision { .. } | Notice::Raised { .. }),
-                !matches!(notice, Notice::Created { .. }),
-            )
+            let is_event = matches!(notice, Notice::Revision { .. } | Notice::Raised { .. });
+            let is_creation = matches!(notice, Notice::Created { .. });
+            (is_event, !is_creation)
         });
+
         for notice in notices {
             self.observer.working_for(notice.tenant(), None);
             match notice {
@@ -506,15 +534,21 @@ impl<E: Engine> StateMachine<E> {
                     }
                 }
                 Notice::Raised { tenant, revision } => {
-                    _ = shared.tenant(tenant).map(|known| known.hub.skip_to(revision))
+                    if let Some(known) = shared.tenant(tenant) {
+                        known.hub.skip_to(revision);
+                    }
                 }
                 Notice::LeaseGranted { tenant, id, ttl_seconds } => {
-                    shared.tenant(tenant).inspect(|known| known.applied.lock().leases_granted += 1);
+                    if let Some(known) = shared.tenant(tenant) {
+                        known.applied.lock().leases_granted += 1;
+                    }
                     self.observer.lease_granted(tenant, id, ttl_seconds);
                 }
                 Notice::LeaseExpired { tenant, id } => self.observer.lease_granted(tenant, id, 0),
                 Notice::LeaseRevoked { tenant, id } => {
-                    shared.tenant(tenant).inspect(|known| known.applied.lock().leases_revoked += 1);
+                    if let Some(known) = shared.tenant(tenant) {
+                        known.applied.lock().leases_revoked += 1;
+                    }
                     self.observer.lease_revoked(tenant, id);
                 }
                 Notice::LoggedIn { tenant, name, auth_revision, token } => {
@@ -616,10 +650,12 @@ impl<E: Engine> StateMachine<E> {
                 else {
                     return Ok(Outcome { revision: 0, result: Err(Refusal::TenantNotFound) });
                 };
+
                 let is_short = headroom.is_some_and(|headroom| headroom.is_short_of_space(&row.usage));
                 if is_short && profile.phase == TenantPhase::Active && command.quota_cost_bytes() > 0 {
                     self.observer.short_of_space(tenant);
                 }
+
                 let published = self.store.shared.tenant(tenant);
                 let capture_prev = published.as_ref().is_some_and(|known| known.hub.wants_prev_kv());
                 pending.dirty.insert(tenant);
@@ -641,6 +677,7 @@ impl<E: Engine> StateMachine<E> {
                     leases_max,
                     capture_prev,
                 };
+
                 let result = execution.run(command)?;
                 if let Some((known, cause)) = published.zip(execution.quota.lacked) {
                     known.applied.lock().refused_for_space[cause as usize] += 1;
@@ -695,7 +732,10 @@ fn note_names(journal: &mut Journal, registry: &Registry, notices: &[Notice]) {
 /// Adds the changes of a batch to the journal.
 fn note(journal: &mut Journal, dirty: &BTreeSet<TenantId>, notices: &[Notice], leases: Vec<LeaseChange>) {
     journal.leases.extend(leases);
-    dirty.iter().for_each(|tenant| _ = journal.tenants.entry(*tenant).or_default());
+    for tenant in dirty {
+        journal.tenants.entry(*tenant).or_default();
+    }
+
     for notice in notices {
         if let Notice::Created { tenant, .. } | Notice::Tenant(tenant, _) | Notice::Auth(tenant) = notice {
             journal.tenants.insert(*tenant, true);

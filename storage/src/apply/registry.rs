@@ -90,13 +90,20 @@ impl Registry {
     pub(super) fn shown_profile(&self, id: TenantId) -> Arc<Profile> {
         let tenant = &self.tenants[&id];
         let profile = tenant.profile.shown_with(&self.defaults);
+        if !self.undecodable.contains(&id) {
+            return profile;
+        }
+
         let cause = if tenant.is_profile_stand_in { UNDECODABLE_SETTINGS } else { UNDECODABLE };
-        if self.undecodable.contains(&id) { Arc::new(profile.stopped(cause.to_string())) } else { profile }
+        Arc::new(profile.stopped(cause.to_string()))
     }
 
     /// Returns a row of a tenant, or notes that the tenant is undecodable.
     fn decoded<T>(&mut self, id: TenantId, row: Result<T, Fault>) -> Option<T> {
-        row.inspect_err(|_| _ = self.undecodable.insert(id)).ok()
+        if row.is_err() {
+            self.undecodable.insert(id);
+        }
+        row.ok()
     }
 
     /// Reads the registry from the engine. An empty engine is an empty cell.
@@ -114,6 +121,7 @@ impl Registry {
         if let Some(stored) = view.get(Family::Meta, &meta::timeline_key())? {
             registry.timeline = CellTimeline::decode(stored)?;
         }
+
         let bounds = meta::all_bounds();
         let mut cursor = view.cursor(Family::Meta, &bounds.lower, &bounds.upper)?;
         while let Some((key, value)) = cursor.entry() {
@@ -124,6 +132,7 @@ impl Registry {
                 registry.names.insert(row.name.clone(), id);
                 registry.tenants.insert(id, Registered::new(row));
             }
+
             // This row follows the tenant's own row, and those of the cell.
             if let Some(id) = meta::decode_profile_key(key).filter(|id| !registry.retired.contains(id)) {
                 let profile = registry.decoded(id, Profile::decode(stored()));
@@ -133,19 +142,23 @@ impl Registry {
                 tenant.is_profile_stand_in = profile.is_none();
                 tenant.profile = Arc::new(profile.unwrap_or_default());
             }
+
             if let Some(id) = meta::decode_auth_key(key).filter(|id| !registry.retired.contains(id)) {
                 let auth = registry.decoded(id, Auth::decode(stored()));
                 let tenant = registry.tenants.get_mut(&id);
                 let damaged = || Fault::Corrupt { what: "users of no tenant", key: key.to_vec() };
                 tenant.ok_or_else(damaged)?.auth = auth.map(Arc::new);
             }
+
             if let Some(id) = meta::decode_arrival_key(key) {
                 let row = registry.decoded(id, ArrivalRow::decode(stored()));
                 registry.arrivals.insert(id, row.map_or_else(|| arrival_stand_in(stored()), Ok)?);
             }
+
             if let Some(id) = skip::decode_key(key) {
                 registry.skips.insert(id, SkipRow::decode(stored())?);
             }
+
             match meta::decode_cell_key(key) {
                 Some(CellKey::Member(id)) => {
                     registry.membership.members.push(meta::decode_member(id, Bytes::copy_from_slice(value))?);
@@ -161,6 +174,7 @@ impl Registry {
             }
             cursor.advance()?;
         }
+
         let next_tenant = registry.cell.next_tenant;
         let mut ids = registry.tenants.keys().chain(registry.deleted.keys()).chain(registry.arrivals.keys());
         assert!(ids.all(|id| id.0 < next_tenant), "tenant ids are never reused");

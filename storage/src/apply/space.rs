@@ -72,16 +72,19 @@ impl<R: Reader> Space<'_, R> {
         if has_event && self.event_bytes.get()? > headroom.event_share_bytes() && size_bytes >= headroom.near_bytes() {
             return Ok(Some(SpaceCause::Events));
         }
+
         if size_bytes < headroom.ceiling_bytes(Rank::Growth) {
             return Ok(None);
         }
+
         let mut ceilings = Vec::new();
         for_each_put(command, &mut |put| ceilings.push(self.ceiling_bytes(headroom, put)));
         let lowest = ceilings.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().min();
         let ceiling_bytes = lowest.unwrap_or(headroom.ceiling_bytes(Rank::Heartbeat));
+
         let is_history = self.usage.total_bytes / 2 > self.usage.live_bytes;
         let cause = if is_history { SpaceCause::History } else { SpaceCause::Objects };
-        Ok((size_bytes >= ceiling_bytes).then_some(cause))
+        Ok(if size_bytes >= ceiling_bytes { Some(cause) } else { None })
     }
 
     fn ceiling_bytes(&self, headroom: Headroom, put: &PutRequest) -> Result<u64, Fault> {
@@ -115,13 +118,17 @@ fn count_event_bytes<R: Reader>(reader: &R, tenant: TenantId) -> Result<u64, Fau
     let with_slash = KeyRange::HalfOpen { start: Bytes::from_static(b"/"), end: Bytes::from_static(b"0") };
     let bounds = head::bounds(tenant, &with_slash);
     let mut cursor = reader.cursor(Family::Head, &bounds.lower, &bounds.upper)?;
-    let (mut bytes, mut steps) = (0, 0);
+
+    let mut bytes = 0;
+    let mut steps = 0;
     while let Some((row, stored)) = cursor.entry() {
         let key = head::user_key(row);
         if resource_of(key) == EVENTS {
             let newest = Head::decode(stored)?;
             bytes += if newest.tombstone { 0 } else { newest.size_bytes };
-        } else if let Some((prefix, _)) = split_prefix(key).filter(|_| steps >= STEPS_BEFORE_SEEK) {
+        } else if steps >= STEPS_BEFORE_SEEK
+            && let Some((prefix, _)) = split_prefix(key)
+        {
             let events = [prefix, EVENTS, b"/"].concat();
             // The digit follows the slash, so that key is the first one after the prefix.
             let next = if key < &events[..] { events } else { [&prefix[..prefix.len() - 1], b"0"].concat() };
@@ -129,6 +136,7 @@ fn count_event_bytes<R: Reader>(reader: &R, tenant: TenantId) -> Result<u64, Fau
             steps = 0;
             continue;
         }
+
         steps += 1;
         cursor.advance()?;
     }

@@ -142,8 +142,9 @@ impl Registry {
         };
 
         let skipped_here = self.skips.get(&id).map_or(0, |skip| skip.index);
-        let has_applied = |index: &u64| skipped_here < *index && *index <= self.cell.applied_index;
-        Ok([first_index, last_skip.index].iter().any(has_applied).then_some(first_index))
+        let has_applied = |index: u64| skipped_here < index && index <= self.cell.applied_index;
+        let has_skipped_writes = has_applied(first_index) || has_applied(last_skip.index);
+        Ok(if has_skipped_writes { Some(first_index) } else { None })
     }
 
     pub(super) fn is_skipping(&self, id: TenantId) -> bool {
@@ -157,6 +158,7 @@ impl Registry {
     pub(super) fn obey<R: Reader>(&mut self, pending: &mut Pending<R>, order: StopOrder) -> Result<(), Fault> {
         let StopOrder { tenant: id, index, skips } = order;
         pending.needs_flush = true;
+
         if skips {
             let Some(skip) = self.skips.get(&id).copied().filter(|skip| skip.index >= index) else {
                 let what = "data of the tenant: the other members have skipped its command in entry";
@@ -167,6 +169,7 @@ impl Registry {
             }
             self.set_skip(pending, id, SkipRow { has_ended: true, ..skip });
         }
+
         self.stop(pending, id, index);
         Ok(())
     }
@@ -181,6 +184,7 @@ impl Registry {
             let profile = tenant.profile.stopped(cause_at(index));
             self.set_profile(pending, id, profile);
         }
+
         // No transfer has this source, so none goes on with the arrival until it is cancelled.
         if let Some(arrival) = self.arrivals.get_mut(&id) {
             arrival.source = Bytes::from_static(STOPPED_LABEL.as_bytes());

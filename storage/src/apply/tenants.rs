@@ -16,6 +16,7 @@ use crate::key;
 use crate::key::meta::{self, TenantRow};
 use crate::limits::{OTHER_CELL_BYTES_MAX, TENANTS_MAX};
 use crate::mvcc::write::Step;
+use crate::rules::Rules;
 use crate::tenant::auth::{Auth, AuthCommand, Caller, Need};
 use crate::tenant::lineage::Lineage;
 use crate::tenant::profile::{Profile, TenantPhase};
@@ -37,6 +38,7 @@ impl Registry {
                 if let Err(refusal) = profile.change_labels(labels) {
                     return Ok(Err(refusal));
                 }
+
                 // Certificates name their tenant. Those of a deleted tenant with the same name must
                 // not give access to the new one.
                 if pending.overlay.get(Family::Meta, &meta::former_key(&name))?.is_some() {
@@ -82,6 +84,7 @@ impl Registry {
             | TenantCommand::SetTrustedCa { .. } => {
                 let Some(tenant) = self.tenants.get(&id) else { return Ok(Err(Refusal::TenantNotFound)) };
                 let mut profile = Profile::clone(&tenant.profile);
+
                 if self.cell.rules.have_timelines()
                     && let Err(refusal) = check_reaches(&profile, &command)
                 {
@@ -90,6 +93,7 @@ impl Registry {
                 if let Err(refusal) = change_profile(&mut profile, command) {
                     return Ok(Err(refusal));
                 }
+
                 if profile.trusted_ca != tenant.profile.trusted_ca && self.timeline.id != 0 {
                     let lineage = profile.lineage(&tenant.row.name);
                     profile.lineage = Some(Lineage { ca_changes: lineage.ca_changes.saturating_add(1), ..lineage });
@@ -110,12 +114,14 @@ impl Registry {
             return Ok((*id, false));
         }
         self.check_room()?;
+
         let id = TenantId(self.cell.next_tenant);
         self.cell.next_tenant += 1;
         self.names.insert(name.clone(), id);
         if profile != Profile::default() {
             pending.overlay.put(Family::Meta, meta::profile_key(id), profile.encode());
         }
+
         let registered = Registered { profile: Arc::new(profile), ..Registered::new(TenantRow::new(name)) };
         assert!(self.tenants.insert(id, registered).is_none(), "tenant ids are never reused");
         pending.dirty.insert(id);
@@ -149,9 +155,12 @@ impl Registry {
             (Some(Transit::Awaited { until_then: Some(to) }), None) if drops_data => Transit::Moved { to: to.clone() },
             _ => return Err(MoveRefusal::GivenUp.into()),
         };
+
         let has_data = !tenant.is_empty() || tenant.auth.is_some() || tenant.row.usage.leases > 0;
-        let (name, is_replaced) = (tenant.row.name.clone(), self.arrivals.values().any(|of| of.replaces == Some(id)));
+        let name = tenant.row.name.clone();
+        let is_replaced = self.arrivals.values().any(|of| of.replaces == Some(id));
         let profile = Profile { transit: Some(transit), ..Profile::clone(&tenant.profile) };
+
         // An arrival knows the tenant that it replaces by its id, and drops the data itself.
         if drops_data && has_data && !is_replaced {
             self.check_room()?;
@@ -180,6 +189,7 @@ impl Registry {
         assert_eq!(self.names.remove(&row.name), Some(id), "a name is one tenant's");
         // Earlier changes of the same batch no longer matter to anyone.
         pending.dirty.remove(&id);
+
         let mut mark = Vec::new();
         if self.cell.rules.have_timelines() {
             mark.extend(profile.lineage(&row.name).uid.to_be_bytes());
@@ -190,6 +200,7 @@ impl Registry {
         }
         pending.overlay.put(Family::Meta, meta::former_key(&row.name), Bytes::from(mark));
         pending.notices.push(Notice::Named(row.name.clone()));
+
         // The backup cannot read a tenant that is undecodable, so waiting for it is of no use.
         let is_undecodable = self.undecodable.remove(&id);
         if self.timeline.is_backed_up() && !is_undecodable {
@@ -228,35 +239,46 @@ impl Registry {
         let Some(tenant) = self.tenants.get_mut(&id) else {
             return Outcome { revision: 0, result: Err(Refusal::TenantNotFound) };
         };
-        let (revision, rules) = (tenant.row.revision, self.cell.rules);
-        let changed = || {
-            if !rules.have_users() {
-                return Err(AuthRefusal::NotCapable.into());
-            }
-            check_transit(&tenant.profile)?;
-            if tenant.profile.phase == TenantPhase::Suspended {
-                return Err(Refusal::Suspended);
-            }
-            let none = Auth::default();
-            let before = tenant.auth.as_deref().unwrap_or(&none);
-            if let AuthCommand::LogIn { name, auth_revision, token } = command {
-                before.check_login(&name, auth_revision)?;
-                pending.notices.push(Notice::LoggedIn { tenant: id, name, auth_revision, token });
-                return Ok(Reply::Auth);
-            }
-            before.check(caller, Need::Root)?;
-            let mut auth = before.clone();
-            auth.apply(command)?;
-            if auth != *before {
-                let row = auth.encode().ok_or(AuthRefusal::TooMany)?;
-                pending.overlay.put(Family::Meta, meta::auth_key(id), row);
-                tenant.auth = Some(Arc::new(auth));
-                pending.notices.push(Notice::Auth(id));
-            }
-            Ok(Reply::Auth)
-        };
-        Outcome { revision, result: changed() }
+
+        let revision = tenant.row.revision;
+        Outcome { revision, result: change_users(pending, id, tenant, self.cell.rules, caller, command) }
     }
+}
+
+fn change_users<R: Reader>(
+    pending: &mut Pending<R>,
+    id: TenantId,
+    tenant: &mut Registered,
+    rules: Rules,
+    caller: &Caller,
+    command: AuthCommand,
+) -> Result<Reply, Refusal> {
+    if !rules.have_users() {
+        return Err(AuthRefusal::NotCapable.into());
+    }
+    check_transit(&tenant.profile)?;
+    if tenant.profile.phase == TenantPhase::Suspended {
+        return Err(Refusal::Suspended);
+    }
+
+    let none = Auth::default();
+    let before = tenant.auth.as_deref().unwrap_or(&none);
+    if let AuthCommand::LogIn { name, auth_revision, token } = command {
+        before.check_login(&name, auth_revision)?;
+        pending.notices.push(Notice::LoggedIn { tenant: id, name, auth_revision, token });
+        return Ok(Reply::Auth);
+    }
+
+    before.check(caller, Need::Root)?;
+    let mut auth = before.clone();
+    auth.apply(command)?;
+    if auth != *before {
+        let row = auth.encode().ok_or(AuthRefusal::TooMany)?;
+        pending.overlay.put(Family::Meta, meta::auth_key(id), row);
+        tenant.auth = Some(Arc::new(auth));
+        pending.notices.push(Notice::Auth(id));
+    }
+    Ok(Reply::Auth)
 }
 
 /// Returns the first whole second after this moment, because certificates state their times in

@@ -36,11 +36,13 @@ pub fn cost_bytes(encoded: &Bytes) -> usize {
 impl Envelope {
     /// Returns the cost that [`cost_bytes`] adds to the envelope's length.
     pub fn unseen_bytes(&self) -> usize {
+        let command = &self.command;
         // A user who attaches a key to a lease must have permission for all keys of that lease.
-        let (is_user, command) = (matches!(self.caller, Caller::User { .. }), &self.command);
+        let is_user = matches!(self.caller, Caller::User { .. });
         let is_txn_of_leases = || matches!(command, Command::Txn(txn) if !txn.leases().is_empty());
         let is_put_of_lease = matches!(command, Command::Put(put) if put.lease != LeaseId::NONE);
         let is_revoke = matches!(command, Command::LeaseRevoke { .. });
+
         if command.has_unseen_work() || self.is_lone_revoke() || (is_user && is_txn_of_leases()) {
             UNSEEN_WORK_BYTES
         } else if is_revoke || (is_user && is_put_of_lease) {
@@ -89,13 +91,19 @@ impl Command {
 
 impl TxnRequest {
     fn has_unseen_work(&self) -> bool {
-        let of = |op: &TxnOp| match op {
+        self.compares.iter().any(|compare| is_many(&compare.range))
+            || self.success.iter().chain(&self.failure).any(TxnOp::has_unseen_work)
+    }
+}
+
+impl TxnOp {
+    fn has_unseen_work(&self) -> bool {
+        match self {
             TxnOp::Put(put) => put.ignore_value,
             TxnOp::Range(range) => is_many(&range.range),
             TxnOp::DeleteRange(delete) => is_many(&delete.range),
             TxnOp::Txn(txn) => txn.has_unseen_work(),
-        };
-        self.compares.iter().any(|compare| is_many(&compare.range)) || self.success.iter().chain(&self.failure).any(of)
+        }
     }
 }
 

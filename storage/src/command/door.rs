@@ -43,6 +43,7 @@ impl Piece {
         if self.leases.len() + self.changes.len() <= ARRIVING_ROWS_MAX {
             return vec![self];
         }
+
         let mut parts = Vec::new();
         for leases in self.leases.chunks(ARRIVING_ROWS_MAX) {
             parts.push(Piece { after: self.after, leases: leases.to_vec(), changes: Vec::new() });

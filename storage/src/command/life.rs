@@ -138,7 +138,9 @@ impl LifeCommand {
             LifeCommand::Forward { to, drops_data } => {
                 w.u8(10);
                 w.u8(u8::from(to.is_some()));
-                to.iter().for_each(|to| to.encode(w));
+                if let Some(to) = to {
+                    to.encode(w);
+                }
                 w.u8(u8::from(*drops_data));
             }
         }
@@ -169,7 +171,7 @@ impl LifeCommand {
                 profile: Profile::decode(r.bytes()?)?.into(),
             },
             10 => LifeCommand::Forward {
-                to: r.bool()?.then(|| OtherCell::decode(r)).transpose()?.map(Box::new),
+                to: if r.bool()? { Some(Box::new(OtherCell::decode(r)?)) } else { None },
                 drops_data: r.bool()?,
             },
             11 => LifeCommand::Compare,
@@ -208,7 +210,10 @@ impl CellRecord {
     /// [`Fault::Corrupt`].
     pub fn decode(encoded: Bytes) -> Result<Self, Fault> {
         let mut r = Decoder::new(encoded, "record of a cell");
-        let (kind, name, content) = (r.u8()?, r.string()?, r.tail());
+        let kind = r.u8()?;
+        let name = r.string()?;
+        let content = r.tail();
+
         Ok(match kind {
             1 => CellRecord::Defaults(TenantLimits::decode_row(content)?),
             2 => CellRecord::Access(Access::decode(content)?),

@@ -29,8 +29,12 @@ impl Envelope {
         if !outcome.result.as_ref().is_ok_and(Reply::is_lease_remaining) {
             return None;
         }
+
         let envelope = Envelope::decode(encoded.clone()).ok()?;
-        envelope.is_revoke().then(|| envelope.into_lone_revoke().encode())
+        if !envelope.is_revoke() {
+            return None;
+        }
+        Some(envelope.into_lone_revoke().encode())
     }
 
     /// Returns whether this is a revoke that gets an entry of its own.
