@@ -133,10 +133,12 @@ impl Batch {
 
     /// Returns the last change of a key, if it has one.
     pub(crate) fn change_of(&self, family: Family, key: &[u8]) -> Option<Option<Bytes>> {
-        self.changes(family).get(key).cloned().or_else(|| {
-            let (found, value) = self.packed(family)?.first_from(Bound::Included(key))?;
-            (found == key).then(|| value.map(Bytes::copy_from_slice))
-        })
+        if let Some(change) = self.changes(family).get(key) {
+            return Some(change.clone());
+        }
+
+        let (found, value) = self.packed(family)?.first_from(Bound::Included(key))?;
+        if found == key { Some(value.map(Bytes::copy_from_slice)) } else { None }
     }
 
     /// Returns the first changed key from this one on, with its last change.

@@ -52,7 +52,8 @@ impl PackedRows {
 
     /// Returns these rows with later changes, which are in key order.
     pub(super) fn with<'a>(&'a self, later: impl Iterator<Item = RowChange<'a>>) -> PackedRows {
-        let (mut merged, mut later) = (PageWriter::default(), later.peekable());
+        let mut merged = PageWriter::default();
+        let mut later = later.peekable();
         for (number, page) in self.pages.iter().enumerate() {
             let is_last = number + 1 == self.pages.len();
             let is_changed = later.peek().is_some_and(|(key, _)| is_last || *key <= page.last_key());
@@ -61,6 +62,7 @@ impl PackedRows {
                 merged.pages.push(Arc::clone(page));
                 continue;
             }
+
             for row in page.iter() {
                 let mut is_replaced = false;
                 while let Some(change) = later.next_if(|(key, _)| *key <= row.0) {
@@ -93,6 +95,7 @@ impl PageWriter {
         if self.open.as_ref().is_some_and(|page| page.bytes.len() + bytes > PAGE_BYTES) {
             self.end_page();
         }
+
         let new = || Page { bytes: Vec::with_capacity(bytes.max(PAGE_BYTES)), rows: Vec::new() };
         let page = self.open.get_or_insert_with(new);
         let place = Place { key: page.push(key), value_end: value.map(|value| page.push(value).end) };

@@ -56,6 +56,7 @@ pub(super) fn database_options(options: &RocksOptions) -> Options {
     let one_piece_at_a_time = "strict_bytes_per_sync=true";
     let db = Options::default().get_options_from_string([no_room_ahead, file_checksums, one_piece_at_a_time].join(";"));
     let mut db = db.expect("RocksDB has such options");
+
     db.create_if_missing(true);
     db.create_missing_column_families(true);
     db.set_atomic_flush(true);
@@ -64,6 +65,7 @@ pub(super) fn database_options(options: &RocksOptions) -> Options {
     db.set_max_open_files(open_files_max().into());
     db.set_keep_log_file_num(2);
     db.set_max_total_wal_size(1 << 20);
+
     // Writes files to the disk continuously, and not all at once when they are synced, because the
     // log's syncs would wait for that.
     db.set_bytes_per_sync(WRITTEN_PIECE_BYTES);
@@ -98,6 +100,7 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+
     // The index and the filter of a large file would not fit into a shard of the cache, and every
     // read would take them from the disk again. So they are cached in parts.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
@@ -105,9 +108,11 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     table.set_pin_top_level_index_and_filter(true);
     table.set_format_version(6);
     table.set_block_size(16 << 10);
+
     // Every family is read by full key, and such a read would else search each file of level 0.
     table.set_bloom_filter(10.0, false);
     table.set_optimize_filters_for_memory(true);
+
     // Otherwise the blocks of a file stay in the cache after an engine compaction has removed it.
     // RocksDB stops looking for them when next to none of those that it tried were there.
     let uncaching = Options::default().get_options_from_string("uncache_aggressiveness=1000");
@@ -116,10 +121,12 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     cf.set_compression_type(DBCompressionType::Lz4);
     cf.set_bottommost_compression_type(DBCompressionType::Zstd);
     cf.set_write_buffer_size(memtable_bytes(write_buffer_bytes));
+
     cf.set_level_zero_file_num_compaction_trigger(LEVEL0_FILES_DUE.into());
     cf.set_level_zero_slowdown_writes_trigger(FILES_DELAYED.into());
     cf.set_level_zero_stop_writes_trigger(FILES_STOPPED.into());
     cf.set_level_compaction_dynamic_level_bytes(true);
+
     if family == Family::Kv {
         // A file of the last level keeps the tombstones that are newer than a view, and is written
         // again when that view ends. So files are small in a small database.

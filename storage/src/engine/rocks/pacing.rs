@@ -34,17 +34,20 @@ struct Recent {
 impl Recent {
     /// Takes one look. Returns what holds for arrivals.
     fn look(&mut self, writers: Writers, level0_files: u64) -> Pacing {
-        let lately = |left: &mut u32, now: bool| {
-            *left = if now { REMEMBERED_LOOKS } else { left.saturating_sub(1) };
-            *left > 0
-        };
-        let are_both = lately(&mut self.arrival, writers.arrival) & lately(&mut self.clients, writers.clients);
-        match (are_both, level0_files >= FILES_BEHIND) {
+        let has_arrival = count_look(&mut self.arrival, writers.arrival);
+        let has_clients = count_look(&mut self.clients, writers.clients);
+        match (has_arrival && has_clients, level0_files >= FILES_BEHIND) {
             (false, _) => Pacing::Free,
             (true, false) => Pacing::Even,
             (true, true) => Pacing::Behind,
         }
     }
+}
+
+/// Counts one look for an event, and returns whether the event still counts.
+fn count_look(looks_left: &mut u32, is_seen: bool) -> bool {
+    *looks_left = if is_seen { REMEMBERED_LOOKS } else { looks_left.saturating_sub(1) };
+    *looks_left > 0
 }
 
 struct Signals {
@@ -62,8 +65,7 @@ pub(super) struct Pacer {
 
 impl Pacer {
     pub(super) fn start(supervisor: &Supervisor, level0_files: impl Fn() -> u64 + Send + 'static) -> io::Result<Self> {
-        let (arrival, clients) = Default::default();
-        let signals = Arc::new(Signals { arrival, clients, pacing: Pacing::Free.into() });
+        let signals = Arc::new(Signals { arrival: false.into(), clients: false.into(), pacing: Pacing::Free.into() });
         let of_thread = Arc::clone(&signals);
         let worker = Worker::start(supervisor, "pacing", move |asked| {
             while asked.recv().is_ok() {
@@ -92,9 +94,11 @@ impl Signals {
     fn pace(&self, asked: &Receiver<()>, level0_files: &impl Fn() -> u64) {
         // What clients wrote before the arrival does not count.
         self.clients.store(false, Ordering::Relaxed);
+
         let mut recent = Recent::default();
         while asked.try_recv() != Err(TryRecvError::Disconnected) {
-            let [arrival, clients] = [&self.arrival, &self.clients].map(|seen| seen.swap(false, Ordering::Relaxed));
+            let arrival = self.arrival.swap(false, Ordering::Relaxed);
+            let clients = self.clients.swap(false, Ordering::Relaxed);
             *self.pacing.lock() = recent.look(Writers { arrival, clients }, level0_files());
             if recent.arrival == 0 {
                 return;

@@ -57,6 +57,7 @@ impl Record {
             self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
             self.changes.insert(key.clone(), value.clone());
         }
+
         let is_cleared = batch.cleared().iter().any(|(lower, upper)| *lower < self.upper && *upper > self.lower);
         !is_cleared && !batch.is_packed() && self.bytes <= RECORDED_BYTES_MAX
     }
@@ -91,15 +92,19 @@ impl<'a> RangePiece<'a> {
     ) -> Result<Self, rocksdb::Error> {
         let size = PieceSize { rows: 0, bytes: 0, tombstones: 0 };
         let mut piece = RangePiece { db, handle, gate, rows: Vec::new(), size, end: upper.to_vec() };
+
         // The record begins before the iterator, so each write is in one of them at least.
         let record =
             Record { family, lower: lower.to_vec(), upper: upper.to_vec(), changes: BTreeMap::new(), bytes: 0 };
         *gate.record.lock() = Some(record);
+
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(upper);
         options.fill_cache(false);
-        let (mut rows, tombstones_before, mut bytes) =
-            (db.raw_iterator_cf_opt(handle, options), passed_tombstones(), 0);
+        let mut rows = db.raw_iterator_cf_opt(handle, options);
+        let tombstones_before = passed_tombstones();
+
+        let mut bytes = 0;
         rows.seek(lower);
         while let Some((key, value)) = rows.item() {
             if piece.rows.len() >= PIECE_ROWS || bytes >= PIECE_BYTES {
@@ -112,6 +117,7 @@ impl<'a> RangePiece<'a> {
         }
         // An error looks like the end of the range. The rows after it would be deleted.
         rows.status()?;
+
         let tombstones = passed_tombstones().saturating_sub(tombstones_before);
         piece.size = PieceSize { rows: piece.rows.len() as u64, bytes: bytes as u64, tombstones };
         Ok(piece)
@@ -123,8 +129,10 @@ impl<'a> RangePiece<'a> {
         options.disable_wal(true);
         // The gate stays shut meanwhile, so this must not wait for compactions.
         options.set_no_slowdown(true);
+
         let mut shut = self.gate.record.lock();
         let Some(record) = shut.take() else { return Ok(false) };
+
         let mut writes = WriteBatch::default();
         writes.delete_range_cf(self.handle, &record.lower, &self.end);
         for (key, value) in self.rows.iter().filter(|(key, _)| !record.changes.contains_key(key)) {

@@ -114,7 +114,8 @@ impl Sweeper {
         let credit = Credit { rewrite_bytes: REWRITE_BYTES_FIRST, unused_bytes: UNUSED_BYTES_MAX };
         let litter = Arc::new(Mutex::new(Litter { credit, folders: BTreeMap::new() }));
         let shared = Arc::clone(&litter);
-        Ok(Sweeper { litter, worker: Worker::start(supervisor, "sweep", move |asked| run(&shared, &database, asked))? })
+        let worker = Worker::start(supervisor, "sweep", move |asked| run(&shared, &database, asked))?;
+        Ok(Sweeper { litter, worker })
     }
 
     /// Counts a batch that was written. Values in blob files do not count, because the tables have
@@ -122,6 +123,7 @@ impl Sweeper {
     pub(super) fn note(&self, batch: &Batch, written_bytes: u64, uses_blob_files: bool) {
         let mut litter = self.litter.lock();
         litter.credit.earn(written_bytes);
+
         let mut has_news = false;
         for (prefix, removed) in batch.removed() {
             let folder = litter.folder(prefix.clone());
@@ -150,22 +152,26 @@ impl Credit {
         if piece.tombstones * ROWS_PER_TOMBSTONE <= piece.rows {
             return Verdict::Leave;
         }
+
         let earned_bytes = piece.tombstones * (removed.bytes / removed.rows.max(1)) / WRITTEN_PER_REWRITTEN;
         if self.rewrite_bytes <= 0 && earned_bytes < piece.bytes {
             return Verdict::PutOff;
         }
+
         self.rewrite_bytes = self.rewrite_bytes.saturating_sub_unsigned(piece.bytes);
         Verdict::Rewrite
     }
 
     fn pay_flush(&mut self, unused_bytes: u64) -> bool {
-        self.unused_bytes.checked_sub(unused_bytes).inspect(|left| self.unused_bytes = *left).is_some()
+        let Some(left) = self.unused_bytes.checked_sub(unused_bytes) else { return false };
+        self.unused_bytes = left;
+        true
     }
 }
 
 impl Folder {
     fn waits_since(&self) -> Option<Instant> {
-        self.last.filter(|_| self.removed.rows >= ROWS_MIN)
+        if self.removed.rows >= ROWS_MIN { self.last } else { None }
     }
 }
 
@@ -192,9 +198,12 @@ impl Litter {
         let mut ended = Vec::new();
         self.folders.retain(|prefix, folder| {
             let has_ended = folder.waits_since().is_some_and(|at| now.duration_since(at) >= QUIET);
-            ended.extend(has_ended.then(|| (prefix.clone(), folder.removed)));
+            if has_ended {
+                ended.push((prefix.clone(), folder.removed));
+            }
             !has_ended
         });
+
         ended.sort_by_key(|(_, removed)| std::cmp::Reverse(removed.rows));
         ended
     }
@@ -214,16 +223,21 @@ fn run(litter: &Mutex<Litter>, database: &impl Swept, asked: &Receiver<()>) {
         }
         false
     };
+
     while asked.recv().is_ok() {
         while litter.lock().has_work() {
             if is_closed_after(QUIET) {
                 return;
             }
+
             let ended = litter.lock().take_ended(Instant::now());
             let (due, early): (Vec<_>, Vec<_>) = ended.into_iter().partition(|(lower, removed)| {
                 removed.bytes >= database.file_bytes(lower, &upper_of(lower)) / PART_OF_FOLDER
             });
-            early.into_iter().for_each(|(lower, removed)| litter.lock().put_off(lower, removed));
+            for (lower, removed) in early {
+                litter.lock().put_off(lower, removed);
+            }
+
             if !due.is_empty() && goes_on() {
                 flush_early(litter, database);
             }
@@ -248,18 +262,21 @@ fn flush_early(litter: &Mutex<Litter>, database: &impl Swept) {
 }
 
 fn sweep(litter: &Mutex<Litter>, database: &impl Swept, lower: Vec<u8>, removed: Removed, goes_on: &dyn Fn() -> bool) {
-    let (mut rewritten_pieces, mut is_put_off) = (0u64, false);
+    let mut rewritten_pieces = 0u64;
+    let mut is_put_off = false;
     let mut wants = |piece| {
         let verdict = litter.lock().credit.judge(piece, removed);
         rewritten_pieces += u64::from(verdict == Verdict::Rewrite);
         is_put_off |= verdict == Verdict::PutOff;
         verdict == Verdict::Rewrite
     };
+
     let is_whole = goes_on()
         && database.rewrite(&lower, &upper_of(&lower), goes_on, &mut wants).unwrap_or_else(|error| {
             tracing::warn!(%error, "sweep removed rows; the next compaction tries again");
             false
         });
+
     tracing::debug!(rows = removed.rows, rewritten_pieces, is_whole, is_put_off, "swept removed rows");
     if !is_whole || is_put_off {
         litter.lock().put_off(lower, removed);

@@ -58,6 +58,7 @@ impl Throttle {
     /// Returns the pause of one step, and logs each change of the rate.
     fn pause_at(&self, level0_files: u64) -> Option<Duration> {
         self.level0_files.store(level0_files, Ordering::Relaxed);
+
         let rate = rate_at(level0_files);
         let mib_per_second = rate.unwrap_or(0);
         if self.mib_per_second.swap(mib_per_second, Ordering::Relaxed) != mib_per_second {

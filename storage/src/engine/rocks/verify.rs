@@ -51,8 +51,10 @@ pub(super) fn open_copy(dir: &Path, database: &Options) -> Result<DB, Fault> {
 pub(super) fn verify(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
     // The rocksdb crate would create a missing directory.
     std::fs::metadata(dir)?;
+
     let mut options = database_options(&RocksOptions::default());
     limit_reads(&mut options, bytes_per_second);
+
     // The system's cache would hide what the disk has lost.
     let mut direct = options.clone();
     direct.set_use_direct_reads(true);
