@@ -122,11 +122,13 @@ impl<V: Reader> Capture<V> {
         bytes_max: usize,
         take: &mut dyn FnMut(&[u8]),
     ) -> Result<Option<RowsFrom>, Fault> {
-        let (bounds, mut bytes) = (tenant_bounds(id), 0);
+        let bounds = tenant_bounds(id);
         let mut take = |part: &[u8]| {
             take(&(part.len() as u64).to_le_bytes());
             take(part);
         };
+
+        let mut bytes = 0;
         let families = [Family::Kv, Family::Head, Family::Rev, Family::Lease].into_iter();
         for (number, family) in families.enumerate().skip(from.family) {
             let lower = if number == from.family { (&from.key).max(&bounds.lower) } else { &bounds.lower };
@@ -136,15 +138,18 @@ impl<V: Reader> Capture<V> {
                     return Ok(Some(RowsFrom { family: number, key: key.to_vec() }));
                 }
                 bytes += key.len() + value.len() + ROW_COST_BYTES;
-                [family.name().as_bytes(), key, value].into_iter().for_each(&mut take);
+                take(family.name().as_bytes());
+                take(key);
+                take(value);
                 cursor.advance()?;
             }
         }
+
         // These are encoded anew, because the release that wrote a row has chosen its version.
         // A member that alone cannot decode them differs from the others.
-        let or_empty = |fault: Fault| if fault.is_undecodable() { Ok(Bytes::new()) } else { Err(fault) };
-        take(&self.row(id).map(|row| row.map(|(row, _)| row.encode()).unwrap_or_default()).or_else(or_empty)?);
-        take(&self.profile(id).map(|profile| profile.encode()).or_else(or_empty)?);
+        let row = self.row(id).map(|row| row.map(|(row, _)| row.encode()).unwrap_or_default());
+        take(&row.or_else(empty_if_undecodable)?);
+        take(&self.profile(id).map(|profile| profile.encode()).or_else(empty_if_undecodable)?);
         take(&self.auth(id)?);
         Ok(None)
     }
@@ -236,8 +241,10 @@ impl<V: Reader> Capture<V> {
     /// Returns the cell's own state. Of its tenants it has only those that have moved away.
     /// A tenant's row that cannot be decoded is left out, so that the others keep their backup.
     pub fn records(&self) -> Result<Vec<CellRecord>, Fault> {
-        let (mut records, mut access) = (Vec::new(), Access::default());
-        let (mut names, mut former) = (BTreeMap::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut access = Access::default();
+        let mut names = BTreeMap::new();
+        let mut former = BTreeSet::new();
         self.visit(|key, value| {
             let value = || Bytes::copy_from_slice(value);
             if key == meta::defaults_key() {
@@ -247,8 +254,9 @@ impl<V: Reader> Capture<V> {
             } else if let Some(name) = meta::decode_former_key(key) {
                 former.insert(name);
             } else if let Some(name) = meta::decode_issued_key(key) {
-                let issued = IssuedCertificate::decode_all(Some(value()));
-                records.extend(issued.map(|issued| CellRecord::Issued(name, issued)));
+                if let Ok(issued) = IssuedCertificate::decode_all(Some(value())) {
+                    records.push(CellRecord::Issued(name, issued));
+                }
             } else if let Some(id) = meta::decode_tenant_key(key) {
                 names.insert(id, tenant_stand_in(value())?.name);
             } else if let Some(name) = meta::decode_profile_key(key).and_then(|id| names.get(&id))
@@ -259,14 +267,15 @@ impl<V: Reader> Capture<V> {
             }
             Ok(())
         })?;
+
         // A cell that is being rebuilt is shared before its second tenant is back.
         access.stays_shared |= names.len() > 1;
-        names.values().for_each(|name| _ = former.remove(name));
-        Ok([CellRecord::Access(access)]
-            .into_iter()
-            .chain(former.into_iter().map(CellRecord::Former))
-            .chain(records)
-            .collect())
+        for name in names.values() {
+            former.remove(name);
+        }
+
+        let former = former.into_iter().map(CellRecord::Former);
+        Ok([CellRecord::Access(access)].into_iter().chain(former).chain(records).collect())
     }
 
     /// Returns those former names whose tenant was not deleted in this cell.
@@ -336,4 +345,8 @@ impl<V: Reader> Capture<V> {
         }
         Ok((records, former))
     }
+}
+
+fn empty_if_undecodable(fault: Fault) -> Result<Bytes, Fault> {
+    if fault.is_undecodable() { Ok(Bytes::new()) } else { Err(fault) }
 }

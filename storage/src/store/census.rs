@@ -72,13 +72,16 @@ pub(super) struct Run {
 pub(super) fn count_first(view: &impl Reader, tenant: TenantId, range: &KeyRange) -> Result<Counted, Fault> {
     let bounds = head::bounds(tenant, range);
     let mut cursor = view.cursor(Family::Head, &bounds.lower, &bounds.upper)?;
+
     let mut keys = 0;
     for _ in 0..SPAN_ROWS {
         let Some((_, stored)) = cursor.entry() else { break };
         keys += i64::from(!Head::decode(stored)?.tombstone);
         cursor.advance()?;
     }
-    Ok(Counted { keys, rest: cursor.entry().map(|(row, _)| Bytes::copy_from_slice(head::user_key(row))) })
+
+    let rest = cursor.entry().map(|(row, _)| Bytes::copy_from_slice(head::user_key(row)));
+    Ok(Counted { keys, rest })
 }
 
 impl Census {
@@ -91,6 +94,7 @@ impl Census {
     pub(super) fn change(&mut self, revision: i64, key: &[u8], added: i64) {
         self.log.push_back(Change { revision, key: key.into(), added });
         self.log_key_bytes += key.len();
+
         while (self.log.len() > usize::from(LOG_CHANGES_MAX) || self.log_key_bytes > LOG_KEY_BYTES_MAX)
             && let Some(oldest) = self.log.pop_front()
         {
@@ -117,6 +121,7 @@ impl Census {
             span.keys = joined.or(span.keys);
             joined.is_some()
         });
+
         let place = self.spans.iter().position(|span| span.keys.is_none_or(|keys| keys > SPAN_KEYS_MAX))?;
         Some(self.range_of(place))
     }
@@ -130,6 +135,7 @@ impl Census {
             // The log lacks the changes from before the census began.
             self.since = at;
         }
+
         let place = self.place_of(planned.start());
         let part = match counted.rest.clone() {
             Some(end) => KeyRange::HalfOpen { start: planned.start().clone(), end },
@@ -147,15 +153,19 @@ impl Census {
         if at < self.since {
             return None;
         }
+
         let first = self.spans.partition_point(|span| span.start < *range.start());
         let inside = self.spans[first..].windows(2).take_while(|pair| range.contains(&pair[1].start));
         let mut counted = inside
             .skip_while(|pair| pair[0].keys.is_none())
             .map_while(|pair| Some((&pair[0].start, &pair[1].start, pair[0].keys?)));
+
         let (start, mut end, mut keys) = counted.next()?;
         for (_, next_end, more) in counted {
-            (end, keys) = (next_end, keys + more);
+            end = next_end;
+            keys += more;
         }
+
         keys += self.logged(&KeyRange::HalfOpen { start: start.clone(), end: end.clone() }, at);
         Some(Run { start: start.clone(), end: end.clone(), keys: u64::try_from(keys).ok()? })
     }

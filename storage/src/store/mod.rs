@@ -81,6 +81,7 @@ impl<E: Engine> Store<E> {
         let mut large: Vec<_> = sizes.filter(|(keys, _)| *keys >= CENSUS_KEYS_MIN).collect();
         large.retain(|(_, id)| self.reader(*id).is_some_and(|tenant| tenant.profile().stopped_because().is_none()));
         large.sort_unstable();
+
         let chosen: Vec<_> = large.into_iter().rev().take(CENSUSES_MAX).map(|(_, tenant)| tenant).collect();
         self.shared.counts.keep_censuses(&chosen);
         chosen
@@ -147,11 +148,7 @@ impl<E: Engine> Store<E> {
     /// Returns the tenants whose writes wait for a move, with its number. Reads memory only.
     pub fn paused(&self) -> Vec<(TenantId, u64)> {
         let tenants = self.shared.tenants.read();
-        let number = |tenant: &StoredTenant| match tenant.profile.load().transit {
-            Some(Transit::Paused { number }) => Some(number),
-            Some(Transit::Moved { .. } | Transit::Awaited { .. }) | None => None,
-        };
-        tenants.by_id.values().filter_map(|tenant| Some((tenant.id, number(tenant)?))).collect()
+        tenants.by_id.values().filter_map(|tenant| Some((tenant.id, pausing_move(tenant)?))).collect()
     }
 
     /// Returns true if the tenant was deleted and its space is still being reclaimed.
@@ -220,6 +217,7 @@ impl<E: Engine> Store<E> {
         if read::tenant_row(&self.engine.view(), tenant)?.is_some() || self.is_retired(tenant)? {
             return Err(Fault::Corrupt { what: "the row of a deleted tenant", key: tenant.0.to_be_bytes().to_vec() });
         }
+
         let bounds = key::tenant_bounds(tenant);
         self.engine.give_back(&bounds.lower, &bounds.upper)
     }
@@ -307,8 +305,12 @@ impl<E: Engine> Store<E> {
     /// Any [`Fault`] stops this member.
     pub fn former_signed_from_ms(&self, name: &str, now_ms: i64) -> Result<i64, Fault> {
         let Some(mark) = self.engine.latest(Family::Meta, &key::meta::former_key(name))? else { return Ok(0) };
+        if mark == key::meta::ADOPTED {
+            return Ok(i64::MAX);
+        }
+
         let of_record = mark.get(size_of::<u128>()..).and_then(|bytes| bytes.try_into().ok());
-        Ok(if mark == key::meta::ADOPTED { i64::MAX } else { of_record.map_or(now_ms, i64::from_be_bytes) })
+        Ok(of_record.map_or(now_ms, i64::from_be_bytes))
     }
 
     /// Returns the members of the cell, after the last published batch.
@@ -371,5 +373,13 @@ impl<E: Engine> Store<E> {
     /// Returns the bytes of the state's files on disk, for all tenants together.
     pub fn engine_bytes(&self) -> u64 {
         self.engine.disk_bytes()
+    }
+}
+
+/// Returns the number of the move for which a tenant's writes wait.
+fn pausing_move(tenant: &StoredTenant) -> Option<u64> {
+    match tenant.profile.load().transit {
+        Some(Transit::Paused { number }) => Some(number),
+        Some(Transit::Moved { .. } | Transit::Awaited { .. }) | None => None,
     }
 }

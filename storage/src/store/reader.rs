@@ -154,6 +154,7 @@ impl<E: Engine> TenantReader<E> {
             self.tenant.shown.fetch_max(row.revision, Ordering::AcqRel);
             return Ok(row);
         }
+
         // The order matters: once a replacement has ended, it has marked the tenants that it
         // deleted.
         let is_replacing = self.shared.is_replacing.load(Ordering::Acquire);
@@ -230,7 +231,9 @@ impl<E: Engine> TenantReader<E> {
         if request.revision.is_some() || request.count_only || request.has_revision_filter() {
             return Ok(None);
         }
-        let (engine, tenant) = (&self.engine, self.tenant.id);
+
+        let engine = &self.engine;
+        let tenant = self.tenant.id;
         let revision = self.revision();
         let Some(head) = engine.latest(Family::Head, &head::encode_key(tenant, key))? else { return Ok(None) };
         let head = Head::decode(head)?;
@@ -260,23 +263,31 @@ impl<E: Engine> TenantReader<E> {
         if let Some(revision) = self.read_newest(request, sink)? {
             return Ok(RangeSummary { revision, read_revision: revision, count: 1, more: false, rest: None });
         }
-        let (counts, tenant) = (&self.shared.counts, self.tenant.id);
+
+        let counts = &self.shared.counts;
+        let tenant = self.tenant.id;
         // Otherwise every key that is counted is also returned.
         let count_wanted = count_wanted && (request.limit > 0 || request.count_only);
         // Dropped, and thereby disarmed, unless it is settled below.
-        let armed = (count_wanted && request.revision.is_none()).then(|| counts.arm(tenant, &request.range)).flatten();
+        let armed = if count_wanted && request.revision.is_none() { counts.arm(tenant, &request.range) } else { None };
+
         let view = self.engine.view();
         let row = self.row(&view)?;
         let at = request.revision.unwrap_or(row.revision);
         check_readable(at, &row)?;
-        armed.iter().for_each(|armed| armed.counts_at(at));
-        let count = match count_wanted {
-            false => Count::Unwanted,
-            true => counts.get(tenant, at, &request.range).map_or(Count::Exact, Count::Known),
+        if let Some(armed) = &armed {
+            armed.counts_at(at);
+        }
+
+        let count = if count_wanted {
+            counts.get(tenant, at, &request.range).map_or(Count::Exact, Count::Known)
+        } else {
+            Count::Unwanted
         };
         let keys = KeysAt { reader: &view, tenant, at };
         let by_census = if count == Count::Exact { counts.by_census(&keys, &request.range)? } else { None };
         let found = keys.range(request, by_census.map_or(count, Count::Known), sink)?;
+
         let was_counted = count == Count::Exact && (found.more || request.count_only) && !request.range.is_single();
         if was_counted && at == row.revision {
             counts.settle(armed, tenant, at, &request.range, found.count);
@@ -286,6 +297,7 @@ impl<E: Engine> TenantReader<E> {
         if count_wanted && let Some(rest) = &found.rest {
             counts.remember_page(tenant, at, rest, found.count - request.limit);
         }
+
         let Found { count, more, rest } = found;
         Ok(RangeSummary { revision: row.revision, read_revision: at, count, more, rest })
     }
@@ -323,6 +335,7 @@ impl<E: Engine> TenantReader<E> {
     pub fn hash_kv_while(&self, revision: i64, is_wanted: &dyn Fn() -> bool) -> Result<Option<HashKv>, ReadError> {
         let view = self.engine.view();
         let row = self.row(&view)?;
+
         let hash_revision = if revision == 0 { row.revision } else { revision };
         if hash_revision > row.revision {
             return Err(Refusal::FutureRevision.into());
@@ -330,8 +343,9 @@ impl<E: Engine> TenantReader<E> {
         if revision > 0 && revision < row.compact_revision {
             return Err(Refusal::Compacted { compact_revision: row.compact_revision }.into());
         }
-        let (id, compact_revision) = (self.tenant.id, row.compact_revision);
-        let hash = hash::hash(&view, id, hash_revision, compact_revision, is_wanted)?;
+
+        let compact_revision = row.compact_revision;
+        let hash = hash::hash(&view, self.tenant.id, hash_revision, compact_revision, is_wanted)?;
         Ok(hash.map(|hash| HashKv { hash, compact_revision, hash_revision, revision: row.revision }))
     }
 
@@ -405,7 +419,8 @@ impl TenantReader<RocksEngine> {
     /// Any [`Fault`] stops this member.
     #[doc(hidden)]
     pub fn newest_version(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let (engine, tenant) = (&self.engine, self.tenant.id);
+        let engine = &self.engine;
+        let tenant = self.tenant.id;
         let head_key = head::encode_key(tenant, key);
         let look_up = || {
             let head = engine.latest(Family::Head, &head_key)?.map(Head::decode).transpose()?;

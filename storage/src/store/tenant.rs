@@ -125,8 +125,14 @@ pub struct Arrival {
 impl Arrival {
     pub(crate) fn of(id: TenantId, row: &ArrivalRow) -> Self {
         let ArrivalRow { tenant, after, source, replaces } = row;
-        let (name, usage) = (tenant.name.clone(), tenant.usage);
-        Arrival { id, name, after: *after, source: source.clone(), usage, is_replacement: replaces.is_some() }
+        Arrival {
+            id,
+            name: tenant.name.clone(),
+            after: *after,
+            source: source.clone(),
+            usage: tenant.usage,
+            is_replacement: replaces.is_some(),
+        }
     }
 }
 

@@ -103,6 +103,7 @@ impl Delivery {
         if (key.prev_kv && !self.changes.with_prev) || matches!(matches, [.., (_, UNTOLD)]) {
             return None;
         }
+
         let make = || {
             let chosen = matches.iter().map(|(_, position)| key.view_of(&self.changes.events[*position]));
             Arc::new(EventBatch::live(chosen.collect()))
@@ -127,6 +128,7 @@ impl Delivery {
                     if reached == watchers_max {
                         return reached;
                     }
+
                     let (stream_id, watch_id) = *member;
                     if let Some(stream) = streams.get_mut(&stream_id) {
                         stream.offer(watch_id, self.revision, batch.as_ref());
@@ -135,8 +137,10 @@ impl Delivery {
                     reached += 1;
                 }
             }
+
             self.done += matches;
-            (self.batch, self.after) = (None, None);
+            self.batch = None;
+            self.after = None;
         }
         reached
     }

@@ -51,6 +51,7 @@ impl Queue {
         if let Some(replayed) = waiting.replayed.take() {
             return Some(replayed);
         }
+
         let message = waiting.messages.pop_front()?;
         waiting.bytes -= message.size_bytes();
         waiting.popped += 1;
@@ -83,7 +84,10 @@ impl Queue {
     /// added now.
     pub(super) fn taken_for_replay(&self) -> Option<u64> {
         let waiting = self.waiting.lock();
-        (waiting.replayed.is_none() && !waiting.is_full()).then_some(waiting.popped)
+        if waiting.replayed.is_some() || waiting.is_full() {
+            return None;
+        }
+        Some(waiting.popped)
     }
 
     /// Queues a message. Returns the number of messages queued so far, including this one and
@@ -93,6 +97,7 @@ impl Queue {
         waiting.bytes += message.size_bytes();
         waiting.messages.push_back(message);
         let pushed = waiting.popped + waiting.messages.len() as u64;
+
         drop(waiting);
         (self.waker)();
         pushed

@@ -33,7 +33,8 @@ impl LiveEvents {
     /// the others replay.
     pub(super) fn has_room(&self, queued_bytes: usize) -> bool {
         let bytes_max = self.bytes_max.load(Ordering::Relaxed);
-        self.bytes.load(Ordering::Relaxed) <= if queued_bytes == 0 { bytes_max } else { bytes_max / 2 }
+        let allowed_bytes = if queued_bytes == 0 { bytes_max } else { bytes_max / 2 };
+        self.bytes.load(Ordering::Relaxed) <= allowed_bytes
     }
 }
 

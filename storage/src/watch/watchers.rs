@@ -100,13 +100,16 @@ impl HubStream {
     pub(super) fn join_synced(&mut self, watch_id: i64, delivered: i64) {
         self.synced += 1;
         self.synced_of_all.fetch_add(1, Ordering::Relaxed);
+
         let Some(watcher) = self.watchers.get_mut(&watch_id) else { return };
         let reached = watcher.start_revision.max(watcher.next - 1);
-        let entry = (reached > delivered).then_some(reached);
+        let entry = if reached > delivered { Some(reached) } else { None };
         if let Some(before) = std::mem::replace(&mut watcher.ahead_to, entry) {
             self.ahead.remove(&(before, watch_id));
         }
-        self.ahead.extend(entry.map(|reached| (reached, watch_id)));
+        if let Some(reached) = entry {
+            self.ahead.insert((reached, watch_id));
+        }
     }
 
     pub(super) fn leave_synced(&mut self) {
@@ -132,15 +135,20 @@ impl HubStream {
         if watcher.phase != Phase::Synced || revision < watcher.next {
             return;
         }
-        let Some(batch) = batch.filter(|_| self.queue.takes_live_events()) else {
-            watcher.phase = Phase::Unsynced;
-            watcher.next = revision;
-            self.leave_synced();
-            self.join_unsynced(watch_id);
-            // The task that serves the stream starts the replay now, if there is memory for it.
-            self.queue.wake();
-            return;
+
+        let batch = match batch {
+            Some(batch) if self.queue.takes_live_events() => batch,
+            Some(_) | None => {
+                watcher.phase = Phase::Unsynced;
+                watcher.next = revision;
+                self.leave_synced();
+                self.join_unsynced(watch_id);
+                // The task that serves the stream starts the replay now, if it has memory for it.
+                self.queue.wake();
+                return;
+            }
         };
+
         watcher.sent_since_tick = true;
         watcher.next = revision + 1;
         let fragment = watcher.fragment;
