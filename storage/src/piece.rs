@@ -111,11 +111,13 @@ impl Piece {
         let mut w = Encoder::with_capacity(self.stored_bytes() + 32 * (self.changes.len() + self.leases.len() + 1));
         w.u8(VERSION);
         encode_revision(&mut w, self.after);
+
         w.varint(self.leases.len() as u64);
         for (id, ttl_seconds) in &self.leases {
             w.i64(id.0);
             w.i64(*ttl_seconds);
         }
+
         w.varint(self.changes.len() as u64);
         for change in &self.changes {
             encode_revision(&mut w, change.at);
@@ -180,6 +182,7 @@ impl NamedLeases {
             }
             *ttl_seconds > 0
         });
+
         for id in piece.changes.iter().filter_map(|change| Some(LeaseId(change.version()?.lease))) {
             if id != LeaseId::NONE && self.known.insert(id) {
                 self.ended.insert(id);
@@ -205,11 +208,13 @@ fn seal(mut w: Encoder) -> Bytes {
 
 /// Returns what precedes the checksum, if that and the version are right.
 fn checked(encoded: &Bytes) -> Result<Bytes, PieceError> {
-    let content = encoded.len().checked_sub(CHECKSUM_BYTES).ok_or(PieceError::Checksum)?;
-    let (content, checksum) = (encoded.slice(..content), encoded.slice(content..));
+    let content_bytes = encoded.len().checked_sub(CHECKSUM_BYTES).ok_or(PieceError::Checksum)?;
+    let content = encoded.slice(..content_bytes);
+    let checksum = encoded.slice(content_bytes..);
     if crc32c::crc32c(&content).to_le_bytes() != checksum[..] {
         return Err(PieceError::Checksum);
     }
+
     match content.first() {
         Some(&VERSION) => Ok(content),
         Some(version) => Err(PieceError::Version(*version)),
@@ -229,7 +234,10 @@ fn decode_revision(r: &mut Decoder) -> Result<Revision, Fault> {
 fn decode_end(content: Bytes) -> Result<HistoryEnd, Fault> {
     let mut r = Decoder::new(content, "end of a history");
     r.u8()?;
-    let (revision, compact_revision, auth) = (r.i64()?, r.i64()?, r.tail());
+
+    let revision = r.i64()?;
+    let compact_revision = r.i64()?;
+    let auth = r.tail();
     let auth = if auth.is_empty() { None } else { Some(Auth::decode(auth)?) };
     Ok(HistoryEnd { revision, compact_revision, auth })
 }
@@ -254,7 +262,8 @@ impl PastChange {
 
     /// Returns the bytes by which this change of `key` counts against a quota.
     pub fn size_bytes(&self, key: &[u8]) -> u64 {
-        (key.len() + if self.is_tombstone { 0 } else { self.stored.len() }) as u64 + VERSION_OVERHEAD_BYTES
+        let version_bytes = if self.is_tombstone { 0 } else { self.stored.len() };
+        (key.len() + version_bytes) as u64 + VERSION_OVERHEAD_BYTES
     }
 
     /// Returns the version's fields, or `None` if the change is a tombstone or not in stored form.
@@ -266,7 +275,7 @@ impl PastChange {
             // A revision changes a key once. A higher version could have no next one.
             && (1..=kv.mod_revision).contains(&kv.version)
             && kv.encoded_len() == self.stored.len();
-        (!self.is_tombstone && is_sound).then_some(kv)
+        if !self.is_tombstone && is_sound { Some(kv) } else { None }
     }
 }
 

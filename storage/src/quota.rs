@@ -46,16 +46,17 @@ pub fn put_cost(key_len: usize, value_len: usize) -> u64 {
 /// Returns the bytes that the more expensive branch of a txn may add to the tenant's size
 /// (docs/etcd-behaviour.md, "NOSPACE alarm").
 pub fn quota_cost(txn: &TxnRequest) -> u64 {
-    let cost = |ops: &[TxnOp]| {
-        ops.iter().fold(0u64, |sum, op| {
-            sum.saturating_add(match op {
-                TxnOp::Put(put) => put_cost(put.key.len(), put.value.len()),
-                TxnOp::Txn(inner) => quota_cost(inner),
-                TxnOp::Range(_) | TxnOp::DeleteRange(_) => 0,
-            })
+    branch_cost(&txn.success).max(branch_cost(&txn.failure))
+}
+
+fn branch_cost(ops: &[TxnOp]) -> u64 {
+    ops.iter().fold(0u64, |sum, op| {
+        sum.saturating_add(match op {
+            TxnOp::Put(put) => put_cost(put.key.len(), put.value.len()),
+            TxnOp::Txn(inner) => quota_cost(inner),
+            TxnOp::Range(_) | TxnOp::DeleteRange(_) => 0,
         })
-    };
-    cost(&txn.success).max(cost(&txn.failure))
+    })
 }
 
 /// Returns a tenant's quota in bytes: its own limit, or else that of the cell. Negative = no limit.

@@ -28,6 +28,7 @@ pub fn raised_revision(known: i64, now_ms: i64) -> i64 {
     if clock_revision(now_ms) > known.saturating_add(1) {
         return clock_revision(now_ms);
     }
+
     // This rise grows with the clock too, so that two restores of one state differ.
     let rise = i64::from(RISE_BEYOND_THE_CLOCK) + clock_revision(now_ms);
     known.saturating_add(rise).min(ARRIVING_REVISION_MAX).max(known)

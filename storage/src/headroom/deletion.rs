@@ -30,6 +30,7 @@ impl Deletion {
         if value.starts_with(ENCRYPTED) || value.starts_with(CBOR) {
             return Deletion::Unknown;
         }
+
         let is_marked = match value.strip_prefix(PROTOBUF) {
             Some(envelope) => PROTOBUF_PATH.into_iter().try_fold(envelope, field).is_some(),
             None => value.starts_with(b"{") && value.windows(JSON_FIELD.len()).any(|part| part == JSON_FIELD),

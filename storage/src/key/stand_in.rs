@@ -21,7 +21,9 @@ use crate::types::Revision;
 /// The name is lost too. The member must not go on then, because it would take the name for free.
 pub(crate) fn tenant_stand_in(stored: Bytes) -> Result<TenantRow, Fault> {
     let mut r = Decoder::new(stored, "name in a tenant row");
-    let (_version, name) = (r.u8()?, r.string()?);
+    let _version = r.u8()?;
+    let name = r.string()?;
+
     // At revision 1 the tenant would count as empty, and be replaced without a question.
     let revision = r.i64().unwrap_or(0).clamp(2, ARRIVING_REVISION_MAX);
     Ok(TenantRow { revision, ..TenantRow::new(name) })
@@ -30,7 +32,9 @@ pub(crate) fn tenant_stand_in(stored: Bytes) -> Result<TenantRow, Fault> {
 /// Does the same for the row of an arrival, which can then only be cancelled.
 pub(crate) fn arrival_stand_in(stored: Bytes) -> Result<ArrivalRow, Fault> {
     let mut r = Decoder::new(stored, "name in an arrival row");
-    let (_version, tenant) = (r.u8()?, tenant_stand_in(r.bytes()?)?);
+    let _version = r.u8()?;
+    let tenant = tenant_stand_in(r.bytes()?)?;
+
     let source = Bytes::from_static(STOPPED_LABEL.as_bytes());
     Ok(ArrivalRow { tenant, after: Revision::default(), source, replaces: None })
 }

@@ -48,6 +48,7 @@ impl<R: Reader> Writer<'_, R> {
         if key.is_empty() || !is_position(change.at) {
             return unsound;
         }
+
         let newest = read::newest(self.overlay, self.tenant, &key)?;
         let had = newest.map_or(LeaseId::NONE, |newest| newest.lease);
         // A version may name a lease that has ended. The key is attached to none then.
@@ -55,12 +56,14 @@ impl<R: Reader> Writer<'_, R> {
             head.lease = LeaseId::NONE;
         }
         accept!(self.move_lease(&key, had, head.lease));
+
         // Never refused: a backup has versions that its tenant had reclaimed, and must restore.
         if !head.tombstone
             && let Some(long_key) = LongKey::of(self.overlay, self.tenant, &key, self.rules)?
         {
             long_key.add(self.overlay);
         }
+
         self.write_version(&key, newest, head, stored);
         self.row.revision = change.at.main;
         Ok(Ok(()))
@@ -72,11 +75,8 @@ impl<R: Reader> Writer<'_, R> {
         let key = lease::grant_key(self.tenant, id);
         let Some(stored) = self.overlay.get(Family::Lease, &key)? else { return self.grant(id, ttl_seconds) };
         if self.rules.have_timelines() {
-            self.overlay.put(
-                Family::Lease,
-                key,
-                lease::Grant { ttl_seconds, ..lease::Grant::decode(stored)? }.encode(),
-            );
+            let grant = lease::Grant { ttl_seconds, ..lease::Grant::decode(stored)? };
+            self.overlay.put(Family::Lease, key, grant.encode());
         }
         Ok(Ok(()))
     }

@@ -50,7 +50,8 @@ pub(super) struct BoundedCursor<'a, R: Reader> {
 /// `prefers_seek` must stay false, or the visited rows would depend on a member's files.
 impl<R: Reader> Cursor for BoundedCursor<'_, R> {
     fn entry(&self) -> Option<(&[u8], &[u8])> {
-        self.rows.entry().filter(|_| !self.of.is_exceeded())
+        let entry = self.rows.entry()?;
+        if self.of.is_exceeded() { None } else { Some(entry) }
     }
 
     fn advance(&mut self) -> Result<(), Fault> {

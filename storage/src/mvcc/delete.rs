@@ -49,8 +49,10 @@ impl Doomed {
 
     /// Returns the last key, if the step is full and more may follow.
     fn continues_at(self) -> Option<Bytes> {
-        let last = self.keys.last().filter(|_| self.memory_bytes >= DELETE_STEP_BYTES);
-        last.map(|(key, _)| key.clone())
+        if self.memory_bytes < DELETE_STEP_BYTES {
+            return None;
+        }
+        self.keys.last().map(|(key, _)| key.clone())
     }
 }
 
@@ -63,18 +65,24 @@ impl<R: Reader> Writer<'_, R> {
     /// If the delete is refused, nothing has changed.
     pub(crate) fn delete_range(&mut self, delete: &DeleteRangeRequest) -> Step<(u64, Vec<Bytes>)> {
         let Some(mut doomed) = self.first_step(delete, TXN_ROWS_MAX)? else { return Ok(Err(Refusal::TxnTooLarge)) };
-        let (mut deleted, mut prev_kvs) = (0, Vec::new());
+
+        let mut deleted = 0;
+        let mut prev_kvs = Vec::new();
         loop {
             for (key, live) in &doomed.keys {
                 let old = self.delete(key, *live, delete.prev_kv)?;
-                prev_kvs.extend(old.filter(|_| delete.prev_kv));
+                if delete.prev_kv {
+                    prev_kvs.extend(old);
+                }
                 deleted += 1;
             }
+
             let rest = match (doomed.continues_at(), &delete.range) {
                 (None, _) | (_, KeyRange::Single(_)) => return Ok(Ok((deleted, prev_kvs))),
                 (Some(start), KeyRange::HalfOpen { end, .. }) => KeyRange::HalfOpen { start, end: end.clone() },
                 (Some(start), KeyRange::From(_)) => KeyRange::From(start),
             };
+
             doomed = Doomed::default();
             // The first step has counted these rows as work.
             self.overlay.uncounted(|overlay| {
@@ -85,8 +93,11 @@ impl<R: Reader> Writer<'_, R> {
 
     /// Measures the whole delete, and returns its first keys. `None`: it exceeds a bound.
     fn first_step(&self, delete: &DeleteRangeRequest, rows_max: u64) -> Result<Option<Doomed>, Fault> {
-        let (mut doomed, mut keys, mut reply_bytes) = (Doomed::default(), 0, 0usize);
+        let mut doomed = Doomed::default();
+        let mut keys = 0;
+        let mut reply_bytes = 0usize;
         let mut fits = true;
+
         // Deleted keys have rows until they are compacted, and no other bound counts those.
         let reader = Bounded::new(&*self.overlay, self.rules, self.overlay.visited_rows() + rows_max);
         read::live_heads(&reader, self.tenant, &delete.range, &mut |key, live| {
@@ -98,7 +109,8 @@ impl<R: Reader> Writer<'_, R> {
             fits = reply_bytes <= TXN_REPLY_BYTES_MAX && self.may_delete(keys, doomed.memory_bytes + reply_bytes);
             Ok(stop_if(!fits))
         })?;
-        Ok((fits && !reader.is_exceeded()).then_some(doomed))
+
+        Ok(if fits && !reader.is_exceeded() { Some(doomed) } else { None })
     }
 
     /// Removes a lease, and its keys in ascending order in the same revision. Nobody could be
@@ -108,17 +120,23 @@ impl<R: Reader> Writer<'_, R> {
         let Some(stored) = self.overlay.get(Family::Lease, &lease::grant_key(self.tenant, id))? else {
             return Ok(Err(Refusal::LeaseNotFound(id)));
         };
-        let (mut keys, mut memory_bytes, mut fits) = (0, 0, true);
+
+        let mut keys = 0;
+        let mut memory_bytes = 0;
+        let mut fits = true;
         visit_attached(self.overlay, self.tenant, id, b"", &mut |key| {
             memory_bytes += delete_memory_bytes(key, true);
-            fits = match is_alone {
-                _ if !self.rules.are_contained() => true,
-                true => keys == 0 || self.may_delete(keys + 1, memory_bytes),
-                false => memory_bytes <= SHARED_REVOKE_BYTES_MAX,
+            fits = if !self.rules.are_contained() {
+                true
+            } else if is_alone {
+                keys == 0 || self.may_delete(keys + 1, memory_bytes)
+            } else {
+                memory_bytes <= SHARED_REVOKE_BYTES_MAX
             };
             keys += usize::from(fits);
             Ok(stop_if(!fits))
         })?;
+
         let revoked = if fits {
             self.overlay.delete(Family::Lease, lease::grant_key(self.tenant, id));
             self.row.usage.leases -= 1;
@@ -135,11 +153,14 @@ impl<R: Reader> Writer<'_, R> {
     /// Deletes the first keys of a lease.
     fn delete_attached(&mut self, id: LeaseId, mut keys_left: usize) -> Result<(), Fault> {
         let mut next = Some(Bytes::new());
-        while let Some(from) = next.filter(|_| keys_left > 0) {
+        while keys_left > 0
+            && let Some(from) = next
+        {
             let mut doomed = Doomed::default();
             visit_attached(self.overlay, self.tenant, id, &from, &mut |key| {
                 Ok(doomed.offer(key, self.live(key)?.expect("an attached key exists")))
             })?;
+
             for (key, live) in doomed.keys.iter().take(keys_left) {
                 self.delete(key, *live, false)?;
                 keys_left -= 1;

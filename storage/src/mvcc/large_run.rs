@@ -44,7 +44,7 @@ impl<'a, R: Reader> LargeRuns<'a, R> {
     /// the scan's revision. Returns the row of `kv` from which the scan goes on, or `None` if the
     /// scan has ended.
     pub(super) fn visit_after(&mut self, visited_key: &[u8], visit: &mut Visit<'_>) -> Result<Option<Vec<u8>>, Fault> {
-        let (reader, tenant, at) = (self.reader, self.tenant, self.at);
+        let LargeRuns { reader, tenant, at, .. } = *self;
         let heads = self.heads_after(visited_key)?;
         let mut group = Group::new(reader);
         let mut next_row = None;
@@ -72,7 +72,7 @@ impl<'a, R: Reader> LargeRuns<'a, R> {
         }
 
         let goes_on = group.visit(visit)?.is_continue();
-        Ok(next_row.filter(|_| goes_on))
+        Ok(if goes_on { next_row } else { None })
     }
 
     /// Returns the cursor on `head`, at the first key after this one.

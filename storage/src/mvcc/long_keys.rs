@@ -29,6 +29,7 @@ impl LongKey {
         if key.len() <= USUAL_KEY_BYTES_MAX || !rules.are_contained() {
             return Ok(None);
         }
+
         let counted_bytes = match reader.get(Family::Lease, &long_keys_key(tenant))? {
             Some(stored) => Decoder::new(stored, "count of long keys").varint()?,
             None => 0,

@@ -41,6 +41,7 @@ impl<V: Reader> Pieces<V> {
         if revision > row.revision {
             return Err(Refusal::FutureRevision);
         }
+
         let compact_revision = row.compact_revision;
         let continues = after != Revision::default();
         if revision < compact_revision || (continues && after.main < compact_revision) {
@@ -71,6 +72,7 @@ impl<V: Reader> Pieces<V> {
                 return Ok(Some(Piece { after: self.after, leases, changes: Vec::new() }));
             }
         }
+
         let mut piece = Piece { after: self.after, ..Piece::default() };
         let mut from = Revision { main: self.after.main, sub: self.after.sub.saturating_add(1) };
         while !self.is_complete && !piece.is_full() {
@@ -86,8 +88,9 @@ impl<V: Reader> Pieces<V> {
                 Some(_) | None => self.is_complete = true,
             }
         }
+
         self.after = piece.last();
-        Ok(Some(piece).filter(|piece| !piece.changes.is_empty()))
+        Ok(if piece.changes.is_empty() { None } else { Some(piece) })
     }
 
     fn change(&self, record: &Record) -> Result<PastChange, Fault> {

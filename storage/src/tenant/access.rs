@@ -47,6 +47,7 @@ fn decode_row<T>(stored: Bytes, read: impl FnOnce(&mut Decoder) -> Result<T, Fau
     if r.u8()? != ROW_VERSION {
         return Err(r.corrupt("access row version"));
     }
+
     let row = read(&mut r)?;
     r.end()?;
     Ok(row)
@@ -75,8 +76,13 @@ impl IssuedCertificate {
     }
 
     pub(crate) fn decode(r: &mut Decoder) -> Result<Self, Fault> {
-        let (serial, user, uri) = (r.bytes()?, r.string()?, r.string()?);
-        Ok(IssuedCertificate { serial, user, uri, not_before_ms: r.i64()?, not_after_ms: r.i64()? })
+        Ok(IssuedCertificate {
+            serial: r.bytes()?,
+            user: r.string()?,
+            uri: r.string()?,
+            not_before_ms: r.i64()?,
+            not_after_ms: r.i64()?,
+        })
     }
 
     pub(crate) fn encode_all(all: &[Self]) -> Bytes {

@@ -74,11 +74,10 @@ impl Lineage {
 
     pub(crate) fn decode(r: &mut Decoder) -> Result<Self, Fault> {
         let uid = u128::from_be_bytes(r.bytes()?[..].try_into().map_err(|_| r.corrupt("UID"))?);
-        let (timeline, parent) = (r.varint()?, r.varint()?);
         Ok(Lineage {
             uid,
-            timeline,
-            parent,
+            timeline: r.varint()?,
+            parent: r.varint()?,
             fork_revision: r.i64()?,
             restored_seconds: r.i64()?,
             ca_changes: r.varint()?,
@@ -140,7 +139,9 @@ impl CellTimeline {
             Some((_, known)) => *known = last.max(*known),
             None => self.announced.push((first, last)),
         }
-        self.announced.drain(..self.announced.len().saturating_sub(WRITERS_MAX));
+
+        let surplus = self.announced.len().saturating_sub(WRITERS_MAX);
+        self.announced.drain(..surplus);
     }
 
     /// Adds older folders after the known ones.
@@ -160,8 +161,12 @@ impl CellTimeline {
         w.bytes(self.folder.as_bytes());
         w.strings(&self.former_folders);
         w.u8(self.has_objects.into());
+
         w.varint(self.announced.len() as u64);
-        self.announced.iter().flat_map(|(first, last)| [first, last]).for_each(|number| w.varint(*number));
+        for (first, last) in &self.announced {
+            w.varint(*first);
+            w.varint(*last);
+        }
         w.finish()
     }
 
@@ -170,7 +175,10 @@ impl CellTimeline {
         if r.u8()? != ROW_VERSION {
             return Err(r.corrupt("timeline row version"));
         }
-        let (id, folder, former_folders) = (r.varint()?, r.string()?, r.list(Decoder::string)?);
+
+        let id = r.varint()?;
+        let folder = r.string()?;
+        let former_folders = r.list(Decoder::string)?;
         let has_objects = r.u8()? != 0;
         let announced = r.list(|r| Ok((r.varint()?, r.varint()?)))?;
         r.end()?;

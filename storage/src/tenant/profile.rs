@@ -211,6 +211,7 @@ impl TenantLimits {
         if r.u8()? != DEFAULTS_VERSION {
             return Err(r.corrupt("default limits version"));
         }
+
         let limits = TenantLimits::decode(&mut r)?;
         r.end()?;
         Ok(limits)
@@ -281,10 +282,10 @@ impl Profile {
 
     /// Returns the profile for readers, together with the cell's default limits.
     pub(crate) fn shown_with(self: &Arc<Self>, defaults: &Arc<TenantLimits>) -> Arc<Profile> {
-        match *self.defaults == **defaults {
-            true => Arc::clone(self),
-            false => Arc::new(Profile { defaults: Arc::clone(defaults), ..Profile::clone(self) }),
+        if *self.defaults == **defaults {
+            return Arc::clone(self);
         }
+        Arc::new(Profile { defaults: Arc::clone(defaults), ..Profile::clone(self) })
     }
 
     /// Returns true if a certificate of this tenant is refused. `not_before_ms` is the start of its
@@ -321,10 +322,14 @@ impl Profile {
         (next_cas, next_from_ms): (&[Bytes], i64),
     ) -> Self {
         let signed_ms = self.signed_from_ms()..now_ms.saturating_add(1);
-        self.former_cas.extend(ca.map(|certificate| FormerCa { certificate, signed_ms }));
+        if let Some(certificate) = ca {
+            self.former_cas.push(FormerCa { certificate, signed_ms });
+        }
+
         self.former_cas
             .retain(|former| !next_cas.contains(&former.certificate) || former.signed_ms.end <= next_from_ms);
-        self.former_cas.drain(..self.former_cas.len().saturating_sub(FORMER_CAS_MAX));
+        let surplus = self.former_cas.len().saturating_sub(FORMER_CAS_MAX);
+        self.former_cas.drain(..surplus);
         self.with_lineage(name)
     }
 
@@ -355,7 +360,10 @@ impl Profile {
     /// Internal. Returns why the cell has stopped the tenant, if it has.
     #[doc(hidden)]
     pub fn stopped_because(&self) -> Option<&str> {
-        self.labels.get(STOPPED_LABEL).filter(|_| self.phase == TenantPhase::Suspended).map(String::as_str)
+        if self.phase != TenantPhase::Suspended {
+            return None;
+        }
+        self.labels.get(STOPPED_LABEL).map(String::as_str)
     }
 
     /// Internal. Returns true if this member cannot decode the tenant's counters, settings or
@@ -401,19 +409,32 @@ impl Profile {
     /// unless these were set more often, and its phase unless that would allow more.
     pub fn take_guards(&mut self, later: &Profile) {
         self.add_revocations(later);
-        let moved_ms = |of: &Profile| of.former_cas.last().map(|ca| ca.signed_ms.end);
-        if self.lineage.is_some() && moved_ms(later) > moved_ms(self) {
+
+        if self.lineage.is_some() && later.last_move_ms() > self.last_move_ms() {
             self.former_cas.clone_from(&later.former_cas);
         }
-        self.lineage.iter_mut().for_each(|of| of.signed_from_ms = of.signed_from_ms.max(later.signed_from_ms()));
-        let changes = |of: &Profile| of.lineage.map_or(0, |lineage| lineage.ca_changes);
-        if changes(later) >= changes(self) {
-            self.trusted_ca.clone_from(&later.trusted_ca);
-            self.lineage.iter_mut().for_each(|lineage| lineage.ca_changes = changes(later));
+        if let Some(lineage) = &mut self.lineage {
+            lineage.signed_from_ms = lineage.signed_from_ms.max(later.signed_from_ms());
         }
+
+        if later.ca_changes() >= self.ca_changes() {
+            self.trusted_ca.clone_from(&later.trusted_ca);
+            if let Some(lineage) = &mut self.lineage {
+                lineage.ca_changes = later.ca_changes();
+            }
+        }
+
         if later.phase.number() > self.phase.number() {
             self.phase = later.phase;
         }
+    }
+
+    fn last_move_ms(&self) -> Option<i64> {
+        self.former_cas.last().map(|ca| ca.signed_ms.end)
+    }
+
+    fn ca_changes(&self) -> u64 {
+        self.lineage.map_or(0, |lineage| lineage.ca_changes)
     }
 
     /// Adds and removes labels.
@@ -428,6 +449,7 @@ impl Profile {
                 None => labels.remove(&name),
             };
         }
+
         if labels.len() > LABELS_MAX {
             return Err(Refusal::TooManyLabels);
         }
@@ -458,6 +480,7 @@ impl Profile {
             (None, true) => 0,
         };
         w.u8(PROFILE_VERSIONS[version]);
+
         self.phase.encode(&mut w);
         self.limits.encode(&mut w);
         encode_labels(&mut w, &self.labels);
@@ -468,6 +491,7 @@ impl Profile {
             w.bytes(serial);
             w.i64(*ends_at_ms);
         }
+
         if version > 0 {
             encode_certificates(&mut w, &self.trusted_ca);
         }
@@ -492,6 +516,7 @@ impl Profile {
         if !PROFILE_VERSIONS.contains(&version) {
             return Err(r.corrupt("tenant profile version"));
         }
+
         let profile = Profile {
             phase: TenantPhase::decode(&mut r)?,
             limits: TenantLimits::decode(&mut r)?,
@@ -502,9 +527,10 @@ impl Profile {
             trusted_ca: if version >= PROFILE_VERSIONS[1] { decode_certificates(&mut r)? } else { Vec::new() },
             lineage: if version >= PROFILE_VERSIONS[3] { Some(Lineage::decode(&mut r)?) } else { None },
             former_cas: if version >= PROFILE_VERSIONS[3] { r.list(FormerCa::decode)? } else { Vec::new() },
-            transit: match version == PROFILE_VERSIONS[2] || (version > PROFILE_VERSIONS[2] && !r.is_empty()) {
-                true => Some(Transit::decode(&mut r)?),
-                false => None,
+            transit: if version == PROFILE_VERSIONS[2] || (version > PROFILE_VERSIONS[2] && !r.is_empty()) {
+                Some(Transit::decode(&mut r)?)
+            } else {
+                None
             },
             defaults: Arc::default(),
         };
