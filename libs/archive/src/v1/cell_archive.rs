@@ -20,7 +20,7 @@ use crate::v1::ledger::Ledger;
 use crate::v2::folder::{ALL_PLACES, Folder};
 use crate::v2::head::FolderHead;
 use crate::v2::messages::Listed;
-use crate::v2::names::{SHREDDED, parse_folder};
+use crate::v2::names::{SHREDDED, is_of_timeline, parse_folder};
 
 /// Objects that are read at the same time.
 pub(crate) const READS_TOGETHER: usize = 16;
@@ -95,7 +95,7 @@ impl Archive {
 impl CellArchive {
     pub(crate) fn of_place(place: &BackupPlace, name: &str) -> Self {
         let Folder { store, path, name, keys, .. } = place.folder(name);
-        let second = parse_folder(&name).and_then(|(_, _, tail)| tail).map(|_| place.folder(&name));
+        let second = if is_of_timeline(&name) { Some(place.folder(&name)) } else { None };
         CellArchive { store, path, name, keys, data_keys: Arc::default(), second }
     }
 
@@ -164,6 +164,7 @@ impl CellArchive {
         if let (Some(folder), Some((cluster_id, created_seconds, _))) = (&self.second, parse_folder(&self.name)) {
             return self.head(folder, &["changes"]).await.map(|_| About { cluster_id, created_seconds });
         }
+
         let found = self.get("about").await?.ok_or_else(|| ArchiveError::NoCell(self.name.clone()))?;
         self.read_about(&found)
     }
@@ -179,6 +180,7 @@ impl CellArchive {
         if let Some(key) = self.data_keys.lock().get(&tenant) {
             return Ok(Some(Arc::clone(key)));
         }
+
         let place = key_place(tenant);
         let found = match self.get(&place).await? {
             Some(found) if found == SHREDDED => return Ok(None),
@@ -186,6 +188,7 @@ impl CellArchive {
             None if create => self.put_once(&place, object(&self.keys.seal(&place, &random::<KEY_BYTES>()))).await?,
             None => return Ok(None),
         };
+
         let bytes = self.keys.open(&place, &content_of(&place, &found)?).ok_or(ArchiveError::OtherKey)?;
         let bytes: &[u8; KEY_BYTES] = bytes[..].try_into().map_err(|_| ArchiveError::Damaged(place.clone()))?;
         let key = Arc::new(Key::new(bytes));
@@ -215,6 +218,7 @@ impl CellArchive {
         let listed = self.store.list(Some(&self.at("keys")));
         let there = listed.map_ok(|object| u32::from_str_radix(file_name(&object.location), 16).ok());
         let there: std::collections::HashSet<Option<u32>> = there.try_collect().await?;
+
         let mut known = self.data_keys.lock();
         let lost: Vec<u32> = known.keys().copied().filter(|tenant| !there.contains(&Some(*tenant))).collect();
         known.retain(|tenant, _| !lost.contains(tenant));
@@ -262,6 +266,7 @@ impl CellArchive {
         sections: BTreeMap<u32, Section>,
     ) -> Result<u64, ArchiveError> {
         let place = changes_place(moment, index.is_complete);
+
         let mut sealed = Vec::with_capacity(sections.len());
         let mut bytes_of = BTreeMap::new();
         // In the order of the index, which has all tenants of the sections.
@@ -270,10 +275,12 @@ impl CellArchive {
             bytes_of.insert(tenant, section.len() as u64);
             sealed.push(section);
         }
+
         index.tenants.sort_by_key(|entry| entry.id);
         for entry in &mut index.tenants {
             entry.section_bytes = bytes_of.get(&entry.id).copied().unwrap_or(0);
         }
+
         let index = self.keys.seal(&place, &pack(index));
         let content = changes_object(&index, &sealed);
         let bytes = content.len() as u64;
@@ -304,15 +311,18 @@ impl CellArchive {
         let place = place_of(name);
         let path = self.at(&place);
         let damaged = || ArchiveError::Damaged(place.clone());
+
         let head = match self.store.get_range(&path, 0..INDEX_READ_BYTES).await {
             // The range may cover the object, and a store may answer that with 200.
             Err(object_store::Error::Generic { .. }) => self.store.get(&path).await?.bytes().await?,
             head => head?,
         };
+
         let content = content_of(&place, &head)?;
         let (length, sealed) = content.split_first_chunk::<4>().ok_or_else(damaged)?;
         let length = u32::from_le_bytes(*length) as usize;
         let sections_at = (CHANGES_HEAD_BYTES + length) as u64;
+
         let packed = match sealed.get(..length) {
             Some(sealed) => self.keys.open(&place, sealed),
             None => {
@@ -336,6 +346,7 @@ impl CellArchive {
                 head => Ok(ledger_of(&head?)),
             };
         }
+
         let mut names = Vec::new();
         for hour in self.hours().await?.iter().rev() {
             let mut of_hour = self.changes_of(hour).await?;
@@ -346,9 +357,11 @@ impl CellArchive {
                 break;
             }
         }
+
         let mut ledger = Ledger::default();
         for names in names.chunks(READS_TOGETHER) {
-            for (name, index) in names.iter().zip(join_all(names.iter().map(|name| self.index(name))).await) {
+            let indexes = join_all(names.iter().map(|name| self.index(name))).await;
+            for (name, index) in names.iter().zip(indexes) {
                 match index {
                     // The moments before a damaged object can still be restored.
                     Err(ArchiveError::Damaged(_)) if ledger.newest.is_some() => return Ok(ledger),
@@ -379,7 +392,13 @@ impl CellArchive {
 
 /// Describes a folder of format 2 in the terms of format 1.
 fn ledger_of(head: &FolderHead) -> Ledger {
-    let entry = |listed: &Listed| Entry {
+    let newest = ObjectMoment { seconds: head.last.until, term: head.last.last >> 32, number: 0 };
+    let tenants = head.tenants.values().map(|listed| (listed.id, entry_of(head, listed))).collect();
+    Ledger { until_seconds: head.last.until, newest: Some(newest), tenants }
+}
+
+fn entry_of(head: &FolderHead, listed: &Listed) -> Entry {
+    Entry {
         id: listed.id,
         name: listed.name.clone(),
         since_seconds: listed.since_seconds,
@@ -388,10 +407,7 @@ fn ledger_of(head: &FolderHead) -> Ledger {
         copy: head.chain.present_copy(&head.inventory, &head.folder.keys, listed).as_ref().map(Copy::of),
         changed_bytes: listed.changed_bytes,
         ..Entry::default()
-    };
-    let newest = ObjectMoment { seconds: head.last.until, term: head.last.last >> 32, number: 0 };
-    let tenants = head.tenants.values().map(|listed| (listed.id, entry(listed))).collect();
-    Ledger { until_seconds: head.last.until, newest: Some(newest), tenants }
+    }
 }
 
 /// Returns what follows the version of an object.

@@ -21,7 +21,9 @@ impl CellArchive {
     #[deprecated(note = "format 1 is only read now: a member with --backup writes format 2")]
     pub async fn expire(&self, ledger: &Ledger, now_seconds: i64, keep: Keep) -> Result<Vec<u32>, ArchiveError> {
         let kept_since = now_seconds - keep.seconds;
-        let (mut forgotten, mut changes_since) = (Vec::new(), kept_since);
+        let mut forgotten = Vec::new();
+        let mut changes_since = kept_since;
+
         for entry in ledger.tenants.values() {
             let folder = format!("copies/{:08x}", entry.id);
             if entry.gone_seconds != 0 && entry.gone_seconds < kept_since {
@@ -30,6 +32,7 @@ impl CellArchive {
                 forgotten.push(entry.id);
                 continue;
             }
+
             let copies = self.copies(entry.id).await?;
             let first = first_kept(&copies, kept_since, keep.copies);
             if let Some(needed) = copies.iter().rfind(|copy| copy.seconds <= kept_since).or(copies.first())
@@ -37,6 +40,7 @@ impl CellArchive {
             {
                 changes_since = changes_since.min(needed.seconds);
             }
+
             for name in self.folders(&folder).await? {
                 let begun_seconds = name.rsplit_once('-').and_then(|(moment, _)| ObjectMoment::parse(moment));
                 let is_complete = copies.iter().any(|copy| copy.name == name);
@@ -49,6 +53,7 @@ impl CellArchive {
                 }
             }
         }
+
         let first_hour = hour_name(changes_since);
         for hour in self.hours().await?.into_iter().filter(|hour| *hour < first_hour) {
             self.remove(&format!("changes/{hour}")).await?;
@@ -65,6 +70,7 @@ impl CellArchive {
     async fn remove(&self, folder: &str) -> Result<(), ArchiveError> {
         let objects = self.store.list(Some(&self.at(folder))).map_ok(|object| object.location);
         let objects: Vec<_> = objects.try_collect().await?;
+
         let mut removed = self.store.delete_stream(futures::stream::iter(objects).map(Ok).boxed());
         while let Some(result) = removed.next().await {
             // Another leader may remove the same.

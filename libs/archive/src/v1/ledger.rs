@@ -22,12 +22,10 @@ impl Ledger {
     pub fn add(&mut self, moment: ObjectMoment, index: Index) {
         self.until_seconds = self.until_seconds.max(index.until_seconds);
         self.newest = self.newest.max(Some(moment));
+
         for entry in index.tenants {
             let known = self.tenants.get(&entry.id);
-            let is_later = known.is_none_or(|known| {
-                let copied = |entry: &Entry| entry.copy.as_ref().map(|copy| copy.revision);
-                known.gone_seconds == 0 && (known.revision, copied(known)) <= (entry.revision, copied(&entry))
-            });
+            let is_later = known.is_none_or(|known| known.gone_seconds == 0 && progress(known) <= progress(&entry));
             if is_later {
                 self.tenants.insert(entry.id, entry);
             }
@@ -43,6 +41,11 @@ impl Ledger {
         // One that exists comes before a deleted one. Ids ascend in time.
         existed.max_by_key(|entry| (entry.gone_seconds == 0, entry.id))
     }
+}
+
+/// Returns the revision of a tenant, and that of its newest copy.
+fn progress(entry: &Entry) -> (i64, Option<i64>) {
+    (entry.revision, entry.copy.as_ref().map(|copy| copy.revision))
 }
 
 #[cfg(test)]

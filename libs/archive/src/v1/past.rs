@@ -74,6 +74,7 @@ impl CellArchive {
             Until::Seconds(seconds) => Some(seconds),
             Until::Newest | Until::Revision(_) => None,
         };
+
         let Some(entry) = ledger.named(name, seconds) else {
             let first =
                 ledger.tenants.values().filter(|entry| entry.name == name).map(|entry| entry.since_seconds).min();
@@ -82,6 +83,7 @@ impl CellArchive {
                 _ => ArchiveError::NoTenant(name.to_string()),
             });
         };
+
         // A first copy has the date of the next second, which the archive of a lost cell never
         // reaches. Whoever asks for the archive's end wants all that there is.
         let is_end = seconds == Some(ledger.until_seconds);
@@ -105,19 +107,24 @@ impl CellArchive {
     pub async fn past(&self, entry: &Entry, until: Until, after: Revision) -> Result<PastTenant, ArchiveError> {
         let shredded = || ArchiveError::Shredded(entry.name.clone());
         if let Some(folder) = &self.second {
-            let (head, salt) =
-                (self.head(folder, ALL_PLACES).await?, folder.salt(entry.id).await?.ok_or_else(shredded)?);
+            let head = self.head(folder, ALL_PLACES).await?;
+            let salt = folder.salt(entry.id).await?.ok_or_else(shredded)?;
             let tenant = head.tenants.get(&entry.id).ok_or_else(|| ArchiveError::NoTenant(entry.name.clone()))?;
-            let parts = replay(folder, salt, head.plan(tenant, &head.inventory, until, &salt).await?, after, true);
+            let plan = head.plan(tenant, &head.inventory, until, &salt).await?;
+            let parts = replay(folder, salt, plan, after, true);
             return Ok(PastTenant { entry: entry.clone(), parts, end: None });
         }
+
         let key = self.data_key(entry.id, false).await?.ok_or_else(shredded)?;
         let places = self.places(entry, until).await?;
-        let (archive, tenant) = (self.clone(), entry.id);
+        let archive = self.clone();
+        let tenant = entry.id;
         let sections = stream::iter(places).map(move |place| {
-            let (archive, key) = (archive.clone(), Arc::clone(&key));
+            let archive = archive.clone();
+            let key = Arc::clone(&key);
             async move { archive.section(&key, tenant, &place.object, place.range).await }
         });
+
         let joiner = Joiner {
             entry: entry.clone(),
             named: NamedLeases::default(),
@@ -130,6 +137,7 @@ impl CellArchive {
             end: None,
             seconds: entry.since_seconds,
         };
+
         let parts = stream::try_unfold(Some(joiner), |joiner| async move {
             let Some(mut joiner) = joiner else { return Ok(None) };
             Ok(Some(match joiner.next_piece().await? {
@@ -217,8 +225,10 @@ impl Joiner {
         if continues_after > self.at {
             return Err(ArchiveError::Gap(known_until, section.samples.first().map_or(self.seconds, |of| of.seconds)));
         }
+
         let wanted = self.wanted(&section);
         let ended = self.change_leases(&section);
+
         let mut is_cut = false;
         for piece in &section.pieces {
             let piece = Piece::decode(piece).map_err(|_| self.damaged())?;
@@ -231,9 +241,11 @@ impl Joiner {
                 }
             }
         }
+
         if section.end.is_empty() {
             return Ok(());
         }
+
         let end = HistoryEnd::decode(&section.end).map_err(|_| self.damaged())?;
         is_cut |= end.revision > wanted;
         if is_cut {
@@ -244,8 +256,10 @@ impl Joiner {
             self.at = self.at.max(Revision { main: wanted, sub: u32::MAX });
             return Ok(());
         }
+
         self.end_leases(ended);
         self.at = self.at.max(Revision { main: end.revision, sub: u32::MAX });
+
         let is_later = self.end.as_ref().is_none_or(|known| known.end.revision <= end.revision);
         if is_later {
             let profile = Profile::decode(section.profile).map_err(|_| self.damaged())?;
@@ -259,6 +273,7 @@ impl Joiner {
         if !section.has_leases {
             return Vec::new();
         }
+
         let now: BTreeMap<i64, i64> = section.leases.iter().map(|lease| (lease.id, lease.ttl_seconds)).collect();
         for (id, ttl_seconds) in &now {
             if self.leases.insert(*id, *ttl_seconds).is_none() {
@@ -273,6 +288,7 @@ impl Joiner {
         if !ended.is_empty() && self.ready.back().is_some_and(|piece| !piece.changes.is_empty()) {
             self.ready.push_back(Piece { after: self.after, ..Piece::default() });
         }
+
         for id in ended {
             self.leases.remove(&id);
             self.open_piece().leases.push((LeaseId(id), 0));

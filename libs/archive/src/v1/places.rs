@@ -25,16 +25,19 @@ impl CellArchive {
     pub(crate) async fn places(&self, entry: &Entry, until: Until) -> Result<Vec<SectionPlace>, ArchiveError> {
         let copy = self.copy_for(entry, until).await?;
         let mut places = self.parts(entry.id, &copy.name).await?;
+
         // Most of a cell's tenants are idle, and need no search. Settings and leases change without
         // a revision, and every section after the copy leaves a checksum.
         let has_more = match until {
             Until::Revision(wanted) => wanted > copy.revision,
             Until::Newest | Until::Seconds(_) => entry.leases_checksum != 0,
         };
+
         // A copy that stays beyond the retention has no changes after it any more.
         let is_alone = until == Until::Revision(copy.revision)
             || (until == Until::Seconds(copy.seconds)
                 && self.hours().await?.first().is_none_or(|first| *first > hour_name(copy.seconds)));
+
         if !is_alone && (copy.revision < entry.revision || has_more) {
             self.changes_since(entry, &copy, until, &mut places).await?;
         }
@@ -51,6 +54,7 @@ impl CellArchive {
         if let Some(copy) = entry.copy.as_ref().filter(|copy| fits(copy)) {
             return Ok(copy.clone());
         }
+
         let copies = self.copies(entry.id).await?;
         let oldest = copies.first().map(|copy| copy.seconds);
         copies.into_iter().rfind(fits).ok_or_else(|| match (until, oldest) {
@@ -71,6 +75,7 @@ impl CellArchive {
             let listed = folder.list(&[&format!("copies/{tenant:08x}")]).await?;
             return Ok(whole_copies(&listed, tenant).map(|copy| Copy::of(&copy)).collect());
         }
+
         let objects = self.store.list(Some(&self.at(&format!("copies/{tenant:08x}"))));
         let mut copies: Vec<Copy> = objects
             .try_filter_map(|object| async move {
@@ -78,7 +83,10 @@ impl CellArchive {
                 let last = parts.next_back();
                 let folder = parts.next_back();
                 let is_last = last.is_some_and(|last| last.as_ref().ends_with(LAST));
-                Ok(folder.filter(|_| is_last).and_then(|folder| Copy::parse(folder.as_ref())))
+                if !is_last {
+                    return Ok(None);
+                }
+                Ok(folder.and_then(|folder| Copy::parse(folder.as_ref())))
             })
             .try_collect()
             .await?;
@@ -103,6 +111,7 @@ impl CellArchive {
             objects.map_ok(|object| file_name(&object.location).to_string()).try_collect().await?;
         names.retain(|name| u32::from_str_radix(name.trim_end_matches(LAST), 16).is_ok());
         names.sort_unstable();
+
         let is_whole = names.iter().enumerate().all(|(number, name)| {
             let is_last = number + 1 == names.len();
             *name == format!("{number:08x}{}", if is_last { LAST } else { "" })
@@ -110,6 +119,7 @@ impl CellArchive {
         if names.is_empty() || !is_whole {
             return Err(ArchiveError::Damaged(folder));
         }
+
         Ok(names.iter().map(|name| SectionPlace { object: format!("{folder}/{name}"), range: None }).collect())
     }
 
@@ -122,11 +132,14 @@ impl CellArchive {
         places: &mut Vec<SectionPlace>,
     ) -> Result<(), ArchiveError> {
         let first = hour_name(copy.seconds);
-        let (mut known_until, mut revision) = (copy.seconds, copy.revision);
+        let mut known_until = copy.seconds;
+        let mut revision = copy.revision;
+
         for hour in self.hours().await?.into_iter().filter(|hour| *hour >= first) {
             let mut names = self.changes_of(&hour).await?;
             // An object is written after the last second that it tells of.
             names.retain(|name| moment_of(name).is_some_and(|moment| moment.seconds >= copy.seconds));
+
             for names in names.chunks(READS_TOGETHER) {
                 let indexes = try_join_all(names.iter().map(|name| self.index(name))).await?;
                 for (name, (index, mut at)) in names.iter().zip(indexes) {
@@ -136,6 +149,7 @@ impl CellArchive {
                         if of.id != entry.id {
                             continue;
                         }
+
                         if !range.is_empty() {
                             places.push(SectionPlace { object: place_of(name), range: Some(range) });
                         } else if of.revision > revision {
@@ -144,6 +158,7 @@ impl CellArchive {
                         }
                         revision = revision.max(of.revision);
                     }
+
                     if is_reached(until, &index, revision, known_until)? {
                         return Ok(());
                     }
@@ -151,6 +166,7 @@ impl CellArchive {
                 }
             }
         }
+
         match until {
             Until::Newest => Ok(()),
             Until::Seconds(_) => Err(ArchiveError::TooNew(known_until)),
@@ -190,6 +206,7 @@ impl Copy {
 
     fn parse(name: &str) -> Option<Self> {
         let (moment, revision) = name.rsplit_once('-')?;
-        Some(Copy::named(ObjectMoment::parse(moment)?, revision.parse().ok()?)).filter(|copy| copy.name == name)
+        let copy = Copy::named(ObjectMoment::parse(moment)?, revision.parse().ok()?);
+        (copy.name == name).then_some(copy)
     }
 }

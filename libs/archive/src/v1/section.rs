@@ -26,12 +26,13 @@ pub fn next_section<V: Reader>(
         let Some(piece) = pieces.next_piece()? else {
             let end = pieces.end()?;
             *at = Revision { main: end.revision, sub: u32::MAX };
-            (section.end, section.profile) = (end.encode(), profile.encode());
+            section.end = end.encode();
+            section.profile = profile.encode();
             return Ok((section, true));
         };
-        section
-            .leases
-            .extend(piece.leases.iter().map(|(id, ttl_seconds)| Lease { id: id.0, ttl_seconds: *ttl_seconds }));
+
+        let leases = piece.leases.iter().map(|(id, ttl_seconds)| Lease { id: id.0, ttl_seconds: *ttl_seconds });
+        section.leases.extend(leases);
         if !piece.changes.is_empty() {
             *at = piece.last();
             let piece = piece.encode();
