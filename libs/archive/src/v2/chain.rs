@@ -62,10 +62,14 @@ impl Chain {
     /// there is one.
     pub(crate) fn hole_after(&self, number: u64) -> Option<Option<ChainLink>> {
         let first = self.0.len() - self.after(number).len();
-        (first..self.0.len()).find_map(|at| {
-            let (before, previous) = (at.checked_sub(1).map(|at| self.0[at].name), self.0[at].name.previous);
-            (previous > number && before.is_none_or(|before| before.last != previous)).then_some(before)
-        })
+        for at in first..self.0.len() {
+            let before = at.checked_sub(1).map(|at| self.0[at].name);
+            let previous = self.0[at].name.previous;
+            if previous > number && before.is_none_or(|before| before.last != previous) {
+                return Some(before);
+            }
+        }
+        None
     }
 
     /// Returns whether a number belongs to no object that leads to the newest one. A leader that
@@ -84,7 +88,10 @@ impl Chain {
         let mut eras: Vec<Era> = Vec::new();
         for link in self.links() {
             match eras.last_mut() {
-                Some(era) if era.from == link.era => (era.last, era.until) = (link.last, link.until),
+                Some(era) if era.from == link.era => {
+                    era.last = link.last;
+                    era.until = link.until;
+                }
                 before => {
                     let after = before.map_or(0, |era| era.last);
                     eras.push(Era { after, last: link.last, from: link.era, until: link.until });
@@ -109,6 +116,7 @@ impl Chain {
         tenant: &Listed,
     ) -> Option<WholeCopy> {
         let copy = self.copies(inventory, keys, tenant).pop().filter(|copy| copy.name.number >= tenant.begun)?;
+
         let mut reached = copy.name.number;
         for link in self.after(reached).iter().map(|link| link.name) {
             if reached >= tenant.last || link.previous > reached || inventory.is_damaged(|| link.place(), tenant.id) {
@@ -116,25 +124,34 @@ impl Chain {
             }
             reached = link.last;
         }
+
         (reached >= tenant.last && inventory.salts.contains(&tenant.id)).then_some(copy)
     }
 }
 
 pub(crate) fn parts_of(inventory: &Inventory, tenant: u32) -> &[Stored<CopyPart>] {
-    let end_of = |is_before: fn(&u32, &u32) -> bool| {
-        inventory.parts.partition_point(|part| is_before(&part.name.copy.tenant, &tenant))
-    };
-    &inventory.parts[end_of(u32::lt)..end_of(u32::le)]
+    let start = inventory.parts.partition_point(|part| part.name.copy.tenant < tenant);
+    let end = inventory.parts.partition_point(|part| part.name.copy.tenant <= tenant);
+    &inventory.parts[start..end]
 }
 
 pub(crate) fn whole_copies(inventory: &Inventory, tenant: u32) -> impl Iterator<Item = WholeCopy> {
-    parts_of(inventory, tenant).chunk_by(|one, other| one.name.copy == other.name.copy).filter_map(|parts| {
-        // A copy that was tried again has some parts twice, with the same content.
-        let whole = |of: &[Stored<CopyPart>]| of.iter().find(|part| part.is_whole).map(|part| part.name);
-        let parts: Vec<CopyPart> =
-            parts.chunk_by(|one, other| one.name.number == other.name.number).map(whole).collect::<Option<_>>()?;
-        let is_in_place =
-            |(at, part): (usize, &CopyPart)| part.number as usize == at && part.is_last == (at + 1 == parts.len());
-        parts.iter().enumerate().all(is_in_place).then(|| WholeCopy { name: parts[0].copy, parts })
-    })
+    parts_of(inventory, tenant).chunk_by(|one, other| one.name.copy == other.name.copy).filter_map(whole_copy)
+}
+
+/// Returns the copy of which these are the listed parts, unless one is missing.
+fn whole_copy(listed: &[Stored<CopyPart>]) -> Option<WholeCopy> {
+    // A copy that was tried again has some parts twice, with the same content.
+    let mut parts = Vec::new();
+    for attempts in listed.chunk_by(|one, other| one.name.number == other.name.number) {
+        parts.push(attempts.iter().find(|part| part.is_whole)?.name);
+    }
+
+    for (at, part) in parts.iter().enumerate() {
+        let is_last = at + 1 == parts.len();
+        if part.number as usize != at || part.is_last != is_last {
+            return None;
+        }
+    }
+    Some(WholeCopy { name: parts[0].copy, parts })
 }

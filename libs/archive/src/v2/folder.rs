@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes};
+use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt as _};
@@ -166,6 +167,7 @@ impl Folder {
                 place => self.list_into(&mut found, vec![self.at(place)], 0).await?,
             }
         }
+
         self.put_in_order(&mut found);
         Ok(found)
     }
@@ -186,6 +188,7 @@ impl Folder {
         if self.salt(tenant).await?.is_some() {
             found.salts.insert(tenant);
         }
+
         self.put_in_order(&mut found);
         Ok(found)
     }
@@ -193,34 +196,40 @@ impl Folder {
     async fn list_changes(&self, found: &mut Inventory, first: u64) -> Result<(), ArchiveError> {
         let mut folders = self.store.list_with_delimiter(Some(&self.at("changes"))).await?.common_prefixes;
         folders.sort_unstable();
+
         let others = folders.iter().filter(|folder| ["damaged", "packs"].contains(&file_name(folder)));
         self.list_into(found, others.cloned().collect(), first).await?;
         self.put_in_order(found);
+
         let packs: Vec<ChainLink> = found.leading_to(u64::MAX, &self.keys).iter().map(|pack| pack.name).collect();
         folders.retain(|folder| file_name(folder).starts_with(|first: char| first.is_ascii_digit()));
         let hours: Vec<String> = folders.iter().map(|folder| file_name(folder).to_string()).collect();
         found.packed_hours = packed_hours(&hours, &packs);
+
         folders.retain(|folder| found.packed_hours.binary_search(&file_name(folder).to_string()).is_err());
         self.list_into(found, folders, first).await
     }
 
     /// Names that begin with a number below `first` may be left out.
     async fn list_into(&self, found: &mut Inventory, folders: Vec<Path>, first: u64) -> Result<(), ArchiveError> {
-        let root = format!("{}/", self.path);
-        let list = |folder: &Path| {
-            if first == 0 || file_name(folder) == "damaged" {
-                return self.store.list(Some(folder));
-            }
-            self.store.list_with_offset(Some(folder), &folder.clone().join(format!("{first:016x}")))
-        };
-        let listings: Vec<_> = folders.iter().map(|folder| list(folder).try_collect::<Vec<_>>()).collect();
+        let listings: Vec<_> =
+            folders.iter().map(|folder| self.listing(folder, first).try_collect::<Vec<_>>()).collect();
         let mut listings = stream::iter(listings).buffer_unordered(TOGETHER);
+
+        let root = format!("{}/", self.path);
         while let Some(objects) = listings.try_next().await? {
             for object in objects {
                 found.add(object.location.as_ref().strip_prefix(&root).unwrap_or_default(), &object);
             }
         }
         Ok(())
+    }
+
+    fn listing(&self, folder: &Path, first: u64) -> BoxStream<'static, object_store::Result<ObjectMeta>> {
+        if first == 0 || file_name(folder) == "damaged" {
+            return self.store.list(Some(folder));
+        }
+        self.store.list_with_offset(Some(folder), &folder.clone().join(format!("{first:016x}")))
     }
 
     /// Sorts the objects, and marks those that are known to be damaged.
@@ -230,12 +239,18 @@ impl Folder {
                 found.unrecorded.push(place.clone());
             }
         }
+
         let mut links = std::mem::take(&mut found.links);
-        links.iter_mut().for_each(|link| link.is_whole &= !found.is_damaged(|| link.name.place(), 0));
+        for link in &mut links {
+            link.is_whole &= !found.is_damaged(|| link.name.place(), 0);
+        }
         links.sort_unstable_by_key(|link| (link.name.last, link.name.is_pack));
         found.links = links;
+
         let mut parts = std::mem::take(&mut found.parts);
-        parts.iter_mut().for_each(|part| part.is_whole &= !found.is_damaged(|| part.name.place(), 0));
+        for part in &mut parts {
+            part.is_whole &= !found.is_damaged(|| part.name.place(), 0);
+        }
         parts.sort_unstable_by_key(|part| part.name);
         found.parts = parts;
     }
@@ -246,6 +261,7 @@ impl Folder {
         if damages.len() >= DAMAGES_MAX {
             damages.pop_first();
         }
+
         damages.insert((self.name.clone(), damage_place(&place, tenant)));
         ArchiveError::Damaged(place)
     }
@@ -291,6 +307,7 @@ impl Folder {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             found => found?.bytes().await?,
         };
+
         let salt = found.get(1..=KEY_BYTES).and_then(|salt| Salt::try_from(salt).ok());
         Ok(salt.filter(|salt| salt_object(salt) == found))
     }
@@ -306,11 +323,15 @@ impl Folder {
 
     /// Reads an index. An object of up to `whole_bytes` is read as a whole.
     pub(crate) async fn open(&self, link: ChainLink, whole_bytes: u64) -> Result<Opened, ArchiveError> {
-        let (place, is_whole) = (link.place(), link.bytes <= whole_bytes.max(INDEX_READ_BYTES));
-        let head = self.read(place.clone(), (!is_whole).then_some(0..INDEX_READ_BYTES)).await?;
+        let place = link.place();
+        let is_whole = link.bytes <= whole_bytes.max(INDEX_READ_BYTES);
+        let range = if is_whole { None } else { Some(0..INDEX_READ_BYTES) };
+        let head = self.read(place.clone(), range).await?;
+
         let length = head.get(1..HEAD_BYTES).and_then(|length| length.try_into().ok()).map(u32::from_le_bytes);
         let end = length.map(|length| HEAD_BYTES + length as usize).filter(|end| *end as u64 <= link.bytes);
         let Some(end) = end else { return Err(self.damaged(place, 0)) };
+
         let sealed = match head.get(HEAD_BYTES..end) {
             Some(sealed) => head.slice_ref(sealed),
             None => self.read(place.clone(), Some(HEAD_BYTES as u64..end as u64)).await?,
@@ -318,8 +339,11 @@ impl Folder {
         let Some(contents) = open::<Contents>(&self.key(link.key, &[])?, &link.label(), &sealed) else {
             return Err(self.damaged(place, 0));
         };
+
         let mut offsets = vec![end as u64];
-        contents.rows.iter().for_each(|row| offsets.push(offsets[offsets.len() - 1] + row.bytes));
+        for row in &contents.rows {
+            offsets.push(offsets[offsets.len() - 1] + row.bytes);
+        }
         Ok(Opened { link, contents, offsets, whole: if is_whole { head } else { Bytes::new() } })
     }
 
@@ -330,7 +354,9 @@ impl Folder {
             Some(sealed) => sealed,
             None => self.read(link.place(), Some(range)).await?,
         };
-        open(&self.key(link.key, &[])?, &catalog_label(link.last), &sealed).ok_or_else(|| self.damaged(link.place(), 0))
+
+        let key = self.key(link.key, &[])?;
+        open(&key, &catalog_label(link.last), &sealed).ok_or_else(|| self.damaged(link.place(), 0))
     }
 
     /// Writes an object of changes or a pack. Returns its name, which has its length.
@@ -345,12 +371,14 @@ impl Folder {
         let index = seal(&key, &link.label(), contents);
         let mut head = vec![VERSION];
         head.put_u32_le(u32::try_from(index.len()).expect("an index is far shorter than 4 GiB"));
+
         let catalog = match catalog {
             Some(catalog) => {
                 Some(offload(catalog.encoded_len(), move || seal(&key, &catalog_label(link.last), &catalog)).await)
             }
             None => None,
         };
+
         let all: Vec<Bytes> = [head.into(), index].into_iter().chain(sections).chain(catalog).collect();
         link.bytes = all.iter().map(|part| part.len() as u64).sum();
         self.store.put(&self.at(&link.place()), all.into_iter().collect()).await?;
@@ -360,10 +388,8 @@ impl Folder {
     /// Reads a part of a copy, and returns what is sealed in it.
     pub(crate) async fn part(&self, part: CopyPart) -> Result<Bytes, ArchiveError> {
         let content = self.read(part.place(), None).await?;
-        match content.first() == Some(&VERSION) && crc32fast::hash(&content) == part.checksum {
-            true => Ok(content.slice(1..)),
-            false => Err(self.damaged(part.place(), 0)),
-        }
+        let is_sound = content.first() == Some(&VERSION) && crc32fast::hash(&content) == part.checksum;
+        if is_sound { Ok(content.slice(1..)) } else { Err(self.damaged(part.place(), 0)) }
     }
 }
 
@@ -398,9 +424,12 @@ pub(crate) fn frame(key: &Key, tenant: u32, number: u64, segment: &Segment) -> B
 pub(crate) fn frames(mut row: Bytes) -> impl Iterator<Item = (u64, Bytes)> {
     std::iter::from_fn(move || {
         let (number, rest) = row.split_first_chunk()?;
-        let (number, end) =
-            (u64::from_le_bytes(*number), FRAME_BYTES + u32::from_le_bytes(*rest.first_chunk()?) as usize);
-        (end <= row.len()).then(|| (number, row.split_to(end).slice(FRAME_BYTES..)))
+        let number = u64::from_le_bytes(*number);
+        let end = FRAME_BYTES + u32::from_le_bytes(*rest.first_chunk()?) as usize;
+        if end > row.len() {
+            return None;
+        }
+        Some((number, row.split_to(end).slice(FRAME_BYTES..)))
     })
 }
 

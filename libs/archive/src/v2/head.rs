@@ -73,9 +73,14 @@ struct IndexCache {
 impl IndexCache {
     async fn open(&self, folder: &Folder, link: ChainLink) -> Result<Arc<Opened>, ArchiveError> {
         let has_room = self.index_bytes.load(Ordering::Relaxed) < CACHED_INDEX_BYTES;
-        let cell = match (self.opened.lock(), (link.last, link.is_pack)) {
-            (mut opened, key) if has_room => Arc::clone(opened.entry(key).or_default()),
-            (opened, key) => opened.get(&key).cloned().unwrap_or_default(),
+        let key = (link.last, link.is_pack);
+        let cell = {
+            let mut opened = self.opened.lock();
+            if has_room {
+                Arc::clone(opened.entry(key).or_default())
+            } else {
+                opened.get(&key).cloned().unwrap_or_default()
+            }
         };
 
         let opened = cell.get_or_try_init(|| async {
@@ -127,6 +132,7 @@ async fn unwrap(
     if wrapped.name_list.is_empty() {
         return Ok((catalog, DeletedNames::InCatalog));
     }
+
     let list = match NameList::read(folder, &wrapped.name_list).await {
         Ok(list) => list,
         Err(failure) => return Ok((catalog, DeletedNames::Lost(failure))),
@@ -159,18 +165,22 @@ impl FolderHead {
         if inventory.links.last().is_some_and(|newest| !folder.keys.has(newest.name.key)) {
             return Err(ArchiveError::OtherKey);
         }
+
         let chain = Chain::of(&inventory, &folder.keys, u64::MAX);
         let mut catalogs =
             inventory.links.iter().filter(|link| link.is_whole && link.name.has_catalog).map(|link| link.name);
         let Some(newest) = catalogs.rfind(|link| folder.keys.has(link.key) && !chain.is_void(link.last)) else {
             return Ok(Err(inventory));
         };
+
         let chain = match chain.hole_after(newest.last) {
             Some(before) => {
-                Chain::of(&inventory, &folder.keys, before.map_or(newest.last, |link| link.last.max(newest.last)))
+                let last = before.map_or(newest.last, |link| link.last.max(newest.last));
+                Chain::of(&inventory, &folder.keys, last)
             }
             None => chain,
         };
+
         let opened = folder.open(newest, if newest.is_pack { 0 } else { WHOLE_BYTES }).await?;
         let stored = folder.catalog(&opened).await?;
         let may_be_amended = stored.wrapped.is_some();
@@ -179,7 +189,8 @@ impl FolderHead {
         let mut tenants: BTreeMap<u32, Listed> = catalog.tenants.drain(..).map(|tenant| (tenant.id, tenant)).collect();
         let cache = IndexCache::default();
 
-        let mut newest_contents = (0, false);
+        let mut applied_index = 0;
+        let mut is_announced = false;
         let mut amended_names = BTreeMap::new();
         let later: Vec<ChainLink> = chain.after(newest.last).iter().map(|link| link.name).collect();
         let later = stream::iter(later).map(|link| cache.open(&folder, link)).buffered(TOGETHER);
@@ -198,7 +209,8 @@ impl FolderHead {
             for row in &opened.contents.rows {
                 tenants.entry(row.tenant).and_modify(|tenant| tenant.add(row));
             }
-            newest_contents = (opened.contents.applied_index, opened.contents.is_announced);
+            applied_index = opened.contents.applied_index;
+            is_announced = opened.contents.is_announced;
         }
         drop(later);
         catalog.amend(amended_names);
@@ -209,7 +221,6 @@ impl FolderHead {
         }
 
         let last = chain.last().unwrap_or(newest);
-        let (applied_index, is_announced) = newest_contents;
         Ok(Ok(FolderHead {
             folder,
             inventory,
@@ -280,17 +291,22 @@ impl FolderHead {
         let own =
             self.catalog.records.iter().map(|record| CellRecord::decode(record.clone()).map_err(|_| self.is_newer()));
         let tenants = self.tenants.values().filter(|tenant| !tenant.is_gone());
-        own.chain(tenants.map(|tenant| Ok(CellRecord::Tenant(tenant.name.clone(), self.profile(tenant)?.into()))))
-            .collect()
+        let tenants = tenants.map(|tenant| Ok(CellRecord::Tenant(tenant.name.clone(), self.profile(tenant)?.into())));
+        own.chain(tenants).collect()
     }
 
     /// Returns whether an object is missing after the last whole second that may have had settings.
     pub(crate) fn may_lack_settings(&self) -> bool {
-        let mut later = self.inventory.links.iter().map(|link| link.name).filter(|link| link.last > self.last.last);
-        let may_have_settings = |link: ChainLink| link.has_catalog || (self.may_be_amended && !link.is_partial);
-        let follow =
-            |before: u64, link: ChainLink| (link.previous <= before && !may_have_settings(link)).then_some(link.last);
-        later.try_fold(self.last.last, follow).is_none()
+        let mut reached = self.last.last;
+        for link in self.inventory.links.iter().map(|link| link.name).filter(|link| link.last > self.last.last) {
+            let follows_hole = link.previous > reached;
+            let may_have_settings = link.has_catalog || (self.may_be_amended && !link.is_partial);
+            if follows_hole || may_have_settings {
+                return true;
+            }
+            reached = link.last;
+        }
+        false
     }
 
     /// Returns the error for content that is authentic and cannot be decoded.

@@ -17,26 +17,33 @@ const FEW_HOURS: usize = 3;
 /// Returns those of the hours that need no listing. Hours and packs come in their order.
 pub(crate) fn packed_hours(hours: &[String], packs: &[ChainLink]) -> Vec<String> {
     let (Some(first), Some(newest)) = (packs.first(), packs.last()) else { return Vec::new() };
-    let before = |seconds: i64| {
-        let name = hour_name(seconds);
-        hours.partition_point(|hour| *hour < name)
-    };
-    let through = |seconds: i64| {
-        let name = hour_name(seconds);
-        hours.partition_point(|hour| *hour <= name)
-    };
+
     let mut is_packed = vec![true; hours.len()];
-    is_packed[before(newest.until)..].fill(false);
+    is_packed[hours_before(hours, newest.until)..].fill(false);
+
     for pair in packs.windows(2).filter(|pair| pair[1].previous != pair[0].last) {
-        let (one, other) = (pair[0].until, pair[1].until);
-        is_packed[before(one.min(other))..through(one.max(other))].fill(false);
+        let earlier = pair[0].until.min(pair[1].until);
+        let later = pair[0].until.max(pair[1].until);
+        is_packed[hours_before(hours, earlier)..hours_through(hours, later)].fill(false);
     }
+
     // What precedes the first pack has mostly expired, and some stores keep its empty folders.
     if first.previous != 0 {
-        let end = through(first.until);
+        let end = hours_through(hours, first.until);
         is_packed[end.saturating_sub(FEW_HOURS)..end].fill(false);
     }
+
     let packed: Vec<String> =
         hours.iter().zip(is_packed).filter(|(_, is_packed)| *is_packed).map(|(hour, _)| hour.clone()).collect();
     if packed.len() > FEW_HOURS { packed } else { Vec::new() }
+}
+
+fn hours_before(hours: &[String], seconds: i64) -> usize {
+    let name = hour_name(seconds);
+    hours.partition_point(|hour| *hour < name)
+}
+
+fn hours_through(hours: &[String], seconds: i64) -> usize {
+    let name = hour_name(seconds);
+    hours.partition_point(|hour| *hour <= name)
 }

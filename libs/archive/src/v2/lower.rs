@@ -28,7 +28,10 @@ pub(crate) async fn lower(folder: &Folder) -> Result<bool, ArchiveError> {
 
     // Listings leave out hours before the first pack, so that one must begin the chain.
     let has_pack = head.chain.links().any(|link| link.is_pack);
-    if let Some(first) = head.chain.links().next().filter(|first| !has_pack && *first != head.last) {
+    if !has_pack
+        && let Some(first) = head.chain.links().next()
+        && first != head.last
+    {
         pack_alone(folder, first, None).await?;
     }
 

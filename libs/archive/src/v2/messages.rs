@@ -195,7 +195,9 @@ impl Listed {
     /// Adds a row, unless it is known.
     pub(crate) fn add(&mut self, row: &SectionRow) {
         if row.last > self.last {
-            (self.last, self.revision, self.digest) = (row.last, row.revision, row.digest);
+            self.last = row.last;
+            self.revision = row.revision;
+            self.digest = row.digest;
             self.keys = row.keys;
             self.changed_bytes += row.changed_bytes;
             if row.follows % 2 == 1 {

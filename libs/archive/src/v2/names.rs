@@ -39,7 +39,8 @@ impl ChainLink {
         } else {
             ""
         };
-        let (era, until) = (time_name(self.era), time_name(self.until));
+        let era = time_name(self.era);
+        let until = time_name(self.until);
         format!("changes/{folder}/{last:016x}-{previous:016x}-{era}-{until}-{key:08x}-{bytes}{kind}")
     }
 
@@ -90,9 +91,10 @@ pub(crate) struct CopyPart {
 impl CopyPart {
     pub(crate) fn place(&self) -> String {
         let CopyName { tenant, number, key, revision, .. } = self.copy;
-        let (era, seconds) = (time_name(self.copy.era), time_name(self.copy.seconds));
-        let (part, bytes, checksum, last) =
-            (self.number, self.bytes, self.checksum, if self.is_last { "-last" } else { "" });
+        let era = time_name(self.copy.era);
+        let seconds = time_name(self.copy.seconds);
+        let CopyPart { number: part, bytes, checksum, .. } = self;
+        let last = if self.is_last { "-last" } else { "" };
         format!(
             "copies/{tenant:08x}/{number:016x}-{era}-{seconds}-{key:08x}-{revision}/{part:08x}-{bytes}-{checksum:08x}{last}"
         )
@@ -113,9 +115,14 @@ impl CopyPart {
             key: hex(words.next()?)?,
             revision: words.next()?.parse().ok()?,
         };
-        let (number, bytes, checksum) = (hex(words.next()?)?, words.next()?.parse().ok()?, hex(words.next()?)?);
-        Some(CopyPart { copy, number, bytes, checksum, is_last: place.ends_with("-last") })
-            .filter(|part| part.place() == place)
+        let part = CopyPart {
+            copy,
+            number: hex(words.next()?)?,
+            bytes: words.next()?.parse().ok()?,
+            checksum: hex(words.next()?)?,
+            is_last: place.ends_with("-last"),
+        };
+        (part.place() == place).then_some(part)
     }
 }
 
@@ -145,8 +152,10 @@ pub fn folder_name(cluster_id: u64, seconds: i64, tail: Option<u64>) -> String {
 /// Returns what [`folder_name`] was given.
 pub(crate) fn parse_folder(name: &str) -> Option<(u64, i64, Option<u64>)> {
     let mut words = name.split('-');
-    let parsed = (hex(words.next()?)?, parse_time(words.next()?)?, words.next().and_then(hex));
-    (folder_name(parsed.0, parsed.1, parsed.2) == name).then_some(parsed)
+    let cluster_id = hex(words.next()?)?;
+    let seconds = parse_time(words.next()?)?;
+    let tail = words.next().and_then(hex);
+    (folder_name(cluster_id, seconds, tail) == name).then_some((cluster_id, seconds, tail))
 }
 
 fn hex<T: TryFrom<u64>>(word: &str) -> Option<T> {

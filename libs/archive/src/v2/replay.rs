@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use tenure_storage::piece::PIECE_CHANGES;
 use tenure_storage::{Auth, HistoryEnd, LeaseId, NamedLeases, PastChange, Piece, Profile, Revision};
 
@@ -43,52 +43,52 @@ pub(crate) fn segments(
     (parts, copied): (Vec<CopyPart>, u64),
     rows: Vec<RowPlace>,
 ) -> SealedSegments {
-    let ahead = |longest: Option<u64>| {
-        usize::try_from(AHEAD_BYTES / longest.unwrap_or(1).max(1)).unwrap_or(AHEAD_MAX).clamp(1, AHEAD_MAX)
-    };
-    let parts_ahead = ahead(parts.iter().map(|part| part.bytes).max());
-    let rows_ahead = ahead(rows.iter().map(|row| row.range.end - row.range.start).max());
+    let parts_ahead = reads_ahead(parts.iter().map(|part| part.bytes).max());
+    let rows_ahead = reads_ahead(rows.iter().map(|row| row.range.end - row.range.start).max());
+
     let of_parts = folder.clone();
-    let parts = stream::iter(parts).map(move |part| {
-        let folder = of_parts.clone();
-        async move {
-            let (key, content) = (Arc::new(folder.key(part.copy.key, &salt)?), folder.part(part).await?);
-            Ok::<_, ArchiveError>(Sealed {
-                place: part.place(),
-                label: part.label(),
-                key,
-                content,
-                until_seconds: None,
-            })
-        }
-    });
+    let parts = stream::iter(parts).map(move |part| read_part(of_parts.clone(), salt, part));
     let of_rows = folder.clone();
-    let sections = stream::iter(rows).map(move |row| {
-        let folder = of_rows.clone();
-        async move {
-            let (place, key) = (row.link.place(), Arc::new(folder.key(row.link.key, &salt)?));
-            let content = match row.read {
-                Some(read) => read,
-                None => folder.read(place.clone(), Some(row.range)).await?,
-            };
-            if crc32fast::hash(&content) != row.checksum {
-                return Err(folder.damaged(place, tenant));
-            }
-            let until_seconds = Some(row.until_seconds);
-            Ok(stream::iter(frames(content).filter(move |(number, _)| *number > copied).map(
-                move |(number, content)| {
-                    Ok(Sealed {
-                        place: place.clone(),
-                        label: section_label(tenant, number),
-                        key: Arc::clone(&key),
-                        content,
-                        until_seconds,
-                    })
-                },
-            )))
-        }
-    });
+    let sections = stream::iter(rows).map(move |row| read_row(of_rows.clone(), tenant, salt, copied, row));
+
     parts.buffered(parts_ahead).chain(sections.buffered(rows_ahead).try_flatten()).boxed()
+}
+
+fn reads_ahead(longest_bytes: Option<u64>) -> usize {
+    let fitting = AHEAD_BYTES / longest_bytes.unwrap_or(1).max(1);
+    usize::try_from(fitting).unwrap_or(AHEAD_MAX).clamp(1, AHEAD_MAX)
+}
+
+async fn read_part(folder: Folder, salt: Salt, part: CopyPart) -> Result<Sealed, ArchiveError> {
+    let key = Arc::new(folder.key(part.copy.key, &salt)?);
+    let content = folder.part(part).await?;
+    Ok(Sealed { place: part.place(), label: part.label(), key, content, until_seconds: None })
+}
+
+/// Returns the sections of a row after the object `copied`.
+async fn read_row(
+    folder: Folder,
+    tenant: u32,
+    salt: Salt,
+    copied: u64,
+    row: RowPlace,
+) -> Result<impl Stream<Item = Result<Sealed, ArchiveError>>, ArchiveError> {
+    let place = row.link.place();
+    let key = Arc::new(folder.key(row.link.key, &salt)?);
+    let content = match row.read {
+        Some(read) => read,
+        None => folder.read(place.clone(), Some(row.range)).await?,
+    };
+    if crc32fast::hash(&content) != row.checksum {
+        return Err(folder.damaged(place, tenant));
+    }
+
+    let until_seconds = Some(row.until_seconds);
+    let later = frames(content).filter(move |(number, _)| *number > copied);
+    Ok(stream::iter(later.map(move |(number, content)| {
+        let label = section_label(tenant, number);
+        Ok(Sealed { place: place.clone(), label, key: Arc::clone(&key), content, until_seconds })
+    })))
 }
 
 /// Returns the pieces after the change at `after`. Without `keeps_history` the tenant comes back
@@ -99,6 +99,7 @@ pub(crate) fn replay(folder: &Folder, salt: Salt, plan: Plan, after: Revision, k
     let all = segments(folder, (tenant, salt), (copy.parts, copy.name.number), rows);
     let compacted = if keeps_history { compact_revision } else { i64::MAX };
     let joiner = Joiner { wanted_revision: revision, compacted, sent: after, ..Joiner::default() };
+
     let folder = folder.clone();
     let next = move |(mut all, mut joiner, folder): (SealedSegments, Box<Joiner>, Folder)| async move {
         while joiner.ready.is_empty() && !joiner.has_ended {
@@ -106,10 +107,13 @@ pub(crate) fn replay(folder: &Folder, salt: Salt, plan: Plan, after: Revision, k
                 joiner.end().ok_or_else(|| ArchiveError::Damaged(format!("copies/{tenant:08x}")))?;
                 break;
             };
-            let (place, of) = (sealed.place.clone(), if sealed.until_seconds.is_some() { tenant } else { 0 });
+
+            let place = sealed.place.clone();
+            let damaged_tenant = if sealed.until_seconds.is_some() { tenant } else { 0 };
             let taken;
             (taken, joiner) = offload(sealed.content.len(), move || (joiner.take(&sealed), joiner)).await;
-            taken.ok_or_else(|| folder.damaged(place, of))?;
+            taken.ok_or_else(|| folder.damaged(place, damaged_tenant))?;
+
             if let Some(revision) = revision.filter(|revision| *revision < joiner.copy_compact_revision) {
                 return Err(ArchiveError::NoRevision(revision));
             }
@@ -156,6 +160,7 @@ impl Joiner {
                         mark.seconds > until || self.wanted_revision.is_some_and(|wanted| mark.revision > wanted);
                 }
             }
+
             if !self.is_cut {
                 self.apply(mark);
             } else if self.wanted_revision.is_some() {
@@ -166,12 +171,14 @@ impl Joiner {
                 }
             }
         }
+
         let last = self.wanted_revision.unwrap_or(self.mark.revision);
         for piece in &segment.pieces {
             for change in Piece::decode(piece).ok()?.changes {
                 if change.at.main > last || change.at <= self.taken {
                     continue;
                 }
+
                 self.taken = change.at;
                 if sealed.until_seconds.is_some() && change.at.main <= self.compacted {
                     self.hold(change)?;
@@ -187,7 +194,8 @@ impl Joiner {
     fn apply(&mut self, mut mark: SecondMark) {
         let pairs = std::mem::take(&mut mark.leases);
         let ended = if mark.has_all_leases { self.leases.keys().map(|id| (*id, 0)).collect() } else { Vec::new() };
-        for (id, ttl_seconds) in ended.into_iter().chain(pairs.chunks_exact(2).map(|pair| (pair[0], pair[1]))) {
+        let changed = pairs.chunks_exact(2).map(|pair| (pair[0], pair[1]));
+        for (id, ttl_seconds) in ended.into_iter().chain(changed) {
             match ttl_seconds {
                 0 => self.leases.remove(&id),
                 _ => self.leases.insert(id, ttl_seconds),
@@ -195,11 +203,14 @@ impl Joiner {
             self.open.leases.push((LeaseId(id), ttl_seconds));
             self.close_if(Piece::is_full);
         }
+
         if mark.profile.is_empty() {
-            (mark.profile, mark.auth) = (self.mark.profile.clone(), self.mark.auth.clone());
+            mark.profile = self.mark.profile.clone();
+            mark.auth = self.mark.auth.clone();
         } else {
             // Copied, because they would keep their section in memory.
-            (mark.profile, mark.auth) = (Bytes::copy_from_slice(&mark.profile), Bytes::copy_from_slice(&mark.auth));
+            mark.profile = Bytes::copy_from_slice(&mark.profile);
+            mark.auth = Bytes::copy_from_slice(&mark.auth);
         }
         self.mark = mark;
     }
@@ -211,13 +222,13 @@ impl Joiner {
             true => &change.stored[..],
             false => tenure_storage::key_value::KeyValue::decode(&change.stored).ok()?.key,
         };
-        let cost = |change: &PastChange| change.stored.len() + 128;
-        if let Some(replaced) =
-            self.newest.insert(Bytes::copy_from_slice(key), change.at).and_then(|at| self.window.remove(&at))
-        {
-            self.window_bytes -= cost(&replaced);
+
+        let earlier = self.newest.insert(Bytes::copy_from_slice(key), change.at);
+        if let Some(replaced) = earlier.and_then(|at| self.window.remove(&at)) {
+            self.window_bytes -= held_bytes(&replaced);
         }
-        self.window_bytes += cost(&change);
+
+        self.window_bytes += held_bytes(&change);
         self.window.insert(change.at, change);
         if self.window_bytes >= WINDOW_BYTES {
             self.flush();
@@ -226,9 +237,14 @@ impl Joiner {
     }
 
     fn flush(&mut self) {
-        if !self.window.is_empty() {
-            (self.newest, self.window_bytes) = (HashMap::new(), 0);
-            std::mem::take(&mut self.window).into_values().for_each(|change| self.send(change));
+        if self.window.is_empty() {
+            return;
+        }
+
+        self.newest = HashMap::new();
+        self.window_bytes = 0;
+        for change in std::mem::take(&mut self.window).into_values() {
+            self.send(change);
         }
     }
 
@@ -241,10 +257,12 @@ impl Joiner {
         if !is_due(&self.open) {
             return;
         }
+
         let mut piece = std::mem::take(&mut self.open);
         // Also the changes that the cell has may have named leases, which have to end.
         self.named.complete(&mut piece);
         piece.changes.retain(|change| change.at > self.sent);
+
         piece.after = self.sent;
         self.sent = piece.last();
         self.unsent_leases.extend(piece.leases.drain(..));
@@ -263,6 +281,7 @@ impl Joiner {
             }
             piece.leases.push(lease);
         }
+
         if !piece.changes.is_empty() || !piece.leases.is_empty() {
             self.ready.push_back(PastPart::Piece(piece));
         }
@@ -273,18 +292,23 @@ impl Joiner {
         self.close_if(|_| true);
         self.unsent_leases.extend(self.named.ends(self.sent).into_iter().flat_map(|piece| piece.leases));
         self.pass(Piece { after: self.sent, ..Piece::default() });
+
         let revision = self.wanted_revision.unwrap_or(self.mark.revision);
         let compact_revision =
             self.mark.compact_revision.max(self.copy_compact_revision).max(self.compacted).min(revision);
-        let auth = Some(self.mark.auth.clone()).filter(|auth| !auth.is_empty()).map(Auth::decode).transpose().ok()?;
+        let auth = if self.mark.auth.is_empty() { None } else { Some(Auth::decode(self.mark.auth.clone()).ok()?) };
+        let end = HistoryEnd { revision, compact_revision, auth };
         let profile = Profile::decode(self.mark.profile.clone()).ok()?;
-        self.ready.push_back(PastPart::End(Box::new(PastEnd {
-            end: HistoryEnd { revision, compact_revision, auth },
-            profile,
-        })));
+
+        self.ready.push_back(PastPart::End(Box::new(PastEnd { end, profile })));
         self.has_ended = true;
         Some(())
     }
+}
+
+/// Returns the memory that a change takes in the window.
+fn held_bytes(change: &PastChange) -> usize {
+    change.stored.len() + 128
 }
 
 #[cfg(test)]
