@@ -14,7 +14,7 @@ use super::session::{Leader, Upkeep};
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
 use crate::v2::chain::Chain;
-use crate::v2::folder::{ALL_PLACES, Inventory};
+use crate::v2::folder::{ALL_PLACES, Inventory, Salt};
 use crate::v2::messages::VERSION;
 
 impl<L: Leader> Upkeep<L> {
@@ -60,11 +60,13 @@ impl<L: Leader> Upkeep<L> {
     pub(super) async fn check_at(&self, checked_at: &mut Option<Instant>) -> Option<(Inventory, Chain)> {
         let began = Instant::now();
         self.0.known.lock().check_began = Some(began);
+
         let checked = self.compare().await;
         let error = match &checked {
             Ok((_, chain)) => self.probe(chain).await.err().map(|error| format!("read the backup: {error}")),
             Err(error) => Some(format!("check the backup: {error}")),
         };
+
         *checked_at = Some(began);
         let mut known = self.0.known.lock();
         known.check_began = None;
@@ -82,12 +84,15 @@ impl<L: Leader> Upkeep<L> {
                 return Err(error);
             }
         }
+
         let Some(newest) = chain.last() else { return Ok(()) };
         self.prove(Needed::Link(newest)).await
     }
 
     async fn compare(&self) -> Result<(Inventory, Chain), ArchiveError> {
-        let (session, folder) = (&*self.0, &self.0.folder);
+        let session = &*self.0;
+        let folder = &self.0.folder;
+
         // Only what was written before the listing has to be in it.
         let (head, believed) = {
             let known = session.known.lock();
@@ -100,18 +105,15 @@ impl<L: Leader> Upkeep<L> {
         if PlantedBug::TrustMemory.is_planted() {
             return Ok((inventory, chain));
         }
+
         match folder.read("about".to_string(), None).await {
             Err(ArchiveError::Damaged(_)) => folder.put("about", Bytes::from_static(&[VERSION])).await?,
             about => _ = about?,
         }
-        for id in believed.keys().filter(|id| !inventory.salts.contains(id)).copied().collect::<Vec<_>>() {
-            // The salt of a tenant that is gone was deleted on purpose.
-            let is_there = |known: &Known| {
-                known.tenants.get(&id).is_some_and(|tracked| !tracked.listed.is_gone() || !tracked.copy.is_whole())
-            };
-            let salt = Some(session.known.lock())
-                .filter(|known| is_there(known))
-                .and_then(|known| known.salts.get(&id).copied());
+
+        let saltless: Vec<u32> = believed.keys().filter(|id| !inventory.salts.contains(id)).copied().collect();
+        for id in saltless {
+            let salt = salt_to_put_back(&session.known.lock(), id);
             if let Some(salt) = salt {
                 folder.put_salt(id, &salt).await?;
                 inventory.salts.insert(id);
@@ -119,42 +121,60 @@ impl<L: Leader> Upkeep<L> {
         }
         self.check_names().await;
 
-        let (timeline, mut known) = (session.leader.timeline(), session.known.lock());
+        let timeline = session.leader.timeline();
+        let mut known = session.known.lock();
         let is_foreign = |number: u64| {
             number > session.first && timeline.is_backed_up() && !timeline.continues(number) && number > last
         };
         known.is_shared |= inventory.links.last().is_some_and(|newest| is_foreign(newest.name.last))
             && !PlantedBug::IgnoreForks.is_planted();
+
         known.packs = chain.links().filter(|link| link.is_pack).map(|link| link.last).collect();
         known.packed_until = chain.links().rfind(|link| link.is_pack).map_or(0, |pack| pack.until);
+
         let before = [0].into_iter().chain(chain.links().map(|link| link.last));
         let missing = chain.links().zip(before).filter(|(link, before)| link.previous != *before);
         known.last_missing = missing.last().map_or(0, |(link, _)| link.previous);
+
         let catalog = inventory.links.iter().rfind(|link| {
             link.name.has_catalog && link.is_whole && link.name.last <= last && !chain.is_void(link.name.last)
         });
-        let is_whole = catalog.is_some_and(|catalog| chain.hole_after(catalog.name.last).is_none())
-            && chain.last().is_some_and(|link| link.last == last);
-        known.is_cut_off = head.is_some() && !is_whole;
+        let follows_catalog = catalog.is_some_and(|catalog| chain.hole_after(catalog.name.last).is_none());
+        let reaches_head = chain.last().is_some_and(|link| link.last == last);
+        known.is_cut_off = head.is_some() && !(follows_catalog && reaches_head);
         known.wants_catalog |= known.is_cut_off;
-        let next = known.head.map_or(session.first - 1, |head| head.last + 1);
-        for (id, tracked) in believed.iter().filter(|(_, tracked)| head.is_some() && !tracked.listed.is_gone()) {
-            let is_lost = chain.present_copy(&inventory, &folder.keys, &tracked.listed).is_none();
-            if let Some(now) = known
-                .tenants
-                .get_mut(id)
-                .filter(|now| is_lost && tracked.copy.is_whole() && now.copy.is_whole() && !now.listed.is_gone())
-            {
+
+        if head.is_some() {
+            self.note_lost_copies(&mut known, &believed, &inventory, &chain);
+        }
+        drop(known);
+        Ok((inventory, chain))
+    }
+
+    /// Has those tenants copied again whose whole copy no longer leads to their present. `believed`
+    /// has them as before the listing.
+    fn note_lost_copies(
+        &self,
+        known: &mut Known,
+        believed: &BTreeMap<u32, Tracked>,
+        inventory: &Inventory,
+        chain: &Chain,
+    ) {
+        let next = known.head.map_or(self.0.first - 1, |head| head.last + 1);
+        for (id, before) in believed.iter().filter(|(_, before)| !before.listed.is_gone()) {
+            let is_lost = chain.present_copy(inventory, &self.0.folder.keys, &before.listed).is_none();
+            let Some(now) = known.tenants.get_mut(id) else { continue };
+
+            let counts_as_copied = before.copy.is_whole() && now.copy.is_whole();
+            if is_lost && counts_as_copied && !now.listed.is_gone() {
                 tracing::warn!(
                     tenant = now.listed.name,
                     "the store has lost or damaged an object of the backup: the tenant is copied again"
                 );
                 now.copy = PresentCopy::lost(next);
-                session.keeper.done.lock().losses += 1;
+                self.0.keeper.done.lock().losses += 1;
             }
         }
-        drop(known);
-        Ok((inventory, chain))
     }
 
     /// Notes which of the unlisted copies the store has. The tenants are as before the listing.
@@ -169,4 +189,15 @@ impl<L: Leader> Upkeep<L> {
             };
         }
     }
+}
+
+/// Returns the salt of a tenant, if the store must have it.
+fn salt_to_put_back(known: &Known, id: u32) -> Option<Salt> {
+    let tracked = known.tenants.get(&id)?;
+
+    // The salt of a tenant that is gone was deleted on purpose.
+    if tracked.listed.is_gone() && tracked.copy.is_whole() {
+        return None;
+    }
+    known.salts.get(&id).copied()
 }

@@ -68,6 +68,7 @@ impl<V: Reader> PastState<V> {
                 false => leases.insert(change.id, change.ttl_seconds),
             };
         }
+
         let leases = leases.into_iter().flat_map(|(id, ttl_seconds)| [id.0, ttl_seconds]).collect();
         Ok(SecondMark { has_all_leases: true, leases, ..self.sample.mark(self.seconds, true) })
     }
@@ -81,7 +82,9 @@ pub(super) fn next_segment<V: Reader>(
     bytes_max: usize,
 ) -> Result<u64, Fault> {
     let mut bytes = 0;
-    while let Some(open) = pieces.as_mut().filter(|_| bytes < bytes_max) {
+    while bytes < bytes_max
+        && let Some(open) = pieces.as_mut()
+    {
         match open.next_piece()?.map(|piece| piece.encode()) {
             Some(piece) => {
                 bytes += piece.len();
@@ -107,38 +110,40 @@ impl<L: Leader> Copies<L> {
 
     /// Returns the tenants that are to be copied now, those that cannot be restored first.
     pub(super) fn due(&self, known: &Known, now_seconds: i64) -> Vec<TenantId> {
-        let (keeper, key) = (&self.session.keeper, self.session.folder.keys.first());
-        let is_worth_it = |Tracked { listed, copy, .. }: &&Tracked| {
-            let PresentCopy::Whole(copy, bytes) = *copy else { return false };
-            if listed.is_gone() {
-                return false;
-            }
-            let has_changed = listed.last > copy.number + 1;
-            // A resting tenant is copied too, so that no lifecycle rule of the store takes its
-            // copy.
-            let seconds_max = if has_changed {
-                keeper.sizes.copy_seconds
-            } else {
-                keeper.sizes.copy_seconds.max(keeper.keep.seconds)
-            };
-            let packs_before = |number: u64| known.packs.partition_point(|last| *last < number) as u64;
-            let packs = packs_before(listed.last).saturating_sub(packs_before(copy.number));
-            // What a restore reads is at most three times the copy then.
-            let is_far = listed.changed_bytes + packs * PACK_COST_BYTES > keeper.sizes.changes_bytes.max(2 * bytes);
-            // A listing cannot tell whether a missing object matters once the tenant changes again.
-            copy.number < known.last_missing
-                || copy.key != key
-                || (now_seconds - copy.seconds).abs() >= seconds_max
-                || (has_changed && is_far)
-        };
+        let key = self.session.folder.keys.first();
         let rests = |id: u32| known.undecodable.get(&TenantId(id)).is_some_and(|at| at.elapsed() < UNDECODABLE_PAUSE);
         let idle = || known.tenants.values().filter(|tracked| tracked.copying.is_none() && !rests(tracked.listed.id));
-        let optional = idle().filter(is_worth_it).take(WAITING_MAX.saturating_sub(self.running.len()));
-        idle()
-            .filter(|tracked| tracked.copy.awaited().is_some())
-            .chain(optional)
-            .map(|tracked| TenantId(tracked.listed.id))
-            .collect()
+
+        let needed = idle().filter(|tracked| tracked.copy.awaited().is_some());
+        let room = WAITING_MAX.saturating_sub(self.running.len());
+        let optional = idle().filter(|tracked| self.is_worth_a_copy(known, tracked, key, now_seconds)).take(room);
+        needed.chain(optional).map(|tracked| TenantId(tracked.listed.id)).collect()
+    }
+
+    /// Returns whether a tenant that has a whole copy should get another. `key` seals now.
+    fn is_worth_a_copy(&self, known: &Known, tracked: &Tracked, key: u32, now_seconds: i64) -> bool {
+        let keeper = &self.session.keeper;
+        let listed = &tracked.listed;
+        let PresentCopy::Whole(copy, bytes) = tracked.copy else { return false };
+        if listed.is_gone() {
+            return false;
+        }
+
+        // A resting tenant is copied too, so that no lifecycle rule of the store takes its copy.
+        let has_changed = listed.last > copy.number + 1;
+        let seconds_max =
+            if has_changed { keeper.sizes.copy_seconds } else { keeper.sizes.copy_seconds.max(keeper.keep.seconds) };
+
+        let packs_before = |number: u64| known.packs.partition_point(|last| *last < number) as u64;
+        let packs = packs_before(listed.last).saturating_sub(packs_before(copy.number));
+        // What a restore reads is at most three times the copy then.
+        let is_far = listed.changed_bytes + packs * PACK_COST_BYTES > keeper.sizes.changes_bytes.max(2 * bytes);
+
+        // A listing cannot tell whether a missing object matters once the tenant changes again.
+        copy.number < known.last_missing
+            || copy.key != key
+            || (now_seconds - copy.seconds).abs() >= seconds_max
+            || (has_changed && is_far)
     }
 
     /// Begins a copy with this number and era.
@@ -151,19 +156,24 @@ impl<L: Leader> Copies<L> {
     ) {
         let tenant = state.id.0;
         let Some(tracked) = known.tenants.get_mut(&tenant) else { return };
-        (tracked.copying, tracked.listed.changed_bytes) = (Some(number), 0);
-        let (key, seconds, revision) = (self.session.folder.keys.first(), state.seconds, state.sample.revision);
-        let name = CopyName { tenant, number, era, seconds, key, revision };
-        let (session, turns) = (Arc::clone(&self.session), Arc::clone(&self.turns));
+        tracked.copying = Some(number);
+        tracked.listed.changed_bytes = 0;
+
+        let key = self.session.folder.keys.first();
+        let name = CopyName { tenant, number, era, seconds: state.seconds, key, revision: state.sample.revision };
+        let session = Arc::clone(&self.session);
+        let turns = Arc::clone(&self.turns);
         tenure_tasks::spawn_in(&mut self.running, "backup-copy", async move {
             let _turn = turns.acquire().await;
             let written = match write(&session, state, name, salt).await {
                 Err(WriteError::Undecodable(_)) => Ok(None),
                 written => written,
             };
+
             if matches!(written, Ok(Some(_))) {
                 session.known.lock().undecodable.remove(&TenantId(tenant));
             }
+
             if let Some(tracked) = session.known.lock().tenants.get_mut(&tenant) {
                 tracked.copying.take_if(|copying| *copying == number);
                 let needed = match tracked.copy {
@@ -172,7 +182,7 @@ impl<L: Leader> Copies<L> {
                     PresentCopy::Unlisted => session.first - 1,
                 };
                 let is_enough = number >= needed || number == tracked.listed.gone_number;
-                if let Some(bytes) = written.as_ref().ok().copied().flatten().filter(|_| is_enough) {
+                if is_enough && let Ok(Some(bytes)) = written {
                     tracked.copy = PresentCopy::Whole(name, bytes);
                 }
             }
@@ -186,7 +196,9 @@ impl<L: Leader> Copies<L> {
         while let Some(ended) = self.running.try_join_next() {
             if let Err(error) = ended.unwrap_or_else(|panic| Err(WriteError::Cell(panic.to_string()))) {
                 self.running = JoinSet::new();
-                self.session.known.lock().tenants.values_mut().for_each(|tracked| tracked.copying = None);
+                for tracked in self.session.known.lock().tenants.values_mut() {
+                    tracked.copying = None;
+                }
                 return Err(error);
             }
         }
@@ -202,39 +214,51 @@ async fn write<L: Leader>(
     copy: CopyName,
     salt: Salt,
 ) -> Result<Option<u64>, WriteError> {
-    let (folder, id) = (&session.folder, state.id);
+    let folder = &session.folder;
+    let id = state.id;
     let opened = session.read(id, move || {
         let Some(now) = state.capture.tenant(id)?.filter(|now| now.reclaimed_revision <= copy.revision) else {
             return Ok(None);
         };
+
         let mut mark = state.whole_mark()?;
         if now.reclaimed_revision > 0 {
             mark.compact_revision = mark.compact_revision.max(now.reclaimed_revision);
         }
-        Ok(Some((state.capture.changes(id, (Revision::default(), copy.revision), mark.compact_revision)?, mark)))
+        let pieces = state.capture.changes(id, (Revision::default(), copy.revision), mark.compact_revision)?;
+        Ok(Some((pieces, mark)))
     });
     let Some((mut pieces, mark)) = opened.await? else { return Ok(None) };
+
     if !session.confirm_salt(copy.tenant, Some(salt)).await? {
         return Ok(None);
     }
+
     if copy.number.is_multiple_of(2) {
         // This keeps the salt as young as the copy. A store that replaces no object keeps the old.
         let _ = folder.put_salt(copy.tenant, &salt).await;
     }
-    let (key, bytes_max) = (Arc::new(folder.key(copy.key, &salt)?), session.keeper.sizes.section_bytes);
-    let (mut marks, mut bytes) = (vec![mark], 0);
+
+    let key = Arc::new(folder.key(copy.key, &salt)?);
+    let bytes_max = session.keeper.sizes.section_bytes;
+    let mut marks = vec![mark];
+    let mut bytes = 0;
     for number in 0.. {
-        let (key, mut segment) = (Arc::clone(&key), Segment { marks: std::mem::take(&mut marks), pieces: Vec::new() });
+        let key = Arc::clone(&key);
+        let mut segment = Segment { marks: std::mem::take(&mut marks), pieces: Vec::new() };
         let read = session.read(id, move || {
             next_segment(&mut pieces, &mut segment, bytes_max)?;
             let part = CopyPart { copy, number, is_last: pieces.is_none(), ..CopyPart::default() };
             let content = [&[VERSION][..], &seal(&key, &part.label(), &segment)].concat();
-            Ok((CopyPart { bytes: content.len() as u64, checksum: crc32fast::hash(&content), ..part }, content, pieces))
+            let part = CopyPart { bytes: content.len() as u64, checksum: crc32fast::hash(&content), ..part };
+            Ok((part, content, pieces))
         });
         let (part, content, rest) = read.await?;
+
         folder.put(&part.place(), content.into()).await?;
         session.keeper.count(part.bytes);
-        (bytes, pieces) = (bytes + part.bytes, rest);
+        bytes += part.bytes;
+        pieces = rest;
         if part.is_last {
             break;
         }

@@ -31,9 +31,11 @@ impl<L: Leader> Upkeep<L> {
         if self.is_paused() {
             return Ok(Inventory::default());
         }
+
         let after = self.0.known.lock().swept_hour.clone();
-        let (swept, waiting) =
-            inventory.packed_hours.split_at(inventory.packed_hours.partition_point(|hour| *hour <= after));
+        let swept_count = inventory.packed_hours.partition_point(|hour| *hour <= after);
+        let (swept, waiting) = inventory.packed_hours.split_at(swept_count);
+
         let mut places = Vec::new();
         for hour in waiting.iter().chain(swept).take(SWEPT_HOURS) {
             self.0.known.lock().swept_hour.clone_from(hour);
@@ -69,8 +71,9 @@ impl<L: Leader> Upkeep<L> {
         if self.is_paused() {
             return;
         }
+
         let refusal = self.delete(expired).await.err();
-        self.0.known.lock().refused_at = refusal.is_some().then(Instant::now);
+        self.0.known.lock().refused_at = if refusal.is_some() { Some(Instant::now()) } else { None };
         if let Some(error) = refusal {
             let minutes = self.0.keeper.sizes.refusal_pause.as_secs() / 60;
             tracing::warn!(%error, "the store keeps expired objects of the backup; the next attempt is in {minutes} minutes");
@@ -81,9 +84,10 @@ impl<L: Leader> Upkeep<L> {
         let Expired { objects, tenants, first_format_before, .. } = expired;
         let folder = &self.0.folder;
         let has_any = !objects.is_empty() || !tenants.is_empty();
-        if let Some(warning) = short_retention(self.0.keeper.keep.seconds).filter(|_| has_any) {
+        if has_any && let Some(warning) = short_retention(self.0.keeper.keep.seconds) {
             tracing::warn!(objects = objects.len(), deleted_tenants = tenants.len(), "{warning}");
         }
+
         // A store may lock some objects, which must not keep the others.
         let delete = |places: Vec<String>| folder.delete(places.iter().map(|place| folder.at(place)).collect());
         let mut result = delete(objects.into_iter().map(|(_, place)| place).collect()).await;
@@ -93,7 +97,10 @@ impl<L: Leader> Upkeep<L> {
                 locked => result = locked,
             }
         }
-        if let Some(seconds) = first_format_before.filter(|_| self.0.leader.timeline().is_backed_up()) {
+
+        if let Some(seconds) = first_format_before
+            && self.0.leader.timeline().is_backed_up()
+        {
             self.expire_first_format(seconds).await?;
         }
         result
@@ -113,13 +120,16 @@ impl<L: Leader> Upkeep<L> {
     async fn expire_first_format(&self, before_seconds: i64) -> Result<(), ArchiveError> {
         let Some((cluster_id, seconds, _)) = parse_folder(&self.0.folder.name) else { return Ok(()) };
         let first = self.0.keeper.place.folder(&folder_name(cluster_id, seconds, None));
-        let (mut objects, mut doomed) = (first.store.list(Some(&first.path)), Vec::new());
+
+        let mut objects = first.store.list(Some(&first.path));
+        let mut doomed = Vec::new();
         while let Some(object) = objects.try_next().await? {
             if object.last_modified.timestamp() >= before_seconds {
                 return Ok(());
             }
             doomed.push(object.location);
         }
+
         first.delete(doomed).await
     }
 }
@@ -155,11 +165,15 @@ impl Expiry<'_> {
     fn expired(&self) -> Expired {
         let mut expired = Expired::default();
         let Some(now_seconds) = self.chain.0.last().map(|newest| newest.written_seconds) else { return expired };
+
         if let Some(horizon) = self.horizon() {
             expired.needed_after = self.add_copies(horizon, &mut expired);
             self.add_name_lists(horizon, &mut expired);
-            expired.first_format_before = self.has_all_copies().then_some(now_seconds - self.keep.seconds);
+            if self.has_all_copies() {
+                expired.first_format_before = Some(now_seconds - self.keep.seconds);
+            }
         }
+
         let kept_from = self.second_newest_catalog();
         let links = self.packed.links.iter().chain(&self.inventory.links);
         for Stored { name: link, written_seconds, .. } in links.filter(|link| link.name.last < kept_from) {
@@ -167,6 +181,7 @@ impl Expiry<'_> {
                 expired.objects.push((*written_seconds, link.place()));
             }
         }
+
         expired.objects.sort_unstable();
         let records = self.damage_records(&expired);
         expired.objects.extend(records.into_iter().map(|record| (now_seconds, record)));
@@ -181,13 +196,20 @@ impl Expiry<'_> {
         if PlantedBug::TrustClock.is_planted() {
             return self.chain.links().rfind(|link| link.until <= newest.name.until - retention);
         }
+
         let mut recorded = 0;
-        self.chain.0.windows(2).rev().find_map(|pair| {
-            let (link, next) = (pair[0].name, pair[1].name);
-            recorded += next.until - if link.era == next.era { link.until } else { next.era - 1 };
-            (recorded >= retention && newest.written_seconds - pair[0].written_seconds >= retention && !link.is_partial)
-                .then_some(link)
-        })
+        for pair in self.chain.0.windows(2).rev() {
+            let link = pair[0].name;
+            let next = pair[1].name;
+            let next_begins_after = if link.era == next.era { link.until } else { next.era - 1 };
+            recorded += next.until - next_begins_after;
+
+            let is_old = recorded >= retention && newest.written_seconds - pair[0].written_seconds >= retention;
+            if is_old && !link.is_partial {
+                return Some(link);
+            }
+        }
+        None
     }
 
     /// Adds the copies and the tenants that no moment since the horizon needs. Returns the number
@@ -198,20 +220,19 @@ impl Expiry<'_> {
         let copied = self.inventory.parts.iter().map(|part| part.name.copy.tenant).filter(|id| *id != NO_TENANT);
         for id in self.tenants.keys().copied().chain(copied).collect::<BTreeSet<u32>>() {
             let parts = parts_of(self.inventory, id).iter();
-            let is_over = |tracked: &Tracked| {
-                tracked.listed.is_gone() && tracked.listed.gone_number < oldest && tracked.copy.is_whole()
-            };
-            let Some(tracked) = self.tenants.get(&id).filter(|tracked| !is_over(tracked)) else {
+            let Some(tracked) = self.tenants.get(&id).filter(|tracked| !is_over_before(tracked, oldest)) else {
                 if parts.clone().all(|part| part.name.copy.number <= oldest) {
                     expired.tenants.push((id, parts.map(|part| part.name.place()).chain([salt_place(id)]).collect()));
                 }
                 continue;
             };
+
             let copies = self.chain.copies(self.inventory, self.keys, &tracked.listed);
             let Some(base) = copies.iter().map(|copy| copy.name).rfind(|copy| copy.number <= oldest) else { continue };
             if tracked.listed.last > base.number {
                 needed_after = needed_after.min(base.number);
             }
+
             let whole: Vec<CopyName> = whole_copies(self.inventory, id).map(|copy| copy.name).collect();
             let kept = &whole[whole.len().saturating_sub(self.keep.copies)..];
             let is_abandoned = |copy: CopyName| copy.number < oldest && !whole.contains(&copy);
@@ -246,17 +267,19 @@ impl Expiry<'_> {
     /// Returns whether a sound pack has had this object for long enough.
     fn is_replaced(&self, link: ChainLink, now_seconds: i64) -> bool {
         let Some(pack) = self.chain.after(link.last - 1).first() else { return false };
-        let is_sound = || {
-            let name = format!("packs_{:016x}", pack.name.last);
-            self.sound.contains(&hash_of(&pack.name.place()))
-                && !self.inventory.damages.iter().any(|place| place.contains(&name))
-        };
         pack.name.is_pack
             && !link.is_pack
             && now_seconds - pack.written_seconds >= self.packed_seconds
             && pack.name.previous < link.last
             && !self.chain.is_void(link.last)
-            && is_sound()
+            && self.is_sound(pack.name)
+    }
+
+    /// Returns whether a pack was read, and has no recorded damage.
+    fn is_sound(&self, pack: ChainLink) -> bool {
+        let name = format!("packs_{:016x}", pack.last);
+        self.sound.contains(&hash_of(&pack.place()))
+            && !self.inventory.damages.iter().any(|place| place.contains(&name))
     }
 
     /// Returns the places that record damages of these objects.
@@ -264,10 +287,16 @@ impl Expiry<'_> {
         if self.inventory.damages.is_empty() {
             return Vec::new();
         }
+
         let of_tenants = expired.tenants.iter().flat_map(|(_, places)| places);
         let places = expired.objects.iter().map(|(_, place)| place).chain(of_tenants);
         let stems: HashSet<String> = places.map(|place| damage_place(place, 0).replace(".00000000", "")).collect();
         let is_expired = |record: &&String| record.rsplit_once('.').is_some_and(|(stem, _)| stems.contains(stem));
         self.inventory.damages.iter().filter(is_expired).cloned().collect()
     }
+}
+
+/// Returns whether a tenant has ended before the object with this number, and waits for no copy.
+fn is_over_before(tracked: &Tracked, number: u64) -> bool {
+    tracked.listed.is_gone() && tracked.listed.gone_number < number && tracked.copy.is_whole()
 }

@@ -159,8 +159,10 @@ impl Known {
     fn undecodable_problem(&self, unsampled: &BTreeSet<TenantId>) -> Option<String> {
         let listed = self.undecodable.keys().chain(unsampled).filter_map(|id| Some(&self.tenants.get(&id.0)?.listed));
         let names: Vec<&str> = listed.filter(|listed| !listed.is_gone()).map(|listed| &*listed.name).collect();
-        let problem = format!("{names:?} cannot be copied, because a row cannot be decoded: see stopped-tenant.md");
-        (!names.is_empty()).then_some(problem)
+        if names.is_empty() {
+            return None;
+        }
+        Some(format!("{names:?} cannot be copied, because a row cannot be decoded: see stopped-tenant.md"))
     }
 
     /// Returns whether a tenant that has ended is copied, or never can be. `None`: it is not
@@ -279,21 +281,22 @@ impl<V: Reader> Keeper<V> {
     /// Sets what the folder says of its cell. A change is in the next object.
     pub fn describe(&self, cell: CellDescription) {
         let former = self.description.lock().replace(cell.clone());
-        if former != Some(cell) {
-            self.known.lock().iter().for_each(|known| known.lock().wants_catalog = true);
+        if former != Some(cell)
+            && let Some(known) = self.known.lock().as_ref()
+        {
+            known.lock().wants_catalog = true;
         }
     }
 
     pub fn new(archive: &impl AsRef<BackupPlace>, keep: Keep, sizes: Sizes) -> Self {
-        let (samples, capture, known, done) = Default::default();
         Keeper {
             place: archive.as_ref().clone(),
             keep,
             sizes,
-            samples,
-            capture,
-            known,
-            done,
+            samples: Mutex::default(),
+            capture: Mutex::default(),
+            known: Mutex::default(),
+            done: Mutex::default(),
             description: Mutex::default(),
             is_journal_lost: AtomicBool::new(false),
             unsampled: Mutex::default(),
@@ -319,15 +322,18 @@ impl<V: Reader> Keeper<V> {
         if self.samples.lock().last_seconds.is_some_and(|last| (0..STEP_SECONDS_MAX).contains(&(last - seconds))) {
             return Ok(());
         }
+
         let is_journal_lost = self.is_journal_lost.swap(true, Ordering::Relaxed);
         let (capture, journal) = capture();
-        let journal = journal.filter(|_| !is_journal_lost);
+        let journal = if is_journal_lost { None } else { journal };
         let continues = journal.is_some();
+
         let mut unsampled = self.unsampled.lock().clone();
         let second =
             read_second(seconds, (&capture, journal), |id| self.samples.lock().now.get(&id).cloned(), &mut unsampled)?;
         *self.unsampled.lock() = unsampled;
         *self.sampled_at.lock() = second.taken_at;
+
         let mut samples = self.samples.lock();
         samples.add(second, continues, leads);
         self.is_journal_lost.store(false, Ordering::Relaxed);
@@ -350,12 +356,14 @@ impl<V: Reader> Keeper<V> {
     pub fn note(&self, error: Option<String>) {
         let mut done = self.done.lock();
         done.failures += u64::from(error.is_some());
+
         // A store that is away fails each attempt in other words.
         match (&error, &done.problem) {
             (Some(error), None) => tracing::warn!(%error, "write the backup; attempts go on"),
             (None, Some(_)) => tracing::info!("the backup is written again"),
             _ => {}
         }
+
         if error.is_none() {
             *self.written_at.lock() = Instant::now();
         }
@@ -364,48 +372,59 @@ impl<V: Reader> Keeper<V> {
 
     pub(super) fn count(&self, bytes: u64) {
         let mut done = self.done.lock();
-        (done.objects, done.bytes) = (done.objects + 1, done.bytes + bytes);
+        done.objects += 1;
+        done.bytes += bytes;
     }
 
     /// Returns the state of the backup. Only the counters mean something unless this member leads.
     pub fn status(&self) -> KeeperStatus {
         let mut status = self.done.lock().clone();
-        let (mut end, mut oldest, mut lost) = ((0, 0), None, 0);
+        let mut end = (0, 0);
+        let mut oldest = None;
+
         if let Some(known) = self.known() {
             let known = known.lock();
             status.until_seconds = known.head.map_or(0, |head| head.until);
             status.are_deletions_refused = known.refused_at.is_some();
             end = (known.applied_index, status.until_seconds);
+
+            let mut lost = 0;
             for uncopied in known.tenants.values().filter_map(|tenant| tenant.copy.awaited()) {
                 status.until_seconds = status.until_seconds.min(uncopied.until_seconds);
                 status.uncopied_tenants += 1;
                 lost += u64::from(uncopied.is_loss);
                 oldest = oldest.into_iter().chain([uncopied.since]).min();
             }
+
             if known.has_unlisted_copies() {
                 status.until_seconds = 0;
             }
             if known.is_cut_off {
-                (status.until_seconds, lost) =
-                    (0, known.tenants.values().filter(|of| !of.listed.is_gone()).count() as u64);
+                status.until_seconds = 0;
+                lost = known.tenants.values().filter(|of| !of.listed.is_gone()).count() as u64;
             }
-            let lost = (lost > 0).then(|| format!("the store has lost or damaged objects, so {lost} tenants cannot be restored until those are written again"));
+
+            let lost = lost_problem(lost);
             let unreadable = known.unreadable.first().map(|(_, error)| format!("read the backup: {error}"));
             status.problem = status.problem.or(known.check_error.clone()).or(unreadable).or(lost);
             status.problem = status.problem.or_else(|| known.undecodable_problem(&self.unsampled.lock()));
-            status.problem = status.problem.or_else(|| known.name_lists.is_lost.then(|| NAMES_LOST.to_string()));
+            if status.problem.is_none() && known.name_lists.is_lost {
+                status.problem = Some(NAMES_LOST.to_string());
+            }
             status.problem = status.problem.or_else(|| known.lowering.problem());
         }
+
         let samples = self.samples.lock();
         let unwritten = samples.seconds.iter().find(|second| !second.is_before(end) && second.has_changes());
-        status.behind = unwritten
-            .map(|second| second.taken_at)
-            .into_iter()
-            .chain(oldest)
-            // Without samples, nothing tells whether there were writes.
-            .chain(Some(*self.sampled_at.lock()).filter(|at| at.elapsed().as_secs() > STEP_SECONDS_MAX.unsigned_abs()))
-            .min()
-            .map_or(Duration::ZERO, |at| at.elapsed());
+        let unwritten_since = unwritten.map(|second| second.taken_at);
+
+        // Without samples, nothing tells whether there were writes.
+        let sampled_at = *self.sampled_at.lock();
+        let lacks_samples = sampled_at.elapsed().as_secs() > STEP_SECONDS_MAX.unsigned_abs();
+        let unsampled_since = if lacks_samples { Some(sampled_at) } else { None };
+
+        let behind_since = [unwritten_since, oldest, unsampled_since].into_iter().flatten().min();
+        status.behind = behind_since.map_or(Duration::ZERO, |at| at.elapsed());
         status
     }
 
@@ -415,7 +434,9 @@ impl<V: Reader> Keeper<V> {
         if self.has_all_of(tenant) || self.is_store_away() {
             return i64::MAX;
         }
-        self.known().and_then(|known| Some(known.lock().tenants.get(&tenant.0)?.listed.revision)).unwrap_or(0)
+
+        let Some(known) = self.known() else { return 0 };
+        known.lock().tenants.get(&tenant.0).map_or(0, |tracked| tracked.listed.revision)
     }
 
     fn is_store_away(&self) -> bool {
@@ -429,6 +450,15 @@ impl<V: Reader> Keeper<V> {
         PlantedBug::DropFirst.is_planted()
             || self.known().is_some_and(|known| known.lock().is_done_with(tenant).unwrap_or(is_left_out))
     }
+}
+
+fn lost_problem(tenants: u64) -> Option<String> {
+    if tenants == 0 {
+        return None;
+    }
+    Some(format!(
+        "the store has lost or damaged objects, so {tenants} tenants cannot be restored until those are written again"
+    ))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ impl NameLists {
             DeletedNames::Lost(_) => NameLists { is_lost: true, ..NameLists::default() },
             DeletedNames::InList(list) => {
                 let has_key = list.twins.iter().all(|part| part.copy.key == key);
-                let chosen = has_key.then(|| Arc::clone(list));
+                let chosen = if has_key { Some(Arc::clone(list)) } else { None };
                 NameLists { chosen, named: Some(Arc::clone(list)), ..NameLists::default() }
             }
         }

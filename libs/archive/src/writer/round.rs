@@ -149,8 +149,8 @@ impl CatalogWish {
             is_whole: known.wants_catalog || goes_back,
             forgotten: known.forgotten.clone(),
             may_amend,
-            before: known.amendable.clone().filter(|_| may_amend),
-            name_list: known.name_lists.chosen.clone().filter(|_| may_amend),
+            before: if may_amend { known.amendable.clone() } else { None },
+            name_list: if may_amend { known.name_lists.chosen.clone() } else { None },
         }
     }
 
@@ -165,7 +165,7 @@ impl CatalogWish {
         let Some(catalog) = catalog else { return };
         known.name_lists.note_named(self.name_list);
         known.has_format_2 = !self.may_amend;
-        known.amendable = self.may_amend.then(|| Arc::new(catalog));
+        known.amendable = if self.may_amend { Some(Arc::new(catalog)) } else { None };
     }
 }
 
@@ -713,7 +713,9 @@ impl<L: Leader> BackupWriter<L> {
 
         let readable_after = if self.undecodable.contains(&id) { i64::MAX } else { now.reclaimed_revision };
         let mut continues = false;
-        if let Some(known) = known.as_ref().filter(|_| self.is_proven) {
+        if self.is_proven
+            && let Some(known) = &known
+        {
             let has_gone_back = self.notice_skip(round, known, &last.sample).await?;
             continues = !has_gone_back && has_all_changes(known, readable_after, &first.sample);
         }
@@ -769,7 +771,9 @@ impl<L: Leader> BackupWriter<L> {
             return Ok(false);
         }
 
-        if let Some(head) = head.filter(|_| sample.profile.stopped_because().is_some()) {
+        if let Some(head) = head
+            && sample.profile.stopped_because().is_some()
+        {
             let kept = KeptBackup { seconds: head.until, applied_index: backed_up_index };
             self.session.leader.mark_skipped(&sample.name, kept).await.map_err(WriteError::Cell)?;
         }
@@ -975,7 +979,7 @@ impl<L: Leader> BackupWriter<L> {
         self.number += STEP;
 
         let is_announced = session.leader.timeline().id != 0;
-        let announce = is_announced.then_some(LifeCommand::Announce { first: session.first, last });
+        let announce = if is_announced { Some(LifeCommand::Announce { first: session.first, last }) } else { None };
         session.leader.propose(announce).await.map_err(WriteError::Cell)?;
 
         let until = if is_partial { round.from_seconds - 1 } else { round.until_seconds };

@@ -81,8 +81,12 @@ impl Second {
 
     /// Returns about how much memory it holds.
     fn bytes(&self) -> usize {
-        let set = self.tenants.iter().filter_map(|(_, sample, is_set)| sample.as_ref().filter(|_| *is_set));
-        let settings: usize = set.map(|sample| sample.auth.len() + 2 * sample.profile.encode().len()).sum();
+        let mut settings = 0;
+        for (_, sample, is_set) in &self.tenants {
+            if *is_set && let Some(sample) = sample {
+                settings += sample.auth.len() + 2 * sample.profile.encode().len();
+            }
+        }
         settings + 128 * (self.tenants.len() + self.leases.len() + self.names.len())
     }
 
@@ -125,6 +129,7 @@ pub(super) fn read_second<V: Reader>(
     if journal.is_none() {
         undecodable.clear();
     }
+
     let (changed, leases, is_cell_changed, names) = match journal {
         Some(journal) => {
             let is_cell_changed = journal.is_cell_changed || !journal.names.is_empty();
@@ -133,21 +138,29 @@ pub(super) fn read_second<V: Reader>(
         None => (capture.tenant_ids()?.into_iter().map(|id| (id, true)).collect(), Vec::new(), true, BTreeMap::new()),
     };
     let with_leases: BTreeSet<TenantId> = leases.iter().map(|change| change.tenant).collect();
-    let (mut tenants, mut dropped) = (Vec::new(), Vec::new());
+
+    let mut tenants = Vec::new();
+    let mut dropped = Vec::new();
     for (id, is_set) in changed {
-        let (known, is_set) = (known(id), undecodable.remove(&id) || is_set);
+        let known = known(id);
+        let was_undecodable = undecodable.remove(&id);
+        let is_set = is_set || was_undecodable;
+
         let Some(tenant) = unless_undecodable(capture.tenant(id))? else {
             undecodable.insert(id);
             continue;
         };
         let Some(tenant) = tenant else {
-            tenants.extend(known.map(|_| (id, None, true)));
+            if known.is_some() {
+                tenants.push((id, None, true));
+            }
             dropped.push(id);
             continue;
         };
-        let (name, profile, auth) = match known.as_ref().filter(|_| !is_set) {
-            Some(known) => (Arc::clone(&known.name), Arc::clone(&known.profile), known.auth.clone()),
-            None => {
+
+        let (name, profile, auth) = match &known {
+            Some(known) if !is_set => (Arc::clone(&known.name), Arc::clone(&known.profile), known.auth.clone()),
+            Some(_) | None => {
                 let Some(profile) = unless_undecodable(capture.profile(id))? else {
                     undecodable.insert(id);
                     continue;
@@ -155,24 +168,26 @@ pub(super) fn read_second<V: Reader>(
                 (tenant.name.into(), Arc::new(profile), capture.auth(id)?)
             }
         };
-        let (revision, compact_revision) = (tenant.revision, tenant.compact_revision);
         let sample = TenantSample {
             name,
-            revision,
-            compact_revision,
+            revision: tenant.revision,
+            compact_revision: tenant.compact_revision,
             keys: tenant.keys,
             leases: tenant.leases,
             is_deleted: tenant.is_deleted,
             profile,
             auth,
         };
+
         // A reclaim and a refused command change nothing that a backup has.
-        let is_same =
-            |known: &Arc<TenantSample>| (known.revision, known.compact_revision) == (revision, compact_revision);
-        if is_set || with_leases.contains(&id) || !known.as_ref().is_some_and(is_same) {
+        let is_same = known.is_some_and(|known| {
+            known.revision == sample.revision && known.compact_revision == sample.compact_revision
+        });
+        if is_set || with_leases.contains(&id) || !is_same {
             tenants.push((id, Some(Arc::new(sample)), is_set));
         }
     }
+
     Ok(Second {
         seconds,
         index: capture.index()?,
@@ -191,12 +206,14 @@ impl Samples {
         if !continues {
             *self = Samples { base_index: second.index, ..Samples::default() };
         }
+
         second.apply_to(&mut self.now);
-        (self.last_seconds, self.bytes) = (Some(second.seconds), self.bytes + second.bytes());
+        self.last_seconds = Some(second.seconds);
+        self.bytes += second.bytes();
         self.seconds.push_back(Arc::new(second));
-        while self.seconds.len() > SECONDS_MAX[usize::from(!leads)]
-            || (self.bytes > BYTES_MAX && self.seconds.len() > 1)
-        {
+
+        let seconds_max = SECONDS_MAX[usize::from(!leads)];
+        while self.seconds.len() > seconds_max || (self.bytes > BYTES_MAX && self.seconds.len() > 1) {
             self.drop_oldest();
         }
     }
@@ -218,7 +235,8 @@ impl Samples {
     pub(super) fn drop_oldest(&mut self) {
         if let Some(oldest) = self.seconds.pop_front() {
             oldest.apply_to(&mut self.base);
-            (self.base_index, self.bytes) = (oldest.index, self.bytes - oldest.bytes());
+            self.base_index = oldest.index;
+            self.bytes -= oldest.bytes();
         }
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::keeper::{Known, Needed};
+use super::keeper::Needed;
 use super::session::{Leader, Upkeep};
 use crate::bug::PlantedBug;
 use crate::error::ArchiveError;
@@ -36,19 +36,23 @@ pub(super) fn hash_of(place: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(place)
 }
 
+fn warn(what: &str, error: ArchiveError) {
+    tracing::warn!(%error, "{what} objects of the backup; the next pass tries again");
+}
+
 impl<L: Leader> Upkeep<L> {
     /// Checks the store, and does one pass of the rest. Returns how many objects the backup has.
     pub async fn run(&self) -> usize {
         let Some((inventory, chain)) = self.check_at(&mut *self.0.checked_at.lock().await).await else { return 0 };
-        let warn = |what: &str, error: ArchiveError| {
-            tracing::warn!(%error, "{what} objects of the backup; the next pass tries again");
-        };
+
         self.read_some(&inventory, &chain).await.unwrap_or_else(|error| warn("read", error));
         self.keep_names(&inventory, &chain).await.unwrap_or_else(|error| warn("write", error));
+
         let packed = self.list_packed_hours(&inventory).await.map_err(|error| warn("list", error)).unwrap_or_default();
         let expired = self.expired(&inventory, &packed, &chain);
         self.pack(&inventory, chain.after(expired.needed_after)).await.unwrap_or_else(|error| warn("pack", error));
         self.expire(expired).await;
+
         // What was found damaged counts at once.
         let is_new = |(of, place): &(String, String)| *of == self.0.folder.name && !inventory.damages.contains(place);
         if self.0.folder.damages.lock().iter().any(is_new) {
@@ -64,15 +68,16 @@ impl<L: Leader> Upkeep<L> {
             folder.put(place, Bytes::new()).await?;
             folder.damages.lock().remove(&(folder.name.clone(), place.clone()));
         }
+
         let links = chain.links().map(|link| (link.last, link.bytes, Needed::Link(link)));
         // The check reads the lists of names that are needed.
         let parts = inventory.parts.iter().filter(|part| part.is_whole && part.name.copy.tenant != NO_TENANT);
-        let parts = parts.map(|part| part.name);
-        let mut unread: Vec<_> =
-            links.chain(parts.map(|part| (part.copy.number, part.bytes, Needed::Part(part)))).collect();
+        let parts = parts.map(|part| (part.name.copy.number, part.name.bytes, Needed::Part(part.name)));
+        let mut unread: Vec<_> = links.chain(parts).collect();
         for (id, _) in self.0.known.lock().tenants.iter().filter(|(_, tracked)| !tracked.listed.is_gone()) {
             unread.push((self.0.first, 0, Needed::Salt(*id)));
         }
+
         {
             let (sound, since) = &mut *self.0.sound.lock();
             let listed: HashSet<u64> = unread.iter().map(|(.., object)| hash_of(&object.place())).collect();
@@ -82,6 +87,7 @@ impl<L: Leader> Upkeep<L> {
             }
             unread.retain(|(.., object)| !sound.contains(&hash_of(&object.place())));
         }
+
         unread.sort_unstable_by_key(|(number, ..)| std::cmp::Reverse(*number));
         let mut read_bytes = 0;
         for (_, bytes, object) in unread.into_iter().take(READ_OBJECTS + inventory.objects / 50) {
@@ -89,6 +95,7 @@ impl<L: Leader> Upkeep<L> {
                 break;
             }
             read_bytes += bytes;
+
             if let Err(error @ ArchiveError::Store(_)) = self.prove(object).await {
                 return Err(error);
             }
@@ -99,6 +106,7 @@ impl<L: Leader> Upkeep<L> {
     /// Reads an object, and remembers whether the store has returned it.
     pub(super) async fn prove(&self, object: Needed) -> Result<(), ArchiveError> {
         let read = self.read_as_a_restore(object).await.inspect_err(|error| self.note_failure(object, error));
+
         // A damaged one is not read again either.
         if matches!(read, Ok(()) | Err(ArchiveError::Damaged(_))) {
             self.0.sound.lock().0.insert(hash_of(&object.place()));
@@ -127,11 +135,13 @@ impl<L: Leader> Upkeep<L> {
             Needed::Part(part) => self.0.folder.part(part).await.map(drop),
             Needed::Salt(id) => {
                 // The salt of a tenant that has gone meanwhile may have been shredded.
-                let salt = |known: &Known| {
-                    let tracked = known.tenants.get(&id).filter(|tracked| !tracked.listed.is_gone());
-                    tracked.map(|_| known.salts.get(&id).copied())
+                let used = {
+                    let known = self.0.known.lock();
+                    if known.tenants.get(&id).is_none_or(|tracked| tracked.listed.is_gone()) {
+                        return Ok(());
+                    }
+                    known.salts.get(&id).copied()
                 };
-                let Some(used) = salt(&self.0.known.lock()) else { return Ok(()) };
                 self.0.confirm_salt(id, used).await.map(drop)
             }
         }
@@ -144,43 +154,56 @@ impl<L: Leader> Upkeep<L> {
         if link.has_catalog {
             folder.catalog(&opened).await?;
         }
-        let damaged = opened
-            .rows()
-            .filter(|(row, range)| opened.slice(range).is_none_or(|bytes| crc32fast::hash(&bytes) != row.checksum));
-        let error = damaged.map(|(row, _)| folder.damaged(link.place(), row.tenant)).reduce(|first, _| first);
-        error.map_or(Ok(opened), Err)
+
+        // Each damaged row is remembered, so the first one does not end the loop.
+        let mut first_error = None;
+        for (row, range) in opened.rows() {
+            let is_damaged = opened.slice(&range).is_none_or(|bytes| crc32fast::hash(&bytes) != row.checksum);
+            if is_damaged {
+                let error = folder.damaged(link.place(), row.tenant);
+                first_error.get_or_insert(error);
+            }
+        }
+        first_error.map_or(Ok(opened), Err)
     }
 
     /// Writes a pack for each row of objects that nothing more will join. A single object gets one
     /// too, so that listings can leave out its hour.
     async fn pack(&self, inventory: &Inventory, links: &[Stored<ChainLink>]) -> Result<(), ArchiveError> {
-        let (sizes, mut group) = (self.0.keeper.sizes, Vec::<ChainLink>::new());
+        let sizes = self.0.keeper.sizes;
+        let mut group: Vec<ChainLink> = Vec::new();
         for link in links.iter().map(|link| link.name) {
             let prefix = damage_place(&link.place(), 0);
             let is_damaged =
                 inventory.damages.iter().any(|place| place.get(..prefix.len() - 8) == prefix.get(..prefix.len() - 8));
             let has_room = group.len() < sizes.pack_objects
                 && group.iter().map(|of| of.bytes).sum::<u64>() + link.bytes <= sizes.pack_bytes;
-            // A pack hides the numbers in it, so none of them may be void.
-            let follows = |last: &ChainLink| {
-                (link.previous, link.last, link.era, link.key) == (last.last, last.last + STEP, last.era, last.key)
-            };
-            if link.is_pack || is_damaged || !has_room || !group.last().is_none_or(follows) {
+            let follows = group.last().is_none_or(|last| may_follow_in_pack(link, *last));
+
+            if link.is_pack || is_damaged || !has_room || !follows {
                 // A pack that has a catalog counts by itself, so it ends with a whole round.
-                let partial = group.split_off(group.iter().rposition(|of| !of.is_partial).map_or(0, |at| at + 1));
+                let whole_count = group.iter().rposition(|of| !of.is_partial).map_or(0, |at| at + 1);
+                let partial = group.split_off(whole_count);
                 self.write_pack(std::mem::take(&mut group)).await?;
                 self.write_pack(partial).await?;
             }
-            group.extend(Some(link).filter(|link| !link.is_pack && !is_damaged));
+
+            if !link.is_pack && !is_damaged {
+                group.push(link);
+            }
         }
         Ok(())
     }
 
     async fn write_pack(&self, group: Vec<ChainLink>) -> Result<(), ArchiveError> {
         let (Some(&first), Some(&last)) = (group.first(), group.last()) else { return Ok(()) };
-        let (mut tenants, mut contents) = (BTreeMap::<u32, Vec<(SectionRow, Vec<Bytes>)>>::new(), Contents::default());
+
         // It hides the loss of any of its objects, so it needs their last catalog, as amended.
-        let (with_catalog, mut catalog) = (group.iter().rfind(|link| link.has_catalog).copied(), None);
+        let with_catalog = group.iter().rfind(|link| link.has_catalog).copied();
+        let mut catalog = None;
+        let mut tenants = BTreeMap::<u32, Vec<(SectionRow, Vec<Bytes>)>>::new();
+        let mut contents = Contents::default();
+
         let read = |link| self.read_whole(link).inspect_err(move |error| self.note_failure(Needed::Link(link), error));
         let mut all = stream::iter(group).map(read).buffered(PACK_READS).boxed();
         while let Some(opened) = all.try_next().await? {
@@ -191,31 +214,23 @@ impl<L: Leader> Upkeep<L> {
             if !PlantedBug::PackWithoutAmendments.is_planted() {
                 contents.amendments.extend_from_slice(&opened.contents.amendments);
             }
+
             for (row, range) in opened.rows() {
-                let (rows, section) =
-                    (tenants.entry(row.tenant).or_default(), opened.slice(&range).unwrap_or_default());
+                let rows = tenants.entry(row.tenant).or_default();
+                let section = opened.slice(&range).unwrap_or_default();
                 match rows.last_mut().filter(|(joined, _)| joined.last == row.follows) {
                     Some((joined, sections)) => {
-                        let mut checksum = crc32fast::Hasher::new_with_initial(joined.checksum);
-                        checksum.update(&section);
-                        *joined = SectionRow {
-                            follows: joined.follows,
-                            first: joined.first,
-                            from_seconds: joined.from_seconds,
-                            unknown: [&joined.unknown[..], &row.unknown].concat(),
-                            changed_bytes: joined.changed_bytes + row.changed_bytes,
-                            bytes: joined.bytes + row.bytes,
-                            checksum: checksum.finalize(),
-                            ..*row
-                        };
+                        *joined = join_rows(joined, row, &section);
                         sections.push(section);
                     }
                     None => rows.push((row.clone(), vec![section])),
                 }
             }
-            (contents.applied_index, contents.is_announced) =
-                (opened.contents.applied_index, opened.contents.is_announced);
+
+            contents.applied_index = opened.contents.applied_index;
+            contents.is_announced = opened.contents.is_announced;
         }
+
         let (rows, sections): (_, Vec<Vec<Bytes>>) = tenants.into_values().flatten().unzip();
         let pack = ChainLink { previous: first.previous, is_pack: true, has_catalog: catalog.is_some(), ..last };
         // One buffer a row, because a store may send each buffer by itself.
@@ -223,5 +238,26 @@ impl<L: Leader> Upkeep<L> {
         let pack = self.0.folder.put_link(pack, &Contents { rows, ..contents }, sections, catalog).await?;
         self.0.keeper.count(pack.bytes);
         Ok(())
+    }
+}
+
+/// A pack hides the numbers in it, so none of them may be void.
+fn may_follow_in_pack(link: ChainLink, last: ChainLink) -> bool {
+    (link.previous, link.last, link.era, link.key) == (last.last, last.last + STEP, last.era, last.key)
+}
+
+/// Returns one row for the sections of two. `section` has the bytes of the later one.
+fn join_rows(earlier: &SectionRow, later: &SectionRow, section: &[u8]) -> SectionRow {
+    let mut checksum = crc32fast::Hasher::new_with_initial(earlier.checksum);
+    checksum.update(section);
+    SectionRow {
+        follows: earlier.follows,
+        first: earlier.first,
+        from_seconds: earlier.from_seconds,
+        unknown: [&earlier.unknown[..], &later.unknown].concat(),
+        changed_bytes: earlier.changed_bytes + later.changed_bytes,
+        bytes: earlier.bytes + later.bytes,
+        checksum: checksum.finalize(),
+        ..*later
     }
 }
