@@ -19,7 +19,7 @@ use crate::v1::format::Entry;
 use crate::v1::ledger::Ledger;
 use crate::v2::head::FolderHead;
 use crate::v2::messages::Listed;
-use crate::v2::names::parse_folder;
+use crate::v2::names::is_of_timeline;
 use crate::v2::reach::Plan;
 use crate::v2::replay::replay;
 use crate::wanted::{NamedChanges, PastEnd, PastPart, PastParts, TimedParts, Until};
@@ -87,13 +87,16 @@ impl PastFacts {
     pub fn come_back(&self, past: &mut PastEnd, raises: bool, now_ms: i64) {
         if raises {
             let raised = raised_revision(past.end.revision.max(self.newest_revision), now_ms);
-            (past.end.revision, past.end.compact_revision) = (raised, raised);
+            past.end.revision = raised;
+            past.end.compact_revision = raised;
         }
+
         // Neither its own certificates open it, nor those of a later tenant of its name. If it has
         // moved, this backup lacks what was revoked afterwards.
         if self.is_deleted || self.newest.has_left() {
             past.profile.revoke_before(next_second_ms(now_ms));
         }
+
         // It may have been suspended since, or its CA replaced, which can sign new certificates.
         if self.newest.has_left() {
             past.profile.phase = TenantPhase::Suspended;
@@ -120,17 +123,18 @@ enum Located {
 
 impl FolderState {
     async fn read(place: &BackupPlace, name: &str) -> Result<Self, ArchiveError> {
-        if parse_folder(name).is_some_and(|(_, _, tail)| tail.is_some()) {
-            return Ok(FolderHead::read(&place.folder(name), &["changes"])
-                .await?
-                .map_or(Self::Empty, |head| Self::Second(head.into())));
+        if is_of_timeline(name) {
+            let head = FolderHead::read(&place.folder(name), &["changes"]).await?;
+            return Ok(head.map_or(Self::Empty, |head| Self::Second(head.into())));
         }
+
         let archive = CellArchive::of_place(place, name);
         match archive.about().await {
             // A lifecycle rule may have taken that object alone.
             Ok(_) | Err(ArchiveError::NoCell(_)) => {}
             Err(error) => return Err(error),
         }
+
         let ledger = archive.ledger().await?;
         Ok(if ledger.newest.is_none() { Self::Empty } else { Self::First(archive, ledger) })
     }
@@ -150,7 +154,7 @@ impl FolderState {
     }
 
     /// Returns each tenant's name, and from when until when it was there.
-    pub(crate) fn lives(&self) -> Vec<(&str, i64, i64)> {
+    pub(crate) fn stays(&self) -> Vec<(&str, i64, i64)> {
         match self {
             Self::First(_, ledger) => {
                 ledger.tenants.values().map(|of| (&of.name[..], of.since_seconds, of.gone_seconds)).collect()
@@ -187,6 +191,7 @@ impl StoredBackup {
             FolderState::Second(head) => StoredBackup::new(archive, folder, &head.catalog.former_folders),
             FolderState::Empty => return Err(ArchiveError::NoCell(folder.to_string())),
         };
+
         let _ = backup.folders[0].1.set(Arc::new(state));
         Ok(backup)
     }
@@ -286,11 +291,8 @@ impl StoredBackup {
     pub async fn tenants(&self, seconds: Option<i64>) -> Result<BTreeSet<String>, ArchiveError> {
         for at in 0..self.folders.len() {
             let state = self.state(at).await?;
-            let is_there = |(_, since, gone): &(&str, i64, i64)| {
-                seconds.map_or(*gone == 0, |at| *since <= at && (*gone == 0 || at < *gone))
-            };
-            let names: BTreeSet<String> =
-                state.lives().into_iter().filter(is_there).map(|(name, ..)| name.to_string()).collect();
+            let present = state.stays().into_iter().filter(|(_, since, gone)| is_there_at(seconds, *since, *gone));
+            let names: BTreeSet<String> = present.map(|(name, ..)| name.to_string()).collect();
             if !names.is_empty() {
                 return Ok(names);
             }
@@ -308,14 +310,15 @@ impl StoredBackup {
             // Format 1 has no more of the cell than the names of its deleted tenants.
             state @ (FolderState::First(..) | FolderState::Empty) => {
                 let mut is_gone = BTreeMap::new();
-                state.lives().into_iter().for_each(|(name, _, gone)| *is_gone.entry(name).or_insert(true) &= gone != 0);
-                is_gone
-                    .into_iter()
-                    .filter(|(_, is_gone)| *is_gone)
-                    .map(|(name, _)| CellRecord::Former(name.to_string()))
-                    .collect()
+                for (name, _, gone) in state.stays() {
+                    *is_gone.entry(name).or_insert(true) &= gone != 0;
+                }
+
+                let deleted = is_gone.into_iter().filter(|(_, is_gone)| *is_gone);
+                deleted.map(|(name, _)| CellRecord::Former(name.to_string())).collect()
             }
         };
+
         records.extend(self.folders.iter().map(|(name, _)| CellRecord::Folder(name.clone())));
         Ok(records)
     }
@@ -350,11 +353,15 @@ impl StoredBackup {
                 found => return found,
             }
         }
+
         backup.find_once(name, until).await
     }
 
     async fn find_once(&self, name: &str, until: Until) -> Result<FoundTenant, ArchiveError> {
-        let (mut refusal, mut before, mut uid) = (None, i64::MAX, None);
+        let mut refusal = None;
+        let mut before = i64::MAX;
+        let mut uid = None;
+
         for at in 0..self.folders.len() {
             let state = self.state(at).await?;
             let found = match &*state {
@@ -365,6 +372,7 @@ impl StoredBackup {
                 FolderState::Empty => continue,
             };
             before = before.min(state.since_seconds().unwrap_or(i64::MAX));
+
             let is_other = |(facts, _): &Match| uid.is_some_and(|uid| uid != facts.newest.lineage(name).uid);
             match found {
                 Ok(found) if is_other(&found) => {}
@@ -394,16 +402,26 @@ impl StoredBackup {
                 Err(error) => refusal = refusal.or(Some(error)),
             }
         }
+
         Err(refusal.unwrap_or_else(|| ArchiveError::NoTenant(name.to_string())))
     }
+}
+
+/// Returns whether a stay had begun and not ended at a second, or else at the backup's end.
+fn is_there_at(seconds: Option<i64>, since_seconds: i64, gone_seconds: i64) -> bool {
+    let is_open = gone_seconds == 0;
+    let Some(seconds) = seconds else { return is_open };
+    since_seconds <= seconds && (is_open || seconds < gone_seconds)
 }
 
 type Match = (PastFacts, Located);
 
 async fn find_first(archive: &CellArchive, ledger: &Ledger, name: &str, until: Until) -> Result<Match, ArchiveError> {
     let (entry, until) = archive.resolve(ledger, name, until).await?;
-    let (mut newest, of_name) = (archive.profile_of(&entry).await?, ledger.named(name, None).unwrap_or(&entry));
+    let mut newest = archive.profile_of(&entry).await?;
+
     // A restore in place gave the same tenant another id.
+    let of_name = ledger.named(name, None).unwrap_or(&entry);
     let later = match archive.profile_of(of_name).await {
         Ok(later) => Some(later).filter(|later| later.created_at_ms == newest.created_at_ms),
         // The earlier settings may lack revocations.
@@ -413,6 +431,7 @@ async fn find_first(archive: &CellArchive, ledger: &Ledger, name: &str, until: U
     };
     let last = if later.is_some() { of_name } else { &entry };
     newest = later.unwrap_or(newest);
+
     let seconds = if let Until::Seconds(seconds) = until { seconds } else { 0 };
     let is_newest = last.id == entry.id && (until == Until::Newest || seconds == ledger.until_seconds);
     if !is_newest {
@@ -428,6 +447,7 @@ async fn find_first(archive: &CellArchive, ledger: &Ledger, name: &str, until: U
             Err(_) => {}
         }
     }
+
     let at = if until == Until::Newest { Until::Seconds(ledger.until_seconds) } else { until };
     let facts = PastFacts {
         // Version 0.1.0 named a history in this way, and may have begun it.
@@ -448,7 +468,9 @@ async fn find_second(
     until: Until,
     wanted_uid: &mut Option<u128>,
 ) -> Result<Match, ArchiveError> {
-    let (mut refusal, mut is_explained) = (None, false);
+    let mut refusal = None;
+    let mut is_explained = false;
+
     // Ids ascend in time.
     let stays: Vec<&Listed> = head.named(name).rev().filter(|tenant| stay.is_none_or(|id| id == tenant.id)).collect();
     for tenant in stays {
@@ -460,6 +482,7 @@ async fn find_second(
         if head.succeeded_at(tenant).map(Until::Seconds) == Some(until) {
             continue;
         }
+
         let copies = head.folder.list(&[&format!("copies/{:08x}", tenant.id), "changes/damaged"]).await?;
         let planned = match head.folder.salt(tenant.id).await? {
             // Users and leases change without a revision, so the last one means the tenant's end.
@@ -473,12 +496,15 @@ async fn find_second(
             Some(salt) => head.plan(tenant, &copies, until, &salt).await,
             None => Err(ArchiveError::Shredded(name.to_string())),
         };
+
         match (planned, until) {
             (Ok(plan), _) => {
-                let (profile, copy) = (Profile::with_lineage(head.profile(tenant)?, name), plan.copy.name);
+                let profile = Profile::with_lineage(head.profile(tenant)?, name);
                 let at = plan.revision.map_or(Until::Seconds(plan.seconds), Until::Revision);
-                let (uid, copy) = (format!("{uid:032x}"), Some((tenant.id, copy.number)));
+                let uid = format!("{uid:032x}");
+                let copy = Some((tenant.id, plan.copy.name.number));
                 let source = SourceName { folder: &head.folder.name, tenant: &uid, copy, until: at }.to_string();
+
                 let facts = PastFacts {
                     source,
                     newest: profile,
@@ -509,6 +535,7 @@ async fn find_second(
             (Err(error), _) => return Err(error),
         }
     }
+
     Err(refusal.unwrap_or_else(|| ArchiveError::NoTenant(name.to_string())))
 }
 
@@ -516,17 +543,21 @@ impl FoundTenant {
     /// Takes over the newest that a folder has of the same tenant.
     fn learn_from(&mut self, state: &FolderState) -> Result<(), ArchiveError> {
         let FolderState::Second(head) = state else { return Ok(()) };
-        let (facts, name) = (&mut self.facts, &self.name);
+        let facts = &mut self.facts;
+        let name = &self.name;
+
         // A tenant that was deleted leaves only its name once its moments have expired.
         facts.is_deleted |=
             head.catalog.has_forgotten && (head.may_have_deleted(name) || head.named(name).next().is_some());
+
         for tenant in head.named(name) {
             let mut later = Profile::with_lineage(head.profile(tenant)?, name);
             if later.lineage(name).uid == facts.newest.lineage(name).uid {
                 later.add_revocations(&facts.newest);
-                (facts.is_deleted, facts.newest_revision) =
-                    (tenant.is_gone() && !later.has_left(), facts.newest_revision.max(tenant.revision));
-                (facts.newest, self.ends_with_newest) = (later, false);
+                facts.is_deleted = tenant.is_gone() && !later.has_left();
+                facts.newest_revision = facts.newest_revision.max(tenant.revision);
+                facts.newest = later;
+                self.ends_with_newest = false;
             }
         }
         Ok(())
@@ -540,7 +571,8 @@ impl FoundTenant {
     pub async fn changes_until(&self, until: Until) -> Result<Option<TimedParts>, ArchiveError> {
         let (FolderState::Second(head), Located::Second(plan)) = (&*self.state, &self.history) else { return Ok(None) };
         let salt = head.folder.salt(plan.copy.name.tenant).await?;
-        head.changes(salt.ok_or_else(|| ArchiveError::Shredded(self.name.clone()))?, plan, until).await.map(Some)
+        let salt = salt.ok_or_else(|| ArchiveError::Shredded(self.name.clone()))?;
+        head.changes(salt, plan, until).await.map(Some)
     }
 
     /// Returns the history after the change at `after`. Its end has the tenant's settings of then,
@@ -554,38 +586,48 @@ impl FoundTenant {
                 archive.past(entry, *until, after).await?.into_parts()
             }
             (FolderState::Second(head), Located::Second(plan)) => {
-                let salt = head
-                    .folder
-                    .salt(plan.copy.name.tenant)
-                    .await?
-                    .ok_or_else(|| ArchiveError::Shredded(self.name.clone()))?;
+                let salt = head.folder.salt(plan.copy.name.tenant).await?;
+                let salt = salt.ok_or_else(|| ArchiveError::Shredded(self.name.clone()))?;
                 replay(&head.folder, salt, plan.clone(), after, keeps_history)
             }
             _ => unreachable!("a history is located in the format of its folder"),
         };
-        let (facts, name, ends_with_newest) = (self.facts.clone(), self.name.clone(), self.ends_with_newest);
+
+        let facts = self.facts.clone();
+        let name = self.name.clone();
+        let ends_with_newest = self.ends_with_newest;
         let has_one_uid = matches!(self.history, Located::Second(_));
-        let guard = move |part: Result<PastPart, ArchiveError>| {
+        let guarded = parts.map(move |part| {
             let mut part = part?;
             if let PastPart::End(past) = &mut part {
-                let (profile, mut lineage) = (&mut past.profile, facts.newest.lineage(&name));
                 // A cell that went back in time while it saw an empty store gave the id out again.
-                if has_one_uid && profile.lineage(&name).uid != lineage.uid {
+                if has_one_uid && past.profile.lineage(&name).uid != facts.newest.lineage(&name).uid {
                     return Err(ArchiveError::NoTenant(name.clone()));
                 }
-                lineage.restored_seconds = facts.seconds;
-                (lineage.timeline, lineage.fork_revision) = (profile.lineage(&name).timeline, past.end.revision);
-                profile.lineage = Some(lineage);
-                profile.transit.take_if(|transit| {
-                    !matches!(transit, Transit::Awaited { .. })
-                        || !matches!(facts.newest.transit, Some(Transit::Awaited { .. }))
-                });
+
+                mark_as_restored(past, &facts, &name);
                 if !ends_with_newest && !PlantedBug::GuardsOfThen.is_planted() {
-                    profile.take_guards(&facts.newest);
+                    past.profile.take_guards(&facts.newest);
                 }
             }
             Ok(part)
-        };
-        Ok(parts.map(guard).boxed())
+        });
+        Ok(guarded.boxed())
+    }
+}
+
+/// Records in a history's lineage where it branches off. It also ends the move that the tenant was
+/// in then, unless it is a copy that the newest settings still await.
+fn mark_as_restored(past: &mut PastEnd, facts: &PastFacts, name: &str) {
+    let mut lineage = facts.newest.lineage(name);
+    lineage.restored_seconds = facts.seconds;
+    lineage.timeline = past.profile.lineage(name).timeline;
+    lineage.fork_revision = past.end.revision;
+    past.profile.lineage = Some(lineage);
+
+    let was_awaited = matches!(past.profile.transit, Some(Transit::Awaited { .. }));
+    let is_awaited = matches!(facts.newest.transit, Some(Transit::Awaited { .. }));
+    if !(was_awaited && is_awaited) {
+        past.profile.transit = None;
     }
 }

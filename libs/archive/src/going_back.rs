@@ -28,16 +28,19 @@ pub fn raise_commands(
         let known = tenants.into_iter().map(|(name, revisions)| (name, revisions.backed_up)).collect();
         return Box::new(std::iter::once(LifeCommand::RaiseToClock { now_ms, known }));
     }
+
     // Older rules can only add one number to all tenants, which takes some beyond the clock.
-    let rise_of =
-        |tenant: &TenantRevisions| raised_revision(tenant.present.max(tenant.backed_up), now_ms) - tenant.present;
-    Box::new(additions(tenants.values().map(rise_of).max().unwrap_or(RAISED_REVISIONS.into())))
+    let rises =
+        tenants.values().map(|tenant| raised_revision(tenant.present.max(tenant.backed_up), now_ms) - tenant.present);
+    let rise = rises.max().unwrap_or(RAISED_REVISIONS.into());
+    Box::new(additions(rise))
 }
 
 /// Returns the commands that raise all revisions by `rise`, and at least by 1. The remainder comes
 /// first, so that two rises differ in the revisions on the way too.
 fn additions(rise: i64) -> impl Iterator<Item = LifeCommand> {
-    let (above_one, step) = (rise.max(1) - 1, i64::from(u32::MAX));
+    let above_one = rise.max(1) - 1;
+    let step = i64::from(u32::MAX);
     let remainder = u32::try_from(above_one % step + 1).expect("it is at most one step");
     let steps = (0..above_one / step).map(|_| u32::MAX);
     std::iter::once(remainder).chain(steps).map(|by| LifeCommand::Raise { by })

@@ -59,6 +59,7 @@ impl Key {
         let mut sealed = Vec::with_capacity(NONCE_LEN + plain.len() + AES_256_GCM.tag_len());
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
+
         let nonce = Nonce::assume_unique_for_key(nonce);
         let tag = self.0.seal_in_place_separate_tag(nonce, Aad::from(place), &mut sealed[NONCE_LEN..]);
         sealed.extend_from_slice(tag.expect("shorter than AES-GCM's limit of 64 GiB").as_ref());
@@ -117,6 +118,7 @@ impl OperatorKeys {
             (None, Ok(raw)) => return Ok(OperatorKeys::of(vec![Key::new(raw)])),
             (None, Err(_)) => return Err(KeyError::NoText),
         };
+
         let lines = text.lines().map(str::trim).enumerate();
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let keys = lines.map(|(number, line)| key_of(line).ok_or(KeyError::Line(number + 1)));
@@ -178,6 +180,7 @@ fn text_of(content: &[u8]) -> Option<String> {
         [0xfe, 0xff, ..] => Some(u16::from_be_bytes),
         _ => None,
     };
+
     let text = match unit {
         Some(unit) => {
             let units = content[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
@@ -185,6 +188,7 @@ fn text_of(content: &[u8]) -> Option<String> {
         }
         None => std::str::from_utf8(content).ok()?.trim_start_matches('\u{feff}').to_string(),
     };
+
     let is_text = text.chars().all(|of| !of.is_control() || of.is_whitespace());
     is_text.then_some(text)
 }

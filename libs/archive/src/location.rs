@@ -68,18 +68,21 @@ struct DirectoryStore {
 impl DirectoryStore {
     /// Syncs the name of an object, and those of its directories up to that of the backups.
     async fn sync(&self, object: &Path) -> object_store::Result<()> {
-        let (file, root) = (self.files.path_to_filesystem(object)?, std::path::Path::new("/").join(self.root.as_ref()));
-        let sync = move || {
-            // A deletion removes the directories that it leaves empty.
-            let mut names = file.ancestors().take_while(|name| name.starts_with(&root) || !name.exists());
-            names.try_for_each(|name| match tenure_durable::sync_name(name) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                synced => synced.map_err(|error| format!("sync the name of {}: {error}", name.display())),
-            })
-        };
-        let synced = tenure_tasks::spawn_blocking("backup-sync", sync).await?;
+        let file = self.files.path_to_filesystem(object)?;
+        let root = std::path::Path::new("/").join(self.root.as_ref());
+
+        let synced = tenure_tasks::spawn_blocking("backup-sync", move || sync_names(&file, &root)).await?;
         synced.map_err(|why| object_store::Error::Generic { store: "LocalFileSystem", source: why.into() })
     }
+}
+
+fn sync_names(file: &std::path::Path, root: &std::path::Path) -> Result<(), String> {
+    // A deletion removes the directories that it leaves empty.
+    let mut names = file.ancestors().take_while(|name| name.starts_with(root) || !name.exists());
+    names.try_for_each(|name| match tenure_durable::sync_name(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        synced => synced.map_err(|error| format!("sync the name of {}: {error}", name.display())),
+    })
 }
 
 impl fmt::Display for DirectoryStore {
@@ -142,9 +145,11 @@ fn open_bucket(url: &Url) -> object_store::Result<Arc<dyn ObjectStore>> {
 pub(crate) fn open(text: &str) -> Result<(Arc<dyn ObjectStore>, Path), ArchiveError> {
     let wrong = || ArchiveError::Url(text.to_string());
     let url = Url::parse(text.trim()).map_err(|_| wrong())?;
+
     // People end a path with a slash, or double one.
     let parts = url.path_segments().into_iter().flatten().filter(|part| !part.is_empty());
     let path = Path::from_url_path(parts.collect::<Vec<_>>().join("/")).map_err(|_| wrong())?;
+
     let has_bucket = url.host_str().is_some_and(|host| !host.is_empty());
     let store: Arc<dyn ObjectStore> = match url.scheme() {
         "s3" | "gs" | "az" if has_bucket => open_bucket(&url)?,

@@ -97,7 +97,10 @@ impl Loss {
 
     /// Returns the loss of a tenant that this cell serves.
     pub fn of_profile(profile: &Profile) -> Option<Loss> {
-        Loss::of(&profile.labels).filter(|_| !profile.has_left())
+        if profile.has_left() {
+            return None;
+        }
+        Loss::of(&profile.labels)
     }
 
     /// Returns how many writes are missing at most, or 1 if that is not known.
@@ -164,7 +167,8 @@ impl Loss {
     pub fn describe(&self, name: &str, target: &str) -> String {
         let mut sentences = vec![self.amount()];
 
-        let (mut file_target, mut backup_target) = (format!("{name} --replace"), target.to_string());
+        let mut file_target = format!("{name} --replace");
+        let mut backup_target = target.to_string();
         if !self.is_stopped {
             sentences.push("The tenant has run since, so restore beside it, and compare".to_string());
             file_target = format!("{name}-before");

@@ -35,7 +35,8 @@ impl ObjectMoment {
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let mut parts = name.splitn(3, '-');
         let seconds = parse_time(parts.next()?)?;
-        let (term, number) = (parts.next()?, parts.next()?);
+        let term = parts.next()?;
+        let number = parts.next()?;
         Some(ObjectMoment {
             seconds,
             term: u64::from_str_radix(term, 16).ok()?,

@@ -40,7 +40,8 @@ impl<'a> SourceName<'a> {
             [tenant, seconds] => ("", tenant, None, Until::Seconds(seconds.parse().ok()?)),
             [folder, tenant, until] => (folder, tenant, None, parse_until(until)?),
             [folder, tenant, id, number, until] => {
-                (folder, tenant, Some((id.parse().ok()?, u64::from_str_radix(number, 16).ok()?)), parse_until(until)?)
+                let copy = (id.parse().ok()?, u64::from_str_radix(number, 16).ok()?);
+                (folder, tenant, Some(copy), parse_until(until)?)
             }
             _ => return None,
         };

@@ -146,7 +146,8 @@ impl Stay {
     /// Returns a stay that has only what a lineage says.
     fn of_lineage(name: &str, id: u32, lineage: Lineage) -> Self {
         let Lineage { timeline, parent, fork_revision, restored_seconds, .. } = lineage;
-        let (name, uid) = (name.to_string(), lineage.uid_text());
+        let name = name.to_string();
+        let uid = lineage.uid_text();
         Stay { name, id, uid, timeline, parent, fork_revision, restored_seconds, ..Stay::default() }
     }
 }
@@ -186,6 +187,7 @@ async fn summary(backup: StoredBackup, scope: SummaryScope) -> Result<FolderSumm
         Ok(summary) => summary,
     };
     summary.name = backup.name().to_string();
+
     if scope.with_keys {
         summary.key_ids = match backup.keys().await {
             Err(error) if is_of_whole_store(&error) => return Err(error),
@@ -210,6 +212,7 @@ async fn of_first_format(
             // Nothing can be restored of it, because it is shredded or has no whole copy.
             Err(_) => continue,
         };
+
         let is_gone = entry.gone_seconds != 0;
         stays.push(Stay {
             end: if is_gone { StayEnd::Deleted } else { StayEnd::Open }.into(),
@@ -219,6 +222,7 @@ async fn of_first_format(
             ..Stay::of_lineage(&entry.name, entry.id, lineage)
         });
     }
+
     Ok(FolderSummary { until_seconds: ledger.until_seconds, stays, ..FolderSummary::default() })
 }
 
@@ -233,6 +237,7 @@ async fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<Fol
         lacks_deleted_names: catalog.has_forgotten && head.require_names().is_err(),
         ..FolderSummary::default()
     };
+
     let salts = head.folder.list(&["keys"]).await?.salts;
     let mut deleted_names = BTreeSet::new();
     if summary.lacks_deleted_names {
@@ -241,10 +246,16 @@ async fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<Fol
     }
     for listed in head.tenants.values().filter(|listed| scope.has(&listed.name)) {
         let is_shredded = !salts.contains(&listed.id);
-        summary.stays.extend(stay_of(head, listed)?.map(|stay| Stay { is_shredded, ..stay }));
+        if let Some(stay) = stay_of(head, listed)? {
+            summary.stays.push(Stay { is_shredded, ..stay });
+        }
+
         // The name of a deleted tenant is not recorded while a later tenant has it.
-        deleted_names.extend(catalog.has_forgotten.then(|| listed.name.clone()));
+        if catalog.has_forgotten {
+            deleted_names.insert(listed.name.clone());
+        }
     }
+
     // Version 0.2.0 does not tell a deleted tenant from one that a restore has not brought back.
     let tells_deletions = catalog.cell.is_some() || catalog.has_forgotten;
     let not_deleted: BTreeSet<&String> = catalog.adopted_names.iter().chain(&catalog.forwarded_names).collect();
@@ -262,6 +273,7 @@ async fn of_second_format(head: &FolderHead, scope: &SummaryScope) -> Result<Fol
             CellRecord::Defaults(_) | CellRecord::Issued(..) | _ => {}
         }
     }
+
     summary.once_forwarded = catalog.forwarded_names.iter().filter(|name| scope.has(name)).cloned().collect();
     summary.once_forwarded.sort();
     summary.deleted_names = deleted_names.into_iter().collect();
@@ -279,6 +291,7 @@ fn stay_of(head: &FolderHead, listed: &Listed) -> Result<Option<Stay>, ArchiveEr
         (Some(Transit::Paused { .. }) | None, true) => StayEnd::Deleted,
         (Some(Transit::Paused { .. }) | None, false) => StayEnd::Open,
     };
+
     Ok(Some(Stay {
         end: end.into(),
         since_seconds: listed.since_seconds,

@@ -10,6 +10,8 @@ use tenure_storage::Lineage;
 
 use crate::backup::{FolderState, StoredBackup};
 use crate::error::ArchiveError;
+use crate::v1::cell_archive::CellArchive;
+use crate::v1::ledger::Ledger;
 use crate::v2::chain::whole_copies;
 use crate::v2::head::{FolderHead, around_damage};
 use crate::v2::messages::Listed;
@@ -68,35 +70,19 @@ impl StoredBackup {
     /// # Errors
     /// [`ArchiveError`].
     pub async fn survey(&self, name: Option<&str>, with_times: bool) -> Result<Vec<SurveyedTenant>, ArchiveError> {
-        let (mut all, mut before) = (Vec::new(), i64::MAX);
-        for at in 0..if with_times { self.folders.len() } else { 1 } {
-            let (state, folder) = (self.state(at).await?, &self.folders[at].0);
+        let mut all = Vec::new();
+        let mut before = i64::MAX;
+        let folders_to_read = if with_times { self.folders.len() } else { 1 };
+
+        for at in 0..folders_to_read {
+            let state = self.state(at).await?;
             let mut tenants = match &*state {
-                FolderState::First(archive, ledger) => {
-                    let mut tenants = Vec::new();
-                    for entry in ledger.tenants.values().filter(|entry| name.is_none_or(|name| entry.name == name)) {
-                        let copies = if name.is_some() {
-                            archive.copies(entry.id).await?
-                        } else {
-                            Vec::from_iter(entry.copy.clone())
-                        };
-                        tenants.push(SurveyedTenant {
-                            name: entry.name.clone(),
-                            id: entry.id,
-                            since_seconds: entry.since_seconds,
-                            gone_seconds: entry.gone_seconds,
-                            revision: entry.revision,
-                            copied_seconds: copies.iter().map(|copy| copy.seconds).collect(),
-                            ..SurveyedTenant::default()
-                        });
-                    }
-                    tenants
-                }
-                FolderState::Second(head) => match survey(head, name, with_times).await {
+                FolderState::First(archive, ledger) => survey_first(archive, ledger, name).await?,
+                FolderState::Second(head) => match survey_second(head, name, with_times).await {
                     Err(ArchiveError::Damaged(_)) => {
                         around_damage(|| async {
                             match FolderHead::read(&head.folder, &["changes"]).await? {
-                                Ok(head) => survey(&head, name, with_times).await,
+                                Ok(head) => survey_second(&head, name, with_times).await,
                                 Err(_) => Ok(Vec::new()),
                             }
                         })
@@ -106,18 +92,21 @@ impl StoredBackup {
                 },
                 FolderState::Empty => Vec::new(),
             };
+
             for tenant in &mut tenants {
-                tenant.folder.clone_from(folder);
-                tenant.restorable.iter_mut().for_each(|spans| {
+                tenant.folder.clone_from(&self.folders[at].0);
+                if let Some(spans) = &mut tenant.restorable {
                     spans.retain_mut(|(from, until)| {
                         *until = (*until).min(before - 1);
                         from <= until
-                    })
-                });
+                    });
+                }
             }
+
             before = before.min(state.since_seconds().unwrap_or(i64::MAX));
             all.splice(..0, tenants);
         }
+
         all.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(all)
     }
@@ -127,31 +116,31 @@ impl StoredBackup {
     /// # Errors
     /// [`ArchiveError::Store`].
     pub async fn keys(&self) -> Result<Vec<KeyUse>, ArchiveError> {
-        let of_file = self
-            .place
-            .keys
-            .ids()
-            .enumerate()
-            .map(|(at, id)| (id, KeyUse { id, position: at + 1, ..KeyUse::default() }));
+        let ids = self.place.keys.ids().enumerate();
+        let of_file = ids.map(|(at, id)| (id, KeyUse { id, position: at + 1, ..KeyUse::default() }));
         let mut all: BTreeMap<u32, KeyUse> = of_file.rev().collect();
+
         for (at, (name, _)) in self.folders.iter().enumerate() {
             let inventory = self.place.folder(name).list(&["changes", "copies"]).await?;
             let links = inventory.links.iter().map(|link| (link.name.key, link.name.until));
-            let mut uses: Vec<_> =
-                links.chain(inventory.parts.iter().map(|part| (part.name.copy.key, part.name.copy.seconds))).collect();
+            let parts = inventory.parts.iter().map(|part| (part.name.copy.key, part.name.copy.seconds));
+            let mut uses: Vec<_> = links.chain(parts).collect();
             if uses.is_empty()
                 && let FolderState::First(_, ledger) = &*self.state(at).await?
             {
                 uses = vec![(0, ledger.until_seconds); inventory.objects];
             }
+
             for (id, seconds) in uses {
                 let key = all.entry(id).or_insert_with(|| KeyUse { id, ..KeyUse::default() });
-                (key.objects, key.newest_seconds) = (key.objects + 1, key.newest_seconds.max(seconds));
+                key.objects += 1;
+                key.newest_seconds = key.newest_seconds.max(seconds);
                 if !key.folders.contains(name) {
                     key.folders.push(name.clone());
                 }
             }
         }
+
         let mut all: Vec<KeyUse> = all.into_values().collect();
         all.sort_by_key(|key| (key.position == 0, key.position));
         Ok(all)
@@ -175,6 +164,7 @@ impl StoredBackup {
                     is_in_use: is_written && gone_seconds == 0,
                 });
             };
+
             match &*state {
                 FolderState::First(archive, ledger) => {
                     for entry in ledger.tenants.values().filter(|entry| entry.name == name) {
@@ -219,8 +209,10 @@ impl StoredBackup {
     /// # Errors
     /// [`ArchiveError::Store`].
     pub async fn shred(&self, folder: &str, tenant: u32) -> Result<Option<String>, ArchiveError> {
-        let (folder, store) = (self.place.folder(folder), &self.place.store);
+        let folder = self.place.folder(folder);
+        let store = &self.place.store;
         let salt = folder.at(&salt_place(tenant));
+
         // The salt is replaced first, which reaches a replica and tells whether the store keeps
         // versions. A store may lock what is written, and may allow only one of the two steps.
         let is_kept = |version: &String| version != "null";
@@ -230,6 +222,7 @@ impl StoredBackup {
         };
         let replace = async || store.put(&salt, Bytes::from_static(SHREDDED).into()).await.map(|put| put.version);
         let mut replaced = if is_replaced { Ok(None) } else { replace().await };
+
         let deleted = folder.delete(vec![salt.clone()]).await;
         if replaced.is_err() {
             deleted?;
@@ -239,9 +232,11 @@ impl StoredBackup {
                 let _ = folder.delete(vec![salt.clone()]).await;
             }
         }
+
         let copies = store.list(Some(&folder.at(&format!("copies/{tenant:08x}"))));
         // Copies that are locked cannot be read any more, and expire later.
         let _ = folder.delete(copies.map_ok(|object| object.location).try_collect().await?).await;
+
         let Some(version) = found.or(replaced.ok().flatten().filter(is_kept)) else { return Ok(None) };
         match store.get_opts(&salt, GetOptions::new().with_version(Some(version))).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
@@ -251,16 +246,46 @@ impl StoredBackup {
     }
 }
 
-async fn survey(head: &FolderHead, name: Option<&str>, with_times: bool) -> Result<Vec<SurveyedTenant>, ArchiveError> {
+async fn survey_first(
+    archive: &CellArchive,
+    ledger: &Ledger,
+    name: Option<&str>,
+) -> Result<Vec<SurveyedTenant>, ArchiveError> {
+    let mut tenants = Vec::new();
+    for entry in ledger.tenants.values().filter(|entry| name.is_none_or(|name| entry.name == name)) {
+        let copies = if name.is_some() { archive.copies(entry.id).await? } else { Vec::from_iter(entry.copy.clone()) };
+        tenants.push(SurveyedTenant {
+            name: entry.name.clone(),
+            id: entry.id,
+            since_seconds: entry.since_seconds,
+            gone_seconds: entry.gone_seconds,
+            revision: entry.revision,
+            copied_seconds: copies.iter().map(|copy| copy.seconds).collect(),
+            ..SurveyedTenant::default()
+        });
+    }
+    Ok(tenants)
+}
+
+async fn survey_second(
+    head: &FolderHead,
+    name: Option<&str>,
+    with_times: bool,
+) -> Result<Vec<SurveyedTenant>, ArchiveError> {
     let tenants: Vec<&Listed> =
         head.tenants.values().filter(|tenant| name.is_none_or(|name| tenant.name == name)).collect();
+
     let own: Vec<String> = tenants.iter().map(|tenant| format!("copies/{:08x}", tenant.id)).collect();
     let mut places: Vec<&str> = if name.is_some() { own.iter().map(String::as_str).collect() } else { vec!["copies"] };
     places.extend(["keys", "changes/damaged"]);
     let copies = head.folder.list(&places).await?;
-    let mut times = if with_times { head.restorable(&tenants, &copies).await? } else { Vec::new() }.into_iter();
-    let surveyed = |tenant: &&Listed| {
-        Ok(SurveyedTenant {
+
+    let times = if with_times { head.restorable(&tenants, &copies).await? } else { Vec::new() };
+    let mut times = times.into_iter();
+
+    let mut surveyed = Vec::new();
+    for tenant in tenants {
+        surveyed.push(SurveyedTenant {
             folder: String::new(),
             name: tenant.name.clone(),
             id: tenant.id,
@@ -270,7 +295,7 @@ async fn survey(head: &FolderHead, name: Option<&str>, with_times: bool) -> Resu
             revision: tenant.revision,
             copied_seconds: whole_copies(&copies, tenant.id).map(|copy| copy.name.seconds).collect(),
             restorable: times.next().map(|spans| spans.iter().map(|span| (span.from, span.until)).collect()),
-        })
-    };
-    tenants.iter().map(surveyed).collect()
+        });
+    }
+    Ok(surveyed)
 }

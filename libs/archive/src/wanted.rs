@@ -22,7 +22,8 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// Divides the records of a cell into as many as fit one command.
 pub fn batches(records: Vec<CellRecord>) -> Vec<Vec<CellRecord>> {
-    let (mut batches, mut bytes) = (Vec::<Vec<CellRecord>>::new(), BATCH_BYTES);
+    let mut batches: Vec<Vec<CellRecord>> = Vec::new();
+    let mut bytes = BATCH_BYTES;
     for record in records {
         if bytes >= BATCH_BYTES {
             bytes = 0;
@@ -104,10 +105,11 @@ const SHORT_RETENTION_SECONDS: i64 = 60 * 60;
 
 /// Returns the warning for a retention that is probably a mistake, such as `1m` for a month.
 pub fn short_retention(seconds: i64) -> Option<String> {
-    (seconds < SHORT_RETENTION_SECONDS).then(|| {
-        format!(
-            "the backup keeps only the last {seconds} s, and deletes all earlier moments and deleted tenants: \
-             unless you mean that, raise --backup-retention, such as to 7d"
-        )
-    })
+    if seconds >= SHORT_RETENTION_SECONDS {
+        return None;
+    }
+    Some(format!(
+        "the backup keeps only the last {seconds} s, and deletes all earlier moments and deleted tenants: \
+         unless you mean that, raise --backup-retention, such as to 7d"
+    ))
 }

@@ -25,6 +25,7 @@ fn s3() -> Result<AmazonS3Builder, object_store::Error> {
     let trust = StoreTrust::new(&variables.endpoints).with_bundle("AWS_CA_BUNDLE")?;
     let mut builder =
         variables.configure(AmazonS3Builder::new().with_http_connector(trust), AmazonS3Builder::with_config);
+
     // A bucket with Object Lock refuses an object that comes without a checksum.
     match std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION") {
         Ok(when) if when.trim().eq_ignore_ascii_case("when_required") => {}

@@ -39,8 +39,7 @@ pub(super) struct StoreTrust {
 
 impl StoreTrust {
     pub(super) fn new(endpoints: &[Url]) -> Self {
-        let host = |url: &Url| url.host_str()?.trim_matches(['[', ']']).to_string().try_into().ok();
-        let hosts = endpoints.iter().filter(|url| url.scheme() == "https").filter_map(host).collect();
+        let hosts = endpoints.iter().filter(|url| url.scheme() == "https").filter_map(server_name).collect();
         StoreTrust { bundle: Vec::new(), hosts }
     }
 
@@ -51,6 +50,7 @@ impl StoreTrust {
         if path.is_empty() {
             return Ok(self);
         }
+
         let name = format!("{variable}={}", path.display());
         match CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Certificates, _>>) {
             Ok(bundle) if bundle.is_empty() => Err(refusal(&name, "it has no certificate in PEM")),
@@ -63,13 +63,16 @@ impl StoreTrust {
         if is_on(options, Key::AllowInvalidCertificates) {
             return Ok(verifier_of_servers(|_, _, _, _| Ok(())));
         }
+
         let mut trusted = self.bundle.clone();
         if !is_on(options, Key::NoSystemCertificates) {
             trusted.extend(rustls_native_certs::load_native_certs().certs);
         }
+
         let mut own = trusted.clone();
         own.retain(|certificate| self.hosts.iter().any(|host| check_name(certificate, host).is_ok()));
-        let own_roots = (!own.is_empty()).then(|| Roots::new(own.clone())).transpose()?;
+        let own_roots = if own.is_empty() { None } else { Some(Roots::new(own.clone())?) };
+
         if let Some(of_proxy) = options.get_config_value(&Key::ProxyCaCertificate) {
             trusted.extend(CertificateDer::pem_slice_iter(of_proxy.as_bytes()).flatten());
         }
@@ -77,6 +80,7 @@ impl StoreTrust {
         authorities.add_parsable_certificates(trusted);
         // It fails without any authority, and a store without TLS needs none.
         let webpki = WebPkiServerVerifier::builder_with_provider(authorities.into(), default_provider().into()).build();
+
         Ok(verifier_of_servers(move |leaf, between, name, now| match (&own_roots, &webpki) {
             (Some(roots), _) if own.iter().any(|own| own[..] == leaf[..]) => roots.verify_server(leaf, &[], name, now),
             (_, Ok(webpki)) => webpki.verify_server_cert(leaf, between, name, &[], now).map(drop),
@@ -90,6 +94,7 @@ impl StoreTrust {
             .dangerous()
             .with_custom_certificate_verifier(self.verifier(options)?)
             .with_no_client_auth();
+
         let builder = client_builder(options)?;
         let (builder, protocols) = match (is_on(options, Key::Http2Only), is_on(options, Key::Http1Only)) {
             (true, _) => (builder.http2_prior_knowledge(), vec!["h2"]),
@@ -97,6 +102,7 @@ impl StoreTrust {
             (false, false) => (builder, vec!["h2", "http/1.1"]),
         };
         tls.alpn_protocols = protocols.into_iter().map(Vec::from).collect();
+
         Ok(builder.tls_backend_preconfigured(tls).build()?)
     }
 }
@@ -105,6 +111,10 @@ impl HttpConnector for StoreTrust {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         self.client(options).map(HttpClient::new).map_err(|error| refusal("the HTTP client", error))
     }
+}
+
+fn server_name(url: &Url) -> Option<ServerName<'static>> {
+    url.host_str()?.trim_matches(['[', ']']).to_string().try_into().ok()
 }
 
 /// Spreads the connections over all addresses of a store.
@@ -129,6 +139,7 @@ fn is_on(options: &ClientOptions, key: Key) -> bool {
 fn client_builder(options: &ClientOptions) -> Result<reqwest::ClientBuilder, AnyError> {
     use reqwest::ClientBuilder as Builder;
     let value = |key| options.get_config_value(&key);
+
     // An object must arrive as it is stored, whatever features an embedding program turns on.
     let mut builder = Builder::new()
         .no_gzip()
@@ -139,6 +150,7 @@ fn client_builder(options: &ClientOptions) -> Result<reqwest::ClientBuilder, Any
         .http2_max_frame_size(value(Key::Http2MaxFrameSize).map(|bytes| bytes.parse::<u32>()).transpose()?)
         .https_only(!is_on(options, Key::AllowHttp))
         .user_agent(value(Key::UserAgent).unwrap_or_else(|| "tenure".to_string()));
+
     for (key, set) in [
         (Key::Timeout, Builder::timeout as fn(_, _) -> _),
         (Key::ConnectTimeout, Builder::connect_timeout),
@@ -152,6 +164,7 @@ fn client_builder(options: &ClientOptions) -> Result<reqwest::ClientBuilder, Any
             builder = set(builder, time);
         }
     }
+
     if is_on(options, Key::RandomizeAddresses) {
         builder = builder.dns_resolver(Arc::new(AnyAddress));
     }

@@ -37,19 +37,18 @@ impl<K: FromStr> StoreVariables<K> {
     /// Reads the variables that the store knows. Each of `names` is a whole name, or a prefix that
     /// ends with `_`. Later ones take precedence.
     pub(super) fn read(names: &[&str]) -> object_store::Result<Self> {
-        let named = |wanted: &str| {
-            let fits = |name: &str| name == wanted || (wanted.ends_with('_') && name.starts_with(wanted));
-            let all = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
-            all.filter(|(name, _)| fits(name)).collect::<Vec<_>>()
-        };
-        Self::of(names.iter().copied().flat_map(named))
+        Self::of(names.iter().copied().flat_map(variables_named))
     }
 
     fn of(variables: impl IntoIterator<Item = (String, OsString)>) -> object_store::Result<Self> {
-        let (mut settings, mut endpoints, mut bad_host_part) = (Vec::new(), Vec::new(), None);
+        let mut settings = Vec::new();
+        let mut endpoints = Vec::new();
+        let mut bad_host_part = None;
+
         for (name, value) in variables {
             let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
             let is_among = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
+
             let value = value.to_str().ok_or_else(|| refusal(&name, "it is not UTF-8: set it again"))?.trim();
             if value.contains(char::is_control) && !is_among(&DOCUMENTS) {
                 return Err(refusal(&name, "it has a line break or another control character inside: remove that"));
@@ -58,15 +57,20 @@ impl<K: FromStr> StoreVariables<K> {
             if value.is_empty() {
                 continue;
             }
+
             if is_among(&ENDPOINTS) || is_among(&OTHER_URLS) {
                 let url = http_url(value).ok_or_else(|| refusal(&name, "want a URL such as https://HOST:PORT"))?;
-                endpoints.extend(is_among(&ENDPOINTS).then_some(url));
+                if is_among(&ENDPOINTS) {
+                    endpoints.push(url);
+                }
             }
             if is_among(&HOST_PARTS) && !value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
                 bad_host_part = Some(refusal(&name, "want only letters, digits and hyphens"));
             }
+
             settings.push((key, value.to_string()));
         }
+
         match bad_host_part {
             Some(refusal) if endpoints.is_empty() => Err(refusal),
             Some(_) | None => Ok(StoreVariables { settings, endpoints }),
@@ -77,6 +81,12 @@ impl<K: FromStr> StoreVariables<K> {
     pub(super) fn configure<B>(self, builder: B, with: fn(B, K, String) -> B) -> B {
         self.settings.into_iter().fold(builder, |builder, (key, value)| with(builder, key, value))
     }
+}
+
+fn variables_named(wanted: &str) -> Vec<(String, OsString)> {
+    let all = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
+    let is_prefix = wanted.ends_with('_');
+    all.filter(|(name, _)| name == wanted || (is_prefix && name.starts_with(wanted))).collect()
 }
 
 /// `object_store` parses an endpoint in both of these ways.
