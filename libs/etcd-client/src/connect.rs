@@ -52,7 +52,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls, agent: Option<&str>) -> Result<Channel, EtcdError> {
     let wrong = || EtcdError::Endpoint(endpoint.to_string());
     let (scheme, rest) = endpoint.split_once(':').ok_or_else(wrong)?;
-    let socket = scheme.starts_with("unix").then(|| PathBuf::from(rest.strip_prefix("//").unwrap_or(rest)));
+    let socket =
+        if scheme.starts_with("unix") { Some(PathBuf::from(rest.strip_prefix("//").unwrap_or(rest))) } else { None };
     let dialer = match &socket {
         // As for etcd's own client, a certificate names a socket by the name of its file.
         Some(path) => {
@@ -62,17 +63,22 @@ pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls, agent: Option<&str>) 
         None => rest.strip_prefix("//").and_then(Dialer::new),
     };
     let dialer = dialer.ok_or_else(wrong)?;
+
     let tls = match scheme {
         "http" | "unix" => None,
         "https" | "unixs" => Some(Arc::new(client_config(tls)?)),
         _ => return Err(wrong()),
     };
+
     let mut to = Endpoint::from_shared(dialer.uri()).map_err(|_| wrong())?;
     if let Some(agent) = agent {
         to = to.user_agent(agent).map_err(|_| wrong())?;
     }
+
     let connector = tower::service_fn(move |_: Uri| {
-        let (dialer, tls, socket) = (dialer.clone(), tls.clone(), socket.clone());
+        let dialer = dialer.clone();
+        let tls = tls.clone();
+        let socket = socket.clone();
         async move {
             let mut stream: Box<dyn Socket> = match socket {
                 None => Box::new(dialer.plain().await?),
@@ -84,6 +90,7 @@ pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls, agent: Option<&str>) 
             Ok::<_, std::io::Error>(TokioIo::new(stream))
         }
     });
+
     let to = to
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(PING_PERIOD)
@@ -96,18 +103,22 @@ pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls, agent: Option<&str>) 
 }
 
 fn client_config(tls: &EtcdTls) -> Result<ClientConfig, EtcdError> {
-    let unusable = |error| match error {
-        UnusableFile::Unread(file, error) => EtcdError::File { file, error },
-        UnusableFile::Refused(file, error) => EtcdError::Certificate { file, error },
-    };
     let roots = tls.cacert.as_deref().map_or_else(|| Ok(Roots::of_system()), read_roots).map_err(unusable)?;
     if roots.is_empty() {
         return Err(EtcdError::NoRoots);
     }
+
     let own = match (&tls.cert, &tls.key) {
         (None, None) => None,
         (Some(cert), Some(key)) => Some(read_own(cert, key).map_err(unusable)?),
         _ => return Err(EtcdError::HalfCertificate),
     };
     Ok(grpc_config(roots, own))
+}
+
+fn unusable(error: UnusableFile) -> EtcdError {
+    match error {
+        UnusableFile::Unread(file, error) => EtcdError::File { file, error },
+        UnusableFile::Refused(file, error) => EtcdError::Certificate { file, error },
+    }
 }

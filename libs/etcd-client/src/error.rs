@@ -112,15 +112,18 @@ fn of_connecting(endpoint: &str, error: &str) -> &'static str {
         ("frame", "it speaks no gRPC: name the client port of an etcd 3.4 or newer, with https:// if it has TLS"),
         ("preface", "it speaks no gRPC: name the client port of an etcd 3.4 or newer, with https:// if it has TLS"),
     ];
-    let next = wanted.into_iter().find_map(|(part, next)| error.contains(part).then_some(next));
+    if let Some((_, next)) = wanted.into_iter().find(|(part, _)| error.contains(part)) {
+        return next;
+    }
+
     // Which error a refused client sees depends on whether the alert of the etcd or the first bytes
     // of the client come first.
     let has_hung_up = ["closed", "reset", "broken pipe", "eof"].iter().any(|part| error.contains(part));
-    next.unwrap_or(match (has_hung_up, endpoint.starts_with("https://")) {
+    match (has_hung_up, endpoint.starts_with("https://")) {
         (true, true) => "does it want a client certificate? Its client CA must have signed --from-cert and --from-key",
         (true, false) => "it may want TLS: name it with https://",
         (false, _) => "is the address right, and is the etcd running?",
-    })
+    }
 }
 
 fn next_of_call(status: &Status) -> &'static str {
@@ -143,7 +146,10 @@ fn next_of_call(status: &Status) -> &'static str {
         ("duplicate key", "no txn can repeat a revision that changes a key twice, so the mirror needs a new --seed"),
         ("unknown service", "it must be an etcd 3.4 or newer"),
     ];
-    let next = wanted.into_iter().find_map(|(part, next)| status.message().contains(part).then_some(next));
+    if let Some((_, next)) = wanted.into_iter().find(|(part, _)| status.message().contains(part)) {
+        return next;
+    }
+
     let is_known = status.code() != Code::Unimplemented;
-    next.unwrap_or(if is_known { "the log of the etcd says more" } else { "it must be an etcd 3.4 or newer" })
+    if is_known { "the log of the etcd says more" } else { "it must be an etcd 3.4 or newer" }
 }

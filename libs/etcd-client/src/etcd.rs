@@ -95,23 +95,27 @@ impl Etcd {
         let channel = connect(endpoint, &address.tls, agent).await?;
         let endpoint = endpoint.to_string();
         let mut etcd = Etcd { channel, token: None, endpoint, cluster_id: 0, version: String::new(), is_kine: false };
+
         if let Some((name, password)) = &address.user {
             let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
             let mut client = AuthClient::new(etcd.channel.clone());
             let token = etcd.within(client.authenticate(login)).await?.token;
             etcd.token = token.parse().ok();
         }
+
         let mut client = MaintenanceClient::new(etcd.channel.clone());
         let status = etcd.within(client.status(etcd.request(StatusRequest {}))).await?;
         if status.is_learner {
             return Err(EtcdError::Learner { endpoint: etcd.endpoint });
         }
+
         // A kine has no cluster, no members and no log.
-        etcd.is_kine =
-            status.header.as_ref().is_some_and(|of| of.cluster_id == 0 && of.member_id == 0) && status.raft_index == 0;
+        let lacks_ids = status.header.as_ref().is_some_and(|of| of.cluster_id == 0 && of.member_id == 0);
+        etcd.is_kine = lacks_ids && status.raft_index == 0;
         if status.leader == 0 && !etcd.is_kine {
             return Err(EtcdError::NoLeader { endpoint: etcd.endpoint });
         }
+
         etcd.cluster_id = status.header.unwrap_or_default().cluster_id;
         etcd.version = status.version;
         Ok(etcd)
@@ -168,11 +172,12 @@ impl Etcd {
         revision: i64,
         limit: usize,
     ) -> Result<Vec<EtcdChange>, EtcdError> {
-        let (range_end, limit) =
-            (if end.is_empty() { Bytes::from_static(b"\0") } else { end }, limit.try_into().unwrap_or(i64::MAX));
+        let range_end = if end.is_empty() { Bytes::from_static(b"\0") } else { end };
+        let limit = limit.try_into().unwrap_or(i64::MAX);
         let request = RangeRequest { key: from, range_end, revision, limit, ..RangeRequest::default() };
         let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         let page = self.within_time(SCAN_TIMEOUT, client.range(self.request(request))).await?;
+
         let mut keys: Vec<_> = page.kvs.into_iter().map(|stored| EtcdChange::of(false, stored)).collect();
         if self.is_kine {
             keys.iter_mut().for_each(EtcdChange::assign_kine_lease);
@@ -198,6 +203,7 @@ impl Etcd {
         if self.is_kine {
             return Ok(leases.into_iter().filter_map(|id| Some((id, kine_ttl_seconds(id)?))).collect());
         }
+
         let asked = futures::stream::iter(leases).map(|id| async move {
             let mut client = LeaseClient::new(self.channel.clone());
             let request = self.request(LeaseTimeToLiveRequest { id, keys: false });
@@ -223,6 +229,7 @@ impl Etcd {
             Err(EtcdError::Call { status, .. }) if status.code() == Code::Unimplemented => (false, None),
             Err(error) => return Err(error),
         };
+
         let has_some = are_enabled
             || !self.within(client.user_list(self.request(AuthUserListRequest {}))).await?.users.is_empty()
             || !self.within(client.role_list(self.request(AuthRoleListRequest {}))).await?.roles.is_empty();
@@ -275,6 +282,7 @@ impl Etcd {
             Err(EtcdError::Call { status, .. }) if status.message().contains("has been compacted") => {}
             Err(error) => return Err(error),
         }
+
         // A read does not say which revision it is, and a watch does.
         let mut watch = self.watch_range((NO_KEY, &[]), 1).await?;
         match tokio::time::timeout(CALL_TIMEOUT, watch.next()).await {

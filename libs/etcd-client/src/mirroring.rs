@@ -71,9 +71,13 @@ impl Etcd {
             success: writes.into_iter().map(operation).collect(),
             failure: Vec::new(),
         };
+
         let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         let answer = self.within(client.txn(self.request(txn))).await?;
-        Ok(answer.succeeded.then(|| answer.header.unwrap_or_default().revision))
+        if !answer.succeeded {
+            return Ok(None);
+        }
+        Ok(Some(answer.header.unwrap_or_default().revision))
     }
 
     /// Internal. Grants a lease. One that exists keeps its TTL.

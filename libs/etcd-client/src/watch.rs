@@ -61,6 +61,7 @@ impl EtcdWatch {
                 self.responses.message().await.map_err(|status| EtcdError::of_call(&self.endpoint, status))?;
             let ended = |reason: String| EtcdError::WatchEnded { endpoint: self.endpoint.clone(), reason };
             let response = response.ok_or_else(|| ended("the member is stopping".to_string()))?;
+
             if response.compact_revision > 0 {
                 return Ok(EtcdEvents::Compacted(response.compact_revision));
             }
@@ -94,7 +95,9 @@ impl EtcdChange {
     pub(crate) fn of(is_deletion: bool, stored: KeyValue) -> Self {
         let KeyValue { key, mut create_revision, mod_revision, mut version, value, lease } = stored;
         if version == 0 && !is_deletion {
-            create_revision = if create_revision == 0 { mod_revision } else { create_revision };
+            if create_revision == 0 {
+                create_revision = mod_revision;
+            }
             version = if create_revision == mod_revision { 1 } else { 2 };
         }
         EtcdChange { is_deletion, key, create_revision, mod_revision, version, value, lease }
