@@ -77,22 +77,10 @@ impl EtcdFile {
         if bytes == 0 {
             return Err(FileError::Empty);
         }
+
         let image = Image::open(file)?.ok_or_else(|| other(&head[..head_bytes]))?;
-        let has_hash = match bytes % IMAGE_UNIT_BYTES {
-            0 => false,
-            HASH_BYTES => true,
-            // The end of the hash is missing.
-            behind @ ..HASH_BYTES => {
-                return Err(FileError::Truncated { bytes, expected_bytes: bytes - behind + HASH_BYTES });
-            }
-            behind => {
-                let text = format!(
-                    "it has {} bytes more than a snapshot, behind its end: copy or save it again",
-                    behind - HASH_BYTES
-                );
-                return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text).into());
-            }
-        };
+        let has_hash = ends_with_hash(bytes)?;
+
         let image_bytes = if has_hash { bytes - HASH_BYTES } else { bytes };
         let sha256 = hash(image.file(), image_bytes, progress)?;
         if has_hash {
@@ -102,6 +90,7 @@ impl EtcdFile {
                 return Err(FileError::WrongHash);
             }
         }
+
         let info = FileInfo {
             bytes,
             has_hash,
@@ -122,11 +111,13 @@ impl EtcdFile {
             let what = "a database of another program that uses bbolt";
             return Err(FileError::Other { what, next: "name a file that etcdctl snapshot save wrote" });
         }
+
         let mut compact_revision = -1;
         for name in ["finishedCompactRev", "scheduledCompactRev"] {
             let at = self.value("meta", name)?.and_then(|value| ChangePosition::of_key(&value));
             compact_revision = at.map_or(-1, |(at, _)| at.main).max(compact_revision);
         }
+
         let last = self.last_change()?.map_or(1, |last| last.main);
         let auth_revision = self.value("auth", "authRevision")?;
         let auth_revision = auth_revision.and_then(|value| Some(u64::from_be_bytes(*value.first_chunk()?)));
@@ -205,6 +196,7 @@ impl EtcdFile {
     fn bucket(&self, name: &str) -> Result<Option<PageNode>, FileError> {
         let mut buckets = Walk::begin(&self.image, self.image.root()?, name.as_bytes())?;
         let Some(bucket) = buckets.next()?.filter(|bucket| bucket.key == name) else { return Ok(None) };
+
         // A bucket has the number of its root and a counter that etcd does not use. Without a root,
         // its only node follows.
         match bucket.value.split_first_chunk() {
@@ -251,10 +243,12 @@ impl<T> Iterator for Entries<'_, T> {
             Ok(entry) => entry?,
             Err(error) => return Some(Err(error)),
         };
+
         if entry.is_bucket {
             let what = "it has a bucket in place of an entry";
             return Some(Err(FileError::Damaged { page: entry.page, what }));
         }
+
         let decoded = (self.decode)(entry);
         if decoded.is_ok() {
             self.walk = Some(Ok(walk));
@@ -263,31 +257,50 @@ impl<T> Iterator for Entries<'_, T> {
     }
 }
 
+/// Tells by a file's length whether a hash follows its image.
+fn ends_with_hash(bytes: u64) -> Result<bool, FileError> {
+    match bytes % IMAGE_UNIT_BYTES {
+        0 => Ok(false),
+        HASH_BYTES => Ok(true),
+        // The end of the hash is missing.
+        behind @ ..HASH_BYTES => Err(FileError::Truncated { bytes, expected_bytes: bytes - behind + HASH_BYTES }),
+        behind => {
+            let text = format!(
+                "it has {} bytes more than a snapshot, behind its end: copy or save it again",
+                behind - HASH_BYTES
+            );
+            Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text).into())
+        }
+    }
+}
+
 /// Opens a file and makes sure that no etcd writes to it.
 fn open_regular(path: &Path) -> Result<File, FileError> {
-    let failed = |error: io::Error| {
-        let kind = error.kind();
-        if kind == ErrorKind::NotFound {
-            FileError::NotFound
-        } else if kind == ErrorKind::PermissionDenied {
-            FileError::PermissionDenied
-        } else {
-            error.into()
-        }
-    };
     // To open a pipe would wait for its other end.
-    let metadata = fs::metadata(path).map_err(failed)?;
+    let metadata = fs::metadata(path).map_err(error_of_opening)?;
     if metadata.is_dir() {
         return Err(FileError::Directory { database: database_in(path) });
     }
     if !metadata.is_file() {
         return Err(FileError::NotRegular);
     }
-    let file = File::open(path).map_err(failed)?;
+
+    let file = File::open(path).map_err(error_of_opening)?;
     // Some file systems have no locks. An etcd there has none either.
     match flock(&file, FlockOperation::NonBlockingLockShared) {
         Err(error) if error == rustix::io::Errno::WOULDBLOCK => Err(FileError::InUse),
         _ => Ok(file),
+    }
+}
+
+fn error_of_opening(error: io::Error) -> FileError {
+    let kind = error.kind();
+    if kind == ErrorKind::NotFound {
+        FileError::NotFound
+    } else if kind == ErrorKind::PermissionDenied {
+        FileError::PermissionDenied
+    } else {
+        error.into()
     }
 }
 
@@ -301,7 +314,10 @@ fn database_in(directory: &Path) -> Option<PathBuf> {
 
 /// Returns the SHA-256 of an image.
 pub(crate) fn hash(file: &File, image_bytes: u64, progress: &mut dyn FnMut(u64, u64)) -> Result<[u8; 32], FileError> {
-    let (mut hash, mut done, mut step) = (Sha256::new(), 0, vec![0; HASH_STEP_BYTES]);
+    let mut hash = Sha256::new();
+    let mut done = 0;
+    let mut step = vec![0; HASH_STEP_BYTES];
+
     while done < image_bytes {
         let left = usize::try_from(image_bytes - done).unwrap_or(usize::MAX);
         let wanted = left.min(HASH_STEP_BYTES);
@@ -309,6 +325,7 @@ pub(crate) fn hash(file: &File, image_bytes: u64, progress: &mut dyn FnMut(u64, 
         if bytes < wanted {
             return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
         }
+
         hash.update(&step[..bytes]);
         done += bytes as u64;
         progress(done, image_bytes);

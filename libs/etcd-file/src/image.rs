@@ -63,6 +63,7 @@ impl Meta {
         if u32_at(meta, 0) != Some(MAGIC) {
             return Err(NoMeta::Foreign);
         }
+
         let number = |at| u64_at(meta, at).ok_or(NoMeta::Torn);
         if number(META_BYTES - 8)? != fnv1a(&meta[..META_BYTES - 8]) || u16_at(page, 8) != Some(META) {
             return Err(NoMeta::Torn);
@@ -71,11 +72,31 @@ impl Meta {
             Some(VERSION) => {}
             version => return Err(version.map_or(NoMeta::Torn, NoMeta::Version)),
         }
+
         let page_bytes = u32_at(meta, 8).filter(|bytes| bytes.is_power_of_two()).ok_or(NoMeta::Torn)?;
         if !PAGE_BYTES_LOG2.contains(&page_bytes.ilog2()) {
             return Err(NoMeta::Torn);
         }
         Ok(Meta { page_bytes: page_bytes.into(), root: number(16)?, pages: number(40)?, transaction: number(48)? })
+    }
+
+    fn read_at(file: &File, position: u64) -> Result<Result<Meta, NoMeta>, FileError> {
+        let mut page = [0; HEADER_BYTES + META_BYTES];
+        let bytes = read_up_to(file, position, &mut page)?;
+        Ok(Meta::read(&page[..bytes]))
+    }
+
+    /// Looks for the second page at each size that pages may have.
+    fn search_second(file: &File) -> Result<Result<Meta, NoMeta>, FileError> {
+        let mut found = Err(NoMeta::Foreign);
+        for page_bytes in PAGE_BYTES_LOG2.map(|log2| 1 << log2) {
+            match Meta::read_at(file, page_bytes)? {
+                Ok(meta) if meta.page_bytes != page_bytes => {}
+                Err(NoMeta::Foreign) => {}
+                result => found = result,
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -97,27 +118,13 @@ pub(crate) struct Image {
 impl Image {
     /// Finds the root. Returns `None` if the file is no database of bbolt.
     pub(crate) fn open(file: File) -> Result<Option<Image>, FileError> {
-        let at = |position| -> Result<Result<Meta, NoMeta>, FileError> {
-            let mut page = [0; HEADER_BYTES + META_BYTES];
-            let bytes = read_up_to(&file, position, &mut page)?;
-            Ok(Meta::read(&page[..bytes]))
-        };
-        let first = at(0)?;
+        let first = Meta::read_at(&file, 0)?;
         // The second page says where it is only if the first is torn.
         let second = match &first {
-            Ok(first) => at(first.page_bytes)?,
-            Err(_) => {
-                let mut found = Err(NoMeta::Foreign);
-                for page_bytes in PAGE_BYTES_LOG2.map(|log2| 1 << log2) {
-                    match at(page_bytes)? {
-                        Ok(meta) if meta.page_bytes != page_bytes => {}
-                        Err(NoMeta::Foreign) => {}
-                        result => found = result,
-                    }
-                }
-                found
-            }
+            Ok(first) => Meta::read_at(&file, first.page_bytes)?,
+            Err(_) => Meta::search_second(&file)?,
         };
+
         let meta = match (first, second) {
             (Ok(first), Ok(second)) if second.transaction > first.transaction => second,
             (Ok(meta), _) | (_, Ok(meta)) => meta,
@@ -127,7 +134,9 @@ impl Image {
             (Err(NoMeta::Foreign), Err(NoMeta::Foreign)) => return Ok(None),
             _ => return Err(FileError::Damaged { page: 0, what: "its checksum is wrong, and that of page 1 too" }),
         };
-        let (bytes, expected_bytes) = (file.metadata()?.len(), meta.pages.saturating_mul(meta.page_bytes));
+
+        let bytes = file.metadata()?.len();
+        let expected_bytes = meta.pages.saturating_mul(meta.page_bytes);
         if bytes < expected_bytes {
             return Err(FileError::Truncated { bytes, expected_bytes });
         }
@@ -154,6 +163,7 @@ impl Image {
         if !(FIRST_PAGE..pages).contains(&page) {
             return Err(FileError::Damaged { page, what: "another page refers to it, but the file has no such page" });
         }
+
         let at = page * page_bytes;
         let mut read = vec![0; usize_of(page_bytes.min(NODE_READ_BYTES))];
         self.file.read_exact_at(&mut read, at)?;
@@ -161,6 +171,7 @@ impl Image {
         if u64_at(&read, 0) != Some(page) || further_pages >= pages - page {
             return Err(FileError::Damaged { page, what: "its header belongs to another page" });
         }
+
         let bytes = (1 + further_pages) * page_bytes;
         let first_bytes = read.len();
         read.resize(usize_of(bytes.min(NODE_READ_BYTES)), 0);
@@ -249,6 +260,7 @@ impl PageNode {
         if end <= self.read.len() {
             return Ok(self.read.slice(at..end));
         }
+
         let mut read = vec![0; bytes];
         image.file.read_exact_at(&mut read, self.at + at as u64)?;
         Ok(read.into())
@@ -284,6 +296,7 @@ impl PageNode {
         if value_bytes > VALUE_BYTES_MAX {
             return Err(self.damaged("it has a value of an impossible length"));
         }
+
         Ok(PageEntry {
             page: self.page,
             is_bucket: flags & IS_BUCKET as usize != 0,

@@ -34,6 +34,7 @@ pub fn other(head: &[u8]) -> FileError {
         let what = "a store of etcd's v2 API";
         return FileError::Other { what, next: "name the file db beside it, which has the keys of v3" };
     }
+
     let kind = KINDS.iter().find(|(at, magic, ..)| head.get(*at..).is_some_and(|rest| rest.starts_with(magic)));
     let is_text = head.iter().all(|byte| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..=b'~'));
     let (what, next) = match kind {

@@ -122,8 +122,10 @@ impl ChangePosition {
         let (main, rest) = key.split_first_chunk()?;
         let (sub, mark) = rest.strip_prefix(&[SEPARATOR])?.split_first_chunk()?;
         let at = ChangePosition { main: i64::from_be_bytes(*main), sub: i64::from_be_bytes(*sub) };
+
         let is_marked = mark == [TOMBSTONE];
-        (at.main >= 0 && at.sub >= 0 && (is_marked || mark.is_empty())).then_some((at, is_marked))
+        let is_valid = at.main >= 0 && at.sub >= 0 && (is_marked || mark.is_empty());
+        is_valid.then_some((at, is_marked))
     }
 }
 
@@ -138,7 +140,9 @@ fn message<M: Message + Default>(entry: &PageEntry, what: &'static str) -> Resul
 impl Change {
     pub(crate) fn to_element(&self) -> Element {
         let mut key = self.at.key();
-        key.extend((self.kind == ChangeKind::Tombstone).then_some(TOMBSTONE));
+        if self.kind == ChangeKind::Tombstone {
+            key.push(TOMBSTONE);
+        }
         Element::entry(&key, self.record.clone())
     }
 
@@ -180,7 +184,8 @@ impl SavedUser {
     pub(crate) fn from_entry(entry: PageEntry) -> Result<Self, FileError> {
         let user: UserMessage = message(&entry, "it has a user that cannot be decoded")?;
         let has_password = !user.options.is_some_and(|options| options.has_no_password);
-        Ok(SavedUser { name: user.name, password: has_password.then_some(user.password), roles: user.roles })
+        let password = if has_password { Some(user.password) } else { None };
+        Ok(SavedUser { name: user.name, password, roles: user.roles })
     }
 }
 

@@ -84,16 +84,21 @@ impl<'a> SnapshotWriter<'a> {
             let at = ChangePosition { main: end.revision, sub: 0 };
             self.push(&Change { at, kind: ChangeKind::Nothing, record: Bytes::new() })?;
         }
+
         end.leases.sort_by_key(|lease| lease.id.cast_unsigned());
         let changes = self.changes.finish(&mut self.pages);
         let buckets = BUCKETS.map(|name| {
             let mut tree = Tree::default();
-            end.entries_of(name).into_iter().for_each(|entry| tree.push(&mut self.pages, entry));
+            for entry in end.entries_of(name) {
+                tree.push(&mut self.pages, entry);
+            }
             Element::bucket(name, if name == "key" { changes } else { tree.finish(&mut self.pages) })
         });
+
         let layout = self.pages.finish(&buckets);
         self.file.write_all(&self.pages.take())?;
         self.file.write_all_at(&Pages::written(layout).take(), 0)?;
+
         let sha256 = hash(self.file, layout.pages * PAGE_BYTES as u64, &mut |_, _| {})?;
         self.file.write_all(&sha256)?;
         self.file.sync_all()?;
@@ -112,10 +117,14 @@ impl SnapshotEnd {
             "authUsers" => self.users.iter().map(SavedUser::to_element).collect(),
             "lease" => self.leases.iter().copied().map(SavedLease::to_element).collect(),
             "meta" => {
-                let compacted = ChangePosition { main: self.compact_revision, sub: 0 };
-                let names = ["finishedCompactRev", "scheduledCompactRev"].into_iter().filter(|_| compacted.main >= 0);
-                let version = Element::entry(b"storageVersion", READABLE_SINCE);
-                names.map(|name| Element::entry(name.as_bytes(), compacted.key())).chain([version]).collect()
+                let mut entries = Vec::new();
+                if self.compact_revision >= 0 {
+                    let compacted = ChangePosition { main: self.compact_revision, sub: 0 };
+                    entries.push(Element::entry(b"finishedCompactRev", compacted.key()));
+                    entries.push(Element::entry(b"scheduledCompactRev", compacted.key()));
+                }
+                entries.push(Element::entry(b"storageVersion", READABLE_SINCE));
+                entries
             }
             _ => Vec::new(),
         }
@@ -128,10 +137,12 @@ impl WrittenSnapshot {
     /// # Errors
     /// [`FileError`].
     pub fn verify(&self, path: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<FileInfo, FileError> {
-        let (file, mut digest) = (EtcdFile::open_with(path, progress)?, DefaultHasher::new());
+        let file = EtcdFile::open_with(path, progress)?;
+        let mut digest = DefaultHasher::new();
         for change in file.changes(None) {
             add_to_digest(&mut digest, &change?);
         }
+
         let FileInfo { has_hash, revision, compact_revision, are_users_enabled, auth_revision, .. } = *file.info();
         let end = SnapshotEnd {
             revision,
@@ -142,6 +153,7 @@ impl WrittenSnapshot {
             users: file.users().collect::<Result<_, _>>()?,
             roles: file.roles().collect::<Result<_, _>>()?,
         };
+
         if !has_hash || end != self.end || digest.finish() != self.digest {
             return Err(io::Error::other("it has other content than was written: check the disk").into());
         }

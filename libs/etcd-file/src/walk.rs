@@ -40,6 +40,7 @@ impl<'a> Walk<'a> {
             while visited.next < count && *visited.node.key(image, visited.next)? < *from {
                 visited.next += 1;
             }
+
             if visited.node.is_leaf {
                 break;
             }
@@ -58,6 +59,7 @@ impl<'a> Walk<'a> {
         if node.count == 0 && (!node.is_leaf || !self.path.is_empty()) {
             return Err(node.damaged("it has no entries"));
         }
+
         let mut last: Option<Bytes> = None;
         for element in 0..node.count {
             let key = node.key(self.image, element)?;
@@ -67,6 +69,7 @@ impl<'a> Walk<'a> {
             }
             last = Some(key);
         }
+
         self.visited_bytes += node.own_bytes();
         self.path.push(Visited { node, next: 0, until });
         Ok(())
