@@ -42,21 +42,26 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let files = protox::compile(["tenure/admin/v1/admin.proto"], ["proto"])?;
     tonic_prost_build::configure().build_transport(false).compile_fds(files)?;
+
     // tonic gives defaults to all methods or to none, and with them it drops the released types.
     let path = Path::new(&std::env::var("OUT_DIR")?).join("tenure.admin.v1.rs");
     let generated = std::fs::read_to_string(&path)?;
     let (client, server) = generated.split_once("pub mod admin_server").ok_or("no server was generated")?;
     let mut server = server.to_string();
+
     for method in LATER_METHODS {
         let end = statement(&server, &format!("async fn {method}("))?.end;
         server.replace_range(end - 1..end, " { let _ = request; Err(tonic::Status::unimplemented(\"\")) }");
     }
+
     for (call, message) in LATER_STREAMS {
-        server.replace_range(statement(&server, &format!("/// Server streaming response type for the {call} "))?, "");
+        let stream_type = statement(&server, &format!("/// Server streaming response type for the {call} "))?;
+        server.replace_range(stream_type, "");
         for owner in ["Self", "T"] {
             server = server.replace(&format!("{owner}::{call}Stream"), &format!("BoxStream<super::{message}>"));
         }
     }
+
     Ok(std::fs::write(path, format!("{client}pub mod admin_server{server}"))?)
 }
 
@@ -64,5 +69,6 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn statement(code: &str, start: &str) -> Result<std::ops::Range<usize>, String> {
     let missing = || format!("the generated server has no {start:?}");
     let begin = code.find(start).ok_or_else(missing)?;
-    Ok(begin..begin + code[begin..].find(';').ok_or_else(missing)? + 1)
+    let semicolon = begin + code[begin..].find(';').ok_or_else(missing)?;
+    Ok(begin..semicolon + 1)
 }

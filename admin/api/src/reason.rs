@@ -106,6 +106,8 @@ impl RefusalReason {
         let infos = details.iter().filter(|detail| detail.type_url == ERROR_INFO);
         let mut infos = infos.filter_map(|detail| ErrorInfo::decode(detail.value.as_slice()).ok());
         let own = infos.find(|info| info.domain == DOMAIN)?;
-        Some(NAMES.iter().find(|(_, name)| *name == own.reason).map_or(RefusalReason::Other, |(reason, _)| *reason))
+
+        let known = NAMES.iter().find(|(_, name)| *name == own.reason);
+        Some(known.map_or(RefusalReason::Other, |(reason, _)| *reason))
     }
 }

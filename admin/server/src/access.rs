@@ -27,9 +27,12 @@ pub fn check_read_only(path: &str) -> Result<(), Status> {
 
 /// Looks a call up by its name in the `.proto`: `GetCell` has the row `get_cell`.
 fn is_read_only(call: &str) -> bool {
-    let capitalized = |word: &str| word[..1].to_uppercase() + &word[1..];
     let mut rows = CALLS.iter().filter(|(_, access)| *access == Access::ReadOnly);
     rows.any(|(row, _)| row.split('_').map(capitalized).collect::<String>() == call)
+}
+
+fn capitalized(word: &str) -> String {
+    word[..1].to_uppercase() + &word[1..]
 }
 
 /// Records that the cell is shared, as soon as all members know what that means.
@@ -45,20 +48,21 @@ fn check_urls(urls: &[String]) -> Result<(), Status> {
     if urls.len() > URLS_MAX {
         return Err(Status::invalid_argument(format!("client_urls: want up to {URLS_MAX} URLs")));
     }
-    // The URLs become a flag of a kube-apiserver, with commas between them.
-    let is_usable = |url: &String| {
-        url.len() <= URL_BYTES_MAX
-            && url.starts_with("https://")
-            && url.chars().all(|c| c.is_ascii_alphanumeric() || "-._:/[]".contains(c))
-            && check_member_url(url).is_ok()
-            && !is_unspecified(url)
-    };
-    match urls.iter().find(|url| !is_usable(url)) {
+    match urls.iter().find(|url| !is_usable_url(url)) {
         Some(url) => Err(Status::invalid_argument(format!(
             "client_urls: {url:.80}: want https://HOST:PORT, with a host that clients can reach"
         ))),
         None => Ok(()),
     }
+}
+
+fn is_usable_url(url: &str) -> bool {
+    // The URLs become a flag of a kube-apiserver, with commas between them.
+    url.len() <= URL_BYTES_MAX
+        && url.starts_with("https://")
+        && url.chars().all(|c| c.is_ascii_alphanumeric() || "-._:/[]".contains(c))
+        && check_member_url(url).is_ok()
+        && !is_unspecified(url)
 }
 
 impl AdminCalls {
@@ -75,6 +79,7 @@ impl AdminCalls {
         let api::UpdateAccessRequest { is_shared, client_urls, reset_client_urls } = request;
         check_urls(&client_urls)?;
         self.cell.read_barrier().await?;
+
         if is_shared == Some(false) && self.sharing == Sharing::Always {
             return Err(Status::failed_precondition("start the members without --shared-cell first"));
         }
@@ -84,14 +89,23 @@ impl AdminCalls {
                  with --tenant-listen",
             ));
         }
-        let urls = (reset_client_urls || !client_urls.is_empty()).then_some(AccessCommand::SetClientUrls(client_urls));
-        for command in is_shared.map(AccessCommand::SetShared).into_iter().chain(urls) {
-            if !self.cell.change_access(None, command).await? {
-                return Err(Status::failed_precondition(
-                    "a member is down or runs an earlier release: upgrade all members first",
-                ));
-            }
+
+        if let Some(is_shared) = is_shared {
+            self.change_cell_access(AccessCommand::SetShared(is_shared)).await?;
         }
+        if reset_client_urls || !client_urls.is_empty() {
+            self.change_cell_access(AccessCommand::SetClientUrls(client_urls)).await?;
+        }
+
         self.access().await
+    }
+
+    async fn change_cell_access(&self, command: AccessCommand) -> Result<(), Status> {
+        if !self.cell.change_access(None, command).await? {
+            return Err(Status::failed_precondition(
+                "a member is down or runs an earlier release: upgrade all members first",
+            ));
+        }
+        Ok(())
     }
 }

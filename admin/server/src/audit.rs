@@ -134,9 +134,13 @@ impl Drop for Line {
 fn write(caller: &AuditedCaller, what: &str, said: &Said, ended: Option<Result<(), &Status>>) {
     let Shown { who, certificate, from } = &*caller.0;
     let who = who.as_deref().map_or("nobody", cut);
-    let (certificate, from) = (certificate.as_deref().map(cut), from.as_deref());
-    let some = |text| Some(text).filter(|text: &&str| !text.is_empty());
-    let (tenant, asked, answered) = (some(&said.tenant), some(&said.asked), some(&said.answered));
+    let certificate = certificate.as_deref().map(cut);
+    let from = from.as_deref();
+
+    let tenant = non_empty(&said.tenant);
+    let asked = non_empty(&said.asked);
+    let answered = non_empty(&said.answered);
+
     let (result, error) = match ended {
         Some(Ok(())) => {
             let result = "OK";
@@ -144,7 +148,7 @@ fn write(caller: &AuditedCaller, what: &str, said: &Said, ended: Option<Result<(
                 target: AUDIT, who, certificate, from, what, tenant, asked, answered, result, "administration"
             );
         }
-        Some(Err(status)) => (format!("{:?}", status.code()), some(cut(status.message()))),
+        Some(Err(status)) => (format!("{:?}", status.code()), non_empty(cut(status.message()))),
         None => ("unknown".to_string(), Some("nobody waited for the answer: it may be done")),
     };
     tracing::warn!(
@@ -152,9 +156,14 @@ fn write(caller: &AuditedCaller, what: &str, said: &Said, ended: Option<Result<(
     );
 }
 
+fn non_empty(text: &str) -> Option<&str> {
+    if text.is_empty() { None } else { Some(text) }
+}
+
 fn cut(text: &str) -> &str {
-    let whole = |at: &usize| text.is_char_boundary(*at);
-    &text[..(0..=TEXT_BYTES_MAX.min(text.len())).rev().find(whole).unwrap_or(0)]
+    let end_max = TEXT_BYTES_MAX.min(text.len());
+    let end = (0..=end_max).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    &text[..end]
 }
 
 /// Text of the form `name=value name=value`.
@@ -265,7 +274,9 @@ impl AuditedRequest for api::ReadFolderRequest {
     }
 
     fn asked(&self, words: &mut Words) {
-        self.read.iter().for_each(|read| read.asked(words));
+        if let Some(read) = &self.read {
+            read.asked(words);
+        }
         self.folders.iter().for_each(|folder| words.add_text("folder", folder));
     }
 }
@@ -276,7 +287,9 @@ impl AuditedRequest for api::ReadFolderChangesRequest {
     }
 
     fn asked(&self, words: &mut Words) {
-        self.changes.iter().for_each(|changes| changes.asked(words));
+        if let Some(changes) = &self.changes {
+            changes.asked(words);
+        }
         self.folders.iter().for_each(|folder| words.add_text("folder", folder));
     }
 }
@@ -287,7 +300,9 @@ impl AuditedRequest for api::RestoreStayRequest {
     }
 
     fn asked(&self, words: &mut Words) {
-        self.restore.iter().for_each(|restore| restore.asked(words));
+        if let Some(restore) = &self.restore {
+            restore.asked(words);
+        }
         words.add("stay_id", self.stay_id);
     }
 }
@@ -403,7 +418,9 @@ requests! {
     RestoreFromBackupRequest(tenant) => |request, words| {
         words.add_if_set("at_revision", request.at_revision);
         words.add_if_set("at_seconds", request.at_seconds);
-        request.folders.iter().take(1).for_each(|folder| words.add_text("folder", folder));
+        if let Some(folder) = request.folders.first() {
+            words.add_text("folder", folder);
+        }
         words.add_if_set("id", request.id);
     },
     ShredTenantRequest(name) => |request, words| words.add_text("uid", &request.uid),
@@ -429,6 +446,7 @@ requests! {
             words.add_if_set(&format!("{name}_revision"), moment.unwrap_or_default().revision);
             words.add_if_set(&format!("{name}_seconds"), moment.unwrap_or_default().seconds);
         }
+
         let parts = if request.value_key_parts.is_empty() { &request.key_parts } else { &request.value_key_parts };
         parts.iter().for_each(|part| words.add_text("key_part", &String::from_utf8_lossy(part)));
     },
@@ -449,7 +467,9 @@ requests! {
     },
     ForwardTenantRequest(name) => |request, words| {
         words.add("id", request.id);
-        request.to.iter().for_each(|to| words.add_text("to", &to.endpoints.join(",")));
+        if let Some(to) = &request.to {
+            words.add_text("to", &to.endpoints.join(","));
+        }
         words.add_if_set("drop_data", request.drop_data);
         words.add_if_set("dry_run", request.dry_run);
     },
@@ -462,7 +482,11 @@ requests! {
     GetCellProblemRequest,
     GetClusterVersionRequest,
     FinalizeCellRequest,
-    DowngradeCellRequest => |request, words| request.version.iter().for_each(|version| words.add("version", version)),
+    DowngradeCellRequest => |request, words| {
+        if let Some(version) = request.version {
+            words.add("version", version);
+        }
+    },
     SkipCommandRequest => |request, words| {
         words.add("entry", request.entry);
         words.add("accept_loss", request.accept_loss);

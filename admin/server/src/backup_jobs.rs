@@ -29,6 +29,7 @@ impl BackupRestores {
                 .filter(|known| known.name() == folder && known.former_folders() == former && known.is_current())
                 .unwrap_or_else(|| archiving.other_backup(folder, former).into()),
         };
+
         *last = Arc::downgrade(&backup);
         backup
     }

@@ -66,10 +66,51 @@ fn other_history() -> Status {
     Status::data_loss("the backup has changed since the restore began: give the command again")
 }
 
+/// Describes a tenant of the backup, with up to `copies_max` of its copies, the last one first.
+fn describe_tenant(tenant: SurveyedTenant, copies_max: usize) -> get_backup_response::Tenant {
+    let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
+    get_backup_response::Tenant {
+        name: tenant.name,
+        id: tenant.id,
+        since_seconds: tenant.since_seconds,
+        deleted_seconds: tenant.gone_seconds,
+        revision: tenant.revision,
+        copied_seconds: tenant.copied_seconds.into_iter().rev().take(copies_max).collect(),
+        folder: tenant.folder,
+        lineage: tenant.lineage.map(to_lineage),
+        restorable: tenant
+            .restorable
+            .map(|spans| get_backup_response::Restorable { spans: spans.into_iter().map(span).collect() }),
+    }
+}
+
+fn describe_key(KeyUse { id, position, objects, newest_seconds, folders }: KeyUse) -> list_backup_keys_response::Key {
+    list_backup_keys_response::Key {
+        id: if id == 0 { String::new() } else { format!("{id:08x}") },
+        position: u32::try_from(position).unwrap_or(u32::MAX),
+        objects,
+        folders,
+        newest_seconds,
+    }
+}
+
+fn part_response(part: PastPart, with_lineage: bool) -> api::ReadBackupResponse {
+    match part {
+        PastPart::Piece(piece) => api::ReadBackupResponse { piece: piece.encode().into(), ..Default::default() },
+        PastPart::End(past) => {
+            let profile = if with_lineage { past.profile } else { past.profile.without_lineage() };
+            api::ReadBackupResponse {
+                piece: Vec::new(),
+                end: past.end.encode().into(),
+                profile: profile.encode().into(),
+            }
+        }
+    }
+}
+
 impl AdminCalls {
     pub(crate) fn archiving(&self) -> Result<&Arc<Archiving>, Status> {
-        let none = || no_backup("this cell keeps no backup: start its members with --backup");
-        self.host.archiving().ok_or_else(none)
+        self.host.archiving().ok_or_else(|| no_backup("this cell keeps no backup: start its members with --backup"))
     }
 
     pub(super) async fn get_backup(&self, request: api::GetBackupRequest) -> Result<api::GetBackupResponse, Status> {
@@ -94,44 +135,30 @@ impl AdminCalls {
         with_times: bool,
     ) -> Result<api::GetBackupResponse, Status> {
         let archiving = self.archiving()?;
-        let (backup, name) = (archiving.backup(), Some(request.tenant.as_str()).filter(|name| !name.is_empty()));
+        let backup = archiving.backup();
+        let name = Some(request.tenant.as_str()).filter(|name| !name.is_empty());
+
         let unanswered = if request.without_tenants { self.check_backup(archiving, name).await.err() } else { None };
-        let (tenants, in_store) = match request.without_tenants {
-            true => (Vec::new(), None),
-            false => (
-                backup.survey(name, with_times).await.map_err(status_of)?,
-                Some(backup.span().await.map_err(status_of)?.restorable_until),
-            ),
+        let (tenants, in_store) = if request.without_tenants {
+            (Vec::new(), None)
+        } else {
+            let tenants = backup.survey(name, with_times).await.map_err(status_of)?;
+            let span = backup.span().await.map_err(status_of)?;
+            (tenants, Some(span.restorable_until))
         };
-        let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
-        let describe = |tenant: SurveyedTenant| get_backup_response::Tenant {
-            name: tenant.name,
-            id: tenant.id,
-            since_seconds: tenant.since_seconds,
-            deleted_seconds: tenant.gone_seconds,
-            revision: tenant.revision,
-            copied_seconds: tenant
-                .copied_seconds
-                .into_iter()
-                .rev()
-                .take(if name.is_some() { usize::MAX } else { 1 })
-                .collect(),
-            folder: tenant.folder,
-            lineage: tenant.lineage.map(to_lineage),
-            restorable: tenant
-                .restorable
-                .map(|spans| get_backup_response::Restorable { spans: spans.into_iter().map(span).collect() }),
+        let other_folders = if with_times && request.without_tenants {
+            backup.other_folders().await.map_err(status_of)?
+        } else {
+            Vec::new()
         };
-        let other_folders = match with_times && request.without_tenants {
-            true => backup.other_folders().await.map_err(status_of)?,
-            false => Vec::new(),
-        };
+
+        let copies_max = if name.is_some() { usize::MAX } else { 1 };
         let progress = archiving.progress();
         Ok(api::GetBackupResponse {
             other_folders,
             cell: backup.name().to_string(),
             until_seconds: in_store.unwrap_or(progress.until_seconds),
-            tenants: tenants.into_iter().map(describe).collect(),
+            tenants: tenants.into_iter().map(|tenant| describe_tenant(tenant, copies_max)).collect(),
             is_writing: progress.is_writing,
             behind_seconds: if progress.is_writing { archiving.behind_seconds(now_ms() / 1_000) } else { 0 },
             problem: progress.error.or(unanswered).unwrap_or_default(),
@@ -146,14 +173,7 @@ impl AdminCalls {
         _: api::ListBackupKeysRequest,
     ) -> Result<api::ListBackupKeysResponse, Status> {
         let archiving = self.archiving()?;
-        let describe = |KeyUse { id, position, objects, newest_seconds, folders }| list_backup_keys_response::Key {
-            id: if id == 0 { String::new() } else { format!("{id:08x}") },
-            position: u32::try_from(position).unwrap_or(u32::MAX),
-            objects,
-            folders,
-            newest_seconds,
-        };
-        let keys = archiving.backup().keys().await.map_err(status_of)?.into_iter().map(describe).collect();
+        let keys = archiving.backup().keys().await.map_err(status_of)?.into_iter().map(describe_key).collect();
         Ok(api::ListBackupKeysResponse { keys, retention_seconds: archiving.keep().seconds })
     }
 
@@ -181,31 +201,24 @@ impl AdminCalls {
     ) -> Result<BoxStream<'static, Result<api::ReadBackupResponse, Status>>, Status> {
         let backup = self.restores.backup(self.archiving()?, folders);
         let until = until_of(request.at_seconds, request.at_revision)?;
-        let (found, after) =
-            (backup.find(&request.tenant, until).await.map_err(status_of)?, request.after.unwrap_or_default());
+
+        let found = backup.find(&request.tenant, until).await.map_err(status_of)?;
         if source.as_ref().is_some_and(|source| *source != found.facts.source) {
             return Err(other_history());
         }
+
+        let after = request.after.unwrap_or_default();
         let parts = found.read(Revision { main: after.revision, sub: after.sub }, true).await.map_err(status_of)?;
-        let message = move |part| match part {
-            PastPart::Piece(piece) => api::ReadBackupResponse { piece: piece.encode().into(), ..Default::default() },
-            PastPart::End(past) => {
-                let profile = if source.is_some() { past.profile } else { past.profile.without_lineage() };
-                api::ReadBackupResponse {
-                    piece: Vec::new(),
-                    end: past.end.encode().into(),
-                    profile: profile.encode().into(),
-                }
-            }
-        };
-        Ok(parts.map_ok(message).map_err(status_of).boxed())
+        let with_lineage = source.is_some();
+        Ok(parts.map_ok(move |part| part_response(part, with_lineage)).map_err(status_of).boxed())
     }
 
     pub(super) async fn restore_from_backup(
         &self,
         request: api::RestoreFromBackupRequest,
     ) -> Result<api::RestoreFromBackupResponse, Status> {
-        self.restore_from(self.restores.backup(self.archiving()?, &request.folders), request).await
+        let backup = self.restores.backup(self.archiving()?, &request.folders);
+        self.restore_from(backup, request).await
     }
 
     pub(super) async fn restore_stay(
@@ -214,6 +227,7 @@ impl AdminCalls {
     ) -> Result<api::RestoreFromBackupResponse, Status> {
         let restore = request.restore.unwrap_or_default();
         let [folder] = &restore.folders[..] else { return Err(Status::invalid_argument("folders: want one")) };
+
         let backup = StoredBackup::of_stay(&self.archiving()?.backup(), folder, request.stay_id);
         self.restore_from(backup.into(), restore).await
     }
@@ -223,18 +237,23 @@ impl AdminCalls {
         backup: Arc<StoredBackup>,
         request: api::RestoreFromBackupRequest,
     ) -> Result<api::RestoreFromBackupResponse, Status> {
-        let (cell, jobs, asked) = (self.cell.clone(), &self.restores.jobs, request.clone());
+        let cell = self.cell.clone();
+        let jobs = &self.restores.jobs;
+        let asked = request.clone();
         let until = until_of(request.at_seconds, request.at_revision)?;
+
         // The call that has found the tenant has read every index that this one needs.
         let has_found = |(done, _, of): &(api::RestoreFromBackupResponse, _, Arc<StoredBackup>)| {
             of.name() == backup.name() && done.source == request.source && done.end.is_empty()
         };
         let known = if request.id == 0 { None } else { jobs.last(has_found) };
+
         let restore = async move {
             let found = match known {
                 Some((_, found, _)) => found,
                 None => backup.find(&asked.tenant, until).await.map_err(status_of)?,
             };
+
             let PastFacts { source, newest, newest_revision, is_deleted, seconds, is_older } = found.facts.clone();
             let newest_profile = newest.encode().into();
             let mut done = api::RestoreFromBackupResponse {
@@ -247,21 +266,25 @@ impl AdminCalls {
                 is_older,
                 ..Default::default()
             };
+
             if asked.id == 0 {
                 return Ok((done, found, backup));
             }
             if asked.source != done.source {
                 return Err(other_history());
             }
+
             cell.read_barrier().await?;
             let arrival = cell.arrivals().into_iter().find(|arrival| arrival.id.0 == asked.id);
             let arrival = arrival.ok_or_else(|| CellError::from(Refusal::from(ArrivalRefusal::NotFound)))?;
+
             let parts = found.read(arrival.after, asked.keeps_history).await.map_err(status_of)?;
             let pieces = parts.map_err(status_of).try_filter_map(|part| {
                 std::future::ready(Ok(match part {
                     PastPart::Piece(piece) => Some(piece),
                     PastPart::End(past) => {
-                        (done.end, done.profile) = (past.end.encode().into(), past.profile.encode().into());
+                        done.end = past.end.encode().into();
+                        done.profile = past.profile.encode().into();
                         None
                     }
                 }))
@@ -269,6 +292,7 @@ impl AdminCalls {
             cell.write_pieces(arrival.id, pieces).await?;
             Ok((done, found, backup))
         };
+
         // A tenant is always found anew, because the cell's own backup may have changed.
         let done = jobs.run(request, |(done, ..)| !done.end.is_empty(), restore).await?;
         Ok(done.map(|(done, ..)| done).unwrap_or_default())
@@ -286,8 +310,11 @@ impl AdminCalls {
         &self,
         request: api::ShredInFoldersRequest,
     ) -> Result<api::ShredTenantResponse, Status> {
-        let (archiving, name, store) = (self.archiving()?, &request.name, self.cell.store());
+        let archiving = self.archiving()?;
+        let name = &request.name;
+        let store = self.cell.store();
         self.cell.read_barrier().await?;
+
         let is_kept = |(id, of): (TenantId, String)| of == *name && store.is_retired(id).unwrap_or(true);
         let released = async {
             while store.deleted_tenants().into_iter().any(is_kept) {
@@ -297,18 +324,22 @@ impl AdminCalls {
         timeout(JOB_WAIT, released).await.map_err(|_| {
             Status::unavailable("the backup has not written the tenant's last changes yet: backup status says why")
         })?;
+
         let own = archiving.backup();
         let mut others = own.other_folders().await.map_err(status_of)?;
         others.retain(|folder| request.folders.contains(folder));
         let backup = archiving.other_backup(own.name(), &[own.former_folders(), others].concat());
+
         let served = self.cell.tenant(name).map(|tenant| tenant.profile().lineage(name).uid_text());
         let all = backup.readable(name).await.map_err(status_of)?;
+
         let mut uids: Vec<String> = all.iter().filter_map(|of| Some(of.lineage?.uid_text())).collect();
         uids.retain(|uid| request.uid.is_empty() || uid.eq_ignore_ascii_case(request.uid.trim()));
         uids.sort_unstable();
         uids.dedup();
         let is_served = served.as_ref().is_some_and(|served| uids.contains(served));
         uids.retain(|uid| Some(uid) != served.as_ref());
+
         let uid = match &uids[..] {
             [uid] => uid.clone(),
             [] if is_served => {
@@ -324,7 +355,7 @@ impl AdminCalls {
                 )));
             }
         };
-        let mut versioned_objects = Vec::new();
+
         let doomed = all.iter().filter(|of| of.lineage.is_none_or(|lineage| lineage.uid_text() == uid));
         if let Some(of) = doomed.clone().find(|of| of.is_in_use) {
             return Err(Status::failed_precondition(format!(
@@ -333,15 +364,19 @@ impl AdminCalls {
                 of.folder
             )));
         }
+
+        let mut versioned_objects = Vec::new();
         for of in doomed {
             versioned_objects.extend(backup.shred(&of.folder, of.id).await.map_err(status_of)?);
         }
+
         let unread_folders = backup.unread_folders().await.map_err(status_of)?;
         // The caller advises to delete such folders, and the cell's own must stay.
         if unread_folders.iter().any(|folder| folder == backup.name()) {
             let text = "the cell's own folder has no readable changes yet: see tenurectl backup status, and try again";
             return Err(Status::unavailable(text));
         }
+
         Ok(api::ShredTenantResponse { uid, versioned_objects, unread_folders })
     }
 
@@ -372,8 +407,10 @@ impl AdminCalls {
     pub(super) async fn hash_tenant(&self, request: api::HashTenantRequest) -> Result<api::HashTenantResponse, Status> {
         let tenant = self.tenant(&request.name).await?;
         let revision = Some(request.revision).filter(|revision| *revision != 0);
+
         let hashed = tenant.read(move |reader| {
-            let (mut hash, everything) = (Sha256::new(), KeyRange::From(Bytes::from_static(b"\0")));
+            let mut hash = Sha256::new();
+            let everything = KeyRange::From(Bytes::from_static(b"\0"));
             let range = RangeRequest { revision, ..RangeRequest::new(everything) };
             let found = reader.range_uncounted(&range, &mut |stored: &[u8]| {
                 add_key(&mut hash, stored);
@@ -381,6 +418,7 @@ impl AdminCalls {
             })?;
             Ok((hash.finalize().to_vec(), found))
         });
+
         let (sha256, found) = tenant.answered(hashed.await?)?;
         Ok(api::HashTenantResponse { sha256, revision: found.read_revision, keys: found.count })
     }

@@ -42,11 +42,15 @@ impl AdminCalls {
             health: None,
             differing_tenants: Vec::new(),
         });
+
         let totals = self.cell.store().totals();
-        let (defaults, quota_bytes) = (self.cell.store().defaults(), self.cell.store().quota_bytes());
-        let quota_bytes = u64::try_from(quota_bytes).unwrap_or(0);
-        let quota = |limit| (limit == Limit::StoredBytes).then_some(quota_bytes);
-        let default = |limit| Some(self.in_force(limit, defaults.get(limit).or(quota(limit))));
+        let defaults = self.cell.store().defaults();
+        let quota_bytes = u64::try_from(self.cell.store().quota_bytes()).unwrap_or(0);
+        let default = |limit| {
+            let quota = if limit == Limit::StoredBytes { Some(quota_bytes) } else { None };
+            Some(self.in_force(limit, defaults.get(limit).or(quota)))
+        };
+
         api::GetCellResponse {
             cluster_id: self.cell.cluster_id(),
             members: members.collect(),
@@ -70,15 +74,19 @@ impl AdminCalls {
     /// Describes the cell as [`AdminCalls::cell`] does, with the health that its members report.
     pub(super) async fn cell_status(&self) -> api::GetCellResponse {
         let health = self.cell.cell_health().await;
-        let (mut cell, agreement) = (self.cell(), self.cell.agreement());
+        let mut cell = self.cell();
+        let agreement = self.cell.agreement();
         cell.compared_at_ms = agreement.whole_at_ms;
+
         for member in &mut cell.members {
             let name = |id: TenantId| self.cell.store().reader(id).map_or(id.to_string(), |of| of.name().to_string());
             let differing = agreement.differing.iter().filter(|(of, _)| *of == member.id);
             member.differing_tenants = differing.map(|(_, id)| name(*id)).collect();
+
             let of = health.members.iter().find(|of| of.member.id == member.id);
             member.health = of.map(|of| health_of(&of.state));
         }
+
         cell.certificates_not_after_seconds.extend(self.host.certificates_not_after_seconds());
         cell.problem = health.majority.problem().or_else(|| self.awaits_backup()).unwrap_or_default();
         cell
@@ -120,7 +128,12 @@ impl AdminCalls {
 
     /// Returns why a forced member does not serve yet, if that is so.
     fn awaits_backup(&self) -> Option<String> {
-        let cause = self.host.archiving().filter(|_| !self.cell.is_set_up())?.progress().error;
+        let archiving = self.host.archiving()?;
+        if self.cell.is_set_up() {
+            return None;
+        }
+
+        let cause = archiving.progress().error;
         Some(format!(
             "{}, which may have revocations that the cell has lost ({}); to serve without them, start it without --backup",
             tenure_admin_api::AWAITS_BACKUP,

@@ -27,6 +27,7 @@ impl AdminCalls {
         if older.is_some_and(|older| !older.are_contained()) {
             self.check_only_cas_are_trusted().await?;
         }
+
         self.cell.downgrade(request.version).await.map(response)
     }
 }

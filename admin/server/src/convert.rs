@@ -55,10 +55,12 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
     let digits: String = text.chars().filter(|c| !matches!(c, ':' | ' ')).collect();
     let digits = if digits.len() % 2 == 1 { format!("0{digits}") } else { digits };
+
     let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
     let bytes: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte).collect();
+
     let bytes: Vec<u8> = bytes?.into_iter().skip_while(|byte| *byte == 0).collect();
-    (!bytes.is_empty()).then_some(bytes)
+    if bytes.is_empty() { None } else { Some(bytes) }
 }
 
 #[cfg(test)]

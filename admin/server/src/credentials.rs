@@ -42,13 +42,12 @@ impl From<IssueError> for Status {
 
 impl AdminCalls {
     pub(super) fn issuer(&self) -> Result<IssuerFiles, Status> {
-        let none = || {
+        self.issuer.clone().ok_or_else(|| {
             Status::failed_precondition(
                 "this member has no CA to sign with: start it with --issuer-cert-file and --issuer-key-file, or let \
                  another CA of --trusted-ca-file sign a certificate with the URI SAN tenure://tenant/<name>",
             )
-        };
-        self.issuer.clone().ok_or_else(none)
+        })
     }
 
     pub(super) async fn issue(
@@ -59,16 +58,16 @@ impl AdminCalls {
         let issuer = self.issuer()?;
         let api::IssueCredentialsRequest { tenant: name, csr_der, user, ttl_seconds, admin } = request;
         let ttl = if ttl_seconds == 0 { TTL_DEFAULT } else { Duration::from_secs(ttl_seconds) };
-        let or = |user: String, default: &str| if user.is_empty() { default.to_string() } else { user };
         if user.len() > USER_BYTES_MAX || user.contains(char::is_control) {
             return Err(Status::invalid_argument(format!(
                 "user: want up to {USER_BYTES_MAX} bytes, no control characters"
             )));
         }
+
         let (tenant, uri, user, endpoints) = match (admin, name.as_str()) {
             (true, "") => {
                 let uri = if is_read_only { READ_ONLY_ADMIN_URI } else { ADMIN_URI };
-                (self.cell.tenant(DEFAULT_TENANT), uri.to_string(), or(user, "admin"), Vec::new())
+                (self.cell.tenant(DEFAULT_TENANT), uri.to_string(), user_or(user, "admin"), Vec::new())
             }
             (false, _) if is_read_only => {
                 return Err(Status::invalid_argument("admin: want true, only administrators can be read-only"));
@@ -84,20 +83,24 @@ impl AdminCalls {
                          tenure://tenant/{name}, or set the tenant back to the cell's CA"
                     )));
                 }
+
                 let profile = tenant.profile();
                 wait_for_second(profile.credentials_valid_from_ms.max(profile.signed_from_ms())).await?;
-                (Some(tenant), format!("{TENANT_URI_PREFIX}{name}"), or(user, name), self.stable_endpoints(name))
+                (Some(tenant), format!("{TENANT_URI_PREFIX}{name}"), user_or(user, name), self.stable_endpoints(name))
             }
         };
+
         let signed = tenure_tasks::spawn_blocking("sign", move || {
             Ok::<_, IssueError>((issuer.sign(&csr_der, uri, user, ttl)?, issuer.ca_pem()?))
         });
         let ((certificate_pem, issued), ca_pem) = signed.await.map_err(|_| Status::internal("signing failed"))??;
+
         match self.cell.change_access(tenant.as_ref(), AccessCommand::Record(issued.clone())).await {
             // An administrator may need the certificate to repair a cell that has no majority.
             Err(error) if admin => tracing::warn!(%error, "record an administrator's certificate"),
             recorded => drop(recorded?),
         }
+
         Ok(api::IssueCredentialsResponse {
             certificate_pem,
             ca_pem,
@@ -140,15 +143,19 @@ impl AdminCalls {
     }
 
     async fn certificates_of(&self, tenant: &Tenant) -> Result<Vec<list_credentials_response::Certificate>, Status> {
-        let (name, cell) = (tenant.name().to_string(), self.cell.clone());
+        let name = tenant.name().to_string();
+        let cell = self.cell.clone();
         let issued = tenant.read(move |_| cell.store().issued_certificates(&name)).await?;
+
         let profile = tenant.profile();
         let describe = |IssuedCertificate { serial, user, uri, not_before_ms, not_after_ms }| {
             // Administrators are revoked one by one alone.
             let signed_ms = if uri.starts_with(TENANT_URI_PREFIX) { not_before_ms } else { i64::MAX };
-            let (is_revoked, serial) = (profile.is_revoked(&serial, signed_ms), hex(&serial));
+            let is_revoked = profile.is_revoked(&serial, signed_ms);
+            let serial = hex(&serial);
             list_credentials_response::Certificate { serial, user, uri, not_before_ms, not_after_ms, is_revoked }
         };
+
         let issued = tenant.answered(issued.map_err(ReadError::from))?;
         Ok(issued.into_iter().map(describe).collect())
     }
@@ -156,7 +163,8 @@ impl AdminCalls {
     /// Returns the cell's stable address, if it has one and the tenant has no listener of its own.
     /// Otherwise returns the same as [`AdminCalls::endpoints`].
     pub(super) fn stable_endpoints(&self, tenant: &str) -> Vec<String> {
-        let (stable, membership) = (self.cell.store().access().client_urls, self.cell.membership());
+        let stable = self.cell.store().access().client_urls;
+        let membership = self.cell.membership();
         let has_own = membership.members.iter().flat_map(|member| &member.tenant_urls).any(|(of, _)| of == tenant);
         if stable.is_empty() || has_own { self.endpoints(tenant) } else { stable }
     }
@@ -164,13 +172,8 @@ impl AdminCalls {
     /// Returns the URLs at which clients of a tenant connect, on every member.
     pub(super) fn endpoints(&self, tenant: &str) -> Vec<String> {
         let membership = self.cell.membership();
-        let of = |member: &tenure_storage::Member| {
-            let own = member.tenant_urls.iter().filter(|(of, _)| of == tenant).map(|(_, url)| url.clone());
-            let own: Vec<String> = own.collect();
-            if own.is_empty() { member.client_urls.clone() } else { own }
-        };
-        let mut urls: Vec<String> =
-            membership.members.iter().filter(|member| !member.is_learner).flat_map(of).collect();
+        let voters = membership.members.iter().filter(|member| !member.is_learner);
+        let mut urls: Vec<String> = voters.flat_map(|member| urls_at(member, tenant)).collect();
         urls.sort_unstable();
         urls.dedup();
         urls
@@ -186,6 +189,7 @@ impl AdminCalls {
             moment if moment > 0 && request.all => moment,
             _ => return Err(Status::invalid_argument("before_ms: want milliseconds since 1970, together with all")),
         };
+
         match (request.serial.as_str(), request.all) {
             ("", true) => self.cell.revoke_before(&tenant, before_ms).await?,
             (serial, false) if !serial.is_empty() => {
@@ -200,6 +204,7 @@ impl AdminCalls {
             }
             (_, _) => return Err(Status::invalid_argument("want either a serial or all")),
         }
+
         Ok(api::RevokeCredentialsResponse { tenant: Some(self.describe(&tenant)) })
     }
 
@@ -210,14 +215,17 @@ impl AdminCalls {
     ) -> Result<api::SetTrustedCaResponse, Status> {
         let tenant = self.tenant(&request.tenant).await?;
         let certificates = trusted_ca(&request.ca_pem)?;
+
         if !is_restored {
             check_named(tenant.name(), &certificates)?;
             self.check_ca(tenant.name(), &certificates)
                 .map_err(|what| Status::invalid_argument(format!("ca_pem: {what}")))?;
         }
+
         if tenant.profile().trusted_ca != certificates {
             self.cell.set_trusted_ca(&tenant, certificates).await?;
         }
+
         Ok(api::SetTrustedCaResponse { tenant: Some(self.describe(&tenant)) })
     }
 
@@ -226,16 +234,20 @@ impl AdminCalls {
         if certificates.is_empty() {
             return Ok(());
         }
+
         let (authorities, clients): (Vec<_>, Vec<_>) = certificates.iter().cloned().partition(is_ca);
         if !clients.is_empty() && !self.cell.store().rules().are_contained() {
             return Err("a client's certificate counts only from cluster version 9: finish the upgrade".to_string());
         }
-        check_usable(&authorities).and_then(|()| self.host.check_separate(&self.cell, tenant, certificates))
+
+        check_usable(&authorities)?;
+        self.host.check_separate(&self.cell, tenant, certificates)
     }
 
     /// Version 0.3.0 would shut out a client whose certificate its tenant trusts singly.
     pub(super) async fn check_only_cas_are_trusted(&self) -> Result<(), Status> {
         self.cell.read_barrier().await?;
+
         let store = self.cell.store();
         for (id, name) in store.tenants() {
             let Some(profile) = store.reader(id).map(|tenant| tenant.profile()) else { continue };
@@ -248,6 +260,17 @@ impl AdminCalls {
         }
         Ok(())
     }
+}
+
+fn user_or(user: String, default: &str) -> String {
+    if user.is_empty() { default.to_string() } else { user }
+}
+
+/// Returns the URLs of the tenant's own listeners at a member, or else those for all tenants.
+fn urls_at(member: &tenure_storage::Member, tenant: &str) -> Vec<String> {
+    let own = member.tenant_urls.iter().filter(|(of, _)| of == tenant);
+    let own: Vec<String> = own.map(|(_, url)| url.clone()).collect();
+    if own.is_empty() { member.client_urls.clone() } else { own }
 }
 
 /// Checks that clients can get in by these CAs: all may sign, and not all have expired.
@@ -278,6 +301,7 @@ fn trusted_ca(pem: &str) -> Result<Vec<Bytes>, Status> {
     let wrong = |what: String| Status::invalid_argument(format!("ca_pem: {what}"));
     let certificates = certificates_of(pem).map_err(|error| wrong(error.to_string()))?;
     let certificates: Vec<Bytes> = certificates.into_iter().map(|der| Bytes::copy_from_slice(&der)).collect();
+
     if certificates.is_empty() && !pem.trim().is_empty() {
         return Err(wrong("want certificates in PEM, or nothing for the cell's CA".to_string()));
     }
@@ -298,11 +322,13 @@ fn trusted_ca(pem: &str) -> Result<Vec<Bytes>, Status> {
 /// `FailedPrecondition`: the clock of this member is behind that of the member that revoked.
 async fn wait_for_second(valid_from_ms: i64) -> Result<(), Status> {
     let left = || u64::try_from(valid_from_ms.saturating_sub(now_ms())).map_or(Duration::ZERO, Duration::from_millis);
+
     // The clocks of members may differ by up to a second.
     let first = left();
     if !first.is_zero() {
         sleep(first.min(2 * SECOND) + Duration::from_millis(1)).await;
     }
+
     if left().is_zero() {
         return Ok(());
     }

@@ -30,12 +30,16 @@ impl AdminCalls {
         request: api::ListFoldersRequest,
     ) -> Result<Messages<api::ListFoldersResponse>, Status> {
         let backup = self.archiving()?.backup();
-        let (own, former) = (backup.name().to_string(), backup.former_folders());
+        let own = backup.name().to_string();
+        let former = backup.former_folders();
+
         let mut folders = backup.as_ref().folder_names().await.map_err(status_of)?;
         folders.retain(|folder| *folder != own && !request.skipped_folders.contains(folder));
         folders.insert(0, own.clone());
+
         let tenant = Some(request.tenant).filter(|tenant| !tenant.is_empty());
         let summaries = backup.as_ref().summaries(folders, SummaryScope { tenant, with_keys: request.with_keys });
+
         let messages = move |mut summary: FolderSummary| {
             // The folder's catalog may not have the latest fork yet.
             if summary.name == own {
@@ -60,6 +64,7 @@ impl AdminCalls {
         }
         let probes = stream::iter(by_cell.into_values()).map(|records| self.probe(records));
         let forwardings = probes.buffer_unordered(PROBES_TOGETHER).concat().await;
+
         let keys = self.host.archiving().map(|archiving| archiving.backup().key_ids()).unwrap_or_default();
         let backup_key_ids = keys.iter().map(|id| format!("{id:08x}")).collect();
         let are_deletions_refused = self.host.archiving().is_some_and(|archiving| archiving.are_deletions_refused());
@@ -70,10 +75,12 @@ impl AdminCalls {
         &self,
         api::GetSignedFromRequest { name }: api::GetSignedFromRequest,
     ) -> Result<api::GetSignedFromResponse, Status> {
-        let (default, cell) = (self.tenant("default").await?, self.cell.clone());
+        let default = self.tenant("default").await?;
+        let cell = self.cell.clone();
         if let Some(record) = cell.tenant(&name).filter(|tenant| tenant.profile().transit.is_some()) {
             return Ok(api::GetSignedFromResponse { signed_from_ms: record.profile().signed_from_ms() });
         }
+
         let former = default.read(move |_| cell.store().former_signed_from_ms(&name, now_ms())).await?;
         Ok(api::GetSignedFromResponse { signed_from_ms: default.answered(former.map_err(ReadError::from))? })
     }
@@ -93,7 +100,8 @@ impl AdminCalls {
 
 fn not_before_ms(pem: &str) -> Option<i64> {
     let der = certificates_of(pem).ok()?.into_iter().next()?;
-    i64::try_from(Certificate::read(&der).ok()?.not_before().as_secs()).ok()?.checked_mul(1_000)
+    let not_before = Certificate::read(&der).ok()?.not_before();
+    i64::try_from(not_before.as_secs()).ok()?.checked_mul(1_000)
 }
 
 fn in_parts(summary: &[u8]) -> Vec<api::ListFoldersResponse> {

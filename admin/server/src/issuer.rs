@@ -100,10 +100,13 @@ impl IssuerFiles {
             files::private_key(&self.key_file).map_err(|error| unusable(&self.key_file, files::explain(&error)))?;
         let key = PrivateKey::from_der(key.secret_der()).map_err(|_| unusable(&self.key_file, "the key is damaged"))?;
         let ca_pem = self.ca_pem()?;
+
         // Otherwise the certificate would be issued, and then be refused at every listener.
-        let first = Roots::new(files::certificates_of(&ca_pem).into_iter().flatten().take(1));
+        let certificates = files::certificates_of(&ca_pem).unwrap_or_default();
+        let first = Roots::new(certificates.into_iter().take(1));
         let checked = first.map_err(|error| error.to_string()).and_then(|first| first.check_all_may_sign());
         checked.map_err(|why| unusable(&self.cert_file, why))?;
+
         Certified::new(&ca_pem, key).map_err(|error| unusable(&self.key_file, error))
     }
 
@@ -130,14 +133,21 @@ impl IssuerFiles {
         user: String,
         ttl: Duration,
     ) -> Result<(String, IssuedCertificate), IssueError> {
-        let (ca, bearer) = (self.authority()?, Bearer::Client { uri: &uri, user: &user });
-        let (not_before_ms, life_seconds) = (now_ms(), ttl.min(TTL_MAX).as_secs().cast_signed());
-        let signed = ca.sign_request(csr_der, bearer, not_before_ms / 1_000, life_seconds);
-        let (pem, serial) = signed.map_err(|error| match matches!(error, SignError::Request | SignError::WeakKey) {
-            true => IssueError::Request(error.into()),
-            false => IssueError::Sign(error.into()),
+        let ca = self.authority()?;
+        let bearer = Bearer::Client { uri: &uri, user: &user };
+        let not_before_ms = now_ms();
+        let lifetime_seconds = ttl.min(TTL_MAX).as_secs().cast_signed();
+
+        let signed = ca.sign_request(csr_der, bearer, not_before_ms / 1_000, lifetime_seconds);
+        let (pem, serial) = signed.map_err(|error| {
+            if matches!(error, SignError::Request | SignError::WeakKey) {
+                IssueError::Request(error.into())
+            } else {
+                IssueError::Sign(error.into())
+            }
         })?;
-        let not_after_ms = not_before_ms + life_seconds * 1_000;
+
+        let not_after_ms = not_before_ms + lifetime_seconds * 1_000;
         Ok((pem, IssuedCertificate { serial: serial.into(), user, uri, not_before_ms, not_after_ms }))
     }
 }

@@ -59,8 +59,10 @@ impl<Q: PartialEq + Send + 'static, T: Clone + Send + Sync + 'static> Jobs<Q, T>
             match running.iter().find(|(begun, of)| *begun == request && counts(of)) {
                 Some((_, outcome)) => outcome.clone(),
                 None => {
-                    let ((ended, outcome), all) = (watch::channel(None), Arc::clone(&self.0));
+                    let (ended, outcome) = watch::channel(None);
                     running.push_back((request, outcome.clone()));
+
+                    let all = Arc::clone(&self.0);
                     tenure_tasks::spawn("job", async move {
                         let result = tenure_tasks::caught("job", job).await;
                         let result = result.unwrap_or_else(|panicked| Err(Status::internal(panicked.to_string())));
@@ -78,6 +80,7 @@ impl<Q: PartialEq + Send + 'static, T: Clone + Send + Sync + 'static> Jobs<Q, T>
                 }
             }
         };
+
         match timeout(JOB_WAIT, outcome.wait_for(Option::is_some)).await {
             Ok(Ok(ended)) => ended.clone().transpose(),
             // The task ended without a result, because the member stops.

@@ -69,7 +69,7 @@ impl LabelIndex {
     }
 
     fn read(&mut self, cell: &Cell, tenant: TenantId) {
-        for hash in self.labels.remove(&tenant).into_iter().flatten() {
+        for hash in self.labels.remove(&tenant).unwrap_or_default() {
             self.owners.remove(&(hash, tenant));
         }
 

@@ -29,6 +29,7 @@ impl AdminCalls {
         let tenant = self.tenant(&request.name).await?;
         let after = request.after.unwrap_or_default();
         let reader = HistoryReader::open(&tenant, Revision { main: after.revision, sub: after.sub }).await?;
+
         let messages = stream::unfold(Some(reader), async |reader| {
             let mut reader = reader?;
             match reader.next().await {
@@ -37,7 +38,8 @@ impl AdminCalls {
                     Some((Ok(message), Some(reader)))
                 }
                 Ok(HistoryPart::End(end, profile)) => {
-                    let (end, whole_profile) = (end.encode().into(), profile.encode().into());
+                    let end = end.encode().into();
+                    let whole_profile = profile.encode().into();
                     let profile = Profile::clone(&profile).without_lineage().encode().into();
                     Some((Ok(api::ReadHistoryResponse { piece: Vec::new(), end, profile, whole_profile }), None))
                 }
@@ -55,10 +57,12 @@ impl AdminCalls {
             let text = format!("tenant {:?} belongs to the cell, and stays in it", request.name);
             return Err(Status::failed_precondition(text));
         }
+
         let tenant = self.tenant(&request.name).await?;
-        match request.resume {
-            true => self.cell.resume_tenant(&tenant, request.number).await?,
-            false => self.cell.pause_tenant(&tenant, request.number).await?,
+        if request.resume {
+            self.cell.resume_tenant(&tenant, request.number).await?;
+        } else {
+            self.cell.pause_tenant(&tenant, request.number).await?;
         }
         Ok(api::PauseTenantResponse { tenant: Some(self.describe(&tenant)) })
     }
@@ -83,11 +87,13 @@ impl AdminCalls {
             let unreached = |error| Status::failed_precondition(format!("a member does not reach {urls}: {error}"));
             self.host.reach(to.clone()).await.map_err(unreached)?;
         }
+
         if !dry_run {
             let tenant = self.tenant(&name).await?;
             if tenant.id().0 != id {
                 return Err(no_tenant(&name));
-            } else if !tenant.reader().is_elsewhere() {
+            }
+            if !tenant.reader().is_elsewhere() {
                 return Err(Status::failed_precondition(format!("this cell serves tenant {name:?}: move it first")));
             }
             self.cell.forward_tenant(tenant.id(), to, drop_data).await?;
@@ -106,11 +112,13 @@ impl AdminCalls {
             let text = "the clients of this cell do not use TLS, so no other cell can pass clients on to it";
             return Err(Status::failed_precondition(text));
         }
+
         self.cell.read_barrier().await?;
         let arrival = self.cell.arrivals().into_iter().find(|arrival| arrival.name == name).map(|arrival| arrival.id);
         // A caller may prepare after `AwaitTenant`, or before `BeginRestore`, when no id is known.
         // The id of a tenant that is served keeps the certificate from completing a later move.
         let id = arrival.or_else(|| self.cell.tenant(&name).filter(|of| !of.profile().has_left()).map(|of| of.id()));
+
         let uri = format!("{PASSES_ON_URI_PREFIX}{name}");
         let holder = id.map_or(name, |id| format!("{MOVE_NAME_PREFIX}{}", id.0));
         let signed = tenure_tasks::spawn_blocking("sign", move || {
@@ -128,6 +136,7 @@ impl AdminCalls {
         let end = HistoryEnd::decode(&end.into()).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let profile = Profile::decode(Bytes::from(profile));
         let profile = profile.map_err(|_| Status::invalid_argument("profile: want that of ReadHistory"))?;
+
         let tenant = self.cell.await_tenant(&name, TenantId(id), end, profile).await?;
         Ok(api::AwaitTenantResponse { tenant: Some(self.describe(&tenant)) })
     }

@@ -146,20 +146,21 @@ impl AdminService {
         mut highest: TenantLimits,
     ) -> AdminServer<Self> {
         highest.set(Limit::Watchers, Some(WATCHERS_PER_TENANT_MAX as u64));
-        issuer.iter().for_each(IssuerFiles::warn_of_key);
-        let (host, (clones, restores, labels)) = (Box::new(host), Default::default());
-        let scans = Arc::new(Semaphore::new(BACKUP_SCANS_MAX));
+        if let Some(issuer) = &issuer {
+            issuer.warn_of_key();
+        }
+
         let calls = AdminCalls {
             cell,
-            host,
+            host: Box::new(host),
             issuer,
             sharing,
             highest,
             started_at_ms: now_ms(),
-            clones,
-            restores,
-            scans,
-            labels,
+            clones: Jobs::default(),
+            restores: Default::default(),
+            scans: Arc::new(Semaphore::new(BACKUP_SCANS_MAX)),
+            labels: Default::default(),
         };
         AdminServer::new(AdminService(Arc::new(calls))).max_decoding_message_size(tenure_admin_api::MESSAGE_BYTES_MAX)
     }
@@ -186,6 +187,7 @@ async fn audited<Q: AuditedRequest, A: AuditedResponse>(
     let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
     let message = request.into_inner();
     call.note_asked(&message);
+
     let answered = answer(message).await.map_err(with_reason)?;
     call.note_answered(&answered);
     Ok(Response::new(answered.with_reasons()))
@@ -340,6 +342,7 @@ calls! {
             if !self.0.cell.is_set_up() {
                 return Err(with_reason(self.0.waits()));
             }
+
             let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
             let (written, response) = self.0.write_history(request.into_inner()).await;
             call.note_asked(&written);
@@ -374,10 +377,12 @@ calls! {
             if !self.0.cell.is_set_up() {
                 return Err(with_reason(self.0.waits()));
             }
+
             let call = request.extensions().get::<AuditedCall>().cloned().unwrap_or_default();
             let source = request.metadata().get(tenure_admin_api::SOURCE_METADATA).cloned();
             let request = request.into_inner();
             call.note_asked(&request);
+
             let messages = self.0.read_backup(request, source).await.map_err(with_reason)?;
             Ok(Response::new(messages.with_reasons()))
         }

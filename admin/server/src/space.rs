@@ -14,6 +14,7 @@ impl AdminCalls {
         if revision < 1 {
             return Err(Status::invalid_argument("revision: want 1 or more"));
         }
+
         let tenant = self.served(&name).await?;
         match tenant.propose(Command::Compact { revision }).await?.result {
             Ok(_) | Err(Refusal::Compacted { .. }) => tenant.reclaim(revision).await?,

@@ -98,15 +98,18 @@ impl AdminCalls {
     /// checks that again.
     pub(super) async fn check_unprotected(&self, name: &str, own: Option<u32>) -> Result<(), Status> {
         self.cell.read_barrier().await?;
-        match self.cell.tenant(name).is_some_and(|of| of.profile().is_protected() && Some(of.id().0) != own) {
-            true => Err(Status::failed_precondition(tenure_admin_api::protected(name))),
-            false => Ok(()),
+        let is_protected =
+            self.cell.tenant(name).is_some_and(|of| of.profile().is_protected() && Some(of.id().0) != own);
+        if is_protected {
+            return Err(Status::failed_precondition(tenure_admin_api::protected(name)));
         }
+        Ok(())
     }
 
     /// Returns the limit in force where this one is set. 0 stays: only the member's bound holds.
     pub(super) fn in_force(&self, limit: Limit, set: Option<u64>) -> u64 {
-        set.unwrap_or_else(|| default_limit(limit)).min(self.highest.get(limit).unwrap_or(u64::MAX))
+        let wanted = set.unwrap_or_else(|| default_limit(limit));
+        wanted.min(self.highest.get(limit).unwrap_or(u64::MAX))
     }
 
     pub(super) fn describe(&self, tenant: &Tenant) -> api::Tenant {
@@ -115,6 +118,7 @@ impl AdminCalls {
         let effective = |limit| {
             Some(if limit == Limit::StoredBytes { quota_bytes } else { self.in_force(limit, profile.limit(limit)) })
         };
+
         api::Tenant {
             name: tenant.name().to_string(),
             id: tenant.id().0,
@@ -145,10 +149,12 @@ impl AdminCalls {
 
     pub(super) async fn list(&self, request: api::ListTenantsRequest) -> Result<api::ListTenantsResponse, Status> {
         self.cell.read_barrier().await?;
+
         let page = match usize::try_from(request.page_size).unwrap_or(PAGE_MAX) {
             0 => PAGE_MAX,
             page => page.min(PAGE_MAX),
         };
+
         let has_labels = |tenant: &Tenant| {
             let profile = tenant.profile();
             request.labels.iter().all(|(name, value)| profile.labels.get(name) == Some(value))
@@ -160,6 +166,7 @@ impl AdminCalls {
         if let (Some(last), Some(_)) = (tenants.last(), wanted.next()) {
             next_page_token.clone_from(&last.name);
         }
+
         if request.deleting && next_page_token.is_empty() && request.labels.is_empty() {
             let deleted = self.cell.deleted_tenants().into_iter();
             tenants.extend(deleted.map(|(id, name)| api::Tenant {
@@ -211,12 +218,14 @@ impl AdminCalls {
 
     pub(super) async fn update(&self, request: api::UpdateTenantRequest) -> Result<api::UpdateTenantResponse, Status> {
         check_labels(&request.labels)?;
+
         let limits = limit_changes(&request.reset_limits, request.limits)?;
         let mut update = TenantUpdate { limits, ..TenantUpdate::default() };
         update.labels.extend(request.remove_labels.into_iter().map(|name| (name, None)));
         update.labels.extend(request.labels.into_iter().map(|(name, value)| (name, Some(value))));
         // The same request must give the same order each time it is tried.
         update.labels.sort();
+
         let tenant = self.served(&request.name).await?;
         self.cell.update_tenant(&tenant, update).await?;
         Ok(api::UpdateTenantResponse { tenant: Some(self.describe(&tenant)) })
@@ -234,6 +243,7 @@ impl AdminCalls {
                 return Err(Status::invalid_argument("state: want ACTIVE, READ_ONLY or SUSPENDED"));
             }
         };
+
         let tenant = self.served(&request.name).await?;
         self.cell.set_tenant_phase(&tenant, phase).await?;
         Ok(api::SetTenantStateResponse { tenant: Some(self.describe(&tenant)) })
@@ -244,6 +254,7 @@ impl AdminCalls {
             let text = format!("tenant {:?} belongs to the cell: suspend it instead", request.name);
             return Err(Status::failed_precondition(text));
         }
+
         // Without this, a repeated call could find the tenant on a member that has not yet applied
         // its deletion.
         self.cell.read_barrier().await?;
@@ -251,9 +262,11 @@ impl AdminCalls {
         let Some(tenant) = tenant.filter(|tenant| request.id.is_none_or(|id| id == tenant.id().0)) else {
             return Ok(api::DeleteTenantResponse { deleted: false });
         };
+
         if tenant.profile().is_protected() {
             return Err(Status::failed_precondition(tenure_admin_api::protected(&request.name)));
         }
+
         match self.cell.delete_tenant(&tenant).await {
             Ok(()) => Ok(api::DeleteTenantResponse { deleted: true }),
             Err(CellError::Refused(tenure_storage::Refusal::TenantNotFound)) => {

@@ -30,13 +30,9 @@ const TOP_DEFAULT: usize = 100;
 impl AdminCalls {
     pub(super) fn usage(&self, tenant: &Tenant) -> api::Usage {
         let state = tenant.reader().state();
-        let name_of = |kind| match kind {
-            AlarmKind::NOSPACE => "NOSPACE".to_string(),
-            AlarmKind::CORRUPT => "CORRUPT".to_string(),
-            AlarmKind(number) => number.to_string(),
-        };
-        let mut alarms: Vec<String> = state.alarms.iter().map(|alarm| name_of(alarm.kind)).collect();
+        let mut alarms: Vec<String> = state.alarms.iter().map(|alarm| alarm_name(alarm.kind)).collect();
         alarms.dedup();
+
         api::Usage {
             keys: state.usage.live_keys,
             stored_bytes: state.db_size_bytes(),
@@ -67,31 +63,31 @@ impl AdminCalls {
                             return ControlFlow::Break(());
                         }
                     };
+
                     let bytes = (key.len() + value.len()) as u64;
                     let prefix = &key[..prefix_len(key)];
                     let is_kept = prefixes.len() < PREFIXES_MAX && prefix.len() <= PREFIX_BYTES_MAX;
                     if is_kept && !prefixes.contains_key(prefix) {
                         prefixes.insert(Bytes::copy_from_slice(prefix), (0, 0));
                     }
+
                     let count = prefixes.get_mut(prefix).unwrap_or(&mut other);
-                    *count = (count.0 + 1, count.1 + bytes);
+                    count.0 += 1;
+                    count.1 += bytes;
                     ControlFlow::Continue(())
                 })?;
+
                 match bad {
                     Some(fault) => Err(fault.into()),
                     None => Ok::<_, tenure_storage::ReadError>((prefixes, other)),
                 }
             })
             .await?;
+
         let (prefixes, other) = tenant.answered(prefixes)?;
-        let row = |prefix: &[u8], (keys, bytes)| get_usage_response::Prefix {
-            prefix: String::from_utf8_lossy(prefix).into_owned(),
-            keys,
-            bytes,
-        };
-        let mut rows: Vec<_> = prefixes.iter().map(|(prefix, count)| row(prefix, *count)).collect();
+        let mut rows: Vec<_> = prefixes.iter().map(|(prefix, count)| prefix_row(prefix, *count)).collect();
         if other.0 > 0 {
-            rows.push(row(b"other", other));
+            rows.push(prefix_row(b"other", other));
         }
         Ok(api::GetUsageResponse { usage: Some(self.usage(&tenant)), prefixes: rows })
     }
@@ -101,11 +97,13 @@ impl AdminCalls {
             0 => TOP_DEFAULT,
             limit => limit,
         };
+
         let names = self.cell.tenant_names();
         let tenants = names.iter().filter_map(|name| self.cell.tenant(name));
         let mut rows: Vec<top_response::Row> = tenants.map(|tenant| self.row(&tenant)).collect();
         rows.sort_by(|a, b| b.requests.cmp(&a.requests).then_with(|| a.tenant.cmp(&b.tenant)));
         rows.truncate(limit);
+
         let own = self.cell.member_id();
         let name = self.cell.membership().member(own).map(|member| member.name.clone());
         api::TopResponse {
@@ -136,6 +134,18 @@ impl AdminCalls {
             is_elsewhere: tenant.reader().is_elsewhere(),
         }
     }
+}
+
+fn alarm_name(kind: AlarmKind) -> String {
+    match kind {
+        AlarmKind::NOSPACE => "NOSPACE".to_string(),
+        AlarmKind::CORRUPT => "CORRUPT".to_string(),
+        AlarmKind(number) => number.to_string(),
+    }
+}
+
+fn prefix_row(prefix: &[u8], (keys, bytes): (u64, u64)) -> get_usage_response::Prefix {
+    get_usage_response::Prefix { prefix: String::from_utf8_lossy(prefix).into_owned(), keys, bytes }
 }
 
 /// Returns the length of a key's prefix: up to and including the third slash, or the last one if

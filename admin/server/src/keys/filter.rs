@@ -17,9 +17,13 @@ impl KeyParts {
         if parts.iter().map(|part| part.len() + 1).sum::<usize>() > PARTS_BYTES_MAX {
             return Err(too_long());
         }
+        if parts.is_empty() {
+            return Ok(KeyParts(None));
+        }
+
         // A DFA would take up to a kilobyte for each byte of the parts.
-        let build = || AhoCorasick::builder().kind(Some(AhoCorasickKind::ContiguousNFA)).build(parts);
-        Ok(KeyParts((!parts.is_empty()).then(build).transpose().map_err(|_| too_long())?))
+        let built = AhoCorasick::builder().kind(Some(AhoCorasickKind::ContiguousNFA)).build(parts);
+        Ok(KeyParts(Some(built.map_err(|_| too_long())?)))
     }
 
     pub(super) fn are_in(&self, key: &[u8]) -> Option<bool> {
@@ -38,7 +42,7 @@ impl ChangeFilter {
     pub(super) fn new(request: &api::ChangesRequest, with_values: bool) -> Result<Self, Status> {
         Ok(ChangeFilter {
             keys: KeyParts::new(&request.key_parts)?,
-            values: with_values.then(|| KeyParts::new(&request.value_key_parts)).transpose()?,
+            values: if with_values { Some(KeyParts::new(&request.value_key_parts)?) } else { None },
             value_bytes_max: if request.value_bytes_max == 0 { usize::MAX } else { request.value_bytes_max as usize },
         })
     }
@@ -56,6 +60,7 @@ impl ChangeFilter {
         let revision = change.at.main;
         let fields = change.fields().ok_or_else(|| Status::data_loss(format!("revision {revision} is damaged")))?;
         page.read_bytes += change.size_bytes(fields.key);
+
         if self.has(fields.key) {
             let value_bytes = if self.has_value(fields.key) { self.value_bytes_max.min(fields.value.len()) } else { 0 };
             page.changes.push(api::KeyChange {

@@ -46,8 +46,8 @@ impl LivePast {
     pub(super) fn revision_of(&self, state: Until) -> Option<i64> {
         match state {
             Until::Newest => Some(self.history.revision()),
-            Until::Revision(revision) => (revision >= self.history.compact_revision()).then_some(revision),
-            Until::Seconds(_) => None,
+            Until::Revision(revision) if revision >= self.history.compact_revision() => Some(revision),
+            Until::Revision(_) | Until::Seconds(_) => None,
         }
     }
 
@@ -60,7 +60,8 @@ impl LivePast {
     ) -> Result<(), Status> {
         let mut next = Some(Revision { main: after.map_or(0, |after| after + 1), sub: 0 });
         while let Some(from) = next.filter(|next| next.main <= until) {
-            let (history, filter) = (Arc::clone(&self.history), Arc::clone(filter));
+            let history = Arc::clone(&self.history);
+            let filter = Arc::clone(filter);
             match self.tenant.read(move |_| page(&history, (from, until), after.is_some(), &filter)).await {
                 Err(CellError::TooManyRequests) => tokio::time::sleep(PAUSE).await,
                 read => {
@@ -82,12 +83,17 @@ fn page(
     is_range: bool,
     filter: &ChangeFilter,
 ) -> Result<(api::ChangesResponse, Option<Revision>), Fault> {
-    let (mut page, mut bytes) = (api::ChangesResponse::default(), 0);
+    let mut page = api::ChangesResponse::default();
+    let mut bytes = 0;
     let next = history.records(from, &mut |record| {
-        let (at, key, is_deletion) = (record.at(), record.user_key(), record.is_tombstone());
+        let at = record.at();
+        let key = record.user_key();
+        let is_deletion = record.is_tombstone();
         if at.main > until {
             return Ok(ControlFlow::Break(()));
-        } else if !filter.has(key) {
+        }
+
+        if !filter.has(key) {
             page.read_bytes += record.size_bytes();
         } else if !is_deletion && (is_range || filter.has_value(key)) {
             let change = PastChange { at, is_tombstone: false, stored: history.value(record)? };
@@ -96,16 +102,17 @@ fn page(
                 .map_err(|_| Fault::Corrupt { what: "stored version", key: record.key() })?;
             bytes += record.size_bytes();
         } else {
-            let (key, revision) = (key.to_vec(), at.main);
-            (bytes, page.read_bytes) = (bytes + key.len() as u64, page.read_bytes + record.size_bytes());
+            bytes += key.len() as u64;
+            page.read_bytes += record.size_bytes();
             page.changes.push(api::KeyChange {
-                key,
-                revision,
+                key: key.to_vec(),
+                revision: at.main,
                 is_deletion,
                 bytes: record.size_bytes(),
                 ..Default::default()
             });
         }
+
         Ok(if bytes < PAGE_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
     Ok((page, next))

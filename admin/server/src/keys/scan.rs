@@ -69,6 +69,7 @@ impl AdminCalls {
         with_values: bool,
     ) -> Result<Messages<api::ChangesResponse>, Status> {
         let scan = self.open_scan(&request, with_values).await?;
+
         let wants_times = request.with_times && scan.from.is_some();
         let in_backup = async || {
             let hangs =
@@ -80,6 +81,7 @@ impl AdminCalls {
             Some(_) => in_backup().await.ok(),
             None => Some(in_backup().await?),
         };
+
         let (pages, mut received) = mpsc::channel(2);
         tenure_tasks::spawn("scan-changes", async move {
             let end = tokio::select! {
@@ -88,19 +90,24 @@ impl AdminCalls {
                 }
                 () = pages.closed() => Err(Status::cancelled("the client has left")),
             };
+
             // The last view of a replaced state removes files, so a reading thread drops it.
             if let Some(LivePast { history, tenant }) = scan.live {
                 let _ = tenant.read(move |_| drop(history)).await;
             }
+
             let _ = pages.send(end.map(|end| api::ChangesResponse { end: Some(end), ..Default::default() })).await;
         });
         Ok(stream::poll_fn(move |context| received.poll_recv(context)).boxed())
     }
 
     async fn open_scan(&self, request: &api::ChangesRequest, with_values: bool) -> Result<Scan, Status> {
-        let (name, filter) = (&request.tenant, Arc::new(ChangeFilter::new(request, with_values)?));
+        let name = &request.tenant;
+        let filter = Arc::new(ChangeFilter::new(request, with_values)?);
         let until = |moment: api::PastMoment| until_of(moment.seconds, moment.revision);
-        let (from, to) = (request.from.map(until).transpose()?, until(request.to.unwrap_or_default())?);
+        let from = request.from.map(until).transpose()?;
+        let to = until(request.to.unwrap_or_default())?;
+
         self.cell.read_barrier().await?;
         let served = self.cell.tenant(name).filter(|of| {
             !of.reader().is_elsewhere()
@@ -110,11 +117,13 @@ impl AdminCalls {
             Some(tenant) => Some(LivePast::open(tenant).await?),
             None => None,
         };
+
         let from = match (from, &live) {
             (Some(Until::Newest), Some(live)) => Some(Until::Revision(live.history.compact_revision().max(1))),
             (Some(Until::Newest), None) => return Err(no_tenant(name)),
             (from, _) => from,
         };
+
         let reached = live.as_ref().map_or(i64::MAX, |live| live.history.revision());
         let mistake = match (from.unwrap_or(Until::Newest), to) {
             (Until::Seconds(at), _) | (_, Until::Seconds(at)) if at > now_ms() / 1_000 + SKEW_SECONDS => {
@@ -138,7 +147,8 @@ impl AdminCalls {
         folders: &[String],
         scan: &Scan,
     ) -> Result<InBackup, Status> {
-        let (name, deadline) = (&request.tenant, Instant::now() + BACKUP_WAIT);
+        let name = &request.tenant;
+        let deadline = Instant::now() + BACKUP_WAIT;
         let archiving = self.archiving().map_err(|_| match &scan.live {
             Some(LivePast { history, .. }) => no_backup(format!(
                 "this cell keeps no backup, so it knows no times, and of {name:?} only the revisions from {} to {}: \
@@ -148,29 +158,32 @@ impl AdminCalls {
             )),
             None => no_tenant(name),
         })?;
+
         let turn = self.scan_turn()?;
-        let seconds = |state| if let Some(Until::Seconds(seconds)) = state { seconds } else { 0 };
+
+        let wanted_seconds = seconds_of(scan.from).max(seconds_of(Some(scan.to)));
         // The history goes on where the backup ends, unless it is compacted beyond that.
-        let joined = scan.live.as_ref().filter(|_| scan.from.is_some() && !matches!(scan.to, Until::Seconds(_)));
+        let may_join = scan.from.is_some() && !matches!(scan.to, Until::Seconds(_));
+        let joined = if may_join { scan.live.as_ref() } else { None };
+
         loop {
             let backup = self.restores.backup(archiving, folders);
             // Only the cell's own backup grows towards its history.
             let is_late = !folders.is_empty() || Instant::now() >= deadline;
-            if is_late
-                || backup.span().await.map_err(status_of)?.restorable_until
-                    >= seconds(scan.from).max(seconds(Some(scan.to)))
-            {
+            if is_late || backup.span().await.map_err(status_of)?.restorable_until >= wanted_seconds {
                 let found = backup.find(name, scan.from.unwrap_or(scan.to)).await.map_err(|error| {
                     // A tenant that is served was not shredded.
-                    match scan.live.is_some() && matches!(error, ArchiveError::NoTenant(_) | ArchiveError::Shredded(_))
-                    {
-                        true => Status::failed_precondition(format!(
+                    let is_missing = matches!(error, ArchiveError::NoTenant(_) | ArchiveError::Shredded(_));
+                    if scan.live.is_some() && is_missing {
+                        Status::failed_precondition(format!(
                             "the backup does not have {name:?} as of then: tenurectl backup list shows what it has; if \
                              its store is a share, check that it is mounted"
-                        )),
-                        false => status_of(error),
+                        ))
+                    } else {
+                        status_of(error)
                     }
                 })?;
+
                 let uid = found.facts.newest.lineage(name).uid_text();
                 if !request.uid.is_empty() && uid != request.uid {
                     return Err(Status::failed_precondition(format!(
@@ -178,10 +191,12 @@ impl AdminCalls {
                          brings that one back under another name"
                     )));
                 }
+
                 if is_late || joined.is_none_or(|live| live.history.compact_revision() <= found.facts.newest_revision) {
                     return Ok((found, archiving.backup().name().to_string(), turn));
                 }
             }
+
             sleep(LOOK_PERIOD).await;
         }
     }
@@ -194,21 +209,15 @@ impl AdminCalls {
         &self,
         request: api::ListActivityRequest,
     ) -> Result<Messages<api::ListActivityResponse>, Status> {
-        let (backup, ignored) = (self.archiving()?.backup(), KeyParts::new(&request.ignored_key_parts)?);
-        let (turn, name) = (self.scan_turn()?, Some(request.tenant.as_str()).filter(|name| !name.is_empty()));
+        let backup = self.archiving()?.backup();
+        let ignored = KeyParts::new(&request.ignored_key_parts)?;
+        let turn = self.scan_turn()?;
+        let name = Some(request.tenant.as_str()).filter(|name| !name.is_empty());
+
         let count = move |(tenant, changes): (String, TimedChanges)| {
-            let (_turn, mut message) = (&turn, api::ListActivityResponse { tenant, ..Default::default() });
-            for second in changes.chunk_by(|one, other| one.0 == other.0) {
-                let mut count = Count { seconds: second[0].0, ..Count::default() };
-                for (_, change) in second {
-                    message.read_bytes += change.stored.len() as u64;
-                    if change.fields().is_some_and(|fields| ignored.are_in(fields.key) != Some(true)) {
-                        *if change.is_tombstone { &mut count.deletions } else { &mut count.puts } += 1;
-                    }
-                }
-                message.counts.push(count);
-            }
-            message
+            // The turn lasts as long as the stream.
+            let _turn = &turn;
+            count_activity(tenant, &changes, &ignored)
         };
         Ok(backup
             .activity(name, request.from_seconds)
@@ -218,6 +227,31 @@ impl AdminCalls {
             .map_err(status_of)
             .boxed())
     }
+}
+
+/// Returns 0 unless the state is named by its time.
+fn seconds_of(state: Option<Until>) -> i64 {
+    if let Some(Until::Seconds(seconds)) = state { seconds } else { 0 }
+}
+
+/// Counts the puts and the deletions of each second.
+fn count_activity(tenant: String, changes: &TimedChanges, ignored: &KeyParts) -> api::ListActivityResponse {
+    let mut message = api::ListActivityResponse { tenant, ..Default::default() };
+    for second in changes.chunk_by(|one, other| one.0 == other.0) {
+        let mut count = Count { seconds: second[0].0, ..Count::default() };
+        for (_, change) in second {
+            message.read_bytes += change.stored.len() as u64;
+
+            let is_counted = change.fields().is_some_and(|fields| ignored.are_in(fields.key) != Some(true));
+            if is_counted && change.is_tombstone {
+                count.deletions += 1;
+            } else if is_counted {
+                count.puts += 1;
+            }
+        }
+        message.counts.push(count);
+    }
+    message
 }
 
 impl Scan {
@@ -235,6 +269,7 @@ impl Scan {
             let compact_revision = live.history.compact_revision();
             return Ok(End { from_revision: from.unwrap_or(0), revision, compact_revision, cut_seconds: 0 });
         };
+
         let ended = || Status::data_loss("the backup's changes have no end");
         if self.from.is_none() {
             let mut parts = found.read(Revision::default(), true).await.map_err(status_of)?;
@@ -244,12 +279,14 @@ impl Scan {
                         self.pass(piece.changes.into_iter().map(|of| (0, of)).collect(), pages).await?
                     }
                     PastPart::End(past) => {
-                        let (revision, compact_revision) = (past.end.revision, past.end.compact_revision);
+                        let revision = past.end.revision;
+                        let compact_revision = past.end.compact_revision;
                         return Ok(End { revision, compact_revision, ..End::default() });
                     }
                 }
             }
         }
+
         let is_old =
             || Status::failed_precondition("version 0.1.0 has written that part of the backup: take a later moment");
         let mut parts = found.changes_until(self.to).await.map_err(status_of)?.ok_or_else(is_old)?;
@@ -271,6 +308,7 @@ impl Scan {
     async fn complete(&self, end: ChangesEnd, folder: String, pages: &PageSender) -> Result<End, Status> {
         let ChangesEnd { from_revision, revision, cut_seconds, goes_on_in } = end;
         let mut end = End { from_revision, revision, ..End::default() };
+
         let live = self.live.as_ref().filter(|live| {
             goes_on_in == Some((folder, live.tenant.id().0)) && live.revision_of(Until::Revision(revision)).is_some()
         });
@@ -282,6 +320,7 @@ impl Scan {
             }
             (Some(seconds), None) => end.cut_seconds = seconds,
         }
+
         if end.revision < from_revision {
             return Err(Status::failed_precondition("the end is before the beginning"));
         }
