@@ -63,15 +63,20 @@ fn not_listed_in_time() -> String {
     format!("the store has not listed the backup within {} s", CHECK_WAIT.as_secs())
 }
 
+fn is_forced(cell: &Inner) -> bool {
+    let status = cell.raft.status();
+    status.voters == 1 && !status.is_learner && may_have_gone_back(&cell.store.timeline())
+}
+
 impl Archiving {
     pub(super) fn new(cell: &Cell, archive: &Archive, keep: Keep) -> Self {
         let mut sizes = Sizes::default();
         sizes.quiet_seconds = 2 * cell.0.backup_interval.as_secs().cast_signed();
         let keeper = Arc::new(Keeper::new(archive, keep, sizes));
-        let (place, of_start) = (archive.clone(), archive.named(&cell.0.folders().0));
+
         Archiving {
-            archive: of_start,
-            place,
+            archive: archive.named(&cell.0.folders().0),
+            place: archive.clone(),
             keep,
             cell: Arc::downgrade(&cell.0),
             keeper,
@@ -84,8 +89,10 @@ impl Archiving {
 
     /// Returns the cell's backup, for reading. Nothing of it is cached.
     pub fn backup(&self) -> StoredBackup {
-        let (folder, former) =
-            self.cell.upgrade().map_or_else(|| (self.archive.name().to_string(), Vec::new()), |cell| cell.folders());
+        let (folder, former) = match self.cell.upgrade() {
+            Some(cell) => cell.folders(),
+            None => (self.archive.name().to_string(), Vec::new()),
+        };
         StoredBackup::new(&self.place, &folder, &former)
     }
 
@@ -99,6 +106,7 @@ impl Archiving {
     /// Tells the writer what the folder has to say of the cell now.
     pub(super) fn describe_cell(&self) {
         let Some(cell) = self.cell.upgrade() else { return };
+
         let describe = |member: &Member| MemberDescription {
             name: member.name.clone(),
             peer_urls: member.peer_urls.clone(),
@@ -118,22 +126,20 @@ impl Archiving {
     /// Waits until a forced cell has taken over what its backup knows of later revocations. Serve
     /// no client before that. Any other cell does not wait.
     pub async fn caught_up(&self) {
-        let is_unsure = || {
-            let is_forced = |cell: Arc<Inner>| {
-                let status = cell.raft.status();
-                status.voters == 1 && !status.is_learner && may_have_gone_back(&cell.store.timeline())
-            };
-            !matches!(*self.leading.lock(), Some((_, Some(_)))) && self.cell.upgrade().is_some_and(is_forced)
-        };
-        if is_unsure() {
+        if self.is_unsure() {
             tracing::warn!(
                 "clients wait until the backup is read, because it may have revocations that this cell has lost; \
                  to serve without them, start the member without --backup"
             );
         }
-        while is_unsure() {
+        while self.is_unsure() {
             sleep(LOOK_PERIOD).await;
         }
+    }
+
+    /// Returns whether the cell is forced, and its writer has not begun.
+    fn is_unsure(&self) -> bool {
+        !matches!(*self.leading.lock(), Some((_, Some(_)))) && self.cell.upgrade().is_some_and(|cell| is_forced(&cell))
     }
 
     /// Returns the backup in other folders of the same store, such as that of a lost cell.
@@ -153,6 +159,7 @@ impl Archiving {
     async fn check_unless_within(&self, fresh: Duration) -> Result<(), String> {
         let upkeep = self.leading.lock().as_ref().and_then(|(_, upkeep)| upkeep.clone());
         let Some(upkeep) = upkeep else { return Ok(()) };
+
         // It goes on without this caller, and a store that hangs fails it.
         let checking = upkeep.clone();
         let check = tenure_tasks::spawn("backup-check", async move { checking.check(fresh).await });
@@ -171,6 +178,7 @@ impl Archiving {
     pub async fn check_tenant(&self, tenant: TenantId) -> Result<(), String> {
         let upkeep = self.leading.lock().as_ref().and_then(|(_, upkeep)| upkeep.clone());
         let Some(upkeep) = upkeep else { return Ok(()) };
+
         match timeout(CHECK_WAIT, upkeep.is_intact(tenant)).await {
             Ok(Ok(true)) => Ok(()),
             // The last check may have come just before the loss.
@@ -189,7 +197,7 @@ impl Archiving {
             uncopied_tenants,
             objects,
             bytes,
-            error: problem.or_else(|| self.upkeep_error.lock().clone()).filter(|_| is_writing),
+            error: if is_writing { problem.or_else(|| self.upkeep_error.lock().clone()) } else { None },
             failures,
         }
     }
@@ -198,10 +206,13 @@ impl Archiving {
     /// monotonic clock measures it, so the argument has no effect.
     pub fn behind_seconds(&self, _now_seconds: i64) -> i64 {
         let behind = self.keeper.status().behind;
+
         // Until its writer has begun, a new leader does not know what the last one has written.
-        let at_most =
-            self.leading.lock().as_ref().filter(|(_, upkeep)| upkeep.is_none()).map(|(since, _)| since.elapsed());
-        behind.min(at_most.unwrap_or(behind)).as_secs().cast_signed()
+        let at_most = match &*self.leading.lock() {
+            Some((since, None)) => since.elapsed(),
+            Some((_, Some(_))) | None => behind,
+        };
+        behind.min(at_most).as_secs().cast_signed()
     }
 
     /// Returns whether the store has refused this leader's last attempt to delete expired objects.

@@ -51,6 +51,7 @@ impl CellLeader {
             }
             None => cell.leads_still(self.term).await,
         };
+
         match committed {
             Ok(true) => Ok(()),
             Ok(false) => Err(CellError::LeaderChanged.to_string()),
@@ -124,6 +125,7 @@ impl Leader for CellLeader {
             return Err("the backup is another cell's, and some members run a release without timelines: upgrade them"
                 .to_string());
         }
+
         self.commit(Some(cell.fork(true))).await
     }
 
@@ -132,14 +134,13 @@ impl Leader for CellLeader {
         tenant: TenantId,
         read: impl FnOnce() -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, String> {
-        let (cell, read) = (self.cell()?, Arc::new(Mutex::new(Some(read))));
+        let cell = self.cell()?;
+        let read = Arc::new(Mutex::new(Some(read)));
+
         loop {
             let read = Arc::clone(&read);
-            match cell
-                .read_pool
-                .run(tenant, move || read.lock().take().expect("a read that was refused has not run")())
-                .await
-            {
+            let job = move || read.lock().take().expect("a read that was refused has not run")();
+            match cell.read_pool.run(tenant, job).await {
                 Ok(read) => return read.map_err(|fault| cell.report(fault).to_string()),
                 Err(CellError::TooManyRequests) => tokio::time::sleep(PAUSE).await,
                 Err(error) => return Err(error.to_string()),

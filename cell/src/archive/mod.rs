@@ -28,8 +28,10 @@ impl Cell {
         if let Some(warning) = short_retention(keep.seconds) {
             tracing::warn!("{warning}");
         }
+
         let archiving = Arc::new(Archiving::new(self, archive, keep));
         self.0.retention.keep_for(Arc::clone(&archiving.keeper));
+
         self.0.start_task("backup-samples", tasks::sample(Arc::downgrade(&self.0), Arc::clone(&archiving)));
         self.0.start_task("backup", tasks::write(Arc::downgrade(&self.0), Arc::clone(&archiving)));
         archiving

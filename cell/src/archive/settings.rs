@@ -61,6 +61,7 @@ impl BackupSettings {
         if self.url.is_empty() {
             return Ok(None);
         }
+
         let path = self.key_file.clone().ok_or(BackupSettingsError::NoKey)?;
         let content = std::fs::read(&path).map_err(|error| BackupSettingsError::KeyFile(path.clone(), error))?;
         let keys = OperatorKeys::parse(&content).map_err(|error| BackupSettingsError::Key(path, error.into()))?;

@@ -37,22 +37,31 @@ fn now() -> Duration {
 
 /// Captures the tenants at the beginning of each second.
 pub(super) async fn sample(cell: Weak<Inner>, archiving: Arc<Archiving>) {
-    let (mut confirmed_at, mut barrier) = (None::<Instant>, None);
+    let mut confirmed_at = None::<Instant>;
+    let mut barrier = None;
     loop {
         sleep(SECOND.saturating_sub(Duration::from_nanos(u64::from(now().subsec_nanos())))).await;
         let Some(cell) = cell.upgrade() else { return };
         let second = now().as_secs();
+
         // A slow barrier goes on, so that a slow cell is still sampled.
         let of = Arc::clone(&cell);
         let waiting = barrier.get_or_insert_with(|| Box::pin(async move { of.read_barrier().await.is_ok() }));
         if let Ok(is_confirmed) = timeout(BARRIER_WAIT, waiting).await {
-            (confirmed_at, barrier) = (is_confirmed.then(Instant::now).or(confirmed_at), None);
+            if is_confirmed {
+                confirmed_at = Some(Instant::now());
+            }
+            barrier = None;
         }
-        if confirmed_at.is_some_and(|at| at.elapsed() < TRUSTED) && now() < Duration::from_secs(second) + LATE {
-            let (keeper, leads) = (Arc::clone(&archiving.keeper), cell.lessor.led_term().is_some());
+
+        let is_trusted = confirmed_at.is_some_and(|at| at.elapsed() < TRUSTED);
+        if is_trusted && now() < Duration::from_secs(second) + LATE {
+            let keeper = Arc::clone(&archiving.keeper);
+            let leads = cell.lessor.led_term().is_some();
             let sample = move || {
                 keeper.sample(second.cast_signed(), leads, || cell.store.capture()).map_err(|fault| cell.report(fault))
             };
+
             let error = match tenure_tasks::spawn_blocking("backup-sample", sample).await {
                 Ok(sampled) => sampled.err().map(|error| error.to_string()),
                 Err(panicked) => Some(panicked.to_string()),
@@ -69,6 +78,7 @@ pub(super) async fn write(cell: Weak<Inner>, archiving: Arc<Archiving>) {
         if let Some(term) = led {
             *archiving.leading.lock() = Some((Instant::now(), None));
             archiving.keeper.note(None);
+
             let ended = async {
                 while led_term() == Some(led) {
                     sleep(LOOK_PERIOD).await;
@@ -78,6 +88,7 @@ pub(super) async fn write(cell: Weak<Inner>, archiving: Arc<Archiving>) {
                 _ = write_term(&cell, &archiving, term) => {}
                 () = ended => {}
             }
+
             *archiving.leading.lock() = None;
             archiving.keeper.note(None);
         }
@@ -87,9 +98,10 @@ pub(super) async fn write(cell: Weak<Inner>, archiving: Arc<Archiving>) {
 
 /// Returns when the cell has closed.
 async fn write_term(cell: &Weak<Inner>, archiving: &Archiving, term: u64) -> Option<()> {
-    let (keeper, mut has_fled) = (&archiving.keeper, false);
+    let keeper = &archiving.keeper;
     let (interval, wanted) = cell.upgrade().map(|cell| (cell.backup_interval, Arc::clone(&cell.retention.wanted)))?;
-    let set_upkeep = |upkeep| archiving.leading.lock().iter_mut().for_each(|(_, of)| *of = Option::clone(&upkeep));
+
+    let mut has_fled = false;
     loop {
         let leader = CellLeader::new(&cell.upgrade()?, term);
         let mut writer = match attempt(BackupWriter::begin(Arc::clone(keeper), leader, has_fled)).await {
@@ -100,8 +112,10 @@ async fn write_term(cell: &Weak<Inner>, archiving: &Archiving, term: u64) -> Opt
                 continue;
             }
         };
+
         let upkeep = writer.upkeep();
-        set_upkeep(Some(upkeep.clone()));
+        set_upkeep(archiving, Some(upkeep.clone()));
+
         let rounds = async {
             loop {
                 let began = Instant::now();
@@ -115,17 +129,25 @@ async fn write_term(cell: &Weak<Inner>, archiving: &Archiving, term: u64) -> Opt
                     Err(error) => keeper.note(Some(error.to_string())),
                     Ok(()) => keeper.note(archiving.sample_error.lock().clone()),
                 }
+
                 sleep(SECOND.saturating_sub(began.elapsed())).await;
                 // The first object of a member does not wait for the interval.
                 let pause = if keeper.status().objects == 0 { Duration::ZERO } else { interval };
                 let _ = timeout(pause.saturating_sub(began.elapsed()), wanted.notified()).await;
             }
         };
+
         tokio::select! {
             () = rounds => has_fled = true,
             () = keep_up(archiving, &upkeep) => {}
         }
-        set_upkeep(None);
+        set_upkeep(archiving, None);
+    }
+}
+
+fn set_upkeep(archiving: &Archiving, upkeep: Option<Upkeep<CellLeader>>) {
+    if let Some((_, of)) = archiving.leading.lock().as_mut() {
+        *of = upkeep;
     }
 }
 
@@ -139,6 +161,7 @@ async fn keep_up(archiving: &Archiving, upkeep: &Upkeep<CellLeader>) {
         sleep(pause).await;
         let listed = caught("backup-upkeep", upkeep.run()).await;
         *archiving.upkeep_error.lock() = listed.as_ref().err().map(ToString::to_string);
+
         let pages = u32::try_from(listed.unwrap_or(0).div_ceil(1_000)).unwrap_or(u32::MAX);
         pause = UPKEEP_PAUSE_MIN.max(UPKEEP_PAUSE * pages);
     }

@@ -26,11 +26,14 @@ impl Inner {
     /// Returns the command that gives the cell another timeline. Without `may_differ` its history
     /// simply goes on, in the same folder.
     pub(crate) fn fork(&self, may_differ: bool) -> LifeCommand {
-        let (timeline, (present, mut former_folders)) = (rand::random::<u64>().max(1), self.folders());
-        let now_seconds = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs().cast_signed());
+        let timeline = rand::random::<u64>().max(1);
+        let (present, mut former_folders) = self.folders();
         former_folders.insert(0, present.clone());
+
+        let now_seconds = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs().cast_signed());
         let folder =
             if may_differ { folder_name(self.identity().cluster_id, now_seconds, Some(timeline)) } else { present };
+
         LifeCommand::Fork {
             from: self.store.timeline().id,
             timeline,

@@ -99,6 +99,7 @@ impl AutoCompactor {
         let AutoCompaction::Periodic(retention) = self.kept else { return };
         let away = Duration::from_millis(now_ms.saturating_sub(saved.at_ms).try_into().unwrap_or(0));
         self.next = saved.at + away.min(retention / LOOKS);
+
         for (tenant, since, revision) in saved.readings {
             self.pasts.entry(tenant).or_default().revisions.push_back((since, revision));
         }
@@ -108,12 +109,17 @@ impl AutoCompactor {
     fn to_save(&self, now_ms: i64) -> Option<Saved> {
         let AutoCompaction::Periodic(retention) = self.kept else { return None };
         let part_of = |since: Duration| since.as_nanos() / (retention / SAVED_PARTS).as_nanos().max(1);
+
         let mut readings = Vec::new();
         for (tenant, past) in &self.pasts {
             let by_part = past.revisions.iter().map(|&(since, revision)| (part_of(since), (*tenant, since, revision)));
             readings.extend(BTreeMap::from_iter(by_part).into_values());
         }
-        (!readings.is_empty()).then(|| Saved { at: self.last(), at_ms: now_ms, readings })
+
+        if readings.is_empty() {
+            return None;
+        }
+        Some(Saved { at: self.last(), at_ms: now_ms, readings })
     }
 
     /// Returns the time of the last reading.
@@ -137,7 +143,7 @@ impl AutoCompactor {
             AutoCompaction::Revisions(left) => {
                 let due = tenants.into_iter().filter_map(|seen| {
                     let revision = seen.revision - left;
-                    (revision > seen.compact_revision.max(0)).then_some((seen.tenant, revision))
+                    if revision > seen.compact_revision.max(0) { Some((seen.tenant, revision)) } else { None }
                 });
                 due.collect()
             }
@@ -156,6 +162,7 @@ impl AutoCompactor {
     fn look_at_pasts(&mut self, retention: Duration, tenants: impl IntoIterator<Item = Seen>) -> Vec<(TenantId, i64)> {
         let look = self.next;
         self.next = look + self.period();
+
         let is_old = |since: Duration| look.saturating_sub(since) >= retention;
         let mut pasts = std::mem::take(&mut self.pasts);
         let mut due = Vec::new();
@@ -163,15 +170,18 @@ impl AutoCompactor {
             if revision <= compact_revision {
                 continue;
             }
+
             let mut past = pasts.remove(&tenant).unwrap_or_default();
             let revisions = &mut past.revisions;
             if revisions.back().is_none_or(|(_, last)| *last != revision) {
                 revisions.push_back((look, revision));
             }
+
             // Keeps the newest revision that is at least a retention old, and all later ones.
             while revisions.get(1).is_some_and(|(since, _)| is_old(*since)) {
                 revisions.pop_front();
             }
+
             let is_time = past.compacted.is_none_or(|compacted| look - compacted >= self.period() * LOOKS);
             if is_time
                 && let Some((since, revision)) = past.revisions.front()
@@ -192,6 +202,7 @@ pub(crate) async fn compact_old(cell: Weak<Inner>, kept: AutoCompaction) {
     while cell.upgrade().is_some_and(|cell| !cell.is_set_up.load(Ordering::Acquire)) {
         tokio::time::sleep(SET_UP_LOOK_PERIOD).await;
     }
+
     let Some(data_dir) = cell.upgrade().map(|cell| cell.data_dir.path().to_path_buf()) else { return };
     let mut compactor = AutoCompactor::new(kept);
     if let Some(saved) = Saved::read(&data_dir) {
@@ -204,6 +215,7 @@ pub(crate) async fn compact_old(cell: Weak<Inner>, kept: AutoCompaction) {
         look.tick().await;
         let Some(cell) = cell.upgrade() else { return };
         let due = compactor.look(cell.store.states().iter().map(|(tenant, state)| Seen::of(*tenant, state)));
+
         let mut tenants = 0;
         for (tenant, revision) in due {
             if !cell.raft.status().is_leader {
@@ -213,6 +225,7 @@ pub(crate) async fn compact_old(cell: Weak<Inner>, kept: AutoCompaction) {
             if cell.store.reader(tenant).is_none_or(|reader| reader.profile().phase == TenantPhase::Suspended) {
                 continue;
             }
+
             match cell.propose(tenant, Command::Compact { revision }).await {
                 Ok(Outcome { result: Ok(_), .. }) => {
                     compactor.compacted(tenant);
@@ -223,6 +236,7 @@ pub(crate) async fn compact_old(cell: Weak<Inner>, kept: AutoCompaction) {
                 Err(error) => tracing::warn!(%tenant, revision, %error, "failed auto compaction"),
             }
         }
+
         if tenants > 0 {
             tracing::info!(tenants, "completed auto compaction");
         }

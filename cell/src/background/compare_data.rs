@@ -70,9 +70,8 @@ settings! {
 impl DataChecks {
     fn is_open(&self, gate: &str) -> bool {
         let mut given = self.gates.rsplit(',').filter_map(|pair| pair.split_once('='));
-        given
-            .find(|(name, _)| name.trim() == gate)
-            .is_some_and(|(_, value)| matches!((switch().read)(value.trim()), Ok(true)))
+        let Some((_, value)) = given.find(|(name, _)| name.trim() == gate) else { return false };
+        matches!((switch().read)(value.trim()), Ok(true))
     }
 
     fn is_on_at_start(&self) -> bool {
@@ -111,22 +110,27 @@ impl Schedule {
         if cell.store.membership().members.len() < 2 || !cell.store.rules().have_timelines() {
             return;
         }
-        let (now_ms, states) = (now_ms(), cell.store.states());
+
+        let now_ms = now_ms();
+        let states = cell.store.states();
         let looked_ms = self.looked_ms.replace(now_ms);
         if looked_ms.is_none() && self.checks.is_on_at_start() {
             self.at_start.extend(states.iter().map(|(id, _)| *id));
         }
-        let (since, after_compaction) = ((looked_ms.unwrap_or(now_ms), now_ms), self.checks.after_compaction());
+
+        let since = (looked_ms.unwrap_or(now_ms), now_ms);
+        let after_compaction = self.checks.after_compaction();
         let known = std::mem::take(&mut self.compacted);
         for (id, state) in states {
             let mut compared = known.get(&id).copied().unwrap_or(state.compact_revision);
-            if is_due(id, self.checks.period, since)
-                || (compared != state.compact_revision && is_due(id, after_compaction, since))
-            {
+            let was_compacted = compared != state.compact_revision;
+            if is_due(id, self.checks.period, since) || (was_compacted && is_due(id, after_compaction, since)) {
                 self.due.insert(id);
                 compared = state.compact_revision;
             }
-            self.compacted.extend((!after_compaction.is_zero()).then_some((id, compared)));
+            if !after_compaction.is_zero() {
+                self.compacted.insert(id, compared);
+            }
         }
     }
 }
@@ -137,8 +141,14 @@ pub(crate) async fn compare(cell: Weak<Inner>, mut to_hash: mpsc::Receiver<ToHas
     let shortest = periods.into_iter().filter(|period| !period.is_zero()).min().unwrap_or(LOOK_PERIOD_MAX);
     let mut looks = interval(shortest.max(ASK_PERIOD));
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (due, at_start, compacted) = Default::default();
-    let mut schedule = Schedule { checks, due, at_start, looked_ms: None, compacted };
+
+    let mut schedule = Schedule {
+        checks,
+        due: BTreeSet::new(),
+        at_start: BTreeSet::new(),
+        looked_ms: None,
+        compacted: BTreeMap::new(),
+    };
     loop {
         tokio::select! {
             biased;
@@ -148,9 +158,13 @@ pub(crate) async fn compare(cell: Weak<Inner>, mut to_hash: mpsc::Receiver<ToHas
                 if cell.lessor.led_term().is_none() {
                     schedule.due.clear();
                 }
+
                 let Some(id) = schedule.at_start.first().or(schedule.due.first()).copied() else { continue };
                 match cell.propose(id, LifeCommand::Compare.into()).await {
-                    Ok(_) => _ = [schedule.at_start.remove(&id), schedule.due.remove(&id)],
+                    Ok(_) => {
+                        schedule.at_start.remove(&id);
+                        schedule.due.remove(&id);
+                    }
                     Err(_) => {
                         drop(cell);
                         sleep(shortest).await;
@@ -166,11 +180,15 @@ pub(crate) async fn compare(cell: Weak<Inner>, mut to_hash: mpsc::Receiver<ToHas
 }
 
 async fn take_part(cell: &Weak<Inner>, view: ToHash) -> Result<(), CellError> {
-    let (index, alive) = (view.0, || cell.upgrade().ok_or(CellError::Stopped));
+    let index = view.0;
+    let alive = || cell.upgrade().ok_or(CellError::Stopped);
     let (own, membership) = alive().map(|cell| (cell.identity().member_id, cell.store.membership()))?;
+
     let hash = hash(cell, view).await?;
     alive()?.comparisons.add(index, own, hash);
-    join_all(membership.members.iter().filter(|of| of.id != own).map(|of| ask(cell, of.id, index, hash))).await;
+
+    let others = membership.members.iter().filter(|of| of.id != own);
+    join_all(others.map(|of| ask(cell, of.id, index, hash))).await;
     judge(&alive()?, index, true);
     Ok(())
 }
@@ -181,10 +199,13 @@ fn judge(cell: &Arc<Inner>, index: u64, has_asked: bool) {
     let Some(&hash) = hashes.get(&cell.identity().member_id) else { return };
     let membership = cell.store.membership();
     let name = cell.store.reader(tenant).map_or_else(|| tenant.to_string(), |reader| reader.name().to_string());
+
     let mut agreement = cell.comparisons.agreement.lock();
     if hashes.len() == membership.members.len() {
-        (agreement.whole, agreement.whole_at_ms) = (agreement.whole + 1, now_ms());
+        agreement.whole += 1;
+        agreement.whole_at_ms = now_ms();
     }
+
     // A member that answers has not stopped, so its difference ends with the tenant.
     let stands = |of: TenantId| of != tenant && cell.store.reader(of).is_some();
     agreement.differing.retain(|(member, of)| !hashes.contains_key(member) || stands(*of));
@@ -193,6 +214,7 @@ fn judge(cell: &Arc<Inner>, index: u64, has_asked: bool) {
         agreement.differing.insert((*member, tenant));
     }
     drop(agreement);
+
     if is_outvoted(&hash, &hashes, &membership) {
         let cause = format!(
             "this member's data of tenant {name:?} differs from that of the majority, at index {index} of the log: \
@@ -201,6 +223,7 @@ fn judge(cell: &Arc<Inner>, index: u64, has_asked: bool) {
         let marked = cell.data_dir.mark_differing(&cause);
         let text = marked.map_or_else(|error| format!("{cause}; {error}"), |()| cause.clone());
         cell.failure.report(FaultCause::new(FaultKind::Other, text));
+
         // A program that embeds the member may go on, and it must not lead or send snapshots then.
         let cell = Cell(Arc::clone(cell));
         tenure_tasks::spawn("stop", async move { cell.stop().await });
@@ -214,22 +237,30 @@ fn is_outvoted(own: &DataHash, hashes: &BTreeMap<u64, DataHash>, membership: &Me
 }
 
 async fn hash(cell: &Weak<Inner>, (_, tenant, view): ToHash) -> Result<DataHash, CellError> {
-    let (mut hash, mut place) = (Sha256::new(), RowsFrom::default());
+    let mut hash = Sha256::new();
+    let mut place = RowsFrom::default();
     loop {
-        let (view, mut next, from) = (view.clone(), hash.clone(), place.clone());
+        let view = view.clone();
+        let mut next = hash.clone();
+        let from = place.clone();
         let step = move || {
             let rest = view.rows(tenant, from, STEP_BYTES as usize, &mut |bytes| next.update(bytes));
             rest.map(|rest| (next, rest))
         };
+
         let cell = cell.upgrade().ok_or(CellError::Stopped)?;
         match cell.read_pool.run(TenantId(0), step).await {
             Ok(stepped) => match stepped.map_err(|fault| cell.report(fault))? {
                 (whole, None) => return Ok(whole.finalize().into()),
-                (next, Some(rest)) => (hash, place) = (next, rest),
+                (next, Some(rest)) => {
+                    hash = next;
+                    place = rest;
+                }
             },
             Err(CellError::TooManyRequests) => {}
             Err(error) => return Err(error),
         }
+
         drop(cell);
         sleep(Duration::from_secs(1) * STEP_BYTES / BYTES_PER_SECOND).await;
     }
@@ -237,11 +268,13 @@ async fn hash(cell: &Weak<Inner>, (_, tenant, view): ToHash) -> Result<DataHash,
 
 /// Exchanges hashes with a member, once it has its own.
 async fn ask(cell: &Weak<Inner>, member: u64, index: u64, hash: DataHash) -> Option<()> {
-    let (told, began) = (PeerCall { call: Some(Call::Hash(HashTold { index, hash: hash.to_vec() })) }, Instant::now());
+    let told = PeerCall { call: Some(Call::Hash(HashTold { index, hash: hash.to_vec() })) };
+    let began = Instant::now();
     while began.elapsed() < ASK_TIMEOUT {
         let cell = cell.upgrade()?;
         let answer = cell.peers.call(member, told.encode_to_vec().into(), cell.request_timeout).await.ok()?;
-        match PeerAnswer::decode(answer).ok().filter(|answer| !answer.missing)?.hash.try_into() {
+        let answer = PeerAnswer::decode(answer).ok().filter(|answer| !answer.missing)?;
+        match answer.hash.try_into() {
             Ok(theirs) => return cell.comparisons.add(index, member, theirs).map(drop),
             Err(_) => drop(cell),
         }
@@ -256,6 +289,7 @@ pub(crate) fn answer(cell: &Arc<Inner>, member: u64, HashTold { index, hash }: H
     let is_applied = cell.raft.status().applied_index >= index;
     let hashes = hash.try_into().ok().and_then(|hash| cell.comparisons.add(index, member, hash));
     judge(cell, index, false);
+
     let own = hashes.as_ref().and_then(|hashes| hashes.get(&cell.identity().member_id));
     let hash = own.map(|own| own.to_vec()).unwrap_or_default();
     PeerAnswer { missing: is_applied && hashes.is_none(), hash, ..PeerAnswer::default() }
@@ -264,7 +298,8 @@ pub(crate) fn answer(cell: &Arc<Inner>, member: u64, HashTold { index, hash }: H
 impl Cell {
     /// Returns what this member has found by comparing its data with that of the others.
     pub fn agreement(&self) -> Agreement {
-        let (mut agreement, membership) = (self.0.comparisons.agreement.lock(), self.membership());
+        let mut agreement = self.0.comparisons.agreement.lock();
+        let membership = self.membership();
         // A member that differs stays a finding when its tenant is gone, because it has stopped.
         agreement.differing.retain(|(member, _)| membership.member(*member).is_some());
         agreement.clone()

@@ -41,6 +41,7 @@ pub(crate) async fn clear(cell: Weak<Inner>, changes: Arc<TenantChanges>) {
             tenure_tasks::spawn("release-tenant", release(cell.clone(), tenant));
             continue;
         }
+
         let compacting = Arc::clone(&for_disk.compacting).read_owned().await;
         let cleared = tenure_tasks::spawn_blocking("clear-tenant", move || {
             let cleared = for_disk.store.compact_tenant(tenant).map_err(|fault| for_disk.report(fault)).is_ok();
@@ -48,6 +49,7 @@ pub(crate) async fn clear(cell: Weak<Inner>, changes: Arc<TenantChanges>) {
             drop(compacting);
             cleared
         });
+
         // A tenant that is not forgotten is cleared again at the next start.
         if matches!(cleared.await, Ok(true)) {
             tenure_tasks::spawn("forget-tenant", forget(cell.clone(), tenant));

@@ -14,6 +14,7 @@ use crate::member::inner::Inner;
 pub(crate) async fn watch_disk(cell: Weak<Inner>) {
     let mut look = tokio::time::interval(disk::LOOK_PERIOD);
     look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     // If all disks are full, the next leader hands leadership on as well. The pause between two
     // attempts grows, because a leader has to lead for a while: otherwise no lease ends, and data
     // that could free space stays.
@@ -22,11 +23,14 @@ pub(crate) async fn watch_disk(cell: Weak<Inner>) {
     loop {
         look.tick().await;
         let Some(cell) = cell.upgrade() else { return };
+
         cell.disk.look();
         if !cell.disk.is_full() {
-            (handed_over, pause) = (None, disk::HAND_OVER_PERIOD);
+            handed_over = None;
+            pause = disk::HAND_OVER_PERIOD;
             continue;
         }
+
         let status = cell.raft.status();
         let is_due = handed_over.is_none_or(|before| before.elapsed() >= pause);
         if status.is_leader && status.voters > 1 && is_due {

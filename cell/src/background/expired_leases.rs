@@ -24,11 +24,13 @@ pub(crate) async fn revoke_expired(cell: Weak<Inner>) {
         poll.tick().await;
         let Some(cell) = cell.upgrade() else { return };
         let Some(term) = cell.lessor.led_term() else { continue };
+
         // No client can renew a lease before the member serves, so their times begin then.
         if !cell.is_set_up.load(Ordering::Acquire) {
             cell.lessor.start_over();
             continue;
         }
+
         let cell = &cell;
         futures::stream::iter(cell.lessor.take_expired())
             .for_each_concurrent(REVOKES_IN_FLIGHT_MAX, |(tenant, id)| async move {
@@ -44,6 +46,7 @@ async fn revoke(cell: &Inner, term: u64, tenant: TenantId, id: LeaseId) {
     if !cell.lessor.is_expired(tenant, id) {
         return;
     }
+
     match cell.propose_in(Some(term), tenant, Command::LeaseRevoke { id }).await {
         // A client may have revoked it first.
         Ok(Outcome { result: Ok(_) | Err(Refusal::LeaseNotFound(_)), .. }) => {}

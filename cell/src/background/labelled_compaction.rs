@@ -32,6 +32,7 @@ pub(crate) async fn compact_labelled(cell: Weak<Inner>) {
     loop {
         tokio::time::sleep(PERIOD).await;
         let Some(cell) = cell.upgrade() else { return };
+
         let before = std::mem::take(&mut noted);
         for (tenant, revision) in cell.store.revisions() {
             let look = look_at(&cell, tenant, revision, before.get(&tenant).copied(), &mut unreadable);
@@ -58,15 +59,18 @@ async fn look_at(
         tracing::warn!(%tenant, label, "the tenant is not compacted: set {HISTORY_LABEL} to seconds, such as 300");
     }
     let Some(seconds @ 1..) = seconds else { return None };
+
     let compacted = reader.state().compact_revision.max(1);
     if revision <= compacted || profile.transit.as_ref().is_some_and(Transit::is_elsewhere) {
         return None;
     }
+
     let now = (Instant::now(), revision);
     let (since, old) = before.filter(|(_, old)| *old > compacted).unwrap_or(now);
     let is_due = since.elapsed() >= Duration::from_secs(seconds) && profile.phase != TenantPhase::Suspended;
-    let mut is_done = false;
     let is_anchored = || matches!(reader.has_lost_anchor().map_err(|fault| cell.report(fault)), Ok(false));
+
+    let mut is_done = false;
     if is_due && cell.raft.status().is_leader && is_anchored() {
         // A refusal means that the tenant has changed meanwhile. The next reading sees how.
         match cell.propose(tenant, Command::Compact { revision: old }).await {

@@ -16,7 +16,7 @@ pub(crate) async fn follow_leadership(cell: Weak<Inner>, mut leadership: watch::
     let mut led_term = None;
     loop {
         let now = *leadership.borrow_and_update();
-        let leads_term = now.is_leader.then_some(now.term);
+        let leads_term = if now.is_leader { Some(now.term) } else { None };
         if leads_term != led_term {
             let Some(cell) = cell.upgrade() else { return };
             match leads_term {
@@ -39,6 +39,7 @@ pub(crate) async fn follow_leadership(cell: Weak<Inner>, mut leadership: watch::
             }
             led_term = leads_term;
         }
+
         if leadership.changed().await.is_err() {
             return;
         }

@@ -39,12 +39,14 @@ impl Cell {
         if self.0.store.timeline().id != 0 {
             return;
         }
+
         let ids: Vec<u64> = self.membership().members.iter().map(|member| member.id).collect();
         let knows = |id: u64| async move {
             let known = self.0.ask_rules(id).await.rules_newest.min(Rules::NEWEST.number());
-            Rules::of_number(known).is_some_and(Rules::have_timelines).then_some(()).ok_or(())
+            if Rules::of_number(known).is_some_and(Rules::have_timelines) { Ok(()) } else { Err(()) }
         };
         let all = try_join_all(ids.into_iter().map(knows));
+
         if self.0.store.rules().have_timelines() || matches!(timeout(EXPECT_TIMEOUT, all).await, Ok(Ok(_))) {
             if let Some(term) = self.0.lessor.led_term() {
                 // The task repeats an attempt that fails.
@@ -64,17 +66,20 @@ pub(crate) async fn raise(cell: Weak<Inner>) {
     loop {
         attempts.tick().await;
         let Some(cell) = cell.upgrade() else { return };
+
         cell.hold.follow(cell.store.rules(), cell.data_dir.path()).await;
         if cell.store.timeline().id != 0 && cell.store.rules() == Rules::NEWEST {
             continue;
         }
+
         let Some(term) = cell.lessor.led_term() else { continue };
         match attempt(&cell, term).await {
             Ok(None) => {}
             Ok(Some(holds_up)) => {
                 if said.is_none_or(|said| said.elapsed() >= SAY_PERIOD) {
                     said = Some(Instant::now());
-                    let (rules, newest) = (cell.store.rules().number(), Rules::NEWEST.number());
+                    let rules = cell.store.rules().number();
+                    let newest = Rules::NEWEST.number();
                     let member = format!("{holds_up:x}");
                     tracing::info!(
                         member,
@@ -94,6 +99,7 @@ pub(crate) async fn raise(cell: Weak<Inner>) {
 async fn attempt(cell: &Arc<Inner>, term: u64) -> Result<Option<u64>, CellError> {
     cell.read_barrier().await?;
     let holds_up = if cell.store.rules() == Rules::NEWEST { None } else { raise_to_known(cell, term).await? };
+
     // The first folder of the backup is named after that tenant's creation.
     if cell.store.rules().have_timelines()
         && cell.store.timeline().id == 0
@@ -109,9 +115,11 @@ async fn raise_to_known(cell: &Arc<Inner>, term: u64) -> Result<Option<u64>, Cel
     if poll.is_held() {
         return Ok(None);
     }
+
     if let Some(member) = poll.lacking(poll.rules.number() + 1) {
         return Ok(Some(member.id));
     }
+
     match cell.propose_in(Some(term), TenantId(0), poll.raise()).await?.result {
         Ok(_) | Err(Refusal::MembersChanged) => Ok(None),
         Err(refusal) => Err(refusal.into()),

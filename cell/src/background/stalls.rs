@@ -20,6 +20,7 @@ pub(crate) async fn announce_stalls(cell: Weak<Inner>, election_timeout: Duratio
         if !cell.stall.send_if_modified(|before| std::mem::replace(before, stall) != stall) {
             continue;
         }
+
         // The log's file may be on the disk that hangs, and would hold a serving thread up.
         drop(tenure_tasks::spawn_blocking("log-stall", move || match stall {
             Some(stall) => tracing::warn!(%stall, "this member makes no progress, and sends its clients to others"),

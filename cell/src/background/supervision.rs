@@ -14,13 +14,16 @@ use crate::member::inner::Inner;
 pub(crate) async fn end_on_failure(cell: Weak<Inner>) {
     let Some(member) = cell.upgrade() else { return };
     let parts = [&member.supervisor, member.raft.supervisor(), member.peers.supervisor()].map(Supervisor::clone);
-    let (failure, mut cause) = (member.failure.clone(), member.failure.cause.subscribe());
+    let failure = member.failure.clone();
+    let mut cause = member.failure.cause.subscribe();
     drop(member);
+
     let panic = select_all(parts.each_ref().map(|part| Box::pin(part.failed())));
     tokio::select! {
         (panicked, ..) = panic => failure.report(FaultCause::new(FaultKind::Other, panicked)),
         _ = cause.wait_for(Option::is_some) => {}
     }
+
     if let Some(member) = cell.upgrade() {
         member.raft.request_stop();
     }

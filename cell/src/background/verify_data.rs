@@ -62,9 +62,15 @@ impl Unreadable {
     /// Notes the result of a check. Returns whether the reads have failed for too long to pass.
     fn lasts_after(&mut self, verified: &Result<(), Fault>, now: Instant) -> bool {
         let has_failed = verified.as_ref().is_err_and(|fault| fault.kind() == FaultKind::FailedRead);
-        let (since, checks) = self.0.unwrap_or((now, 0));
-        self.0 = has_failed.then_some((since, checks.saturating_add(1)));
-        self.0.is_some_and(|(since, checks)| checks >= UNREADABLE_CHECKS && now - since >= UNREADABLE_TIME)
+        if !has_failed {
+            self.0 = None;
+            return false;
+        }
+
+        let (since, checks_before) = self.0.unwrap_or((now, 0));
+        let checks = checks_before.saturating_add(1);
+        self.0 = Some((since, checks));
+        checks >= UNREADABLE_CHECKS && now - since >= UNREADABLE_TIME
     }
 }
 
@@ -76,8 +82,10 @@ pub(crate) async fn verify_regularly(cell: Weak<Inner>, period: Duration) {
             Some(verified) = verify(&cell) => verified,
             () = disk_is_full(&cell) => continue,
         };
+
         let Some(member) = cell.upgrade() else { return };
         let is_lost = unreadable.lasts_after(&verified, Instant::now()) && do_others_serve(&member).await;
+
         // A damaged member keeps its turn, so that no other one stops beside it for failed reads.
         let recorded = match verified {
             Err(fault) if fault.is_damage() => return drop(member.report(fault)),
@@ -88,6 +96,7 @@ pub(crate) async fn verify_regularly(cell: Weak<Inner>, period: Duration) {
             Err(fault) => Err(fault.to_string()),
             Ok(()) => record(member, began).await,
         };
+
         if let Err(error) = recorded {
             tracing::warn!(error, "cannot verify this member's data; it is tried again");
         }
@@ -101,7 +110,9 @@ async fn next_turn(cell: &Weak<Inner>, period: Duration) -> Option<()> {
     loop {
         cell.upgrade()?.is_verifying.store(false, Ordering::SeqCst);
         // Members that have started together would otherwise give way to each other every time.
-        sleep((period / 8).clamp(LOOK_PERIOD_MIN, LOOK_PERIOD_MAX).mul_f64(rand::random_range(0.5..1.0))).await;
+        let pause = (period / 8).clamp(LOOK_PERIOD_MIN, LOOK_PERIOD_MAX).mul_f64(rand::random_range(0.5..1.0));
+        sleep(pause).await;
+
         let member = cell.upgrade()?;
         // A time in the future is that of a wrong clock.
         let is_due = !member.data_dir.verified_at().elapsed().is_ok_and(|age| age < period / 2);
@@ -109,6 +120,7 @@ async fn next_turn(cell: &Weak<Inner>, period: Duration) -> Option<()> {
         if !is_due || member.disk.is_full() || !member.is_set_up.load(Ordering::Acquire) {
             continue;
         }
+
         member.is_verifying.store(true, Ordering::SeqCst);
         let is_taken = ask_others(&member).await.iter().flatten().any(|other| other.is_verifying);
         if !is_taken || waits_since.get_or_insert_with(Instant::now).elapsed() >= TURN_WAIT_MAX {
@@ -131,16 +143,20 @@ async fn ask_others(member: &Inner) -> Vec<Option<PeerAnswer>> {
 
 async fn ask(member: &Inner, other: u64) -> Option<PeerAnswer> {
     let question = PeerCall { call: Some(Call::State(StateAsked::default())) }.encode_to_vec().into();
-    PeerAnswer::decode(member.peers.call(other, question, member.request_timeout).await.ok()?).ok()
+    let answer = member.peers.call(other, question, member.request_timeout).await.ok()?;
+    PeerAnswer::decode(answer).ok()
 }
 
 /// Returns the result of a check. `None`: the member has stopped.
 async fn verify(cell: &Weak<Inner>) -> Option<Result<(), Fault>> {
     let member = cell.upgrade()?;
     let copy = Copy(member.data_dir.snapshots().join(format!("verify-{:x}", rand::random::<u64>())));
-    let (store, raft, path) = (member.store.clone(), member.raft.clone(), copy.0.clone());
+    let store = member.store.clone();
+    let raft = member.raft.clone();
+    let path = copy.0.clone();
     let compacting = Arc::clone(&member.compacting).read_owned().await;
     drop(member);
+
     let (sender, verified) = oneshot::channel();
     // Not a blocking task, for which the runtime would wait when the program ends.
     let started = tenure_tasks::spawn_thread("verify", move || {
@@ -153,6 +169,7 @@ async fn verify(cell: &Weak<Inner>) -> Option<Result<(), Fault>> {
         }
         remove(&path);
     });
+
     match started {
         Ok(_) => Some(verified.await.unwrap_or_else(|_| Err(Fault::Engine("the check panicked".to_owned())))),
         Err(error) => Some(Err(error.into())),

@@ -30,9 +30,11 @@ pub(crate) async fn notify(cell: Weak<Inner>, background: Arc<Background>) {
 async fn notify_at_stop(cell: &Weak<Inner>) -> Option<()> {
     let mut stopping = cell.upgrade()?.is_stopping.subscribe();
     stopping.wait_for(|is_stopping| *is_stopping).await.ok()?;
+
     let tenants = cell.upgrade()?.store.tenants();
     let pause = STOP_SPREAD.checked_div(u32::try_from(tenants.len()).ok()?)?;
     let mut turns = tokio::time::interval(pause);
+
     for (tenant, _) in tenants {
         turns.tick().await;
         if let Some(reader) = cell.upgrade()?.store.reader(tenant) {
@@ -43,12 +45,14 @@ async fn notify_at_stop(cell: &Weak<Inner>) -> Option<()> {
 }
 
 async fn notify_when_due(cell: &Weak<Inner>, background: &Background) {
-    let (mut last, mut took) = (TenantId(0), Duration::ZERO);
+    let mut last = TenantId(0);
+    let mut took = Duration::ZERO;
     loop {
         let Some(tenant) = background.owed_progress.take_behind(&mut last) else {
             background.owed_progress.added().await;
             continue;
         };
+
         tokio::time::sleep(PAUSE_MIN.max(took * PAUSE_FACTOR)).await;
         let began = Instant::now();
         let Some(cell) = cell.upgrade() else { return };
