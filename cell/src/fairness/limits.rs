@@ -38,5 +38,5 @@ pub fn limit_of(profile: &Profile, limit: Limit) -> Option<u64> {
 /// Returns the value of a limit in force, given the configured value; `None` if there is no limit.
 pub fn in_force(limit: Limit, said: Option<u64>) -> Option<u64> {
     let value = said.unwrap_or_else(|| default_limit(limit));
-    (value > 0).then_some(value)
+    if value > 0 { Some(value) } else { None }
 }

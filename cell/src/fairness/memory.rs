@@ -92,13 +92,16 @@ impl MemoryBudget {
     pub(crate) fn divide(memory: usize, engine: &RocksOptions) -> Self {
         let program = (memory.max(MEMORY_BYTES_MIN) / 4).min(PROGRAM_BYTES_MAX);
         let engine = engine.block_cache_bytes.saturating_add(engine.write_buffer_bytes.saturating_mul(2));
+
         let mut left = memory.saturating_sub(program).saturating_sub(engine).max(SHARED_BYTES_MIN);
         let mut shares_left = 32;
         let mut take = |shares: usize, least: usize, full: usize| {
             let bytes = (left / shares_left * shares).clamp(least, full);
-            (left, shares_left) = (left - bytes, shares_left - shares);
+            left -= bytes;
+            shares_left -= shares;
             bytes
         };
+
         // A kube-apiserver opens about 70 connections to each member.
         let connections_full = memory.max(MEMORY_BYTES_MIN) / (128 << 10) * CONNECTION_BYTES;
         MemoryBudget {
@@ -219,10 +222,12 @@ fn control_groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
         let mut groups = cgroup.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         let own = groups.find(|(controllers, _)| controllers.split(',').any(|name| name == controller));
         let own = Path::new(own.map_or("/", |(_, group)| group));
+
         let mounts = mountinfo.lines().filter_map(|line| mount_of(controller, line));
         for (root, mount_point) in mounts.chain([("/", usual)]) {
-            let visible = own.strip_prefix(root).into_iter().flat_map(Path::ancestors);
-            directories.extend(visible.map(|group| Path::new(mount_point).join(group)));
+            if let Ok(visible) = own.strip_prefix(root) {
+                directories.extend(visible.ancestors().map(|group| Path::new(mount_point).join(group)));
+            }
         }
     }
     directories
@@ -236,8 +241,12 @@ fn mount_of<'a>(controller: &str, line: &'a str) -> Option<(&'a str, &'a str)> {
         ("cgroup", options) => options.split([' ', ',']).any(|option| option == controller),
         _ => false,
     };
+    if !has_controller {
+        return None;
+    }
+
     let mut fields = mount.split(' ').skip(3);
-    fields.next().zip(fields.next()).filter(|_| has_controller)
+    fields.next().zip(fields.next())
 }
 
 #[cfg(test)]

@@ -114,8 +114,10 @@ impl TenantPace {
             Company::Alone => BURST,
             Company::BesideModest => BURST + DEBT_MAX,
         };
-        let (now_ns, cost_ns) = (allowance.ns(now), allowance.earned_in_ns(time));
+        let now_ns = allowance.ns(now);
+        let cost_ns = allowance.earned_in_ns(time);
         let latest_ns = now_ns + allowance.earned_in_ns(ahead_max);
+
         let charged = |at_ns: u64| Some(at_ns.max(now_ns).saturating_add(cost_ns).min(latest_ns));
         let _ = self.earned_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
     }
@@ -156,6 +158,7 @@ impl TenantPace {
     pub(super) async fn line_up(&self, allowance: &Allowance) -> OwnedSemaphorePermit {
         let line = self.line.get_or_init(|| Arc::new(Semaphore::new(allowance.threads)));
         let first = Arc::clone(line).acquire_owned().await.expect("the line is never closed");
+
         match self.rest(allowance, Instant::now()) {
             // The runtime looks at the network first, where a quiet tenant's request may wait.
             Duration::ZERO => tokio::task::yield_now().await,

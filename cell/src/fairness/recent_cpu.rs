@@ -30,12 +30,13 @@ pub(crate) struct Recent {
 
 impl Recent {
     pub(crate) fn charge(&self, spent: Duration, now: Instant) {
-        let lives = lives(now);
-        let halved = self.halved.fetch_max(lives, Ordering::Relaxed);
-        if halved < lives {
-            let forget = |used_ns| Some(halve(used_ns, lives - halved));
+        let passed = half_lives(now);
+        let halved = self.halved.fetch_max(passed, Ordering::Relaxed);
+        if halved < passed {
+            let forget = |used_ns| Some(halve(used_ns, passed - halved));
             let _ = self.used_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, forget);
         }
+
         self.used_ns.fetch_add(u64::try_from(spent.as_nanos()).unwrap_or(u64::MAX >> 1), Ordering::Relaxed);
     }
 
@@ -45,7 +46,8 @@ impl Recent {
             return 0;
         }
         // The tenant may have been idle since.
-        level_of(halve(used_ns, lives(now).saturating_sub(self.halved.load(Ordering::Relaxed))))
+        let idle = half_lives(now).saturating_sub(self.halved.load(Ordering::Relaxed));
+        level_of(halve(used_ns, idle))
     }
 }
 
@@ -54,7 +56,7 @@ fn halve(used_ns: u64, times: u64) -> u64 {
 }
 
 /// Returns the half lives that have passed since this process began to count.
-fn lives(now: Instant) -> u64 {
+fn half_lives(now: Instant) -> u64 {
     static ZERO: LazyLock<Instant> = LazyLock::new(Instant::now);
     let since = now.saturating_duration_since(*ZERO);
     u64::try_from(since.as_nanos() / HALF_LIFE.as_nanos()).unwrap_or(u64::MAX)

@@ -92,10 +92,11 @@ struct Held {
 impl Held {
     fn next(&mut self) -> Option<Arc<Woken>> {
         self.given = self.given.wrapping_add(1);
-        let waiting = self.waiting.iter_mut().filter(|class| !class.is_empty());
+
+        let mut waiting = self.waiting.iter_mut().filter(|class| !class.is_empty());
         let class = match self.given % TO_LONGEST_EVERY {
             0 => waiting.min_by_key(|class| class.front().map(|(number, _)| *number)),
-            _ => { waiting }.next(),
+            _ => waiting.next(),
         };
         Some(class?.pop_front()?.1)
     }
@@ -202,17 +203,16 @@ impl Turns {
     fn take(&self, task: &Arc<Woken>, from: u8, level: u8) -> Taken {
         let mut held = self.held.lock();
         let is_free = held.taken < self.places;
-        if task
-            .state
-            .compare_exchange(from, if is_free { PLACED } else { HELD }, Ordering::AcqRel, Ordering::Relaxed)
-            .is_err()
-        {
+        let to = if is_free { PLACED } else { HELD };
+        if task.state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Relaxed).is_err() {
             return Taken::Nothing;
         }
+
         if is_free {
             held.taken += 1;
             return Taken::Place;
         }
+
         let class = usize::from(level).clamp(1, LEVELS - 1) - 1;
         held.numbered += 1;
         let number = held.numbered;
@@ -297,6 +297,7 @@ impl Wake for Woken {
         if self.state.fetch_or(0, Ordering::AcqRel) != WAITS {
             return;
         }
+
         let now = Instant::now();
         let level = self.used.recent().level(now);
         if self.turns.lets_in(&self.used, level, now) {
@@ -339,7 +340,8 @@ impl Drop for Place<'_> {
 
 impl Turn {
     fn new(turns: &Arc<Turns>, used: &Arc<TenantUse>, budget: Option<Arc<TurnBudget>>) -> Self {
-        let (turns, used) = (Arc::clone(turns), Arc::clone(used));
+        let turns = Arc::clone(turns);
+        let used = Arc::clone(used);
         let woken = Arc::new(Woken { turns, used, state: AtomicU8::new(NEW), task: Mutex::new(None) });
         Turn { waker: Waker::from(Arc::clone(&woken)), woken, task: None, budget, in_line: None }
     }
@@ -350,6 +352,7 @@ impl Turn {
             self.task = Some(task.waker().clone());
             woken.task.lock().clone_from(&self.task);
         }
+
         let began = Instant::now();
         let is_in = match woken.state.load(Ordering::Acquire) {
             NEW => {
@@ -363,10 +366,14 @@ impl Turn {
         if !is_in {
             return Poll::Pending;
         }
-        let change = |state| (state != HELD).then_some(WAITS);
+
+        let change = |state| if state == HELD { None } else { Some(WAITS) };
         let before = woken.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, change);
-        let place = (before == Ok(PLACED)).then(|| Place(&woken.turns));
-        let (turns, pace, mut own) = (&woken.turns, &woken.used.pace, Context::from_waker(&self.waker));
+        let place = if before == Ok(PLACED) { Some(Place(&woken.turns)) } else { None };
+
+        let turns = &woken.turns;
+        let pace = &woken.used.pace;
+        let mut own = Context::from_waker(&self.waker);
         let company = turns.company(&woken.used, began);
         let is_paced = company == Company::BesideModest;
         if is_paced && self.in_line.is_none() && pace.is_loud(&turns.allowance, began) {
@@ -378,10 +385,12 @@ impl Turn {
             Some(_) | None => None,
         };
         self.in_line = None;
+
         let turn = self.budget.as_deref().map(|budget| budget.begin_turn(began));
         let polled = future.poll(&mut own);
         drop(turn);
         drop(place);
+
         let now = Instant::now();
         let spent = now.saturating_duration_since(began);
         woken.used.spent(spent, now);

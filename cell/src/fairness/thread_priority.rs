@@ -56,6 +56,7 @@ impl GaveWay {
         if now.saturating_duration_since(at) < YIELD_AFTER {
             return self;
         }
+
         std::thread::yield_now();
         // The time that other threads ran does not count.
         GaveWay(Some(Instant::now()))

@@ -65,6 +65,7 @@ impl TurnBudget {
         if began_ns == 0 {
             return false;
         }
+
         match self.requests_end_ns.load(Ordering::Relaxed) {
             0 => {
                 let turn_ns = u64::try_from(TURN_TIME_MAX.as_nanos()).unwrap_or(u64::MAX);

@@ -151,7 +151,7 @@ impl WriteWindow {
 
     fn end_of_pause(&self) -> Option<Instant> {
         let end = self.pace.lock().paused_until;
-        (end > Instant::now()).then_some(end)
+        if end > Instant::now() { Some(end) } else { None }
     }
 }
 
