@@ -50,7 +50,9 @@ impl HashRound {
     /// for each hash that comes late.
     fn takes_verdict(&mut self, has_asked: bool) -> bool {
         let is_due = self.judged.map_or(has_asked, |judged| judged < self.hashes.len());
-        self.judged = if is_due { Some(self.hashes.len()) } else { self.judged };
+        if is_due {
+            self.judged = Some(self.hashes.len());
+        }
         is_due
     }
 }
@@ -70,7 +72,8 @@ impl Comparisons {
 
     /// Takes part in a comparison, unless too many wait. Never blocks.
     pub(crate) fn begin(&self, view: ToHash) {
-        let (mut hashes, index, tenant) = (self.hashes.lock(), view.0, view.1);
+        let (index, tenant, _) = view;
+        let mut hashes = self.hashes.lock();
         if self.waiting.try_send(view).is_ok() {
             hashes.insert(index, HashRound::new(tenant));
             if hashes.len() > KEPT_MAX {
@@ -91,7 +94,7 @@ impl Comparisons {
     pub(crate) fn to_judge(&self, index: u64, has_asked: bool) -> Option<HashRound> {
         let mut hashes = self.hashes.lock();
         let comparison = hashes.get_mut(&index)?;
-        comparison.takes_verdict(has_asked).then(|| comparison.clone())
+        if comparison.takes_verdict(has_asked) { Some(comparison.clone()) } else { None }
     }
 }
 

@@ -45,6 +45,7 @@ impl Defragmenter {
         if self.0.begun.load(Ordering::Acquire) > arrived {
             return ended.clone();
         }
+
         let rewrite = prepare.await;
         // No await comes between here and the start of the thread, so a run that was counted always
         // ends.

@@ -61,6 +61,7 @@ impl Failure {
         {
             tracing::warn!(%error, "cannot record the damage, so the next start does not refuse the data");
         }
+
         self.cause.send_if_modified(|first| {
             let is_first = first.is_none();
             first.get_or_insert(cause);

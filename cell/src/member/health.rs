@@ -72,6 +72,7 @@ impl Majority {
         let answers: Vec<bool> = answers.collect();
         let voters = answers.len();
         let answering = answers.iter().filter(|answers| **answers).count();
+
         if voters == 0 {
             Majority::NotBegun
         } else if answering <= voters / 2 {

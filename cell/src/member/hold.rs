@@ -34,11 +34,13 @@ impl Hold {
 
     /// Brings the time in line with the rules in force. The next call repeats what fails.
     pub(crate) async fn follow(&self, rules: Rules, data_dir: &Path) {
-        let (is_ahead, known) = (rules < Rules::NEWEST, self.ahead_since_ms.load(Ordering::Relaxed));
+        let is_ahead = rules < Rules::NEWEST;
+        let known = self.ahead_since_ms.load(Ordering::Relaxed);
         let is_recorded = if is_ahead { known > 0 } else { known == 0 };
         if is_recorded || !can_be_held(rules) {
             return;
         }
+
         let path = data_dir.join(AHEAD);
         if let Ok(Ok(since_ms)) = tenure_tasks::spawn_blocking("hold", move || record(&path, is_ahead)).await {
             self.ahead_since_ms.store(since_ms, Ordering::Relaxed);
@@ -60,10 +62,12 @@ fn record(path: &Path, is_ahead: bool) -> io::Result<i64> {
         }
         return Ok(0);
     }
+
     let version = env!("CARGO_PKG_VERSION");
     if !fs::read_to_string(path).is_ok_and(|written| written == version) {
         fs::write(path, version)?;
     }
+
     let since = fs::metadata(path)?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
     Ok(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }

@@ -276,14 +276,17 @@ impl Inner {
             | Command::Auth(_)
             | Command::Arrival(_) => tenant.0,
         };
+
         // Until the cell's rules allow users, members of earlier releases may have to read the
         // command, and they know no callers.
         let is_told = caller != Caller::Nobody && lane != CELL_LANE && self.store.rules().have_users();
         let caller = if is_told { caller } else { Caller::Nobody };
+
         // Clients may not use the reserve of the disk.
         if self.disk.is_full() && command.quota_cost_bytes() > 0 {
             return Err(Refusal::NoSpace.into());
         }
+
         let envelope = Envelope { tenant, member_id: self.identity().member_id, caller, command };
         let unseen_bytes = envelope.unseen_bytes();
         let envelope = envelope.encode();
@@ -307,9 +310,11 @@ impl Inner {
             if is_repeated && matches!(outcome.result, Err(Refusal::LeaseNotFound(_))) {
                 return Ok(Outcome { result: Ok(Reply::LeaseRevoke), ..outcome });
             }
+
             let Some(rest) = Envelope::rest_of_revoke(&envelope, &outcome) else { return Ok(outcome) };
             cost_bytes = tenure_storage::command::cost_bytes(&rest);
-            (envelope, is_repeated) = (rest, true);
+            envelope = rest;
+            is_repeated = true;
         }
     }
 
@@ -324,12 +329,14 @@ impl Inner {
         // As in etcd, a write without a leader waits for one until its timeout. The error says
         // whether there was none, or one that did not commit the write.
         let had_leader = self.raft.status().leader_id != 0;
+
         let written = async {
             match term {
                 Some(term) => self.raft.propose_in_term(term, lane, envelope).await,
                 None => self.raft.propose_counted(lane, envelope, cost_bytes).await,
             }
         };
+
         match timeout_at(deadline, written).await {
             Ok(written) => written.map(|answer| answer.outcome).map_err(CellError::from),
             Err(_) if had_leader => Err(CellError::TimeoutApply),
@@ -393,6 +400,7 @@ impl Inner {
         if self.raft.read_point_now().is_some() {
             return Ok(());
         }
+
         // Raft's thread ends and counts the reads that have waited for the request timeout. This
         // longer timeout is for the case that raft's thread hangs.
         let deadline = Instant::now() + self.request_timeout + READ_GRACE;
@@ -417,7 +425,8 @@ impl Inner {
     /// If not, the data is as it was, and the log says why.
     pub(crate) async fn defragment(&self) -> Result<bool, CellError> {
         let prepare = async {
-            let (store, failure) = (self.store.clone(), self.failure.clone());
+            let store = self.store.clone();
+            let failure = self.failure.clone();
             let compacting = Arc::clone(&self.compacting).read_owned().await;
             move || {
                 // The engine does not return whether it has rewritten everything.

@@ -168,9 +168,11 @@ fn end_of<V: Reader>(history: &History<V>) -> Result<SnapshotEnd, Fault> {
 fn add_users(end: &mut SnapshotEnd, auth: Auth) {
     end.are_users_enabled = auth.enabled;
     end.auth_revision = auth.revision;
+
     for (name, user) in auth.users {
         end.users.push(SavedUser { name, password: user.password, roles: user.roles.into_iter().collect() });
     }
+
     for (name, role) in auth.roles {
         let permissions = role.permissions.into_iter();
         let permissions = permissions.map(|((key, range_end), kind)| SavedPermission { kind: kind.0, key, range_end });

@@ -70,7 +70,8 @@ impl MemoryWatch {
             follows_death && began_at.elapsed() < WATCHED_AFTER_DEATH && !has_stopped
         };
 
-        let (mut growth, mut blamed) = (Growth::default(), None);
+        let mut growth = Growth::default();
+        let mut blamed = None;
         while is_replaying() || expects_more() || blamed.is_some() {
             std::thread::sleep(SAMPLE_PERIOD);
             if !is_replaying() {
@@ -171,14 +172,6 @@ impl KeyWrites {
 
 /// Returns whether the command's form alone shows that it reads no more than a few values.
 fn is_key_write(command: &Command) -> bool {
-    let is_single = |range: &KeyRange| matches!(range, KeyRange::Single(_));
-    let has_single_key = |op: &TxnOp| match op {
-        TxnOp::Put(_) => true,
-        TxnOp::Range(read) => is_single(&read.range),
-        TxnOp::DeleteRange(delete) => is_single(&delete.range),
-        TxnOp::Txn(_) => false,
-    };
-
     if let Command::Txn(TxnRequest { compares, success, failure }) = command {
         return compares.len() + success.len() + failure.len() <= KEY_WRITE_PARTS_MAX
             && compares.iter().all(|compare| is_single(&compare.range))
@@ -187,11 +180,25 @@ fn is_key_write(command: &Command) -> bool {
     matches!(command, Command::Put(_) | Command::DeleteRange(DeleteRangeRequest { range: KeyRange::Single(_), .. }))
 }
 
+fn has_single_key(op: &TxnOp) -> bool {
+    match op {
+        TxnOp::Put(_) => true,
+        TxnOp::Range(read) => is_single(&read.range),
+        TxnOp::DeleteRange(delete) => is_single(&delete.range),
+        TxnOp::Txn(_) => false,
+    }
+}
+
+fn is_single(range: &KeyRange) -> bool {
+    matches!(range, KeyRange::Single(_))
+}
+
 /// Returns the resident memory of this process that no file backs.
 fn private_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = text.split_whitespace().skip(1).map_while(|field| field.parse::<u64>().ok());
-    let (resident, shared) = (pages.next()?, pages.next()?);
+    let resident = pages.next()?;
+    let shared = pages.next()?;
     Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
 }
 
@@ -247,7 +254,10 @@ impl Growth {
         let room_bytes = watch.limit_bytes.saturating_sub(self.first_bytes);
         let blamed_bytes = (room_bytes / 3 * 2).clamp(BLAMED_BYTES_MIN, BLAMED_BYTES_MAX);
         let (tenant, taken_bytes) = self.bytes_by_tenant.iter().max_by_key(|(_, bytes)| **bytes)?;
-        (*taken_bytes >= blamed_bytes).then_some(Working { entries, tenant: *tenant, place: None })
+        if *taken_bytes < blamed_bytes {
+            return None;
+        }
+        Some(Working { entries, tenant: *tenant, place: None })
     }
 }
 

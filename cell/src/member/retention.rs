@@ -57,6 +57,8 @@ impl Retention {
 /// The keeper outlives the cell, and its view must not keep the engine open.
 impl Drop for Retention {
     fn drop(&mut self) {
-        self.keeper.get().inspect(|keeper| keeper.rest());
+        if let Some(keeper) = self.keeper.get() {
+            keeper.rest();
+        }
     }
 }

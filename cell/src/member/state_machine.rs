@@ -197,6 +197,7 @@ impl raft::StateMachine for CellStateMachine {
             entries.iter().map(|entry| Vec::with_capacity(entry.commands.len())).collect();
         let (wanted, entries): (Vec<_>, Vec<_>) =
             entries.into_iter().map(|entry| (entry.wanted, (entry.index, entry.commands))).unzip();
+
         self.costs.clear();
         let mut writes = 0;
         let mut began = Instant::now();
@@ -210,11 +211,13 @@ impl raft::StateMachine for CellStateMachine {
                 is_reclaim,
             });
             began = ended;
+
             writes += outcome.result.as_ref().map_or(0, writes_of);
             let is_wanted = wanted[entry].get(place).copied().unwrap_or(false);
             let held = if is_wanted { self.undelivered.hold(tenant, outcome.data_bytes()) } else { None };
             answers[entry].push(held.map(|held| Answer { outcome, _held: held }));
         })?;
+
         self.turns.writes.charge(&self.costs, began);
         self.background.reclaimer.count_writes(writes);
         answers.truncate(applied);
@@ -226,6 +229,7 @@ impl raft::StateMachine for CellStateMachine {
         for cost in &self.costs {
             *sums.entry(cost.tenant).or_default() += cost.apply_time;
         }
+
         let (tenant, time) = sums.into_iter().max_by_key(|(_, time)| *time)?;
         Some((self.state_machine.store().reader(tenant)?.name().to_string(), time))
     }
@@ -287,9 +291,12 @@ impl CellObserver {
         if reader.state().usage.leases == 0 {
             return;
         }
+
         match leases_of(&reader) {
             Ok(leases) => {
-                leases.into_iter().for_each(|(id, ttl_seconds)| self.lessor.granted(tenant, id, ttl_seconds));
+                for (id, ttl_seconds) in leases {
+                    self.lessor.granted(tenant, id, ttl_seconds);
+                }
                 self.follow_phase(tenant);
             }
             Err(error) => self.failure.report(error.to_cause()),
@@ -308,6 +315,7 @@ impl CellObserver {
     fn follow_stop(&self, tenant: TenantId) {
         let Some(reader) = self.store.get().and_then(|store| store.reader(tenant)) else { return };
         log_if_stopped(&reader);
+
         let state = reader.state();
         if state.reclaimed_revision < state.compact_revision {
             self.background.reclaimer.add(tenant);
@@ -317,9 +325,10 @@ impl CellObserver {
     /// Lets the tenant's leases end, or keeps them from it while the tenant is suspended or moves.
     pub(crate) fn follow_phase(&self, tenant: TenantId) {
         let Some(reader) = self.store.get().and_then(|store| store.reader(tenant)) else { return };
-        match do_leases_end(&reader.profile()) {
-            true => self.lessor.resume(tenant),
-            false => self.lessor.suspend(tenant),
+        if do_leases_end(&reader.profile()) {
+            self.lessor.resume(tenant);
+        } else {
+            self.lessor.suspend(tenant);
         }
     }
 }
@@ -349,7 +358,8 @@ fn do_leases_end(profile: &Profile) -> bool {
 
 /// Passes the leases on disk to the lessor. Only tenants that have leases are read.
 pub(crate) fn load_leases(store: &Store<RocksEngine>, lessor: &Lessor) -> Result<(), Fault> {
-    let (mut leases, mut suspended) = (Vec::new(), Vec::new());
+    let mut leases = Vec::new();
+    let mut suspended = Vec::new();
     for (tenant, _) in store.tenants() {
         let Some(reader) = store.reader(tenant) else { continue };
         if reader.state().usage.leases > 0 {
@@ -360,6 +370,7 @@ pub(crate) fn load_leases(store: &Store<RocksEngine>, lessor: &Lessor) -> Result
             suspended.push(tenant);
         }
     }
+
     lessor.replace(&leases, &suspended);
     Ok(())
 }

@@ -80,6 +80,7 @@ fn changed_labels(
         let since_ms = if present.contains(url) { 0 } else { now_ms };
         labels.insert(label_of(url), Some(format!("{since_ms} {url}")));
     }
+
     let mut former = Vec::from_iter(recorded.iter().filter(|(url, _)| !present.contains(url) && !coming.contains(url)));
     former.sort_by_key(|(_, since_ms)| **since_ms);
     labels.extend(former.into_iter().rev().skip(FORMER_MAX).map(|(url, _)| (label_of(url), None)));
@@ -100,14 +101,17 @@ impl Cell {
     /// what mends that. The text follows the member's name.
     #[doc(hidden)]
     pub fn peer_url_mismatch(&self, advertised: &[String]) -> Option<String> {
-        let (id, membership) = (self.member_id(), self.membership());
+        let id = self.member_id();
+        let membership = self.membership();
         let known = &membership.member(id)?.peer_urls;
         let is_known =
             |url: &String| known.iter().any(|known| known.trim_end_matches('/') == url.trim_end_matches('/'));
         if !self.0.listens_for_peers || advertised == [PEER_URL_DEFAULT] || advertised.iter().any(is_known) {
             return None;
         }
-        let (known, advertised) = (known.join(","), advertised.join(","));
+
+        let known = known.join(",");
+        let advertised = advertised.join(",");
         Some(format!(
             "has --initial-advertise-peer-urls {advertised}, but other members look for it at {known}: if it has \
              moved, run etcdctl member update {id:x} --peer-urls={advertised}"

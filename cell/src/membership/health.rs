@@ -66,6 +66,7 @@ impl Cell {
         {
             return known.clone();
         }
+
         let health = self.0.ask_members().await;
         *last = Some((Instant::now(), health.clone()));
         health
@@ -74,7 +75,9 @@ impl Cell {
     /// Returns whether another member serves that did so before this one started. The clients that
     /// return to this member then have a working connection already.
     pub async fn has_serving_peer(&self) -> bool {
-        let (membership, own) = (self.0.store.membership(), self.0.opened_at.elapsed());
+        let membership = self.0.store.membership();
+        let own = self.0.opened_at.elapsed();
+
         let voters = membership.members.iter().filter(|member| !member.is_learner);
         let answers: FuturesUnordered<_> =
             voters.map(|member| self.0.ask_state(member.id, StateAsked::default())).collect();
@@ -106,14 +109,17 @@ impl Inner {
         let membership = self.store.membership();
         let answers =
             join_all(membership.members.iter().map(|member| self.ask_state(member.id, StateAsked::default()))).await;
+
         let committed = answers.iter().filter_map(|answer| match answer {
             Answer::State(state) => Some(state.commit_index),
             Answer::Nothing | Answer::Missing => None,
         });
         let committed = committed.max().unwrap_or(0);
+
         let voters = membership.members.iter().zip(&answers).filter(|(member, _)| !member.is_learner);
         let majority = Majority::of(voters.map(|(_, answer)| !matches!(answer, Answer::Missing)));
         let has_majority = majority == Majority::Answers;
+
         let stats = self.peers.stats();
         let health = membership.members.iter().zip(answers).map(|(member, answer)| {
             let state = match answer {
@@ -165,6 +171,7 @@ impl Inner {
         if id == self.identity().member_id {
             return Answer::State(self.state_answer(asked));
         }
+
         let question = PeerCall { call: Some(Call::State(asked)) }.encode_to_vec().into();
         // The timeout of the call also covers the wait for a connection that another call is
         // opening.
@@ -179,11 +186,19 @@ impl Inner {
         let is_blocked = matches!(stall, Some(Stall::FatalCommand | Stall::FatalCommandOfCell));
         let blockage = if is_blocked { self.raft.blockage() } else { None };
         let stall_text = blockage.map(|blockage| blockage.to_string()).or(stall.map(|stall| stall.to_string()));
-        let serves_since = self.retention.set_up_at.get().filter(|_| !*self.is_stopping.borrow());
-        let serving = serves_since.map(Instant::elapsed).unwrap_or_default();
-        let connected = || TenantIds { ids: self.attendance.connected().into_iter().map(|id| id.0).collect() };
+
+        let serving = match self.retention.set_up_at.get() {
+            Some(set_up_at) if !*self.is_stopping.borrow() => set_up_at.elapsed(),
+            Some(_) | None => Duration::ZERO,
+        };
+        let connected = if asked.with_clients {
+            Some(TenantIds { ids: self.attendance.connected().into_iter().map(|id| id.0).collect() })
+        } else {
+            None
+        };
+
         PeerAnswer {
-            connected: asked.with_clients.then(connected),
+            connected,
             now_ms: Some(now_ms()),
             serving_ms: u64::try_from(serving.as_millis()).unwrap_or(u64::MAX),
             applied_index: status.applied_index,

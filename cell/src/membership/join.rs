@@ -48,7 +48,8 @@ pub(crate) async fn as_learner(
     peers: &PeersConfig,
     seeds: &[String],
 ) -> Result<Beginning, CellError> {
-    let (deadline, mut seeds) = (Instant::now() + PATIENCE, Vec::from_iter(seeds));
+    let deadline = Instant::now() + PATIENCE;
+    let mut seeds = Vec::from_iter(seeds);
     let mut logged = String::new();
     loop {
         let added = match ask(peers, &seeds).await {
@@ -59,6 +60,7 @@ pub(crate) async fn as_learner(
             Err(why) => Err(why),
         };
         let Err(why) = added else { continue };
+
         if Instant::now() >= deadline {
             return Err(refusal(Code::Unavailable, format!("cannot join within {PATIENCE:?}: {why}")));
         }
@@ -66,6 +68,7 @@ pub(crate) async fn as_learner(
             tracing::info!(why, "wait to join the cell");
             logged = why;
         }
+
         // The seed that answers first may be cut off from the others.
         seeds.rotate_left(1);
         sleep(PAUSE).await;
@@ -95,10 +98,12 @@ async fn add_learner(names: &MemberNames, peers: &PeersConfig, found: &CellMembe
     let peers = PeersConfig { identity: PeerIdentity { member_id: 0, cluster_id: found.cluster_id }, ..peers.clone() };
     let change = MemberChange { kind: Kind::Add.into(), id: 0, peer_urls: sorted(&names.peer_urls), is_learner: true };
     let request = bytes::Bytes::from(PeerCall { call: Some(Call::MemberChange(change)) }.encode_to_vec());
+
     let mut answers = FuturesUnordered::new();
     for voter in found.members.iter().filter(|member| !member.is_learner) {
         answers.push(call_member(&peers, voter.id, &voter.peer_urls, request.clone(), ADD_TIMEOUT));
     }
+
     let mut why = "no leader answers".to_string();
     while let Some(answer) = answers.next().await {
         match answer.map(PeerAnswer::decode) {
@@ -137,10 +142,12 @@ pub(crate) fn require_gone(peers: PeersConfig, cluster_id: u64, urls: BTreeSet<S
         }
         let _ = tell.send(running);
     });
+
     let running = told.blocking_recv().map_err(|_| CellError::Stopped)?;
     if running.is_empty() {
         return Ok(());
     }
+
     let text = format!(
         "force_new_cell would remove the members that run at {}: start without it, or stop them first if the majority \
          is gone for good",
@@ -156,6 +163,7 @@ impl Cell {
         if self.raft_term() != 0 {
             std::future::pending::<()>().await;
         }
+
         let text = format!(
             "no leader has reached this member within {PATIENCE:?}: check the network to the URL with which it first \
              joined. To change that URL, remove member {:x} and empty its directory",
@@ -197,10 +205,11 @@ impl Cell {
         if has_heard || status.voters < 2 || status.applied_index < status.commit_index {
             return None;
         }
+
         let known = sorted(&self.membership().member(self.member_id())?.peer_urls);
         let listens_there =
             config.listens_for_peers && sorted(&config.names.peer_urls).iter().any(|url| known.contains(url));
-        (!listens_there).then_some(known)
+        if listens_there { None } else { Some(known) }
     }
 
     /// Has this member promoted, unless it votes already. A learner may take long to catch up.
@@ -237,6 +246,7 @@ impl Cell {
             );
             return Err(refusal(Code::FailedPrecondition, text));
         }
+
         let urls = &config.names.peer_urls;
         let are_reachable = *urls != [PEER_URL_DEFAULT] && !urls.iter().any(|url| is_unspecified(url));
         if are_reachable && sorted(urls) != sorted(&own.peer_urls) {

@@ -86,6 +86,7 @@ async fn has_tenant(cell: &Inner, tenant: TenantId) -> Result<bool, PeerAnswer> 
     if cell.store.reader(tenant).is_some() {
         return Ok(true);
     }
+
     match cell.leads_still(term).await {
         Ok(true) => Ok(cell.store.reader(tenant).is_some()),
         Ok(false) | Err(_) => Err(not_leader()),
@@ -99,6 +100,7 @@ async fn renew(cell: &Inner, Lease { tenant, id }: Lease) -> PeerAnswer {
         Ok(false) => return missing,
         Err(answer) => return answer,
     }
+
     let renewed = cell.renew_lease_as_leader(TenantId(tenant), LeaseId(id));
     match timeout(cell.request_timeout, renewed).await {
         Ok(Ok(Some(0))) => missing,
@@ -125,6 +127,7 @@ async fn remaining(cell: &Inner, Lease { tenant, id }: Lease) -> PeerAnswer {
     if !cell.leads_still(term).await.unwrap_or(false) || cell.lessor.led_term() != Some(term) {
         return not_leader;
     }
+
     match cell.lessor.remaining(TenantId(tenant), LeaseId(id)) {
         Some(Remaining { seconds, granted_seconds }) => {
             PeerAnswer { ttl_seconds: seconds, granted_seconds, ..PeerAnswer::default() }
