@@ -95,13 +95,20 @@ impl Cell {
         labels: Labels,
     ) -> Result<(Tenant, bool), CreateTenantError> {
         check_tenant_name(name)?;
+
         loop {
             if let Some(tenant) = self.tenant(name) {
                 return Ok((tenant, false));
             }
-            let (limits, labels) = (limits.clone(), labels.clone());
-            let create = TenantCommand::Create { name: name.to_string(), limits, labels, created_at_ms: now_ms() };
+
+            let create = TenantCommand::Create {
+                name: name.to_string(),
+                limits: limits.clone(),
+                labels: labels.clone(),
+                created_at_ms: now_ms(),
+            };
             let (_, created) = self.0.change_tenant(TenantId(0), create).await?;
+
             // Storage publishes a tenant before it replies. But the tenant may have been deleted
             // again since.
             if let Some(tenant) = self.tenant(name) {
@@ -149,6 +156,7 @@ impl Cell {
         if agreed.is_err() || !self.0.store.rules().have_access() {
             return Ok(false);
         }
+
         self.0.propose(tenant.map_or(TenantId(0), Tenant::id), Command::Access(command)).await?.result?;
         Ok(true)
     }
@@ -160,17 +168,19 @@ impl Cell {
     /// `Refusal::TenantNotFound`. Also if a stopped tenant may lack acknowledged writes.
     pub async fn set_tenant_phase(&self, tenant: &Tenant, phase: TenantPhase) -> Result<(), CellError> {
         let profile = tenant.profile();
-        let stays_suspended = [profile.phase, phase] == [TenantPhase::Suspended; 2];
+        let stays_suspended = profile.phase == TenantPhase::Suspended && phase == TenantPhase::Suspended;
         let is_resumed = profile.phase == TenantPhase::Suspended && !stays_suspended;
         if is_resumed {
             check_no_loss(tenant, "resumed")?;
         }
+
         if !stays_suspended && profile.labels.contains_key(STOPPED_LABEL) {
             tenant.check_decodable()?;
             // First, because a label that stayed would make a later suspension look like a stop.
             let labels = vec![(STOPPED_LABEL.to_string(), None), (RESTRICTED_LABEL.to_string(), None)];
             self.update_tenant(tenant, TenantUpdate { labels, ..TenantUpdate::default() }).await?;
         }
+
         self.0.change_tenant(tenant.id(), TenantCommand::SetPhase(phase)).await.map(drop)
     }
 
@@ -266,6 +276,7 @@ impl Inner {
             let labels = vec![(PROTECTED_LABEL.to_string(), None)];
             self.propose(tenant, Command::Tenant(TenantCommand::Update { limits: Vec::new(), labels })).await?;
         }
+
         let deadline = tokio::time::Instant::now() + self.request_timeout;
         loop {
             match self.propose(tenant, Command::Tenant(command.clone())).await?.result {

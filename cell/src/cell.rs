@@ -52,6 +52,7 @@ impl Cell {
         {
             return Some(Tenant::new(Arc::clone(parts), Arc::clone(&self.0)));
         }
+
         let id = self.0.store.tenant_id(name)?;
         let parts = Arc::new(TenantParts {
             name: name.to_string(),
@@ -243,9 +244,11 @@ impl Cell {
         if status.is_leader && status.voters > 1 && !self.0.hand_over(0).await {
             tracing::warn!("nobody took over the leadership in time");
         }
+
         // Clients that disconnected while they waited for a lock are removed from its queue, if
         // possible.
         let _ = tokio::time::timeout(LEAVING_TIMEOUT, self.0.leaving.write()).await;
+
         self.0.tasks.lock().abort_all();
         let server = self.0.server.lock().take();
         if let Some(server) = server {
@@ -253,6 +256,7 @@ impl Cell {
             let _ = tenure_tasks::spawn_blocking("stop", move || server.stop()).await;
         }
         self.0.peers.stop();
+
         // Compactions of the engine use the state on threads of their own, and one may have begun
         // just now.
         self.0.store.stop_compacting();

@@ -84,7 +84,7 @@ impl RulesPoll {
     fn version(&self) -> ClusterVersion {
         let is_held = self.is_held();
         let times = self.answers.iter().map(|(_, answer)| answer.ahead_since_ms);
-        let held_since_ms = times.filter(|ms| is_held && *ms > 0).min().unwrap_or(0);
+        let held_since_ms = if is_held { times.filter(|ms| *ms > 0).min().unwrap_or(0) } else { 0 };
         ClusterVersion {
             version: self.rules.number(),
             known_version: self.known(),
@@ -114,6 +114,7 @@ impl RulesPoll {
                  and move the tenants there with tenurectl cell drain"
             )));
         }
+
         if obstacles.is_empty() {
             return Ok(());
         }
@@ -136,6 +137,7 @@ impl Cell {
         if let Some(member) = poll.lacking(Rules::NEWEST.number()).map(named) {
             return Err(Status::failed_precondition(format!("{member} runs an older release: upgrade it first")));
         }
+
         self.0.propose(TenantId(0), poll.raise()).await?.result.map_err(|_| changed_meanwhile())?;
         self.cluster_version().await
     }
@@ -144,16 +146,19 @@ impl Cell {
     /// that release can start on each member's data. A repeated call completes an interrupted one.
     #[doc(hidden)]
     pub async fn downgrade(&self, number: Option<u32>) -> Result<ClusterVersion, Status> {
-        let (number, newest) = (number.unwrap_or(Rules::OF_RELEASE_BEFORE.number()), Rules::NEWEST.number());
+        let number = number.unwrap_or(Rules::OF_RELEASE_BEFORE.number());
+        let newest = Rules::NEWEST.number();
         if number >= newest {
             return Err(Status::invalid_argument(format!("version {number}: want a cluster version below {newest}")));
         }
+
         let blockage = self.blockage();
         if blockage.is_none() {
             self.0.read_barrier().await?;
         }
         let poll = self.0.poll_rules().await?;
         poll.check_downgrade(number, &self.0.obstacles(number))?;
+
         // The version has never risen, so even a member that is down has nothing of the newer
         // rules.
         let highest = poll.rules.number().max(blockage.as_ref().map_or(0, |blockage| blockage.raised_rules));
@@ -163,6 +168,7 @@ impl Cell {
             }
             return Ok(poll.version());
         }
+
         if let Some(blockage) = blockage {
             // The cell gets past a tenant's command by itself, so the caller may wait.
             let code = if blockage.tenant.is_some() { Code::Unavailable } else { Code::FailedPrecondition };
@@ -171,12 +177,14 @@ impl Cell {
             );
             return Err(Status::new(code, text));
         }
+
         poll.check_all_answer()?;
         // Otherwise a member may run the older release, which cannot read the command.
         if number < poll.rules.number() {
             let lower = LifeCommand::LowerRules { number };
             self.0.propose(TenantId(0), lower.into()).await?.result.map_err(|_| changed_meanwhile())?;
         }
+
         // The first round brings into the log what members had proposed under the newer rules. The
         // second makes that durable on all of them.
         for _ in 0..2 {
@@ -184,6 +192,7 @@ impl Cell {
             let newer = poll.answers.iter().filter(|(_, answer)| answer.rules_newest > number);
             try_join_all(newer.map(|(member, _)| self.0.ask_to_flush(member))).await?;
         }
+
         let poll = self.poll_all().await?;
         poll.check_downgrade(number, &self.0.obstacles(number))?;
         let is_rising = !poll.is_held() && poll.known() > number;
@@ -231,20 +240,23 @@ impl Inner {
     /// remedy.
     fn obstacles(&self, number: u32) -> Vec<String> {
         let has_headroom = Rules::of_number(number).is_some_and(Rules::are_contained);
-        let of_tenant = |(id, name): (TenantId, String)| {
-            let tenant = self.store.reader(id)?;
-            if let Some(loss) = Loss::of_profile(&tenant.profile()) {
-                return Some(format!("it would resume {name:?}, although {}", loss.describe(&name, &name)));
-            }
+        let obstacles =
+            self.store.tenants().into_iter().filter_map(|(id, name)| self.obstacle_of(id, &name, has_headroom));
+        obstacles.take(OBSTACLES_MAX).collect()
+    }
 
-            (!has_headroom && self.store.is_too_full_to_lower(&tenant) && !tenant.profile().has_left()).then(|| {
-                let bytes = (EMPTY_TENANT_BYTES + tenant.state().usage.total_bytes).saturating_mul(2);
-                format!(
-                    "{name:?} is too far above its limit: run tenurectl tenant limits {name} --stored-bytes {bytes}"
-                )
-            })
-        };
-        self.store.tenants().into_iter().filter_map(of_tenant).take(OBSTACLES_MAX).collect()
+    fn obstacle_of(&self, id: TenantId, name: &str, has_headroom: bool) -> Option<String> {
+        let tenant = self.store.reader(id)?;
+        if let Some(loss) = Loss::of_profile(&tenant.profile()) {
+            return Some(format!("it would resume {name:?}, although {}", loss.describe(name, name)));
+        }
+
+        let is_too_full = !has_headroom && self.store.is_too_full_to_lower(&tenant) && !tenant.profile().has_left();
+        if !is_too_full {
+            return None;
+        }
+        let bytes = (EMPTY_TENANT_BYTES + tenant.state().usage.total_bytes).saturating_mul(2);
+        Some(format!("{name:?} is too far above its limit: run tenurectl tenant limits {name} --stored-bytes {bytes}"))
     }
 
     /// Has a leader of the newer release lower the backup's former folders. A cell that was forced
@@ -294,6 +306,7 @@ impl Inner {
         // commands.
         let marker = Command::RaiseRules { number: Rules::FIRST.number(), members: Vec::new() };
         self.propose(TenantId(0), marker).await?;
+
         let store = self.store.clone();
         let flushed = tenure_tasks::spawn_blocking("flush", move || store.make_durable()).await;
         flushed.map_err(|_| CellError::Stopped)?.map_err(|fault| self.report(fault))?;
@@ -305,6 +318,7 @@ impl Inner {
             }
             sleep(BLOB_FILES_LOOK).await;
         }
+
         Ok(PeerAnswer {
             leftover_blob_bytes: self.store.leftover_blob_bytes(),
             has_newer_backup: self.has_newer_backup(),
@@ -320,7 +334,8 @@ impl Inner {
 
     async fn ask_peer(&self, id: u64, call: Call, within: Duration) -> Option<PeerAnswer> {
         let question = PeerCall { call: Some(call) }.encode_to_vec().into();
-        PeerAnswer::decode(self.peers.call(id, question, within).await.ok()?).ok()
+        let answer = self.peers.call(id, question, within).await.ok()?;
+        PeerAnswer::decode(answer).ok()
     }
 }
 

@@ -242,6 +242,7 @@ impl AutoCompactionFlags {
         const RETENTION: &str = "auto-compaction-retention";
         let is_periodic = one_of(&self.mode, &[("periodic", true), ("revision", false)])
             .map_err(|invalid| ("auto-compaction-mode", invalid))?;
+
         let text = self.retention.as_str();
         let invalid = |want| (RETENTION, Invalid::new(text, want));
         // A bare number is hours, or revisions.
@@ -249,10 +250,12 @@ impl AutoCompactionFlags {
         if text.is_empty() || number == Ok(0) {
             return Ok(None);
         }
+
         match (is_periodic, number) {
             (true, Ok(hours)) => Ok(Some(AutoCompaction::Periodic(Duration::from_secs(3_600) * hours))),
             (true, Err(_)) => match parse_duration(text) {
-                Ok(retention) => Ok(Some(AutoCompaction::Periodic(retention)).filter(|_| !retention.is_zero())),
+                Ok(retention) if retention.is_zero() => Ok(None),
+                Ok(retention) => Ok(Some(AutoCompaction::Periodic(retention))),
                 Err(_) => Err(invalid("want hours, or a duration such as 5m or 10h")),
             },
             (false, Ok(revisions)) => Ok(Some(AutoCompaction::Revisions(i64::from(revisions)))),
@@ -297,6 +300,7 @@ impl EngineFlags {
             write_buffer_bytes: self.write_buffer_bytes.unwrap_or(default.write_buffer_bytes),
             background_threads: self.threads.map_or(default.background_threads, i32::from),
         };
+
         let bytes = options.block_cache_bytes.saturating_add(options.write_buffer_bytes);
         if bytes >= memory_bytes {
             return Err(format!(

@@ -165,12 +165,14 @@ impl DataDir {
         if !path.join(IDENTITY).exists() {
             check_unused(path)?;
         }
+
         let lock = take_lock(path)?;
         let found = read_identity(path)?;
         if !path.join(DIFFERS).exists() {
             recheck::clear_if_disproved(&path.join(DAMAGED), &path.join(LOG), &path.join(STATE));
         }
         refuse_marked(path)?;
+
         let (identity, earlier) = match found {
             Some(found) => (found.identity, Some(found).filter(|found| found.version < LAYOUT_VERSION)),
             None => {
@@ -181,6 +183,7 @@ impl DataDir {
                 (identity, None)
             }
         };
+
         let verified_at = Mutex::new(read_verified_at(path));
         let this = DataDir { path: path.to_path_buf(), identity, earlier, verified_at, _lock: lock };
         for part in [this.log(), this.state()] {
@@ -195,9 +198,14 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError::Io`], also where a log and a state would meet that do not belong together.
     pub fn link_log(path: &Path, wal_dir: &Path) -> Result<(), DataDirError> {
-        let (link, target) = (path.join(LOG), std::path::absolute(wal_dir).map_err(io("use", wal_dir))?.join(LOG));
+        let link = path.join(LOG);
+        let target = std::path::absolute(wal_dir).map_err(io("use", wal_dir))?.join(LOG);
         let refuse = |why: &str| Err(io("keep the log in", &target)(io::Error::other(why)));
-        match (path.join(IDENTITY).exists(), is_empty(&target), link.symlink_metadata().is_ok()) {
+
+        let has_identity = path.join(IDENTITY).exists();
+        let is_target_empty = is_empty(&target);
+        let has_log = link.symlink_metadata().is_ok();
+        match (has_identity, is_target_empty, has_log) {
             (_, _, true) if link.canonicalize().ok() != target.canonicalize().ok() => {
                 return refuse(&format!("it is in {}: move it there, or leave --wal-dir out", link.display()));
             }
@@ -211,6 +219,7 @@ impl DataDir {
             (false, true, false) if path.exists() => check_unused_beside(path, &target)?,
             (_, _, false) => {}
         }
+
         for directory in [path, &target] {
             create_directories(directory, PRIVATE_DIRECTORY).map_err(io("create", directory))?;
         }
@@ -225,7 +234,8 @@ impl DataDir {
     /// [`DataDirError::Io`].
     pub fn adopt_layout(&mut self) -> Result<(), DataDirError> {
         let Some(earlier) = self.earlier.take() else { return Ok(()) };
-        let (from, to) = (earlier.version, LAYOUT_VERSION);
+        let from = earlier.version;
+        let to = LAYOUT_VERSION;
         write_identity(&self.path, &Written { version: LAYOUT_VERSION, ..earlier })?;
         tracing::info!(from, to, "the data directory has another layout from now on");
         Ok(())
@@ -368,6 +378,7 @@ fn take_lock(directory: &Path) -> Result<File, DataDirError> {
     let path = directory.join(LOCK);
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path).map_err(io("open", &path))?;
     let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) else { return Ok(file) };
+
     let error = io::Error::from(error);
     if error.kind() == io::ErrorKind::WouldBlock {
         return Err(DataDirError::InUse(directory.to_path_buf()));
@@ -383,10 +394,14 @@ fn check_unused(directory: &Path) -> Result<(), DataDirError> {
 /// Checks the same. The directories on the way to `log` may be there too.
 fn check_unused_beside(directory: &Path, log: &Path) -> Result<(), DataDirError> {
     let stray = stray_in(directory, log).map_err(io("list", directory))?;
-    if directory.join(if stray.is_some() { "member" } else { "member/snap" }).is_dir() {
+    let sign_of_etcd = if stray.is_some() { "member" } else { "member/snap" };
+    if directory.join(sign_of_etcd).is_dir() {
         return Err(DataDirError::OfEtcd(directory.to_path_buf()));
     }
-    stray.map_or(Ok(()), |_| Err(DataDirError::NotOurs(directory.to_path_buf())))
+    if stray.is_some() {
+        return Err(DataDirError::NotOurs(directory.to_path_buf()));
+    }
+    Ok(())
 }
 
 fn linked_log(directory: &Path) -> PathBuf {
@@ -415,18 +430,25 @@ fn stray_in(directory: &Path, log: &Path) -> io::Result<Option<OsString>> {
 fn is_of_this_start(path: &Path) -> bool {
     let Ok(kind) = path.symlink_metadata().map(|found| found.file_type()) else { return false };
     if kind.is_dir() {
-        let mut entries = fs::read_dir(path).into_iter().flatten().peekable();
+        let Ok(entries) = fs::read_dir(path) else { return false };
+        let mut entries = entries.peekable();
         return entries.peek().is_some()
             && entries.all(|entry| entry.is_ok_and(|entry| is_of_this_start(&entry.path())));
     }
-    let mut open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    kind.is_socket()
-        || path.canonicalize().is_ok_and(|path| open.any(|fd| fd.path().read_link().is_ok_and(|to| to == path)))
+
+    kind.is_socket() || is_open_in_this_process(path)
+}
+
+fn is_open_in_this_process(path: &Path) -> bool {
+    let Ok(open) = fs::read_dir("/proc/self/fd") else { return false };
+    let Ok(path) = path.canonicalize() else { return false };
+    open.flatten().any(|fd| fd.path().read_link().is_ok_and(|to| to == path))
 }
 
 /// Returns whether a directory is missing, or as empty as a new volume.
 fn is_empty(directory: &Path) -> bool {
-    fs::read_dir(directory).into_iter().flatten().flatten().all(|entry| entry.file_name() == "lost+found")
+    let Ok(entries) = fs::read_dir(directory) else { return true };
+    entries.flatten().all(|entry| entry.file_name() == "lost+found")
 }
 
 impl First {
@@ -442,14 +464,18 @@ impl First {
 
     fn decode(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        lines.next().filter(|line| *line == "tenure-members 1")?;
+        if lines.next()? != "tenure-members 1" {
+            return None;
+        }
+
         let is_new_cell = lines.next()? == "begun new";
         let members = lines.map_while(|line| {
             let (id, urls) = line.strip_prefix("member ")?.split_once(' ')?;
             Some((u64::from_str_radix(id, 16).ok()?, urls.split(',').map(str::to_string).collect()))
         });
+
         let first = First { is_new_cell, members: members.collect() };
-        (first.encode() == text).then_some(first)
+        if first.encode() == text { Some(first) } else { None }
     }
 }
 
@@ -486,6 +512,7 @@ fn read_identity(directory: &Path) -> Result<Option<Written>, DataDirError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io("read", &path)(error)),
     };
+
     let mut lines = text.lines();
     let mut field = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
     // The version comes first. Of an unknown layout nothing else is known, not even whether it has
@@ -495,9 +522,11 @@ fn read_identity(directory: &Path) -> Result<Option<Written>, DataDirError> {
         Ok(known @ 1..=LAYOUT_VERSION) => known,
         Ok(_) | Err(_) => return Err(DataDirError::UnknownVersion { version: version.to_string(), path }),
     };
+
     let mut id = |name: &str| field(name).and_then(|digits| u64::from_str_radix(digits, 16).ok());
     let identity = id("member").zip(id("cluster")).map(|(member_id, cluster_id)| Identity { member_id, cluster_id });
     let token = field("token").map(str::to_string);
+
     match identity.map(|identity| Written { version, identity, token }) {
         Some(found) if found.encode() == text => Ok(Some(found)),
         Some(_) | None => Err(DataDirError::Damaged(path)),

@@ -198,15 +198,19 @@ impl Cell {
         for name in &config.tenants {
             check_tenant_name(name).map_err(CreateTenantError::from)?;
         }
+
         config.engine = options.engine(&config);
         let peers = config.peers(bootstrap::nobody());
         let joins =
             !options.seeds.is_empty() && DataDir::identity_in(&config.data_dir, &config.cluster_token)?.is_none();
-        let beginning = match joins {
-            true => join::as_learner(&config.names, &peers, &options.seeds).await.map_err(OpenError::SetUp)?,
-            false => bootstrap::beginning(&config, &peers).await?,
+        let beginning = if joins {
+            join::as_learner(&config.names, &peers, &options.seeds).await.map_err(OpenError::SetUp)?
+        } else {
+            bootstrap::beginning(&config, &peers).await?
         };
-        let (for_open, its_options) = (config.clone(), options.clone());
+
+        let for_open = config.clone();
+        let its_options = options.clone();
         let runtime = tokio::runtime::Handle::current();
         let (comparisons, to_hash) = Comparisons::new();
         // It reads the disk, which blocks.
@@ -215,6 +219,7 @@ impl Cell {
         })
         .await;
         let (cell, background, bootstrap) = opened.map_err(|error| OpenError::Panicked(error.to_string()))??;
+
         cell.start_tasks(&config, &background);
         cell.0.start_task("compare", compare(Arc::downgrade(&cell.0), to_hash, config.data_checks.clone()));
         if !options.is_embedded {
@@ -227,7 +232,9 @@ impl Cell {
     }
 
     fn start_tasks(&self, config: &CellConfig, background: &Arc<Background>) {
-        let (member, weak) = (&self.0, || Arc::downgrade(&self.0));
+        let member = &self.0;
+        let weak = || Arc::downgrade(&self.0);
+
         member.start_task("supervision", end_on_failure(weak()));
         member.start_task("leadership", follow_leadership(weak(), member.leadership.clone()));
         member.start_task("expired-leases", revoke_expired(weak()));
@@ -243,16 +250,19 @@ impl Cell {
         member.start_task("stuck-moves", resume_stuck(weak()));
         member.start_task("labelled-compaction", compact_labelled(weak()));
         member.start_task("watch-progress", watch_progress::notify(weak(), Arc::clone(background)));
+
         let compacts_all = config.auto_compaction.is_some();
         member.start_task("early-compaction", compact_early(weak(), Arc::clone(background), compacts_all));
         if let Some(kept) = config.auto_compaction {
             // It calculates with the revisions of all tenants at once, and on every member.
-            let (name, cell) = ("auto-compaction", weak());
+            let name = "auto-compaction";
+            let cell = weak();
             member.start_task(name, restarting(name, move || compact_old(cell.clone(), kept)));
         }
         if !config.data_checks.period.is_zero() {
             member.start_task("verify", verify_regularly(weak(), config.data_checks.period));
         }
+
         let logins = Arc::clone(&self.0.logins);
         member.start_task("logins", async move {
             loop {
@@ -260,14 +270,19 @@ impl Cell {
                 logins.sweep(std::time::Instant::now());
             }
         });
+
         member.start_task("deleted-tenants", deleted_tenants::clear(weak(), Arc::clone(&self.0.changes)));
-        let (cell, of_cell) = (weak(), Arc::clone(background));
+
+        let cell = weak();
+        let of_cell = Arc::clone(background);
         member.start_task("watch-delivery", async move {
             let deliver =
                 |tenant, watchers_max| cell.upgrade().is_some_and(|cell| cell.store.deliver(tenant, watchers_max));
             of_cell.deliveries.run(deliver).await;
         });
-        let (cell, of_cell) = (weak(), Arc::clone(background));
+
+        let cell = weak();
+        let of_cell = Arc::clone(background);
         member.start_task("reclaim", async move {
             of_cell.reclaimer.run(|tenant| reclaim::step(cell.clone(), tenant)).await;
         });
@@ -287,6 +302,7 @@ impl Cell {
                 return Err(OpenError::SetUp(error));
             }
         }
+
         if self.membership().members.is_empty() {
             self.settle(MembersCommand::Bootstrap { members: bootstrap }).await?;
         }
@@ -297,10 +313,12 @@ impl Cell {
         if options.is_embedded {
             self.follow_settings_if_alone(config, &options.seeds).await.map_err(OpenError::SetUp)?;
         }
+
         self.publish(&config.names).await?;
         if !options.seeds.is_empty() {
             self.become_voter().await;
         }
+
         let quota_bytes = match config.quota_backend_bytes {
             0 => QUOTA_BYTES_DEFAULT,
             given => given,
@@ -309,6 +327,7 @@ impl Cell {
             let configured = self.0.propose(TenantId(0), Command::Configure { quota_bytes }).await;
             configured.map_err(OpenError::SetUp)?;
         }
+
         for name in [DEFAULT_TENANT].into_iter().chain(config.tenants.iter().map(String::as_str)) {
             self.create_tenant(name).await?;
         }
@@ -322,11 +341,13 @@ impl Cell {
     async fn fork(&self, raises: bool) -> Result<(), CellError> {
         // This member is alone, so the rules rise and the first timeline comes within a second.
         while self.know_timeline().await.is_err() {}
+
         let store = &self.0.store;
         let revisions =
             |(id, name)| Some((name, TenantRevisions { present: store.reader(id)?.revision(), backed_up: 0 }));
         let tenants = store.tenants().into_iter().filter_map(revisions).collect();
         let raise = if raises { raise_commands(store.rules(), now_ms(), tenants).collect() } else { Vec::new() };
+
         for command in [self.0.fork(true)].into_iter().chain(raise) {
             self.0.propose(TenantId(0), command.into()).await?.result?;
         }
@@ -340,6 +361,7 @@ impl Cell {
         if membership.member(own).is_some_and(|member| member.is_learner) {
             self.settle(MembersCommand::Promote { id: own }).await?;
         }
+
         for other in membership.members.iter().filter(|member| member.id != own) {
             tracing::warn!(member = format!("{:x}", other.id), name = other.name, "remove a member that is lost");
             self.settle(MembersCommand::Remove { id: other.id }).await?;
@@ -355,7 +377,9 @@ impl Cell {
             .iter()
             .flat_map(|(tenant, urls)| urls.iter().map(|url| (tenant.clone(), url.clone())))
             .collect();
-        let (name, client_urls) = (names.name.clone(), names.client_urls.clone());
+        let name = names.name.clone();
+        let client_urls = names.client_urls.clone();
+
         let known = self.membership().member(id).is_some_and(|member| {
             member.name == name && member.client_urls == client_urls && member.tenant_urls == tenant_urls
         });
@@ -425,6 +449,7 @@ impl Opening {
         let alone = config.initial_cluster.len() <= 1 && config.cluster_state == ClusterState::New;
         let patience = async {
             tokio::time::sleep(START_TIMEOUT).await;
+
             // A cell of one member may have grown since its flags were written.
             let awaits_others = !alone || cell.raft_status().voters > 1;
             // A host learns of a fatal command only if its start fails.
@@ -437,6 +462,7 @@ impl Opening {
             let remedy = "tenurectl needs a member that runs, so first start tenured on this data directory";
             OpenError::Failed(format!("the member {blockage}. {remedy}").into())
         };
+
         let set_up = tokio::select! {
             set_up = cell.set_up(&config, &options, bootstrap) => set_up,
             cause = cell.failure() => Err(OpenError::of_failure(cause)),
@@ -448,6 +474,7 @@ impl Opening {
             }
             error = patience => Err(error),
         };
+
         let set_up = match set_up {
             Ok(()) => tokio::select! {
                 _ = futures::future::join(last(&cell), census::take_at_start(Arc::downgrade(&cell.0))) => Ok(()),
@@ -455,6 +482,7 @@ impl Opening {
             },
             failed => failed,
         };
+
         match set_up {
             Ok(()) => {
                 cell.0.logins.begin();
@@ -501,6 +529,7 @@ fn open_member(
     let mut data_dir = DataDir::open(&config.data_dir, identity, &config.cluster_token, &first)?;
     let First { members, .. } = first;
     let disk = Disk::new(data_dir.path(), config.disk_reserve_bytes).map_err(OpenError::Disk)?;
+
     let RocksOptions { block_cache_bytes: cache_bytes, write_buffer_bytes, background_threads: threads } =
         config.engine;
     tracing::info!(cache_bytes, write_buffer_bytes, threads, "sizes of the engine");
@@ -509,6 +538,7 @@ fn open_member(
     let process_bytes = config.memory().memory;
     log_memory(&memory);
     tenure_storage::watch::limit_queued_events(memory.events);
+
     // The data may be a copy, and is about to become the only one.
     if config.force_new_cluster && data_dir.has_state() && !config.data_checks.period.is_zero() {
         RocksEngine::verify_closed(&data_dir.state())?;
@@ -518,11 +548,13 @@ fn open_member(
     // The member's own tasks share the supervisor of the engine's threads.
     let supervisor = engine.supervisor().clone();
     engine.keep_free(disk.room_bytes());
+
     let Identity { member_id, cluster_id } = identity;
     let peers = Peers::new(config.peers(PeerIdentity { member_id, cluster_id }), runtime.clone());
     peers.limit_queues(memory.log_buffer_bytes());
     peers.set_members(&members);
     peers.set_names(bootstrap::names(config, &members));
+
     let lessor = Arc::new(Lessor::new(config.election_timeout));
     let background = Arc::new(Background::default());
     let failure = Failure::new(data_dir.path());
@@ -546,6 +578,7 @@ fn open_member(
         store: std::sync::OnceLock::new(),
         failure: failure.clone(),
     });
+
     let state = StateMachine::open(engine, Arc::clone(&observer) as Arc<dyn Observer>)?;
     let store = state.store();
     let known = store.membership();
@@ -558,8 +591,10 @@ fn open_member(
         join::require_gone(config.peers(bootstrap::nobody()), cluster_id, urls.cloned().collect())
             .map_err(OpenError::SetUp)?;
     }
+
     load_leases(&store, &lessor)?;
     assert!(observer.store.set(store.clone()).is_ok(), "set once");
+
     let raft_config = raft::Config {
         append_paused: disk.append_paused(),
         ..raft_config(config, identity, voters, &data_dir, runtime)?
@@ -576,6 +611,7 @@ fn open_member(
         turns: Arc::clone(&turns),
         background: Arc::clone(&background),
     };
+
     let is_set_up = Arc::new(AtomicBool::new(false));
     if !options.is_embedded {
         let watch = MemoryWatch {
@@ -588,12 +624,14 @@ fn open_member(
         let of_member = Arc::downgrade(&is_set_up);
         tenure_tasks::spawn_thread("replay-memory", move || watch.run(&of_member)).map_err(OpenError::Threads)?;
     }
+
     data_dir.adopt_layout()?;
     let of_raft = failure.clone();
     let report =
         move |thread, cause: FaultCause| of_raft.report(FaultCause::new(cause.kind, format!("{thread}: {cause}")));
     let (raft, server) = raft::start_reporting(memory.size_raft(raft_config), applier, peers.transport(), report)?;
     peers.attach(&raft);
+
     let inner = Inner {
         retention: Retention::default(),
         server: Mutex::new(Some(server)),
@@ -643,6 +681,7 @@ fn open_member(
         election_timeout: config.election_timeout,
         data_dir,
     };
+
     let inner = Arc::new(inner);
     peers.answer_calls(Arc::new(Answers(Arc::downgrade(&inner))));
     Ok((Cell(inner), background, members))
@@ -673,6 +712,7 @@ fn raft_config(
         let ticks = duration.as_millis().div_ceil(u128::from(tick_ms));
         usize::try_from(ticks).map_err(|_| raft::StartError::Config(format!("{duration:?} is too long")))
     };
+
     let election_timeout_ticks = ticks(config.election_timeout)?;
     Ok(raft::Config {
         tick_ms,

@@ -122,8 +122,12 @@ impl LockQueue {
     }
 
     fn oldest(&self) -> RangeRequest {
-        let (order, target) = (SortOrder::Ascend, SortTarget::Create);
-        RangeRequest { limit: 1, order, target, ..RangeRequest::new(self.range()) }
+        RangeRequest {
+            limit: 1,
+            order: SortOrder::Ascend,
+            target: SortTarget::Create,
+            ..RangeRequest::new(self.range())
+        }
     }
 
     /// Returns the lease with this id, or a new one for 0.
@@ -137,7 +141,8 @@ impl LockQueue {
     /// Puts a key of this lease at the end of the queue, or finds it. If the caller drops this
     /// future, a key that was put is deleted again.
     pub async fn join(&self, lease: i64, value: Bytes) -> Result<Place, QueueError> {
-        let (queue, (told, joined)) = (self.clone(), oneshot::channel());
+        let queue = self.clone();
+        let (told, joined) = oneshot::channel();
         self.tenant.leave_behind(async move {
             if let Err(Ok(Place { key, create_revision, found: None, .. })) = told.send(queue.put(lease, value).await) {
                 queue.give_up(key, create_revision).await;
@@ -151,12 +156,14 @@ impl LockQueue {
         // Negative ids are written as in Go.
         let sign = if lease.0 < 0 { "-" } else { "" };
         let key: Bytes = [&self.prefix[..], format!("{sign}{:x}", lease.0.unsigned_abs()).as_bytes()].concat().into();
+
         let txn = TxnRequest {
             compares: vec![created_at(&key, 0)],
             success: vec![put(key.clone(), value, lease), TxnOp::Range(self.oldest())],
             failure: vec![TxnOp::Range(RangeRequest::new(KeyRange::Single(key.clone()))), TxnOp::Range(self.oldest())],
         };
         let answer = self.client.txn(txn).await?;
+
         let (found, holder) = match &answer.results[..] {
             [OpResult::Put(_), OpResult::Range(oldest)] => (None, oldest.kvs.first()),
             [OpResult::Range(own), OpResult::Range(oldest)] => (own.kvs.first(), oldest.kvs.first()),
@@ -197,6 +204,7 @@ impl LockQueue {
             };
             let found = self.client.range(before).await?;
             let Some(before) = found.kvs.into_iter().next() else { break };
+
             let watch = WatchOptions {
                 start_revision: found.revision + 1,
                 no_put: true,
@@ -206,10 +214,11 @@ impl LockQueue {
                 watched(watcher.next_even_if_cut_off().await)?;
             }
         }
+
         let own = RangeRequest::new(KeyRange::Single(place.key.clone()));
         let own = self.client.range(own).await?;
         let is_there = own.kvs.first().is_some_and(|kv| kv.create_revision == place.create_revision);
-        Ok(is_there.then_some(own.revision))
+        Ok(if is_there { Some(own.revision) } else { None })
     }
 
     /// Returns the key that holds, if there is one, and the revision of that state.
@@ -227,16 +236,19 @@ impl LockQueue {
         value: Bytes,
     ) -> Result<Option<i64>, QueueError> {
         let lease = self.lease(lease).await?;
-        let (compares, success) = (vec![created_at(&key, create_revision)], vec![put(key, value, lease)]);
+        let compares = vec![created_at(&key, create_revision)];
+        let success = vec![put(key, value, lease)];
         let txn = TxnRequest { compares, success, failure: vec![] };
+
         let answer = self.client.txn(txn).await?;
-        Ok(answer.succeeded.then_some(answer.revision))
+        Ok(if answer.succeeded { Some(answer.revision) } else { None })
     }
 
     /// Deletes the key of a place, if it is still there. Returns the revision after that.
     pub async fn leave(&self, key: Bytes, create_revision: i64) -> Result<i64, QueueError> {
         let delete = DeleteRangeRequest { range: KeyRange::Single(key.clone()), prev_kv: false };
-        let (compares, success) = (vec![created_at(&key, create_revision)], vec![TxnOp::DeleteRange(delete)]);
+        let compares = vec![created_at(&key, create_revision)];
+        let success = vec![TxnOp::DeleteRange(delete)];
         let txn = TxnRequest { compares, success, failure: vec![] };
         Ok(self.client.txn(txn).await?.revision)
     }
@@ -290,7 +302,10 @@ struct Waiting<'a>(Option<(&'a LockQueue, &'a Place)>);
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let Some((queue, place)) = self.0.take() else { return };
-        let (queue, key, create_revision) = (queue.clone(), place.key.clone(), place.create_revision);
+
+        let queue = queue.clone();
+        let key = place.key.clone();
+        let create_revision = place.create_revision;
         let tenant = queue.tenant.clone();
         tenant.leave_behind(async move { queue.give_up(key, create_revision).await });
     }

@@ -203,7 +203,7 @@ pub fn quoted(text: &str) -> String {
 pub fn file() -> Form<Option<PathBuf>> {
     Form {
         kind: FlagKind::Text,
-        read: |text| Ok(Some(PathBuf::from(text)).filter(|_| !text.is_empty())),
+        read: |text| Ok(if text.is_empty() { None } else { Some(PathBuf::from(text)) }),
         show: |_| String::new(),
     }
 }

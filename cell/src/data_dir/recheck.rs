@@ -48,6 +48,7 @@ fn recorded_kind(mark: &Path, cause: &str) -> Option<FaultKind> {
 pub(super) fn clear_if_disproved(mark: &Path, log: &Path, state: &Path) {
     let Ok(cause) = fs::read_to_string(mark) else { return };
     let cause = cause.trim();
+
     // Fallback for a mark of 0.4.0 or before, which has only a text.
     let kind = recorded_kind(mark, cause).unwrap_or_else(|| FaultKind::of_corruption(cause));
     if matches!(kind, FaultKind::WrongBytes | FaultKind::Unreadable) {
@@ -67,12 +68,14 @@ fn disprove(mark: &Path, cause: &str, log: &Path, state: &Path) -> Result<(), Bo
     if !EngineLog::knows_its_end(log)? {
         return Err("without log/synced nothing shows that the log is complete".into());
     }
+
     tracing::info!(cause, "the data is marked as damaged: verify all of it again");
     write(&format!("{cause}{UNFINISHED}"))?;
     if let Err(fault) = EngineLog::verify_closed(log).and_then(|()| RocksEngine::verify_closed(state)) {
         write(cause)?;
         return Err(fault.into());
     }
+
     fs::remove_file(mark)?;
     let _ = fs::remove_file(kind_file(mark));
     Ok(tenure_durable::sync_name(mark)?)

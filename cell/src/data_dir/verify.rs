@@ -34,11 +34,13 @@ pub fn verify(path: &Path) -> Result<(), VerifyError> {
     if lock.as_ref().is_some_and(|lock| flock(lock, FlockOperation::NonBlockingLockShared).is_err()) {
         return Err(DataDirError::InUse(path.to_path_buf()).into());
     }
+
     refuse_marked(path)?;
     DataDir::first_in(path)?;
     if path.join(LOG).is_symlink() {
         return Err(VerifyError::LinkedLog);
     }
+
     verify_log(&path.join(LOG)).map_err(VerifyError::Log)?;
     RocksEngine::verify_closed(&path.join(STATE)).map_err(VerifyError::State)
 }
@@ -49,7 +51,9 @@ fn verify_log(log: &Path) -> Result<(), Fault> {
     for file in fs::read_dir(log)? {
         let file = file?;
         if file.file_type()?.is_file() {
-            std::io::copy(&mut File::open(file.path())?, &mut File::create(copy.path().join(file.file_name()))?)?;
+            let mut original = File::open(file.path())?;
+            let mut copied = File::create(copy.path().join(file.file_name()))?;
+            std::io::copy(&mut original, &mut copied)?;
         }
     }
     tenure_raft_server::EngineLog::verify_closed(copy.path())

@@ -80,7 +80,8 @@ impl Tenant {
     /// Returns the same tenant for one of its connections. Its reads and writes are
     /// paced. Those of the archive and of copies do not.
     pub fn charged_to(&self, used: Arc<TenantUse>) -> Tenant {
-        let (parts, cell) = (Arc::clone(&self.0.parts), Arc::clone(&self.0.cell));
+        let parts = Arc::clone(&self.0.parts);
+        let cell = Arc::clone(&self.0.cell);
         Tenant(Arc::new(Bound { parts, used: Some(used), cell }), self.1.clone())
     }
 }
@@ -190,6 +191,7 @@ impl Tenant {
     pub async fn propose(&self, command: Command) -> Result<Outcome, CellError> {
         self.check_decodable()?;
         let caller = self.caller().await?;
+
         if let Some((per_second, used)) = self.0.cell.store.tenant_write_rate().zip(self.0.used.as_ref()) {
             used.write_within(command.quota_cost_bytes(), per_second).await?;
         }
@@ -242,6 +244,7 @@ impl Tenant {
                 }
                 continue;
             }
+
             let reply = self.propose(Command::Reclaim { rows_max: RECLAIM_ROWS_MAX }).await?.result?;
             if !matches!(reply, Reply::Reclaim { more: true }) {
                 break;
@@ -258,10 +261,7 @@ impl Tenant {
     pub async fn read_barrier(&self) -> Result<(), CellError> {
         self.0.cell.read_barrier().await?;
         // Applied before the barrier, if the other cell had begun to serve before the call.
-        match self.reader().is_elsewhere() {
-            true => self.0.cell.decided_soon(self.id()).await,
-            false => Ok(()),
-        }
+        if self.reader().is_elsewhere() { self.0.cell.decided_soon(self.id()).await } else { Ok(()) }
     }
 
     /// Returns the reader for this thread. For reads that take no longer than a handful of keys
@@ -285,6 +285,7 @@ impl Tenant {
             let began = Instant::now();
             let answer = read(&parts.reader);
             let spent = began.elapsed();
+
             let spent_ns = u64::try_from(spent.as_nanos()).unwrap_or(u64::MAX);
             parts.read_ns.fetch_add(spent_ns, Ordering::Relaxed);
             // On this thread, because the caller may have gone.

@@ -100,8 +100,10 @@ impl Tenant {
                 ttl_seconds = self.renew_beside_slow_leader(id) => Ok(ttl_seconds),
             }
         };
+
         let decided = tokio::time::timeout(self.0.cell.request_timeout, decided).await;
         let ttl_seconds = decided.unwrap_or(Err(CellError::NoLeader))?;
+
         if ttl_seconds == 0 {
             // The leader may know more about the tenant than this member.
             self.0.cell.read_barrier().await?;
@@ -124,8 +126,9 @@ impl Tenant {
             // The leader may not have applied a revoke that was acknowledged.
             let granted_seconds = cell.lessor.remaining(self.id(), id)?.granted_seconds;
             let is_confirmed = cell.raft.status().term == first.term;
-            (is_confirmed && extend().await?.term == first.term).then_some(granted_seconds)
+            if is_confirmed && extend().await?.term == first.term { Some(granted_seconds) } else { None }
         };
+
         loop {
             tokio::time::sleep(cell.election_timeout / 4).await;
             // Boxed, because every keep-alive stream has this future, and few get this far.
@@ -148,7 +151,7 @@ impl Tenant {
                 }
                 if let Some(answer) = self.0.cell.ask_leader(Call::LeaseRemaining(self.lease_of(id))).await {
                     let PeerAnswer { ttl_seconds: seconds, granted_seconds, missing, .. } = answer;
-                    return (!missing).then_some(Remaining { seconds, granted_seconds });
+                    return if missing { None } else { Some(Remaining { seconds, granted_seconds }) };
                 }
             }
         };

@@ -59,6 +59,7 @@ impl Tenant {
         if let Some(caller) = self.logged_in(token, &auth) {
             return Ok(caller);
         }
+
         // The client may have logged in on another member just now.
         self.read_barrier().await?;
         let caller = self.enabled_auth().and_then(|auth| self.logged_in(token, &auth));
@@ -80,9 +81,12 @@ impl Tenant {
                 _ => Some(Caller::User { name, auth_revision }),
             };
         }
+
         let (name, login_revision) = self.0.cell.logins.find(self.id(), token, Instant::now())?;
-        let is_valid = auth.is_login_valid(&name, login_revision);
-        is_valid.then_some(Caller::User { name, auth_revision: auth.revision })
+        if !auth.is_login_valid(&name, login_revision) {
+            return None;
+        }
+        Some(Caller::User { name, auth_revision: auth.revision })
     }
 
     /// Checks whether the caller has the permission that the request needs.
@@ -104,6 +108,7 @@ impl Tenant {
         if self.enabled_auth().is_none() {
             return Ok(Permit(None));
         }
+
         let caller = self.caller().await?;
         // Finding the caller may have taken a while. A caller whose auth revision is outdated by
         // now is refused for that.
@@ -133,10 +138,9 @@ impl Tenant {
     /// long.
     pub fn leave_behind(&self, what: impl Future<Output = ()> + Send + 'static) {
         // Nothing is started in a cell that stops, or without a runtime.
-        let (Ok(leaving), Ok(runtime)) = (Arc::clone(&self.0.cell.leaving).try_read_owned(), Handle::try_current())
-        else {
-            return;
-        };
+        let Ok(leaving) = Arc::clone(&self.0.cell.leaving).try_read_owned() else { return };
+        let Ok(runtime) = Handle::try_current() else { return };
+
         tenure_tasks::spawn_on(&runtime, "leave-queue", async move {
             // `what` and its references to the cell are dropped before the cell may stop.
             what.await;

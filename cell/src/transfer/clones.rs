@@ -56,11 +56,13 @@ impl Cell {
             return Err(CellError::from(Refusal::Moved).into());
         }
         let _turn = from.begin_backup().await?;
+
         loop {
             self.read_barrier().await?;
             let begun = self.arrivals().into_iter().find(|arrival| arrival.name == new.name);
             let begun_at = begun.as_ref().and_then(|arrival| revision_of(from, &arrival.source));
             let revision = new.at_revision.or(begun_at).unwrap_or_else(|| from.reader().state().revision);
+
             let arrival = self.begin_arrival(NewArrival {
                 name: new.name.clone(),
                 source: source_of(from, revision).into(),
@@ -69,6 +71,7 @@ impl Cell {
                 replace: new.replace,
             });
             let arrival = arrival.await?;
+
             match self.copy(from, arrival, revision).await {
                 Ok(end) => return Ok(self.open_arrival(&new.name, arrival.id, end, new.replace).await?),
                 // Another member goes on with the same copy, or the reply to a write was lost.
@@ -91,17 +94,27 @@ impl Cell {
     async fn copy(&self, from: &Tenant, arrival: BegunArrival, revision: i64) -> Result<HistoryEnd, CellError> {
         let history = from.answered(from.reader().history())?;
         let pieces = Arc::new(Mutex::new(Pieces::until(history, arrival.after, revision)?));
+
         // The leases are those of now, so some that the keys named then have ended.
-        let (mut named, mut after) = (NamedLeases::default(), arrival.after);
+        let mut named = NamedLeases::default();
         let is_past = revision < from.reader().revision();
+
+        let mut after = arrival.after;
         let mut read = next_pieces(from, &pieces).await?;
         while !read.is_empty() {
-            read.iter_mut().filter(|_| is_past).for_each(|piece| named.complete(piece));
+            if is_past {
+                for piece in &mut read {
+                    named.complete(piece);
+                }
+            }
+
             let written = self.write_history(arrival.id, read);
             let (written, next) = tokio::join!(written, next_pieces(from, &pieces));
-            (after, read) = (written?, next?);
+            after = written?;
+            read = next?;
         }
         self.write_history(arrival.id, named.ends(after)).await?;
+
         // Off the async threads: this may be the last view of a replaced state, and remove its
         // files.
         let end =
@@ -137,7 +150,7 @@ fn source_of(from: &Tenant, revision: i64) -> String {
 /// Returns the revision at which a copy of this tenant was begun.
 fn revision_of(from: &Tenant, source: &[u8]) -> Option<i64> {
     let revision = std::str::from_utf8(source).ok()?.rsplit(' ').next()?.parse().ok()?;
-    (source_of(from, revision).as_bytes() == source).then_some(revision)
+    if source_of(from, revision).as_bytes() == source { Some(revision) } else { None }
 }
 
 #[cfg(test)]

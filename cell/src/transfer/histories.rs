@@ -55,31 +55,38 @@ impl HistoryReader {
     pub async fn next(&mut self) -> Result<HistoryPart, CellError> {
         while self.ready.is_empty() && self.end.is_none() {
             let pieces = Arc::clone(&self.pieces);
-            let read = self.tenant.read(move |_| {
-                let (mut pieces, mut read, mut end) = (pieces.lock(), VecDeque::new(), None);
-                while let Some(open) = pieces.as_mut().filter(|_| read.len() < PIECES_TOGETHER) {
-                    match open.next_piece()? {
-                        Some(piece) => read.push_back(piece),
-                        None => {
-                            end = Some(open.end()?);
-                            *pieces = None;
-                        }
-                    }
-                }
-                Ok::<_, ReadError>((read, end))
-            });
+            let read = self.tenant.read(move |_| read_some(&mut pieces.lock()));
             match read.await {
                 Ok(read) => (self.ready, self.end) = self.tenant.answered(read)?,
                 Err(CellError::TooManyRequests) => sleep(PAUSE).await,
                 Err(error) => return Err(error),
             }
         }
+
         if let Some(piece) = self.ready.pop_front() {
             return Ok(HistoryPart::Piece(piece));
         }
         let end = self.end.clone().expect("the loop ends with one of them");
         Ok(HistoryPart::End(end, self.tenant.profile()))
     }
+}
+
+/// Reads the next pieces. At the end it returns that too, and closes the history.
+fn read_some(pieces: &mut Option<RocksPieces>) -> Result<(VecDeque<Piece>, Option<HistoryEnd>), ReadError> {
+    let mut read = VecDeque::new();
+    let mut end = None;
+    while read.len() < PIECES_TOGETHER
+        && let Some(open) = pieces.as_mut()
+    {
+        match open.next_piece()? {
+            Some(piece) => read.push_back(piece),
+            None => {
+                end = Some(open.end()?);
+                *pieces = None;
+            }
+        }
+    }
+    Ok((read, end))
 }
 
 fn pieces_of_now(reader: &TenantReader<RocksEngine>, after: Revision) -> Result<RocksPieces, ReadError> {

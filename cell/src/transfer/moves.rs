@@ -80,9 +80,11 @@ impl Cell {
         let profile = if self.0.store.rules().have_timelines() { profile } else { profile.without_lineage() };
         let is_move = matches!(profile.transit, Some(Transit::Paused { .. }));
         let open = ArrivalCommand::Await { end, profile: Box::new(profile) }.into();
+
         if !is_move {
             return self.open_with(name, id, open).await;
         }
+
         // A tenant that was made of this history already is of another pause, and may be stale.
         self.arrive(id, open).await?;
         Ok(self.tenant(name).ok_or(Refusal::TenantNotFound)?)
@@ -105,10 +107,14 @@ pub(crate) async fn resume_stuck(cell: Weak<Inner>) {
     loop {
         look.tick().await;
         let Some(cell) = cell.upgrade() else { return };
+
         let paused = cell.store.paused();
         since.retain(|paused_before, _| paused.contains(paused_before));
-        let leads = cell.lessor.led_term().is_some();
-        for (tenant, number) in paused.into_iter().filter(|_| leads) {
+        if cell.lessor.led_term().is_none() {
+            continue;
+        }
+
+        for (tenant, number) in paused {
             let paused_at = *since.entry((tenant, number)).or_insert_with(Instant::now);
             if paused_at.elapsed() < PAUSE_MAX {
                 continue;
