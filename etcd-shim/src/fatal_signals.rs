@@ -100,7 +100,7 @@ extern "C" fn on_signal(signal: c_int) {
         restart();
     }
 
-    let previous = PREVIOUS.get().into_iter().flatten().zip(SIGNALS).find(|(_, of)| *of == signal);
+    let previous = PREVIOUS.get().and_then(|actions| actions.iter().zip(SIGNALS).find(|(_, of)| *of == signal));
     // SAFETY: both calls are allowed in a handler, and the action is one that the system returned.
     unsafe {
         match previous.filter(|(previous, _)| previous.sa_sigaction != libc::SIG_DFL) {

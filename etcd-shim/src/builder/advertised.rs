@@ -11,20 +11,27 @@ impl Builder {
     /// all addresses gets the host at which the member's clients connect.
     pub(super) fn advertised(&self, listener: &str) -> String {
         let listener = listener.trim_end_matches('/');
+        if !is_unspecified(listener) {
+            return listener.to_string();
+        }
+
         let common = self.listen.iter().filter(|of| of.tenant.is_none() && !of.serves.is_for_operators());
         let urls = self.advertise_client_urls.iter().chain(common.map(|of| &of.url));
-        let reachable = urls.filter(|url| url.starts_with("http") && !is_unspecified(url));
-        let with_host_of = |url: &String| {
-            let (own, other) = (Url::parse(listener).ok()?, Url::parse(url).ok()?);
-            Some(format!("{}://{}:{}", own.scheme(), other.host_str()?, own.port_or_known_default()?))
-        };
-        reachable.filter(|_| is_unspecified(listener)).find_map(with_host_of).unwrap_or_else(|| listener.to_string())
+        let mut reachable = urls.filter(|url| url.starts_with("http") && !is_unspecified(url));
+        reachable.find_map(|url| with_host_of(listener, url)).unwrap_or_else(|| listener.to_string())
     }
 
     pub(super) fn admin_urls(&self) -> Vec<String> {
         let listeners = self.listen.iter().filter(|of| of.serves == Serves::Admin && of.url.starts_with("https://"));
         listeners.map(|of| self.advertised(&of.url)).filter(|url| !is_unspecified(url)).collect()
     }
+}
+
+/// Returns the scheme and the port of `listener` with the host of `url`.
+fn with_host_of(listener: &str, url: &str) -> Option<String> {
+    let own = Url::parse(listener).ok()?;
+    let other = Url::parse(url).ok()?;
+    Some(format!("{}://{}:{}", own.scheme(), other.host_str()?, own.port_or_known_default()?))
 }
 
 #[cfg(test)]

@@ -85,7 +85,8 @@ impl Builder {
     #[inline(never)]
     fn boxed_start(self) -> futures::future::BoxFuture<'static, Result<Tenure, StartError>> {
         Box::pin(async move {
-            let (backup, data_dir) = (self.backup.open()?, self.cell.data_dir.clone());
+            let backup = self.backup.open()?;
+            let data_dir = self.cell.data_dir.clone();
             self.assemble(data_dir, StartOptions::default(), backup, |_, _| {}).await
         })
     }
@@ -103,20 +104,26 @@ impl Builder {
         if let (Some(TlsFiles::Files { trusted_ca_file, .. }), Some(issuer)) = (&mut self.tls, &self.issuer) {
             trusted_ca_file.get_or_insert_with(|| issuer.cert_file.clone());
         }
-        self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+
+        for warning in &self.warnings {
+            tracing::warn!("{warning}");
+        }
         if let Some(warning) = too_long_a_stop(self.shutdown_delay, self.shutdown_timeout) {
             tracing::warn!("{warning}");
         }
         self.correct_as_etcd();
+
         let issuer_file = self.issuer.as_ref().map(|issuer| issuer.cert_file.clone());
         let separation = Arc::new(Separation::new(self.tls.as_ref(), self.peer_tls.as_ref(), issuer_file)?);
         let sharing = if self.shared_cell { Sharing::Always } else { Sharing::AsRecorded };
         let clients = Arc::new(Clients::new(self.slow_request));
         let mut metrics = Sources { clients: Arc::clone(&clients), ..Sources::default() };
         metrics.rpc.is_extensive = self.extensive_metrics;
+
         let listeners = self.bind(&separation, &metrics.certificate_files).await?;
         self.name_chosen_ports(&listeners);
         let addresses: Vec<_> = listeners.iter().filter_map(Listener::local_addr).collect();
+
         let peer_hosts = self.cell.names.peer_urls.iter().filter_map(|url| host_of(url));
         let peer_tls = match self.peer_tls.take() {
             Some(files) => {
@@ -135,15 +142,18 @@ impl Builder {
         };
         let peer_tls = peer_tls.map(|tls| Arc::new(tls) as Arc<dyn PeerTls>);
         let (peer_listeners, peer_secure) = self.bind_peers(peer_tls.is_some()).await?;
+
         self.cell.peer_tls.clone_from(&peer_tls);
         self.cell.names = self.member_names();
         self.cell.listens_for_peers = !peer_listeners.is_empty();
         if let Some(url) = self.cell.names.client_urls.iter().find(|url| is_unspecified(url)) {
             tracing::warn!(url, "clients are told a URL that no other machine reaches: set --advertise-client-urls");
         }
+
         if let Some(wal_dir) = &self.wal_dir {
             DataDir::link_log(&self.cell.data_dir, wal_dir).map_err(OpenError::from)?;
         }
+
         let options = StartOptions {
             holds_version: self.hold_cluster_version,
             zone: self.zone.clone(),
@@ -153,33 +163,43 @@ impl Builder {
         let opening = Cell::begin_with(CellConfig { data_dir, ..self.cell.clone() }, options.clone()).await?;
         let followed = Arc::new(opening.cell().clone());
         separation.follow(&followed);
+
         let mut peer_serving = JoinSet::new();
         if !peer_listeners.is_empty() {
-            let server_tls = peer_tls.filter(|_| peer_secure);
+            let server_tls = if peer_secure { peer_tls } else { None };
             let peers = opening.peers().clone();
             let served = peers::serve_on(peer_listeners, server_tls, peers, std::future::pending());
             opening.cell().supervisor().needed(&mut peer_serving, "peer-listener", served);
         }
+
         let cell = opening.cell().clone();
         if let Some(jwt) = self.jwt.clone() {
             cell.logins().sign_with(jwt);
         }
+
         let (mut for_operators, for_clients): (Vec<_>, Vec<_>) =
             listeners.into_iter().partition(|listener| listener.serves().is_for_operators());
         for_operators.extend(self.bind_admin_socket());
+
         let open_requests = cell.open_requests();
         let memory = options.memory(&self.cell);
         let in_flight = InFlight::within(memory.responses, open_requests.clone());
         let context = Context { cell: cell.clone(), limits: self.limits, in_flight };
+
         let archiving = Arc::clone(&metrics.archiving);
         let counters = metrics.rpc.clone();
         cell.list_connected_with(move || counters.connected_tenants());
-        self.issuer.iter().for_each(|issuer| metrics.certificate_files.follow_file(issuer.cert_file.clone()));
-        let (admin_urls, peer_urls) = (self.admin_urls(), self.cell.names.peer_urls.clone());
+        if let Some(issuer) = &self.issuer {
+            metrics.certificate_files.follow_file(issuer.cert_file.clone());
+        }
+
+        let admin_urls = self.admin_urls();
+        let peer_urls = self.cell.names.peer_urls.clone();
         let host = AdminHost { metrics: metrics.clone(), separation: Arc::clone(&separation), admin_urls, peer_urls };
         let mut highest = TenantLimits::default();
         highest.set(Limit::RequestBytes, Some(self.limits.max_request_bytes as u64));
         highest.set(Limit::ResponseBytesInFlight, Some(context.in_flight.bytes_max() as u64));
+
         let services = ListenerServices {
             http: http::services::Services {
                 cell: cell.clone(),
@@ -201,13 +221,16 @@ impl Builder {
             refused_suspended: Arc::default(),
             refused_administration: Arc::default(),
         };
+
         let (stop, stopping) = watch::channel(Stop::NotYet);
         let mut serving = JoinSet::new();
         // Operators see this member while it waits for the others. Clients wait until it serves.
         for listener in for_operators {
             cell.supervisor().needed(&mut serving, "listener", serve(listener, services.clone(), stopping.clone()));
         }
-        let (domain, issuer) = (self.cell_domain.clone().unwrap_or_default(), self.issuer.clone());
+
+        let domain = self.cell_domain.clone().unwrap_or_default();
+        let issuer = self.issuer.clone();
         let ca_pem = move || issuer.as_ref().and_then(|issuer| issuer.ca_pem().ok()).unwrap_or_default();
         let keep_backup = async move |cell: &Cell| {
             if let Some((archive, keep)) = backup {
@@ -216,11 +239,14 @@ impl Builder {
                 archiving.caught_up().await;
             }
         };
+
         on_open(&services, &addresses);
         opening.complete_after(keep_backup).await?;
         separation.warn_of_tenants(&cell);
+
         if self.shared_cell {
-            let (cell, mut stopping) = (cell.clone(), stopping.clone());
+            let cell = cell.clone();
+            let mut stopping = stopping.clone();
             followed.supervisor().needed(&mut serving, "share-cell", async move {
                 tokio::select! {
                     () = share(&cell) => {}
@@ -228,9 +254,11 @@ impl Builder {
                 }
             });
         }
+
         for listener in for_clients {
             cell.supervisor().needed(&mut serving, "listener", serve(listener, services.clone(), stopping.clone()));
         }
+
         let shutdown_delay = self.shutdown_delay;
         Ok(Tenure { cell: followed, addresses, serving, stop, peer_serving, shutdown_delay })
     }
@@ -240,6 +268,7 @@ impl Builder {
         for (listen, listener) in self.listen.iter_mut().zip(listeners) {
             let without_port = listen.url.trim_end_matches('/').strip_suffix(":0");
             let Some((start, address)) = without_port.zip(listener.local_addr()) else { continue };
+
             let chosen = format!("{start}:{}", address.port());
             if let Some(advertised) = self.advertise_client_urls.iter_mut().find(|url| **url == listen.url) {
                 advertised.clone_from(&chosen);
@@ -257,14 +286,19 @@ impl Builder {
                 *value = used;
             }
         }
+
         let is_short = |period: &Duration| !period.is_zero() && *period < PROGRESS_PERIOD_MIN;
         correct("watch-progress-notify-interval", &mut self.progress_period, is_short, PROGRESS_PERIOD_MIN);
+
         let cost = &mut self.cell.users.bcrypt_cost;
         correct("bcrypt-cost", cost, |cost| !(4..=31).contains(cost), BCRYPT_COST_DEFAULT);
-        let (kept, usual) = (&mut self.cell.snapshot_catchup_entries, CellConfig::default().snapshot_catchup_entries);
+
+        let kept = &mut self.cell.snapshot_catchup_entries;
+        let usual = CellConfig::default().snapshot_catchup_entries;
         correct("snapshot-catchup-entries", kept, |kept| *kept == 0, usual);
-        let (ConnectionLimits { keepalive_interval, keepalive_timeout, .. }, usual) =
-            (&mut self.connections, ConnectionLimits::default());
+
+        let ConnectionLimits { keepalive_interval, keepalive_timeout, .. } = &mut self.connections;
+        let usual = ConnectionLimits::default();
         // With 0 in either, etcd leaves both to gRPC's defaults.
         let is_off = keepalive_interval.is_zero() || keepalive_timeout.is_zero();
         correct(
@@ -280,6 +314,7 @@ impl Builder {
             usual.keepalive_timeout,
         );
         correct("grpc-keepalive-interval", keepalive_interval, |it| *it < KEEPALIVE_MIN, KEEPALIVE_MIN);
+
         for error in self.advertise_client_urls.iter().filter_map(|url| check_member_url(url).err()) {
             tracing::warn!(%error, "clients may not reach an advertised URL, which etcd refuses: see --advertise-client-urls");
         }
@@ -291,6 +326,7 @@ impl Builder {
         if !self.admin_socket {
             return None;
         }
+
         let path = self.cell.data_dir.join(ADMIN_SOCKET);
         match Listener::bind_admin_socket(path.clone()) {
             Ok(listener) => {
@@ -315,25 +351,24 @@ impl Builder {
         certificate_files: &CertificateFiles,
     ) -> Result<Vec<Listener>, StartError> {
         let hosts: Vec<String> = self.listen.iter().filter_map(|listen| host_of(&listen.url)).collect();
-        let open = |files| {
-            Tls::new(
-                files,
-                &self.tls_protocol,
-                hosts,
-                self.client_filter.open()?,
-                Arc::clone(separation),
-                certificate_files,
-            )
+        let tls = match self.tls.clone() {
+            Some(files) => {
+                let filter = self.client_filter.open()?;
+                Some(Tls::new(files, &self.tls_protocol, hosts, filter, Arc::clone(separation), certificate_files)?)
+            }
+            None => None,
         };
-        let tls = self.tls.clone().map(open).transpose()?;
         let client_cert_auth = self.tls.as_ref().is_some_and(TlsFiles::client_cert_auth);
+
         let mut listeners = BTreeMap::new();
         for (at, Listen { url: text, tenant, serves }) in in_order_of_binding(&self.listen, |listen| &listen.url) {
             let url = Url::parse(text).map_err(|error| StartError::Url { url: text.clone(), error })?;
             if tls.is_none() && matches!(url.scheme(), "https" | "unixs") {
                 return Err(StartError::NoCertificate(text.clone()));
             }
-            let (tenant, domain) = (tenant.clone(), self.cell_domain.clone());
+
+            let tenant = tenant.clone();
+            let domain = self.cell_domain.clone();
             let tls = if *serves == Serves::Admin { tls.as_ref().map(Tls::for_administrators) } else { tls.clone() };
             listeners.insert(at, Listener::bind(&url, tenant, *serves, tls, client_cert_auth, domain).await?);
         }
@@ -351,6 +386,7 @@ impl Builder {
             if is_secure && !has_tls {
                 return Err(StartError::NoCertificate(text.clone()));
             }
+
             if secure.replace(is_secure).is_some_and(|before| before != is_secure) {
                 return Err(StartError::MixedPeers);
             }
@@ -366,6 +402,7 @@ impl Builder {
             [] => listened.map(|listen| listen.url.clone()).collect(),
             given => given.to_vec(),
         };
+
         let mut tenant_client_urls = BTreeMap::<String, Vec<String>>::new();
         for listen in self.listen.iter().filter(|listen| serves_grpc(listen.serves)) {
             if let Some(tenant) = &listen.tenant {
@@ -373,6 +410,7 @@ impl Builder {
                 tenant_client_urls.entry(tenant.clone()).or_default().push(url);
             }
         }
+
         let MemberNames { name, peer_urls, .. } = self.cell.names.clone();
         MemberNames { name, peer_urls, client_urls, tenant_client_urls }
     }

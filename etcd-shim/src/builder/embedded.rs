@@ -53,12 +53,14 @@ impl Embedded {
         }
         paths.extend(builder.issuer.iter_mut().flat_map(|issuer| [&mut issuer.cert_file, &mut issuer.key_file]));
         paths.extend(builder.client_filter.crl_file.iter_mut().chain(&mut builder.peer_filter.crl_file));
+
         for path in paths {
             // The start reports a path that cannot be used.
             if let Ok(absolute) = std::path::absolute(&*path) {
                 *path = absolute;
             }
         }
+
         let options = StartOptions { is_embedded: true, ..options };
         Embedded { builder, options, data_dir, backup: None, certificates: MemoryFiles::default() }
     }
@@ -79,28 +81,38 @@ impl Embedded {
         if self.is_first_start() {
             return Err(format!("force_new_cell needs the data of a member, and {} has none", self.data_dir.display()));
         }
+
         let config = &mut self.builder.cell;
-        (config.force_new_cluster, config.force_new_cluster_bump_revision) = (true, true);
+        config.force_new_cluster = true;
+        config.force_new_cluster_bump_revision = true;
         Ok(())
     }
 
     /// Makes `ca` the issuer, and has it sign those certificates of the member that no file gives.
     /// They last as long as the CA, because their keys never leave this process.
     pub fn certify(&mut self, ca: &Certified) -> Result<(), SignError> {
-        let (builder, files) = (&mut self.builder, &mut self.certificates);
+        let builder = &mut self.builder;
+        let files = &mut self.certificates;
         let ca_file = files.add("ca.crt", ca.pem.clone());
-        builder.issuer = Some(IssuerFiles { cert_file: ca_file.clone(), key_file: files.add("ca.key", ca.key.pem()?) });
+        let ca_key_file = files.add("ca.key", ca.key.pem()?);
+        builder.issuer = Some(IssuerFiles { cert_file: ca_file.clone(), key_file: ca_key_file });
+
         let mut sign = |stem: &str, bearer: Bearer<'_>| {
             let from_seconds = now_ms() / 1_000 - SKEW_SECONDS;
             let Certified { pem, key, .. } = ca.sign(bearer, from_seconds, ca.end_seconds() - from_seconds)?;
-            Ok::<_, SignError>((files.add(&format!("{stem}.crt"), pem), files.add(&format!("{stem}.key"), key.pem()?)))
+            let cert_file = files.add(&format!("{stem}.crt"), pem);
+            let key_file = files.add(&format!("{stem}.key"), key.pem()?);
+            Ok::<_, SignError>((cert_file, key_file))
         };
-        let (name, trusted_ca_file) = (&builder.cell.names.name, Some(ca_file));
+        let name = &builder.cell.names.name;
+        let trusted_ca_file = Some(ca_file);
+
         if builder.tls.is_none() {
             let urls = builder.listen.iter().map(|listen| &listen.url).chain(&builder.advertise_client_urls);
             let (cert_file, key_file) = sign("server", Bearer::Server { name, hosts: &hosts_of(urls) })?;
             builder.tls = Some(TlsFiles::Files { cert_file, key_file, trusted_ca_file: trusted_ca_file.clone() });
         }
+
         if builder.peer_tls.is_none() {
             let hosts = hosts_of(builder.cell.names.peer_urls.iter());
             let (cert_file, key_file) = sign("peer", Bearer::Peer { name, hosts: &hosts })?;
@@ -124,11 +136,18 @@ impl Embedded {
 
     /// Refuses TLS between members that would not be used. etcd ignores it.
     pub fn check_peer_tls(&self) -> Result<(), String> {
-        let listed = self.builder.cell.initial_cluster.iter().flat_map(|(_, urls)| urls);
+        if self.builder.peer_tls.is_none() {
+            return Ok(());
+        }
+
+        let mut urls = Vec::from_iter(&self.builder.peer_listen);
         // Later the data has the others' URLs, and the settings may be outdated.
-        let others = listed.chain(&self.options.seeds).filter(|_| self.is_first_start());
-        let mut urls = self.builder.peer_listen.iter().chain(others);
-        match urls.find(|url| self.builder.peer_tls.is_some() && !is_secure(url)) {
+        if self.is_first_start() {
+            urls.extend(self.builder.cell.initial_cluster.iter().flat_map(|(_, urls)| urls));
+            urls.extend(&self.options.seeds);
+        }
+
+        match urls.into_iter().find(|url| !is_secure(url)) {
             Some(url) => Err(format!("this member has a certificate for its peers, but {url:?} has no TLS: use https")),
             None => Ok(()),
         }

@@ -66,6 +66,7 @@ impl Tenure {
         let delay = time_for_balancers(&self.cell, self.shutdown_delay);
         let served = async { while self.serving.join_next().await.is_some() {} };
         tokio::pin!(served);
+
         let removed = async {
             self.cell.removed().await;
             tokio::time::sleep(REMOVED_GRACE).await;
@@ -76,6 +77,7 @@ impl Tenure {
                 () = removed => {}
             }
         };
+
         let delayed = async {
             if !delay.is_zero() {
                 tracing::info!(?delay, "fail /readyz, and serve on until load balancers have noticed");
@@ -87,6 +89,7 @@ impl Tenure {
             self.stop.send_replace(Stop::Drain);
             served.as_mut().await;
         };
+
         tokio::select! {
             () = drained => {}
             never = self.cell.stay_follower() => match never {},
@@ -96,6 +99,7 @@ impl Tenure {
                 served.await;
             }
         }
+
         // Other members are still served, so that one of them can take over.
         self.cell.stop().await;
         self.peer_serving.shutdown().await;

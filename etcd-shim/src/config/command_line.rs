@@ -132,6 +132,7 @@ pub fn parse(
     let known = Known::new();
     let mut given = Given::default();
     given.read_arguments(&known, arguments)?;
+
     if given.is_on("help")? {
         return Ok(Invocation::Help);
     }
@@ -142,12 +143,14 @@ pub fn parse(
         let instead = "set ETCD_HOLD_CLUSTER_VERSION=true, or hold-cluster-version in --config-file";
         return Err(FlagError(format!("the older release would not start with --hold-cluster-version: {instead}")));
     }
+
     let unknown_variables = given.read_environment(&known, environment);
     let command_line = match given.0.get("config-file").filter(|path| !path.is_empty()) {
         Some(path) => {
             let read = file::read(Path::new(path));
             let mut file = read.map_err(|error| FlagError(format!("configuration file: {error}")))?;
             let (instead, unknown_keys) = Given::of_file(&known, &mut file)?;
+
             let mut command_line = instead.command_line(unknown_keys)?;
             command_line.builder.warnings.extend(file.warnings);
             let ignored = given.0.keys().filter(|name| **name != "config-file");
@@ -183,8 +186,13 @@ impl Known {
         let name = name.strip_prefix(TRIED_OUT).unwrap_or(name).to_ascii_lowercase();
         let flags = || self.0.iter().map(|(flag, _)| *flag);
         let (edits, nearest) = flags().map(|flag| (strsim::osa_distance(&name, flag), flag)).min()?;
+        if edits <= name.len() / 3 {
+            return Some(nearest);
+        }
+
         let mut containing = flags().filter(|flag| flag.contains(&name));
-        if edits <= name.len() / 3 { Some(nearest) } else { containing.next().filter(|_| containing.next().is_none()) }
+        let first = containing.next()?;
+        if containing.next().is_none() { Some(first) } else { None }
     }
 }
 
@@ -203,10 +211,12 @@ impl Given {
                 Some((name, value)) => (name, Some(value.to_string())),
                 None => (body, None),
             };
+
             let Some((name, kind)) = known.flag(name) else {
                 let hint = known.similar(name).map(|flag| format!("; did you mean --{flag}?")).unwrap_or_default();
                 return Err(FlagError(format!("flag provided but not defined: -{name}{hint}")));
             };
+
             let value = match value {
                 Some(value) => value,
                 None if kind == FlagKind::Switch => "true".to_string(),
@@ -232,7 +242,11 @@ impl Given {
     ) -> Vec<String> {
         let mut unknown = Vec::new();
         for (variable, value) in environment {
-            let Some(name) = variable.strip_prefix("ETCD_").filter(|_| !value.is_empty()) else { continue };
+            let Some(name) = variable.strip_prefix("ETCD_") else { continue };
+            if value.is_empty() {
+                continue;
+            }
+
             match known.flag(&name.to_ascii_lowercase().replace('_', "-")) {
                 // Images and install scripts set ETCD_VERSION to a release.
                 Some(("version" | "help", _)) | None => unknown.push(variable),
@@ -250,6 +264,7 @@ impl Given {
             let why = "is neither a scalar nor a list of them";
             return Err(FlagError(format!("configuration file: the value of {key} {why}")));
         }
+
         for (key, value) in file.flags.drain(..) {
             match known.flag(&key) {
                 Some(("config-file" | "version" | "help", _)) | None => unknown.push(key),
@@ -289,6 +304,7 @@ impl Given {
                 return Err(FlagError(format!("flag -{name} is not supported yet (value {value:?})")));
             }
         }
+
         let mut without_effect = Vec::new();
         for (name, kind) in WITHOUT_EFFECT {
             let Some(text) = self.0.get(name) else { continue };
@@ -311,12 +327,11 @@ impl Given {
         if let Some((name, text)) = self.0.iter().find(|(_, text)| text.contains(char::REPLACEMENT_CHARACTER)) {
             return Err(FlagError::value(name, &Invalid::new(text, "want UTF-8")));
         }
+
         let mut flags = AllFlags::default();
         self.fill(&mut flags)?;
         let without_effect = self.check_etcds()?;
-        let one_of =
-            |flag, text: &str, choices| one_of(text, choices).map_err(|invalid| FlagError::value(flag, &invalid));
-        one_of("logger", &flags.logger, &[("zap", false)])?;
+        chosen("logger", &flags.logger, &[("zap", false)])?;
 
         let mut builder = flags.builder.admin_socket();
         if builder.limits.max_request_bytes > REQUEST_BYTES_BOUND {
@@ -325,16 +340,20 @@ impl Given {
                 .warnings
                 .push(format!("--max-request-bytes is lowered to {REQUEST_BYTES_BOUND}, its highest value"));
         }
-        builder.extensive_metrics = one_of("metrics", &flags.metrics, &[("basic", false), ("extensive", true)])?;
+
+        builder.extensive_metrics = chosen("metrics", &flags.metrics, &[("basic", false), ("extensive", true)])?;
+
         let (kind, options) = flags.auth_token.split_once(',').unwrap_or((&flags.auth_token, ""));
-        if !kind.is_empty() && one_of("auth-token", kind, &[(SIMPLE_TOKEN, false), ("jwt", true)])? {
+        if !kind.is_empty() && chosen("auth-token", kind, &[(SIMPLE_TOKEN, false), ("jwt", true)])? {
             let jwt = Jwt::from_options(options).map_err(|why| FlagError(format!("--auth-token=jwt: {why}")))?;
             unknown_variables.extend(jwt.unknown_options.iter().map(|name| format!("{name} in --auth-token")));
             builder = builder.jwt(jwt);
         }
+
         if !self.0.contains_key("data-dir") {
             builder.cell.data_dir = format!("{}.tenure", builder.cell.names.name).into();
         }
+
         builder.tls = flags.tls.files().map_err(FlagError)?;
         builder.peer_tls = flags.peer_tls.files().map_err(FlagError)?;
         builder.client_filter = flags.tls.filter().map_err(FlagError)?;
@@ -343,9 +362,11 @@ impl Given {
         let (protocol, suites_without_effect) =
             flags.tls_protocol.protocol().map_err(|error| FlagError(error.to_string()))?;
         builder.tls_protocol = protocol;
+
         let auto_compaction = flags.auto_compaction.auto_compaction();
         builder.cell.auto_compaction = auto_compaction.map_err(|(flag, invalid)| FlagError::value(flag, &invalid))?;
         builder.cell.engine = flags.engine.options().map_err(FlagError)?;
+
         check_cell(&builder.cell)?;
         check_peer_urls(&builder)?;
         Ok(CommandLine {
@@ -354,6 +375,11 @@ impl Given {
             warnings: Warnings { without_effect, unknown_variables, suites_without_effect },
         })
     }
+}
+
+/// Returns what the text of a flag stands for among `choices`.
+fn chosen(flag: &str, text: &str, choices: &[(&str, bool)]) -> Result<bool, FlagError> {
+    one_of(text, choices).map_err(|invalid| FlagError::value(flag, &invalid))
 }
 
 /// Returns the text of a flag from a variable or a file, where commas separate repeated values.
@@ -374,7 +400,11 @@ fn of_yaml_switch(kind: FlagKind, value: &str) -> Option<String> {
 fn of_json_number(name: &str, kind: FlagKind, value: &str) -> Result<Option<String>, FlagError> {
     // Helm writes 8589934592 as 8.589934592e+09.
     let is_whole = value.parse::<f64>().is_ok_and(|number| number.fract() == 0.0);
-    let Some(number) = tenure_units::size(value).filter(|_| is_whole) else { return Ok(None) };
+    if !is_whole {
+        return Ok(None);
+    }
+    let Some(number) = tenure_units::size(value) else { return Ok(None) };
+
     let least = BARE_MINS.iter().find(|(flag, _)| *flag == name).map_or(BARE_MIN, |(_, least)| *least);
     let has_effect = WITHOUT_EFFECT.iter().all(|(flag, _)| *flag != name);
     match kind {
@@ -389,7 +419,8 @@ fn of_json_number(name: &str, kind: FlagKind, value: &str) -> Result<Option<Stri
 }
 
 fn check_cell(cell: &CellConfig) -> Result<(), FlagError> {
-    let (heartbeat, election) = (cell.heartbeat_interval, cell.election_timeout);
+    let heartbeat = cell.heartbeat_interval;
+    let election = cell.election_timeout;
     if heartbeat.is_zero() || election < 5 * heartbeat || election > ELECTION_TIMEOUT_MAX {
         return Err(FlagError(format!(
             "--election-timeout[{}ms] must be at least 5 times --heartbeat-interval[{}ms], and at most 50000ms",
@@ -404,6 +435,7 @@ fn check_peer_urls(builder: &Builder) -> Result<(), FlagError> {
     for text in &builder.peer_listen {
         listen_url("listen-peer-urls", text, builder.peer_tls.is_some())?;
     }
+
     if builder.cell.initial_cluster.len() > 1 && builder.peer_listen.is_empty() {
         let needed = "--listen-peer-urls is needed where --initial-cluster names several members";
         return Err(FlagError(needed.to_string()));

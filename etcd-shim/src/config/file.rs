@@ -63,6 +63,7 @@ fn parse(text: &str) -> Result<FileFlags, String> {
     if text.contains('\0') {
         return Err("it has zero bytes, so it is damaged or no text: save it as UTF-8".to_string());
     }
+
     let mut loader = KeepingAll(YamlLoader::default());
     // What a value is the flag knows.
     loader.0.early_parse(false);
@@ -70,7 +71,9 @@ fn parse(text: &str) -> Result<FileFlags, String> {
     if let Some(error) = parsed.as_ref().err().or(loader.0.error()) {
         return Err(error.to_string().replace('\n', " "));
     }
-    let (mut file, documents) = (FileFlags::default(), loader.0.into_documents());
+
+    let mut file = FileFlags::default();
+    let documents = loader.0.into_documents();
     let mut documents = documents.iter().filter(|document| !scalar(document).is_some_and(|text| is_null(&text)));
     match documents.next() {
         None => file.warnings.push("the configuration file is empty, so all settings have their defaults".to_string()),
@@ -92,8 +95,9 @@ pub(crate) fn repeated(key: &str) -> String {
 fn entries<'a, 'b>(mapping: &'a Yaml<'b>) -> Result<Vec<(String, &'a Yaml<'b>)>, String> {
     let written = mapping.as_mapping().ok_or("the value of << is no mapping")?;
     let written: Option<Vec<_>> = written.iter().map(|(key, value)| Some((scalar(key)?, value))).collect();
-    let (merges, mut all): (Vec<_>, Vec<_>) =
-        written.ok_or("a key is not a scalar")?.into_iter().partition(|(key, _)| key == MERGE_KEY);
+    let written = written.ok_or("a key is not a scalar")?;
+    let (merges, mut all): (Vec<_>, Vec<_>) = written.into_iter().partition(|(key, _)| key == MERGE_KEY);
+
     for (_, merge) in merges {
         for other in merge.as_sequence().map_or(std::slice::from_ref(merge), Vec::as_slice) {
             let mut merged = entries(other)?;
@@ -112,11 +116,13 @@ fn section(mapping: &Yaml<'_>, prefix: &str, file: &mut FileFlags) -> Result<(),
             file.warnings.push(repeated(&format!("{prefix}{key}")));
             continue;
         }
+
         let inner = SECTIONS.iter().find(|(name, _)| prefix.is_empty() && name == key);
         if let (Some((_, prefix)), Yaml::Mapping(_)) = (inner, value) {
             section(value, prefix, file)?;
             continue;
         }
+
         let text = match value.as_sequence() {
             Some(items) => items.iter().map(scalar).collect::<Option<Vec<_>>>().map(|items| items.join(",")),
             None => scalar(value),

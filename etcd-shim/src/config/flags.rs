@@ -100,13 +100,7 @@ pub fn parse(
 
 impl From<CommandLine> for Flags {
     fn from(CommandLine { builder, log, warnings }: CommandLine) -> Self {
-        let serving = |serves: &[Serves]| {
-            let listeners = builder.listen.iter().filter(|listen| serves.contains(&listen.serves));
-            listeners
-                .filter(|listen| listen.tenant.is_none() || listen.serves == Serves::Metrics)
-                .filter_map(url)
-                .collect()
-        };
+        let serving = |serves: &[Serves]| urls_that_serve(&builder, serves);
         let of_tenant = |listen: &Listen| Some((listen.tenant.clone()?, url(listen)?));
         let for_clients = builder.listen.iter().filter(|listen| listen.serves == Serves::Everything);
         let Builder { cell, limits, .. } = builder.clone();
@@ -153,6 +147,13 @@ impl From<CommandLine> for Flags {
             unknown_variables: warnings.unknown_variables,
         }
     }
+}
+
+/// Returns the URLs of some kinds of listeners, without those for the clients of one tenant.
+fn urls_that_serve(builder: &Builder, serves: &[Serves]) -> Vec<Url> {
+    let listeners = builder.listen.iter().filter(|listen| serves.contains(&listen.serves));
+    let common = listeners.filter(|listen| listen.tenant.is_none() || listen.serves == Serves::Metrics);
+    common.filter_map(url).collect()
 }
 
 fn url(listen: &Listen) -> Option<Url> {

@@ -38,6 +38,7 @@ pub fn usage() -> String {
     AllFlags::default().visit(&mut |flag| flags.push((flag.group, described(&flag))));
     // Stable: within a group the order is that of the fields.
     flags.sort_by_key(|(group, _)| *group);
+
     let mut text = INTRODUCTION.to_string();
     for flags in flags.chunk_by(|(group, _), (next, _)| group == next) {
         text.push_str(&format!("\n{}:\n", heading(flags[0].0)));
@@ -61,7 +62,8 @@ fn heading(group: FlagGroup) -> &'static str {
 /// The flag's name, and below it the first paragraph of its documentation and its default.
 fn described(flag: &Flag<'_>) -> String {
     let paragraph = flag.doc.iter().take_while(|line| !line.trim().is_empty());
-    let default = Some(format!("(default {})", flag.shown)).filter(|_| !flag.shown.is_empty());
+    let default = if flag.shown.is_empty() { None } else { Some(format!("(default {})", flag.shown)) };
+
     let mut text = format!("  --{}\n       ", flag.name);
     let mut column = 7;
     for word in paragraph.flat_map(|line| line.split_whitespace()).chain(default.as_deref()) {

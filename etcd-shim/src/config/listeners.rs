@@ -46,14 +46,16 @@ fn lines() -> Form<Vec<String>> {
 fn advertised() -> Form<Vec<String>> {
     let read = |text: &str| {
         let urls = (names().read)(text)?;
-        let is_url =
-            |text: &str| Url::parse(text).is_ok_and(|url| ["http", "https", "unix", "unixs"].contains(&url.scheme()));
-        match urls.iter().find(|url| !is_url(url)) {
+        match urls.iter().find(|url| !is_client_url(url)) {
             Some(other) => Err(Invalid::new(other, "want a URL such as https://HOST:2379")),
             None => Ok(urls),
         }
     };
     Form { read, ..names() }
+}
+
+fn is_client_url(text: &str) -> bool {
+    Url::parse(text).is_ok_and(|url| ["http", "https", "unix", "unixs"].contains(&url.scheme()))
 }
 
 impl ListenFlags {
@@ -63,16 +65,13 @@ impl ListenFlags {
     /// [`FlagError`] names the URL that is wrong.
     pub(crate) fn add_to(mut self, mut builder: Builder) -> Result<Builder, FlagError> {
         let has_tls = builder.tls.is_some();
-        let urls = |flag, texts: &[String]| {
-            let given = texts.iter().filter(|text| !text.trim().is_empty());
-            given.map(|text| listen_url(flag, text, has_tls)).collect::<Result<Vec<_>, _>>()
-        };
-        let client_http_urls = urls("listen-client-http-urls", &self.client_http_urls)?;
-        let metrics_urls = urls("listen-metrics-urls", &self.metrics_urls)?;
-        let admin_urls = urls("listen-admin-urls", &self.admin_urls)?;
+        let client_http_urls = listen_urls("listen-client-http-urls", &self.client_http_urls, has_tls)?;
+        let metrics_urls = listen_urls("listen-metrics-urls", &self.metrics_urls, has_tls)?;
+        let admin_urls = listen_urls("listen-admin-urls", &self.admin_urls, has_tls)?;
         check_admin_urls(&admin_urls, &self.admin_urls, builder.tls.as_ref())?;
         let tenant_urls: Vec<_> =
             self.tenant_urls.iter().map(|pair| tenant_url(pair, has_tls)).collect::<Result<_, _>>()?;
+
         // Cleartext beside a secured listener would let everybody on the machine change the cell.
         let mut others = tenant_urls.iter().map(|(_, url)| url).chain(&client_http_urls).chain(&admin_urls);
         if self.client_urls.is_empty() && !others.any(|url| matches!(url.scheme(), "https" | "unixs")) {
@@ -83,7 +82,7 @@ impl ListenFlags {
                 "--listen-client-urls is needed beside TLS: {CLIENT_URL_DEFAULT} is not opened unasked"
             )));
         }
-        let client_urls = urls("listen-client-urls", &self.client_urls)?;
+        let client_urls = listen_urls("listen-client-urls", &self.client_urls, has_tls)?;
 
         for url in admin_urls {
             builder = builder.admin_listen(url);
@@ -101,8 +100,12 @@ impl ListenFlags {
             builder = builder.tenant_listen(tenant, url);
         }
         builder.listen = without_repeated(builder.listen)?;
-        let listened = || (names().read)(&self.client_urls.join(",")).unwrap_or_default();
-        builder.advertise_client_urls = if self.advertised_urls.is_empty() { listened() } else { self.advertised_urls };
+
+        builder.advertise_client_urls = if self.advertised_urls.is_empty() {
+            (names().read)(&self.client_urls.join(",")).unwrap_or_default()
+        } else {
+            self.advertised_urls
+        };
         Ok(builder)
     }
 }
@@ -137,6 +140,11 @@ fn check_admin_urls(urls: &[Url], texts: &[String], tls: Option<&TlsFiles>) -> R
     }
 }
 
+fn listen_urls(flag: &str, texts: &[String], has_tls: bool) -> Result<Vec<Url>, FlagError> {
+    let given = texts.iter().filter(|text| !text.trim().is_empty());
+    given.map(|text| listen_url(flag, text, has_tls)).collect()
+}
+
 /// Reads one URL to listen on.
 ///
 /// # Errors
@@ -147,6 +155,7 @@ pub(crate) fn listen_url(flag: &str, text: &str, has_tls: bool) -> Result<Url, F
         Ok(url) => url,
         Err(error) => return bad(&error.to_string()),
     };
+
     match url.scheme() {
         "http" | "https" if !has_port(text.trim()) => bad("want host:port"),
         "http" | "https" if !matches!(url.path(), "" | "/") => bad("want no path"),
