@@ -89,8 +89,9 @@ impl Clients {
         let mut tenants = self.tenants.lock();
         let clients = tenants.of(tenant, self.slow_threshold);
         let connection = ClientConnection::open(clients.entry(id, chain));
+
         let is_listed = clients.listed.iter().any(|listed| Arc::ptr_eq(listed, connection.client()));
-        if is_listed && chain.iter().map(|der| der.len()).sum::<usize>() <= CHAIN_BYTES_MAX {
+        if is_listed && chain_bytes(chain) <= CHAIN_BYTES_MAX {
             connection.client().state.lock().chain = chain.to_vec();
         }
         connection
@@ -105,8 +106,10 @@ impl Clients {
         reason: &str,
     ) {
         self.count_refusal(cause);
+
         let mut tenants = self.tenants.lock();
         let client = tenants.of(tenant, self.slow_threshold).entry(id, chain);
+
         let mut state = client.state.lock();
         let count = state.refusals.as_ref().map_or(0, |before| before.count) + 1;
         state.left_at_ms = now_ms();
@@ -119,9 +122,12 @@ impl Clients {
 
     pub(crate) fn note_distrust(&self, host: Option<IpAddr>) {
         self.count_refusal(RefusalCause::Distrust);
+
         let mut distrusting = self.distrusting.lock();
         distrusting.retain(|(other, _)| Some(*other) != host);
-        distrusting.extend(host.map(|host| (host, now_ms())));
+        if let Some(host) = host {
+            distrusting.push((host, now_ms()));
+        }
         if distrusting.len() > DISTRUSTING_MAX {
             distrusting.remove(0);
         }
@@ -165,6 +171,7 @@ impl Tenants {
         if (now_ms - self.swept_at_ms).abs() < SWEEP_PERIOD_MS {
             return;
         }
+
         self.swept_at_ms = now_ms;
         self.by_name.retain(|_, clients| {
             clients.listed.retain(|client| gone_since_ms(client).is_none_or(|since_ms| now_ms - since_ms < KEPT_MS));
@@ -176,16 +183,15 @@ impl Tenants {
 impl TenantClients {
     /// Returns the entry of a client. A new one is listed if it has a place.
     fn entry(&mut self, mut id: ClientId, chain: &[CertificateDer<'static>]) -> Arc<KnownClient> {
-        let find = |id: &ClientId| self.listed.iter().find(|client| client.id == *id).cloned();
-        let holders = self.listed.iter().filter(|client| client.id.certificate == id.certificate);
-        if find(&id).is_none() && holders.filter(|client| gone_since_ms(client).is_none()).count() >= HOSTS_MAX {
+        if self.find(&id).is_none() && self.connected_holders(&id) >= HOSTS_MAX {
             id.host = None;
         }
-        if let Some(client) = find(&id) {
+        if let Some(client) = self.find(&id) {
             return client;
         }
-        let (slow_log, state) = (Arc::clone(&self.slow_log), Mutex::default());
-        let client = Arc::new(KnownClient { id, not_after_ms: end_ms(chain), slow_log, state });
+
+        let slow_log = Arc::clone(&self.slow_log);
+        let client = Arc::new(KnownClient { id, not_after_ms: end_ms(chain), slow_log, state: Mutex::default() });
         if self.listed.len() < CLIENTS_MAX {
             self.listed.push(Arc::clone(&client));
         } else if let Some(at) = self.place_for(&client) {
@@ -194,25 +200,42 @@ impl TenantClients {
         client
     }
 
+    fn find(&self, id: &ClientId) -> Option<Arc<KnownClient>> {
+        self.listed.iter().find(|client| client.id == *id).cloned()
+    }
+
+    /// Counts the connected clients that have the certificate of `id`.
+    fn connected_holders(&self, id: &ClientId) -> usize {
+        let holders = self.listed.iter().filter(|client| client.id.certificate == id.certificate);
+        holders.filter(|client| gone_since_ms(client).is_none()).count()
+    }
+
     fn place_for(&self, new: &KnownClient) -> Option<usize> {
         let end_ms = |client: &KnownClient| client.not_after_ms.unwrap_or(i64::MAX);
         let listed = || self.listed.iter().enumerate();
         let longest_gone = listed().filter_map(|(at, client)| Some((gone_since_ms(client)?, at))).min();
         let last_to_end = listed().map(|(at, client)| (end_ms(client), at)).max();
-        longest_gone.or(last_to_end.filter(|(end, _)| *end > end_ms(new))).map(|(_, at)| at)
+
+        let ends_after_new = last_to_end.filter(|(end, _)| *end > end_ms(new));
+        longest_gone.or(ends_after_new).map(|(_, at)| at)
     }
 }
 
 /// `None`: the client is connected.
 fn gone_since_ms(client: &KnownClient) -> Option<i64> {
     let state = client.state.lock();
-    (state.connections == 0).then_some(state.left_at_ms)
+    if state.connections == 0 { Some(state.left_at_ms) } else { None }
+}
+
+fn chain_bytes(chain: &[CertificateDer<'_>]) -> usize {
+    chain.iter().map(|der| der.len()).sum()
 }
 
 /// Returns when a chain ends. A CA in it that has ended already is one that the chain does without.
 fn end_ms(chain: &[CertificateDer<'_>]) -> Option<i64> {
     let parsed = chain.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
     let mut ends = parsed.map(|(_, certificate)| certificate.validity().not_after.timestamp().saturating_mul(1_000));
+
     let of_leaf = ends.next()?;
     Some(ends.filter(|end| *end > now_ms()).fold(of_leaf, i64::min))
 }

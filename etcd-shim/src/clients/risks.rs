@@ -101,20 +101,29 @@ impl ClientsNow<'_> {
     /// The operator or a tenant's own CA may sign for days or hours, and a connection outlives many
     /// such certificates. So one of those counts only if it was still shown at the end of its life.
     fn end_ms(&self, client: &KnownClient, state: &ClientState) -> Option<i64> {
-        let end_ms = client.not_after_ms.filter(|_| self.is_wanted(client))?;
+        let end_ms = client.not_after_ms?;
+        if !self.is_wanted(client) {
+            return None;
+        }
+
         let last_part_ms = (end_ms - client.id.certificate.as_ref()?.not_before_ms) / LAST_PART;
         let is_renewed = last_part_ms < ENDS_SOON_MS && (self.is_operated() || !self.profile.trusted_ca.is_empty());
-        (!is_renewed || state.admitted_at_ms > end_ms - last_part_ms).then_some(end_ms)
+        if is_renewed && state.admitted_at_ms <= end_ms - last_part_ms {
+            return None;
+        }
+        Some(end_ms)
     }
 
     /// Returns the refusals of a client that is still shut out.
     fn refusals<'s>(&self, client: &KnownClient, state: &'s ClientState) -> Option<&'s Refusals> {
         let refusals = state.refusals.as_ref().filter(|last| self.now_ms - last.at_ms < REFUSED_MS)?;
+
         let is_back = self.clients.iter().any(|(other, its)| {
             let is_same_user = other.id.user() == client.id.user() || refusals.cause == RefusalCause::Nameless;
             is_same_user && other.id.host == client.id.host && its.connected_since_ms > refusals.at_ms
         });
-        (self.is_wanted(client) && !refusals.cause.is_on_purpose() && !is_back).then_some(refusals)
+        let is_shut_out = self.is_wanted(client) && !refusals.cause.is_on_purpose() && !is_back;
+        if is_shut_out { Some(refusals) } else { None }
     }
 
     /// Returns why this member would refuse the certificate of an open connection now.
@@ -125,8 +134,10 @@ impl ClientsNow<'_> {
         if !has_ended && (matches!(client.id.way, ClientWay::Proxied(_)) || self.is_operated()) {
             return None;
         }
-        let (cause, reason) = cause_of(&self.tls?.refusal(&self.profile, &state.chain)?);
-        (!cause.is_on_purpose()).then_some(reason)
+
+        let refusal = self.tls?.refusal(&self.profile, &state.chain)?;
+        let (cause, reason) = cause_of(&refusal);
+        if cause.is_on_purpose() { None } else { Some(reason) }
     }
 
     /// Returns whether a client has left, and somebody at its host refuses this member.
@@ -140,20 +151,27 @@ impl ClientsNow<'_> {
 
     /// Returns why a client may refuse a certificate that this member has got since it connected.
     fn distrust(&self, client: &KnownClient, state: &ClientState) -> Option<(Risk, String)> {
-        let accepted = state.accepted.as_ref().filter(|_| state.connections > 0 || self.stays_away(client, state))?;
+        let accepted = state.accepted.as_ref()?;
+        if state.connections == 0 && !self.stays_away(client, state) {
+            return None;
+        }
         let shown = self.tls?.own_certificate().filter(|shown| shown != accepted)?;
+
         if let Ok(called) = state.called.parse::<Authority>() {
             let host = called.host().trim_matches(['[', ']']);
             if Certificate::read(accepted).ok()?.is_for(host) && !Certificate::read(&shown).ok()?.is_for(host) {
                 return Some((Risk::HostNotNamed, format!("the member's new certificate does not name {host}")));
             }
         }
+
         if issuer_of(accepted) == issuer_of(&shown) {
             None
         } else if state.connections == 0 {
             Some((Risk::Refused, "it distrusts the member's new CA, until it restarts with a new ca.crt".to_string()))
+        } else if self.is_operated() {
+            None
         } else {
-            (!self.is_operated()).then(|| (Risk::UntriedCa, String::new()))
+            Some((Risk::UntriedCa, String::new()))
         }
     }
 
@@ -163,7 +181,7 @@ impl ClientsNow<'_> {
         let risks = [
             self.refusals(client, state).map(|last| (Risk::Refused, last.reason.clone())),
             self.next_refusal(client, state).map(|reason| (Risk::CannotReconnect, reason)),
-            ends_soon.then(|| (Risk::EndsSoon, String::new())),
+            if ends_soon { Some((Risk::EndsSoon, String::new())) } else { None },
             self.distrust(client, state),
         ];
         risks.into_iter().flatten().max().unwrap_or_default()
@@ -177,7 +195,9 @@ impl ClientsNow<'_> {
             ClientWay::OwnListener => (Way::OwnListener, 0),
             ClientWay::Proxied(entrance) => (Way::Proxied, entrance.cluster_id),
         };
-        let ((risk, reason), refusals) = (self.risk(client, state), state.refusals.as_ref());
+        let (risk, reason) = self.risk(client, state);
+        let refusals = state.refusals.as_ref();
+
         api::KnownClient {
             serial: certificate.serial.iter().map(|byte| format!("{byte:02x}")).collect(),
             user: certificate.user,

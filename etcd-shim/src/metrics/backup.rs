@@ -20,6 +20,7 @@ pub(super) fn render(out: &mut String, cell: &Cell, archiving: Option<&Arc<Archi
                 "The moment up to which the backup has writes that the cell has lost, in seconds since 1970; 0 if it has none";
         }
     }
+
     const ARRIVED: &str = "tenure_restored_bytes";
     family(out, ARRIVED, "gauge", "Bytes written so far of a tenant that is being restored, copied or moved here");
     for arrival in cell.arrivals() {
@@ -49,6 +50,7 @@ fn of_backup(out: &mut String, archiving: &Archiving) {
                 "1 unless the last attempt to write or check the backup failed, or its store has lost what a restore needs";
         }
     }
+
     metric_table! {
         out,
         counter "tenure_backup_failures_total" = progress.failures,

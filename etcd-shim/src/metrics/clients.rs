@@ -24,24 +24,30 @@ pub(super) fn render(out: &mut String, cell: &Cell, clients: &Clients) {
         gauge "tenure_client_connections_max" = connections.most,
             "Places that memory and open files allow such a listener. Further clients wait";
     }
+
     family(out, REFUSALS, "counter", "Connections that this member has refused, by cause, also those of strangers");
     for (cause, count) in clients.refusals() {
         let _ = writeln!(out, "{REFUSALS}{{cause=\"{cause}\"}} {count}");
     }
 
-    let (mut ends, mut refused) = (Vec::new(), BTreeMap::<_, usize>::new());
+    let mut ends = Vec::new();
+    let mut refused = BTreeMap::<_, usize>::new();
     for name in clients.tenant_names() {
         let Some(now) = cell.tenant(&name).map(|tenant| clients.now(&tenant)) else { continue };
-        ends.extend(now.first_end_ms().map(|end_ms| (end_ms / 1_000, name.clone())));
+        if let Some(end_ms) = now.first_end_ms() {
+            ends.push((end_ms / 1_000, name.clone()));
+        }
         for cause in now.refused() {
             *refused.entry((name.clone(), cause.name())).or_default() += 1;
         }
     }
+
     ends.sort_unstable();
     family(out, ENDS, "gauge", "When the first certificate expires with which a client of the tenant is connected");
     for (seconds, tenant) in ends.iter().take(TENANTS_SHOWN_MAX) {
         let _ = writeln!(out, "{ENDS}{{tenant=\"{tenant}\"}} {seconds}");
     }
+
     let help = "Clients of the tenant that were refused within five minutes, not on purpose, and are not back";
     family(out, REFUSED, "gauge", help);
     for ((tenant, cause), count) in refused.iter().take(TENANTS_SHOWN_MAX) {

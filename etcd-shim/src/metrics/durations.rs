@@ -25,7 +25,8 @@ fn type_of(method: &str) -> Option<String> {
     match TYPES.iter().find(|(known, _)| *known == method) {
         Some((_, type_)) => Some(type_.to_string()),
         None if method.starts_with("Auth") => Some(method.to_string()),
-        None => ["User", "Role"].iter().any(|kind| method.starts_with(kind)).then(|| format!("Auth{method}")),
+        None if method.starts_with("User") || method.starts_with("Role") => Some(format!("Auth{method}")),
+        None => None,
     }
 }
 
@@ -59,6 +60,7 @@ impl RequestDurations {
                 buckets(out, REQUESTS, &format!("success=\"{success}\",type=\"{type_}\","), &histogram.snapshot());
             }
         }
+
         const RANGES: &str = "etcd_server_range_duration_seconds";
         family(out, RANGES, "histogram", "Seconds that the ranges of all tenants took");
         for (success, histogram) in [false, true].into_iter().zip(&self.ranges) {

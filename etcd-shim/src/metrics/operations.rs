@@ -19,6 +19,7 @@ pub(super) fn render(out: &mut String, tenant: &Tenant, calls: &RpcMetrics) {
     ] {
         metric(out, name, "counter", help, count);
     }
+
     let lagging = tenant.reader().lagging_watchers();
     metric(out, "etcd_debugging_mvcc_slow_watcher_total", "gauge", "Watchers that read history to catch up", lagging);
     let auth_revision = tenant.reader().auth().unwrap_or_default().revision;

@@ -193,9 +193,13 @@ pub(crate) struct RpcMetrics {
 
 impl Default for RpcMetrics {
     fn default() -> Self {
-        let durations = Arc::new(RequestDurations::new(METHODS.len()));
-        let (tenants, kept, health) = Default::default();
-        RpcMetrics { durations, tenants, kept, health, is_extensive: false }
+        RpcMetrics {
+            durations: Arc::new(RequestDurations::new(METHODS.len())),
+            tenants: Arc::default(),
+            kept: Arc::default(),
+            health: Arc::default(),
+            is_extensive: false,
+        }
     }
 }
 
@@ -230,12 +234,10 @@ impl RpcMetrics {
         if let Some(counters) = self.tenants.read().get(&tenant) {
             return Arc::clone(counters);
         }
-        Arc::clone(
-            self.tenants
-                .write()
-                .entry(tenant)
-                .or_insert_with(|| Arc::new(TenantCounters::new(tenant, &self.durations))),
-        )
+
+        let mut tenants = self.tenants.write();
+        let counters = tenants.entry(tenant).or_insert_with(|| Arc::new(TenantCounters::new(tenant, &self.durations)));
+        Arc::clone(counters)
     }
 
     /// Counts the beginning of a call. `path` is that of its HTTP request. Returns `None` for a
@@ -243,19 +245,23 @@ impl RpcMetrics {
     pub(crate) fn begin(&self, tenant: TenantId, path: &str) -> Option<RunningCall> {
         let (service, name) = service_and_method(path)?;
         let method = METHODS.iter().position(|(known, method, _)| *method == name && *known == service)?;
+
         let traffic = Traffic { counters: self.of(tenant), method };
         traffic.method().started.fetch_add(1, Ordering::Relaxed);
+
         let is_unary = METHODS[method].2 == UNARY;
         if is_unary && self.is_extensive {
             traffic.method().latency.get_or_init(Box::default);
         }
-        Some(RunningCall { traffic, handled: false, began: is_unary.then(Instant::now) })
+        let began = if is_unary { Some(Instant::now()) } else { None };
+        Some(RunningCall { traffic, handled: false, began })
     }
 
     /// Returns how many messages the tenant's clients have sent to a method.
     pub(crate) fn messages_received(&self, tenant: TenantId, method: &str) -> u64 {
         let tenants = self.tenants.read();
-        let mut all = tenants.get(&tenant).into_iter().flat_map(|counters| METHODS.iter().zip(&counters.methods));
+        let Some(counters) = tenants.get(&tenant) else { return 0 };
+        let mut all = METHODS.iter().zip(&counters.methods);
         all.find(|((_, name, _), _)| *name == method).map_or(0, |(_, of)| of.messages_received.load(Ordering::Relaxed))
     }
 
@@ -301,17 +307,20 @@ impl RpcMetrics {
     pub(crate) fn render(&self, tenant: TenantId, out: &mut String) {
         let none = Arc::new(TenantCounters::new(tenant, &self.durations));
         let counters = self.tenants.read().get(&tenant).cloned().unwrap_or(none);
+
         let started = "Calls that began, by method";
         counters.render_methods(out, "grpc_server_started_total", started, |method| &method.started);
         let received = "Messages that came in from clients, by method";
         counters.render_methods(out, "grpc_server_msg_received_total", received, |method| &method.messages_received);
         let sent = "Messages that went out to clients, by method";
         counters.render_methods(out, "grpc_server_msg_sent_total", sent, |method| &method.messages_sent);
+
         counters.render_handled(out);
         counters.render_clients(out);
         if self.is_extensive {
             counters.render_latencies(out);
         }
+
         for (name, help, bytes) in [
             (
                 "etcd_network_client_grpc_received_bytes_total",
@@ -385,6 +394,7 @@ impl RunningCall {
             self.handled = true;
             let number = usize::try_from(i32::from(code)).unwrap_or(0);
             self.traffic.method().handled[number.min(CODES.len() - 1)].fetch_add(1, Ordering::Relaxed);
+
             if let Some(began) = self.began {
                 let took = began.elapsed();
                 let Traffic { counters, method } = &self.traffic;

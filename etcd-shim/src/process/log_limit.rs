@@ -27,9 +27,12 @@ impl<const LINES: u32, const SECONDS: u64> LogLimit<LINES, SECONDS> {
     pub(crate) fn line_after(&self, left_out: u64, now: Instant) -> Option<u64> {
         let mut count = self.0.lock();
         count.left_out += left_out;
+
         if count.began.is_none_or(|began| now.saturating_duration_since(began) >= Duration::from_secs(SECONDS)) {
-            (count.began, count.lines) = (Some(now), 0);
+            count.began = Some(now);
+            count.lines = 0;
         }
+
         if count.lines == LINES {
             count.left_out += 1;
             return None;

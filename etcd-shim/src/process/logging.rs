@@ -151,10 +151,12 @@ where
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let mut time = String::new();
         SystemTime.format_time(&mut Writer::new(&mut time))?;
+
         let metadata = event.metadata();
         let mut fields = Fields(Map::new());
         event.record(&mut fields);
         let message = fields.0.remove("message").unwrap_or_default();
+
         let level = match *metadata.level() {
             Level::ERROR => "error",
             Level::WARN => "warn",
@@ -162,11 +164,13 @@ where
             Level::DEBUG | Level::TRACE => "debug",
         };
         let caller = format!("{}:{}", metadata.target(), metadata.line().unwrap_or(0));
+
         if self.0 == LogFormat::Console {
             let message = escaped(message.as_str().unwrap_or_default());
             let fields = escaped(&Value::Object(fields.0).to_string());
             return writeln!(writer, "{time}\t{level}\t{caller}\t{message}\t{fields}");
         }
+
         let mut line =
             format!(r#"{{"level":"{level}","ts":"{time}","caller":{},"msg":{message}"#, Value::String(caller));
         for (name, value) in fields.0 {
