@@ -147,21 +147,21 @@ pub(crate) enum NoTenant {
 /// `etcd.example` is the cell's domain.
 pub(crate) fn tenant_of_server_name<'a>(server_name: &'a str, cell_domain: &str) -> Option<&'a str> {
     let name = server_name.strip_suffix(cell_domain)?.strip_suffix('.')?;
-    (!name.contains('.')).then_some(name)
+    if name.contains('.') { None } else { Some(name) }
 }
 
 /// Returns the tenant that a certificate names, if that is its only URI that begins with `tenure:`.
 pub(crate) fn sole_tenant_of(certificate: &PeerCertificate) -> Option<&str> {
     let mut ours = certificate.uris.iter().filter(|uri| uri.starts_with(OUR_URIS));
     let name = ours.next()?.strip_prefix(TENANT_URI_PREFIX)?;
-    ours.next().is_none().then_some(name)
+    if ours.next().is_none() { Some(name) } else { None }
 }
 
 /// Returns the tenant whose clients another cell passes on with this certificate.
 pub(crate) fn passed_on_tenant(certificate: &PeerCertificate) -> Option<&str> {
     let mut ours = certificate.uris.iter().filter(|uri| uri.starts_with(OUR_URIS));
     let name = ours.next()?.strip_prefix(PASSES_ON_URI_PREFIX)?;
-    ours.next().is_none().then_some(name)
+    if ours.next().is_none() { Some(name) } else { None }
 }
 
 /// Returns whether another cell's certificate was signed for the move that brings this tenant. A
@@ -221,6 +221,7 @@ pub(crate) fn resolve(
     {
         return Err(NoTenant::NameDisagrees { name: name.to_string(), other: other.to_string() });
     }
+
     match (listener, certificate, named) {
         (Some(listener), _, Some(named)) if named != listener => {
             Err(NoTenant::Disagree { certificate: named, listener: listener.to_string() })

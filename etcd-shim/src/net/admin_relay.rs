@@ -88,11 +88,13 @@ pub(super) async fn relay(
     let body = read_whole(Body::new(request.into_body()), REQUEST_BYTES_MAX).await?;
     let call = RelayedCall { path, body, administrator }.encode_to_vec();
     let answer = cell.call_admin(id, call).await.map_err(with_reason)?;
+
     let RelayedAnswer { body, code, text, details } =
         Message::decode(answer).map_err(|error| Status::internal(error.to_string()))?;
     if Code::from(code) != Code::Ok {
         return Err(Status::with_details(code.into(), text, details.into()));
     }
+
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
     let frames = [Frame::data(Bytes::from(body)), Frame::trailers(trailers)].map(Ok::<_, Status>);
@@ -144,16 +146,19 @@ async fn serve(mut server: AdminServer<AdminService>, call: &[u8]) -> Result<Vec
         Message::decode(call).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let request = Request::post(path).body(Body::new(Full::new(Bytes::from(body))));
     let mut request = request.map_err(|error| Status::invalid_argument(error.to_string()))?;
+
     let path = request.uri().path();
     // A move asks each member whether it reaches the new cell. Only the leader orders a skip.
     let needs_this_member = path.ends_with("/ForwardTenant") || path.ends_with("/SkipCommand");
     if check_read_only(path).is_err() && !needs_this_member {
         return Err(Status::invalid_argument("any member serves this call: want its path without /members/ID"));
     }
+
     let Administrator { name, serial, user, address } = administrator;
     let address = address.and_then(|address| address.parse().ok());
     let line = Line::begin(AuditedCaller::new(name.as_deref(), serial.as_deref(), user, address), path);
     request.extensions_mut().insert(line.call());
+
     let Ok(response) = tonic::codegen::Service::call(&mut server, request).await;
     line.end(response.headers());
     check_status(response.headers())?;
@@ -167,7 +172,9 @@ fn check_status(headers: &HeaderMap) -> Result<(), Status> {
 async fn read_whole(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, Status> {
     let mut whole = Vec::new();
     while let Some(frame) = body.frame().await.transpose()? {
-        frame.trailers_ref().map_or(Ok(()), check_status)?;
+        if let Some(trailers) = frame.trailers_ref() {
+            check_status(trailers)?;
+        }
         whole.extend_from_slice(&frame.into_data().unwrap_or_default());
         if whole.len() > bytes_max {
             return Err(Status::out_of_range("too long to be relayed: call that member itself"));

@@ -99,6 +99,7 @@ impl ListenerServices {
     /// `line` is the answer of a log's limit.
     fn log_refusal(&self, line: Option<u64>, shown: &Shown, reason: impl std::fmt::Display) {
         let Some(left_out) = line else { return };
+
         let address = shown.end.address.map(|address| address.to_string()).unwrap_or_default();
         let common_name = shown.certificate.as_ref().and_then(|certificate| certificate.common_name.as_deref());
         tracing::warn!(
@@ -127,11 +128,12 @@ pub(crate) fn check_named(terms: &Terms, shown: &Shown, sharing: Sharing, cell: 
 }
 
 pub(crate) fn identify(terms: &Terms, shown: &Shown) -> Result<ConnectionIdentity, NoTenant> {
-    let certificate = shown.certificate.as_ref().filter(|_| terms.client_cert_auth);
+    let certificate = if terms.client_cert_auth { shown.certificate.as_ref() } else { None };
     let domain = terms.cell_domain.as_deref();
     let named = shown.server_name.as_deref().zip(domain).and_then(|(name, domain)| tenant_of_server_name(name, domain));
     let of_listener = if is_nameless(terms, shown) { Some(DEFAULT_TENANT) } else { terms.tenant.as_deref() };
     let tenant = resolve(of_listener, certificate, named)?;
+
     let common_name = certificate.and_then(|certificate| certificate.common_name.as_deref());
     Ok(ConnectionIdentity::new(&tenant, common_name))
 }
@@ -145,10 +147,8 @@ pub(crate) fn check_administrator(cell: &Cell, shown: &Shown) -> Result<(), NoTe
             // Administrators belong to the operator, whose tenant is `default`. So that tenant's
             // profile has the serial numbers of their revoked certificates.
             let operators = cell.tenant(DEFAULT_TENANT).map(|tenant| tenant.profile());
-            match operators.is_some_and(|profile| profile.revoked.contains_key(&certificate.serial[..])) {
-                true => Err(NoTenant::Revoked),
-                false => Ok(()),
-            }
+            let is_revoked = operators.is_some_and(|profile| profile.revoked.contains_key(&certificate.serial[..]));
+            if is_revoked { Err(NoTenant::Revoked) } else { Ok(()) }
         }
         (None, Some(_)) => Ok(()),
         (None, None) => Err(NoTenant::NotAdmin),
@@ -165,6 +165,7 @@ pub(crate) fn check_monitor(
 ) -> Result<ConnectionIdentity, NoTenant> {
     check_named(terms, shown, sharing, cell)?;
     let identity = identify(terms, shown)?;
+
     match shown.certificate.as_ref().zip(identity.tenant_in(cell)) {
         Some((shown, tenant)) if tenant.profile().is_revoked(&shown.serial, shown.not_before_ms) => {
             Err(NoTenant::Revoked)
@@ -205,16 +206,20 @@ impl Guest {
         let Shown { certificate, chain, passed_on_by, .. } = shown;
         let certificate = certificate.clone();
         check_named(terms, shown, services.sharing, &services.http.cell)?;
+
         let tenant = services.http.cell.tenant(identity.tenant());
         let profile = tenant.as_ref().map(Tenant::profile);
         let trusted_ca = profile.as_ref().map(|profile| profile.trusted_ca.clone()).unwrap_or_default();
         let served_by = profile.as_ref().and_then(|profile| profile.served_by()).cloned().map(Box::new);
+
         let vouching = match (&certificate, &shown.vouching) {
             (None, _) => Some(Vouching::default()),
             // Only the cell that serves the tenant knows its present CAs.
-            (_, Some(said)) => Some(said.clone()).filter(|Vouching { signer }| {
-                served_by.is_some() || signer.as_ref().is_none_or(|signer| is_trusted(&trusted_ca, signer))
-            }),
+            (_, Some(said)) => {
+                let counts =
+                    served_by.is_some() || said.signer.as_ref().is_none_or(|signer| is_trusted(&trusted_ca, signer));
+                if counts { Some(said.clone()) } else { None }
+            }
             // The certificate is verified again, now that the tenant is known. The tenant may have
             // been found by the listener or by the server name. Or the tenant may have removed the
             // CA that verified it during the handshake.
@@ -226,6 +231,7 @@ impl Guest {
         if vouching.is_none() && served_by.is_none() {
             return Err(NoTenant::OtherAuthority);
         }
+
         let (used, counted) = match &tenant {
             Some(tenant) => {
                 check_welcome(tenant, certificate.as_ref(), &trusted_ca)?;
@@ -235,8 +241,10 @@ impl Guest {
                 if tenant.reader().is_elsewhere() && served_by.is_none() {
                     return Err(NoTenant::Awaited);
                 }
+
                 let used = services.http.metrics.rpc.connected(&services.http.cell, tenant.id());
                 identity.admit(Some(tenant.charged_to(Arc::clone(&used))));
+
                 // A tenant gets at most three quarters of a shared listener's connections. On its
                 // own listener, or as the only tenant, it takes a slot from nobody.
                 let is_alone = terms.tenant.is_some() || !services.sharing.is_on(&services.http.cell);
@@ -252,6 +260,7 @@ impl Guest {
             }
         };
         let counted = counted.ok_or(NoTenant::TooManyConnections)?;
+
         let listed = tenant.as_ref().map(|tenant| services.note_admitted(terms, shown, tenant.name()));
         identity.client = listed.as_ref().map(|listed| Arc::clone(listed.client()));
         let passed_on_by = passed_on_by.clone();
@@ -291,9 +300,10 @@ impl Guest {
 
     /// Ends when the connection has to be closed, with the reason.
     pub(crate) async fn expelled(&self, cell: &Cell) -> NoTenant {
-        // The others depend on other tenants too. They are few, or the cell has one tenant.
-        let Some(tenant) = self.tenant.as_ref().filter(|_| !self.is_nameless) else {
-            return Box::pin(until_refused(cell, || self.check_again(cell))).await;
+        let tenant = match &self.tenant {
+            Some(tenant) if !self.is_nameless => tenant,
+            // The others depend on other tenants too. They are few, or the cell has one tenant.
+            Some(_) | None => return Box::pin(until_refused(cell, || self.check_again(cell))).await,
         };
 
         loop {
@@ -349,6 +359,7 @@ pub(crate) fn check_welcome(
     if profile.phase == TenantPhase::Suspended && profile.served_by().is_none() {
         return Err(NoTenant::Suspended);
     }
+
     match certificate.filter(|certificate| certificate.not_before_ms != PeerCertificate::NONE_MS) {
         None if !profile.trusted_ca.is_empty() => Err(NoTenant::NoCertificate),
         Some(certificate) if profile.is_revoked(&certificate.serial, certificate.not_before_ms) => {

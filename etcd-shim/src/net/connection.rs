@@ -130,6 +130,7 @@ where
             None => Some(Box::pin(request)),
         };
         let Some(request) = request else { return };
+
         let alive = self.clone();
         match alive.share.clone() {
             Some((turns, used)) => {
@@ -211,6 +212,7 @@ pub(crate) async fn connection(
     if terms.tls.is_some() && !Box::pin(stream.awaits_handshake(terms, services, &draining)).await {
         return tracing::debug!("a client that says nothing, or has left");
     }
+
     match stream {
         ClientStream::Tcp(stream) => {
             // On a socket for both families, a client of IPv4 has a mapped address.
@@ -240,10 +242,14 @@ async fn secured<S>(
         return identified(terms, services, stream, shown, draining, alive).await;
     };
     let Some((stream, mut shown)) = Box::pin(secure(terms, services, tls, stream, end)).await else { return };
+
     // A CA in the chain may become a tenant's. Few chains have such a CA, hence the box.
     let foreign = std::mem::take(&mut shown.foreign);
-    let watch = || tls.separation.until_refused(&foreign, || check_signers(terms, &foreign));
-    let refused = OptionFuture::from((!foreign.is_empty()).then(|| Box::pin(watch())));
+    let refused = OptionFuture::from(if foreign.is_empty() {
+        None
+    } else {
+        Some(Box::pin(tls.separation.until_refused(&foreign, || check_signers(terms, &foreign))))
+    });
     tokio::select! {
         () = identified(terms, services, stream, shown, draining, alive) => {}
         Some(reason) = refused => tracing::info!(reason = reason_of(&reason), "close a connection"),
@@ -263,9 +269,13 @@ async fn identified<S>(
     if terms.serves.is_for_operators() {
         return Box::pin(of_operator(terms, services, stream, shown, draining, alive)).await;
     }
+
     let Some((stream, guest)) = Box::pin(admitted(terms, services, stream, *shown, &draining)).await else { return };
-    let (turns, used) = (Arc::clone(&services.turns), Arc::clone(&guest.used));
+
+    let turns = Arc::clone(&services.turns);
+    let used = Arc::clone(&guest.used);
     let alive = Alive { share: Some((Arc::clone(&turns), Arc::clone(&used))), ..alive };
+
     let (leave, to_leave) = oneshot::channel::<()>();
     let leaving = pin!(async {
         tokio::select! {
@@ -273,12 +283,15 @@ async fn identified<S>(
             _ = to_leave => {}
         }
     });
+
     let client = Client { identity: guest.identity.clone(), receiver: guest.receiver() };
     let budget = Arc::<TurnBudget>::default();
     let served = pin!(served(terms, services, stream, client, Arc::clone(&budget), leaving, alive));
+
     let expelled = pin!(async {
         let reason = guest.expelled(&services.http.cell).await;
         tracing::info!(tenant = guest.identity.tenant(), %reason, "close a connection");
+
         // The client reconnects with the certificate that counts now. None of its running requests
         // need fail for that.
         let may_return = matches!(reason, NoTenant::Revoked | NoTenant::OtherAuthority | NoTenant::Moved);
@@ -286,6 +299,7 @@ async fn identified<S>(
             tokio::time::sleep(if reason == NoTenant::Moved { MOVED_TIMEOUT } else { LEAVE_TIMEOUT }).await;
         }
     });
+
     tokio::select! {
         () = fairly(turns, used, Some(budget), served) => {}
         () = when_woken(expelled) => {}
@@ -322,9 +336,14 @@ async fn of_operator<S>(
         match check() {
             Ok(identity) => {
                 // Sharing the cell would shut this reader out.
-                let _listed =
-                    is_nameless(terms, &shown).then(|| services.note_admitted(terms, &shown, identity.tenant()));
-                let (client, leaving) = (Client { identity, receiver: None }, pin!(asked_to_drain(draining)));
+                let _listed = if is_nameless(terms, &shown) {
+                    Some(services.note_admitted(terms, &shown, identity.tenant()))
+                } else {
+                    None
+                };
+
+                let client = Client { identity, receiver: None };
+                let leaving = pin!(asked_to_drain(draining));
                 let refused = until_refused(&services.http.cell, || check().map(drop));
                 tokio::select! {
                     () = served(terms, services, stream, client, Arc::default(), leaving, alive) => {}
@@ -348,18 +367,32 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let proxy = Shown { end: shown.end, ..Shown::default() };
-    let refuse = |error: io::Error| match error.kind() == io::ErrorKind::PermissionDenied {
-        true => services.refuse_connection(&proxy, error),
-        false => tracing::debug!(%error, "a client that another cell passes on"),
+    let (stream, shown) = match introduced(terms, services, stream, shown).await {
+        Ok(introduced) => introduced,
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            services.refuse_connection(&proxy, error);
+            return None;
+        }
+        Err(error) => {
+            tracing::debug!(%error, "a client that another cell passes on");
+            return None;
+        }
     };
-    let (stream, shown) = introduced(terms, services, stream, shown).await.map_err(refuse).ok()?;
+
     let identity = identify(terms, &shown);
     if let Ok(identity) = &identity {
         arrived(services, identity).await;
     }
-    let guest = identity.and_then(|identity| Guest::admit(terms, services, identity, &shown));
-    let guest = guest.inspect_err(|reason| services.note_refused(terms, &shown, reason));
-    let guest = guest.map_err(|reason| services.refuse_guest(&shown, &reason)).ok()?;
+
+    let guest = match identity.and_then(|identity| Guest::admit(terms, services, identity, &shown)) {
+        Ok(guest) => guest,
+        Err(reason) => {
+            services.note_refused(terms, &shown, &reason);
+            services.refuse_guest(&shown, &reason);
+            return None;
+        }
+    };
+
     if guest.served_by.is_none() {
         return Some((stream, guest));
     }
@@ -381,32 +414,36 @@ where
     let Some(tenant) = shown.certificate.as_ref().and_then(passed_on_tenant).map(str::to_string) else {
         return Ok((stream, shown));
     };
+
     // A tenant's own CA may sign whatever it likes, but not this.
-    if terms
-        .tls
-        .as_ref()
-        .zip(shown.certificate.as_ref())
-        .and_then(|(tls, of)| tls.signer(None, of, &shown.chain))
-        .is_none()
-    {
+    let is_signed_by_cell = match (&terms.tls, &shown.certificate) {
+        (Some(tls), Some(of_cell)) => tls.signer(None, of_cell, &shown.chain).is_some(),
+        (None, _) | (_, None) => false,
+    };
+    if !is_signed_by_cell {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the cell's CA has not signed its certificate"));
     }
+
     let (certificate, chain, vouching, origin) =
         tokio::time::timeout(HANDSHAKE_TIMEOUT, let_in(&mut stream, &tenant)).await??;
+
     let cell = &services.http.cell;
     if let Some(tenant) = cell.tenant(&tenant) {
         let profile = tenant.profile();
         if shown.certificate.as_ref().is_some_and(|of_cell| is_cell_revoked(&profile, of_cell)) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the other cell's certificate was revoked"));
         }
+
         let is_old = cell.store().timeline().id == 0;
         let has_let_go = shown.certificate.as_ref().is_some_and(|of_cell| is_of_move(of_cell, &tenant, is_old));
         if has_let_go && matches!(profile.transit, Some(Transit::Awaited { .. })) {
             cell.serve_tenant(&tenant).await.map_err(io::Error::other)?;
         }
     }
+
     let address = origin.address.and_then(|address| address.parse().ok()).or(shown.end.address);
-    let (passed_on_by, end) = (shown.certificate.map(Arc::new), OtherEnd { address, ..shown.end });
+    let passed_on_by = shown.certificate.map(Arc::new);
+    let end = OtherEnd { address, ..shown.end };
     let entrance = Some(origin.entrance.unwrap_or_default());
     Ok((
         stream,
@@ -442,10 +479,13 @@ where
             "too few open files are allowed to pass it on (ulimit -Hn), or the memory allows no further connection",
         );
     };
-    let (client, leaving) = ((shown.certificate.as_ref(), &shown.chain), asked_to_drain(draining).shared());
+
+    let client = (shown.certificate.as_ref(), &shown.chain);
+    let leaving = asked_to_drain(draining).shared();
     let entrance =
         shown.entrance.clone().or_else(|| Some(entrance_of(&services.http.cell, guest.identity.tenant()).into()));
     let origin = ClientOrigin { address: shown.end.address.map(|address| address.to_string()), entrance };
+
     tokio::select! {
         passed = pass_on(stream, to, client, guest.vouching.clone(), origin, leaving) => {
             if let Err(error) = passed {
@@ -480,13 +520,18 @@ async fn administered<S>(
 {
     let mut builder = auto::Builder::new(alive).http2_only();
     builder.http2().timer(TokioTimer::new()).max_header_list_size(HEADERS_BYTES_MAX);
-    let (admin, cell) = (services.admin.server.clone(), services.http.cell.clone());
+
+    let admin = services.admin.server.clone();
+    let cell = services.http.cell.clone();
     let is_read_only = shown.certificate.as_ref().is_some_and(is_read_only);
     let administrator = Administrator::new(shown.certificate.as_ref(), shown.end.user, shown.end.address);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         let line = Line::begin(caller.clone(), request.uri().path());
         request.extensions_mut().insert(line.call());
-        let (mut admin, cell, administrator) = (admin.clone(), cell.clone(), administrator.clone());
+
+        let mut admin = admin.clone();
+        let cell = cell.clone();
+        let administrator = administrator.clone();
         async move {
             let allowed = if is_read_only { check_read_only(request.uri().path()) } else { Ok(()) };
             let Ok(response) = match allowed {
@@ -500,6 +545,7 @@ async fn administered<S>(
             Ok::<_, std::convert::Infallible>(response)
         }
     });
+
     let connection = pin!(builder.serve_connection(TokioIo::new(stream), service).into_owned());
     let driver = Arc::<OwnRequests>::default().driver();
     if let Err(error) = until_left(connection, pin!(asked_to_drain(draining)), driver).await {
@@ -531,15 +577,18 @@ async fn served<S>(
     let open = ConnectionRequests::default();
     let (stream, uncork) = cork(SendRate::new(stream, receiver));
     let mut io = AnyAuthority::new(PingGuard::new(stream, open.clone(), limits.ping_interval_min, HEADER_TIMEOUT));
+
     let own = Arc::new(OwnRequests::new(budget));
     let driver = own.driver();
     let executor = Alive { own: Some(Arc::clone(&own)), ..alive };
+
     // Under TLS a port for HTTP has offered HTTP/2.
     let only_http2 = match (terms.serves, &terms.tls) {
         (Serves::Grpc, _) => Some(true),
         (Serves::Http, None) => Some(false),
         (Serves::Http | Serves::Everything | Serves::Metrics | Serves::Admin, _) => None,
     };
+
     let identity = Arc::new(identity);
     // One for each connection. So its requests change no reference count that requests of other
     // connections change too.
@@ -551,7 +600,9 @@ async fn served<S>(
         if context.number == 1 {
             dispatch.note_mirror(&request);
         }
-        let (dispatch, identity) = (Arc::clone(&dispatch), Arc::clone(&identity));
+
+        let dispatch = Arc::clone(&dispatch);
+        let identity = Arc::clone(&identity);
         let open = open.open();
         let tenant = identity.tenant_in(&dispatch.services().cell);
         request.extensions_mut().insert(context);
@@ -562,6 +613,7 @@ async fn served<S>(
             unless_of_other_cell(dispatch.answer(request, tenant, open).await, &identity).await
         }
     });
+
     let connection = pin!(async move {
         let is_http2 = tokio::select! {
             is_http2 = io.is_http2() => is_http2?,
@@ -572,14 +624,17 @@ async fn served<S>(
             let connection = pin!(http2(executor, limits, window_bytes).serve_connection(TokioIo::new(io), service));
             return Ok(until_left(connection, leaving, driver).await?);
         }
+
         let mut connection =
             Box::pin(http1(executor).serve_connection_with_upgrades(TokioIo::new(io), service).into_owned());
         let ended = until_left(connection.as_mut(), leaving, driver).await;
         drop(connection);
+
         // On this task, so that a WebSocket takes turns and ends like any other connection.
         upgraded.serve_websocket().await;
         ended
     });
+
     match uncork.around(connection).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "connection ended"),

@@ -54,15 +54,20 @@ pub(crate) struct Handshakes {
 
 impl Handshakes {
     pub(crate) fn new() -> Arc<Self> {
-        let steps = Semaphore::new(usable_processors());
-        let (places, entrance) = (Semaphore::new(PLACES), Semaphore::new(1));
-        let (lobby, pace) = (Lobby::new(), Mutex::new(ReturnPace::new(false)));
-        Arc::new(Handshakes { lobby, pace, places, steps, entrance, is_crowded: AtomicBool::new(false) })
+        Arc::new(Handshakes {
+            lobby: Lobby::new(),
+            pace: Mutex::new(ReturnPace::new(false)),
+            places: Semaphore::new(PLACES),
+            steps: Semaphore::new(usable_processors()),
+            entrance: Semaphore::new(1),
+            is_crowded: AtomicBool::new(false),
+        })
     }
 
     /// Waits until a client's socket is readable. Returns false if that took too long.
     pub(crate) async fn has_spoken(&self, readable: impl Future) -> bool {
-        let (mut readable, began) = (pin!(readable), Instant::now());
+        let mut readable = pin!(readable);
+        let began = Instant::now();
         while timeout(SILENT_TIMEOUT, readable.as_mut()).await.is_err() {
             if self.is_crowded.load(Ordering::Relaxed) || began.elapsed() >= AMPLE_TIMEOUT {
                 return false;
@@ -82,11 +87,13 @@ impl Handshakes {
         // The crowd stays in the lobby, so these two plain queues are short.
         drop(self.places.acquire().await);
         drop(self.entrance.acquire().await);
+
         let mut pace = self.pace.lock().await;
         pace.wait(peers_serve).await;
         if has_left() {
             return false;
         }
+
         pace.spend();
         turn.used();
         true
@@ -96,7 +103,10 @@ impl Handshakes {
     /// client took too long. It needs a task of its own, because each wake counts as the client's.
     pub(crate) async fn run<T>(&self, handshake: impl Future<Output = T>, has_hello: &AtomicBool) -> Option<T> {
         let _place = self.places.acquire().await;
-        let (mut handshake, mut waited, mut is_woken) = (pin!(handshake), Duration::ZERO, true);
+
+        let mut handshake = pin!(handshake);
+        let mut waited = Duration::ZERO;
+        let mut is_woken = true;
         loop {
             // A silent client must not lengthen the line.
             let turn = if is_woken { self.turn(has_hello.load(Ordering::Relaxed)).await } else { None };
@@ -104,6 +114,7 @@ impl Handshakes {
                 return Some(done);
             }
             drop(turn);
+
             let patience = match (self.is_crowded.load(Ordering::Relaxed), has_hello.load(Ordering::Relaxed)) {
                 (false, false) if self.places.available_permits() == 0 => SILENT_TIMEOUT,
                 (false, true) if self.places.available_permits() > 0 => AMPLE_TIMEOUT,
@@ -114,10 +125,12 @@ impl Handshakes {
             if waited >= patience {
                 return None;
             }
+
             // The socket wakes this task, because the handshake has waited for it.
             let began = Instant::now();
             let _ = timeout(SILENT_TIMEOUT, async { futures::pending!() }).await;
-            (waited, is_woken) = (waited + began.elapsed(), began.elapsed() < SILENT_TIMEOUT);
+            waited += began.elapsed();
+            is_woken = began.elapsed() < SILENT_TIMEOUT;
         }
     }
 

@@ -21,6 +21,7 @@ fn id_of(terms: &Terms, shown: &Shown) -> ClientId {
         user: shortened(of.common_name.as_deref().unwrap_or_default()),
         not_before_ms: of.not_before_ms,
     });
+
     let way = match &shown.entrance {
         Some(entrance) => ClientWay::Proxied(entrance.clone()),
         None if is_nameless(terms, shown) => ClientWay::Nameless,
@@ -34,9 +35,11 @@ impl ListenerServices {
     pub(super) fn note_admitted(&self, terms: &Terms, shown: &Shown, tenant: &str) -> ClientConnection {
         let clients = &self.http.metrics.clients;
         let connection = clients.connect(tenant, id_of(terms, shown), &shown.chain);
+
         let tls = terms.tls.as_ref().map(|tls| clients.tls.get_or_init(|| tls.clone()));
         // A proxied client sees the certificate of its proxy.
-        let accepted = tls.filter(|_| shown.entrance.is_none()).and_then(|tls| tls.own_certificate());
+        let accepted = if shown.entrance.is_none() { tls.and_then(|tls| tls.own_certificate()) } else { None };
+
         let mut state = connection.client().state.lock();
         state.accepted = accepted;
         if let Some(name) = shown.server_name.as_ref().filter(|name| !state.called.starts_with(*name)) {
@@ -49,16 +52,20 @@ impl ListenerServices {
     /// Notes a refused connection. [`NoTenant::OtherAuthority`] stands for any chain that does not
     /// count.
     pub(super) fn note_refused(&self, terms: &Terms, shown: &Shown, reason: &NoTenant) {
-        let (clients, cell) = (&self.http.metrics.clients, &self.http.cell);
+        let clients = &self.http.metrics.clients;
+        let cell = &self.http.cell;
         let tenant = match identify(terms, shown) {
             Ok(identity) => identity.tenant_in(cell),
             Err(_) => shown.certificate.as_ref().and_then(sole_tenant_of).and_then(|name| cell.tenant(name)),
         };
+
         // A cell that proxies a tenant has not verified the certificate.
         let Some(tenant) = tenant.filter(|tenant| tenant.profile().served_by().is_none()) else {
             return clients.count_refusal(RefusalCause::Stranger);
         };
-        let (id, text) = (id_of(terms, shown), reason.to_string());
+
+        let id = id_of(terms, shown);
+        let text = reason.to_string();
         let (cause, text) = match reason {
             // The client gets in at its next attempt.
             NoTenant::Moved | NoTenant::Awaited | NoTenant::Gone => return,

@@ -128,7 +128,8 @@ impl Listener {
     ) -> Result<Self, ListenError> {
         let socket = bind(url).await?;
         let secure = matches!(url.scheme(), "https" | "unixs");
-        let tls = tls.filter(|_| secure);
+
+        let tls = if secure { tls } else { None };
         let terms = Terms {
             tenant,
             serves,
@@ -147,11 +148,10 @@ impl Listener {
     /// The system's.
     pub(crate) fn bind_admin_socket(path: PathBuf) -> io::Result<Self> {
         let socket = bind_socket_file(path, Some(Mode::from_raw_mode(0o600)))?;
-        let (serves, tls) = (Serves::Admin, None);
         let terms = Terms {
             tenant: None,
-            serves,
-            tls,
+            serves: Serves::Admin,
+            tls: None,
             client_cert_auth: false,
             cell_domain: None,
             handshakes: Handshakes::new(),
@@ -180,13 +180,16 @@ async fn bind_tcp(url: &Url) -> io::Result<Socket> {
     // A name may have addresses of both families. etcd listens on the first one, and prefers IPv4.
     let first = addresses.iter().find(|address| address.is_ipv4()).or(addresses.first());
     let address = *first.ok_or_else(|| io::Error::other("the name has no address"))?;
+
     // As in etcd, 0.0.0.0 means both families. The machine may lack IPv6, or another socket may
     // have the port there. Then IPv4 alone is served, and its error is the one that counts.
-    let listener = match address.ip() == Ipv4Addr::UNSPECIFIED {
-        true => listen((Ipv6Addr::UNSPECIFIED, port).into(), true)
-            .or_else(|error| listen(address, false).inspect(|_| tracing::warn!(%url, %error, "listen on IPv4 alone"))),
-        false => listen(address, false),
-    }?;
+    let listener = if address.ip() == Ipv4Addr::UNSPECIFIED {
+        listen((Ipv6Addr::UNSPECIFIED, port).into(), true)
+            .or_else(|error| listen(address, false).inspect(|_| tracing::warn!(%url, %error, "listen on IPv4 alone")))?
+    } else {
+        listen(address, false)?
+    };
+
     let port = listener.local_addr()?.port();
     Ok(Socket::Tcp(listener, (address.ip(), port).into()))
 }
@@ -221,6 +224,7 @@ fn bind_socket_file(path: PathBuf, mode: Option<Mode>) -> io::Result<Socket> {
     if std::os::unix::net::UnixStream::connect(&path).is_err() && path.exists() {
         std::fs::remove_file(&path)?;
     }
+
     let socket = UnixSocket::new_stream()?;
     match mode {
         Some(mode) => tenure_system::bind_with_mode(&socket, &path, mode)?,
@@ -244,14 +248,17 @@ pub(crate) enum Stop {
 /// is dropped, everything ends at once.
 pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut stop: watch::Receiver<Stop>) {
     let mut slots = services.slots.of_listener(listener.serves());
-    let (cell, mut departures) = (services.http.cell.clone(), Departures::new());
+    let cell = services.http.cell.clone();
+    let mut departures = Departures::new();
     if !listener.serves().is_for_operators() {
         listener.terms.handshakes.begin_pace().await;
     }
+
     let (sender, mut ended) = mpsc::channel(1);
     let alive = Alive { _sender: sender, share: None, own: None };
     let Listener { socket, terms } = listener;
     let shared = Arc::new((Arc::new(terms), services));
+
     loop {
         let accepted = tokio::select! {
             _ = stop.wait_for(|stop| *stop > Stop::NotYet) => break,
@@ -259,7 +266,8 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
         };
         match accepted {
             Ok((stream, slot)) => {
-                let (shared, alive) = (Arc::clone(&shared), alive.clone());
+                let shared = Arc::clone(&shared);
+                let alive = alive.clone();
                 let (draining, mut cutting) = departures.join();
                 tenure_tasks::spawn("connection", async move {
                     let _slot = slot;
@@ -276,15 +284,18 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
             }
         }
     }
+
     if let Socket::Unix(_, path) = &socket {
         let _ = std::fs::remove_file(path);
     }
     // Closes the socket. New clients are refused, and do not wait in its queue.
     drop((socket, shared, alive));
+
     tokio::select! {
         () = departures.send_away(departures.spread(&cell)) => {}
         _ = stop.wait_for(|stop| *stop == Stop::Cut) => {}
     }
+
     departures.cut_all();
     // Nothing is ever sent here. `recv` returns when the last connection and the last request have
     // dropped their senders.

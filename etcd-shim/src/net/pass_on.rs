@@ -108,6 +108,7 @@ where
         signer,
     });
     let mut let_in = LetIn { certificate, chain: chain.iter().map(|der| der.to_vec()).collect(), origin: Some(origin) };
+
     // What only describes the client must not keep it out.
     while mark != UNVERIFIED && let_in.encoded_len() > usize::from(most) && !let_in.chain.is_empty() {
         let_in.chain.pop();
@@ -117,6 +118,7 @@ where
     }
     let length = u16::try_from(let_in.encoded_len()).ok().filter(|length| *length <= most);
     let length = length.ok_or_else(|| io::Error::other("the client's certificate is too long"))?;
+
     let mut other = tokio::select! {
         other = reach(to, REACH_TIMEOUT) => other?,
         () = leaving.clone() => return Ok(()),
@@ -125,6 +127,7 @@ where
     other.write_all(&let_in.encode_to_vec()).await?;
     drop(let_in);
     other.flush().await?;
+
     match relay(stream, other, leaving).await {
         Err(error) if is_alert(&error) => return Err(error),
         Err(error) => tracing::debug!(%error, "a proxied connection has ended"),
@@ -143,19 +146,18 @@ pub(crate) async fn let_in<S: AsyncRead + Unpin>(
     let length = stream.read_u16().await?;
     let mut said = vec![0; usize::from(length & !UNVERIFIED)];
     stream.read_exact(&mut said).await?;
+
     let LetIn { certificate, chain, origin } =
         LetIn::decode(&said[..]).map_err(|_| invalid("the other cell does not say who it is"))?;
     let chain: Chain = chain.into_iter().map(CertificateDer::from).collect();
     let origin = origin.unwrap_or_default();
+
     if length & UNVERIFIED != 0 {
         let shown = chain.first().and_then(read_certificate).filter(|of| sole_tenant_of(of) == Some(tenant));
-        return Ok((
-            shown.ok_or_else(|| invalid("the client's certificate is not that tenant's"))?,
-            chain,
-            None,
-            origin,
-        ));
+        let shown = shown.ok_or_else(|| invalid("the client's certificate is not that tenant's"))?;
+        return Ok((shown, chain, None, origin));
     }
+
     let none = LetInCertificate { not_before_ms: PeerCertificate::NONE_MS, ..Default::default() };
     let LetInCertificate { common_name, serial, not_before_ms, signer } = certificate.unwrap_or(none);
     let uris = vec![format!("{TENANT_URI_PREFIX}{tenant}")];

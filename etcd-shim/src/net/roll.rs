@@ -52,6 +52,7 @@ pub(crate) fn too_long_a_stop(shutdown_delay: Option<Duration>, shutdown_timeout
     if needed <= shutdown_timeout {
         return None;
     }
+
     let seconds = needed.as_millis().div_ceil(1_000);
     Some(format!(
         "with its --shutdown-delay this member needs {seconds} s to stop, but it is killed after {} s, which cuts its \
@@ -95,7 +96,8 @@ pub(super) struct ReturnPace {
 impl ReturnPace {
     pub(super) fn new(is_paced: bool) -> Self {
         let now = Instant::now();
-        let (until, due) = (is_paced.then(|| now + RETURN_WITHIN), now.checked_sub(SAVED_MAX).unwrap_or(now));
+        let until = if is_paced { Some(now + RETURN_WITHIN) } else { None };
+        let due = now.checked_sub(SAVED_MAX).unwrap_or(now);
         ReturnPace { each: time_per_connection(), until, due, ask_at: now }
     }
 
@@ -105,10 +107,12 @@ impl ReturnPace {
         if self.until.is_none_or(|until| now >= until) {
             return;
         }
+
         self.due = self.due.max(now.checked_sub(SAVED_MAX).unwrap_or(now));
         if self.due <= now {
             return;
         }
+
         if now >= self.ask_at {
             if !peers_serve.await {
                 self.until = None;
@@ -164,6 +168,7 @@ impl Departures {
             if group.drain.is_closed() {
                 return;
             }
+
             sleep(spread * place / GROUPS).await;
             group.drain.send_replace(true);
             let _ = tokio::time::timeout(DRAIN_TIMEOUT, group.drain.closed()).await;

@@ -60,55 +60,37 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     (stream, has_hello): (S, &AtomicBool),
     end: OtherEnd,
 ) -> Option<(Box<TlsStream<S>>, Box<Shown>)> {
-    let refuse = |shown: &Shown, code, reason: &dyn std::fmt::Display| {
-        if terms.serves == Serves::Admin {
-            let caller = admin::caller(shown.certificate.as_ref(), end.user, end.address);
-            services.refuse_administrator(&caller, code, reason);
-        } else {
-            services.refuse_connection(shown, reason);
-        }
-    };
-    let is_for_clients = !terms.serves.is_for_operators();
-    let failed = |error: io::Error, shown: &Shown| {
-        if error.kind() != io::ErrorKind::InvalidData {
-            // A client that connects and leaves, as a port scan does, was not refused.
-            return tracing::debug!(%error, "TLS handshake");
-        }
-        let (cause, clients) = (error.get_ref().and_then(|inner| inner.downcast_ref()), &services.http.metrics.clients);
-        match cause {
-            _ if !is_for_clients => {}
-            Some(rustls::Error::InvalidCertificate(_)) => {
-                services.note_refused(terms, shown, &NoTenant::OtherAuthority)
-            }
-            Some(rustls::Error::AlertReceived(_)) => clients.note_distrust(end.address.map(|of| of.ip())),
-            Some(_) | None => clients.count_refusal(RefusalCause::Stranger),
-        }
-        let error = match cause {
-            Some(rustls::Error::InvalidCertificate(why)) => format!("invalid peer certificate: {}", reason_of(why)),
-            Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => NO_TLS.to_string(),
-            Some(_) | None => error.to_string(),
-        };
-        refuse(shown, Code::Unauthenticated, &format!("TLS handshake: {error}"));
-    };
     let nobody = Shown { end, ..Shown::default() };
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await;
-    let start = start.map_err(|error| failed(error, &nobody)).ok()?;
+    let start = start.map_err(|error| report_failure(terms, services, &nobody, error)).ok()?;
     has_hello.store(true, Ordering::Relaxed);
     let server_name = start.client_hello().server_name().map(str::to_ascii_lowercase);
-    let (refusal, foreign) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
-    let (cell, sharing) = (services.http.cell.clone(), services.sharing);
+
+    // The check of the certificate fills these during the handshake.
+    let refusal = Arc::new(OnceLock::new());
+    let foreign = Arc::new(OnceLock::new());
+    let offered = Arc::new(OnceLock::new());
+
+    let cell = services.http.cell.clone();
+    let sharing = services.sharing;
+    let is_for_clients = !terms.serves.is_for_operators();
     // Administrators and readers of metrics need the cell's CA, whatever CAs the tenants trust.
-    let tenants = is_for_clients.then(|| cell.clone());
-    let (of_listener, called, noted) = (Arc::clone(terms), server_name.clone(), Arc::clone(&refusal));
-    let (signed_by, offered) = (Arc::clone(&foreign), Arc::new(OnceLock::new()));
+    let tenants = if is_for_clients { Some(cell.clone()) } else { None };
+
+    let of_listener = Arc::clone(terms);
+    let called = server_name.clone();
+    let noted = Arc::clone(&refusal);
+    let signed_by = Arc::clone(&foreign);
     let config = tls.choose(&start.client_hello(), tenants, Arc::downgrade(&offered), move |certificate, foreign| {
         check_signers(&of_listener, signed_by.get_or_init(|| foreign))?;
         let shown = Shown { certificate: Some(certificate), server_name: called.clone(), end, ..Shown::default() };
         let Err(reason) = check_early(&of_listener, sharing, &cell, &shown) else { return Ok(()) };
+
         let is_revoked = reason == NoTenant::Revoked;
         noted.get_or_init(|| reason);
         Err(if is_revoked { CertificateError::Revoked } else { CertificateError::ApplicationVerificationFailure })
     });
+
     let (error, mut stream) = match start.into_stream(config).into_fallible().await {
         Ok(stream) => {
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
@@ -117,13 +99,12 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
                 None => None,
             };
             let foreign = foreign.get().cloned().unwrap_or_default();
-            return Some((
-                Box::new(stream),
-                Box::new(Shown { certificate, chain, server_name, end, foreign, ..Shown::default() }),
-            ));
+            let shown = Shown { certificate, chain, server_name, end, foreign, ..Shown::default() };
+            return Some((Box::new(stream), Box::new(shown)));
         }
         Err(failure) => failure,
     };
+
     let chain = offered.get().cloned().unwrap_or_default();
     let shown =
         Shown { certificate: chain.first().and_then(read_certificate), chain, server_name, end, ..Shown::default() };
@@ -132,11 +113,12 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
             if is_for_clients {
                 services.note_refused(terms, &shown, reason);
             }
-            refuse(&shown, Code::PermissionDenied, reason);
+            refuse(terms, services, &shown, Code::PermissionDenied, reason);
         }
         // The audit log names nobody by a certificate that does not count.
-        None => failed(error, if is_for_clients { &shown } else { &nobody }),
+        None => report_failure(terms, services, if is_for_clients { &shown } else { &nobody }, error),
     }
+
     let lingered = async {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(LINGER_BYTES), &mut tokio::io::sink()).await
@@ -145,9 +127,46 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     None
 }
 
+/// Counts and logs a handshake that has failed in TLS or on its socket.
+fn report_failure(terms: &Terms, services: &ListenerServices, shown: &Shown, error: io::Error) {
+    if error.kind() != io::ErrorKind::InvalidData {
+        // A client that connects and leaves, as a port scan does, was not refused.
+        return tracing::debug!(%error, "TLS handshake");
+    }
+
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    if !terms.serves.is_for_operators() {
+        let clients = &services.http.metrics.clients;
+        match cause {
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                services.note_refused(terms, shown, &NoTenant::OtherAuthority)
+            }
+            Some(rustls::Error::AlertReceived(_)) => clients.note_distrust(shown.end.address.map(|of| of.ip())),
+            Some(_) | None => clients.count_refusal(RefusalCause::Stranger),
+        }
+    }
+
+    let error = match cause {
+        Some(rustls::Error::InvalidCertificate(why)) => format!("invalid peer certificate: {}", reason_of(why)),
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => NO_TLS.to_string(),
+        Some(_) | None => error.to_string(),
+    };
+    refuse(terms, services, shown, Code::Unauthenticated, &format!("TLS handshake: {error}"));
+}
+
+/// Logs a refusal. On a listener for administrators, the line goes to the audit log.
+fn refuse(terms: &Terms, services: &ListenerServices, shown: &Shown, code: Code, reason: &dyn std::fmt::Display) {
+    if terms.serves == Serves::Admin {
+        let caller = admin::caller(shown.certificate.as_ref(), shown.end.user, shown.end.address);
+        services.refuse_administrator(&caller, code, reason);
+    } else {
+        services.refuse_connection(shown, reason);
+    }
+}
+
 /// Checks that a chain does not pass through a tenant's CA, unless the listener is that tenant's.
 pub(super) fn check_signers(terms: &Terms, foreign: &[KeyDigest]) -> Result<(), CertificateError> {
-    let listener = terms.tenant.as_deref().filter(|_| !terms.serves.is_for_operators());
+    let listener = if terms.serves.is_for_operators() { None } else { terms.tenant.as_deref() };
     terms.tls.as_ref().map_or(Ok(()), |tls| tls.separation.check(foreign, listener))
 }
 

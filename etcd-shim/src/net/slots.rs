@@ -67,12 +67,13 @@ impl ConnectionSlots {
         // The engine's files, and twice as many for the log, copies of the state, peers and
         // backups.
         let kept = 3 * usize::from(RocksEngine::open_files_max()) + for_clients + for_operators * OPERATOR_SLOTS;
-        let (all, bound) = match files_max.saturating_sub(kept).max(files_max / 4) {
-            files if files < connections_max => {
-                (files, "too few open files are allowed: raise the hard limit (ulimit -Hn, LimitNOFILE=)")
-            }
-            _ => (connections_max, "the member has as many connections as its memory allows: give it more memory"),
+        let files = files_max.saturating_sub(kept).max(files_max / 4);
+        let (all, bound) = if files < connections_max {
+            (files, "too few open files are allowed: raise the hard limit (ulimit -Hn, LimitNOFILE=)")
+        } else {
+            (connections_max, "the member has as many connections as its memory allows: give it more memory")
         };
+
         let own = (all / 2 / for_clients.max(1)).clamp(1, OWN_SLOTS_MAX);
         let common = all.saturating_sub(own * for_clients);
         ConnectionSlots {
@@ -134,10 +135,12 @@ impl ListenerSlots {
             is_crowded.store(false, Ordering::Relaxed);
             return slot;
         }
+
         is_crowded.store(true, Ordering::Relaxed);
         if self.said.is_none_or(|said| said.elapsed() >= SAY_PERIOD) {
             self.said = Some(Instant::now());
-            let (connections, cause) = (Arc::strong_count(&self.open) - 1, self.of_all.bound);
+            let connections = Arc::strong_count(&self.open) - 1;
+            let cause = self.of_all.bound;
             tracing::warn!(connections, "open-files-limit" = self.of_all.files_max, cause, "new clients wait");
         }
         self.wait().await

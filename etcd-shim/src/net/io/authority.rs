@@ -58,8 +58,14 @@ impl<S> AnyAuthority<S> {
     pub fn new(stream: S) -> Self {
         let mut decoder = Decoder::new();
         decoder.set_max_allowed_table_size(TABLE_BYTES_MAX);
-        let (input, output) = (BytesMut::new(), BytesMut::new());
-        let rewriter = Rewriter { input, output, decoder, stage: Stage::Preface, passing_bytes: 0 };
+
+        let rewriter = Rewriter {
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            decoder,
+            stage: Stage::Preface,
+            passing_bytes: 0,
+        };
         AnyAuthority { stream, rewriter: Some(Box::new(rewriter)) }
     }
 }
@@ -133,7 +139,8 @@ impl Rewriter {
             _ if self.input.is_empty() => return Err(Stuck::Incomplete),
             Stage::Passing => self.output = self.input.split(),
             Stage::Preface if self.input.starts_with(PREFACE) => {
-                (self.stage, self.passing_bytes) = (Stage::BeforeFirstRequest, PREFACE.len());
+                self.stage = Stage::BeforeFirstRequest;
+                self.passing_bytes = PREFACE.len();
             }
             Stage::Preface if PREFACE.starts_with(&self.input) => return Err(Stuck::Incomplete),
             Stage::Preface => self.stage = Stage::Passing,
@@ -156,13 +163,16 @@ impl Rewriter {
             self.stage = Stage::Passing;
             return Ok(());
         }
-        let (mut plain, mut is_replaced) = (Vec::new(), false);
+
+        let mut plain = Vec::new();
+        let mut is_replaced = false;
         let decoded = self.decoder.decode_with_cb(&block, |name, value| {
             if plain.len() > BLOCK_BYTES_MAX {
                 return;
             }
             let is_wrong = *name == *b":authority" && Authority::try_from(&*value).is_err();
             is_replaced |= is_wrong;
+
             // A literal with a new name, which the receiver's table does not keep.
             plain.push(0);
             for text in [&*name, if is_wrong { REPLACEMENT } else { &value }] {
@@ -173,20 +183,28 @@ impl Rewriter {
         if decoded.is_err() || plain.len() > BLOCK_BYTES_MAX {
             return Err(Stuck::Malformed);
         }
+
         if self.stage == Stage::BeforeFirstRequest && !is_replaced {
             self.stage = Stage::Passing;
             return Ok(());
         }
+
         self.stage = Stage::Rewriting;
         self.input.advance(frames_bytes);
-        let (mut kind, mut flags, mut rest) = (HEADERS, head.flags & END_STREAM, &plain[..]);
+
+        let mut kind = HEADERS;
+        let mut flags = head.flags & END_STREAM;
+        let mut rest = &plain[..];
         while kind == HEADERS || !rest.is_empty() {
             let (fragment, behind) = rest.split_at(rest.len().min(FRAME_BYTES_MAX));
             self.output.put_uint(fragment.len() as u64, 3);
             self.output.put_slice(&[kind, if behind.is_empty() { flags | END_HEADERS } else { flags }]);
             self.output.put_slice(&head.stream);
             self.output.put_slice(fragment);
-            (kind, flags, rest) = (CONTINUATION, 0, behind);
+
+            kind = CONTINUATION;
+            flags = 0;
+            rest = behind;
         }
         Ok(())
     }
@@ -207,6 +225,7 @@ fn has_usual_authority(mut block: &[u8]) -> Option<bool> {
             [name @ (0x01..=0x07 | 0x41..=0x47), length, rest @ ..] if length & 0x7f < 0x7f => (name & 7, length, rest),
             _ => return None,
         };
+
         let (value, rest) = rest.split_at_checked(usize::from(length & 0x7f))?;
         if name == 1 {
             let is_coded = length & 0x80 != 0;
@@ -219,7 +238,8 @@ fn has_usual_authority(mut block: &[u8]) -> Option<bool> {
 
 /// Returns the block of headers that begins with the frame `first`, and the bytes of its frames.
 fn block_of(input: &[u8], first: &Head) -> Result<(Vec<u8>, usize), Stuck> {
-    let (mut fragments, mut end) = (Vec::new(), 0);
+    let mut fragments = Vec::new();
+    let mut end = 0;
     while fragments.len() < BLOCK_FRAMES_MAX {
         let head = Head::of(input.get(end..).unwrap_or_default())?;
         let start = end + FRAME_HEADER_BYTES;
@@ -228,12 +248,11 @@ fn block_of(input: &[u8], first: &Head) -> Result<(Vec<u8>, usize), Stuck> {
         if !belongs || head.payload_bytes > FRAME_BYTES_MAX || end > BLOCK_BYTES_MAX {
             break;
         }
+
         let payload = input.get(start..end).ok_or(Stuck::Incomplete)?;
-        fragments.push(if head.kind == HEADERS {
-            fragment_of(payload, head.flags).ok_or(Stuck::Malformed)?
-        } else {
-            payload
-        });
+        let fragment =
+            if head.kind == HEADERS { fragment_of(payload, head.flags).ok_or(Stuck::Malformed)? } else { payload };
+        fragments.push(fragment);
         if head.flags & END_HEADERS != 0 {
             return Ok((fragments.concat(), end));
         }
@@ -256,6 +275,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
                 buffer.put_slice(&rewriter.output.split_to(rewriter.output.len().min(buffer.remaining())));
                 return Poll::Ready(Ok(()));
             }
+
             match (rewriter.advance(), rewriter.stage) {
                 (Ok(()), _) => {}
                 (Err(Stuck::Malformed), Stage::Rewriting) => {

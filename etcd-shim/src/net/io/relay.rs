@@ -28,16 +28,21 @@ pub(crate) async fn relay(
     server: impl AsyncRead + AsyncWrite,
     leaving: impl Future<Output = ()> + Clone,
 ) -> io::Result<()> {
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (split(client), split(server));
+    let (mut from_client, mut to_client) = split(client);
+    let (mut from_server, mut to_server) = split(server);
+
     let up = async {
         copy(&mut from_client, &mut to_server).await?;
         to_server.shutdown().await?;
         std::future::pending().await
     };
+
     let mut to_tell = pin!(leaving.clone());
     let down = async {
-        let (mut buffer, mut frames, mut first, mut is_told) =
-            (vec![0; BUFFER_BYTES], Frames::of_server(), None, false);
+        let mut buffer = vec![0; BUFFER_BYTES];
+        let mut frames = Frames::of_server();
+        let mut first = None;
+        let mut is_told = false;
         loop {
             let bytes = tokio::select! {
                 biased;
@@ -47,14 +52,17 @@ pub(crate) async fn relay(
                     read => &buffer[..read],
                 },
             };
+
             // A client takes a GOAWAY for an error if an earlier one has named a lower stream.
             frames.advance(bytes, &mut |kind, _| {
-                (first, is_told) = (first.or(Some(kind)), is_told || kind == GOAWAY_TYPE)
+                first = first.or(Some(kind));
+                is_told |= kind == GOAWAY_TYPE;
             });
             to_client.write_all(bytes).await?;
             to_client.flush().await?;
         }
     };
+
     let mut both = pin!(async {
         tokio::select! { ended = up => ended, ended = down => ended }
     });
