@@ -32,7 +32,8 @@ settings! {
 fn names() -> Form<Option<Vec<String>>> {
     let read = |text: &str| {
         let names: Vec<String> = text.split(',').map(|name| name.trim().to_string()).collect();
-        Ok(Some(names).filter(|names| !text.is_empty() && !names.iter().any(|name| name == "*")))
+        let allows_all = text.is_empty() || names.iter().any(|name| name == "*");
+        Ok(if allows_all { None } else { Some(names) })
     };
     Form {
         kind: FlagKind::Text,

@@ -85,6 +85,7 @@ impl Dispatch {
         if self.grpc_is.grpc(&request) {
             return self.call(request, tenant, open).await;
         }
+
         // These requests are rare, and their future is larger than that of a call. The box keeps it
         // out of the future of every call.
         Box::pin(self.other(request, tenant, open)).await
@@ -101,12 +102,17 @@ impl Dispatch {
         // A tenant that is gone has nothing to reserve for. Its requests are refused before they
         // are read.
         let id = tenant.as_ref().map_or(NO_TENANT, Tenant::id);
+
         let call = rpc_metrics.begin(id, request.uri().path());
-        call.iter().for_each(|call| call.count_client(request.headers()));
+        if let Some(call) = &call {
+            call.count_client(request.headers());
+        }
         let traffic = call.as_ref().map(|call| call.traffic().clone());
+
         let in_flight = arriving.open_requests().open(id);
         let room = RequestRoom::new(arriving.reservation_within(id, tenant_bytes_max(&profile)));
         let mut running = Running { open, call, counted: None, in_flight, room: room.clone() };
+
         let let_in = match &self.used {
             Some(used) => running.let_in(used, &profile).await,
             None => running.let_in(&rpc_metrics.used(id), &profile).await,
@@ -130,36 +136,37 @@ impl Dispatch {
         if let Some(redirect) = to_clean_path(&request) {
             return with_headers_before(headers, redirect);
         }
+
         let has_gateway = access.gateway && self.serves != Serves::Metrics && request.method() != Method::OPTIONS;
-        let answer = match json_gateway::below_root(request.uri().path()).filter(|_| has_gateway) {
-            Some(_) if websocket::is_asked_for(&request) => {
-                // Browsers leave it to the server whether a page may open a WebSocket.
-                let is_foreign = request.headers().contains_key(http::header::ORIGIN)
-                    && !headers.contains_key(http::header::ACCESS_CONTROL_ALLOW_ORIGIN);
-                let accepted = match is_foreign {
-                    true => Err(Status::permission_denied("this origin is not allowed: see --cors")),
-                    false => WebSocket::accept(request),
-                };
-                match accepted {
-                    Ok((socket, response)) => {
-                        *self.upgrade.lock() = Some(Box::new(Upgrade { socket, tenant, open }));
-                        response
-                    }
-                    Err(refused) => json_gateway::refusal(&refused, false),
+        let is_for_gateway = has_gateway && json_gateway::below_root(request.uri().path()).is_some();
+        let answer = if is_for_gateway && websocket::is_asked_for(&request) {
+            // Browsers leave it to the server whether a page may open a WebSocket.
+            let is_foreign = request.headers().contains_key(http::header::ORIGIN)
+                && !headers.contains_key(http::header::ACCESS_CONTROL_ALLOW_ORIGIN);
+            let accepted = if is_foreign {
+                Err(Status::permission_denied("this origin is not allowed: see --cors"))
+            } else {
+                WebSocket::accept(request)
+            };
+            match accepted {
+                Ok((socket, response)) => {
+                    *self.upgrade.lock() = Some(Box::new(Upgrade { socket, tenant, open }));
+                    response
                 }
+                Err(refused) => json_gateway::refusal(&refused, false),
             }
-            Some(_) => self.translate(request, tenant, open).await,
-            None => {
-                let profile = tenant.as_ref().map(Tenant::profile).unwrap_or_default();
-                let counted = match &self.used {
-                    Some(used) => used.begin_request(&profile).await.map(Some),
-                    // Only monitoring uses such a connection.
-                    None => Ok(None),
-                };
-                match counted {
-                    Ok(_counted) => endpoints.answer(tenant.as_ref(), &request).await,
-                    Err(_) => too_many_requests(),
-                }
+        } else if is_for_gateway {
+            self.translate(request, tenant, open).await
+        } else {
+            let profile = tenant.as_ref().map(Tenant::profile).unwrap_or_default();
+            let counted = match &self.used {
+                Some(used) => used.begin_request(&profile).await.map(Some),
+                // Only monitoring uses such a connection.
+                None => Ok(None),
+            };
+            match counted {
+                Ok(_counted) => endpoints.answer(tenant.as_ref(), &request).await,
+                Err(_) => too_many_requests(),
             }
         };
         with_headers_before(headers, answer)
@@ -168,9 +175,11 @@ impl Dispatch {
     /// Serves the WebSocket that the connection has become, if it has.
     pub(crate) async fn serve_websocket(&self) {
         let Some(upgrade) = self.upgrade.lock().take() else { return };
+
         // The box keeps this future out of that of every connection.
         Box::pin(async {
-            let (Upgrade { socket, tenant, open }, Services { router, arriving, .. }) = (*upgrade, &self.services);
+            let Upgrade { socket, tenant, open } = *upgrade;
+            let Services { router, arriving, .. } = &self.services;
             let reservation = arriving.reservation(tenant.as_ref().map_or(NO_TENANT, Tenant::id));
             let text_bytes_max = router.receive_bytes_max().saturating_mul(2);
             socket.serve(reservation, text_bytes_max, |request| self.translate(request, tenant, open)).await;
@@ -185,8 +194,9 @@ impl Dispatch {
     {
         let Services { router, arriving, .. } = &self.services;
         let id = tenant.as_ref().map_or(NO_TENANT, Tenant::id);
-        let rpc =
-            json_gateway::rpc_of(json_gateway::below_root(request.uri().path()).unwrap_or_default(), request.method());
+
+        let path = json_gateway::below_root(request.uri().path()).unwrap_or_default();
+        let rpc = json_gateway::rpc_of(path, request.method());
         match rpc.and_then(|rpc| Ok((rpc, rpc.call(request, arriving.reservation(id), router.receive_bytes_max())?))) {
             Ok((rpc, call)) => rpc.answer(self.call(call, tenant, open).await).await,
             Err(refused) => json_gateway::refusal(&refused, false),

@@ -38,6 +38,7 @@ where
         running.end(Status::from_header_map(refusal.headers()).map_or(Code::Unknown, |status| status.code()));
         return refusal;
     }
+
     // The response repeats the type of the request, and has the usual one already.
     let content_type = content_type.filter(|value| *value != "application/grpc").cloned();
     // As in etcd, only a client that sends gzip gets gzip. Every client says that it understands
@@ -46,6 +47,7 @@ where
     if let Some(context) = request.extensions_mut().get_mut::<CallContext>() {
         context.takes_rest = !sends_gzip;
     }
+
     let uri = request.uri().clone();
     let deadline = timeout.ok().flatten().and_then(|timeout| Instant::now().checked_add(timeout));
     let answer = router.answer(request, sends_gzip);
@@ -57,6 +59,7 @@ where
             Err(_) => Ok(deadline_exceeded().into_http()),
         },
     };
+
     let mut response = match response {
         Ok(response) => finish(uri.path(), response, deadline, running),
         Err(never) => match never {},
@@ -81,6 +84,7 @@ pub(crate) fn timeout(value: &HeaderValue) -> Result<Duration, String> {
     if text.len() > 9 {
         return Err(format!("transport: timeout string is too long: {text:?}"));
     }
+
     let not_recognized = || format!("transport: timeout unit is not recognized: {text:?}");
     let (digits, unit) = text.split_at_checked(text.len() - 1).ok_or_else(not_recognized)?;
     let one = match unit {
@@ -92,8 +96,9 @@ pub(crate) fn timeout(value: &HeaderValue) -> Result<Duration, String> {
         "n" => Duration::from_nanos(1),
         _ => return Err(not_recognized()),
     };
+
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
-    let count = digits.parse::<u32>().ok().filter(|_| is_number);
+    let count = if is_number { digits.parse::<u32>().ok() } else { None };
     Ok(one * count.ok_or_else(|| format!("strconv.ParseUint: parsing {digits:?}: invalid syntax"))?)
 }
 
@@ -112,11 +117,13 @@ fn refuse<B>(request: &Request<B>, content_type: Option<&HeaderValue>) -> Option
             )),
         ));
     }
+
     let content_type = content_type.map_or(&b""[..], HeaderValue::as_bytes);
     if !is_grpc(content_type) {
         let text = format!("invalid gRPC request content-type {:?}", String::from_utf8_lossy(content_type));
         return Some(http_refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, Status::invalid_argument(text)));
     }
+
     let version = find_header(request.headers(), "client-api-version");
     if version.is_some_and(|version| std::str::from_utf8(version.as_bytes()).is_err()) {
         return Some(Status::invalid_argument("etcdserver: invalid client api version").into_http());
@@ -150,6 +157,7 @@ fn finish(path: &str, mut response: Response<Body>, deadline: Option<Instant>, m
         let reason = response.extensions().get().and_then(StatusReason::of);
         response = StatusReason::attach(reason, status).into_http();
     }
+
     let context = response.extensions_mut().remove().unwrap_or_default();
     let large = response.extensions_mut().remove();
     response.map(|body| Body::new(PiecewiseBody::new(body, context, large, running, deadline)))

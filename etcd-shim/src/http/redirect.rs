@@ -15,14 +15,19 @@ pub(super) fn to_clean_path<B>(request: &Request<B>) -> Option<Response<Body>> {
             part => parts.push(part),
         }
     }
-    parts.extend(path.ends_with('/').then_some(""));
+    if path.ends_with('/') {
+        parts.push("");
+    }
+
     let clean = format!("/{}", parts.join("/"));
     if clean == path || request.method() == Method::OPTIONS {
         return None;
     }
+
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     // Browsers read a backslash as a slash, and would take `/\host` for another host.
     let location = HeaderValue::try_from(clean.replace('\\', "%5C") + &query).ok()?;
+
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
     response.headers_mut().insert(header::LOCATION, location);

@@ -128,6 +128,7 @@ impl http_body::Body for PiecewiseBody {
         {
             self.take_part(part);
         }
+
         if self.rest.is_empty() {
             let frame = match Pin::new(&mut self.body).poll_frame(context) {
                 Poll::Ready(Some(Ok(frame))) => frame,
@@ -135,6 +136,7 @@ impl http_body::Body for PiecewiseBody {
                     self.deadline = None;
                     self.body = Body::empty();
                     self.behind.clear();
+
                     let mut trailers = HeaderMap::new();
                     let status = deadline_exceeded();
                     self.running.end(status.code());
@@ -144,6 +146,7 @@ impl http_body::Body for PiecewiseBody {
                 }
                 other @ (Poll::Ready(_) | Poll::Pending) => return other,
             };
+
             match frame.into_data() {
                 Ok(data) => self.take_frame(data),
                 Err(trailers) => {
@@ -154,6 +157,7 @@ impl http_body::Body for PiecewiseBody {
                 }
             }
         }
+
         let piece_bytes = self.piece_bytes();
         Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(piece_bytes)))))
     }

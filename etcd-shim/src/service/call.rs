@@ -69,6 +69,7 @@ impl CallContext {
         if let (1, Some(client)) = (self.number, &self.identity.client) {
             client.state.lock().called = shortened(called().unwrap_or_default());
         }
+
         let path = request.uri().path();
         if path.ends_with("/MemberList") || path.ends_with("/list") {
             self.called = called().map(Into::into);

@@ -50,14 +50,22 @@ pub(crate) struct Timing {
 
 impl Timing {
     pub(crate) fn begin(method: &'static str) -> Self {
-        let (stage, since, spent) = (Stage::Other, Instant::now(), Default::default());
-        Timing { method, stage, since, spent, keys: None, request_bytes: None, response_bytes: None }
+        Timing {
+            method,
+            stage: Stage::Other,
+            since: Instant::now(),
+            spent: Default::default(),
+            keys: None,
+            request_bytes: None,
+            response_bytes: None,
+        }
     }
 
     pub(crate) fn enter(&mut self, stage: Stage) {
         let now = Instant::now();
         self.spent[self.stage as usize] += now - self.since;
-        (self.stage, self.since) = (stage, now);
+        self.stage = stage;
+        self.since = now;
     }
 
     pub(crate) fn about(&mut self, request: &impl prost::Message, key: &Bytes, range_end: &Bytes) {
@@ -85,8 +93,10 @@ impl Timing {
         if took <= client.slow_log.threshold || WAITING.contains(&self.method) {
             return;
         }
+
         self.enter(Stage::Other);
         let Some(left_out) = client.slow_log.line(self.since) else { return };
+
         let (key, range_end) = self.keys.clone().unwrap_or_default();
         let [other_ms, confirm_ms, read_ms, commit_ms] = self.spent.map(milliseconds);
         tracing::warn!(
@@ -115,5 +125,8 @@ fn milliseconds(time: Duration) -> u64 {
 }
 
 fn printed(key: &[u8]) -> Option<String> {
-    (!key.is_empty()).then(|| key.get(..KEY_BYTES_MAX).unwrap_or(key).escape_ascii().to_string())
+    if key.is_empty() {
+        return None;
+    }
+    Some(key.get(..KEY_BYTES_MAX).unwrap_or(key).escape_ascii().to_string())
 }

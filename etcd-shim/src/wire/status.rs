@@ -25,6 +25,7 @@ pub(crate) fn in_etcds_words(status: Status) -> Status {
     {
         return Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})"));
     }
+
     if status.code() == Code::Unimplemented
         && let Some(encoding) = between(status.message(), UNKNOWN_ENCODING)
     {

@@ -62,6 +62,7 @@ impl WebSocket {
     pub(crate) fn accept<B>(mut request: Request<B>) -> Result<(Self, Response<Body>), Status> {
         let response = create_response_with_body(&request, Body::empty);
         let mut response = response.map_err(|error| Status::invalid_argument(error.to_string()))?;
+
         let text = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let of_protocol = text(header::SEC_WEBSOCKET_PROTOCOL).strip_prefix("Bearer,");
         if of_protocol.is_some() {
@@ -71,6 +72,7 @@ impl WebSocket {
         if let Some(Ok(token)) = of_cookie.or(of_protocol).map(|token| HeaderValue::from_str(token.trim())) {
             request.headers_mut().insert(header::AUTHORIZATION, token);
         }
+
         *request.method_mut() = Method::POST;
         Ok((WebSocket { upgrade: hyper::upgrade::on(&mut request), request: request.map(drop) }, response))
     }
@@ -83,6 +85,7 @@ impl WebSocket {
         answer: impl FnOnce(Request<Messages>) -> F,
     ) {
         let Ok(upgraded) = self.upgrade.await else { return };
+
         let (stream, writer) = tokio::io::split(TokioIo::new(upgraded));
         let unfinished_bytes = AtomicUsize::new(0);
         let stream = tokio::io::join(Counted { stream, reservation, unfinished_bytes: &unfinished_bytes }, writer);
@@ -94,20 +97,23 @@ impl WebSocket {
             .max_frame_size(Some(message_bytes_max));
         let (mut sink, mut messages) =
             WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await.split();
+
         let (sender, body) = mpsc::channel(1);
         let received = async {
             while let Some(Ok(message)) = messages.next().await {
                 // A ping may stand between the fragments of a message, and ends none.
                 let is_data = message.is_text() || message.is_binary();
                 let done_bytes = if is_data { usize::MAX } else { message.len() + CONTROL_HEADER_BYTES };
-                unfinished_bytes
-                    .store(unfinished_bytes.load(Ordering::Relaxed).saturating_sub(done_bytes), Ordering::Relaxed);
+                let left_bytes = unfinished_bytes.load(Ordering::Relaxed).saturating_sub(done_bytes);
+                unfinished_bytes.store(left_bytes, Ordering::Relaxed);
+
                 if is_data {
                     // A call that takes one message has dropped its body by the second.
                     let _ = sender.send(Ok(http_body::Frame::data(message.into_data()))).await;
                 }
             }
         };
+
         let answered = async {
             let response = answer(self.request.map(|()| StreamBody::new(body.into()))).await;
             send(response.into_body(), &mut sink).await?;
@@ -115,6 +121,7 @@ impl WebSocket {
             tokio::time::sleep(CLOSE_TIMEOUT).await;
             Some(())
         };
+
         tokio::select! {
             () = received => {}
             _ = answered => {}
@@ -140,6 +147,7 @@ async fn send(mut body: Body, sink: &mut (impl Sink<Message> + Unpin)) -> Option
             kind = if is_last { Data::Text } else { Data::Continue };
         }
     }
+
     if kind == Data::Continue {
         sink.send(frame(Bytes::new(), kind, true)).await.ok()?;
     }
@@ -158,6 +166,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<'_, S> {
     fn poll_read(mut self: Pin<&mut Self>, task: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(task, buffer))?;
+
         let read = buffer.filled().len() - before;
         let bytes = self.unfinished_bytes.fetch_add(read, Ordering::Relaxed) + read;
         Poll::Ready(if self.reservation.try_reach(bytes) { Ok(()) } else { Err(io::ErrorKind::OutOfMemory.into()) })

@@ -61,6 +61,7 @@ impl Jwt {
                 return Err(format!("{name} is given twice"));
             }
         }
+
         let mut take = |name| options.remove(name).filter(|value| !value.is_empty());
         let ttl = take("ttl")
             .map_or(Ok(TOKEN_TTL_DEFAULT), parse_duration)
@@ -80,11 +81,12 @@ impl Keys {
             "512" => Some((MessageDigest::sha512(), 521)),
             _ => None,
         };
+
         let scheme = match (family, digest_and_curve) {
             ("HS", Some((digest, _))) => {
                 let path = private.ok_or("want priv-key, the file with the secret")?;
                 let secret = files::read(path).map_err(|error| unread(path, error))?;
-                let key = PKey::hmac(&secret).ok().filter(|_| !secret.is_empty());
+                let key = if secret.is_empty() { None } else { PKey::hmac(&secret).ok() };
                 return Ok(Keys::Secret(digest, key.ok_or_else(|| unread(path, "the file is empty"))?));
             }
             ("RS", Some((digest, _))) => Scheme::RsaPkcs1(digest),
@@ -97,6 +99,7 @@ impl Keys {
                 );
             }
         };
+
         let private = private.map(private_key).transpose()?;
         let public = match (public, &private) {
             (Some(path), _) => public_key(path)?,
@@ -106,6 +109,7 @@ impl Keys {
                 .map_err(|error| error.to_string())?,
             (None, None) => return Err("want priv-key, or pub-key if only clients sign".to_string()),
         };
+
         if private.as_ref().is_some_and(|private| !private.public_eq(&public)) {
             return Err("public and private keys don't match".to_string());
         }
@@ -121,9 +125,13 @@ impl Keys {
             Keys::Pair(scheme, _, private) => {
                 let signature = scheme.sign(private.as_ref()?, message).ok()?;
                 let Scheme::Ecdsa(_, bits) = scheme else { return Some(signature) };
+
                 // A token has both numbers of ECDSA at their full width, and no DER.
-                let (numbers, width) = (EcdsaSig::from_der(&signature).ok()?, bits.div_ceil(8).cast_signed());
-                Some([numbers.r().to_vec_padded(width).ok()?, numbers.s().to_vec_padded(width).ok()?].concat())
+                let numbers = EcdsaSig::from_der(&signature).ok()?;
+                let width = bits.div_ceil(8).cast_signed();
+                let r = numbers.r().to_vec_padded(width).ok()?;
+                let s = numbers.s().to_vec_padded(width).ok()?;
+                Some([r, s].concat())
             }
         }
     }
@@ -135,15 +143,19 @@ impl Keys {
                 right.len() == signature.len() && openssl::memcmp::eq(&right, signature)
             }
             Keys::Pair(scheme @ Scheme::Ecdsa(_, bits), public, _) => {
-                let (r, s) =
-                    signature.split_at_checked(bits.div_ceil(8) as usize).filter(|(r, s)| r.len() == s.len())?;
-                let numbers =
-                    EcdsaSig::from_private_components(BigNum::from_slice(r).ok()?, BigNum::from_slice(s).ok()?);
-                scheme.verifies(public, message, &numbers.ok()?.to_der().ok()?)
+                let (r, s) = signature.split_at_checked(bits.div_ceil(8) as usize)?;
+                if r.len() != s.len() {
+                    return None;
+                }
+
+                let r = BigNum::from_slice(r).ok()?;
+                let s = BigNum::from_slice(s).ok()?;
+                let der = EcdsaSig::from_private_components(r, s).ok()?.to_der().ok()?;
+                scheme.verifies(public, message, &der)
             }
             Keys::Pair(scheme, public, _) => scheme.verifies(public, message, signature),
         };
-        is_valid.then_some(())
+        if is_valid { Some(()) } else { None }
     }
 }
 
@@ -164,6 +176,10 @@ fn public_key(path: &Path) -> Result<PKey<Public>, String> {
     key.map_err(|_| unread(path, "want a public key or a certificate in PEM"))
 }
 
+fn read_part(part: &str) -> Option<Value> {
+    serde_json::from_slice(&BASE64.decode(part).ok()?).ok()
+}
+
 impl SignedTokens for Jwt {
     fn sign(&self, tenant: Audience<'_>, user: &str, auth_revision: u64) -> Option<String> {
         let claims = json!({
@@ -173,26 +189,34 @@ impl SignedTokens for Jwt {
             "tenant": tenant.name,
             "cluster_id": format!("{:x}", tenant.cluster_id),
         });
-        let signed =
-            [json!({ "alg": self.method, "typ": "JWT" }), claims].map(|part| BASE64.encode(part.to_string())).join(".");
-        Some(format!("{signed}.{}", BASE64.encode(self.keys.sign(signed.as_bytes())?)))
+
+        let header = json!({ "alg": self.method, "typ": "JWT" });
+        let signed = [header, claims].map(|part| BASE64.encode(part.to_string())).join(".");
+        let signature = self.keys.sign(signed.as_bytes())?;
+        Some(format!("{signed}.{}", BASE64.encode(signature)))
     }
 
     fn verify(&self, tenant: Audience<'_>, token: &str) -> Option<SignedLogin> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         self.keys.verify(signed.as_bytes(), &BASE64.decode(signature).ok()?)?;
-        let read = |part: &str| serde_json::from_slice::<Value>(&BASE64.decode(part).ok()?).ok();
-        let (header, claims) = (read(header)?, read(claims)?);
+
+        let header = read_part(header)?;
+        let claims = read_part(claims)?;
+
         let now_seconds = now_ms() as f64 / 1e3;
         let seconds = |name, without| claims.get(name).map_or(Some(without), Value::as_f64);
-        let is_valid = *header.get("alg")? == self.method
-            && (seconds("nbf", 0.0)?..seconds("exp", f64::INFINITY)?).contains(&now_seconds)
-            && claims.get("tenant").map_or(Some(DEFAULT_TENANT), Value::as_str)? == tenant.name
-            && claims.get("cluster_id").is_none_or(|id| *id == format!("{:x}", tenant.cluster_id));
+        let is_of_method = *header.get("alg")? == self.method;
+        let is_current = (seconds("nbf", 0.0)?..seconds("exp", f64::INFINITY)?).contains(&now_seconds);
+        let is_of_tenant = claims.get("tenant").map_or(Some(DEFAULT_TENANT), Value::as_str)? == tenant.name;
+        let is_of_cluster = claims.get("cluster_id").is_none_or(|id| *id == format!("{:x}", tenant.cluster_id));
+        if !(is_of_method && is_current && is_of_tenant && is_of_cluster) {
+            return None;
+        }
+
         #[expect(clippy::cast_possible_truncation, reason = "etcd cuts off a fraction too")]
         let auth_revision = claims.get("revision")?.as_f64()? as u64;
         let user = claims.get("username")?.as_str()?.to_string();
-        is_valid.then_some(SignedLogin { user, auth_revision })
+        Some(SignedLogin { user, auth_revision })
     }
 }

@@ -57,6 +57,7 @@ impl KvService {
         call.timing.enter(Stage::Read);
         let request = from_proto::txn(request)?;
         let permit = tenant.permit_by(|auth, caller| auth.rights(caller).check_txn(&request)).await?;
+
         let reservation = self.reserve_ahead(tenant, may_answer_much(&request)).await?;
         let (revision, reply) = tenant.answered(tenant.read(move |reader| reader.txn_read_only(&request)).await?)?;
         tenant.confirm(permit).await?;
@@ -79,52 +80,56 @@ const SMALL_TXN_KEYS: usize = 8;
 
 /// Returns whether the response of a txn may hold more than a few single keys.
 fn may_answer_much(txn: &tenure_storage::TxnRequest) -> bool {
-    let branch = |ops: &[TxnOp]| {
-        ops.len() > SMALL_TXN_KEYS
-            || ops.iter().any(|op| match op {
-                TxnOp::Range(range) => !range.count_only && !matches!(range.range, KeyRange::Single(_)),
-                TxnOp::DeleteRange(delete) => delete.prev_kv && !matches!(delete.range, KeyRange::Single(_)),
-                TxnOp::Put(_) => false,
-                TxnOp::Txn(_) => true,
-            })
-    };
-    branch(&txn.success) || branch(&txn.failure)
+    branch_may_answer_much(&txn.success) || branch_may_answer_much(&txn.failure)
+}
+
+fn branch_may_answer_much(ops: &[TxnOp]) -> bool {
+    ops.len() > SMALL_TXN_KEYS
+        || ops.iter().any(|op| match op {
+            TxnOp::Range(range) => !range.count_only && !matches!(range.range, KeyRange::Single(_)),
+            TxnOp::DeleteRange(delete) => delete.prev_kv && !matches!(delete.range, KeyRange::Single(_)),
+            TxnOp::Put(_) => false,
+            TxnOp::Txn(_) => true,
+        })
 }
 
 /// Returns whether the response of a txn holds one value at most.
 fn answers_little(txn: &tenure_storage::TxnRequest) -> bool {
-    let values = |ops: &[TxnOp]| {
-        let values = ops.iter().map(|op| match op {
-            TxnOp::Range(range) => usize::from(!range.count_only),
-            TxnOp::Put(put) => usize::from(put.prev_kv),
-            TxnOp::DeleteRange(delete) => usize::from(delete.prev_kv),
-            TxnOp::Txn(_) => SMALL_TXN_KEYS,
-        });
-        values.sum::<usize>()
-    };
-    !may_answer_much(txn) && values(&txn.success).max(values(&txn.failure)) <= 1
+    !may_answer_much(txn) && values_of(&txn.success).max(values_of(&txn.failure)) <= 1
+}
+
+/// Counts the operations of a branch that return values. A nested txn counts as several.
+fn values_of(ops: &[TxnOp]) -> usize {
+    let values = ops.iter().map(|op| match op {
+        TxnOp::Range(range) => usize::from(!range.count_only),
+        TxnOp::Put(put) => usize::from(put.prev_kv),
+        TxnOp::DeleteRange(delete) => usize::from(delete.prev_kv),
+        TxnOp::Txn(_) => SMALL_TXN_KEYS,
+    });
+    values.sum()
 }
 
 impl KvService {
     pub(crate) async fn range(&self, mut call: Call, request: RangeRequest) -> Result<Response<RangeResponse>, Status> {
-        let tenant = match request.serializable {
-            true => self.context.tenant_of_any(&call)?,
-            false => self.context.tenant_of(&call)?,
-        };
+        let tenant =
+            if request.serializable { self.context.tenant_of_any(&call)? } else { self.context.tenant_of(&call)? };
         call.timing.about(&request, &request.key, &request.range_end);
         check::range(&request)?;
         if request.range_end.is_empty() {
             call.expect_short_response(request.key.len());
         }
+
         if !request.serializable {
             call.timing.enter(Stage::Confirm);
             tenant.read_barrier().await?;
         }
+
         call.timing.enter(Stage::Read);
         let request = from_proto::range(request)?;
         let permit = tenant.permit(Need::Read(&request.range)).await?;
         let read = read_range(&self.context.in_flight, &tenant, request, Counting::Exact).await?;
         tenant.confirm(permit).await?;
+
         call.timing.response_bytes = Some(read.kvs.len_bytes());
         let header = header(&tenant, read.summary.revision);
         let mut message = to_proto::range(Some(header), read.kvs, read.summary.more, read.summary.count);
@@ -140,10 +145,12 @@ impl KvService {
         let tenant = self.context.tenant_of(&call)?;
         call.timing.about(&request, &request.key, &request.range_end);
         check::range_stream(&request)?;
+
         if !request.serializable {
             call.timing.enter(Stage::Confirm);
             tenant.read_barrier().await?;
         }
+
         call.timing.enter(Stage::Read);
         let range = from_proto::key_range(request.key.clone(), request.range_end.clone());
         let permit = tenant.permit(Need::Read(&range)).await?;
@@ -161,9 +168,11 @@ impl KvService {
         if !request.prev_kv {
             call.expect_short_response(bytes);
         }
+
         call.timing.enter(Stage::Commit);
         let (header, reply) = write(&tenant, Command::Put(from_proto::put(request))).await?;
         let Reply::Put { prev_kv } = reply else { return Err(mismatched_reply("Put")) };
+
         if prev_kv.is_none() {
             return Ok(Response::new(to_proto::put(Some(header), prev_kv)));
         }
@@ -179,6 +188,7 @@ impl KvService {
         call.timing.about(&request, &request.key, &request.range_end);
         check::delete_range(&request)?;
         check::size(&request, self.context.request_bytes_max(&tenant))?;
+
         // As for a txn, the deleted values are returned in one piece.
         let tells_much = request.prev_kv && !request.range_end.is_empty();
         call.timing.enter(Stage::Commit);
@@ -193,6 +203,7 @@ impl KvService {
         self.context.check_quota(&tenant, check::txn_cost(&request)).await?;
         call.timing.about_txn(&request);
         check::txn(&request, self.context.limits.max_txn_ops)?;
+
         match check::txn_path(&request) {
             TxnPath::ReadSerializable => return self.txn_read_only(&mut call, &tenant, request).await,
             TxnPath::ReadLinearizable => {
@@ -202,11 +213,13 @@ impl KvService {
             }
             TxnPath::Write => {}
         }
+
         let bytes = check::size(&request, self.context.request_bytes_max(&tenant))?;
         let request = from_proto::txn(request)?;
         if answers_little(&request) {
             call.expect_short_response(bytes);
         }
+
         call.timing.enter(Stage::Commit);
         let reservation = self.reserve_ahead(&tenant, may_answer_much(&request)).await?;
         let (header, reply) = write(&tenant, Command::Txn(request)).await?;
@@ -224,6 +237,7 @@ impl KvService {
     ) -> Result<Response<CompactionResponse>, Status> {
         let tenant = self.context.tenant_of(&call)?;
         let CompactionRequest { revision, physical } = request;
+
         call.timing.enter(Stage::Commit);
         let (header, _) = write(&tenant, Command::Compact { revision }).await?;
         if physical {

@@ -31,10 +31,12 @@ impl LockService {
         let queue = queue_for(&self.context, &tenant, &request, &request.name)?;
         let lease = request.lease;
         drop(request);
+
         let place = queue.join(lease, Bytes::new()).await?;
-        let revision = match place.is_first {
-            true => place.revision,
-            false => match queue.wait(&place).await {
+        let revision = if place.is_first {
+            place.revision
+        } else {
+            match queue.wait(&place).await {
                 Ok(held) => held.ok_or_else(|| refused("mutex: session is expired"))?,
                 Err(error) => {
                     // The place is given up before the client gets the error. Otherwise the client
@@ -43,7 +45,7 @@ impl LockService {
                     queue.give_up(place.key, place.create_revision).await;
                     return Err(error.into());
                 }
-            },
+            }
         };
         Ok(Response::new(LockResponse { header: Some(header(&tenant, revision)), key: place.key }))
     }

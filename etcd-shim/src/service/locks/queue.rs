@@ -19,8 +19,14 @@ pub(super) fn refused(text: impl Display) -> Status {
 
 pub(super) fn to_proto(kv: &KeyValue) -> StoredKeyValue {
     let KeyValue { key, value, create_revision, mod_revision, version, lease } = kv;
-    let (create_revision, mod_revision, version) = (*create_revision, *mod_revision, *version);
-    let kv = key_value::KeyValue { key, value, create_revision, mod_revision, version, lease: lease.0 };
+    let kv = key_value::KeyValue {
+        key,
+        value,
+        create_revision: *create_revision,
+        mod_revision: *mod_revision,
+        version: *version,
+        lease: lease.0,
+    };
     StoredKeyValue(kv.encode())
 }
 
