@@ -46,13 +46,14 @@ pub(crate) fn named_profile(cell: &Cell, certificate: &PeerCertificate) -> Optio
 /// Returns whether a former cell of a tenant has signed a certificate while it served that tenant.
 /// No CA may stand between the two, because this cell does not know whose CA that would be.
 pub(crate) fn is_of_former_cell(profile: &Profile, certificate: &PeerCertificate, leaf: &CertificateDer<'_>) -> bool {
-    let has_signed = |ca: &FormerCa| {
-        let verifies = |roots| signers_of(&roots, from_ref(leaf)).is_some();
-        ca.signed_ms.contains(&certificate.not_before_ms) && roots_of(from_ref(&ca.certificate)).is_ok_and(verifies)
-    };
     // The list of a tenant that has left is not current: its cell may have replaced one of them.
     let is_served = profile.served_by().is_none();
-    is_served && sole_tenant_of(certificate).is_some() && profile.former_cas().iter().any(has_signed)
+    let mut signed_then = profile.former_cas().iter().filter(|ca| ca.signed_ms.contains(&certificate.not_before_ms));
+    is_served && sole_tenant_of(certificate).is_some() && signed_then.any(|ca| has_signed(ca, leaf))
+}
+
+fn has_signed(ca: &FormerCa, leaf: &CertificateDer<'_>) -> bool {
+    roots_of(from_ref(&ca.certificate)).is_ok_and(|roots| signers_of(&roots, from_ref(leaf)).is_some())
 }
 
 pub(crate) fn roots_of(authorities: &[Bytes]) -> Result<Roots, rustls::Error> {

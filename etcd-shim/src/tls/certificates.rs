@@ -51,11 +51,7 @@ pub(crate) struct Expiries(pub(crate) Vec<(PathBuf, Option<i64>)>);
 impl Expiries {
     pub(crate) fn read(&mut self, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let all = files::certificates(path).map_err(|error| TlsError::of_file(path, error))?;
-        let end = |certificate: &CertificateDer<'_>| {
-            let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
-            Some(certificate.validity().not_after.timestamp())
-        };
-        self.0.push((path.to_path_buf(), all.iter().map(end).min().flatten()));
+        self.0.push((path.to_path_buf(), all.iter().map(not_after_seconds).min().flatten()));
         Ok(all)
     }
 
@@ -88,18 +84,26 @@ impl Expiries {
 
 const DAMAGED: &str = "a certificate in it is damaged";
 
+fn not_after_seconds(der: &CertificateDer<'_>) -> Option<i64> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    Some(certificate.validity().not_after.timestamp())
+}
+
 /// Reads the identity in a certificate. `None`: the certificate cannot be read. Its holder must
 /// then be refused, not admitted as a client without a name.
 pub fn read_certificate(der: &CertificateDer<'_>) -> Option<PeerCertificate> {
     let named = Certificate::read(der).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+
     // A tenant that has revoked nothing takes certificates from 1970 on. Go writes the year 1 where
     // a template has no start.
     let not_before_ms = certificate.validity().not_before.timestamp().max(0).saturating_mul(1_000);
     // DER puts a zero in front of a number whose first bit is set.
     let serial = certificate.raw_serial().iter().copied().skip_while(|byte| *byte == 0).collect();
-    let (uris, common_name) = (named.uris().map(str::to_string).collect(), named.common_name().map(str::to_string));
+    let uris = named.uris().map(str::to_string).collect();
+    let common_name = named.common_name().map(str::to_string);
     let mut read = PeerCertificate { uris, common_name, serial, not_before_ms };
+
     let mut units = certificate.issuer().iter_organizational_unit();
     if !is_served(&read) && units.any(|unit| unit.as_str() == Ok(TENANT_CA_UNIT)) {
         // This is a claim, as a URI is. `authorities.rs` says who must have signed it.

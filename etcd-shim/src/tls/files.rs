@@ -99,7 +99,7 @@ impl TlsFlags {
     /// One line that names the flags which do not go together.
     pub(crate) fn filter(&self) -> Result<CertificateFilter, String> {
         let TlsFlags { crl_file, common_names, hostnames, trusted_ca_file, .. } = self.clone();
-        let missing = trusted_ca_file.is_none().then_some("trusted-ca-file");
+        let missing = if trusted_ca_file.is_none() { Some("trusted-ca-file") } else { None };
         checked("client", CertificateFilter { crl_file, common_names, hostnames }, missing)
     }
 
@@ -119,7 +119,8 @@ impl TlsFlags {
             None if self.trusted_ca_file.is_some() && self.auto_tls => {
                 needs("trusted-ca-file", "--cert-file and --key-file")
             }
-            None => Ok(self.auto_tls.then_some(TlsFiles::Auto)),
+            None if self.auto_tls => Ok(Some(TlsFiles::Auto)),
+            None => Ok(None),
         }
     }
 }
@@ -170,7 +171,7 @@ impl PeerTlsFlags {
     /// One line that names the flags which do not go together.
     pub(crate) fn filter(&self) -> Result<CertificateFilter, String> {
         let PeerTlsFlags { crl_file, common_names, hostnames, trusted_ca_file, .. } = self.clone();
-        let missing = trusted_ca_file.is_none().then_some("peer-trusted-ca-file");
+        let missing = if trusted_ca_file.is_none() { Some("peer-trusted-ca-file") } else { None };
         checked("peer", CertificateFilter { crl_file, common_names, hostnames }, missing)
     }
 
@@ -190,7 +191,8 @@ impl PeerTlsFlags {
             // No CA has signed certificates made at start, and without TLS there are none.
             None if self.client_cert_auth => needs("peer-client-cert-auth", "--peer-cert-file and --peer-key-file"),
             None if trusted_ca_file.is_some() => needs("peer-trusted-ca-file", "--peer-cert-file and --peer-key-file"),
-            None => Ok(self.auto_tls.then_some(PeerTlsFiles::Auto)),
+            None if self.auto_tls => Ok(Some(PeerTlsFiles::Auto)),
+            None => Ok(None),
         }
     }
 }
@@ -207,7 +209,11 @@ fn checked(side: &str, filter: CertificateFilter, missing_ca: Option<&str>) -> R
         (true, true, Some(_)) => "crl-file",
         (true, true, None) => return Ok(filter),
     };
-    missing_ca.map_or(Ok(filter), |ca| Err(format!("--{side}-{flag} needs --{ca}")))
+
+    match missing_ca {
+        Some(ca) => Err(format!("--{side}-{flag} needs --{ca}")),
+        None => Ok(filter),
+    }
 }
 
 /// Both files of a certificate, or none.

@@ -61,10 +61,13 @@ impl OpenFilter {
             revoked.check(leaf)?;
             between.iter().try_for_each(|authority| revoked.check(authority))?;
         }
+
         if !self.has_names() {
             return Ok(());
         }
-        let (CertificateFilter { common_names, hostnames, .. }, leaf) = (&*self.names, Certificate::read(leaf)?);
+
+        let CertificateFilter { common_names, hostnames, .. } = &*self.names;
+        let leaf = Certificate::read(leaf)?;
         let is_allowed = (common_names.is_empty() || common_names.iter().any(|name| leaf.common_name() == Some(name)))
             && (hostnames.is_empty() || hostnames.iter().any(|host| leaf.is_for(host)));
         if is_allowed { Ok(()) } else { Err(CertificateError::NotValidForName.into()) }

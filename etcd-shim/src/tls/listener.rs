@@ -72,6 +72,7 @@ impl Tls {
             let plain = plain.clone().with_cert_resolver(own.with_key);
             Ok(Served { plain, of_cell: of_cell.map(Arc::new), own: own.chain.into_iter().next().map(Arc::new) })
         })?;
+
         certificate_files.follow(&served);
         Ok(Tls { builder, served, filter, separation })
     }
@@ -106,9 +107,11 @@ impl Tls {
                     Certificate::read(leaf)?.key_digest().to_vec()
                 }
             };
+
             signers.retain(|key| !own.has_key(key));
             return Ok((signer, self.separation.foreign(signers)));
         }
+
         let served = self.served.current();
         let signers = match signers_by(served.of_cell.as_deref().ok_or(CertificateError::UnknownIssuer)?) {
             Ok(signers) if profile.is_none_or(|profile| certificate.not_before_ms >= profile.signed_from_ms()) => {
@@ -120,6 +123,7 @@ impl Tls {
             Ok(_) => return Err(CertificateError::Revoked.into()),
             Err(refusal) => return Err(refusal),
         };
+
         self.filter.check(leaf, between)?;
         Ok((Signer::new(), self.separation.foreign(signers)))
     }
@@ -132,7 +136,8 @@ impl Tls {
         chain: &[CertificateDer<'_>],
     ) -> Option<Signer> {
         let (signer, foreign) = self.verify(profile, certificate, chain.split_first()?).ok()?;
-        self.separation.check(&foreign, None).is_ok().then_some(signer)
+        self.separation.check(&foreign, None).ok()?;
+        Some(signer)
     }
 
     /// Returns the certificate that this member shows.
@@ -149,6 +154,7 @@ impl Tls {
     pub(crate) fn was_valid(&self, profile: &Profile, chain: &[CertificateDer<'_>]) -> bool {
         let Some((leaf, between)) = chain.split_first() else { return false };
         let Ok(dates) = Certificate::read(leaf).map(|leaf| [leaf.not_before(), leaf.not_after()]) else { return false };
+
         let has_signed =
             |roots: &Roots| dates.iter().any(|at| roots.verify(leaf, between, Purpose::Client, *at).is_ok());
         let former = profile.former_cas().iter().map(|ca| &ca.certificate);
@@ -184,10 +190,12 @@ impl Tls {
                         let between = between.iter().map(|der| der.clone().into_owned());
                         chain.get_or_init(|| once(leaf.clone().into_owned()).chain(between).collect());
                     }
+
                     let unreadable = || Certificate::read(leaf).err().unwrap_or(CertificateError::BadEncoding);
                     let certificate = read_certificate(leaf).ok_or_else(unreadable)?;
                     let profile = tenants.as_ref().and_then(|cell| named_profile(cell, &certificate));
                     let is_proxied = profile.as_ref().is_some_and(|of| of.served_by().is_some());
+
                     let foreign = match tls.verify(profile.as_deref(), &certificate, (leaf, between)) {
                         // The cell that serves the tenant knows more CAs, and verifies it.
                         Err(_) if is_proxied => tls.filter.check(leaf, between).map(|()| Vec::new())?,
@@ -195,6 +203,7 @@ impl Tls {
                     };
                     Ok(welcome(certificate, foreign)?)
                 });
+
                 let builder = self.builder.clone().with_client_cert_verifier(verifier);
                 let mut config = builder.with_cert_resolver(Arc::clone(&served.plain.cert_resolver));
                 // A resumed session would rely on what was trusted when it began.
@@ -203,6 +212,7 @@ impl Tls {
                 config
             }
         };
+
         if hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol != b"http/1.1")) {
             config.alpn_protocols = vec![b"h2".to_vec()];
         }

@@ -97,6 +97,7 @@ impl MemberTls {
         let hosts = hosts.to_vec();
         let configs = Reloaded::new(files.paths(), move |read| MemberConfigs::load(read, &files, &protocol, &hosts))?;
         certificate_files.follow(&configs);
+
         if rules.may_be_clients(&configs.current().own_chain()) {
             tracing::warn!(
                 "this member connects with a certificate of the clients' CA that names no host, so it cannot be \
@@ -125,10 +126,13 @@ impl PeerTls for MemberTls {
     }
 
     fn until_refused(&self, chain: &[CertificateDer<'static>]) -> BoxFuture<'static, String> {
-        let (configs, rules) = (self.configs.current(), self.rules.clone());
+        let configs = self.configs.current();
+        let rules = self.rules.clone();
         let verify =
             |roots: &Arc<Roots>| rules.verify(roots, chain, &configs.own_chain(), Purpose::Client, UnixTime::now());
-        let (verified, leaf) = (configs.members.as_ref().map(verify).transpose(), chain.first().cloned());
+        let verified = configs.members.as_ref().map(verify).transpose();
+        let leaf = chain.first().cloned();
+
         Box::pin(async move {
             let error = match (verified, rules.separation.cell()) {
                 (Ok(Some(doubts)), Some(cell)) if doubts != Doubts::default() => {
@@ -156,6 +160,7 @@ impl MemberConfigs {
                     Some((cert_file, key_file)) => Shown::new(expiries.read_own(cert_file, key_file)?),
                     None => accepting.clone(),
                 };
+
                 let members = trusted_ca_file.as_ref().map(|ca| expiries.read_roots(ca).map(Arc::new)).transpose()?;
                 let roots = match &members {
                     Some(roots) => (Arc::clone(roots), PEER_CA),
@@ -165,7 +170,9 @@ impl MemberConfigs {
             }
             PeerTlsFiles::Auto => (Shown::new(self_signed(hosts)?), None, None, None),
         };
-        let (server, client) = (protocol.server()?, protocol.client()?);
+
+        let server = protocol.server()?;
+        let client = protocol.client()?;
         Ok(MemberConfigs { server, client, accepting, connecting, members, roots })
     }
 
@@ -176,7 +183,10 @@ impl MemberConfigs {
 
     fn server(&self, rules: PeerRules, notes: &CertificateNotes) -> ServerConfig {
         notes.show(&self.accepting.subject);
-        let (server, notes, own) = (self.server.clone(), notes.clone(), self.own_chain());
+
+        let server = self.server.clone();
+        let notes = notes.clone();
+        let own = self.own_chain();
         let server = match self.members.clone() {
             Some(roots) => {
                 server.with_client_cert_verifier(verifier_of_clients(roots.subjects(), move |leaf, between, now| {
@@ -186,6 +196,7 @@ impl MemberConfigs {
             }
             None => server.with_no_client_auth(),
         };
+
         let mut server = server.with_cert_resolver(Arc::clone(&self.accepting.certificate) as _);
         server.alpn_protocols = vec![b"h2".to_vec()];
         // A resumed session would rely on what was trusted when it began.
@@ -195,13 +206,15 @@ impl MemberConfigs {
     }
 
     fn client(&self, rules: PeerRules, notes: &CertificateNotes) -> ClientConfig {
-        let (roots, noted) = (self.roots.clone(), notes.clone());
+        let roots = self.roots.clone();
+        let noted = notes.clone();
         let verifier = verifier_of_servers(move |leaf, between, name, now| {
             let Some((roots, called)) = &roots else { return Ok(()) };
             let verified = rules.verify(roots, &joined(leaf, between), &[], Purpose::Server, now);
             let verified = verified.and_then(|_| check_name(leaf, name));
             verified.inspect_err(|error| noted.refuse(&what_is_wrong(leaf, error, called)))
         });
+
         let client = self.client.clone().dangerous().with_custom_certificate_verifier(verifier);
         let mut client = match &self.connecting {
             Some(shown) => {
@@ -210,6 +223,7 @@ impl MemberConfigs {
             }
             None => client.with_no_client_auth(),
         };
+
         client.alpn_protocols = vec![b"h2".to_vec()];
         client.resumption = Resumption::disabled();
         client
@@ -226,11 +240,15 @@ fn what_is_wrong(der: &CertificateDer<'_>, error: &rustls::Error, roots: &str) -
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(der) else {
         return format!("its certificate cannot be read: {error}");
     };
-    let (subject, issuer, validity) = (subject_of(&certificate), certificate.issuer(), certificate.validity());
+
+    let subject = subject_of(&certificate);
+    let issuer = certificate.issuer();
+    let validity = certificate.validity();
     // The date is either that of this certificate or that of a CA above it.
     let whose = |own: ASN1Time, found: &UnixTime| {
         if unix_time(own) == *found { String::new() } else { format!("is signed by {issuer}, a CA that ") }
     };
+
     #[expect(clippy::wildcard_enum_match_arm, reason = "rustls says the others well enough")]
     let wrong = match error {
         rustls::Error::InvalidCertificate(error) => match error {
@@ -277,5 +295,5 @@ fn subject_of(certificate: &X509Certificate<'_>) -> String {
 /// Returns the DNS names and addresses of a certificate, if it has any.
 fn names_of(certificate: &X509Certificate<'_>) -> Option<String> {
     let names = Certificate::read(certificate.as_raw()).ok()?.hosts();
-    (!names.is_empty()).then(|| names.join(", "))
+    if names.is_empty() { None } else { Some(names.join(", ")) }
 }

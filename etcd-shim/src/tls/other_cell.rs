@@ -29,6 +29,7 @@ pub(crate) async fn reach(to: &OtherCell, patience: Duration) -> io::Result<TlsS
     let config = Arc::new(client_config(to).map_err(io::Error::other)?);
     let mut endpoints = to.endpoints.clone();
     endpoints.shuffle(&mut rand::rng());
+
     let began = Instant::now();
     loop {
         let mut last = io::Error::other("the other cell has no address");
@@ -39,6 +40,7 @@ pub(crate) async fn reach(to: &OtherCell, patience: Duration) -> io::Result<TlsS
                 Err(_) => last = io::ErrorKind::TimedOut.into(),
             }
         }
+
         if began.elapsed() >= patience {
             return Err(last);
         }

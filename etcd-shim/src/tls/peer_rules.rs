@@ -18,7 +18,7 @@ use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tenure_x509::{Certificate, KeyDigest, Purpose, Roots, refusal};
 
-use crate::identity::{Sharing, is_served};
+use crate::identity::{PeerCertificate, Sharing, is_served};
 use crate::tls::certificates::read_certificate;
 use crate::tls::filter::OpenFilter;
 use crate::tls::separation::Separation;
@@ -56,18 +56,18 @@ impl PeerRules {
         now: UnixTime,
     ) -> Result<Doubts, rustls::Error> {
         let (leaf, between) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
-        let mut doubts =
-            Doubts { foreign: self.separation.foreign(roots.signers(leaf, between, purpose, now)?), client: None };
+        let signers = roots.signers(leaf, between, purpose, now)?;
+        let mut doubts = Doubts { foreign: self.separation.foreign(signers), client: None };
+
         if purpose == Purpose::Client {
             let named = read_certificate(leaf).filter(|named| !is_served(named));
             let named = named.ok_or(CertificateError::ApplicationVerificationFailure)?;
-            let is_called_as_own = || {
-                let own = own.first().and_then(read_certificate).and_then(|own| own.common_name);
-                own.is_some() && own == named.common_name
-            };
-            let is_doubtful = self.may_be_clients(chain) && !self.may_be_clients(own) && !is_called_as_own();
-            doubts.client = is_doubtful.then(|| named.common_name.unwrap_or_default());
+            let is_doubtful = self.may_be_clients(chain) && !self.may_be_clients(own) && !is_called_as(&named, own);
+            if is_doubtful {
+                doubts.client = Some(named.common_name.unwrap_or_default());
+            }
         }
+
         self.filter.check(leaf, between)?;
         self.check(&doubts)?;
         Ok(doubts)
@@ -76,6 +76,7 @@ impl PeerRules {
     /// Checks the rules that depend on the tenants.
     pub(super) fn check(&self, doubts: &Doubts) -> Result<(), CertificateError> {
         self.separation.check(&doubts.foreign, None)?;
+
         let Some((name, cell)) = doubts.client.as_ref().zip(self.separation.cell()) else { return Ok(()) };
         let is_members = || !name.is_empty() && cell.membership().members.iter().any(|member| member.name == *name);
         if self.sharing.is_on(&cell) && !is_members() {
@@ -86,4 +87,10 @@ impl PeerRules {
         }
         Ok(())
     }
+}
+
+/// Returns whether a certificate has the common name of the first one in `chain`.
+fn is_called_as(certificate: &PeerCertificate, chain: &[CertificateDer<'_>]) -> bool {
+    let common_name = chain.first().and_then(read_certificate).and_then(|first| first.common_name);
+    common_name.is_some() && common_name == certificate.common_name
 }

@@ -59,7 +59,9 @@ impl Separation {
         peer_tls: Option<&PeerTlsFiles>,
         issuer: Option<PathBuf>,
     ) -> Result<Self, TlsError> {
-        let (mut shown, mut of_clients, mut of_members) = (Vec::new(), None, None);
+        let mut shown = Vec::new();
+        let mut of_clients = None;
+        let mut of_members = None;
         if let Some(TlsFiles::Files { cert_file, trusted_ca_file, .. }) = tls.cloned() {
             shown.push(cert_file);
             of_clients = trusted_ca_file;
@@ -68,13 +70,16 @@ impl Separation {
             shown.extend([cert_file].into_iter().chain(client.map(|(cert_file, _)| cert_file)));
             of_members = trusted_ca_file;
         }
+
         let paths = shown.iter().chain(&of_clients).chain(&of_members).chain(&issuer).cloned().collect();
         let of_cell = Reloaded::new(paths, move |files: &mut Expiries| {
             // A member starts although it cannot read its issuer.
-            let mut own = vec![parsed(issuer.iter().flat_map(|path| files.read(path)).flatten())];
+            let of_issuer = issuer.as_ref().and_then(|path| files.read(path).ok()).unwrap_or_default();
+            let mut own = vec![parsed(of_issuer)];
             let mut read = |path: &PathBuf| files.read(path).map(parsed);
             own.extend(shown.iter().map(&mut read).collect::<Result<Vec<_>, _>>()?);
             let trusted = of_clients.iter().chain(&of_members).map(&mut read).collect::<Result<Vec<_>, _>>()?;
+
             let relied_on = relied_on(&own, &trusted);
             let all = own.into_iter().chain(trusted).flatten().collect();
             let of_clients = of_clients.as_ref().map(|path| files.read(path)).transpose()?;
@@ -87,7 +92,8 @@ impl Separation {
     pub(crate) fn follow(self: &Arc<Self>, cell: &Arc<Cell>) {
         self.cell.get_or_init(|| Arc::downgrade(cell));
 
-        let (mut changed, mut made) = (cell.tenants_changed(), cell.tenants_made());
+        let mut changed = cell.tenants_changed();
+        let mut made = cell.tenants_made();
         let separation = Arc::downgrade(self);
         cell.supervisor().needed_on(&Handle::current(), "tenant-cas", async move {
             loop {
@@ -140,7 +146,10 @@ impl Separation {
 
     /// Returns the signers of a chain that may be a tenant's. Most chains have none.
     pub(crate) fn foreign(&self, mut signers: Vec<KeyDigest>) -> Vec<KeyDigest> {
-        if let Some(of_cell) = self.of_cell.as_ref().filter(|_| !signers.is_empty()).map(|of_cell| of_cell.current()) {
+        if !signers.is_empty()
+            && let Some(of_cell) = &self.of_cell
+        {
+            let of_cell = of_cell.current();
             signers.retain(|key| !of_cell.relied_on.contains(key));
         }
         signers
@@ -149,17 +158,23 @@ impl Separation {
     /// Checks that none of the [`foreign`](Separation::foreign) signers is a tenant's CA. On a
     /// tenant's own listener, the CAs of that tenant pass.
     pub(crate) fn check(&self, foreign: &[KeyDigest], listener: Option<&str>) -> Result<(), CertificateError> {
-        let Some(cell) = self.cell().filter(|_| !foreign.is_empty()) else { return Ok(()) };
+        if foreign.is_empty() {
+            return Ok(());
+        }
+        let Some(cell) = self.cell() else { return Ok(()) };
+
         let mut of_tenants = self.of_tenants.lock();
         of_tenants.refresh(&cell);
-        let of_others =
-            |key| of_tenants.owners(key).next().filter(|_| of_tenants.owners(key).all(|name| Some(name) != listener));
-        match foreign.iter().find_map(of_others) {
-            Some(owner) => Err(refusal(format!(
-                "its chain passes through the CA of tenant {owner}, which signs for that tenant alone"
-            ))),
-            None => Ok(()),
+
+        for key in foreign {
+            let is_of_listener = of_tenants.owners(key).any(|name| Some(name) == listener);
+            if !is_of_listener && let Some(owner) = of_tenants.owners(key).next() {
+                return Err(refusal(format!(
+                    "its chain passes through the CA of tenant {owner}, which signs for that tenant alone"
+                )));
+            }
         }
+        Ok(())
     }
 
     /// Checks that a tenant may get these CAs.
@@ -169,15 +184,7 @@ impl Separation {
     pub(crate) fn check_for_tenant(&self, cell: &Cell, tenant: &str, authorities: &[Bytes]) -> Result<(), String> {
         for der in authorities {
             let Ok(ca) = Certificate::read(der) else { continue };
-            let of_other = || {
-                // Only its own key has signed a self-signed CA, so most CAs need no search.
-                let mut others =
-                    (may_sign(der) && !ca.is_signed_by(&ca)).then(|| of_tenants(cell)).into_iter().flatten();
-                let has_signed = |der: &Bytes| Certificate::read(der).is_ok_and(|signer| ca.is_signed_by(&signer));
-                let (other, _) = others.find(|(other, der)| other != tenant && has_signed(der))?;
-                Some(format!("is signed by the CA of tenant {other}"))
-            };
-            if let Some(what) = self.tie_to_cell(der).or_else(of_other) {
+            if let Some(what) = self.tie_to_cell(der).or_else(|| tie_to_other_tenant(cell, tenant, der, &ca)) {
                 return Err(format!(
                     "{:?} {what}: give the tenant a self-signed CA that serves it alone",
                     ca.subject()
@@ -189,10 +196,12 @@ impl Separation {
 
     /// Returns how a CA belongs to the cell's, if it does.
     fn tie_to_cell(&self, der: &[u8]) -> Option<String> {
-        let (ca, of_cell) = (Certificate::read(der).ok()?, self.of_cell.as_ref()?.current());
+        let ca = Certificate::read(der).ok()?;
+        let of_cell = self.of_cell.as_ref()?.current();
         if of_cell.all.iter().any(|of| of.key_digest() == ca.key_digest()) {
             return Some("is a CA of the cell".to_string());
         }
+
         let signer = of_cell.all.iter().find(|of| ca.is_signed_by(of) && may_sign(der))?;
         Some(format!("is signed by the cell's CA {:?}", signer.subject()))
     }
@@ -211,9 +220,22 @@ impl Separation {
     }
 }
 
+/// Returns how a CA belongs to that of another tenant, if it does. `ca` is what `der` says.
+fn tie_to_other_tenant(cell: &Cell, tenant: &str, der: &[u8], ca: &Certificate) -> Option<String> {
+    // Only its own key has signed a self-signed CA, so most CAs need no search.
+    if !may_sign(der) || ca.is_signed_by(ca) {
+        return None;
+    }
+
+    let has_signed = |der: &Bytes| Certificate::read(der).is_ok_and(|signer| ca.is_signed_by(&signer));
+    let (other, _) = of_tenants(cell).find(|(other, der)| other != tenant && has_signed(der))?;
+    Some(format!("is signed by the CA of tenant {other}"))
+}
+
 /// Makes a check now and whenever a tenant changes or is created. Ends when it fails.
 pub(crate) async fn until_refused<E>(cell: &Cell, check: impl Fn() -> Result<(), E>) -> E {
-    let (mut changed, mut made) = (cell.tenants_changed(), cell.tenants_made());
+    let mut changed = cell.tenants_changed();
+    let mut made = cell.tenants_made();
     loop {
         if let Err(reason) = check() {
             return reason;
@@ -236,6 +258,7 @@ fn relied_on(own: &[Vec<Certificate>], trusted: &[Vec<Certificate>]) -> BTreeSet
         let all = own.iter().chain(trusted).flatten();
         reached.extend(all.filter(|ca| below.is_signed_by(ca) && keys.insert(ca.key_digest())));
     }
+
     // Where no CA of a file stands out as the member's own, any of them may be.
     let unclear = trusted.iter().filter(|file| !file.iter().any(|ca| keys.contains(&ca.key_digest())));
     let unclear: Vec<_> = unclear.flatten().map(Certificate::key_digest).collect();
@@ -257,6 +280,6 @@ fn parsed(all: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Certificate> {
 fn of_tenants(cell: &Cell) -> impl Iterator<Item = (String, Bytes)> {
     cell.store().tenants().into_iter().flat_map(|(id, name)| {
         let authorities = cell.store().reader(id).map(|reader| reader.profile().trusted_ca.clone());
-        authorities.into_iter().flatten().map(move |der| (name.clone(), der))
+        authorities.unwrap_or_default().into_iter().map(move |der| (name.clone(), der))
     })
 }

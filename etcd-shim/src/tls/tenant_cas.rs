@@ -78,7 +78,11 @@ impl TenantCas {
             self.wake(&key);
         }
 
-        let Some(reader) = reader.filter(|_| !certificates.is_empty()) else { return };
+        let Some(reader) = reader else { return };
+        if certificates.is_empty() {
+            return;
+        }
+
         let keys: BTreeSet<_> = certificates.iter().filter_map(key_of).collect();
         for key in &keys {
             self.owners.entry(*key).or_default().insert(tenant, reader.name().to_string());
