@@ -27,6 +27,9 @@ use crate::signature::Scheme;
 /// Most bits of the public exponent of RSA, as in Go. A larger one makes each check slow.
 const RSA_EXPONENT_BITS_MAX: i32 = 31;
 
+/// The first byte of a point of a curve that has both coordinates.
+const UNCOMPRESSED_POINT: u8 = 4;
+
 /// The SHA-256 of a public key. Certificates with the same key have the same holder.
 pub type KeyDigest = [u8; 32];
 
@@ -123,6 +126,7 @@ impl Certificate {
         if parsed.version().0 > X509Version::V3.0 || parsed.signature != parsed.signature_algorithm {
             return Err("has an unknown version, or names two signature algorithms".to_string());
         }
+
         let is_version_3 = parsed.version() == X509Version::V3;
         let distinguished = |name| Distinguished::read(name).ok_or("has a malformed name, or one of an unknown type");
         Ok(Certificate {
@@ -196,6 +200,7 @@ impl Certificate {
     pub(crate) fn check_signature(&self, issuer: &Certificate) -> Result<(), CertificateError> {
         let algorithm =
             self.algorithm.ok_or_else(|| self.refused("is signed with SHA-1, MD5 or an unknown algorithm"))?;
+
         let is_signed = issuer.key.as_ref().is_some_and(|key| {
             let scheme = match algorithm {
                 Algorithm::RsaPkcs1(digest) => MessageDigest::from_nid(digest).map(Scheme::RsaPkcs1),
@@ -249,6 +254,7 @@ impl Distinguished {
         // The parser stops in silence at an empty part, behind which another common name may stand.
         der::sequence(name.as_raw())?;
         name.iter_attributes().try_for_each(|attribute| text_of(attribute.attr_value()).map(drop))?;
+
         let common_name = name.iter_common_name().last().and_then(|last| text_of(last.attr_value()));
         Some(Distinguished { der: name.as_raw().to_vec(), text: name.to_string(), common_name })
     }
@@ -275,13 +281,18 @@ fn text_of(value: &Any<'_>) -> Option<String> {
 
 /// Reads a key. `None`: it is malformed. `Some(None)`: it cannot have signed a certificate.
 fn public_key(info: &SubjectPublicKeyInfo<'_>) -> Option<Option<PKey<Public>>> {
-    let (bytes, parameters) = (&*info.subject_public_key.data, info.algorithm.parameters.as_ref());
+    let bytes = &*info.subject_public_key.data;
+    let parameters = info.algorithm.parameters.as_ref();
+
     let key = match info.algorithm.algorithm.to_id_string().as_str() {
         "1.2.840.113549.1.1.1" => {
-            parameters.filter(|parameters| parameters.tag() == Tag::Null)?;
+            if parameters?.tag() != Tag::Null {
+                return None;
+            }
+
             let [(INTEGER, modulus), (INTEGER, exponent), ..] = der::sequence(bytes)?[..] else { return None };
-            let positive = |number: &[u8]| BigNum::from_slice(number).ok().filter(|_| number.first() < Some(&0x80));
-            let (modulus, exponent) = (positive(modulus)?, positive(exponent)?);
+            let modulus = unsigned(modulus)?;
+            let exponent = unsigned(exponent)?;
             if !(2..=RSA_EXPONENT_BITS_MAX).contains(&exponent.num_bits()) {
                 return Some(None);
             }
@@ -295,8 +306,11 @@ fn public_key(info: &SubjectPublicKeyInfo<'_>) -> Option<Option<PKey<Public>>> {
                 "1.3.132.0.35" => Nid::SECP521R1,
                 _ => return None,
             };
-            let (group, uncompressed) = (EcGroup::from_curve_name(curve).ok()?, 4);
-            bytes.first().filter(|form| **form == uncompressed)?;
+
+            let group = EcGroup::from_curve_name(curve).ok()?;
+            if bytes.first() != Some(&UNCOMPRESSED_POINT) {
+                return None;
+            }
             let point = EcPoint::from_bytes(&group, bytes, &mut *BigNumContext::new().ok()?).ok()?;
             EcKey::from_public_key(&group, &point).and_then(PKey::from_ec_key)
         }
@@ -305,6 +319,14 @@ fn public_key(info: &SubjectPublicKeyInfo<'_>) -> Option<Option<PKey<Public>>> {
         _ => return Some(None),
     };
     key.ok().map(Some)
+}
+
+/// Decodes the content of an integer. `None`: it is negative.
+fn unsigned(content: &[u8]) -> Option<BigNum> {
+    if content.first().is_some_and(|byte| *byte >= 0x80) {
+        return None;
+    }
+    BigNum::from_slice(content).ok()
 }
 
 fn algorithm(named: &AlgorithmIdentifier<'_>) -> Option<Algorithm> {
@@ -318,7 +340,8 @@ fn algorithm(named: &AlgorithmIdentifier<'_>) -> Option<Algorithm> {
         "1.3.101.112" if named.parameters.is_none() => Algorithm::Ed25519,
         "1.2.840.113549.1.1.10" => {
             let pss = RsaSsaPssParams::try_from(named.parameters.as_ref()?).ok()?;
-            let (digest, mask) = (pss.hash_algorithm_oid(), pss.mask_gen_algorithm().ok()?);
+            let digest = pss.hash_algorithm_oid();
+            let mask = pss.mask_gen_algorithm().ok()?;
             let is_usual = mask.mgf.to_id_string() == "1.2.840.113549.1.1.8" && mask.hash == *digest;
             // The salt is as long as the digest.
             match (is_usual, pss.trailer_field(), digest.to_id_string().as_str(), pss.salt_length()) {

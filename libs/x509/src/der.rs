@@ -25,7 +25,8 @@ pub(crate) fn elements(mut bytes: &[u8]) -> Option<Elements<'_>> {
 
 /// Returns the content of the first element, which must have this tag.
 pub(crate) fn first(bytes: &[u8], tag: u8) -> Option<&[u8]> {
-    Any::from_der(bytes).ok().filter(|_| bytes.first() == Some(&tag)).map(|(_, element)| element.data)
+    let (_, element) = Any::from_der(bytes).ok()?;
+    if bytes.first() == Some(&tag) { Some(element.data) } else { None }
 }
 
 /// Returns the elements of a sequence.
@@ -35,7 +36,7 @@ pub(crate) fn sequence(bytes: &[u8]) -> Option<Elements<'_>> {
 
 /// Returns the contents of elements that must all have this tag.
 pub(crate) fn all_of(elements: Elements<'_>, tag: u8) -> Option<Vec<&[u8]>> {
-    elements.into_iter().map(|(found, content)| (found == tag).then_some(content)).collect()
+    elements.into_iter().map(|(found, content)| if found == tag { Some(content) } else { None }).collect()
 }
 
 /// Returns the content of an optional element.
@@ -56,6 +57,10 @@ pub(crate) fn is_oid(content: &[u8]) -> bool {
 
 /// Decodes the content of an integer.
 pub(crate) fn integer(content: &[u8]) -> Option<i64> {
-    let (first, rest) = content.split_first().filter(|_| content.len() <= size_of::<i64>())?;
+    if content.len() > size_of::<i64>() {
+        return None;
+    }
+
+    let (first, rest) = content.split_first()?;
     Some(rest.iter().fold(i64::from(first.cast_signed()), |number, byte| number << 8 | i64::from(*byte)))
 }

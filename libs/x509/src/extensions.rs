@@ -35,16 +35,20 @@ impl Extensions {
     /// # Errors
     /// What is wrong, as the end of a sentence about the certificate.
     pub(crate) fn read(all: &[X509Extension<'_>]) -> Result<Self, String> {
-        let (mut read, mut seen) = (Extensions::default(), BTreeSet::new());
+        let mut read = Extensions::default();
+        let mut seen = BTreeSet::new();
         for extension in all {
             if !der::is_oid(extension.oid.as_bytes()) {
                 return Err("has an extension with a malformed identifier".to_string());
             }
+
             let id = extension.oid.to_id_string();
-            let is_understood = read.add(&id, extension).filter(|_| seen.insert(extension.oid.as_bytes()));
-            if !is_understood.ok_or_else(|| format!("has a malformed or repeated extension {id}"))?
-                && extension.critical
-            {
+            let is_first = seen.insert(extension.oid.as_bytes());
+            let is_understood = match read.add(&id, extension) {
+                Some(is_understood) if is_first => is_understood,
+                Some(_) | None => return Err(format!("has a malformed or repeated extension {id}")),
+            };
+            if !is_understood && extension.critical {
                 read.unknown_critical = Some(id);
             }
         }
@@ -53,11 +57,6 @@ impl Extensions {
 
     /// Returns whether the extension is understood. `None`: it is malformed.
     fn add(&mut self, id: &str, &X509Extension { value, critical, .. }: &X509Extension<'_>) -> Option<bool> {
-        // Go ignores a negative number here.
-        let count = |content: Option<&[u8]>| match content {
-            Some(content) => der::integer(content).map(|number| usize::try_from(number).ok()),
-            None => Some(None),
-        };
         let sequences = || der::all_of(der::sequence(value)?, SEQUENCE);
         match id {
             // RFC 5280 forbids that these are critical.
@@ -93,7 +92,10 @@ impl Extensions {
             }
             "2.5.29.32" => {
                 for policy in sequences()? {
-                    self.policies.asserted.insert(der::first(policy, OID)?.to_vec()).then_some(())?;
+                    let is_first = self.policies.asserted.insert(der::first(policy, OID)?.to_vec());
+                    if !is_first {
+                        return None;
+                    }
                 }
             }
             "2.5.29.33" => {
@@ -114,5 +116,13 @@ impl Extensions {
             _ => return Some(false),
         }
         Some(true)
+    }
+}
+
+/// Decodes an optional number of certificates. `None`: it is malformed. Go ignores a negative one.
+fn count(content: Option<&[u8]>) -> Option<Option<usize>> {
+    match content {
+        Some(content) => der::integer(content).map(|number| usize::try_from(number).ok()),
+        None => Some(None),
     }
 }

@@ -20,6 +20,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     if let Some(pem) = crate::memory::read(path) {
         return Ok(pem.into_bytes());
     }
+
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
@@ -109,12 +110,13 @@ fn certificates_in(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
 /// # Errors
 /// The text has no certificate, or a damaged one. [`explain`] has the words.
 pub fn only_certificates(text: &str) -> Result<String, Error> {
-    let encode = |der: &CertificateDer<'_>| {
-        let pem = X509::from_der(der).and_then(|parsed| parsed.to_pem());
-        let pem = pem.map_err(|_| Error::Io(io::Error::other("a certificate in it is damaged")))?;
-        Ok(String::from_utf8_lossy(&pem).into_owned())
-    };
-    certificates_in(&plain_pem(text.as_bytes()))?.iter().map(encode).collect()
+    certificates_in(&plain_pem(text.as_bytes()))?.iter().map(to_pem).collect()
+}
+
+fn to_pem(der: &CertificateDer<'_>) -> Result<String, Error> {
+    let pem = X509::from_der(der).and_then(|parsed| parsed.to_pem());
+    let pem = pem.map_err(|_| Error::Io(io::Error::other("a certificate in it is damaged")))?;
+    Ok(String::from_utf8_lossy(&pem).into_owned())
 }
 
 /// Reads the first private key of a file: PKCS #1, PKCS #8 or SEC 1.
@@ -126,6 +128,7 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
     if pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("4,ENCRYPTED") {
         return Err(Error::Io(io::Error::other("the key is encrypted: decrypt it with `openssl pkey`")));
     }
+
     match PrivateKeyDer::from_pem_slice(pem.as_bytes()) {
         Err(Error::NoItemsFound) => Err(lacks("a private key", &pem)),
         key => key,

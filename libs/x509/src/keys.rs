@@ -23,6 +23,7 @@ pub fn certified_key(
     let first = chain.first().ok_or(Error::NoCertificatesPresented)?;
     let public =
         X509::from_der(first).and_then(|first| first.public_key()).map_err(|_| CertificateError::BadEncoding)?;
+
     let key = PKey::private_key_from_der(der.secret_der()).ok();
     let key = key.filter(|key| of_tls().iter().any(|(_, scheme)| scheme.fits(key))).ok_or_else(|| {
         Error::General("want a key of RSA with 1024 bits or more, P-256, P-384, P-521 or Ed25519".to_string())
@@ -30,6 +31,7 @@ pub fn certified_key(
     if !key.public_eq(&public) {
         return Err(InconsistentKeys::KeyMismatch.into());
     }
+
     let signing = rustls::crypto::ring::sign::any_supported_type(der).unwrap_or_else(|_| Arc::new(OtherKey(key)));
     Ok(Arc::new(CertifiedKey::new(chain, signing).into()))
 }

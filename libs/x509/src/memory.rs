@@ -22,6 +22,7 @@ impl MemoryFiles {
         let mut contents = contents();
         let mut paths = (1..=contents.len() + 1).map(|number| PathBuf::from(format!("/(memory)/{number}/{name}")));
         let path = paths.find(|path| !contents.contains_key(path)).expect("there are more paths than texts");
+
         contents.insert(path.clone(), pem);
         self.0.push(path.clone());
         path

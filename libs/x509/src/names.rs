@@ -22,7 +22,8 @@ pub(crate) enum AltName {
 impl AltName {
     /// Reads the names of the four kinds, and counts the others. `None`: one is malformed.
     fn read_all(elements: der::Elements<'_>) -> Option<(Vec<Self>, usize)> {
-        let (mut names, mut others) = (Vec::new(), 0);
+        let mut names = Vec::new();
+        let mut others = 0;
         for (tag, content) in elements {
             let text = || str::from_utf8(content).ok().filter(|text| text.is_ascii()).map(str::to_string);
             match tag {
@@ -39,12 +40,24 @@ impl AltName {
     /// Reads the extension of alternative names.
     pub(crate) fn of_extension(value: &[u8]) -> Option<Vec<Self>> {
         let (names, _) = AltName::read_all(der::sequence(value)?)?;
-        let is_sound = |name: &AltName| match name {
+        if names.iter().all(AltName::is_sound_name) { Some(names) } else { None }
+    }
+
+    fn is_sound_name(&self) -> bool {
+        match self {
             AltName::Mail(_) | AltName::Dns(_) => true,
             AltName::Uri(uri) => host_of(uri).is_some(),
             AltName::Ip(bytes) => address(bytes).is_some(),
-        };
-        names.iter().all(is_sound).then_some(names)
+        }
+    }
+
+    fn is_sound_constraint(&self) -> bool {
+        match self {
+            AltName::Mail(whole) if whole.contains('@') => mailbox(whole).is_some(),
+            AltName::Mail(domain) | AltName::Dns(domain) => is_suffix(domain),
+            AltName::Uri(domain) => is_suffix(domain) && domain.parse::<IpAddr>().is_err(),
+            AltName::Ip(range) => matches!(range.len(), 8 | 32) && is_mask(range.split_at(range.len() / 2).1),
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -83,19 +96,13 @@ impl AltName {
     /// Returns whether a constraint of the same kind covers this name. With `partly`, it is enough
     /// that it covers one of the hosts of a wildcard.
     fn is_within(&self, constraint: &AltName, partly: bool) -> bool {
-        let covers = |domain: &str, name: &str| {
-            let (domain, name) = (domain.to_ascii_lowercase(), name.to_ascii_lowercase());
-            let is_whole_label = |front: &str| front.is_empty() || front.ends_with('.') || domain.starts_with('.');
-            let is_sibling = || parent(&name).is_some_and(|of_name| Some(of_name) == parent(&domain));
-            domain.is_empty()
-                || name.strip_suffix(&domain).is_some_and(is_whole_label)
-                || (partly && name.starts_with('*') && is_sibling())
-        };
         match (self, constraint) {
-            (AltName::Dns(name), AltName::Dns(domain)) => covers(domain, name),
-            (AltName::Uri(uri), AltName::Uri(domain)) => host_of(uri).is_some_and(|host| covers(domain, host)),
+            (AltName::Dns(name), AltName::Dns(domain)) => covers(domain, name, partly),
+            (AltName::Uri(uri), AltName::Uri(domain)) => host_of(uri).is_some_and(|host| covers(domain, host, partly)),
             (AltName::Mail(name), AltName::Mail(whole)) if whole.contains('@') => mailbox(name) == mailbox(whole),
-            (AltName::Mail(name), AltName::Mail(domain)) => mailbox(name).is_some_and(|(_, of)| covers(domain, &of)),
+            (AltName::Mail(name), AltName::Mail(domain)) => {
+                mailbox(name).is_some_and(|(_, of)| covers(domain, &of, partly))
+            }
             (AltName::Ip(bytes), AltName::Ip(range)) if range.len() == 2 * bytes.len() => {
                 let (network, mask) = range.split_at(bytes.len());
                 bytes.iter().zip(network).zip(mask).all(|((byte, network), mask)| (byte ^ network) & mask == 0)
@@ -116,22 +123,14 @@ impl Constraints {
     /// Reads the extension. The second value says whether all constraints are of the four kinds.
     pub(crate) fn of_extension(value: &[u8]) -> Option<(Self, bool)> {
         let lists = der::sequence(value)?;
-        let read = |tag| {
-            let subtrees = der::all_of(der::elements(der::field(&lists, tag).unwrap_or_default())?, SEQUENCE)?;
-            let bases = subtrees.into_iter().map(|subtree| der::elements(subtree)?.first().copied());
-            AltName::read_all(bases.collect::<Option<_>>()?)
-        };
-        let ((permitted, unknown), (excluded, more_unknown)) = (read(0xa0)?, read(0xa1)?);
-        let is_suffix = |text: &str| text.is_empty() || is_domain(text.strip_prefix('.').unwrap_or(text));
-        let is_sound = |constraint: &AltName| match constraint {
-            AltName::Mail(whole) if whole.contains('@') => mailbox(whole).is_some(),
-            AltName::Mail(domain) | AltName::Dns(domain) => is_suffix(domain),
-            AltName::Uri(domain) => is_suffix(domain) && domain.parse::<IpAddr>().is_err(),
-            AltName::Ip(range) => matches!(range.len(), 8 | 32) && is_mask(range.split_at(range.len() / 2).1),
-        };
+        let (permitted, unknown) = read_subtrees(&lists, 0xa0)?;
+        let (excluded, more_unknown) = read_subtrees(&lists, 0xa1)?;
+
         let is_empty = permitted.len() + excluded.len() + unknown + more_unknown == 0;
-        let is_sound = !is_empty && permitted.iter().chain(&excluded).all(is_sound);
-        is_sound.then_some((Constraints { permitted, excluded }, unknown + more_unknown == 0))
+        if is_empty || !permitted.iter().chain(&excluded).all(AltName::is_sound_constraint) {
+            return None;
+        }
+        Some((Constraints { permitted, excluded }, unknown + more_unknown == 0))
     }
 
     /// Returns the comparisons that [`Constraints::allow`] makes at most. One of long names counts
@@ -152,12 +151,33 @@ impl Constraints {
                 .is_some_and(|host| is_domain(host) && !host.starts_with('[') && host.parse::<IpAddr>().is_err()),
             AltName::Ip(_) => true,
         };
+
         let is_of_kind = |constraint: &&AltName| std::mem::discriminant(*constraint) == std::mem::discriminant(name);
         let mut permitted = self.permitted.iter().filter(is_of_kind).peekable();
         is_comparable
             && (permitted.peek().is_none() || permitted.any(|constraint| name.is_within(constraint, false)))
             && !self.excluded.iter().any(|constraint| name.is_within(constraint, true))
     }
+}
+
+/// Reads the list of constraints that has this tag, as [`AltName::read_all`] does.
+fn read_subtrees(lists: &der::Elements<'_>, tag: u8) -> Option<(Vec<AltName>, usize)> {
+    let list = der::field(lists, tag).unwrap_or_default();
+    let subtrees = der::all_of(der::elements(list)?, SEQUENCE)?;
+    let bases = subtrees.into_iter().map(|subtree| der::elements(subtree)?.first().copied());
+    AltName::read_all(bases.collect::<Option<_>>()?)
+}
+
+/// Returns whether a name lies in a domain. [`AltName::is_within`] explains `partly`.
+fn covers(domain: &str, name: &str, partly: bool) -> bool {
+    let domain = domain.to_ascii_lowercase();
+    let name = name.to_ascii_lowercase();
+
+    let is_whole_label = |front: &str| front.is_empty() || front.ends_with('.') || domain.starts_with('.');
+    let is_sibling = || parent(&name).is_some_and(|of_name| Some(of_name) == parent(&domain));
+    domain.is_empty()
+        || name.strip_suffix(&domain).is_some_and(is_whole_label)
+        || (partly && name.starts_with('*') && is_sibling())
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {
@@ -180,6 +200,10 @@ fn is_domain(text: &str) -> bool {
     text.split('.').all(|label| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic()))
 }
 
+fn is_suffix(text: &str) -> bool {
+    text.is_empty() || is_domain(text.strip_prefix('.').unwrap_or(text))
+}
+
 fn is_host_name(text: &str) -> bool {
     let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     is_domain(text) && text.bytes().all(is_usual) && !text.split('.').any(|label| label.starts_with('-'))
@@ -190,12 +214,17 @@ fn host_of(uri: &str) -> Option<&str> {
     if uri.starts_with(':') || uri.contains(|c: char| c.is_ascii_control()) {
         return None;
     }
+
     let behind_scheme = uri.split_once(':').filter(|(scheme, _)| !scheme.contains('/')).map_or(uri, |(_, rest)| rest);
     let Some(rest) = behind_scheme.strip_prefix("//") else { return Some("") };
+
     let authority = rest.split(['/', '?', '#']).next()?.rsplit('@').next()?;
-    let (host, port) = authority.rsplit_once(':').filter(|_| !authority.ends_with(']')).unwrap_or((authority, ""));
+    let (host, port) = match authority.rsplit_once(':') {
+        Some(parts) if !authority.ends_with(']') => parts,
+        Some(_) | None => (authority, ""),
+    };
     let is_sound = (authority.is_empty() || is_domain(authority)) && port.bytes().all(|byte| byte.is_ascii_digit());
-    is_sound.then_some(host)
+    if is_sound { Some(host) } else { None }
 }
 
 /// Splits a mail address into its local part, without quotes, and its domain in lower case.
@@ -205,5 +234,5 @@ fn mailbox(text: &str) -> Option<(String, String)> {
         Some(quoted) => quoted.split_once("\"@")?,
         None => text.split_once('@').filter(|(local, _)| local.split('.').all(is_atom))?,
     };
-    is_domain(domain).then(|| (local.replace('\\', ""), domain.to_ascii_lowercase()))
+    if is_domain(domain) { Some((local.replace('\\', ""), domain.to_ascii_lowercase())) } else { None }
 }

@@ -38,10 +38,21 @@ pub(crate) fn find<'a>(
     now: UnixTime,
 ) -> Result<Vec<&'a Certificate>, CertificateError> {
     leaf.check_valid(now)?;
+
     let (between, why_not_more) = descendants(trusted, between);
-    let (issuers_left, comparisons_left) = (ISSUERS_MAX, COMPARISONS_MAX);
-    let mut search = Search { between, trusted, purpose, now, path: vec![leaf], issuers_left, comparisons_left };
-    match if trusted.iter().any(|root| root.der == leaf.der) { search.check_path() } else { search.extend(leaf) } {
+    let mut search = Search {
+        between,
+        trusted,
+        purpose,
+        now,
+        path: vec![leaf],
+        issuers_left: ISSUERS_MAX,
+        comparisons_left: COMPARISONS_MAX,
+    };
+
+    let is_trusted = trusted.iter().any(|root| root.der == leaf.der);
+    let completed = if is_trusted { search.check_path() } else { search.extend(leaf) };
+    match completed {
         Ok(()) => Ok(search.path),
         Err(CertificateError::UnknownIssuer) => Err(why_not_more),
         Err(reason) => Err(reason),
@@ -52,9 +63,15 @@ pub(crate) fn find<'a>(
 /// left out. Only they are searched, so that a stranger cannot have signatures checked with slow
 /// keys of their own.
 fn descendants<'a>(trusted: &'a [Certificate], shown: &'a [Certificate]) -> (Vec<&'a Certificate>, CertificateError) {
-    let (mut issuers, mut rest): (Vec<_>, Vec<_>) = (trusted.iter().collect(), shown.iter().collect());
-    let (mut found, mut reason, mut checks) = (Vec::new(), CertificateError::UnknownIssuer, 0..ISSUERS_MAX);
-    while let Some(issuer) = issuers.pop().filter(|_| !rest.is_empty()) {
+    let mut issuers: Vec<_> = trusted.iter().collect();
+    let mut rest: Vec<_> = shown.iter().collect();
+    let mut found = Vec::new();
+    let mut reason = CertificateError::UnknownIssuer;
+    let mut checks = 0..ISSUERS_MAX;
+
+    while !rest.is_empty()
+        && let Some(issuer) = issuers.pop()
+    {
         for signed in rest.extract_if(.., |one| {
             one.issuer.der == issuer.subject.der
                 && checks.next().is_some()
@@ -85,12 +102,14 @@ impl<'a> Search<'a> {
         let mut issuers: Vec<_> = all.filter(|(issuer, _)| issuer.subject.der == last.issuer.der).collect();
         // A key identifier is a hint alone.
         issuers.sort_by_key(|(issuer, trusted)| (!trusted, issuer.extensions.key_id != last.extensions.issuer_key_id));
+
         let mut reason = CertificateError::UnknownIssuer;
         for (issuer, is_trusted) in issuers {
             self.issuers_left = self.issuers_left.checked_sub(1).ok_or_else(|| refusal("the chain is too long"))?;
             if self.path.iter().any(|known| is_same_holder(known, issuer)) {
                 continue;
             }
+
             let Err(error) = self.pass_through(last, issuer, is_trusted) else { return Ok(()) };
             // Among CAs of one name, the reason of the one that signed counts.
             if matches!(reason, CertificateError::UnknownIssuer | CertificateError::BadSignature)
@@ -112,6 +131,7 @@ impl<'a> Search<'a> {
         last.check_signature(issuer)?;
         issuer.check_may_sign(is_trusted, self.path.len() - 1)?;
         issuer.check_valid(self.now)?;
+
         self.path.push(issuer);
         let completed = if is_trusted { self.check_path() } else { self.extend(issuer) };
         if completed.is_err() {
@@ -131,6 +151,7 @@ impl<'a> Search<'a> {
         if !self.path.iter().all(|link| allows(&link.extensions.purposes)) {
             return Err(CertificateError::InvalidPurposeContext { required, presented: Vec::new() });
         }
+
         for (at, issuer) in self.path.iter().enumerate() {
             let Some(constraints) = &issuer.extensions.constraints else { continue };
             for name in self.path.iter().take(at).flat_map(|below| &below.extensions.names) {
@@ -142,6 +163,7 @@ impl<'a> Search<'a> {
                 }
             }
         }
+
         let links = self.path.iter().rev().skip(1);
         let links: Vec<_> =
             links.map(|link| (&link.extensions.policies, link.subject.der == link.issuer.der)).collect();

@@ -24,32 +24,39 @@ pub(crate) struct Policies {
 /// Returns whether the policies allow a chain. It begins below the trusted certificate and ends at
 /// the leaf. Each link also says whether its subject is its issuer.
 pub(crate) fn allow(chain: &[(&Policies, bool)]) -> bool {
-    let [mut explicit_in, mut mappings_left, mut any_left] = [usize::MAX; 3];
+    let mut explicit_in = usize::MAX;
+    let mut mappings_left = usize::MAX;
+    let mut any_left = usize::MAX;
     // `None`: a certificate had no policies.
     let mut valid = Some(BTreeSet::from([ANY]));
+
     for (at, &(link, is_self_issued)) in chain.iter().enumerate() {
         let is_leaf = at + 1 == chain.len();
         let asserts_any = link.asserted.contains(ANY) && (any_left > 0 || (is_self_issued && !is_leaf));
-        valid = valid.filter(|_| !link.asserted.is_empty()).map(|above| {
-            let own = link.asserted.iter().map(Vec::as_slice);
-            let continued = own.filter(|policy| *policy != ANY && (above.contains(policy) || above.contains(ANY)));
-            continued.chain(above.iter().copied().filter(|_| asserts_any)).collect()
-        });
+        valid = match valid {
+            Some(above) if !link.asserted.is_empty() => Some(continued(&above, link, asserts_any)),
+            Some(_) | None => None,
+        };
         if is_leaf {
             explicit_in = if link.require_explicit == Some(0) { 0 } else { explicit_in.saturating_sub(1) };
             break;
         }
+
         if let Some(valid) = &mut valid {
             let pairs = link.mappings.iter().map(|(from, to)| (from.as_slice(), to.as_slice()));
             if mappings_left > 0 && pairs.clone().any(|(from, to)| from == ANY || to == ANY) {
                 return false;
             }
+
             let mapped: Vec<_> = pairs.filter(|(from, _)| valid.contains(from) || valid.contains(ANY)).collect();
             for (from, _) in &mapped {
                 valid.remove(from);
             }
-            valid.extend(mapped.into_iter().map(|(_, to)| to).filter(|_| mappings_left > 0));
+            if mappings_left > 0 {
+                valid.extend(mapped.into_iter().map(|(_, to)| to));
+            }
         }
+
         let next = |left: usize, limit: Option<usize>| {
             left.saturating_sub(usize::from(!is_self_issued)).min(limit.unwrap_or(usize::MAX))
         };
@@ -57,5 +64,17 @@ pub(crate) fn allow(chain: &[(&Policies, bool)]) -> bool {
         mappings_left = next(mappings_left, link.inhibit_mapping);
         any_left = next(any_left, link.inhibit_any);
     }
+
     explicit_in > 0 || valid.is_some_and(|valid| !valid.is_empty())
+}
+
+/// Returns the policies that hold down to a certificate, given those that hold `above` it.
+fn continued<'a>(above: &BTreeSet<&'a [u8]>, link: &'a Policies, asserts_any: bool) -> BTreeSet<&'a [u8]> {
+    let own = link.asserted.iter().map(Vec::as_slice);
+    let mut valid: BTreeSet<_> =
+        own.filter(|policy| *policy != ANY && (above.contains(policy) || above.contains(ANY))).collect();
+    if asserts_any {
+        valid.extend(above.iter().copied());
+    }
+    valid
 }

@@ -31,6 +31,7 @@ impl RevokedSerials {
         if lists.is_empty() {
             lists.push(bytes.into());
         }
+
         let mut serials = BTreeSet::new();
         for der in lists {
             let other = |_| Error::Io(io::Error::other("want a certificate revocation list in DER or PEM"));

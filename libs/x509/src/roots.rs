@@ -96,6 +96,7 @@ impl Roots {
         if self.all.is_empty() || self.all.iter().any(|root| now <= root.not_after) {
             return Ok(());
         }
+
         let ends = self.all.iter().map(|root| format!("{} on {}", root.subject(), date(root.not_after)));
         Err(format!("use trusted CA: expired: {}", ends.collect::<Vec<_>>().join(", ")))
     }
@@ -136,19 +137,15 @@ impl Roots {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<Vec<KeyDigest>, Error> {
-        let read = |der: &CertificateDer<'_>| {
-            let shown = Certificate::read(der)?;
-            match shown.key.as_ref().is_some_and(|key| key.id() == Id::RSA && key.bits() > RSA_BITS_MAX) {
-                true => Err(shown.refused(format!("has a key of more than {RSA_BITS_MAX} bits"))),
-                false => Ok(shown),
-            }
-        };
-        let (leaf, between) = (read(leaf)?, between.iter().map(read).collect::<Result<Vec<_>, _>>()?);
+        let leaf = read_shown(leaf)?;
+        let between = between.iter().map(read_shown).collect::<Result<Vec<_>, _>>()?;
         if leaf.key.is_none() {
             return Err(leaf.refused("has a kind of key that is not supported").into());
         }
+
         let path = path::find(&leaf, &between, &self.all, purpose, now)?;
-        let signers = path.into_iter().skip(usize::from(leaf.extensions.is_ca != Some(true)));
+        let is_leaf_ca = leaf.extensions.is_ca == Some(true);
+        let signers = path.into_iter().skip(if is_leaf_ca { 0 } else { 1 });
         Ok(signers.map(Certificate::key_digest).collect())
     }
 
@@ -166,6 +163,15 @@ impl Roots {
         self.verify(leaf, between, Purpose::Server, now)?;
         check_name(leaf, name)
     }
+}
+
+/// Reads a certificate that the other end shows.
+fn read_shown(der: &CertificateDer<'_>) -> Result<Certificate, CertificateError> {
+    let shown = Certificate::read(der)?;
+    if shown.key.as_ref().is_some_and(|key| key.id() == Id::RSA && key.bits() > RSA_BITS_MAX) {
+        return Err(shown.refused(format!("has a key of more than {RSA_BITS_MAX} bits")));
+    }
+    Ok(shown)
 }
 
 #[cfg(test)]

@@ -22,7 +22,9 @@ pub enum Scheme {
 
 /// Returns the schemes by their names in TLS, the preferred ones first.
 pub(crate) fn of_tls() -> [(Tls, Scheme); 10] {
-    let (sha256, sha384, sha512) = (MessageDigest::sha256(), MessageDigest::sha384(), MessageDigest::sha512());
+    let sha256 = MessageDigest::sha256();
+    let sha384 = MessageDigest::sha384();
+    let sha512 = MessageDigest::sha512();
     [
         (Tls::ECDSA_NISTP256_SHA256, Scheme::Ecdsa(sha256, 256)),
         (Tls::ECDSA_NISTP384_SHA384, Scheme::Ecdsa(sha384, 384)),
@@ -72,16 +74,17 @@ impl Scheme {
 
     /// Returns whether the holder of the key has signed the message.
     pub fn verifies(self, key: &PKeyRef<impl HasPublic>, message: &[u8], signature: &[u8]) -> bool {
-        let verify = || {
-            let mut verifier = match self.digest() {
-                Some(digest) => Verifier::new(digest, key)?,
-                None => Verifier::new_without_digest(key)?,
-            };
-            if matches!(self, Scheme::RsaPss(_)) {
-                verifier.set_rsa_padding(Padding::PKCS1_PSS)?;
-            }
-            verifier.verify_oneshot(signature, message)
+        self.fits(key) && self.verify(key, message, signature).unwrap_or(false)
+    }
+
+    fn verify(self, key: &PKeyRef<impl HasPublic>, message: &[u8], signature: &[u8]) -> Result<bool, ErrorStack> {
+        let mut verifier = match self.digest() {
+            Some(digest) => Verifier::new(digest, key)?,
+            None => Verifier::new_without_digest(key)?,
         };
-        self.fits(key) && verify().unwrap_or(false)
+        if matches!(self, Scheme::RsaPss(_)) {
+            verifier.set_rsa_padding(Padding::PKCS1_PSS)?;
+        }
+        verifier.verify_oneshot(signature, message)
     }
 }

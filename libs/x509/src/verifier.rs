@@ -54,19 +54,29 @@ fn verify_signature(
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
     let is_tls12 = version == ProtocolVersion::TLSv1_2;
-    let by_openssl = || {
-        let key = X509::from_der(certificate).ok()?.public_key().ok()?;
-        let scheme = match (of_tls().into_iter().find(|(name, _)| *name == signed.scheme)?.1, is_tls12) {
-            (Scheme::RsaPkcs1(_), false) => return None,
-            // In TLS 1.2 a scheme does not name the curve.
-            (Scheme::Ecdsa(digest, _), true) => Scheme::Ecdsa(digest, key.bits().max(256)),
-            (scheme, _) => scheme,
-        };
-        scheme.verifies(&key, message, signed.signature()).then(HandshakeSignatureValid::assertion)
-    };
     let by_rustls = if is_tls12 { verify_tls12_signature } else { verify_tls13_signature };
     let algorithms = default_provider().signature_verification_algorithms;
-    by_rustls(message, certificate, signed, &algorithms).or_else(|error| by_openssl().ok_or(error))
+    by_rustls(message, certificate, signed, &algorithms)
+        .or_else(|error| by_openssl(is_tls12, message, certificate, signed).ok_or(error))
+}
+
+/// Verifies a signature that rustls has refused, perhaps only for its kind of key.
+fn by_openssl(
+    is_tls12: bool,
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+) -> Option<HandshakeSignatureValid> {
+    let key = X509::from_der(certificate).ok()?.public_key().ok()?;
+    let (_, named) = of_tls().into_iter().find(|(name, _)| *name == signed.scheme)?;
+    let scheme = match (named, is_tls12) {
+        (Scheme::RsaPkcs1(_), false) => return None,
+        // In TLS 1.2 a scheme does not name the curve.
+        (Scheme::Ecdsa(digest, _), true) => Scheme::Ecdsa(digest, key.bits().max(256)),
+        (scheme, _) => scheme,
+    };
+
+    if scheme.verifies(&key, message, signed.signature()) { Some(HandshakeSignatureValid::assertion()) } else { None }
 }
 
 struct Judged<J> {

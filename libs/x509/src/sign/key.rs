@@ -50,7 +50,8 @@ pub struct PrivateKey(pub(super) PKey<Private>);
 impl PrivateKey {
     /// Makes a key on the curve P-256.
     pub fn generate() -> Result<Self, SignError> {
-        Ok(Self(PKey::from_ec_key(EcKey::generate(EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?.as_ref())?)?))
+        let group = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?;
+        Ok(Self(PKey::from_ec_key(EcKey::generate(&group)?)?))
     }
 
     /// Makes an RSA key. That takes up to seconds, so it must not run on an async thread.
@@ -98,6 +99,7 @@ impl PrivateKey {
 pub(super) fn requested_key(csr_der: &[u8]) -> Result<PKey<Public>, SignError> {
     let signed = |request: X509Req| request.public_key().ok().filter(|key| request.verify(key).unwrap_or(false));
     let key = X509Req::from_der(csr_der).ok().and_then(signed).ok_or(SignError::Request)?;
+
     let is_short = key.id() == Id::RSA && key.bits() < RSA_BITS;
     let is_usable = !is_short && of_tls().iter().any(|(_, scheme)| scheme.fits(&key));
     if is_usable { Ok(key) } else { Err(SignError::WeakKey) }

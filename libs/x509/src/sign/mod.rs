@@ -65,20 +65,25 @@ impl Certified {
         let mut draft = draft(subject, None, &key.0, now_seconds - SKEW_SECONDS, CA_SECONDS)?;
         draft.append_extension(BasicConstraints::new().critical().ca().pathlen(0).build()?)?;
         draft.append_extension(KeyUsage::new().critical().key_cert_sign().crl_sign().digital_signature().build()?)?;
-        Certified::new(&signed(draft, &key)?.0, key)
+
+        let (pem, _) = signed(draft, &key)?;
+        Certified::new(&pem, key)
     }
 
     /// Makes a key, and a certificate for it that nobody else has signed and that does not expire.
     pub fn self_signed(bearer: Bearer<'_>) -> Result<Self, SignError> {
         let key = PrivateKey::generate()?;
-        Certified::new(&signed(leaf(bearer, None, &key.0, 0, 200 * CA_SECONDS)?, &key)?.0, key)
+        let draft = leaf(bearer, None, &key.0, 0, 200 * CA_SECONDS)?;
+        let (pem, _) = signed(draft, &key)?;
+        Certified::new(&pem, key)
     }
 
     /// Makes a key, and signs a certificate for it with this CA.
     pub fn sign(&self, bearer: Bearer<'_>, from_seconds: i64, life_seconds: i64) -> Result<Self, SignError> {
         let key = PrivateKey::generate()?;
         let draft = leaf(bearer, Some(&self.certificate), &key.0, from_seconds, life_seconds)?;
-        Certified::new(&signed(draft, &self.key)?.0, key)
+        let (pem, _) = signed(draft, &self.key)?;
+        Certified::new(&pem, key)
     }
 
     /// Signs a certificate for the key of a PKCS #10 request, and ignores all else that it asks
@@ -106,17 +111,13 @@ impl Certified {
     pub fn is_for(&self, bearer: Bearer<'_>, ca_pem: &str) -> bool {
         let signer = X509::from_pem(ca_pem.as_bytes()).and_then(|ca| ca.public_key());
         let Some(names) = self.certificate.subject_alt_names() else { return false };
+
         let is_named = match bearer {
             Bearer::Client { uri, user } => {
                 let mut users = self.certificate.subject_name().entries_by_nid(Nid::COMMONNAME);
                 self.has_uri(uri) && users.any(|of| of.data().as_slice() == user.as_bytes())
             }
             Bearer::Server { hosts, .. } | Bearer::Peer { hosts, .. } => {
-                let host_of = |name: &GeneralNameRef| match name.ipaddress() {
-                    Some(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d]).to_string()),
-                    Some(bytes) => Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string()),
-                    None => name.dnsname().map(str::to_string),
-                };
                 let usual = |host: &String| host.parse::<IpAddr>().map_or(host.clone(), |ip| ip.to_string());
                 names.iter().filter_map(host_of).eq(hosts.iter().map(usual))
             }
@@ -161,6 +162,14 @@ impl Certified {
     }
 }
 
+fn host_of(name: &GeneralNameRef) -> Option<String> {
+    match name.ipaddress() {
+        Some(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d]).to_string()),
+        Some(bytes) => Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string()),
+        None => name.dnsname().map(str::to_string),
+    }
+}
+
 /// Returns each certificate of a file in PEM, with its holder: its subject and its public key. A CA
 /// whose certificate is renewed has the same holder, and so vouches for the same certificates.
 pub fn by_holder(pem: &str) -> Result<Vec<(Vec<u8>, String)>, SignError> {
@@ -179,7 +188,8 @@ fn leaf(
     from_seconds: i64,
     life_seconds: i64,
 ) -> Result<X509Builder, SignError> {
-    let (mut names, mut usage) = (SubjectAlternativeName::new(), ExtendedKeyUsage::new());
+    let mut names = SubjectAlternativeName::new();
+    let mut usage = ExtendedKeyUsage::new();
     let (common_name, is_named) = match bearer {
         Bearer::Client { uri, user } => {
             names.uri(uri);
@@ -199,6 +209,7 @@ fn leaf(
     if !matches!(bearer, Bearer::Server { .. }) {
         usage.client_auth();
     }
+
     let mut draft = draft(&[("CN", common_name)], issuer, key, from_seconds, life_seconds)?;
     if is_named {
         draft.append_extension(names.build(&draft.x509v3_context(None, None))?)?;
@@ -207,6 +218,7 @@ fn leaf(
         let context = draft.x509v3_context(Some(issuer), None);
         draft.append_extension(AuthorityKeyIdentifier::new().keyid(true).build(&context)?)?;
     }
+
     draft.append_extension(BasicConstraints::new().critical().build()?)?;
     draft.append_extension(KeyUsage::new().critical().digital_signature().build()?)?;
     draft.append_extension(usage.build()?)?;
@@ -226,9 +238,13 @@ fn draft(
         // Without the type OpenSSL refuses more than 64 characters, which a domain may have.
         name.append_entry_by_text_with_type(field, value, Asn1Type::UTF8STRING)?;
     }
-    let (name, mut draft, mut serial) = (name.build(), X509::builder()?, BigNum::new()?);
+
+    let name = name.build();
+    let mut draft = X509::builder()?;
+    let mut serial = BigNum::new()?;
     // So the number is positive and always has 16 bytes, which every tool accepts.
     serial.rand(127, MsbOption::ONE, false)?;
+
     // Versions count from 0.
     draft.set_version(2)?;
     draft.set_serial_number(serial.to_asn1_integer()?.as_ref())?;
