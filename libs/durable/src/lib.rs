@@ -36,6 +36,7 @@ pub fn sync_name(path: &Path) -> io::Result<()> {
     if is_throwaway(path) {
         return Ok(());
     }
+
     match File::open(parent(path)).and_then(|directory| directory.sync_all()) {
         // A parent may be impossible to list, and a network's or a read-only file system may have
         // no sync for directories. Nothing more can be done for the name then.
@@ -82,6 +83,7 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// Errors of the operating system.
 pub fn write_whole(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     path.file_name().ok_or_else(|| io::Error::other("the path names no file"))?;
+
     // The name is random, because a user's file or another command's may have any fixed one.
     let mut beside = tempfile::Builder::new()
         .prefix(".tenure-")
@@ -91,6 +93,7 @@ pub fn write_whole(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     if !is_throwaway(path) {
         beside.as_file().sync_all()?;
     }
+
     beside.persist(path)?;
     sync_name(path)
 }

@@ -26,6 +26,7 @@ pub fn space(path: &Path) -> io::Result<Space> {
     if failed != 0 {
         return Err(io::Error::last_os_error());
     }
+
     // SAFETY: the call succeeded, so it filled the structure.
     let found = unsafe { found.assume_init() };
     Ok(Space {
@@ -81,6 +82,7 @@ pub fn ask_for_slices(length: Duration) -> io::Result<()> {
     // Started threads do not inherit the slices: the apply thread starts those on which RocksDB
     // compacts.
     attributes.sched_flags |= u64::from(libc::SCHED_FLAG_RESET_ON_FORK.unsigned_abs());
+
     // SAFETY: the kernel reads `size` bytes, no more than it has written there in `attributes`, and
     // they outlive the call. Thread 0 is the calling one.
     match unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) } {

@@ -54,6 +54,7 @@ impl Panicked {
     fn record(task: &str, panic: &(dyn Any + Send)) -> Self {
         let text = panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
         let message = text.unwrap_or("panic without a message").to_owned();
+
         PANICS.fetch_add(1, Ordering::Relaxed);
         tracing::error!(task, cause = message, "a task panicked: report this bug");
         Panicked { task: task.to_owned(), message }
@@ -159,7 +160,8 @@ impl Supervisor {
         name: &str,
         work: impl FnOnce() + Send + 'static,
     ) -> io::Result<thread::JoinHandle<()>> {
-        let (supervisor, name) = (self.clone(), name.to_owned());
+        let supervisor = self.clone();
+        let name = name.to_owned();
         thread::Builder::new().name(name.clone()).spawn(move || supervisor.note(catch(&name, work)))
     }
 

@@ -27,10 +27,12 @@ pub fn size(text: &str) -> Option<u64> {
     let text = text.trim();
     let number = text.trim_end_matches(char::is_alphabetic);
     let unit = text.strip_prefix(number)?;
+
     // Many countries write 1500 as 1.500.
     if unit.is_empty() && number.contains('.') && !number.contains(['e', 'E']) && !number.ends_with(".0") {
         return None;
     }
+
     let unit = unit.trim_end_matches('B');
     let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1_000_u128), |prefix| (prefix, 1_024));
     let power = match prefix {
@@ -47,15 +49,18 @@ pub fn size(text: &str) -> Option<u64> {
 
 /// Reads a duration: `300ms`, `1h30m`, `7d`, `2 weeks`. Only `0` needs no unit.
 pub fn duration(text: &str) -> Option<Duration> {
-    let (mut rest, mut nanoseconds) = (text.trim(), 0_u128);
+    let mut rest = text.trim();
     if rest == "0" {
         return Some(Duration::ZERO);
     }
+
+    let mut nanoseconds = 0_u128;
     loop {
         let (number, tail) = rest.split_at(rest.find(char::is_alphabetic)?);
         let (unit, tail) = tail.split_at(tail.find(|c: char| !c.is_alphabetic()).unwrap_or(tail.len()));
         let (_, factor) = TIME_UNITS.iter().find(|(names, _)| names.contains(&unit))?;
         nanoseconds = nanoseconds.checked_add(times(number.trim(), *factor)?)?;
+
         if tail.is_empty() {
             return of_nanoseconds(nanoseconds);
         }
@@ -71,8 +76,10 @@ pub fn duration_in(text: &str, unit: Duration) -> Option<Duration> {
 /// Reads a [`duration_in`] a unit, and returns how many whole units it has. A rest is refused.
 pub fn count_of(text: &str, unit: Duration) -> Option<u64> {
     let nanoseconds = duration_in(text, unit)?.as_nanos();
-    let count = (nanoseconds.checked_rem(unit.as_nanos())? == 0).then(|| nanoseconds / unit.as_nanos())?;
-    count.try_into().ok()
+    if nanoseconds.checked_rem(unit.as_nanos())? != 0 {
+        return None;
+    }
+    (nanoseconds / unit.as_nanos()).try_into().ok()
 }
 
 fn of_nanoseconds(nanoseconds: u128) -> Option<Duration> {
@@ -86,6 +93,7 @@ fn times(number: &str, factor: u128) -> Option<u128> {
     if !fraction.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
+
     let product = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(factor)?;
     let exponent = exponent.parse::<i32>().ok()?.checked_sub(fraction.len().try_into().ok()?)?;
     let shift = 10_u128.checked_pow(exponent.unsigned_abs())?;

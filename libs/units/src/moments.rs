@@ -75,9 +75,11 @@ pub fn moment(text: &str) -> Result<TypedMoment, MomentError> {
 /// [`MomentError`].
 pub fn moment_at(text: &str, now_ms: i64, local_zone: Option<&str>) -> Result<TypedMoment, MomentError> {
     let now = Timestamp::from_millisecond(now_ms).map_err(|_| MomentError::Unknown)?;
+
     // `systemctl status` adds "; 2h ago", and Go its monotonic clock.
     let text = [";", " m=+"].iter().fold(text, |text, end| text.split_once(end).map_or(text, |(text, _)| text));
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ").replace('−', "-");
+
     let (then, is_exact) = match relative(&text.to_ascii_lowercase(), now) {
         Some(then) => (then, false),
         None => of_calendar(&text.replace(", ", " ").replace(',', "."), now, local_zone)?,
@@ -92,9 +94,11 @@ pub fn moment_at(text: &str, now_ms: i64, local_zone: Option<&str>) -> Result<Ty
 fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
     if text == "now" {
         return Some(now);
-    } else if let Some(ago) = text.strip_prefix('-').or(text.strip_suffix(" ago")) {
+    }
+    if let Some(ago) = text.strip_prefix('-').or(text.strip_suffix(" ago")) {
         return now.checked_sub(duration(ago)?).ok();
     }
+
     // The digits tell the unit. Other numbers are more likely revisions, or dates such as 20260131.
     let number = text.strip_prefix('@').unwrap_or(text);
     let nanoseconds = match number.split('.').next()?.len() {
@@ -104,7 +108,9 @@ fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
         19 => 1,
         _ => return None,
     };
-    let number = Some(number).filter(|number| number.chars().all(|c| c.is_ascii_digit() || c == '.'))?;
+    if !number.chars().all(|c| c.is_ascii_digit() || c == '.') {
+        return None;
+    }
     Timestamp::UNIX_EPOCH.checked_add(duration_in(number, Duration::from_nanos(nanoseconds))?).ok()
 }
 
@@ -120,6 +126,7 @@ struct Written<'a> {
 fn of_calendar(text: &str, now: Timestamp, local_zone: Option<&str>) -> Result<(Timestamp, bool), MomentError> {
     let written = Written::read(text)?;
     let in_zone = |zone: &TimeZone| written.date_time(zone.to_datetime(now).date()).ok_or(MomentError::Unknown);
+
     let fixed = written.zone.and_then(|word| zones::offset(word).or_else(|| zones::abbreviated(word)));
     let zone = match (fixed, written.zone) {
         (Some(offset), _) => TimeZone::fixed(offset),
@@ -133,13 +140,16 @@ fn of_calendar(text: &str, now: Timestamp, local_zone: Option<&str>) -> Result<(
             named.or_else(abbreviated).ok_or_else(|| MomentError::Zone(word.to_string()))?
         }
     };
+
     let then = zone.to_ambiguous_timestamp(in_zone(&zone)?);
     if then.is_ambiguous() {
         return Err(MomentError::ClocksChanged);
     }
+
     // People also write CET in summer, and mean CEST.
     let has_offset = fixed == Some(Offset::UTC) || written.zone.and_then(zones::offset).is_some();
-    Ok((then.compatible().map_err(|_| MomentError::Unknown)?, has_offset && written.fields.year().is_some()))
+    let is_exact = has_offset && written.fields.year().is_some();
+    Ok((then.compatible().map_err(|_| MomentError::Unknown)?, is_exact))
 }
 
 /// Returns the offset for which a zone has this abbreviation at that time.
@@ -154,6 +164,7 @@ impl<'a> Written<'a> {
         // Kubernetes begins a line with its level.
         let is_date = |rest: &&str| rest.starts_with(|c: char| c.is_ascii_digit());
         let text = text.strip_prefix(['I', 'W', 'E', 'F', 'i', 'w', 'e', 'f']).filter(is_date).unwrap_or(text);
+
         let upper = text.to_ascii_uppercase();
         let mut formats = DAYS.into_iter().flat_map(|day| [(day, "%H:%M:%S%.f"), (day, "%H:%M")]);
         let found = formats.find_map(|(day, time)| {
@@ -164,6 +175,7 @@ impl<'a> Written<'a> {
         if written.may_last_until(rest) {
             return Err(MomentError::Span);
         }
+
         let mut words = rest.split([' ', '[', ']', '(', ')']).filter(|word| !word.is_empty());
         words.try_for_each(|word| written.add(word)).ok_or(MomentError::Unknown)?;
         Ok(written)
@@ -182,21 +194,26 @@ impl<'a> Written<'a> {
         let half = ["AM", "PM"].iter().position(|half| half.eq_ignore_ascii_case(word));
         let is_year = word.len() == 4 && word.bytes().all(|digit| digit.is_ascii_digit());
         let is_zone = word.starts_with(char::is_alphabetic) || zones::offset(word).is_some();
+
         if let Some(half) = half {
             let hour = self.fields.hour().filter(|hour| (1..=12).contains(hour))?;
             self.fields.set_hour(Some(hour % 12 + if half == 0 { 0 } else { 12 })).ok()
         } else if is_year && self.fields.year().is_none() && self.fields.month().is_some() {
             self.fields.set_year(word.parse().ok()).ok()
-        } else {
+        } else if is_zone && zones::offset(self.zone.unwrap_or("+00")).is_some() {
             // Go prints the zone's name behind its offset. The reverse, UTC +1, may mean -01:00.
-            (is_zone && zones::offset(self.zone.unwrap_or("+00")).is_some())
-                .then(|| self.zone = self.zone.or(Some(word)))
+            self.zone = self.zone.or(Some(word));
+            Some(())
+        } else {
+            None
         }
     }
 
     /// A date without a year is the last such one.
     fn date_time(&self, today: Date) -> Option<DateTime> {
-        let (fields, time) = (&self.fields, self.fields.to_time().ok()?);
+        let fields = &self.fields;
+        let time = fields.to_time().ok()?;
+
         let date = match (fields.year(), fields.month().zip(fields.day())) {
             (Some(_), _) => fields.to_date().ok()?,
             (None, Some((month, day))) => {

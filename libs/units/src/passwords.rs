@@ -19,6 +19,7 @@ pub fn without_passwords(text: &str) -> String {
             Some((user, host)) if !user.contains('/') => format!("{user}:{HIDDEN}@{host}"),
             Some(_) | None => url.to_string(),
         };
+
         hidden.push_str("://");
         hidden.extend(url.split_inclusive(['?', '&']).map(without_secret));
         hidden.extend(behind.split_inclusive(char::is_whitespace).map(without_bare_login));

@@ -56,7 +56,15 @@ pub(crate) fn abbreviated(word: &str) -> Option<Offset> {
 pub(crate) fn offset(word: &str) -> Option<Offset> {
     let digits = word.strip_prefix(['+', '-'])?;
     let (hours, minutes) = digits.split_once(':').or_else(|| digits.split_at_checked(2))?;
-    let number = |text: &str| Some(i32::from(text.parse::<u8>().ok()?)).filter(|it| text.len() == 2 && *it < 60);
-    let seconds = 3_600 * number(hours)? + if minutes.is_empty() { 0 } else { 60 * number(minutes)? };
+
+    let hours = two_digits(hours)?;
+    let minutes = if minutes.is_empty() { 0 } else { two_digits(minutes)? };
+    let seconds = 3_600 * hours + 60 * minutes;
     Offset::from_seconds(if word.starts_with('-') { -seconds } else { seconds }).ok()
+}
+
+/// Reads the hours or the minutes of an offset.
+fn two_digits(text: &str) -> Option<i32> {
+    let number = i32::from(text.parse::<u8>().ok()?);
+    if text.len() == 2 && number < 60 { Some(number) } else { None }
 }
