@@ -119,6 +119,7 @@ impl Cli {
     /// # Errors
     /// If the command line is wrong, or asks for the help or the version.
     pub(crate) fn read(words: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
-        Self::from_arg_matches(&Self::with_help().try_get_matches_from(words).map_err(help::suggest)?)
+        let matches = Self::with_help().try_get_matches_from(words).map_err(help::suggest)?;
+        Self::from_arg_matches(&matches)
     }
 }

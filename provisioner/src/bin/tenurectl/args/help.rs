@@ -67,9 +67,10 @@ const SYNONYMS: [(&str, &str); 6] = [
 pub(super) fn suggest(mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let word = SYNONYMS.iter().find(|(other, _)| other == typed).map_or(typed.as_str(), |(_, word)| word);
-    let meant =
-        TASKS.iter().flat_map(|(_, commands)| *commands).filter(|command| command.rsplit(' ').next() == Some(word));
-    let meant: Vec<String> = meant.map(|command| format!("tenurectl {command}")).collect();
+
+    let commands = TASKS.iter().flat_map(|(_, commands)| *commands);
+    let namesakes = commands.filter(|command| command.rsplit(' ').next() == Some(word));
+    let meant: Vec<String> = namesakes.map(|command| format!("tenurectl {command}")).collect();
     if !meant.is_empty() {
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(meant));
     }
@@ -86,6 +87,7 @@ fn with_template(command: Command, path: &str) -> Command {
     let style = *command.get_styles().get_header();
     let heading = |text: &str| format!("{style}{text}:{style:#}\n");
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_string();
+
     if command.has_subcommands() {
         for (task, list) in lists_by_task(&command, path) {
             template += &format!("{}{list}\n", heading(task));
@@ -94,11 +96,13 @@ fn with_template(command: Command, path: &str) -> Command {
     } else {
         template += "{all-args}";
     }
+
     template += &format!("{{after-help}}\n\n{}", heading("Examples"));
     template.extend(examples(path).lines().map(|line| format!("  {line}").trim_end().to_string() + "\n"));
     if command.has_subcommands() {
         template += &format!("\n`{path} COMMAND -h` has examples, and --help adds the rare flags.\n");
     }
+
     command.help_template(template).mut_subcommands(|below| {
         let path = format!("{path} {}", below.get_name());
         with_template(below, &path)
@@ -114,15 +118,25 @@ fn lists_by_task(parent: &Command, path: &str) -> Vec<(&'static str, String)> {
     let below =
         |commands: &[&'static str]| commands.iter().filter_map(|name| name.strip_prefix(&prefix)).collect::<Vec<_>>();
     let width = TASKS.iter().flat_map(|(_, commands)| below(commands)).map(str::len).max().unwrap_or(0);
-    let entry = |name: &str| {
-        let command = name.split(' ').try_fold(parent, |command, word| command.find_subcommand(word))?;
-        Some(Command::new(format!("{name:width$}")).about(command.get_about()?.clone()))
-    };
-    let list = |names: Vec<&str>| {
-        let list = Command::new("list").subcommands(names.into_iter().filter_map(entry));
-        let mut list = list.disable_help_subcommand(true).max_term_width(COLUMNS_MAX).help_template("{subcommands}");
-        list.render_help().ansi().to_string()
-    };
-    let tasks = TASKS.iter().map(|(task, commands)| (*task, below(commands)));
-    tasks.filter(|(_, names)| !names.is_empty()).map(|(task, names)| (task, list(names))).collect()
+
+    let mut lists = Vec::new();
+    for (task, commands) in TASKS {
+        let names = below(commands);
+        if !names.is_empty() {
+            lists.push((*task, render_list(parent, &names, width)));
+        }
+    }
+    lists
+}
+
+fn render_list(parent: &Command, names: &[&str], width: usize) -> String {
+    let entries = names.iter().filter_map(|name| list_entry(parent, name, width));
+    let list = Command::new("list").subcommands(entries);
+    let mut list = list.disable_help_subcommand(true).max_term_width(COLUMNS_MAX).help_template("{subcommands}");
+    list.render_help().ansi().to_string()
+}
+
+fn list_entry(parent: &Command, name: &str, width: usize) -> Option<Command> {
+    let command = name.split(' ').try_fold(parent, |command, word| command.find_subcommand(word))?;
+    Some(Command::new(format!("{name:width$}")).about(command.get_about()?.clone()))
 }

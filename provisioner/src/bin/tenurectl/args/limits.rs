@@ -28,12 +28,24 @@ impl LimitArgs {
         limit.name.replace('_', "-")
     }
 
+    fn argument(limit: &TenantLimit) -> Arg {
+        let value_name = match limit.unit {
+            Unit::Bytes => "BYTES",
+            Unit::Number => "NUMBER",
+        };
+        let help = StyledStr::from(limits::help(limit));
+
+        let flag = Arg::new(limit.name).long(Self::flag(limit)).value_name(value_name).help(help);
+        flag.help_heading(HEADING).hide_short_help(true)
+    }
+
     /// Returns the limits to set, and the names of those that return to the default.
     ///
     /// # Errors
     /// If a value is no limit.
     pub(crate) fn read(&self) -> anyhow::Result<(api::Limits, Vec<String>)> {
-        let (mut set, mut reset) = (api::Limits::default(), Vec::new());
+        let mut set = api::Limits::default();
+        let mut reset = Vec::new();
         for (limit, text) in &self.0 {
             let wrong = |error| Mistake(format!("--{}: {error}", Self::flag(limit)));
             match limits::parse(text).map_err(wrong)? {
@@ -47,16 +59,7 @@ impl LimitArgs {
 
 impl Args for LimitArgs {
     fn augment_args(command: clap::Command) -> clap::Command {
-        let flag = |limit: &TenantLimit| {
-            let value_name = match limit.unit {
-                Unit::Bytes => "BYTES",
-                Unit::Number => "NUMBER",
-            };
-            let help = StyledStr::from(limits::help(limit));
-            let flag = Arg::new(limit.name).long(Self::flag(limit)).value_name(value_name).help(help);
-            flag.help_heading(HEADING).hide_short_help(true)
-        };
-        command.args(TENANT_LIMITS.iter().map(flag)).after_long_help(LIMIT_VALUES)
+        command.args(TENANT_LIMITS.iter().map(Self::argument)).after_long_help(LIMIT_VALUES)
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {

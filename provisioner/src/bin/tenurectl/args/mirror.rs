@@ -59,6 +59,7 @@ pub(crate) struct MirrorArgs {
 impl MirrorArgs {
     pub(crate) fn etcd(&self) -> Result<EtcdAddress, Mistake> {
         let tls = EtcdTls { cacert: self.to_cacert.clone(), cert: self.to_cert.clone(), key: self.to_key.clone() };
-        Ok(EtcdAddress { endpoints: self.to.clone(), tls, user: user_of("--to-user", self.to_user.as_deref())? })
+        let user = user_of("--to-user", self.to_user.as_deref())?;
+        Ok(EtcdAddress { endpoints: self.to.clone(), tls, user })
     }
 }

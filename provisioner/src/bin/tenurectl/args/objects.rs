@@ -51,7 +51,9 @@ impl ObjectArgs {
         let mut selection = ObjectSelection::default();
         selection.namespaces = self.namespace.iter().map(|name| name.trim().to_string()).collect();
         selection.prefixes = self.prefix.clone();
-        objects_of(&self.objects).iter().chain(&self.resource).for_each(|text| selection.add(text));
+        for text in objects_of(&self.objects).iter().chain(&self.resource) {
+            selection.add(text);
+        }
         selection
     }
 
@@ -62,8 +64,10 @@ impl ObjectArgs {
 
     /// Returns the same flags, as the words of a command line.
     pub(crate) fn words(&self) -> Vec<String> {
-        let flags = [("namespace", &self.namespace), ("resource", &self.resource), ("prefix", &self.prefix)];
-        let flags = flags.into_iter().flat_map(|(flag, all)| all.iter().map(move |text| format!("--{flag}={text}")));
-        self.objects.iter().cloned().chain(flags).collect()
+        let mut words = self.objects.clone();
+        words.extend(self.namespace.iter().map(|name| format!("--namespace={name}")));
+        words.extend(self.resource.iter().map(|name| format!("--resource={name}")));
+        words.extend(self.prefix.iter().map(|key| format!("--prefix={key}")));
+        words
     }
 }

@@ -164,8 +164,12 @@ impl ShowArgs {
     /// # Errors
     /// If the words name none, or several.
     pub(crate) fn object(&self) -> Result<String, Mistake> {
+        let mut words = self.words.clone();
+        if self.file.from.is_some() {
+            words.insert(0, self.name.clone());
+        }
+
         let name = shell_word(&self.name);
-        let words: Vec<String> = self.file.from.iter().map(|_| &self.name).chain(&self.words).cloned().collect();
         match &objects_of(&words)[..] {
             [object] => Ok(object.clone()),
             [] => Err(Mistake(format!(

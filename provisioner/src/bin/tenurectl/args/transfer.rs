@@ -92,7 +92,8 @@ impl FromAccessArgs {
     pub(crate) fn address(&self, endpoints: Vec<String>) -> Result<EtcdAddress, Mistake> {
         let tls =
             EtcdTls { cacert: self.from_cacert.clone(), cert: self.from_cert.clone(), key: self.from_key.clone() };
-        Ok(EtcdAddress { endpoints, tls, user: user_of("--from-user", self.from_user.as_deref())? })
+        let user = user_of("--from-user", self.from_user.as_deref())?;
+        Ok(EtcdAddress { endpoints, tls, user })
     }
 
     /// Returns the tenant that `--from-cert` names. The connection says why a file cannot be read.

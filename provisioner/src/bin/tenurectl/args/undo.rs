@@ -54,7 +54,8 @@ pub(crate) struct UndoArgs {
 impl UndoArgs {
     pub(crate) fn selection(&self) -> ObjectSelection {
         let mut selection = self.objects.read();
-        (selection.releases, selection.labels) = (self.release.clone(), self.selector.clone());
+        selection.releases = self.release.clone();
+        selection.labels = self.selector.clone();
         selection.exceptions = self.except.clone();
         selection
     }
