@@ -32,6 +32,7 @@ pub(crate) async fn list(target: &Target, format: Format, args: &StoreArgs) -> a
         Err(_) if store.is_some() => Vec::new(),
         reached => reached?.reached.into_iter().map(CellClient::from).collect(),
     };
+
     let mut witnesses = Witnesses { cells, store };
     let mut evidence = witnesses.ask::<anyhow::Error>(None).await?;
     let mut folders = if witnesses.store.is_some() && !witnesses.cells.is_empty() {
@@ -42,10 +43,12 @@ pub(crate) async fn list(target: &Target, format: Format, args: &StoreArgs) -> a
         evidence.folders.clone()
     };
     folders.sort_by_key(|folder| std::cmp::Reverse(folder.until_seconds));
+
     let unserved: Vec<KnownState> = evidence.lives().iter().filter_map(TenantLife::unserved).collect();
     let (rows, data): (Vec<_>, Vec<_>) = folders.iter().map(|folder| describe(&evidence, folder, &unserved)).unzip();
     let head = ["FOLDER", "STATE", "LAST WRITE", "TENANTS", "MEMBERS", "ADDRESS", "CA"];
     print_as(format, || output::table(&head, &rows), || Value::Array(data))?;
+
     evidence.require_folders(None).context("what is printed is not all")?;
     anyhow::ensure!(!rows.is_empty(), "there is no backup: give --backup the value that the members had");
     Ok(())
@@ -55,6 +58,7 @@ fn describe(evidence: &Evidence, folder: &FolderSummary, unserved: &[KnownState]
     let mut cell = folder.cell.clone().unwrap_or_default();
     cell.members.sort_by(|one, other| one.name.cmp(&other.name));
     let unserved: Vec<_> = unserved.iter().filter(|state| state.folder == folder.name).collect();
+
     let now_seconds = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs().cast_signed());
     let writer = evidence.writer(&folder.name).map(|cell| &cell.name);
     let successor = evidence.successor(&folder.name, None).map(|later| &later.name);
@@ -66,6 +70,7 @@ fn describe(evidence: &Evidence, folder: &FolderSummary, unserved: &[KnownState]
         (None, None) if unserved.is_empty() => "ended".to_string(),
         (None, None) => "lost".to_string(),
     };
+
     let open = folder.stays.iter().filter(|stay| stay.end() == StayEnd::Open && stay.name != "default");
     let tenants: Vec<&String> = open.map(|stay| &stay.name).collect();
     let mut addresses = folder.client_urls.clone();
@@ -73,6 +78,7 @@ fn describe(evidence: &Evidence, folder: &FolderSummary, unserved: &[KnownState]
         addresses = cell.members.iter().flat_map(|member| member.client_urls.clone()).collect();
     }
     let ca = fingerprint(&cell.ca_pem);
+
     let row = vec![
         folder.name.clone(),
         state.clone(),
@@ -82,7 +88,6 @@ fn describe(evidence: &Evidence, folder: &FolderSummary, unserved: &[KnownState]
         addresses.join(","),
         ca.chars().take(11).collect(),
     ];
-    let member = |member: &MemberDescription| json!({ "name": member.name, "peer_urls": member.peer_urls, "client_urls": member.client_urls });
     let data = json!({
         "folder": folder.name,
         "state": state,
@@ -91,13 +96,17 @@ fn describe(evidence: &Evidence, folder: &FolderSummary, unserved: &[KnownState]
         "last_write": time(folder.until_seconds),
         "tenants": tenants,
         "unserved_tenants": unserved.iter().map(|state| &state.stay.name).collect::<Vec<_>>(),
-        "members": cell.members.iter().map(member).collect::<Vec<_>>(),
+        "members": cell.members.iter().map(member_data).collect::<Vec<_>>(),
         "addresses": addresses,
         "domain": cell.domain,
         "ca_sha256": ca,
         "ca_pem": cell.ca_pem,
     });
     (row, data)
+}
+
+fn member_data(member: &MemberDescription) -> Value {
+    json!({ "name": member.name, "peer_urls": member.peer_urls, "client_urls": member.client_urls })
 }
 
 /// Returns a member as `cell init --member` takes it.
@@ -118,6 +127,7 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
     if cell.status.tenants == 1 {
         lockout::ask(target, &cell.cell, AccessChange::Share).await?;
     }
+
     let name = cell.cell.name.clone();
     let place = store::open(&args.backup.store)?.context("say where the backup is: --backup URL")?;
     let others = target.beside(&cell).await.into_iter().map(CellClient::from);
@@ -126,10 +136,12 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
     if !args.allow_stale {
         evidence.require_folders(Some(&name)).context("another cell's backup may have later states")?;
     }
+
     let backup = store::meant(&args.backup, &place, &evidence, Some(&name)).await?;
     let wish = CellWish { at_seconds: args.at, allows_stale: args.allow_stale };
     let planned = plan(&evidence, &name, &backup, wish, &Terminal::default()).await;
     let planned = planned.map_err(|error| or_flag(error, "say --allow-stale with --backup-cell FOLDER"))?;
+
     let rehearses =
         is_rehearsal(&witnesses, &evidence, &name, &planned, args.allow_running, &Terminal::default()).await?;
     let going_back =
@@ -138,23 +150,29 @@ pub(crate) async fn restore(target: &Target, format: Format, args: CellRestoreAr
         eprintln!("tenurectl: cell {name:?} would be restored from {}", planned.folders().join(" and "));
         return print_plan(format, &name, &planned);
     }
+
     going_back.allow_interrupt().await?;
     let how = Rebuild { at_seconds: args.at, keeps_revisions: args.keep_revisions, replaces_data: args.replace };
     let Rebuilt { seconds, tenants, left_out } = carry_out(&cell, &backup, planned, how, &Terminal::default()).await?;
     note_new_identity(target, &cell.cell).await;
     eprintln!("tenurectl: {} tenants are back from {}, as of {}", tenants.len(), backup.name(), time(seconds));
+
     tenants.iter().for_each(warn_of_quota);
     let rows = || tenants.iter().map(|tenant| tenant_row(&name, tenant)).collect::<Vec<_>>();
     let data = || tenants.iter().map(|tenant| output::tenant(&name, tenant)).collect();
     print_as(format, || output::table(&TENANT_HEAD, &rows()), data)?;
+
     let watched = once_restored(going_back.watch(&cell, &tenants)).await;
     if left_out.is_empty() {
         return watched;
     }
+
     print_candidates(left_out.iter().flat_map(TransferError::candidates));
     let goes_on = if left_out.iter().any(TransferError::is_retryable) { ", and the same command goes on" } else { "" };
-    let reasons: Vec<String> =
-        left_out.iter().map(ToString::to_string).chain(watched.err().map(|error| error.to_string())).collect();
+    let mut reasons: Vec<String> = left_out.iter().map(ToString::to_string).collect();
+    if let Err(error) = watched {
+        reasons.push(error.to_string());
+    }
     bail!("not everything is restored{goes_on}: {}", reasons.join("; "))
 }
 
@@ -174,7 +192,9 @@ fn or_flag(error: TransferError, advice: &'static str) -> TransferError {
 
 /// Prints what would become of each tenant. Fails if one would be left out.
 fn print_plan(format: Format, cell: &str, plan: &CellPlan) -> anyhow::Result<()> {
-    let (mut rows, mut data, mut left_out) = (Vec::new(), Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut data = Vec::new();
+    let mut left_out = 0;
     for (name, state, step) in &plan.tenants {
         let (action, why) = match step {
             RestoreStep::Restore(guards) if guards.has_ended => ("restore", "it needs new credentials".to_string()),
@@ -182,9 +202,12 @@ fn print_plan(format: Format, cell: &str, plan: &CellPlan) -> anyhow::Result<()>
             RestoreStep::Skip(why) => ("skip", why.to_string()),
             RestoreStep::LeaveOut(why) => ("leave out", why.to_string()),
         };
-        left_out += usize::from(matches!(step, RestoreStep::LeaveOut(_)));
-        let (revision, keys) =
-            (state.as_ref().map(|state| state.stay.revision), state.as_ref().and_then(|state| state.stay.keys));
+        if matches!(step, RestoreStep::LeaveOut(_)) {
+            left_out += 1;
+        }
+
+        let revision = state.as_ref().map(|state| state.stay.revision);
+        let keys = state.as_ref().and_then(|state| state.stay.keys);
         let [revision_text, keys_text] = [revision.map(i64::unsigned_abs), keys]
             .map(|count| count.map_or("?".to_string(), |count| count.to_string()));
         rows.push(vec![cell.to_string(), name.clone(), revision_text, keys_text, action.to_string(), why.clone()]);
@@ -192,10 +215,19 @@ fn print_plan(format: Format, cell: &str, plan: &CellPlan) -> anyhow::Result<()>
             json!({ "name": name, "last_revision": revision, "last_keys": keys, "action": action, "reason": why }),
         );
     }
+
     let table = || output::table(&["CELL", "TENANT", "LAST REVISION", "LAST KEYS", "WOULD", "BECAUSE"], &rows);
-    let (keeps_settings, has_other_ca) = (plan.keeps_settings, plan.has_other_ca);
-    let data = || json!({ "cell": cell, "folder": plan.folder, "keeps_settings": keeps_settings, "has_other_ca": has_other_ca, "tenants": data });
+    let data = || {
+        json!({
+            "cell": cell,
+            "folder": plan.folder,
+            "keeps_settings": plan.keeps_settings,
+            "has_other_ca": plan.has_other_ca,
+            "tenants": data,
+        })
+    };
     print_as(format, table, data)?;
+
     anyhow::ensure!(left_out == 0, "{left_out} tenants would be left out");
     Ok(())
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::SummaryScope;
 use tenure_provisioner::cells::Reached;
@@ -31,19 +31,32 @@ struct Key {
     needed_until: i64,
 }
 
+impl Key {
+    fn shown_id(&self) -> String {
+        if self.id.is_empty() { "format-1".to_string() } else { self.id.clone() }
+    }
+
+    fn shown_position(&self) -> Option<u32> {
+        if self.position > 0 { Some(self.position) } else { None }
+    }
+}
+
 /// Shows the keys of all members, and until when the backups need each.
 pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> {
     let members = target.reached_members().await?;
-    let (mut keys, mut cells) = (Vec::<Key>::new(), Vec::<Reached>::new());
+    let mut keys = Vec::<Key>::new();
+    let mut cells = Vec::<Reached>::new();
     for mut member in members.reached.clone() {
         let answer = member.client.list_backup_keys(api::ListBackupKeysRequest {}).await;
         let listed = answer.map_err(|status| member.cell.call_error(status))?.into_inner();
         let is_first_of_cell = cells.iter().all(|cell| cell.cell.name != member.cell.name);
+
         for said in listed.keys {
             let at = keys.iter().position(|key| key.id == said.id).unwrap_or_else(|| {
                 keys.push(Key { id: said.id.clone(), position: said.position, ..Key::default() });
                 keys.len() - 1
             });
+
             let key = &mut keys[at];
             key.position = key.position.min(said.position);
             key.seals |= said.position == 1;
@@ -54,8 +67,12 @@ pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> 
                 key.folders.extend(said.folders);
             }
         }
-        cells.extend(is_first_of_cell.then_some(member));
+
+        if is_first_of_cell {
+            cells.push(member);
+        }
     }
+
     let all_members: usize = cells.iter().map(|cell| cell.status.members.len()).sum();
     let known = target.known_cells().map_or(0, |known| known.cells.len());
     let is_whole_fleet = cells.len() >= known;
@@ -64,6 +81,7 @@ pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> 
         let others = target.beside(first).await.into_iter().filter(|other| !chosen.contains(&other.cell.name));
         cells.extend(others.collect::<Vec<_>>());
     }
+
     let scope = SummaryScope { tenant: Some("default".to_string()), with_keys: true };
     let evidence = Witnesses::of_cells(cells).ask_cells(&scope).await?;
     let has_told = |cell: &&CellEvidence| cell.unread.is_none() && !cell.sees_only_own;
@@ -74,15 +92,10 @@ pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> 
         is_whole_fleet,
         evidence,
     };
-    let id = |key: &Key| if key.id.is_empty() { "format-1".to_string() } else { key.id.clone() };
-    let line = |key: &Key| Some(key.position).filter(|position| *position > 0);
-    let row = |key: &Key| {
-        let line = line(key).map_or_else(String::new, |at| at.to_string());
-        vec![id(key), line, key.objects.to_string(), needs.state(key)]
-    };
-    let data = |key: &Key| json!({ "id": id(key), "position": line(key), "objects": key.objects, "backups": key.folders, "state": needs.state(key) });
-    let table = || output::table(&["KEY", "POSITION", "OBJECTS", "STATE"], &keys.iter().map(row).collect::<Vec<_>>());
-    print_as(format, table, || keys.iter().map(data).collect())?;
+
+    let rows = || keys.iter().map(|key| needs.row(key)).collect::<Vec<_>>();
+    let table = || output::table(&["KEY", "POSITION", "OBJECTS", "STATE"], &rows());
+    print_as(format, table, || keys.iter().map(|key| needs.data(key)).collect())?;
     complete(members.missing)
 }
 
@@ -96,10 +109,26 @@ struct KeyNeeds {
 }
 
 impl KeyNeeds {
+    fn row(&self, key: &Key) -> Vec<String> {
+        let position = key.shown_position().map_or_else(String::new, |at| at.to_string());
+        vec![key.shown_id(), position, key.objects.to_string(), self.state(key)]
+    }
+
+    fn data(&self, key: &Key) -> Value {
+        json!({
+            "id": key.shown_id(),
+            "position": key.shown_position(),
+            "objects": key.objects,
+            "backups": key.folders,
+            "state": self.state(key),
+        })
+    }
+
     fn state(&self, key: &Key) -> String {
         let former = key.folders.iter().find(|folder| self.evidence.writer(folder).is_none());
         let needs_key = |ids: &[u32]| ids.iter().any(|id| *id == 0 || format!("{id:08x}") == key.id);
         let other = self.evidence.folders.iter().find(|folder| needs_key(&folder.key_ids)).map(|folder| &folder.name);
+
         if key.seals {
             "seals what is written".to_string()
         } else if let Some(former) = former {

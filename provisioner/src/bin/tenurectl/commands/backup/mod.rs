@@ -45,8 +45,12 @@ async fn print_cells(
     head: &[&str],
     ask: impl AsyncFn(&Target) -> anyhow::Result<OfCell>,
 ) -> anyhow::Result<usize> {
-    let (cells, mut rows, mut data, mut problems) = (target.chosen().await?, Vec::new(), Vec::new(), Vec::new());
+    let cells = target.chosen().await?;
     let is_alone = cells.len() == 1;
+
+    let mut rows = Vec::new();
+    let mut data = Vec::new();
+    let mut problems = Vec::new();
     for cell in cells {
         let problem = match ask(&target.narrowed(&cell)).await {
             Err(error) if is_alone => return Err(error),
@@ -59,6 +63,7 @@ async fn print_cells(
         };
         problems.extend(problem);
     }
+
     print_as(format, || output::table(head, &rows), || if is_alone { data[0].clone() } else { json!(data) })?;
     if problems.is_empty() { Ok(rows.len()) } else { bail!("{}", problems.join("; ")) }
 }
@@ -73,11 +78,13 @@ pub(super) async fn list(
     const HEAD: [&str; 8] = ["CELL", "TENANT", "REVISION", "SINCE", "DELETED", "COPIED", "UID", "RESTORABLE"];
     let name = name.unwrap_or_default();
     let lacks = || anyhow!("the backup has no tenant {name:?}: tenurectl backup list shows those there are");
+
     if args.store.backup.is_some() || target.chosen().await?.len() == 1 {
         let OfCell { rows, data, .. } = list_cell(target, &name, args).await?;
         ensure!(name.is_empty() || !rows.is_empty(), lacks());
         return print_as(format, || output::table(&HEAD, &rows), || data);
     }
+
     let of_cell = async |cell: &Target| match list_cell(cell, &name, args).await {
         Err(error) if error.downcast_ref().is_some_and(is_without_backup) => {
             let data = json!({ "cell": cell.cell, "backup": null, "tenants": [] });
@@ -92,35 +99,11 @@ pub(super) async fn list(
 async fn list_cell(target: &Target, name: &str, args: &BackupArgs) -> anyhow::Result<OfCell> {
     let (cell, backup) = match in_store(args).await? {
         Some(backup) => {
-            let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
-            let describe = |tenant: SurveyedTenant| get_backup_response::Tenant {
-                name: tenant.name,
-                id: tenant.id,
-                since_seconds: tenant.since_seconds,
-                deleted_seconds: tenant.gone_seconds,
-                revision: tenant.revision,
-                copied_seconds: tenant
-                    .copied_seconds
-                    .into_iter()
-                    .rev()
-                    .take(if name.is_empty() { 1 } else { usize::MAX })
-                    .collect(),
-                folder: tenant.folder,
-                lineage: tenant.lineage.map(|of| api::Lineage {
-                    uid: of.uid_text(),
-                    timeline: format!("{:016x}", of.timeline),
-                    ..Default::default()
-                }),
-                restorable: tenant
-                    .restorable
-                    .map(|spans| get_backup_response::Restorable { spans: spans.into_iter().map(span).collect() }),
-            };
-            let tenants = backup
-                .survey(Some(name).filter(|name| !name.is_empty()), true)
-                .await?
-                .into_iter()
-                .map(describe)
-                .collect();
+            let wanted = if name.is_empty() { None } else { Some(name) };
+            let copies_max = if name.is_empty() { 1 } else { usize::MAX };
+            let surveyed = backup.survey(wanted, true).await?;
+            let tenants = surveyed.into_iter().map(|tenant| as_listed(tenant, copies_max)).collect();
+
             let cell = backup.name().to_string();
             let until_seconds = backup.span().await?.restorable_until;
             (cell.clone(), api::GetBackupResponse { cell, until_seconds, tenants, ..Default::default() })
@@ -131,43 +114,79 @@ async fn list_cell(target: &Target, name: &str, args: &BackupArgs) -> anyhow::Re
             (cell.cell.name.clone(), cell.list_backup(request).await?)
         }
     };
-    let row = |tenant: &get_backup_response::Tenant| {
-        let copied: Vec<String> = tenant.copied_seconds.iter().map(|seconds| time(*seconds)).collect();
-        let since = if tenant.copied_seconds.is_empty() { String::new() } else { time(tenant.since_seconds) };
-        let (name, revision) = (tenant.name.clone(), tenant.revision.to_string());
-        let span =
-            |span: &get_backup_response::Span| format!("{}..{}", time(span.from_seconds), time(span.until_seconds));
-        let restorable = tenant.restorable.as_ref().map_or("unknown".to_string(), |of| {
-            match of.spans.iter().map(span).collect::<Vec<_>>() {
-                none if none.is_empty() => "nothing".to_string(),
-                spans => spans.join(" "),
-            }
-        });
-        let uid = tenant.lineage.as_ref().map_or_else(String::new, |lineage| lineage.uid.clone());
-        vec![cell.clone(), name, revision, since, time(tenant.deleted_seconds), copied.join(" "), uid, restorable]
-    };
+
     let until = time(backup.until_seconds);
-    let data = json!({ "cell": cell, "backup": backup.cell, "until": until, "tenants": tenants_data(&backup) });
-    Ok(OfCell { rows: backup.tenants.iter().map(row).collect(), data, problem: None })
+    let tenants = Value::Array(backup.tenants.iter().map(tenant_data).collect());
+    let data = json!({ "cell": cell, "backup": backup.cell, "until": until, "tenants": tenants });
+    let rows = backup.tenants.iter().map(|tenant| tenant_row(&cell, tenant)).collect();
+    Ok(OfCell { rows, data, problem: None })
 }
 
-fn tenants_data(backup: &api::GetBackupResponse) -> Value {
-    let span = |span: &get_backup_response::Span| json!({ "from": time(span.from_seconds), "until": time(span.until_seconds) });
-    let data = |tenant: &get_backup_response::Tenant| {
-        json!({
-            "name": tenant.name,
-            "id": tenant.id,
-            "revision": tenant.revision,
-            "since": time(tenant.since_seconds),
-            "deleted": time(tenant.deleted_seconds),
-            "copied": tenant.copied_seconds.iter().map(|seconds| time(*seconds)).collect::<Vec<_>>(),
-            "backup": tenant.folder,
-            "uid": tenant.lineage.as_ref().map(|lineage| &lineage.uid),
-            "timeline": tenant.lineage.as_ref().map(|lineage| &lineage.timeline),
-            "restorable": tenant.restorable.as_ref().map(|of| of.spans.iter().map(span).collect::<Vec<_>>()),
-        })
+/// Returns a tenant of a store as a cell would list it.
+fn as_listed(tenant: SurveyedTenant, copies_max: usize) -> get_backup_response::Tenant {
+    let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
+    get_backup_response::Tenant {
+        name: tenant.name,
+        id: tenant.id,
+        since_seconds: tenant.since_seconds,
+        deleted_seconds: tenant.gone_seconds,
+        revision: tenant.revision,
+        copied_seconds: tenant.copied_seconds.into_iter().rev().take(copies_max).collect(),
+        folder: tenant.folder,
+        lineage: tenant.lineage.map(|of| api::Lineage {
+            uid: of.uid_text(),
+            timeline: format!("{:016x}", of.timeline),
+            ..Default::default()
+        }),
+        restorable: tenant
+            .restorable
+            .map(|spans| get_backup_response::Restorable { spans: spans.into_iter().map(span).collect() }),
+    }
+}
+
+fn tenant_row(cell: &str, tenant: &get_backup_response::Tenant) -> Vec<String> {
+    let copied: Vec<String> = tenant.copied_seconds.iter().map(|seconds| time(*seconds)).collect();
+    let since = if tenant.copied_seconds.is_empty() { String::new() } else { time(tenant.since_seconds) };
+    let uid = tenant.lineage.as_ref().map_or_else(String::new, |lineage| lineage.uid.clone());
+    let restorable = match &tenant.restorable {
+        None => "unknown".to_string(),
+        Some(of) if of.spans.is_empty() => "nothing".to_string(),
+        Some(of) => of.spans.iter().map(span_text).collect::<Vec<_>>().join(" "),
     };
-    Value::Array(backup.tenants.iter().map(data).collect())
+
+    vec![
+        cell.to_string(),
+        tenant.name.clone(),
+        tenant.revision.to_string(),
+        since,
+        time(tenant.deleted_seconds),
+        copied.join(" "),
+        uid,
+        restorable,
+    ]
+}
+
+fn span_text(span: &get_backup_response::Span) -> String {
+    format!("{}..{}", time(span.from_seconds), time(span.until_seconds))
+}
+
+fn tenant_data(tenant: &get_backup_response::Tenant) -> Value {
+    json!({
+        "name": tenant.name,
+        "id": tenant.id,
+        "revision": tenant.revision,
+        "since": time(tenant.since_seconds),
+        "deleted": time(tenant.deleted_seconds),
+        "copied": tenant.copied_seconds.iter().map(|seconds| time(*seconds)).collect::<Vec<_>>(),
+        "backup": tenant.folder,
+        "uid": tenant.lineage.as_ref().map(|lineage| &lineage.uid),
+        "timeline": tenant.lineage.as_ref().map(|lineage| &lineage.timeline),
+        "restorable": tenant.restorable.as_ref().map(|of| of.spans.iter().map(span_data).collect::<Vec<_>>()),
+    })
+}
+
+fn span_data(span: &get_backup_response::Span) -> Value {
+    json!({ "from": time(span.from_seconds), "until": time(span.until_seconds) })
 }
 
 /// Shows how far the backups reach, and what is wrong with them.
@@ -179,17 +198,25 @@ pub(super) async fn status(target: &Target, format: Format) -> anyhow::Result<()
 async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
     let cell = target.only_chosen().await?;
     let mut members = Members::of(&cell).await?;
-    members.unanswered.iter().for_each(|error| eprintln!("tenurectl: warning: {}", error.of_one_member()));
-    let (cell, state) = (cell.name, members.backup().await?);
+    for error in &members.unanswered {
+        eprintln!("tenurectl: warning: {}", error.of_one_member());
+    }
+
+    let cell = cell.name;
+    let state = members.backup().await?;
     // A member of version 0.1.0 does not tell its retention.
-    if let Some(warning) = short_retention(state.retention_seconds).filter(|_| state.retention_seconds > 0) {
+    if state.retention_seconds > 0
+        && let Some(warning) = short_retention(state.retention_seconds)
+    {
         eprintln!("tenurectl: warning: cell {cell:?}: {warning}");
     }
     let problem = match state.problem.as_str() {
         "" => tenure_provisioner::fleet::check::lone_leader(&members, &state).await.unwrap_or_default(),
         problem => problem.to_string(),
     };
-    let (behind, uncopied) = (format!("{} s", state.behind_seconds), state.uncopied_tenants.to_string());
+
+    let behind = format!("{} s", state.behind_seconds);
+    let uncopied = state.uncopied_tenants.to_string();
     let row = vec![cell.clone(), state.cell.clone(), time(state.until_seconds), behind, uncopied, problem.clone()];
     let data = json!({
         "cell": cell,
@@ -200,17 +227,19 @@ async fn status_of_cell(target: &Target) -> anyhow::Result<OfCell> {
         "problem": problem,
         "former_backups": state.former_folders,
     });
-    let problem = (!problem.is_empty()).then(|| format!("the backup is not up to date: {problem}"));
+    let problem = if problem.is_empty() { None } else { Some(format!("the backup is not up to date: {problem}")) };
     Ok(OfCell { rows: vec![row], data, problem })
 }
 
 /// Returns the cell that gets the copy of a tenant, and the backup that has that second.
 async fn cells_of(target: &Target, name: &str, at: Option<i64>) -> anyhow::Result<(CellClient, Option<BackupReader>)> {
     let Some(seconds) = at else { return Ok((target.tenant(name).await?.0.into(), None)) };
+
     let (home, present) = target.tenant_if_any(name).await?.unzip();
     let fleet = target.candidates(name).await?;
-    let past =
-        locate(&fleet, None, WantedPast { name, until: Until::Seconds(seconds), present: present.as_ref() }).await?;
+    let wanted = WantedPast { name, until: Until::Seconds(seconds), present: present.as_ref() };
+    let past = locate(&fleet, None, wanted).await?;
+
     let home = home.map(CellClient::from).or_else(|| past.cell().cloned()).context("no cell has its backup")?;
     Ok((home, Some(past.backup().clone())))
 }
@@ -226,6 +255,7 @@ async fn newer_than_backup(
         let Some(now) = cell.tenant(name).await?.and_then(|tenant| tenant.lineage) else { continue };
         let past = backup.past(name, Until::Seconds(backup.until_seconds)).await;
         let past = past.map_err(|error| TransferError::Verify(name.clone(), error.into()))?;
+
         let backed_up = past.facts.newest.lineage(name).timeline;
         if u64::from_str_radix(&now.timeline, 16).is_ok_and(|timeline| timeline != backed_up) {
             newer.push(name.clone());
@@ -242,25 +272,25 @@ pub(super) async fn verify(
     at: Option<i64>,
     args: &BackupArgs,
 ) -> anyhow::Result<()> {
+    let at_in_cells = if args.store.backup.is_none() { at } else { None };
+    let is_of_one_past = names.len() == 1 && at_in_cells.is_some();
     let (mut cell, located) = match names.first() {
-        Some(name)
-            if target.chosen().await?.len() > 1
-                || (names.len() == 1 && at.is_some() && args.store.backup.is_none()) =>
-        {
-            cells_of(target, name, at.filter(|_| args.store.backup.is_none())).await?
-        }
+        Some(name) if target.chosen().await?.len() > 1 || is_of_one_past => cells_of(target, name, at_in_cells).await?,
         _ => (target.only_cell().await?.into(), None),
     };
     verify::check(&mut cell).await?;
+
     let backup = match (in_store(args).await?, located) {
         (Some(backup), _) => BackupReader::in_store(backup).await?,
         (None, Some(located)) => located,
         (None, None) => BackupReader::of_cell(cell.clone()).await?,
     };
+
     let seconds = at.unwrap_or(backup.until_seconds);
     let is_of_the_present = at.is_none() && args.store.backup.is_none();
     let newer = if is_of_the_present { newer_than_backup(&mut cell, &backup, &names).await? } else { Vec::new() };
     let all = verify::verify(&mut cell, &backup, names, seconds, &Terminal::default()).await?;
+
     let name = &cell.cell.name;
     let result = |of: &Verified| match of.comparison {
         Comparison::Equal => "equal to the tenant",
@@ -279,6 +309,7 @@ pub(super) async fn verify(
         || output::table(&["CELL", "TENANT", "REVISION", "KEYS", "RESULT"], &all.iter().map(row).collect::<Vec<_>>()),
         || json!({ "cell": name, "at": time(seconds), "tenants": Value::Array(all.iter().map(data).collect()) }),
     )?;
+
     if let Some(of) = all.iter().find(|of| of.comparison != Comparison::Equal && newer.contains(&of.tenant)) {
         bail!(
             "{:?} is not verified, because the backup ends before the tenant was restored or created again: repeat \

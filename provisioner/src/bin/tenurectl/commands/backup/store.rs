@@ -10,9 +10,12 @@ use crate::args::{BackupArgs, StoreArgs};
 /// Opens the store that the flags name, or returns `None` if they name none.
 pub(crate) fn open(args: &StoreArgs) -> anyhow::Result<Option<BackupPlace>> {
     let Some(url) = &args.backup else { return Ok(None) };
+
     let path = args.backup_key_file.as_ref().context("say with which key: --backup-key-file FILE")?;
     let content = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
-    let archive = Archive::open(url, OperatorKeys::parse(&content).with_context(|| path.display().to_string())?)?;
+    let keys = OperatorKeys::parse(&content).with_context(|| path.display().to_string())?;
+
+    let archive = Archive::open(url, keys)?;
     Ok(Some(archive.as_ref().clone()))
 }
 
@@ -30,7 +33,9 @@ pub(crate) fn folder_name(typed: &str) -> &str {
 /// Opens the backup that the flags name, to read it. Returns `None` if they name no store.
 pub(crate) async fn in_store(args: &BackupArgs) -> anyhow::Result<Option<StoredBackup>> {
     let Some(store) = open(&args.store)? else { return Ok(None) };
-    let witnesses = Witnesses { cells: Vec::new(), store: args.backup_cell.is_none().then(|| store.clone()) };
+
+    let store_to_list = if args.backup_cell.is_none() { Some(store.clone()) } else { None };
+    let witnesses = Witnesses { cells: Vec::new(), store: store_to_list };
     let evidence = witnesses.ask::<anyhow::Error>(None).await?;
     Ok(Some(meant(args, &store, &evidence, None).await?))
 }
@@ -46,28 +51,29 @@ pub(crate) async fn meant(
     if let Some(name) = &args.backup_cell {
         return Ok(StoredBackup::open(store, folder_name(name)).await?);
     }
-    let (in_store, url) = (store.folder_names().await?, args.store.backup.as_deref().unwrap_or_default());
-    match choose_folder(evidence, &in_store, target.and_then(|cell| evidence.cell(cell)))? {
-        Some(folder) => Ok(StoredBackup::open(store, &folder.name).await?),
-        None => {
-            // Opening tells why a folder cannot be read.
-            for name in &in_store {
-                match StoredBackup::open(store, name).await {
-                    Ok(_) | Err(ArchiveError::NoCell(_)) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            if let Some((name, later)) = in_store.iter().find_map(|name| Some((name, evidence.successor(name, None)?)))
-            {
-                bail!(
-                    "there is no backup of a lost cell at {url}: its folder {name} is continued in {}: see tenurectl \
-                     backup cells",
-                    later.name
-                );
-            }
-            bail!(
-                "there is no backup of a lost cell at {url}: want the value of the members' --backup, without a cell's folder"
-            )
+
+    let in_store = store.folder_names().await?;
+    if let Some(folder) = choose_folder(evidence, &in_store, target.and_then(|cell| evidence.cell(cell)))? {
+        return Ok(StoredBackup::open(store, &folder.name).await?);
+    }
+
+    // Opening tells why a folder cannot be read.
+    for name in &in_store {
+        match StoredBackup::open(store, name).await {
+            Ok(_) | Err(ArchiveError::NoCell(_)) => {}
+            Err(error) => return Err(error.into()),
         }
     }
+
+    let url = args.store.backup.as_deref().unwrap_or_default();
+    if let Some((name, later)) = in_store.iter().find_map(|name| Some((name, evidence.successor(name, None)?))) {
+        bail!(
+            "there is no backup of a lost cell at {url}: its folder {name} is continued in {}: see tenurectl \
+             backup cells",
+            later.name
+        );
+    }
+    bail!(
+        "there is no backup of a lost cell at {url}: want the value of the members' --backup, without a cell's folder"
+    )
 }
