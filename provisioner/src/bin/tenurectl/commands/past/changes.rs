@@ -66,35 +66,44 @@ fn field_row(field: &FieldChange) -> Vec<String> {
     let [before, after] =
         [&field.before, &field.after].map(|value| if value.is_null() { "-".into() } else { value.to_string() });
     let same = before.chars().zip(after.chars()).take_while(|(old, new)| old == new).count();
-    let cut = |text: &str| {
-        let length = text.chars().count();
-        let skipped = if length > VALUE_CHARS_MAX { same.saturating_sub(CONTEXT_CHARS) } else { 0 };
-        let dots = |is_cut| if is_cut { "..." } else { "" };
-        let part: String = text.chars().skip(skipped).take(VALUE_CHARS_MAX).collect();
-        format!("{}{part}{}", dots(skipped > 0), dots(length > skipped + VALUE_CHARS_MAX))
-    };
-    vec![field.path.clone(), cut(&before), cut(&after)]
+    vec![field.path.clone(), cut_value(&before, same), cut_value(&after, same)]
+}
+
+fn cut_value(text: &str, same_chars: usize) -> String {
+    let length = text.chars().count();
+    let skipped = if length > VALUE_CHARS_MAX { same_chars.saturating_sub(CONTEXT_CHARS) } else { 0 };
+    let part: String = text.chars().skip(skipped).take(VALUE_CHARS_MAX).collect();
+
+    let dots = |is_cut| if is_cut { "..." } else { "" };
+    format!("{}{part}{}", dots(skipped > 0), dots(length > skipped + VALUE_CHARS_MAX))
 }
 
 pub(super) async fn diff(reading: Reading<'_>, args: DiffArgs) -> anyhow::Result<()> {
     let DiffArgs { name, objects, span, fields, show_secrets } = args;
     let moments = (moment_of(span.from, span.from_revision), moment_of(span.to, span.to_revision));
-    let (mut reader, selection) = (reading.open(&name).await?, objects.read());
+    let mut reader = reading.open(&name).await?;
+    let selection = objects.read();
+
     let changed = changes::diff(&mut reader, &selection, moments).await?;
     let mut all: Vec<DetailedChange> = changed.into_iter().map(DetailedChange::from).collect();
     if fields {
         changes::add_fields(&mut reader, &selection, moments, &mut all, show_secrets).await?;
     }
+
     reading.pause(&name);
-    print_all(reading.format, &selection, if fields { Details::Fields } else { Details::None }, all.into_iter().map(Ok))
+    let details = if fields { Details::Fields } else { Details::None };
+    print_all(reading.format, &selection, details, all.into_iter().map(Ok))
 }
 
 pub(super) async fn log(
     reading: Reading<'_>,
     LogArgs { name, objects, span, deletions }: LogArgs,
 ) -> anyhow::Result<()> {
-    let (mut reader, selection) = (reading.open(&name).await?, objects.read());
-    let (mut from, to) = (moment_of(span.from, span.from_revision), moment_of(span.to, span.to_revision));
+    let mut reader = reading.open(&name).await?;
+    let selection = objects.read();
+
+    let mut from = moment_of(span.from, span.from_revision);
+    let to = moment_of(span.to, span.to_revision);
     if span.from.or(span.from_revision).is_none() {
         from.seconds = reader.last_seconds().await?.map_or(0, |last| span.to.unwrap_or(last) - LOG_SECONDS);
         match from.seconds {
@@ -107,16 +116,19 @@ pub(super) async fn log(
             ),
         }
     }
+
     let log = changes::log(&mut reader, &selection, (from, to)).await?;
     reading.pause(&name);
     if let Some(seconds) = log.begins_seconds {
         eprintln!("tenurectl: the backup has {name:?} only since {}", moment(seconds * 1_000));
     }
+
     let gaps: Vec<_> =
         log.gaps.iter().map(|(from, to)| format!("{} to {}", moment(from * 1_000), moment(to * 1_000))).collect();
     let is_wanted = |change: &DetailedChange| !deletions || change.summary.may_delete;
     let wanted = log.read_details(&selection)?.filter(|read| read.as_ref().map_or(true, is_wanted));
     print_all(reading.format, &selection, Details::Managers, wanted)?;
+
     if !gaps.is_empty() {
         bail!(
             "what is printed is not all: no known cell's backup has the changes from {}, because of a restore, a \
@@ -136,48 +148,64 @@ fn print_all(
     details: Details,
     mut all: impl Iterator<Item = Result<DetailedChange, PastError>>,
 ) -> anyhow::Result<()> {
-    let time = |of: &ObjectChange| Some(moment(of.change.seconds * 1_000)).filter(|time| !time.is_empty());
-    let revision = |of: &ObjectChange| Some(of.change.revision).filter(|revision| *revision != 0);
-    let rows = |detailed: &DetailedChange| {
-        let of = &detailed.summary;
-        let known = [time(of), revision(of).map(|of| of.to_string()), Some(word_of(of.event))];
-        let first: Vec<_> =
-            known.into_iter().map(|text| text.unwrap_or("-".into())).chain(object_row(&of.object)).collect();
-        details.rows(detailed).into_iter().map(move |further| [first.clone(), further].concat())
-    };
-    let data = |detailed: &DetailedChange| {
-        let of = &detailed.summary;
-        let key = String::from_utf8_lossy(&of.change.key);
-        let data = json!({ "time": time(of), "revision": revision(of), "change": word_of(of.event), "key": key });
-        details.add_to(with_object(data, &of.object), detailed)
-    };
     let mut unmatched = selection.terms();
     for number in 0.. {
         let page: Vec<DetailedChange> = all.by_ref().take(PAGE_ROWS).collect::<Result<_, _>>()?;
         if page.is_empty() && number > 0 {
             break;
         }
+
         unmatched.retain(|(_, term)| !page.iter().any(|row| term.has(&row.summary.change.key, &row.summary.object)));
-        print(&match format {
-            Format::Table => table(
-                &[&["TIME", "REVISION", "CHANGE"], &OBJECT_HEAD[..], details.head()].concat(),
-                &page.iter().flat_map(rows).collect::<Vec<_>>(),
-            ),
-            Format::Yaml => output::data(format, &page.iter().map(data).collect()),
-            Format::Json => {
-                let list = output::data(format, &page.iter().map(data).collect());
-                format!(
-                    "{}{}",
-                    if number == 0 { '[' } else { ',' },
-                    list.trim_end().trim_matches(['[', ']']).trim_end()
-                )
-            }
-        })?;
+        print(&page_text(format, details, &page, number == 0))?;
     }
-    unmatched.iter().for_each(|(text, _)| {
-        eprintln!("tenurectl: no such change of {text:?} is found; tenant inspect lists the names")
-    });
+
+    for (text, _) in &unmatched {
+        eprintln!("tenurectl: no such change of {text:?} is found; tenant inspect lists the names");
+    }
     if format == Format::Json { print("\n]\n") } else { Ok(()) }
+}
+
+/// The pages of JSON make one list, which the caller closes.
+fn page_text(format: Format, details: Details, page: &[DetailedChange], is_first: bool) -> String {
+    let data = || page.iter().map(|change| change_data(details, change)).collect::<Value>();
+    match format {
+        Format::Table => {
+            let head = [&["TIME", "REVISION", "CHANGE"], &OBJECT_HEAD[..], details.head()].concat();
+            let rows: Vec<_> = page.iter().flat_map(|change| change_rows(details, change)).collect();
+            table(&head, &rows)
+        }
+        Format::Yaml => output::data(format, &data()),
+        Format::Json => {
+            let list = output::data(format, &data());
+            let elements = list.trim_end().trim_matches(['[', ']']).trim_end();
+            let opening = if is_first { '[' } else { ',' };
+            format!("{opening}{elements}")
+        }
+    }
+}
+
+fn change_rows(details: Details, detailed: &DetailedChange) -> Vec<Vec<String>> {
+    let of = &detailed.summary;
+    let known = [time_of(of), revision_of(of).map(|revision| revision.to_string()), Some(word_of(of.event))];
+    let first: Vec<_> =
+        known.into_iter().map(|text| text.unwrap_or("-".into())).chain(object_row(&of.object)).collect();
+    details.rows(detailed).into_iter().map(|further| [first.clone(), further].concat()).collect()
+}
+
+fn change_data(details: Details, detailed: &DetailedChange) -> Value {
+    let of = &detailed.summary;
+    let key = String::from_utf8_lossy(&of.change.key);
+    let data = json!({ "time": time_of(of), "revision": revision_of(of), "change": word_of(of.event), "key": key });
+    details.add_to(with_object(data, &of.object), detailed)
+}
+
+fn time_of(of: &ObjectChange) -> Option<String> {
+    let time = moment(of.change.seconds * 1_000);
+    if time.is_empty() { None } else { Some(time) }
+}
+
+fn revision_of(of: &ObjectChange) -> Option<i64> {
+    if of.change.revision == 0 { None } else { Some(of.change.revision) }
 }
 
 #[cfg(test)]

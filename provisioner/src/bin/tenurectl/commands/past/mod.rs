@@ -20,8 +20,10 @@ use crate::commands::terminal::Terminal;
 use crate::target::{Target, complete};
 
 pub(super) async fn run(target: &Target, format: Format, command: PastCommands) -> anyhow::Result<()> {
-    let (terminal, only_prints) = (Terminal::default(), !matches!(command, PastCommands::Undo(_)));
+    let only_prints = !matches!(command, PastCommands::Undo(_));
+    let terminal = Terminal::default();
     let context = Reading { target, format, terminal: &terminal };
+
     let ended = async {
         match command {
             PastCommands::Inspect(args) => inspect::run(context, args).await,
@@ -31,6 +33,7 @@ pub(super) async fn run(target: &Target, format: Format, command: PastCommands) 
             PastCommands::Undo(args) => undo::run(context, args).await,
         }
     };
+
     let ended = tokio::select! {
         ended = ended => ended,
         never = terminal.write_lines() => never,
@@ -47,17 +50,20 @@ pub(super) async fn report(target: &Target, args: ReportArgs) -> anyhow::Result<
                 FleetReport::of_tenant(Vec::new(), &mut reader, args.from).await?
             }
             None => {
-                let (chosen, known) = (target.chosen().await?, target.known_cells()?.cells);
+                let chosen = target.chosen().await?;
+                let known = target.known_cells()?.cells;
                 let checked = check(&chosen, chosen == known).await;
                 FleetReport::of_fleet(checked, &chosen, args.from, &terminal).await
             }
         })
     };
+
     let report = tokio::select! {
         report = gather => report?,
         never = terminal.write_lines() => never,
     };
     drop(terminal);
+
     if matches!(args.out.to_str(), Some("-" | "/dev/stdout")) {
         print(&report.html())?;
     } else {
@@ -65,6 +71,9 @@ pub(super) async fn report(target: &Target, args: ReportArgs) -> anyhow::Result<
         files::write(&path, report.html().as_bytes(), Mode::Private)
             .with_context(|| format!("write {}", path.display()))?;
     }
-    report.missing.iter().for_each(|error| eprintln!("tenurectl: warning: {error}"));
+
+    for error in &report.missing {
+        eprintln!("tenurectl: warning: {error}");
+    }
     complete(report.missing.len())
 }

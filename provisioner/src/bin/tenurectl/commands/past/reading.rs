@@ -30,6 +30,7 @@ impl<'a> Reading<'a> {
         if name.contains(['.', '/']) {
             bail!(Mistake(format!("{name:?} is no tenant's name: name the tenant first; {}", as_file())));
         }
+
         let cells = match self.target.reached_for(name).await {
             Err(error) if Path::new(name).is_file() => return Err(error.context(as_file())),
             cells => cells?,
@@ -48,6 +49,7 @@ impl<'a> Reading<'a> {
         let unpacked = unpack(path, spool, NAME, self.terminal).await?;
         let file = check_file(unpacked.path(), KeySelection::default(), true, NAME, self.terminal).await?;
         self.pause(NAME);
+
         self.terminal.step(NAME, Step::Read).await;
         let bar = self.terminal.bar(NAME);
         let found = tokio::task::spawn_blocking(move || read(&file, &|bytes| bar.inc(bytes))).await?;
@@ -70,8 +72,9 @@ pub(super) fn object_row(object: &ObjectName) -> [String; 3] {
 
 /// Adds the name of an object to some data.
 pub(super) fn with_object(mut data: Value, object: &ObjectName) -> Value {
-    (data["namespace"], data["resource"], data["name"]) =
-        (json!(object.namespace), json!(object.resource), json!(object.name));
+    data["namespace"] = json!(object.namespace);
+    data["resource"] = json!(object.resource);
+    data["name"] = json!(object.name);
     data
 }
 

@@ -22,30 +22,31 @@ pub(super) async fn run(reading: Reading<'_>, args: ShowArgs) -> anyhow::Result<
             found.await.with_context(|| format!("read {}", path.display()))?
         }
         None => {
-            let (mut reader, at) = (reading.open(&args.name).await?, moment_of(args.at.at, args.at.at_revision));
+            let mut reader = reading.open(&args.name).await?;
+            let at = moment_of(args.at.at, args.at.at_revision);
             let (name, version) = state::object(&mut reader, (&wanted, args.namespace), at).await?;
             (name, version, None)
         }
     };
     reading.pause(&args.name);
-    let (decoded, shown) = (KubeObject::decode(&version.value), printable(&name.to_string()));
+
+    let decoded = KubeObject::decode(&version.value);
+    let shown = printable(&name.to_string());
     if let Some(revision) = deleted_at {
         eprintln!("tenurectl: warning: {shown} was deleted at revision {revision}, and this is its last version");
     }
+
     let is_named_secret = name.is("secrets") || (name.is("configmaps") && name.name.starts_with("sh.helm.release."));
-    let has_secrets = decoded
-        .as_ref()
-        .map_or_else(|why| is_named_secret && !matches!(why, Undecoded::Encrypted(_)), KubeObject::has_secrets);
+    let has_secrets = match &decoded {
+        Ok(object) => object.has_secrets(),
+        Err(why) => is_named_secret && !matches!(why, Undecoded::Encrypted(_)),
+    };
     let masks = has_secrets && !args.show_secrets;
     if args.raw {
         ensure!(!masks, "{name} has secrets, and its bytes cannot be masked: add --show-secrets");
-        return match std::io::stdout().is_terminal() {
-            true => print(&format!("{}\n", version.value.escape_ascii())),
-            false => {
-                std::io::stdout().write_all(&version.value).and_then(|()| std::io::stdout().flush()).context("print")
-            }
-        };
+        return print_raw(&version.value);
     }
+
     let mut object = match decoded {
         Ok(object) if object.is_kind_known => object,
         Ok(KubeObject { json, .. }) => {
@@ -57,6 +58,7 @@ pub(super) async fn run(reading: Reading<'_>, args: ShowArgs) -> anyhow::Result<
         }
         Err(why) => bail!("{name} cannot be shown: {why}; --raw prints its bytes"),
     };
+
     eprintln!("tenurectl: this is {shown} as revision {} wrote it", version.revision);
     if object.unknown_fields > 0 {
         eprintln!(
@@ -64,6 +66,7 @@ pub(super) async fn run(reading: Reading<'_>, args: ShowArgs) -> anyhow::Result<
             object.unknown_fields
         );
     }
+
     if masks {
         object.mask();
         make_invalid(&mut object.json);
@@ -72,11 +75,19 @@ pub(super) async fn run(reading: Reading<'_>, args: ShowArgs) -> anyhow::Result<
     if !args.show_managed_fields {
         object.remove_managed_fields();
     }
+
     print(&match reading.format {
         Format::Json => output::data(Format::Json, &object.json),
         Format::Table if !args.show_managed_fields => for_apply(object),
         Format::Table | Format::Yaml => output::manifest(&object.json),
     })
+}
+
+fn print_raw(value: &[u8]) -> anyhow::Result<()> {
+    if std::io::stdout().is_terminal() {
+        return print(&format!("{}\n", value.escape_ascii()));
+    }
+    std::io::stdout().write_all(value).and_then(|()| std::io::stdout().flush()).context("print")
 }
 
 /// Adds a label that no kube-apiserver takes. It would take `<masked>` as an annotation or as the

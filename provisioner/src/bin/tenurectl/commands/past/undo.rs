@@ -20,7 +20,8 @@ const NAMED_MAX: usize = 50;
 const UNFINISHED: &str = "some objects may be back, and the same command with the same moment goes on";
 
 pub(super) async fn run(reading: Reading<'_>, args: UndoArgs) -> anyhow::Result<()> {
-    let (name, mut reader) = (&args.name, reading.open(&args.name).await?);
+    let name = &args.name;
+    let mut reader = reading.open(name).await?;
     let options = UndoOptions {
         overwrites: args.overwrite,
         deletes: args.delete,
@@ -28,6 +29,7 @@ pub(super) async fn run(reading: Reading<'_>, args: UndoArgs) -> anyhow::Result<
     };
     let to = moment_of(args.to, args.to_revision);
     let mut plan = UndoPlan::make(&mut reader, args.selection(), to, options).await?;
+
     if plan.only_cancels() && !args.dry_run {
         reading.pause(name);
         // The standard output has one plan, which is the last.
@@ -38,6 +40,7 @@ pub(super) async fn run(reading: Reading<'_>, args: UndoArgs) -> anyhow::Result<
         if !args.yes {
             confirm(&summary).await?;
         }
+
         eprintln!("tenurectl: the plan {summary}; a new plan follows in some seconds");
         plan.carry_out(&mut reader).await.context(UNFINISHED)?;
         plan = UndoPlan::make(&mut reader, args.selection(), to, options).await?;
@@ -46,12 +49,14 @@ pub(super) async fn run(reading: Reading<'_>, args: UndoArgs) -> anyhow::Result<
             "a Namespace or a CRD is being deleted still or again: repeat the command at once"
         );
     }
+
     reading.pause(name);
     if let Some(revision) = plan.earlier_revision {
         eprintln!(
             "tenurectl: Helm was uninstalling the release at that moment, so the plan goes back to revision {revision}"
         );
     }
+
     let objects = sorted(&plan);
     let data = |planned: &&DetailedObject| {
         with_object(json!({ "action": word_of(planned.action), "note": planned.note }), &planned.object)
@@ -65,7 +70,9 @@ pub(super) async fn run(reading: Reading<'_>, args: UndoArgs) -> anyhow::Result<
     let count = |action| objects.iter().filter(|planned| planned.action == action).count();
     let [cancelled, restored, overwritten, deleted] =
         [DetailedAction::Cancel, DetailedAction::Restore, DetailedAction::Overwrite, DetailedAction::Delete].map(count);
-    let (unselected, blocked) = (count(DetailedAction::Unselected), count(DetailedAction::Blocked));
+    let unselected = count(DetailedAction::Unselected);
+    let blocked = count(DetailedAction::Blocked);
+
     let mut summary =
         format!("restores {restored}, overwrites {overwritten} and deletes {deleted} objects of {name:?}");
     if cancelled > 0 {
@@ -74,6 +81,7 @@ pub(super) async fn run(reading: Reading<'_>, args: UndoArgs) -> anyhow::Result<
     if unselected > 0 {
         eprintln!("tenurectl: {unselected} objects went in the same burst and are not selected: the plan names them");
     }
+
     if cancelled + restored + overwritten + deleted == 0 {
         eprintln!("tenurectl: there is nothing to write");
     } else if args.dry_run {
@@ -87,17 +95,25 @@ pub(super) async fn run(reading: Reading<'_>, args: UndoArgs) -> anyhow::Result<
         if !args.yes {
             confirm(&summary).await?;
         }
+
         if restored + overwritten + deleted > 0 {
-            let flags =
-                [("--overwrite", overwritten), ("--delete", restored)].into_iter().filter(|(_, count)| *count > 0);
             // The selection would also take in what others write later.
-            let keys = plan.keys().filter(|keys| keys.len() <= NAMED_MAX);
-            let words =
-                keys.map_or_else(|| args.selection_words(), |keys| keys.into_iter().map(String::from).collect());
-            let words = words.iter().map(|word| printable(&shell_word(word))).chain(flags.map(|(flag, _)| flag.into()));
-            let words = words.collect::<Vec<_>>().join(" ");
+            let selection = match plan.keys().filter(|keys| keys.len() <= NAMED_MAX) {
+                Some(keys) => keys.into_iter().map(String::from).collect(),
+                None => args.selection_words(),
+            };
+            let mut words: Vec<String> = selection.iter().map(|word| printable(&shell_word(word))).collect();
+            if overwritten > 0 {
+                words.push("--overwrite".to_string());
+            }
+            if restored > 0 {
+                words.push("--delete".to_string());
+            }
+
+            let words = words.join(" ");
             eprintln!("tenurectl: to undo this: tenurectl tenant undo {name} {words} --to-revision {}", plan.revision);
         }
+
         let outcome = plan.carry_out(&mut reader).await.context(UNFINISHED)?;
         reading.pause(name);
         judge(&outcome)?;
@@ -114,39 +130,42 @@ fn sorted(plan: &UndoPlan) -> Vec<&DetailedObject> {
 
 /// Returns the plan. Objects that are skipped for one reason share a row for each resource.
 fn text(objects: &[&DetailedObject]) -> String {
-    let is_alike = |one: &&DetailedObject, other: &&DetailedObject| {
-        let [one, other] = [one, other].map(|of| (of.action, &of.object.namespace, &of.object.resource, &of.note));
-        one == other && one.0 == DetailedAction::Skip
-    };
-    let row = |alike: &[&DetailedObject]| {
-        let DetailedObject { object, action, note, .. } = alike[0];
-        let [namespace, resource, name] = object_row(object);
-        let name = if alike.len() > 1 { format!("({} objects)", alike.len()) } else { name };
-        vec![word_of(action), namespace, resource, name, note.clone()]
-    };
-    table(
-        &[&["ACTION"], &OBJECT_HEAD[..], &["NOTE"]].concat(),
-        &objects.chunk_by(is_alike).map(row).collect::<Vec<_>>(),
-    )
+    let head = [&["ACTION"], &OBJECT_HEAD[..], &["NOTE"]].concat();
+    let rows: Vec<_> = objects.chunk_by(|one, other| share_a_row(one, other)).map(row).collect();
+    table(&head, &rows)
+}
+
+fn share_a_row(one: &DetailedObject, other: &DetailedObject) -> bool {
+    let are_skipped = one.action == DetailedAction::Skip && other.action == DetailedAction::Skip;
+    let is_same_place = one.object.namespace == other.object.namespace && one.object.resource == other.object.resource;
+    are_skipped && is_same_place && one.note == other.note
+}
+
+fn row(alike: &[&DetailedObject]) -> Vec<String> {
+    let DetailedObject { object, action, note, .. } = alike[0];
+    let [namespace, resource, name] = object_row(object);
+    let name = if alike.len() > 1 { format!("({} objects)", alike.len()) } else { name };
+    vec![word_of(action), namespace, resource, name, note.clone()]
 }
 
 async fn confirm(summary: &str) -> anyhow::Result<()> {
     if !std::io::stdin().is_terminal() {
         bail!(Mistake(format!("the plan {summary}: say --yes")));
     }
+
     eprint!("The plan {summary}. Type yes to carry it out: ");
     // On a thread of its own, so that an interrupt is noticed.
     let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next().transpose()).await??;
-    ensure!(answer.is_some_and(|answer| ["y", "yes"].contains(&&*answer.trim().to_lowercase())), "nothing is written");
+
+    let is_confirmed = answer.is_some_and(|answer| ["y", "yes"].contains(&&*answer.trim().to_lowercase()));
+    ensure!(is_confirmed, "nothing is written");
     Ok(())
 }
 
 fn judge(UndoOutcome { written, changed, untried, deleted_again }: &UndoOutcome) -> anyhow::Result<()> {
-    let tell = |all: &[ObjectName], what: &str| {
-        all.iter().for_each(|of| eprintln!("tenurectl: {} {what}", printable(&of.to_string())))
-    };
     tell(changed, "is not written, because it, its namespace or its address has changed after the plan");
     tell(deleted_again, "was deleted again: the log of the kube-apiserver or of a controller says by whom");
+
     eprintln!("tenurectl: {written} objects are written");
     let missing = changed.len() + untried + deleted_again.len();
     ensure!(
@@ -154,4 +173,10 @@ fn judge(UndoOutcome { written, changed, untried, deleted_again }: &UndoOutcome)
         "{missing} objects are not as planned: the same command with the same moment makes a new plan"
     );
     Ok(())
+}
+
+fn tell(objects: &[ObjectName], what: &str) {
+    for object in objects {
+        eprintln!("tenurectl: {} {what}", printable(&object.to_string()));
+    }
 }
