@@ -39,7 +39,9 @@ pub(crate) async fn refresh(mut known: Cells) {
         let mut listings = Vec::new();
         for kubectl in clusters_of(&known) {
             let listing = ask(&mut known, kubectl).await;
-            listing.left_out.iter().for_each(|why| eprintln!("tenurectl: warning: {}", printable(why)));
+            for why in &listing.left_out {
+                eprintln!("tenurectl: warning: {}", printable(why));
+            }
             listings.push(listing);
         }
         listings
@@ -57,8 +59,10 @@ pub(crate) fn has_asked() -> bool {
 /// # Errors
 /// If the command has left a Cell out.
 pub(crate) async fn require_all(known: &Cells) -> anyhow::Result<()> {
+    let Some(listings) = ASKED.get() else { return Ok(()) };
+
     let mut left_out = Vec::new();
-    for listing in ASKED.get().into_iter().flatten() {
+    for listing in listings {
         left_out.extend(listing.left_out.iter().cloned());
         let Some(members) = &listing.members else { continue };
         let prefix = listing.prefix.as_deref().unwrap_or_default();
@@ -148,7 +152,8 @@ async fn ask(known: &mut Cells, kubectl: Kubectl) -> Listing {
     };
 
     let own = Vec::from_iter(known.cells.iter().filter(|cell| is_in(cell, &kubectl)).cloned());
-    let (mut prefix, mut new) = (None, Vec::new());
+    let mut prefix = None;
+    let mut new = Vec::new();
     for (object, endpoints) in &members {
         let Some(cell) = own.iter().find(|cell| set_of(&cell.endpoints) == set_of(endpoints)) else {
             new.push((object, endpoints));

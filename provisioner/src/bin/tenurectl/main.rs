@@ -45,10 +45,12 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(&error.into(), exit::OTHER),
     };
+
     let is_detailed = cli.detailed_exit_codes;
     let ended = runtime.block_on(commands::run(cli));
     // After an interrupt, a thread may still be reading a large file.
     runtime.shutdown_background();
+
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error, if is_detailed { exit::status_of(&error) } else { exit::OTHER }),

@@ -71,15 +71,14 @@ impl Target {
     }
 
     pub(crate) fn path_of_cells(&self) -> anyhow::Result<PathBuf> {
-        Ok(match &self.config {
-            Some(path) => path.clone(),
-            None => {
-                let home = || std::env::home_dir().map(|home| home.join(".config"));
-                let base = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
-                base.context("no home directory: say where the file of cells is with --config")?
-                    .join("tenure/cells.json")
-            }
-        })
+        if let Some(path) = &self.config {
+            return Ok(path.clone());
+        }
+
+        let home = || std::env::home_dir().map(|home| home.join(".config"));
+        let base = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
+        let base = base.context("no home directory: say where the file of cells is with --config")?;
+        Ok(base.join("tenure/cells.json"))
     }
 
     fn tls(&self) -> TlsFiles {
@@ -103,10 +102,12 @@ impl Target {
             let name = self.cell.clone().unwrap_or_else(|| without_passwords(&endpoints.join(",")));
             return Ok(vec![Cell { name, endpoints, tls: self.tls() }]);
         }
+
         let mut known = self.known_cells()?;
         if self.cell.as_ref().is_none_or(|name| known.named(name).is_err()) {
             known = self.fleet().await?;
         }
+
         Ok(match self.cell.as_deref() {
             None if !known.cells.is_empty() => known.cells,
             name => vec![self.named(&known, name.unwrap_or(LOCAL))?],
@@ -173,14 +174,18 @@ impl Target {
     /// # Errors
     /// If a cell does not answer: it may have the tenant.
     pub(crate) async fn reached_for(&self, tenant: &str) -> anyhow::Result<Vec<Reached>> {
-        let (chosen, mut reached) = (self.chosen().await?, Vec::new());
-        for (cell, answer) in chosen.iter().zip(join_all(chosen.iter().map(Cell::reach)).await) {
+        let chosen = self.chosen().await?;
+        let answers = join_all(chosen.iter().map(Cell::reach)).await;
+
+        let mut reached = Vec::new();
+        for (cell, answer) in chosen.iter().zip(answers) {
             match answer {
                 Ok(cell) => reached.push(cell),
                 Err(error) if chosen.len() == 1 => return Err(error.into()),
                 Err(error) => {
-                    let (tenant, cell, error) = (tenant.to_string(), cell.name.clone(), Box::new(error));
-                    return Err(CellsError::NotAsked { tenant, cell, error }.into());
+                    let tenant = tenant.to_string();
+                    let cell = cell.name.clone();
+                    return Err(CellsError::NotAsked { tenant, cell, error: Box::new(error) }.into());
                 }
             }
         }
@@ -194,6 +199,7 @@ impl Target {
     /// If a cell does not answer.
     pub(crate) async fn witnesses(&self, tenant: &str) -> anyhow::Result<Witnesses> {
         let mut cells = self.reached_for(tenant).await?;
+
         for cell in self.fleet().await?.cells {
             if cells.iter().all(|chosen| chosen.cell != cell) {
                 let known =
@@ -216,9 +222,12 @@ impl Target {
 
     /// Returns those of [`Target::others`] that are not this cell under another name.
     pub(crate) async fn beside(&self, cell: &Reached) -> Vec<Reached> {
-        let (others, mut beside) = (self.others(&cell.cell.name).await, Vec::new());
+        let others = self.others(&cell.cell.name).await;
         // With --endpoint a command needs no list of cells.
-        for other in others.inspect_err(|error| eprintln!("tenurectl: warning: {error}")).unwrap_or_default() {
+        let others = others.inspect_err(|error| eprintln!("tenurectl: warning: {error}")).unwrap_or_default();
+
+        let mut beside = Vec::new();
+        for other in others {
             if !other.is_same_cell(cell).await {
                 beside.push(other);
             }
@@ -268,8 +277,10 @@ pub(crate) fn complete(missing: usize) -> anyhow::Result<()> {
 /// # Errors
 /// If none answers.
 fn answering(answers: Vec<Result<Reached, CellsError>>) -> anyhow::Result<Answering> {
-    let (mut reached, mut last, mut missing) = (Vec::new(), None, 0);
     let alone = answers.len() == 1;
+    let mut reached = Vec::new();
+    let mut last = None;
+    let mut missing = 0;
     for answer in answers {
         match answer {
             Ok(cell) => reached.push(cell),
@@ -282,6 +293,7 @@ fn answering(answers: Vec<Result<Reached, CellsError>>) -> anyhow::Result<Answer
             }
         }
     }
+
     match last {
         Some(error) if reached.is_empty() => Err(error.into()),
         _ => Ok(Answering { reached, missing }),

@@ -43,6 +43,7 @@ async fn check_address(target: &Target, cell: &mut Reached, urls: &[String]) -> 
     if !dropped.is_empty() {
         lockout::ask(target, &cell.cell, AccessChange::DropAddress(&dropped)).await?;
     }
+
     let are_pods = cell.status.members.iter().flat_map(|of| &of.client_urls).all(|url| url.contains(".svc"));
     for url in urls.iter().filter(|url| !kept.contains(url)) {
         let failure = match failure_at(url, url, &cell.status.ca_pem).await {
@@ -52,6 +53,7 @@ async fn check_address(target: &Target, cell: &mut Reached, urls: &[String]) -> 
             Some(failure) => format!("{url} fails from here ({failure})"),
         };
         lockout::ask(target, &cell.cell, AccessChange::DeadAddress).await.with_context(|| failure.clone())?;
+
         // The operator hands the address to its tenants' clients at once.
         let tenants = cell.tenants(api::ListTenantsRequest::default()).await?;
         let operated = Vec::from_iter(tenants.iter().filter_map(|tenant| tenant.labels.get(OBJECT_NAME_LABEL)));
@@ -59,6 +61,7 @@ async fn check_address(target: &Target, cell: &mut Reached, urls: &[String]) -> 
             let whom = format!("the clients of the Tenants {}", some_of(&operated));
             return Err(Lockout { whom, advice: AccessChange::DeadAddress.advice() }).context(failure);
         }
+
         eprintln!("tenurectl: warning: {}", output::printable(&without_passwords(&failure)));
     }
     Ok(())
@@ -68,9 +71,11 @@ async fn check_address(target: &Target, cell: &mut Reached, urls: &[String]) -> 
 async fn warn_of_certificates(status: &api::GetCellResponse, address: &str) {
     let lacks = async |member: &api::get_cell_response::Member| {
         let url = member.client_urls.iter().find(|url| url.starts_with("https://"))?;
-        (failure_at(url, address, &status.ca_pem).await? == AddressFailure::NotNamed).then(|| member.name.clone())
+        let failure = failure_at(url, address, &status.ca_pem).await?;
+        if failure == AddressFailure::NotNamed { Some(member.name.clone()) } else { None }
     };
     let members: Vec<_> = join_all(status.members.iter().map(lacks)).await.into_iter().flatten().collect();
+
     if !members.is_empty() {
         eprintln!(
             "tenurectl: warning: clients of {address} will refuse {}: add that host to the members' certificates with \
@@ -83,26 +88,32 @@ async fn warn_of_certificates(status: &api::GetCellResponse, address: &str) {
 pub(crate) async fn run(target: &Target, format: Format, args: AccessArgs) -> anyhow::Result<()> {
     let mut reached = target.only_cell().await?;
     let client_urls = Vec::from_iter(args.address.iter().map(|address| url_of(address)));
+
     if args.shared == Some(true) {
         lockout::ask(target, &reached.cell, AccessChange::Share).await?;
     }
-    if (args.no_address || !client_urls.is_empty()) && !target.allow_lockout {
+    let changes_address = args.no_address || !client_urls.is_empty();
+    if changes_address && !target.allow_lockout {
         check_address(target, &mut reached, &client_urls).await?;
     }
+
     let Reached { cell, mut client, status } = reached;
     let request = api::UpdateAccessRequest { is_shared: args.shared, client_urls, reset_client_urls: args.no_address };
-    let answer = match request == api::UpdateAccessRequest::default() {
-        true => client.get_access(api::GetAccessRequest {}).await,
-        false => client.update_access(request).await,
+    let answer = if request == api::UpdateAccessRequest::default() {
+        client.get_access(api::GetAccessRequest {}).await
+    } else {
+        client.update_access(request).await
     };
     let api::GetAccessResponse { is_shared, client_urls } =
         answer.map_err(|status| cell.call_error(status))?.into_inner();
+
     if !args.address.is_empty() {
         join_all(client_urls.iter().map(|address| warn_of_certificates(&status, address))).await;
     }
     if args.shared == Some(true) {
         eprintln!("tenurectl: warning: {SHUT_OUT}");
     }
+
     let row = vec![cell.name.clone(), is_shared.to_string(), client_urls.join(",")];
     print_as(
         format,
@@ -130,9 +141,11 @@ pub(crate) async fn certificates(target: &Target, format: Format, tenant: Option
             (cell.status.now_ms, tenants.into_iter().map(|tenant| (cell.clone(), tenant)).collect())
         }
     };
+
     let mut all = Vec::new();
     for (cell, tenant) in &signers {
-        match cell.client.clone().list_credentials(api::ListCredentialsRequest { tenant: tenant.name.clone() }).await {
+        let request = api::ListCredentialsRequest { tenant: tenant.name.clone() };
+        match cell.client.clone().list_credentials(request).await {
             Ok(listed) => all.extend(listed.into_inner().certificates.into_iter().map(|one| (cell, tenant, one))),
             // It was deleted meanwhile.
             Err(status) if status.code() == tonic::Code::NotFound => {}
@@ -140,23 +153,9 @@ pub(crate) async fn certificates(target: &Target, format: Format, tenant: Option
         }
     }
     all.sort_by_key(|(.., certificate)| certificate.not_after_ms);
-    let row = |(cell, tenant, certificate): (&Reached, &api::Tenant, Certificate)| {
-        let role = match certificate.uri.as_str() {
-            ADMIN_URI => "admin",
-            READ_ONLY_ADMIN_URI => "read-only-admin",
-            _ => "client",
-        };
-        let state = match (is_revoked(&certificate, tenant), certificate.not_after_ms < now_ms) {
-            (true, _) => "revoked",
-            (false, true) => "expired",
-            (false, false) => "valid",
-        };
-        let not_after = output::moment(certificate.not_after_ms);
-        [&cell.cell.name, &tenant.name, role, &certificate.user, &certificate.serial, &not_after, state]
-            .map(Into::into)
-            .to_vec()
-    };
-    let rows: Vec<Vec<String>> = all.into_iter().map(row).collect();
+
+    let rows: Vec<Vec<String>> =
+        all.iter().map(|(cell, tenant, certificate)| certificate_row(cell, tenant, certificate, now_ms)).collect();
     let fields = ["cell", "tenant", "role", "user", "serial", "not_after", "state"];
     let object = |row: &Vec<String>| fields.into_iter().zip(row.clone()).collect::<serde_json::Value>();
     print_as(
@@ -164,4 +163,22 @@ pub(crate) async fn certificates(target: &Target, format: Format, tenant: Option
         || output::table(&["CELL", "TENANT", "ROLE", "USER", "SERIAL", "NOT AFTER", "STATE"], &rows),
         || rows.iter().map(object).collect(),
     )
+}
+
+fn certificate_row(cell: &Reached, tenant: &api::Tenant, certificate: &Certificate, now_ms: i64) -> Vec<String> {
+    let role = match certificate.uri.as_str() {
+        ADMIN_URI => "admin",
+        READ_ONLY_ADMIN_URI => "read-only-admin",
+        _ => "client",
+    };
+    let state = match (is_revoked(certificate, tenant), certificate.not_after_ms < now_ms) {
+        (true, _) => "revoked",
+        (false, true) => "expired",
+        (false, false) => "valid",
+    };
+    let not_after = output::moment(certificate.not_after_ms);
+
+    [&cell.cell.name, &tenant.name, role, &certificate.user, &certificate.serial, &not_after, state]
+        .map(Into::into)
+        .to_vec()
 }

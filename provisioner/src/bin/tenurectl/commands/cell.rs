@@ -39,27 +39,34 @@ pub(crate) fn init(args: &InitArgs) -> anyhow::Result<()> {
     if let Some(domain) = domain.filter(|domain| !cell_init::is_host_name(domain)) {
         bail!(Mistake(format!("--domain {domain:?}: want a DNS name such as etcd.example")));
     }
+
     let mut cell = if *add_members { cell_init::members_in(out) } else { Vec::new() };
     if cell.is_empty() {
         cell.clone_from(&members);
     }
+
     cell_init::init(out, domain, &members, start)?;
     if *existing_ca {
         cell_init::sign_administrator(out)?;
     }
+
     for member in &members {
         // Members join one at a time, so a line does not name those that come later.
         match cell.iter_mut().find(|known| known.name == member.name) {
             Some(known) => known.clone_from(member),
             None => cell.push(member.clone()),
         }
-        let (name, host) = (&member.name, member.host());
+
+        let name = &member.name;
+        let host = member.host();
         if let Some(first) = cell.iter().find(|other| other.host() == host).filter(|first| first.name != *name) {
             eprintln!("tenurectl: warning: {} and {name} are both at {host}: give them different ports", first.name);
         }
+
         let state = if *add_members { " --initial-cluster-state existing" } else { "" };
         print(&format!("{}{state}\n", cell_init::command(out, domain, &cell, member)))?;
     }
+
     if *add_members {
         eprintln!(
             "tenurectl: add a new member with `etcdctl member add` before you start it; --initial-cluster names all \
@@ -76,11 +83,13 @@ pub(crate) async fn add(target: &Target, name: String) -> anyhow::Result<()> {
     if target.endpoint.is_empty() {
         bail!(Mistake("where is it? --endpoint https://HOST:2382, with --cacert, --cert and --key".to_string()));
     }
+
     let absolute = |path: &Option<PathBuf>| path.as_deref().map(std::path::absolute).transpose();
     let tls =
         TlsFiles { cacert: absolute(&target.cacert)?, cert: absolute(&target.cert)?, key: absolute(&target.key)? };
     let cell = Cell { name, endpoints: target.endpoint.clone(), tls };
-    let ((new, identity), mut known) = (cell.identify().await?, target.known_cells()?);
+    let (new, identity) = cell.identify().await?;
+    let mut known = target.known_cells()?;
 
     if let Ok(old) = known.named(&cell.name) {
         let is_same = is_known_as(&known, old, &new, &identity).await;
@@ -148,9 +157,12 @@ pub(super) async fn follow_members(target: &Target, cell: &Cell, status: &api::G
     if status.members.is_empty() || !are_up || !target.known_cells().is_ok_and(|known| known.cells.contains(cell)) {
         return;
     }
+
     let Some(endpoints) = Members::present_endpoints(cell).await else { return };
-    let (name, urls) = (&cell.name, endpoints.join(","));
-    match target.known_cells().and_then(|mut known| Ok(known.update(&Cell { endpoints, ..cell.clone() })?)) {
+    let name = &cell.name;
+    let urls = endpoints.join(",");
+    let present = Cell { endpoints, ..cell.clone() };
+    match target.known_cells().and_then(|mut known| Ok(known.update(&present)?)) {
         Ok(()) => eprintln!("tenurectl: cell {name:?} is now known by the endpoints of its present members: {urls}"),
         Err(error) => eprintln!("tenurectl: warning: the members of cell {name:?} are now at {urls}: {error}"),
     }
@@ -167,14 +179,17 @@ pub(crate) async fn list(target: &Target, format: Format) -> anyhow::Result<()> 
 pub(super) async fn print_list(cells: &[Cell], format: Format) -> anyhow::Result<()> {
     let answers = join_all(cells.iter().map(Cell::reach)).await;
     let missing = answers.iter().filter(|answer| answer.is_err()).count();
-    let (mut rows, mut all) = (Vec::new(), Vec::new());
+
+    let mut rows = Vec::new();
+    let mut all = Vec::new();
     for (cell, answer) in cells.iter().zip(answers) {
         let (figures, problem) = match answer {
             Ok(Reached { status, .. }) => {
                 all.push(cell_data(cell, &status));
                 let members = status.members.len().to_string();
                 let tenants = format!("{}/{}", status.tenants, status.tenants_max);
-                let (stored, free) = (output::bytes(status.stored_bytes), output::bytes(status.disk_free_bytes));
+                let stored = output::bytes(status.stored_bytes);
+                let free = output::bytes(status.disk_free_bytes);
                 ([members, tenants, stored, free], String::new())
             }
             Err(error) => {
@@ -183,11 +198,13 @@ pub(super) async fn print_list(cells: &[Cell], format: Format) -> anyhow::Result
                 (Default::default(), error)
             }
         };
+
         let mut row = vec![cell.name.clone(), endpoints_text(cell)];
         row.extend(figures);
         row.push(problem);
         rows.push(row);
     }
+
     let head = ["NAME", "ENDPOINTS", "MEMBERS", "TENANTS", "STORED", "DISK FREE", "PROBLEM"];
     print_as(format, || output::table(&head, &rows), || Value::Array(all))?;
     complete(missing)
@@ -215,6 +232,7 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
     }
 
     follow_members(target, &cell, &status).await;
+
     let voters = || status.members.iter().filter(|member| !member.is_learner);
     let working = voters().filter(|member| member.health.as_ref().is_none_or(|health| health.is_up)).count();
     match status.problem.as_str() {
@@ -240,6 +258,7 @@ async fn zones_of(cell: &Cell, status: &api::GetCellResponse) -> Zones {
     if !status.problem.is_empty() {
         return Zones::default();
     }
+
     let read = async { zones::read(&mut cell.reach().await.ok()?).await.ok() };
     timeout(ZONES_WITHIN, read).await.ok().flatten().unwrap_or_default()
 }
@@ -247,6 +266,7 @@ async fn zones_of(cell: &Cell, status: &api::GetCellResponse) -> Zones {
 /// A cell without zones gets no further fields.
 fn with_zones(mut data: Value, status: &api::GetCellResponse, zones: &Zones) -> Value {
     let Some(spread) = ZoneSpread::of(status, zones) else { return data };
+
     for (at, member) in status.members.iter().enumerate() {
         data["members"][at]["zone"] = json!(zones.of(member.id));
     }
@@ -261,12 +281,14 @@ fn with_zones(mut data: Value, status: &api::GetCellResponse, zones: &Zones) -> 
 pub(crate) async fn limits(target: &Target, format: Format, limits: &LimitArgs) -> anyhow::Result<()> {
     let mut reached = target.only_cell().await?;
     let (set, reset) = limits.read()?;
+
     // A read-only administrator may look.
     if set != api::Limits::default() || !reset.is_empty() {
         let request = api::UpdateCellRequest { default_limits: Some(set), reset_limits: reset };
         let answer = reached.client.update_cell(request).await.map_err(|status| reached.cell.call_error(status))?;
         reached.status = answer.into_inner();
     }
+
     let in_force = reached.status.default_limits.unwrap_or_default();
     let limits = output::limits(&in_force);
     explain_limits(format, &set, &in_force);
@@ -288,6 +310,7 @@ fn cell_data(cell: &Cell, status: &api::GetCellResponse) -> Value {
             "client_urls": member.client_urls,
         })
     });
+
     json!({
         "name": cell.name,
         "endpoints": cell.endpoints,

@@ -18,13 +18,19 @@ pub(super) async fn list(target: &Target, format: Format, name: Option<&str>) ->
         Some(name) => Answering { reached: vec![target.tenant(name).await?.0], missing: 0 },
         None => target.reached().await?,
     };
-    let (mut rows, mut all) = (Vec::new(), Vec::new());
+
+    let mut rows = Vec::new();
+    let mut all = Vec::new();
     for cell in reached.iter().map(|reached| &reached.cell) {
         let members = Members::of(cell).await?;
-        members.unanswered.iter().for_each(|error| eprintln!("tenurectl: warning: {}", error.of_one_member()));
+        for error in &members.unanswered {
+            eprintln!("tenurectl: warning: {}", error.of_one_member());
+        }
+
         let census = Census::of(&members, name.unwrap_or_default()).await?;
         explain(cell, &census, name.is_none() && format == Format::Table);
         missing += members.unanswered.len() + census.older_members;
+
         rows.extend(census.clients.iter().map(|client| row(cell, client)));
         all.push(json!({
             "cell": cell.name,
@@ -32,6 +38,7 @@ pub(super) async fn list(target: &Target, format: Format, name: Option<&str>) ->
             "refusals": census.refusals,
         }));
     }
+
     print_as(format, || table(&HEAD, &rows), || Value::Array(all))?;
     complete(missing)
 }
@@ -44,6 +51,7 @@ fn explain(Cell { name, .. }: &Cell, census: &Census, with_refusals: bool) {
     for of in census.tenants.values().filter(|of| of.is_partial) {
         eprintln!("tenurectl: {:?} may have further clients, whose certificates end later", of.tenant);
     }
+
     let refusals = census.refusals.iter().filter(|(_, count)| **count > 0);
     let refusals = Vec::from_iter(refusals.map(|(cause, count)| format!("{count} {cause}")));
     if with_refusals && !refusals.is_empty() {
@@ -62,15 +70,22 @@ fn row(cell: &Cell, client: &SeenClient) -> Vec<String> {
     } else {
         format!("last got in {}", moment(seen.admitted_at_ms))
     };
-    let (way, members) =
-        (seen.way().as_str_name().to_lowercase(), Vec::from_iter(client.connected_at.clone()).join(","));
-    let (count, end) = (seen.connections.to_string(), moment(seen.not_after_ms));
+
+    let way = seen.way().as_str_name().to_lowercase();
+    let members = Vec::from_iter(client.connected_at.clone()).join(",");
+    let count = seen.connections.to_string();
+    let end = moment(seen.not_after_ms);
+
     let row = [&cell.name, &client.tenant, &seen.user, &seen.host, &way, &count, &members, &seen.serial, &end, &state];
     row.map(|text| if text.is_empty() { "-".to_string() } else { text.clone() }).to_vec()
 }
 
 fn data(client: &SeenClient) -> Value {
-    let (seen, time) = (&client.seen, |at_ms| (at_ms != 0).then(|| moment(at_ms)));
+    let seen = &client.seen;
+    let time = |at_ms| if at_ms == 0 { None } else { Some(moment(at_ms)) };
+    let risk = if seen.risk() == Risk::None { None } else { Some(seen.risk().as_str_name().to_lowercase()) };
+    let problem = if client.is_at_risk() { Some(client.risk()) } else { None };
+
     json!({
         "tenant": client.tenant,
         "user": seen.user,
@@ -85,7 +100,7 @@ fn data(client: &SeenClient) -> Value {
         "refusals": seen.refusals,
         "refusal_cause": seen.refusal_cause,
         "refused_at": time(seen.refused_at_ms),
-        "risk": (seen.risk() != Risk::None).then(|| seen.risk().as_str_name().to_lowercase()),
-        "problem": client.is_at_risk().then(|| client.risk()),
+        "risk": risk,
+        "problem": problem,
     })
 }

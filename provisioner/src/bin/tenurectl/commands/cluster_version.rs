@@ -58,7 +58,7 @@ fn wait_for(failure: &CellsError) -> Option<Duration> {
         return Some(OUTAGE_MAX);
     }
     let refusal = AdminRefusal::of(failure.status()?);
-    (refusal == AdminRefusal::SilentMember).then_some(RESTART_MAX)
+    if refusal == AdminRefusal::SilentMember { Some(RESTART_MAX) } else { None }
 }
 
 async fn downgrade_now(cell: &Cell, format: Format, to: Option<u32>) -> anyhow::Result<()> {

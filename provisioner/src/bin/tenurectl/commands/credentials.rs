@@ -33,13 +33,17 @@ pub(crate) async fn issue_admin(target: &Target, format: Format, args: &AdminCre
     let AdminCredentialsArgs { out, user, days, read_only, force } = args;
     let mut reached = target.only_cell().await?;
     credentials::check_free(out, &credentials::ADMIN_FILES, *force)?;
+
     let ttl_seconds = days.saturating_mul(DAY_SECONDS);
-    let issued = match read_only {
-        true => credentials::issue_read_only_admin(&mut reached, user, ttl_seconds).await?,
-        false => credentials::issue_admin(&mut reached, user, ttl_seconds).await?,
+    let issued = if *read_only {
+        credentials::issue_read_only_admin(&mut reached, user, ttl_seconds).await?
+    } else {
+        credentials::issue_admin(&mut reached, user, ttl_seconds).await?
     };
     issued.write_admin(out)?;
-    let (dir, until) = (out.display(), output::moment(issued.not_after_ms));
+
+    let dir = out.display();
+    let until = output::moment(issued.not_after_ms);
     eprintln!(
         "tenurectl: administrator's certificate {} of cell {:?} in {dir}, valid until {until}",
         issued.serial, issued.cell
@@ -77,22 +81,22 @@ pub(crate) async fn rotate(
              tenurectl tenant revoke {name} --serial {old}"
         );
     }
+
     if revoke_old {
         let (mut home, _) = target.tenant(name).await?;
         // Version 0.1.0 has no stable address.
         let access = home.client.get_access(api::GetAccessRequest {}).await;
         let stable_urls = &access.map(|access| access.into_inner().client_urls).unwrap_or_default();
-        lockout::ask(target, &home.cell, AccessChange::RevokeRenewed { tenant: name, serial: &old, stable_urls })
-            .await?;
+        let change = AccessChange::RevokeRenewed { tenant: name, serial: &old, stable_urls };
+        lockout::ask(target, &home.cell, change).await?;
     }
+
     if to.user.is_empty() {
         to.user = user.unwrap_or_default();
     }
-    let read = |file| match read_pem(&dir.join(file)) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
-        read => read.with_context(|| format!("read {}", dir.join(file).display())),
-    };
-    let (flags, ca_pem) = (read(FLAGS)?, read(CA_CERT)?);
+    let flags = read_or_empty(&dir.join(FLAGS))?;
+    let ca_pem = read_or_empty(&dir.join(CA_CERT))?;
+
     let (mut cell, issued, works_there) = signed(target, name, &to).await?;
     let has_moved = flags.contains("--etcd-servers") && !issued.endpoints.iter().any(|url| flags.contains(url));
     if has_moved && !works_there {
@@ -101,6 +105,7 @@ pub(crate) async fn rotate(
              0.1.0: upgrade it first, or restart them with those of tenurectl tenant credentials {name} --out NEW-DIR"
         );
     }
+
     deliver(format, &issued, &to, Existing::Renewed)?;
     if has_moved {
         let new = certificates_of(&issued.ca_pem).unwrap_or_default();
@@ -110,6 +115,7 @@ pub(crate) async fn rotate(
     } else if flags.contains("--etcd-servers") && issued.endpoints.iter().any(|url| !flags.contains(url)) {
         eprintln!("tenurectl: the cell has new members: restart the tenant's clients with the new flags");
     }
+
     let known = certificates_of(&ca_pem).unwrap_or_default();
     let has_next_ca =
         !has_moved && certificates_of(&issued.ca_pem).is_ok_and(|all| all.iter().any(|ca| !known.contains(ca)));
@@ -124,6 +130,7 @@ pub(crate) async fn rotate(
         eprintln!("tenurectl: when nobody uses the old one any more: tenurectl tenant revoke {name} --serial {old}");
         return Ok(());
     }
+
     // The serial number stood only in the file that was just replaced, so the error must name it.
     let undone = || {
         format!(
@@ -131,6 +138,7 @@ pub(crate) async fn rotate(
              tenurectl tenant revoke {name} --serial {old}"
         )
     };
+
     let mut watched = None;
     if !target.allow_lockout {
         let members = Members::of(&cell.cell).await.with_context(undone)?;
@@ -138,8 +146,10 @@ pub(crate) async fn rotate(
         connected.retain(|client| client.is_connected() && client.seen.serial == old);
         watched = Some((members, connected));
     }
+
     revoke(&mut cell, name.to_string(), old.clone()).await.with_context(undone)?;
     eprintln!("tenurectl: certificate {old} is revoked");
+
     let Some((members, connected)) = watched else { return Ok(()) };
     let out = left_behind(&members, &connected, &issued.serial).await?;
     if !out.is_empty() {
@@ -153,25 +163,39 @@ pub(crate) async fn rotate(
     Ok(())
 }
 
+fn read_or_empty(file: &Path) -> anyhow::Result<String> {
+    match read_pem(file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
+        read => read.with_context(|| format!("read {}", file.display())),
+    }
+}
+
 /// Returns the serving cell, new credentials, and whether they work at the cells that proxy too.
 async fn signed(target: &Target, name: &str, to: &CredentialsArgs) -> anyhow::Result<(Reached, Credentials, bool)> {
     let (mut cell, tenant) = target.tenant(name).await?;
     if to.out.is_none() && to.format.is_none() {
         bail!(Mistake("where to? --out DIR, or --format kubernetes".to_string()));
     }
+
     let earlier = remnants(target.beside(&cell).await, &tenant).await?;
-    let mut issued =
-        credentials::issue(&mut cell, name, &to.user, to.days.unwrap_or(365).saturating_mul(DAY_SECONDS)).await?;
+    let ttl_seconds = to.days.unwrap_or(365).saturating_mul(DAY_SECONDS);
+    let mut issued = credentials::issue(&mut cell, name, &to.user, ttl_seconds).await?;
     // A client that still has the addresses of an earlier cell has to trust that cell's servers.
     for (Reached { status, .. }, _) in earlier.iter().filter(|(_, record)| Residence::of(record).is_proxied()) {
-        issued.ca_pem.extend(only_certificates(&status.ca_pem).ok().filter(|pem| !issued.ca_pem.contains(pem)));
+        if let Ok(pem) = only_certificates(&status.ca_pem)
+            && !issued.ca_pem.contains(&pem)
+        {
+            issued.ca_pem.push_str(&pem);
+        }
     }
+
     if let Some(url) = issued.endpoints.iter().find(|url| url.contains("//0.0.0.0:") || url.contains("//[::]:")) {
         eprintln!(
             "tenurectl: warning: no other machine reaches {url}: start the members with --advertise-client-urls, or \
              tenurectl cell access --address HOST"
         );
     }
+
     let works_there = earlier
         .iter()
         .all(|(old, _)| old.features().verifies_proxied_clients && cell.features().verifies_proxied_clients);
@@ -222,7 +246,8 @@ fn manifest(format: Format, issued: &Credentials, to: &CredentialsArgs, existing
         }
         (Format::Table | Format::Yaml, Existing::Renewed) => output::data(Format::Yaml, &secret),
         (Format::Table | Format::Yaml, Existing::Nothing | Existing::Replaceable) => {
-            let (secret, patch) = (output::data(Format::Yaml, &secret), output::data(Format::Yaml, &patch));
+            let secret = output::data(Format::Yaml, &secret);
+            let patch = output::data(Format::Yaml, &patch);
             format!(
                 "{secret}---\n# kubectl patch deployment NAME --type json --patch-file FILE, with what follows\n{patch}"
             )
@@ -240,7 +265,9 @@ fn report(issued: &Credentials, dir: &Path) {
     } else {
         format!("kube-apiserver $(cat {flags}) …")
     };
-    let (dir, until) = (dir.display(), output::moment(issued.not_after_ms));
+
+    let dir = dir.display();
+    let until = output::moment(issued.not_after_ms);
     eprintln!(
         "tenurectl: certificate {} of cell {:?} in {dir}, valid until {until}: {start}",
         issued.serial, issued.cell
@@ -253,6 +280,7 @@ pub(crate) async fn revoke_one(target: &Target, format: Format, name: String, se
     // Nothing may hold a revocation up.
     let before =
         tokio::time::timeout(Duration::from_secs(2), asked).await.ok().and_then(Result::ok).unwrap_or_default();
+
     let tenant = revoke(&mut cell, name, serial).await?;
     let revoked = tenant.as_ref().map_or(&[][..], |tenant| &tenant.revoked_serials);
     let closed =
@@ -260,7 +288,10 @@ pub(crate) async fn revoke_one(target: &Target, format: Format, name: String, se
     if !closed.is_empty() {
         eprintln!("tenurectl: this closes the connections of {}", some_of(&closed));
     }
-    tenant.iter().for_each(warn_of_mounts);
+
+    if let Some(tenant) = &tenant {
+        warn_of_mounts(tenant);
+    }
     print_tenant(format, &cell.cell, tenant)
 }
 
@@ -289,6 +320,7 @@ pub(crate) async fn revoke_all(
 ) -> anyhow::Result<()> {
     let read = |text| moment::milliseconds(text).map_err(|error| Mistake(format!("--before {text:?}: {error}")));
     let before = before.map(read).transpose()?;
+
     let (mut cell, tenant) = target.tenant(&name).await?;
     // The operator renews the forwarding records of its tenants.
     if !tenant.labels.contains_key(OBJECT_NAME_LABEL) && !target.allow_lockout {
@@ -296,6 +328,7 @@ pub(crate) async fn revoke_all(
         let renewed_proxies = &Vec::from_iter(proxies.iter().map(|(proxy, _)| proxy.status.cluster_id));
         lockout::ask(target, &cell.cell, AccessChange::RevokeAll { tenant: &name, renewed_proxies }).await?;
     }
+
     let before_ms = before.unwrap_or(cell.status.now_ms);
     let request = api::RevokeCredentialsRequest { tenant: name.clone(), all: true, before_ms, ..Default::default() };
     match cell.client.revoke_credentials(request).await {
@@ -308,8 +341,9 @@ pub(crate) async fn revoke_all(
         Err(status) => {
             // A member of an older release does not report its time, so there is none to repeat. It
             // uses its own time in each call.
-            let moment = Some(output::moment(before_ms)).filter(|moment| !moment.is_empty());
-            let again = moment.and_then(|moment| advice::revoke_again(&status, &moment));
+            let moment = output::moment(before_ms);
+            let again = if moment.is_empty() { None } else { advice::revoke_again(&status, &moment) };
+
             let error = cell.cell.call_error(status);
             let line = again.map_or_else(|| error.to_string(), |again| format!("{error}, {again}"));
             Err(anyhow::Error::new(error).context(line))
@@ -321,7 +355,8 @@ pub(crate) async fn revoke_all(
 fn read_ca(file: &Path) -> anyhow::Result<String> {
     let text = read_pem(file).with_context(|| format!("read {}", file.display()))?;
     only_certificates(&text).map_err(|error| {
-        let (file, why) = (file.display(), explain(&error));
+        let file = file.display();
+        let why = explain(&error);
         Mistake(format!("--file {file}: {why}: name a CA's certificate, or say --of-cell for the cell's CA")).into()
     })
 }
@@ -338,6 +373,7 @@ pub(crate) async fn set_trusted_ca(
     if has_left(&tenant) {
         return Err(only_a_record(&cell.cell, &tenant).into());
     }
+
     let change = match file {
         Some(_) => AccessChange::Trust { tenant: &name, ca_pem: &ca_pem },
         None => AccessChange::TrustCell { tenant: &name, ca_pem: &cell.status.ca_pem },
@@ -345,12 +381,15 @@ pub(crate) async fn set_trusted_ca(
     if certificates_of(&ca_pem).ok() != certificates_of(&tenant.trusted_ca_pem).ok() {
         lockout::ask(target, &cell.cell, change).await?;
     }
+
     let mut request = api::SetTrustedCaRequest { tenant: name.clone(), ca_pem };
     let answer = cell.client.set_trusted_ca(request.clone()).await.map_err(|status| cell.cell.call_error(status))?;
+
     // Version 0.1.0 leaves the verdict to the cell that proxies, which has to know the CA too.
     // Version 0.3.0 takes no client's certificate.
     let each = by_holder(&request.ca_pem).unwrap_or_default().into_iter().map(|(_, pem)| pem);
     request.ca_pem = each.filter(|pem| certificates_of(pem).is_ok_and(|one| one.iter().all(is_ca))).collect();
+
     let mut failures = Vec::new();
     for mut other in fleet.into_iter().filter(|other| other.cell.name != cell.cell.name) {
         let set = async {
@@ -359,8 +398,11 @@ pub(crate) async fn set_trusted_ca(
             }
             anyhow::Ok(())
         };
-        failures.extend(set.await.err().map(|error| error.to_string()));
+        if let Err(error) = set.await {
+            failures.push(error.to_string());
+        }
     }
+
     if !failures.is_empty() {
         bail!("the CA is set, but not in all cells that proxy the tenant's clients: {}", failures.join("; "));
     }

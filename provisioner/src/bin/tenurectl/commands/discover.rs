@@ -25,7 +25,8 @@ pub(super) async fn run(target: &Target, format: Format, args: &DiscoverArgs) ->
          namespace with --namespace, or another cluster with --context"
     );
 
-    let (prefix, mut known) = (args.prefix.as_deref().unwrap_or_default(), target.known_cells()?);
+    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let mut known = target.known_cells()?;
     let mut cells = Vec::new();
     for (name, endpoints) in &found {
         let cell = Cell { name: format!("{prefix}{name}"), endpoints: endpoints.clone(), ..Cell::default() };
@@ -60,6 +61,7 @@ fn chosen_cluster(args: &DiscoverArgs) -> anyhow::Result<Kubectl> {
     };
     let kubeconfig =
         env::join_paths(files)?.into_string().map_err(|path| anyhow!("{} is not UTF-8", path.display()))?;
+
     let context = args.context.clone().unwrap_or_default();
     let mut kubectl = Kubectl { kubeconfig, context, namespace: args.namespace.clone() };
     if kubectl.context.is_empty() {
@@ -72,7 +74,8 @@ fn chosen_cluster(args: &DiscoverArgs) -> anyhow::Result<Kubectl> {
 /// Returns the identity of a cell that was found, if it answers. Refuses one name for two cells,
 /// and two names for one.
 async fn identity_of(known: &Cells, new: &Cell, kubectl: &Kubectl) -> anyhow::Result<Option<CellIdentity>> {
-    let (name, answer) = (&new.name, new.identify().await.ok());
+    let name = &new.name;
+    let answer = new.identify().await.ok();
     let Ok(old) = known.named(name) else {
         let Some((reached, identity)) = answer else { return Ok(None) };
         cell::check_unknown(known, &reached, &identity).await?;

@@ -68,10 +68,14 @@ impl GoingBack {
     /// # Errors
     /// If restored objects are deleted, or if that cannot be told.
     pub(super) async fn watch(&self, cell: &Reached, tenants: &[api::Tenant]) -> anyhow::Result<()> {
-        let (mut watched, mut problems) = (Vec::new(), Vec::new());
-        let unwatched = |name: &str, error: PastError| format!("{name:?} could not be watched: {error}");
+        if !self.had_compaction_key && self.watch.is_zero() {
+            return Ok(());
+        }
+
+        let mut watched = Vec::new();
+        let mut problems = Vec::new();
         let mut connection = None;
-        for tenant in tenants.iter().filter(|_| self.had_compaction_key || !self.watch.is_zero()) {
+        for tenant in tenants {
             match open(cell, &mut connection, &tenant.name).await {
                 Ok((reader, traces)) => {
                     if self.had_compaction_key && !traces.has_compaction_key {
@@ -81,15 +85,19 @@ impl GoingBack {
                             tenant.name
                         );
                     }
+
                     let is_at_risk =
                         traces.is_kubernetes && tenant.state() == api::State::Active && !self.watch.is_zero();
-                    watched.extend(is_at_risk.then(|| (reader, restored_revision(tenant))));
+                    if is_at_risk {
+                        watched.push((reader, restored_revision(tenant)));
+                    }
                 }
                 Err(PastError::Cell(error))
                     if error.status().map(AdminRefusal::of) == Some(AdminRefusal::UnknownCall) => {}
                 Err(error) => problems.push(unwatched(&tenant.name, error)),
             }
         }
+
         if !watched.is_empty() {
             eprintln!("tenurectl: watching for {} s whether restored objects are deleted again", self.watch.as_secs());
             sleep(self.watch).await;
@@ -101,6 +109,7 @@ impl GoingBack {
                 Err(error) => problems.push(unwatched(reader.name(), error)),
             }
         }
+
         ensure!(problems.is_empty(), "the restore is done, but {}", problems.join("; "));
         if !watched.is_empty() {
             eprintln!(
@@ -109,6 +118,10 @@ impl GoingBack {
         }
         Ok(())
     }
+}
+
+fn unwatched(name: &str, error: PastError) -> String {
+    format!("{name:?} could not be watched: {error}")
 }
 
 /// Returns the revision at which a tenant opened, or else the oldest that it has. An earlier run of
@@ -141,6 +154,7 @@ fn tell_deleted(cell: &Reached, name: &str, revision: i64, deleted: &BTreeMap<Ve
     for object in deleted.values() {
         eprintln!("tenurectl: {name}: {} was deleted again", printable(&object.to_string()));
     }
+
     let tenant = format!("{name} --cell {}", shell_word(&cell.cell.name));
     let step = if deleted.len() <= NAMED_MAX {
         let keys: Vec<String> = deleted.keys().map(|key| shell_word(&String::from_utf8_lossy(key))).collect();

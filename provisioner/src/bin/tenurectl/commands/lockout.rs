@@ -19,8 +19,10 @@ pub(super) async fn ask(target: &Target, cell: &Cell, change: AccessChange<'_>) 
     if target.allow_lockout {
         return Ok(());
     }
+
     let asked = async { shut_out_by(&Members::of(cell).await?, change).await }.await;
     let (clients, unasked) = asked.context("ask whom this would shut out, which --allow-lockout skips")?;
+
     if !clients.is_empty() {
         let whom = format!("connected clients of cell {:?}: {}", cell.name, some_of(&clients));
         return Err(Lockout { whom, advice: change.advice() }.into());

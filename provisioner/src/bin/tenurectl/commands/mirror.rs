@@ -30,7 +30,8 @@ pub(super) async fn run(target: &Target, format: Format, name: &str, args: Mirro
         bail!(Mistake(format!("--from-cert opens the tenant {other:?}: give the credentials of {name:?}")));
     }
     // An etcd that starts on earlier data would repeat revisions.
-    if let Some(data_dir) = args.seed.as_deref().or(args.without_cell.as_deref()).map(data_dir_of)
+    let snapshot = args.seed.as_deref().or(args.without_cell.as_deref());
+    if let Some(data_dir) = snapshot.map(data_dir_of)
         && data_dir.exists()
     {
         bail!(Mistake(format!("{} exists, and would be the new etcd's data: name another file", data_dir.display())));
@@ -115,6 +116,7 @@ async fn fall_back(target: &Target, format: Format, name: &str, to: &EtcdAddress
 async fn fall_back_without_cell(format: Format, name: &str, to: &EtcdAddress, path: &Path) -> anyhow::Result<()> {
     let file = rescue(name, to, path).await?;
     let complete_at = moment(file.complete_seconds * 1_000);
+
     if file.has_differed {
         eprintln!(
             "tenurectl: warning: the mirror had stopped because this etcd differs from the tenant. So earlier data may \
@@ -147,6 +149,7 @@ fn print_start(format: Format, path: &Path, file: MirrorFile) -> anyhow::Result<
         format!("etcdutl snapshot restore {} --data-dir {data_dir}", word(path)),
         format!("etcd --data-dir {data_dir} {ETCD_FLAGS}"),
     ];
+
     let at = moment(file.complete_seconds * 1_000);
     let data =
         || json!({ "file": path.display().to_string(), "revision": file.revision, "at": at, "commands": commands });

@@ -174,8 +174,8 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             CellCommands::Cordon { name } => placement::set(target, format, &name, cordoned(true)).await,
             CellCommands::Uncordon { name } => placement::set(target, format, &name, cordoned(false)).await,
             CellCommands::Capacity { name, tenants, stored_bytes } => {
-                placement::set(target, format, &name, PlacementChange { is_cordoned: None, tenants, stored_bytes })
-                    .await
+                let change = PlacementChange { is_cordoned: None, tenants, stored_bytes };
+                placement::set(target, format, &name, change).await
             }
             CellCommands::Retire { name, keep_backup } => placement::retire(target, format, &name, keep_backup).await,
             CellCommands::Restore(args) => backup::cells::restore(target, format, args).await,

@@ -23,19 +23,23 @@ pub(super) async fn check(target: &Target, file: &Path) -> anyhow::Result<()> {
     signer.check_all_may_sign().and_then(|()| signer.check_not_all_expired()).map_err(mistake)?;
 
     let cell = target.only_cell().await?;
-    let (members, name) = (Members::of(&cell.cell).await?, &cell.cell.name);
+    let members = Members::of(&cell.cell).await?;
+    let name = &cell.cell.name;
     ensure!(members.unanswered.is_empty(), "not all members can be asked: {}", some_of(&members.unanswered));
+
     // Members differ while a step is half done.
     let present = members.authorities();
     ensure!(!present.contains_key(""), "a member of cell {name:?} has no --issuer-cert-file, so its CAs are not known");
     for change in present.iter().flat_map(|(present_pem, since_ms)| changes(present_pem, *since_ms, &next_pem)) {
         let (clients, unasked) = shut_out_by(&members, change).await?;
         if !clients.is_empty() {
-            let (whom, advice) = (some_of(&clients), change.advice());
+            let whom = some_of(&clients);
+            let advice = change.advice();
             bail!("do not install {path} yet: it would shut out connected clients of cell {name:?}: {whom}. {advice}");
         }
         ensure!(unasked == 0, "{unasked} members of cell {name:?} are too old to know their clients: upgrade them");
     }
+
     let Census { clients, distrusting_hosts, .. } = Census::of(&members, "").await?;
     if !distrusting_hosts.is_empty() {
         eprintln!(
@@ -44,6 +48,7 @@ pub(super) async fn check(target: &Target, file: &Path) -> anyhow::Result<()> {
             some_of(&Vec::from_iter(distrusting_hosts))
         );
     }
+
     prepare_proxies(target, &cell, &members, clients, &next_pem)
         .await
         .with_context(|| format!("do not install {path} yet"))?;
@@ -65,25 +70,34 @@ async fn prepare_proxies(
     if proxied.is_empty() {
         return Ok(());
     }
-    let trusts = |one: &str, other: &str| keys_of(other).first().is_some_and(|signer| keys_of(one).contains(signer));
+
     ensure!(
         members.authorities().keys().all(|present| trusts(present, next_pem) && trusts(next_pem, present)),
         "it skips a step of certificates.md, which would shut out the proxies of {}",
         some_of(&proxied)
     );
+
     let mut fleet = target.beside(cell).await;
     // A proxy of an older release does not say which cell it is.
     let is_reached = |id: u64| fleet.iter().any(|other| id == 0 || id == other.status.cluster_id);
     proxied.retain(|client| !is_reached(client.seen.proxy_cluster_id));
     ensure!(proxied.is_empty(), "first run tenurectl cell add for the cells that proxy {}", some_of(&proxied));
+
     fleet.push(cell.clone());
     renew_records(target, &fleet).await
 }
 
+/// Returns whether a file of CAs has the one that signs in another file.
+fn trusts(pem: &str, other_pem: &str) -> bool {
+    keys_of(other_pem).first().is_some_and(|signer| keys_of(pem).contains(signer))
+}
+
 /// Returns what changes at a member. The first CA of a file signs.
 fn changes<'a>(present_pem: &'a str, since_ms: i64, next_pem: &'a str) -> Vec<AccessChange<'a>> {
+    let present = keys_of(present_pem);
+    let next = keys_of(next_pem);
+
     let mut all = vec![AccessChange::DropCa { present_pem, next_pem, renewed_at_ms: 0 }];
-    let (present, next) = (keys_of(present_pem), keys_of(next_pem));
     match present.iter().position(|key| Some(key) == next.first()) {
         Some(0) => {}
         Some(_) => all.push(AccessChange::SignWithNextCa { present_pem, offered_at_ms: since_ms }),

@@ -19,12 +19,14 @@ pub(super) async fn resolve(target: &Target, command: &mut Commands) -> anyhow::
         let Some((namespace, name)) = text.split_once('/') else { continue };
         let labels = [(OBJECT_NAMESPACE_LABEL, namespace), (OBJECT_NAME_LABEL, name)];
         let labels = HashMap::from(labels.map(|(label, value)| (label.to_string(), value.to_string())));
+
         let mut names = BTreeSet::new();
         for mut cell in target.reached_for(text).await? {
-            let tenants =
-                cell.tenants(api::ListTenantsRequest { labels: labels.clone(), ..Default::default() }).await?;
+            let request = api::ListTenantsRequest { labels: labels.clone(), ..Default::default() };
+            let tenants = cell.tenants(request).await?;
             names.extend(tenants.into_iter().map(|tenant| tenant.name));
         }
+
         match &Vec::from_iter(names)[..] {
             [] => bail!(CellsError::NoTenant(text.clone())),
             [only] => text.clone_from(only),
@@ -61,8 +63,10 @@ fn tenant_of(command: &mut TenantCommands) -> Option<&mut String> {
         | TenantCommands::Resume { name, .. }
         | TenantCommands::Rotate { name, .. } => name.as_mut(),
         // Beside a file the word names an object in that file.
-        TenantCommands::Past(PastCommands::Inspect(args)) => args.name.as_mut().filter(|_| args.file.from.is_none()),
-        TenantCommands::Past(PastCommands::Show(args)) => args.file.from.is_none().then_some(&mut args.name),
+        TenantCommands::Past(PastCommands::Inspect(args)) if args.file.from.is_some() => None,
+        TenantCommands::Past(PastCommands::Show(args)) if args.file.from.is_some() => None,
+        TenantCommands::Past(PastCommands::Inspect(args)) => args.name.as_mut(),
+        TenantCommands::Past(PastCommands::Show(args)) => Some(&mut args.name),
         TenantCommands::Snapshot(args) => args.name.as_mut(),
         TenantCommands::Past(PastCommands::Diff(args)) => Some(&mut args.name),
         TenantCommands::Past(PastCommands::Log(args)) => Some(&mut args.name),

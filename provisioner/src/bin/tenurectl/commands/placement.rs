@@ -21,21 +21,24 @@ pub(super) async fn among_others(target: &Target, name: &str) -> anyhow::Result<
 pub(super) async fn set(target: &Target, format: Format, name: &str, wanted: PlacementChange) -> anyhow::Result<()> {
     let mut cell = CellClient::from(target.named(&target.fleet().await?, name)?.reach().await?);
     let placement = change(&mut cell, wanted).await?;
+
     let of = |used: String, most: Option<String>| format!("{used} of {}", most.as_deref().unwrap_or("any"));
-    let (tenants, stored_bytes) = (hosted(&cell.status), cell.status.stored_bytes);
+    let tenants = hosted(&cell.status);
+    let stored_bytes = cell.status.stored_bytes;
     let row = vec![
         name.to_string(),
         if placement.is_cordoned { "yes" } else { "no" }.to_string(),
         of(tenants.to_string(), placement.tenants.map(|most| most.to_string())),
         of(output::bytes(stored_bytes), placement.stored_bytes.map(output::bytes)),
     ];
-    let capacity = json!({ "tenants": placement.tenants, "stored_bytes": placement.stored_bytes });
-    let is_cordoned = placement.is_cordoned;
-    print_as(
-        format,
-        || output::table(&["CELL", "CORDONED", "TENANTS", "STORED"], &[row]),
-        || json!({ "cell": name, "cordoned": is_cordoned, "tenants": tenants, "stored_bytes": stored_bytes, "capacity": capacity }),
-    )
+    let data = json!({
+        "cell": name,
+        "cordoned": placement.is_cordoned,
+        "tenants": tenants,
+        "stored_bytes": stored_bytes,
+        "capacity": { "tenants": placement.tenants, "stored_bytes": placement.stored_bytes },
+    });
+    print_as(format, || output::table(&["CELL", "CORDONED", "TENANTS", "STORED"], &[row]), || data)
 }
 
 pub(super) async fn retire(target: &Target, format: Format, name: &str, keeps_backup: bool) -> anyhow::Result<()> {
@@ -43,6 +46,7 @@ pub(super) async fn retire(target: &Target, format: Format, name: &str, keeps_ba
     let needs: Vec<String> = needs(&mut cell, &others, keeps_backup).await?.iter().map(ToString::to_string).collect();
     let rows: Vec<_> = needs.iter().map(|need| vec![name.to_string(), need.clone()]).collect();
     print_as(format, || output::table(&["CELL", "NEEDED BECAUSE"], &rows), || json!({ "cell": name, "needs": needs }))?;
+
     if !needs.is_empty() {
         bail!("cell {name:?} is still needed: keep its members running");
     }

@@ -57,6 +57,7 @@ pub(super) fn explain_limits(format: Format, set: &api::Limits, in_force: &api::
             _ => {}
         }
     }
+
     if matches!(format, Format::Table) && !bounded.is_empty() {
         eprintln!("tenurectl: the members' own bounds hold for {}: --help names them", bounded.join(", "));
     }

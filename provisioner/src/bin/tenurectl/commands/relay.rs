@@ -17,9 +17,11 @@ pub(super) async fn run(target: &Target) -> anyhow::Result<()> {
     let cell = target.only_chosen().await?;
     let path = cell.endpoints.first().and_then(|endpoint| endpoint.strip_prefix("unix:"));
     let path = path.ok_or(Mistake("a relay runs beside a member: say --endpoint unix:PATH".to_string()))?;
+
     let to_member = UnixStream::connect(path).with_context(|| format!("the member does not listen at {path}"))?;
     let from_member = to_member.try_clone()?;
     print(GREETING)?;
+
     let ended = tokio::select! {
         ended = spawn_blocking(|| pass(io::stdin(), to_member)) => ended,
         ended = spawn_blocking(|| pass(from_member, io::stdout())) => ended,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, ensure};
 use futures::future::try_join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::{Cell, Reached};
 use tenure_provisioner::fleet::{CellClient, Residence};
@@ -34,12 +34,17 @@ struct Job<'a> {
 
 impl<'a> Job<'a> {
     async fn of(dir: &'a Path, chosen: &[Reached], fleet: &[Reached], wish: RenewalWish) -> Self {
-        let (mut cell, mut tenant, mut days) = (String::new(), String::new(), 0);
+        let mut cell = String::new();
+        let mut tenant = String::new();
+        let mut days = 0;
+
         let need = async {
             let Some(held) = HeldCredentials::read(dir)? else { return Ok(Renewal::Never("it names no tenant")) };
             tenant.clone_from(&held.tenant);
+
             let (home, need) = held.judge(chosen, fleet, wish).await?;
-            (cell, days) = (home, held.days());
+            cell = home;
+            days = held.days();
             Ok(need)
         }
         .await;
@@ -83,6 +88,7 @@ pub(super) async fn rotate_all(
     let root = to.out.as_deref().context("--out DIR: below which directory are the credentials?")?;
     let found = directories(root)?;
     ensure!(!found.is_empty(), Mistake(format!("no directory below {} has a client.crt", root.display())));
+
     let chosen = try_join_all(target.chosen().await?.iter().map(Cell::reach))
         .await
         .context("start that cell, or renew the others one by one with --cell")?;
@@ -90,14 +96,17 @@ pub(super) async fn rotate_all(
         [only] => [target.beside(only).await, chosen.clone()].concat(),
         all => all.to_vec(),
     };
+
     // All are judged first, because two directories may have a certificate that the first revokes.
+    let wish = RenewalWish { is_forced: force, has_days: to.days.is_some() };
     let mut jobs = Vec::new();
     for dir in &found {
-        jobs.push(Job::of(dir, &chosen, &fleet, RenewalWish { is_forced: force, has_days: to.days.is_some() }).await);
+        jobs.push(Job::of(dir, &chosen, &fleet, wish).await);
     }
     if to.format.is_some() {
         check_secrets(&jobs, to)?;
     }
+
     if !dry_run {
         for job in jobs.iter_mut().filter(|job| job.is_due()) {
             // By its old certificate `check` tells a client that has not restarted.
@@ -108,6 +117,7 @@ pub(super) async fn rotate_all(
                     "tenurectl: the old certificate of {dir} is not revoked, because its clients must restart first"
                 );
             }
+
             let home =
                 chosen.iter().find(|home| home.cell.name == job.cell).context("the tenant's cell is not chosen")?;
             match rotate(&target.narrowed(&home.cell), Format::Table, &job.tenant, job.args(to), revokes).await {
@@ -121,19 +131,24 @@ pub(super) async fn rotate_all(
             }
         }
     }
+
     let rows = || jobs.iter().map(|job| job.row(dry_run));
     let text = || table(&["CELL", "TENANT", "DIRECTORY", "RESULT", "WHY"], &Vec::from_iter(rows().map(Vec::from)));
-    let data = |[cell, tenant, dir, result, why]: [String; 5]| json!({ "cell": cell, "tenant": tenant, "dir": dir, "result": result, "why": why });
     match to.format {
         Some(_) => eprint!("{}", text()),
-        None => print_as(format, text, || rows().map(data).collect())?,
+        None => print_as(format, text, || rows().map(row_data).collect())?,
     }
+
     if !dry_run {
         renew_records(target, &fleet).await?;
     }
     let failed = jobs.iter().filter(|job| job.need.is_err()).count();
     ensure!(failed == 0, "{failed} of {} directories have failed", jobs.len());
     Ok(())
+}
+
+fn row_data([cell, tenant, dir, result, why]: [String; 5]) -> Value {
+    json!({ "cell": cell, "tenant": tenant, "dir": dir, "result": result, "why": why })
 }
 
 /// A control plane must not get the credentials of another directory.
@@ -158,9 +173,11 @@ pub(super) async fn renew_records(target: &Target, fleet: &[Reached]) -> anyhow:
         let tenants = cell.tenants(api::ListTenantsRequest::default()).await?.into_iter();
         names.extend(tenants.filter(|tenant| Residence::of(tenant).has_left()).map(|tenant| tenant.name));
     }
+
     let fleet = Vec::from_iter(fleet.iter().cloned().map(CellClient::from));
     let failures = FailedRecords::default();
     settle(&fleet, &Vec::from_iter(names), &failures).await;
+
     let is_whole = !target.known_cells().is_ok_and(|known| known.cells.len() > fleet.len());
     ensure!(is_whole && !failures.0.into_inner(), "some forwarding records may not be renewed: repeat the command");
     Ok(())

@@ -33,6 +33,7 @@ impl RestoreFleet for Target {
         if needs_all {
             return Ok(self.witnesses(name).await?.cells);
         }
+
         let chosen = self.reached_for(name).await?;
         let others = if let [only] = &chosen[..] { self.beside(only).await } else { Vec::new() };
         Ok(chosen.into_iter().chain(others).map(CellClient::from).collect())
@@ -50,24 +51,29 @@ pub(super) async fn restore(target: &Target, format: Format, name: String, args:
     if args.new_name.as_ref() == Some(&name) && !args.replace && target.tenant_if_any(&name).await?.is_some() {
         bail!("--as {name} names the tenant itself: take another name, or leave --as out to replace it");
     }
+
     let to = args.new_name.as_ref().unwrap_or(&name);
     let new = new_tenant(to, &args.limits, &args.labels, args.replace)?;
     let options = RestoreOptions { new, source: source_of(&name, &args)?, keeps_revisions: args.keep_revisions };
     let prepared = prepare(target, options, &Terminal::default()).await?;
+
     let mut cell = prepared.home.cell.clone();
     let replaced = prepared.home.replaced.clone().filter(|replaced| !is_empty(replaced));
-    let has_keys = replaced.iter().flat_map(|replaced| &replaced.usage).any(|usage| usage.keys > 0);
-    let going_back = match prepared.goes_back() {
-        true => GoingBack::of_tenant(&cell, to, has_keys, args.watch).await,
-        false => GoingBack::default(),
+    let has_keys = replaced.as_ref().and_then(|replaced| replaced.usage.as_ref()).is_some_and(|usage| usage.keys > 0);
+    let going_back = if prepared.goes_back() {
+        GoingBack::of_tenant(&cell, to, has_keys, args.watch).await
+    } else {
+        GoingBack::default()
     };
     if args.dry_run {
         return print_plan(format, &prepared.home, to, &prepared.source);
     }
+
     going_back.allow_interrupt().await?;
     let tenant = prepared.carry_out(&Terminal::default()).await?;
     warn_of_quota(&tenant);
     print_tenant(format, &cell.cell, Some(tenant.clone()))?;
+
     once_restored(async {
         if let Some(replaced) = replaced {
             let advice = undo::of_restore(&mut cell, &replaced, &tenant).await;
@@ -105,8 +111,9 @@ fn print_plan(format: Format, home: &Home, name: &str, source: &FoundSource) -> 
             format!("the backup{of}, as of {at}")
         }
     };
-    let (cell, keys) =
-        (&home.cell.cell.name, home.replaced.as_ref().map(|of| of.usage.as_ref().map_or(0, |of| of.keys)));
+
+    let cell = &home.cell.cell.name;
+    let keys = home.replaced.as_ref().map(|of| of.usage.as_ref().map_or(0, |of| of.keys));
     let replaces = keys.map_or_else(|| "nothing".to_string(), |keys| format!("{keys} keys"));
     print_as(
         format,
@@ -125,6 +132,7 @@ pub(super) async fn clone(
     if let Some((cell, _)) = target.tenant_if_any(&new.name).await? {
         bail!(TransferError::NameInUse { cell: cell.cell.name, tenant: new.name });
     }
+
     let (cell, from) = target.tenant(from).await?;
     super::lockout::ask_before_adding(target, &cell, &new.name).await?;
     let tenant = clone_tenant(&mut cell.clone().into(), &from, at_revision, new, &Terminal::default()).await?;
@@ -149,6 +157,7 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
         return open_copy(target, format, name, args.replace).await;
     }
     args.from.iter().try_for_each(|url| check_source(url))?;
+
     let terminal = Terminal::default();
     let import = async {
         let address = args.from_access.address(args.from)?;
@@ -156,17 +165,20 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
         let source =
             EtcdSource::connect(address, args.selection.read(), args.selection.allow_unreadable_values, spool).await?;
         let source = source.allow_several_control_planes(args.selection.allow_several_control_planes);
+
         let Home { mut cell, replaced } = home(target, &name, args.replace).await?;
         let new = new_tenant(&name, &args.limits, &args.labels, replaced.is_some())?;
-        let silence = args.cut_over.then_some(args.silence);
+        let silence = if args.cut_over { Some(args.silence) } else { None };
         let tenant = import::import(&mut cell, new, source, silence, !args.replace, &terminal).await?;
         anyhow::Ok((cell, tenant))
     };
+
     let (cell, tenant) = tokio::select! {
         imported = import => imported?,
         never = terminal.write_lines() => never,
     };
     drop(terminal);
+
     warn_of_quota(&tenant);
     if tenant.usage.as_ref().is_some_and(|usage| usage.keys == 0) {
         eprintln!("tenurectl: warning: {name:?} has no keys: check --from and --prefix before a client uses it");
@@ -182,7 +194,8 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
 async fn open_copy(target: &Target, format: Format, name: String, may_replace: bool) -> anyhow::Result<()> {
     for mut cell in target.candidates(&name).await? {
         let Some(copy) = import::copy_of(&mut cell, &name).await? else { continue };
-        let (keys, revision) = (copy.keys, copy.after.unwrap_or_default().revision);
+        let keys = copy.keys;
+        let revision = copy.after.unwrap_or_default().revision;
         if keys == 0 {
             bail!(
                 "the import has copied no key, so there is nothing to open: tenurectl tenant restore {name} --cancel ends it"
@@ -220,6 +233,7 @@ async fn cancel(target: &Target, format: Format, name: String) -> anyhow::Result
             return print_as(format, String::new, || json!({ "name": name, "state": "gone" }));
         }
     }
+
     eprintln!("tenurectl: no restore of {name:?} is under way: nothing to cancel");
     print_as(format, String::new, || json!({ "name": name, "state": "gone" }))
 }

@@ -34,7 +34,9 @@ pub(super) async fn run(target: &Target, format: Format, args: SnapshotArgs) -> 
     if args.out.as_os_str() == "-" {
         bail!(Mistake("--out must name a file, because the snapshot is read again to verify it".to_string()));
     }
-    let (terminal, mut terminated) = (Terminal::default(), signal(SignalKind::terminate())?);
+
+    let terminal = Terminal::default();
+    let mut terminated = signal(SignalKind::terminate())?;
     tokio::select! {
         ended = save_all(target, format, &args, &terminal) => return ended,
         never = terminal.write_lines() => return never,
@@ -60,7 +62,8 @@ async fn save_all(target: &Target, format: Format, args: &SnapshotArgs, terminal
     let mut by_place: Vec<(usize, &ListedTenant)> = tenants.iter().enumerate().collect();
     by_place.sort_by_key(|(_, tenant)| &tenant.place);
 
-    let (mut saved, mut failed) = (Vec::new(), Vec::new());
+    let mut saved = Vec::new();
+    let mut failed = Vec::new();
     let mut saver = Saver::default();
     for (position, tenant @ ListedTenant { name, cells, store, .. }) in by_place {
         let is_unique = namesakes[name.as_str()] == 1;
@@ -70,6 +73,7 @@ async fn save_all(target: &Target, format: Format, args: &SnapshotArgs, terminal
         } else {
             save(cells.clone(), store.as_ref(), name, until, &path, terminal).await
         };
+
         terminal.event(name, ProgressEvent::Ended);
         match result {
             Ok(snapshot) => saved.push(SavedTenant { position, name, path, snapshot }),
@@ -80,19 +84,26 @@ async fn save_all(target: &Target, format: Format, args: &SnapshotArgs, terminal
             Err(error) => return Err(error).with_context(|| format!("save {name:?} as {}", path.display())),
         }
     }
+
     saved.sort_by_key(|saved| saved.position);
     print(format, &saved)?;
-    if let ([only], [listed], false) = (&saved[..], &tenants[..], args.all) {
+    if !args.all
+        && let ([only], [listed]) = (&saved[..], &tenants[..])
+    {
         Bump::of(only.snapshot.revision, present_revision(listed).await).advise(&only.path);
     }
     for SavedTenant { name, .. } in saved.iter().filter(|saved| saved.snapshot.is_deleted) {
         eprintln!("tenurectl: warning: {name:?} is deleted, and the file has its last state");
     }
+
     for SavedTenant { name, .. } in saved.iter().filter(|saved| saved.snapshot.is_older) {
         problems.push(format!("{name:?} may have later writes, which this backup lacks"));
     }
-    problems.extend((!failed.is_empty()).then(|| format!("these tenants have failed: {}", failed.join(", "))));
-    if !problems.is_empty() && args.all && args.backup.store.backup.is_some() && args.backup.backup_cell.is_none() {
+    if !failed.is_empty() {
+        problems.push(format!("these tenants have failed: {}", failed.join(", ")));
+    }
+    let reads_whole_store = args.all && args.backup.store.backup.is_some() && args.backup.backup_cell.is_none();
+    if !problems.is_empty() && reads_whole_store {
         problems.push("--backup-cell takes only one of the folders that tenurectl backup cells lists".to_string());
     }
     ensure!(problems.is_empty(), "not everything is saved: {}", problems.join("; "));
@@ -122,6 +133,7 @@ async fn wanted(target: &Target, args: &SnapshotArgs) -> anyhow::Result<Listing>
             "there is no backup: give --backup the value that the members had"
         );
     }
+
     match (&args.name, store) {
         (Some(name), store) => {
             let cells = if store.is_some() { Vec::new() } else { target.candidates(name).await? };
@@ -132,7 +144,9 @@ async fn wanted(target: &Target, args: &SnapshotArgs) -> anyhow::Result<Listing>
         (None, None) => {
             let Answering { reached, missing } = target.reached().await?;
             let mut listing = list(reached.into_iter().map(CellClient::from).collect(), None, args.at.at).await?;
-            listing.problems.extend((missing > 0).then(|| format!("{missing} cells do not answer")));
+            if missing > 0 {
+                listing.problems.push(format!("{missing} cells do not answer"));
+            }
             Ok(listing)
         }
     }
@@ -145,12 +159,15 @@ fn path_in(directory: &Path, tenant: &ListedTenant, is_unique: bool) -> PathBuf 
 }
 
 fn print(format: Format, saved: &[SavedTenant<'_>]) -> anyhow::Result<()> {
-    let (mut rows, mut data) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut data = Vec::new();
     for SavedTenant { name, path, snapshot, .. } in saved {
         let SavedSnapshot { revision, keys, bytes: size, seconds, .. } = *snapshot;
-        let (at, file) = (moment(seconds * 1_000), path.display().to_string());
+        let at = moment(seconds * 1_000);
+        let file = path.display().to_string();
         data.push(json!({ "name": name, "at": at, "revision": revision, "keys": keys, "bytes": size, "file": file }));
         rows.push(vec![name.to_string(), at, revision.to_string(), keys.to_string(), bytes(size), file]);
     }
+
     print_as(format, || table(&["TENANT", "AS OF", "REVISION", "KEYS", "SIZE", "FILE"], &rows), || Value::Array(data))
 }

@@ -21,8 +21,11 @@ pub(crate) async fn resume(target: &Target, format: Format, name: &str, accept_l
 
 /// Resumes each tenant that its cell has stopped. One that is refused does not hold up the others.
 pub(crate) async fn resume_stopped(target: &Target, format: Format, accept_loss: bool) -> anyhow::Result<()> {
-    let (mut rows, mut all, mut refused) = (Vec::new(), Vec::new(), 0);
     let Answering { reached, missing } = target.reached().await?;
+
+    let mut rows = Vec::new();
+    let mut all = Vec::new();
+    let mut refused = 0;
     for mut cell in reached {
         let mut tenants = cell.tenants(api::ListTenantsRequest::default()).await?;
         tenants.retain(|tenant| stopped_because(tenant).is_some() && !has_left(tenant));

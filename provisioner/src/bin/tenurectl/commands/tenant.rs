@@ -37,9 +37,11 @@ pub(crate) async fn create(
     let (limits, _) = limits.read()?;
     let labels = read_labels(labels)?;
     let mut cell = home_of_new(target, &name).await?;
+
     let request = api::CreateTenantRequest { name: name.clone(), limits: Some(limits), labels };
     let answer = cell.client.create_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
     let api::CreateTenantResponse { tenant, created } = answer.into_inner();
+
     if let Some(record) = tenant.as_ref().filter(|tenant| has_left(tenant)) {
         return Err(only_a_record(&cell.cell, record).into());
     } else if !created {
@@ -55,6 +57,7 @@ pub(super) async fn home_of_new(target: &Target, name: &str) -> anyhow::Result<R
         Some(wanted) if target.endpoint.is_empty() => home_in(target, wanted, name).await,
         Some(_) | None => home_in_any(target, name).await,
     }?;
+
     super::lockout::ask_before_adding(target, &home, name).await?;
     warn_of_sharing(&mut home, name, &Terminal::default()).await;
     Ok(home)
@@ -112,20 +115,25 @@ pub(crate) async fn get(target: &Target, format: Format, name: &str) -> anyhow::
 
 pub(crate) async fn list(target: &Target, format: Format, labels: &[String], deleting: bool) -> anyhow::Result<()> {
     let labels = read_labels(labels)?;
-    let (mut rows, mut all) = (Vec::new(), Vec::new());
     let Answering { reached, missing } = target.reached().await?;
+
+    let mut rows = Vec::new();
+    let mut all = Vec::new();
     for mut cell in reached {
         let request = api::ListTenantsRequest { labels: labels.clone(), deleting, ..Default::default() };
         for tenant in &cell.tenants(request).await? {
             rows.push(tenant_row(&cell.cell.name, tenant));
             all.push(output::tenant(&cell.cell.name, tenant));
         }
+
         let warn = |error: &CellsError| eprintln!("tenurectl: warning: unfinished restores are not listed: {error}");
         for restore in cell.restores().await.inspect_err(warn).unwrap_or_default() {
-            let (name, cell) = (&restore.name, &cell.cell.name);
+            let name = &restore.name;
+            let cell = &cell.cell.name;
             eprintln!("tenurectl: {name:?} is being written in cell {cell:?}, {} keys so far", restore.keys);
         }
     }
+
     print_as(format, || output::table(&TENANT_HEAD, &rows), || Value::Array(all))?;
     complete(missing)
 }
@@ -138,9 +146,11 @@ pub(crate) async fn limits(target: &Target, format: Format, name: String, limits
         let changed = cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
         tenant = changed.into_inner().tenant.unwrap_or_default();
     }
+
     let [set, in_force] = [tenant.limits, tenant.effective_limits].map(Option::unwrap_or_default);
     let [own, effective] = [&set, &in_force].map(output::limits);
     explain_limits(format, &set, &in_force);
+
     let row = |limit: &TenantLimit| {
         let source = if own.get(limit.name).is_some() { "tenant" } else { "cell" };
         vec![limit.name.to_string(), limit_text(&effective, limit), source.to_string()]
@@ -167,6 +177,7 @@ pub(crate) async fn labels(target: &Target, format: Format, name: String, labels
         labels.into_iter().partition(|label| label.ends_with('-') && !label.contains('='));
     let remove_labels = Vec::from_iter(gone.iter().map(|label| label.trim_end_matches('-').to_string()));
     let labels = read_labels(&kept)?;
+
     let (mut cell, tenant) = target.tenant(&name).await?;
     let absent = remove_labels.iter().filter(|label| !tenant.labels.contains_key(*label));
     for warning in absent.filter_map(|label| warning_of(label, "")) {
@@ -189,14 +200,15 @@ pub(crate) async fn protect(target: &Target, format: Format, name: String) -> an
 
 /// Reads `NAME=VALUE` pairs.
 pub(super) fn read_labels(given: &[String]) -> anyhow::Result<HashMap<String, String>> {
-    let pair = |text: &String| {
-        let (name, value) = text.split_once('=').ok_or_else(|| Mistake(format!("label {text:?}: want NAME=VALUE")))?;
-        if let Some(warning) = warning_of(name, value) {
-            eprintln!("tenurectl: warning: {}", output::printable(&warning));
-        }
-        Ok((name.to_string(), plain_label(name, value).map_err(Mistake)?))
-    };
-    given.iter().map(pair).collect()
+    given.iter().map(|text| read_label(text)).collect()
+}
+
+fn read_label(text: &str) -> anyhow::Result<(String, String)> {
+    let (name, value) = text.split_once('=').ok_or_else(|| Mistake(format!("label {text:?}: want NAME=VALUE")))?;
+    if let Some(warning) = warning_of(name, value) {
+        eprintln!("tenurectl: warning: {}", output::printable(&warning));
+    }
+    Ok((name.to_string(), plain_label(name, value).map_err(Mistake)?))
 }
 
 pub(crate) async fn set_state(target: &Target, format: Format, name: String, state: State) -> anyhow::Result<()> {
@@ -238,10 +250,12 @@ pub(crate) async fn suspend(target: &Target, format: Format, name: String) -> an
             let request = api::UpdateTenantRequest { name: name.clone(), remove_labels, ..Default::default() };
             cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
         }
+
         let changed = write_state(&mut cell, name.clone(), State::Suspended).await?;
         if !tenant.labels.contains_key(OBJECT_NAME_LABEL) {
             return print_tenant(format, &cell.cell, changed);
         }
+
         tokio::time::sleep(OPERATOR_CHANGE).await;
         (cell, tenant) = target.tenant(&name).await?;
         if is_suspended_by_hand(&tenant) {
@@ -262,6 +276,7 @@ pub(crate) async fn compact(
 ) -> anyhow::Result<()> {
     let (mut cell, tenant) = target.tenant(&name).await?;
     let revision = revision.unwrap_or_else(|| tenant.usage.unwrap_or_default().revision);
+
     let compacted = loop {
         match cell.client.compact_tenant(api::CompactTenantRequest { name: name.clone(), revision }).await {
             // A long history outlasts one call. A cell that hangs fails the next line.
@@ -276,13 +291,16 @@ pub(crate) async fn compact(
             compacted => break compacted,
         }
     };
-    print_tenant(format, &cell.cell, compacted.map_err(|status| cell.cell.call_error(status))?.into_inner().tenant)
+
+    let answer = compacted.map_err(|status| cell.cell.call_error(status))?;
+    print_tenant(format, &cell.cell, answer.into_inner().tenant)
 }
 
 pub(crate) async fn disarm(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
     let (mut cell, _) = target.tenant(&name).await?;
     let disarmed = cell.client.disarm_tenant(api::DisarmTenantRequest { name }).await;
-    print_tenant(format, &cell.cell, disarmed.map_err(|status| cell.cell.call_error(status))?.into_inner().tenant)
+    let answer = disarmed.map_err(|status| cell.cell.call_error(status))?;
+    print_tenant(format, &cell.cell, answer.into_inner().tenant)
 }
 
 pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: bool) -> anyhow::Result<()> {
@@ -291,11 +309,13 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
         eprintln!("tenurectl: there is no tenant {name:?}: nothing to delete");
         return print_as(format, String::new, || json!({ "name": name, "state": "gone" }));
     };
+
     check_unprotected(&cell.cell, &tenant)?;
     let residence = Residence::of(&tenant);
     if residence.has_left() && target.cell.is_none() && target.endpoint.is_empty() {
         return Err(only_a_record(&cell.cell, &tenant).into());
     }
+
     // The copy of a move that is decided is the tenant itself, although no cell serves it yet.
     if residence.is_arriving() {
         let mut all = Vec::new();
@@ -308,9 +328,11 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
                 .with_context(|| format!("{name:?} is not deleted in {:?}", cell.cell.name));
         }
     }
+
     if !yes && !std::io::stdin().is_terminal() {
         bail!(Mistake(format!("tenant {name:?} would be deleted with all its data: say --yes")));
     }
+
     let mut others = Vec::new();
     if let Residence::Left { to } = &residence {
         eprintln!("tenurectl: this only ends the proxying of {name:?}, and deletes nothing at {}", to.join(","));
@@ -318,9 +340,11 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
         eprintln!("tenurectl: {}", undo::of_deletion(&cell, &tenant).await);
         others = target.beside(&cell).await;
     }
+
     if !yes {
         confirm(&name, &cell.cell, &tenant)?;
     }
+
     delete_everywhere(&cell, others, &tenant, &Terminal::default()).await?;
     tenant.set_state(State::Deleting);
     print_tenant(format, &cell.cell, Some(tenant))
@@ -333,6 +357,7 @@ pub(crate) async fn delete(target: &Target, format: Format, name: String, yes: b
 fn confirm(name: &str, cell: &Cell, tenant: &api::Tenant) -> anyhow::Result<()> {
     let keys = tenant.usage.as_ref().map_or(0, |usage| usage.keys);
     eprint!("Delete tenant {name:?} of cell {:?} with {keys} keys? Type its name: ", cell.name);
+
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).context("read the answer")?;
     if answer.trim() != name {
@@ -346,13 +371,15 @@ pub(crate) async fn usage(target: &Target, format: Format, name: String) -> anyh
     let answer = cell.client.get_usage(api::GetUsageRequest { name }).await;
     let mut prefixes = answer.map_err(|status| cell.cell.call_error(status))?.into_inner().prefixes;
     prefixes.sort_by_key(|row| std::cmp::Reverse(row.bytes));
+
     let cell = &cell.cell.name;
     let table = || {
         let row = |prefix: &str, keys: u64, bytes| {
             vec![cell.clone(), prefix.to_string(), keys.to_string(), output::bytes(bytes)]
         };
         let mut rows: Vec<_> = prefixes.iter().map(|of| row(&of.prefix, of.keys, of.bytes)).collect();
-        let (keys, bytes) = (prefixes.iter().map(|of| of.keys).sum(), prefixes.iter().map(|of| of.bytes).sum());
+        let keys = prefixes.iter().map(|of| of.keys).sum();
+        let bytes = prefixes.iter().map(|of| of.bytes).sum();
         rows.push(row("total", keys, bytes));
         output::table(&["CELL", "PREFIX", "KEYS", "BYTES"], &rows)
     };

@@ -34,7 +34,11 @@ impl Terminal {
     pub(super) async fn write_lines<T>(&self) -> T {
         loop {
             tokio::time::sleep(LINE_PERIOD).await;
-            for (tenant, bar) in self.bars.lock().iter().filter(|_| !std::io::stderr().is_terminal()) {
+            if std::io::stderr().is_terminal() {
+                continue;
+            }
+
+            for (tenant, bar) in self.bars.lock().iter() {
                 let bytes = match bar.length() {
                     None | Some(0) if bar.position() == 0 => String::new(),
                     None | Some(0) => format!(": {}", output::bytes(bar.position())),
@@ -43,6 +47,13 @@ impl Terminal {
                 eprintln!("tenurectl: {tenant}: {}{bytes}", bar.message());
             }
         }
+    }
+
+    fn restyled_bar(&self, tenant: &str, template: &str, total: u64) -> ProgressBar {
+        let bar = self.bar(tenant);
+        bar.set_style(style(template));
+        bar.set_length(total);
+        bar
     }
 }
 
@@ -64,17 +75,11 @@ impl Progress for Terminal {
     }
 
     fn event(&self, tenant: &str, event: ProgressEvent) {
-        let with = |template, total| {
-            let bar = self.bar(tenant);
-            bar.set_style(style(template));
-            bar.set_length(total);
-            bar
-        };
         match event {
-            ProgressEvent::Bytes { done, total } => with(WITH_END, total).set_position(done),
+            ProgressEvent::Bytes { done, total } => self.restyled_bar(tenant, WITH_END, total).set_position(done),
             ProgressEvent::Written(bytes) => self.bar(tenant).inc(bytes),
             ProgressEvent::State(text) => {
-                let bar = with(TEXT_ALONE, 0);
+                let bar = self.restyled_bar(tenant, TEXT_ALONE, 0);
                 bar.set_position(0);
                 bar.set_message(text);
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::cells::{Cell, Reached};
+use tenure_provisioner::cells::Reached;
 use tenure_provisioner::fleet::life::{UndeleteWish, Witnesses};
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::output::{self, Format};
@@ -24,15 +24,18 @@ const LOOK_PERIOD: Duration = Duration::from_millis(250);
 
 pub(super) async fn undelete(target: &Target, format: Format, name: &str, args: UndeleteArgs) -> anyhow::Result<()> {
     let witnesses = Witnesses { store: store::open(&args.store)?, ..target.witnesses(name).await? };
-    let wish =
-        UndeleteWish { uid: args.uid, folder: args.backup_cell.as_deref().map(store::folder_name).map(String::from) };
+    let folder = args.backup_cell.as_deref().map(store::folder_name).map(String::from);
+    let wish = UndeleteWish { uid: args.uid, folder };
+
     let or_cell = target.only_chosen().await.ok().map(|cell| cell.name);
     // A cell that has had the tenant is shared already.
     if let Some(cell) = or_cell.as_deref().and_then(|name| witnesses.cell(name)) {
         super::lockout::ask_before_adding(target, cell, name).await?;
     }
+
     let back = undelete_as(&witnesses, or_cell.as_deref(), name, &wish, &Terminal::default()).await;
     let (cell, tenant) = back.with_context(|| format!("undelete {name:?}"))?;
+
     let api::Lineage { uid, restored_seconds, .. } = tenant.lineage.clone().unwrap_or_default();
     eprintln!("tenurectl: {name:?} (UID {uid}) is back as of {}", output::moment(restored_seconds * 1_000));
     warn_of_quota(&tenant);
@@ -44,6 +47,7 @@ pub(super) async fn of_deletion(cell: &Reached, tenant: &api::Tenant) -> String 
     let name = &tenant.name;
     let uid = uid_flag(tenant);
     let backup = timeout(ADVICE_TIMEOUT, async { Members::of(&cell.cell).await?.backup_of(name).await }).await;
+
     let problem = match backup {
         Ok(Err(error)) if is_without_backup(&error) => {
             return "this cannot be undone, because the cell keeps no backup".to_string();
@@ -76,7 +80,8 @@ fn uid_flag(tenant: &api::Tenant) -> String {
 /// Returns the command that brings back the tenant which a restore has replaced. It waits until the
 /// backup has that tenant's last write.
 pub(super) async fn of_restore(cell: &mut Reached, replaced: &api::Tenant, new: &api::Tenant) -> String {
-    let (name, Cell { name: of, .. }) = (&new.name, cell.cell.clone());
+    let name = &new.name;
+    let of = cell.cell.name.clone();
     let ended = async {
         loop {
             let request = api::GetBackupRequest { tenant: name.clone(), without_tenants: false };
@@ -88,6 +93,7 @@ pub(super) async fn of_restore(cell: &mut Reached, replaced: &api::Tenant, new: 
             }
         }
     };
+
     let compacted = new.usage.as_ref().map_or(0, |usage| usage.compact_revision);
     match timeout(ADVICE_TIMEOUT, ended).await {
         // Otherwise the new history has that revision too.
