@@ -34,10 +34,12 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     // Version 0.1.0 does not tell a tenant that has left from one that is coming back.
     let is_whole =
         is_whole && reports.iter().all(|cell| cell.tenants.is_some() && CellFeatures::of(&cell.status).is_current);
+
     let witnesses = store_readers(&reports, cells).await;
     let mut evidence = gather(&reports, &witnesses).await;
     let unread: Vec<_> =
         evidence.cells.iter_mut().filter_map(|cell| Some((cell.name.clone(), cell.unread.take()?))).collect();
+
     let lives = evidence.lives();
     let by_name = lives.chunk_by(|one, other| one.name == other.name);
     let mut found: Vec<_> = by_name.flat_map(|namesakes| across::findings(namesakes, &reports, is_whole)).collect();
@@ -45,12 +47,14 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     if is_whole {
         found.extend(backups::of_folders(&witnesses, &evidence, &lives).await);
     }
+
     for report in &mut reports {
         let of_clients = [clients::findings(report, &evidence), addresses::findings(report).await].concat();
         report.findings.extend(of_clients);
         if let Some((_, error)) = unread.iter().find(|(cell, _)| *cell == report.name) {
             report.add("backup", format!("the store's folders cannot be read: {error}"), "backup status");
         }
+
         let CellReport { name, findings, .. } = report;
         findings.extend(found.extract_if(.., |(cell, _)| cell == name).map(|(_, finding)| finding));
     }
@@ -66,17 +70,18 @@ async fn store_readers(reports: &[CellReport], cells: &[Cell]) -> Witnesses {
 
 /// Adds the stores' folders to what the cells have said.
 async fn gather(reports: &[CellReport], witnesses: &Witnesses) -> Evidence {
-    let said = |report: &CellReport| {
-        Some(CellEvidence {
-            name: report.name.clone(),
-            folder: report.backup_folder.clone(),
-            tenants: report.tenants.clone()?,
-            ca_pem: report.status.ca_pem.clone(),
-            now_seconds: report.status.now_ms / 1_000,
-            ..CellEvidence::default()
-        })
-    };
-    let mut evidence = Evidence { cells: reports.iter().filter_map(said).collect(), folders: Vec::new() };
+    let mut evidence = Evidence { cells: reports.iter().filter_map(evidence_of).collect(), folders: Vec::new() };
     witnesses.add_folders(&mut evidence, &SummaryScope::default()).await;
     evidence
+}
+
+fn evidence_of(report: &CellReport) -> Option<CellEvidence> {
+    Some(CellEvidence {
+        name: report.name.clone(),
+        folder: report.backup_folder.clone(),
+        tenants: report.tenants.clone()?,
+        ca_pem: report.status.ca_pem.clone(),
+        now_seconds: report.status.now_ms / 1_000,
+        ..CellEvidence::default()
+    })
 }

@@ -25,25 +25,30 @@ pub(super) fn findings(namesakes: &[TenantLife<'_>], cells: &[CellReport], is_wh
     let mut holdings = Vec::new();
     for life in namesakes.iter().filter(|life| life.name != "default") {
         for (state, tenant) in &life.held {
-            let cell = cells.iter().find(|cell| Some(&cell.name) == state.cell.as_ref());
-            holdings.extend(cell.map(|cell| Holding { cell, tenant, life }));
+            if let Some(cell) = cells.iter().find(|cell| Some(&cell.name) == state.cell.as_ref()) {
+                holdings.push(Holding { cell, tenant, life });
+            }
         }
     }
     let is_held = holdings.iter().any(|holding| !Residence::of(holding.tenant).has_left());
+
     let mut all = Vec::new();
     for &own in &holdings {
         let is_other =
             |other: &Holding<'_>| other.cell.name != own.cell.name && Residence::of(other.tenant).is_served();
         let mut served = holdings.iter().copied().filter(is_other);
         let residence = Residence::of(own.tenant);
+
         let found = if residence.is_served() {
             [served.next().and_then(|other| duplicate(own, other)), unproxied(own), None]
         } else if !residence.has_left() {
             continue;
         } else if let Some(home) = served.find(|home| is_remnant_of(own.tenant, home.tenant)) {
             [old_data(own, home), forwarding(own, home, cells), proxied_clients(own, home)]
+        } else if is_held {
+            continue;
         } else {
-            [(!is_held).then(|| without_home(own, cells, is_whole)).flatten(), None, None]
+            [without_home(own, cells, is_whole), None, None]
         };
         all.extend(found.into_iter().flatten().map(|finding| (own.cell.name.clone(), finding)));
     }
@@ -71,23 +76,34 @@ impl Holding<'_> {
 
     /// Returns why a client would not get through this record, if that is known.
     fn failure(self, cells: &[CellReport]) -> Option<String> {
-        let (name, residence) = (&self.tenant.name, Residence::of(self.tenant));
+        let name = &self.tenant.name;
+        if let Some(probe) = self.cell.forwardings.get(name)
+            && !probe.error.is_empty()
+        {
+            return Some(probe.error.clone());
+        }
+
+        let residence = Residence::of(self.tenant);
         let lacks_name = |cell: &&CellReport| {
             residence.leads_to(&cell.member_urls())
                 && cell.tenants.as_ref().is_some_and(|tenants| tenants.iter().all(|tenant| tenant.name != *name))
         };
-        let probed = self.cell.forwardings.get(name).map(|probe| probe.error.clone()).filter(|error| !error.is_empty());
-        probed.or_else(|| cells.iter().find(lacks_name).map(|cell| format!("cell {:?} does not have it", cell.name)))
+        cells.iter().find(lacks_name).map(|cell| format!("cell {:?} does not have it", cell.name))
     }
 }
 
 fn duplicate(own: Holding<'_>, other: Holding<'_>) -> Option<Finding> {
     // A restored tenant keeps that time, also where it has no UID.
     let is_one = own.tenant.created_at_ms == other.tenant.created_at_ms;
-    let (delete, show) = (own.command("delete"), own.command("get"));
+    let delete = own.command("delete");
+    let show = own.command("get");
+
     let (which, remedy) = if !own.has_data() {
         // Of two empty ones, one may stay.
-        (other.has_data() || own.cell.name > other.cell.name).then_some(())?;
+        let may_stay = !other.has_data() && own.cell.name <= other.cell.name;
+        if may_stay {
+            return None;
+        }
         (format!("this one is empty: {delete} deletes it"), show)
     } else if !other.has_data() || (is_one && other.is_suspended() && !own.is_suspended()) {
         return None;
@@ -102,6 +118,7 @@ fn duplicate(own: Holding<'_>, other: Holding<'_>) -> Option<Finding> {
     } else {
         ("both are one tenant: suspend the one that its clients do not use".to_string(), show)
     };
+
     let what = format!("cell {:?} serves a tenant {:?} too, and {which}", other.cell.name, own.tenant.name);
     Some(Finding::problem("duplicate", what, remedy))
 }
@@ -110,7 +127,11 @@ fn duplicate(own: Holding<'_>, other: Holding<'_>) -> Option<Finding> {
 fn unproxied(home: Holding<'_>) -> Option<Finding> {
     let served = home.life.served().find(|state| state.cell.as_ref() == Some(&home.cell.name))?;
     let is_unused = connections(home.tenant) == 0 && !home.is_suspended();
-    let former = home.life.unproxied_cell(served).filter(|_| is_unused)?;
+    if !is_unused {
+        return None;
+    }
+    let former = home.life.unproxied_cell(served)?;
+
     let name = &home.tenant.name;
     let what = format!(
         "{name:?} is undeleted and has no client, and its former cell {former:?} proxies it no more: move it back, give \
@@ -120,20 +141,28 @@ fn unproxied(home: Holding<'_>) -> Option<Finding> {
 }
 
 fn old_data(record: Holding<'_>, home: Holding<'_>) -> Option<Finding> {
+    if !record.has_data() {
+        return None;
+    }
+
     let what = format!("{:?} has left, and its old data is still here", record.tenant.name);
-    record.has_data().then(|| Finding::problem("leftover", what, home.settle()))
+    Some(Finding::problem("leftover", what, home.settle()))
 }
 
 fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> Option<Finding> {
-    let (name, residence) = (&record.tenant.name, Residence::of(record.tenant));
+    let name = &record.tenant.name;
+    let residence = Residence::of(record.tenant);
     let proxied = format!("{name:?} is proxied to {}", residence.proxied_to().join(","));
+
     // A certificate counts that was signed in the second of the revocation.
     let signed_ms = record.cell.forwardings.get(name).map(|probe| probe.not_before_ms + 1_000);
     let is_revoked = signed_ms.is_some_and(|signed_ms| signed_ms < home.tenant.credentials_valid_from_ms);
-    if let Some(why) = record.failure(cells).or(is_revoked.then(|| "the record's certificate is revoked".to_string())) {
+    let revocation = if is_revoked { Some("the record's certificate is revoked".to_string()) } else { None };
+    if let Some(why) = record.failure(cells).or(revocation) {
         let what = format!("{proxied}, where its clients get no answer: {why}");
         return Some(Finding::problem("forwarding", what, home.settle()));
     }
+
     let listed = home.cell.census.tenants.get(name).map(|of| of.member_endpoints.clone());
     let present = listed.unwrap_or_else(|| home.cell.member_urls());
     let named = present.iter().filter(|url| residence.proxied_to().contains(url)).count();
@@ -142,20 +171,26 @@ fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> O
         0 => format!("{proxied}, and not to the members of its cell"),
         _ => format!("{proxied}, but the members of its cell are now at {}", present.join(",")),
     };
+
     // The loss of one member would cut the tenant's clients off.
     let is_problem = named == 1 && present.len() > 1;
     Some(Finding { kind: "forwarding", is_problem, what, remedy: home.settle() })
 }
 
 fn proxied_clients(record: Holding<'_>, home: Holding<'_>) -> Option<Finding> {
-    let (name, count) = (&record.tenant.name, connections(record.tenant));
+    let count = connections(record.tenant);
+    if count == 0 {
+        return None;
+    }
+
+    let name = &record.tenant.name;
     let what =
         format!("{count} connections of {name:?} are proxied to its cell, until its clients restart with new flags");
     let (what, remedy) = match tenant_object(home.tenant) {
         Some(object) => (format!("{what}, which are in the Secret of the Tenant {object}"), home.command("clients")),
         None => (what, format!("tenurectl tenant credentials {name} --out {name}-credentials --force")),
     };
-    (count > 0).then(|| Finding::note("forwarding", what, remedy))
+    Some(Finding::note("forwarding", what, remedy))
 }
 
 /// Looks at a record whose tenant is in none of these cells.
@@ -164,6 +199,7 @@ fn without_home(record: Holding<'_>, cells: &[CellReport], is_whole: bool) -> Op
     let has_left = format!("{name:?} has left for {}", Residence::of(record.tenant).proxied_to().join(","));
     let was_deleted = matches!(record.life.newest(), Newest::Certain(state) if state.end() == StayEnd::Deleted);
     let find_cell = "tenurectl backup cells".to_string();
+
     Some(match record.failure(cells) {
         _ if was_deleted && is_whole => {
             let what = format!("{has_left}, and was deleted there: {} frees its name", record.command("delete"));

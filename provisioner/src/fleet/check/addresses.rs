@@ -25,9 +25,11 @@ pub(super) async fn findings(cell: &CellReport) -> Vec<Finding> {
     if all.is_empty() {
         all = of_credentials(cell);
     }
+
     for url in &cell.stable_urls {
         all.extend(of_stable_url(cell, url).await);
     }
+
     for member in cell.members.iter().filter(|member| !member.peer_url_mismatch.is_empty()) {
         let what = format!("member {:?} {}", member.name, member.peer_url_mismatch);
         all.push(Finding::note("member", what, cell.command("cell status")));
@@ -37,22 +39,33 @@ pub(super) async fn findings(cell: &CellReport) -> Vec<Finding> {
 
 /// Tries the new address of a member, unless a client has come by it.
 async fn of_member_url(cell: &CellReport, member: &Member) -> Option<Finding> {
-    let url_of = |of: &Member| of.client_urls.iter().find(|url| url.starts_with("https://")).cloned();
-    let (url, ca_pem) = (url_of(member)?, &cell.status.ca_pem);
+    let url = https_url_of(member)?;
     let is_up = cell.members.iter().any(|answering| answering.id == member.id);
     if !is_up || since_ms(cell, member) == 0 || cell.census.clients.iter().any(|client| client.has_called([&url])) {
         return None;
     }
+
+    let ca_pem = &cell.status.ca_pem;
     let failure = failure_at(&url, &url, ca_pem).await?;
-    let others = Vec::from_iter(cell.status.members.iter().filter(|other| other.id != member.id).filter_map(url_of));
+
     // The network may keep this machine from all members.
-    let others_work = join_all(others.iter().map(|url| failure_at(url, url, ca_pem))).await.contains(&None);
+    let others = cell.status.members.iter().filter(|other| other.id != member.id);
+    let other_urls = Vec::from_iter(others.filter_map(https_url_of));
+    let others_work = join_all(other_urls.iter().map(|url| failure_at(url, url, ca_pem))).await.contains(&None);
+    if !others_work {
+        return None;
+    }
+
     let what = format!(
         "member {:?} tells clients {url}, which fails although other members' addresses work: {failure}. Correct its \
          --advertise-client-urls or its certificate",
         member.name
     );
-    others_work.then(|| Finding::problem("member", what, cell.command("cell status")))
+    Some(Finding::problem("member", what, cell.command("cell status")))
+}
+
+fn https_url_of(member: &Member) -> Option<String> {
+    member.client_urls.iter().find(|url| url.starts_with("https://")).cloned()
 }
 
 /// The network may keep this machine from an address that works. So silence there is a problem only
@@ -62,10 +75,12 @@ async fn of_stable_url(cell: &CellReport, url: &String) -> Option<Finding> {
     if clients().any(|client| client.is_connected() && client.has_called([url])) {
         return None;
     }
+
     let failure = failure_at(url, url, &cell.status.ca_pem).await?;
     // A cell does not see what the clients call that it proxies.
     let users = Vec::from_iter(clients().filter(|client| client.has_called([url]) || client.seen.called.is_empty()));
     let have_gone = !users.is_empty() && !users.iter().any(|client| client.is_connected());
+
     let (is_problem, step) = match failure {
         AddressFailure::NotNamed => (true, CellChange::AddHost.advice(&cell.status)),
         AddressFailure::NoMember(_) => (have_gone, "Look at its load balancer or DNS record".to_string()),
@@ -77,8 +92,8 @@ async fn of_stable_url(cell: &CellReport, url: &String) -> Option<Finding> {
 /// Finds the clients that lack members. It is a problem if one more loss would cut a client off.
 fn of_credentials(cell: &CellReport) -> Vec<Finding> {
     let voters = Vec::from_iter(cell.status.members.iter().filter(|member| !member.is_learner));
-    let (recorded, present) = (&cell.census.addresses_since_ms, cell.member_urls());
-    let (mut problems, mut notes) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut notes = Vec::new();
     let mut judge = |who: String, may_be_problem: bool, knows: &dyn Fn(&Member) -> bool| {
         let known = Vec::from_iter(voters.iter().filter(|of| knows(of)).map(|of| of.name.as_str()));
         let list = if known.len() <= 1 && may_be_problem { &mut problems } else { &mut notes };
@@ -88,6 +103,9 @@ fn of_credentials(cell: &CellReport) -> Vec<Finding> {
             _ => list.push(format!("{who} knows only {}", known.join(", "))),
         }
     };
+
+    let recorded = &cell.census.addresses_since_ms;
+    let present = cell.member_urls();
     let has_former = recorded.keys().any(|url| !present.contains(url));
     for tenant in cell.tenants.iter().flatten() {
         let clients = cell.census.clients_of(&tenant.name).iter();
@@ -107,6 +125,7 @@ fn of_credentials(cell: &CellReport) -> Vec<Finding> {
             }
         }
     }
+
     // The operator writes addresses without a new certificate.
     for tenant in cell.served().filter(|of| cell.stable_urls.is_empty() && !of.labels.contains_key(OBJECT_NAME_LABEL)) {
         let Some(newest) = cell.unconnected.get(&tenant.name) else { continue };
@@ -115,16 +134,22 @@ fn of_credentials(cell: &CellReport) -> Vec<Finding> {
             newest.not_before_ms >= since_ms(cell, member) || seen.iter().any(|of| of.reached.contains_key(&member.id))
         });
     }
-    let finding = |(is_problem, clients): (bool, Vec<String>)| {
-        let what = format!(
-            "the members have changed, and {}. {}, and restart the clients, before another member goes. \
-             After a member's restart, give the clients two minutes to return",
-            some_of(&clients),
-            cell.renewal()
-        );
-        (!clients.is_empty()).then(|| Finding { kind: "address", is_problem, what, remedy: cell.command(LIST) })
-    };
-    [(true, problems), (false, notes)].into_iter().filter_map(finding).collect()
+
+    [of_changed_members(cell, &problems, true), of_changed_members(cell, &notes, false)].into_iter().flatten().collect()
+}
+
+fn of_changed_members(cell: &CellReport, clients: &[String], is_problem: bool) -> Option<Finding> {
+    if clients.is_empty() {
+        return None;
+    }
+
+    let what = format!(
+        "the members have changed, and {}. {}, and restart the clients, before another member goes. \
+         After a member's restart, give the clients two minutes to return",
+        some_of(clients),
+        cell.renewal()
+    );
+    Some(Finding { kind: "address", is_problem, what, remedy: cell.command(LIST) })
 }
 
 /// Returns when the cell got a member's address. 0: it has always had it.

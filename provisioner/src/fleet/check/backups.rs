@@ -32,6 +32,7 @@ pub(super) async fn of_members(members: &Members, written: &api::GetBackupRespon
     if let Some(lone) = of_lone_leader(members, &differences) {
         return vec![lone];
     }
+
     let line = |(title, difference)| match difference {
         Difference::OtherPlace => format!("{title} does not see what the leader writes, so it has another place"),
         Difference::Other(why) => format!("{title} {why}"),
@@ -102,28 +103,37 @@ pub(super) async fn of_folders(
     evidence: &Evidence,
     lives: &[TenantLife<'_>],
 ) -> Vec<(String, Finding)> {
-    let (mut unserved, mut doubled) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut unserved = BTreeMap::<_, Vec<_>>::new();
+    let mut doubled = BTreeMap::<_, Vec<_>>::new();
     for life in lives {
         if let Some(state) = life.unserved() {
             unserved.entry(state.folder.clone()).or_default().push(state);
-        } else if let (Some(_), Newest::InDoubt(states)) = (life.served().next(), life.newest()) {
+        } else if life.served().next().is_some()
+            && let Newest::InDoubt(states) = life.newest()
+        {
             for state in states.into_iter().filter(|state| state.cell.is_none() && state.end() == StayEnd::Open) {
                 doubled.entry(state.folder.clone()).or_default().push(state);
             }
         }
     }
+
     let with_unserved = unserved.keys().filter_map(|name| evidence.folder(name)).collect();
     let running = written_by_unknown_cells(witnesses, evidence, with_unserved).await;
+
     let mut all = Vec::new();
     for folder in &evidence.folders {
-        let (name, until) = (&folder.name, moment(folder.until_seconds * 1_000));
+        let name = &folder.name;
+        let until = moment(folder.until_seconds * 1_000);
         let owner = evidence.owner(name);
         let Some(cell) = owner.or(evidence.reader(name)) else {
             continue;
         };
+
         let mut add = |finding| all.push((cell.name.clone(), finding));
         let lost = unserved.remove(name).unwrap_or_default();
-        if let Some(states) = doubled.remove(name).filter(|_| is_recent(folder, cell.now_seconds)) {
+        if let Some(states) = doubled.remove(name)
+            && is_recent(folder, cell.now_seconds)
+        {
             let what = format!(
                 "a cell that is not known has written the folder {name} until {until}, and serves {} too: stop its \
                  members, or add it with tenurectl cell add",
@@ -174,9 +184,12 @@ async fn written_by_unknown_cells(
 
 /// The cell has gone back in time, or its restore has left the tenant out.
 fn missing_in_cell(state: &KnownState, lives: &[TenantLife<'_>]) -> Finding {
-    let (name, uid, until) = (&state.stay.name, &state.stay.uid, moment(state.stay.until_seconds * 1_000));
+    let name = &state.stay.name;
+    let uid = &state.stay.uid;
+    let until = moment(state.stay.until_seconds * 1_000);
     let what = format!("no cell serves {name:?}, which nobody has deleted, and which this cell had until {until}");
     let undelete = format!("tenurectl tenant undelete {name} --uid {uid}");
+
     let is_in_doubt = |life: &TenantLife<'_>| life.uid == *uid && matches!(life.newest(), Newest::InDoubt(_));
     let step = if name == "default" {
         "repeat the cell restore if it was interrupted, or restore this tenant with --as".to_string()

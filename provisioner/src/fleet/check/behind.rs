@@ -15,13 +15,15 @@ pub(super) fn findings(life: &TenantLife<'_>) -> Vec<(String, Finding)> {
     let mut all = Vec::new();
     for (state, tenant) in life.held.iter().filter(|(state, _)| state.end() == StayEnd::Open) {
         let cell = state.cell.clone().unwrap_or_default();
-        let (name, target) = (&life.name, format!("{} --cell {}", life.name, shell_word(&cell)));
+        let name = &life.name;
+        let target = format!("{name} --cell {}", shell_word(&cell));
         let remedy = format!("tenurectl backup list {target}");
+
         if let Some(lost) = tenant.labels.get(BEHIND_BACKUP_LABEL).and_then(|value| LostWrites::of_label(value)) {
             all.push((cell, Finding::problem("behind", of_lost_writes(name, &target, lost), remedy)));
         } else if let Some(later) = life.stays.iter().find(|later| was_restored_without(state, later)) {
-            let [restored, until] =
-                [state.stay.restored_seconds, later.stay.until_seconds].map(|at| moment(at * 1_000));
+            let restored = moment(state.stay.restored_seconds * 1_000);
+            let until = moment(later.stay.until_seconds * 1_000);
             let what = format!(
                 "{name:?} was restored as of {restored}, and the folder {} has its writes until {until}: unless that \
                  was meant, repeat the revocations of that time, and get that state in place of all writes since with \
@@ -36,16 +38,16 @@ pub(super) fn findings(life: &TenantLife<'_>) -> Vec<(String, Finding)> {
 
 fn of_lost_writes(name: &str, target: &str, lost: LostWrites) -> String {
     let at = moment(lost.seconds * 1_000);
-    let (what, step) = match lost.is_deleted {
-        true => (format!("{name:?} was deleted at {at}"), format!("run tenurectl tenant delete {target} --yes")),
-        false => (
-            format!("its backup has {name:?} until {at}"),
-            format!(
-                "to get that state in place of all writes since, stop the tenant's controllers, and run \
-                 tenurectl tenant restore {target} --at {at}"
-            ),
-        ),
+    let (what, step) = if lost.is_deleted {
+        (format!("{name:?} was deleted at {at}"), format!("run tenurectl tenant delete {target} --yes"))
+    } else {
+        let step = format!(
+            "to get that state in place of all writes since, stop the tenant's controllers, and run \
+             tenurectl tenant restore {target} --at {at}"
+        );
+        (format!("its backup has {name:?} until {at}"), step)
     };
+
     format!(
         "the cell has gone back in time, and {what}: {step}; to keep the present state instead, restart the tenant's \
          controllers, and run tenurectl tenant labels {target} {BEHIND_BACKUP_LABEL}-"

@@ -25,20 +25,14 @@ const ONE_CALL_MS: i64 = 600_000;
 
 pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Finding> {
     let mut all = of_risks(cell);
-    all.extend(
-        [
-            of_deserted(cell),
-            of_absent(cell),
-            of_unseen(cell),
-            of_outlived(cell),
-            of_revoked(cell),
-            of_distrust(cell),
-            of_lost_ca(cell, evidence),
-            of_older_members(cell),
-        ]
-        .into_iter()
-        .flatten(),
-    );
+    all.extend(of_deserted(cell));
+    all.extend(of_absent(cell));
+    all.extend(of_unseen(cell));
+    all.extend(of_outlived(cell));
+    all.extend(of_revoked(cell));
+    all.extend(of_distrust(cell));
+    all.extend(of_lost_ca(cell, evidence));
+    all.extend(of_older_members(cell));
     all.extend(cell.members.iter().filter_map(|member| of_connections(cell, member)));
     all.extend(cell.members.iter().filter_map(|member| of_issuer(cell, member)));
     all
@@ -51,38 +45,43 @@ fn with_risk(client: &SeenClient) -> String {
 fn of_risks(cell: &CellReport) -> Vec<Finding> {
     let mut at_risk = Vec::from_iter(cell.census.clients.iter().filter(|client| client.is_at_risk()));
     at_risk.sort_by_key(|client| client.seen.not_after_ms);
+
     let mut by_risk = BTreeMap::<Risk, Vec<String>>::new();
     for client in at_risk {
         by_risk.entry(client.seen.risk()).or_default().push(with_risk(client));
     }
-    let (renew, add_host) = (cell.renewal(), CellChange::AddHost.advice(&cell.status));
-    let finding = |(risk, clients): (Risk, Vec<String>)| {
-        let (kind, step) = match risk {
-            Risk::Refused => (
-                "refused",
-                "See \"A client is refused\" in certificates.md. A refusal counts for five minutes, unless the client is \
-                 back or its certificate is revoked"
-                    .to_string(),
+
+    by_risk.into_iter().rev().map(|(risk, clients)| of_risk(cell, risk, &clients)).collect()
+}
+
+fn of_risk(cell: &CellReport, risk: Risk, clients: &[String]) -> Finding {
+    let renew = cell.renewal();
+    let add_host = CellChange::AddHost.advice(&cell.status);
+    let (kind, step) = match risk {
+        Risk::Refused => (
+            "refused",
+            "See \"A client is refused\" in certificates.md. A refusal counts for five minutes, unless the client is \
+             back or its certificate is revoked"
+                .to_string(),
+        ),
+        Risk::HostNotNamed => ("certificate", format!("{add_host}. Restart nothing until then")),
+        Risk::LacksNextCa => ("certificate", format!("{renew} --force, and restart the clients, before that CA signs")),
+        Risk::None | Risk::OldCa | Risk::UntriedCa | Risk::EndsSoon | Risk::CannotReconnect => (
+            "certificate",
+            format!(
+                "{renew}. A connection keeps its certificate, so once a client has the new files, restart it or \
+                 revoke the old certificate"
             ),
-            Risk::HostNotNamed => ("certificate", format!("{add_host}. Restart nothing until then")),
-            Risk::LacksNextCa => ("certificate", format!("{renew} --force, and restart the clients, before that CA signs")),
-            Risk::None | Risk::OldCa | Risk::UntriedCa | Risk::EndsSoon | Risk::CannotReconnect => (
-                "certificate",
-                format!(
-                    "{renew}. A connection keeps its certificate, so once a client has the new files, restart it or \
-                     revoke the old certificate"
-                ),
-            ),
-        };
-        Finding::problem(kind, format!("{}. {step}", some_of(&clients)), cell.command(LIST))
+        ),
     };
-    by_risk.into_iter().rev().map(finding).collect()
+    Finding::problem(kind, format!("{}. {step}", some_of(clients)), cell.command(LIST))
 }
 
 /// Whatever keeps a tenant's clients out, and whether or not a member has seen them try.
 fn of_deserted(cell: &CellReport) -> Option<Finding> {
     let deserted = Vec::from_iter(cell.served().filter(|tenant| cell.census.has_lost_clients(tenant)));
     let first = deserted.first()?;
+
     let run = format!("run {}", cell.command(&format!("tenant labels {} {IDLE_LABEL}=true", first.name)));
     let declare_idle = match tenant_object(first) {
         // A tenant that was kept has the labels of its deleted object.
@@ -109,14 +108,21 @@ fn of_deserted(cell: &CellReport) -> Option<Finding> {
 
 /// Notes the clients that connect now and then, and have not come with a later certificate.
 fn of_absent(cell: &CellReport) -> Option<Finding> {
-    let is_last = |client: &&SeenClient| {
-        let mut of_user = cell.census.clients_of(&client.tenant).iter().filter(|of| of.seen.user == client.seen.user);
-        of_user.all(|other| other.seen.not_after_ms <= client.seen.not_after_ms)
-    };
     let absent = cell.census.clients.iter().filter(|of| !of.is_connected() && of.seen.risk() == Risk::EndsSoon);
-    let absent = Vec::from_iter(absent.filter(is_last).filter(|client| !was_for_one_call(client)).map(with_risk));
+    let absent = absent.filter(|client| has_last_certificate(cell, client) && !was_for_one_call(client));
+    let absent = Vec::from_iter(absent.map(with_risk));
+    if absent.is_empty() {
+        return None;
+    }
+
     let what = format!("not connected now, but seen within a day: {}. {}", some_of(&absent), cell.renewal());
-    (!absent.is_empty()).then(|| Finding::note("certificate", what, cell.command(LIST)))
+    Some(Finding::note("certificate", what, cell.command(LIST)))
+}
+
+/// Returns whether the client's user was seen with no certificate that ends later.
+fn has_last_certificate(cell: &CellReport, client: &SeenClient) -> bool {
+    let mut of_user = cell.census.clients_of(&client.tenant).iter().filter(|of| of.seen.user == client.seen.user);
+    of_user.all(|other| other.seen.not_after_ms <= client.seen.not_after_ms)
 }
 
 /// The operator signs such a certificate for each change of members.
@@ -126,13 +132,17 @@ fn was_for_one_call(client: &SeenClient) -> bool {
 
 /// Nobody may use these certificates, so they are a problem only where members cannot tell.
 fn of_unseen(cell: &CellReport) -> Option<Finding> {
+    if cell.unseen_ends.is_empty() {
+        return None;
+    }
+
     let what = format!(
         "the certificate {}. {} or tenurectl cell admin-credentials, or revoke what is unused",
         some_of(&cell.unseen_ends),
         cell.renewal()
     );
-    let (is_problem, remedy) = (cell.census.older_members > 0, cell.command("cell certificates"));
-    (!cell.unseen_ends.is_empty()).then_some(Finding { kind: "certificate", is_problem, what, remedy })
+    let is_problem = cell.census.older_members > 0;
+    Some(Finding { kind: "certificate", is_problem, what, remedy: cell.command("cell certificates") })
 }
 
 /// Notes the connections that have outlived a certificate which a program should have renewed.
@@ -140,12 +150,16 @@ fn of_outlived(cell: &CellReport) -> Option<Finding> {
     let connected = cell.served().flat_map(|of| cell.census.clients_of(&of.name)).filter(|of| of.is_connected());
     let has_ended = |client: &&SeenClient| (1..cell.status.now_ms).contains(&client.seen.not_after_ms);
     let outlived = Vec::from_iter(connected.filter(has_ended).filter(|client| !client.is_at_risk()));
+    if outlived.is_empty() {
+        return None;
+    }
+
     let what = format!(
         "connections have outlived their short-lived certificates: {}. See that these clients have renewed files \
          before you restart the members",
         some_of(&outlived)
     );
-    (!outlived.is_empty()).then(|| Finding::note("certificate", what, cell.command(LIST)))
+    Some(Finding::note("certificate", what, cell.command(LIST)))
 }
 
 /// A revocation is taken for intended, but it may have hit a client that missed its renewal.
@@ -154,44 +168,62 @@ fn of_revoked(cell: &CellReport) -> Option<Finding> {
         client.seen.refusal_cause == "revoked" && cell.status.now_ms - client.seen.refused_at_ms < TRYING_MS
     };
     let trying = Vec::from_iter(cell.census.clients.iter().filter(is_trying));
+    if trying.is_empty() {
+        return None;
+    }
+
     let what = format!(
         "refused within five minutes for a revoked certificate: {}. If such a client should get in, restart it with \
          the tenant's present credentials",
         some_of(&trying)
     );
-    (!trying.is_empty()).then(|| Finding::note("refused", what, cell.command(LIST)))
+    Some(Finding::note("refused", what, cell.command(LIST)))
 }
 
 /// These hosts may be strangers.
 fn of_distrust(cell: &CellReport) -> Option<Finding> {
     let hosts = Vec::from_iter(&cell.census.distrusting_hosts);
+    if hosts.is_empty() {
+        return None;
+    }
+
     let what = format!(
         "clients at these hosts have refused a member's certificate within five minutes: {}. If they are yours, their \
          ca.crt lacks the cell's CA, or the certificate lacks the host that they call",
         some_of(&hosts)
     );
-    (!hosts.is_empty()).then(|| Finding::note("refused", what, cell.command(LIST)))
+    Some(Finding::note("refused", what, cell.command(LIST)))
 }
 
 /// A client that distrusts a member never shows its own certificate. So after a restore with
 /// another CA, the members cannot tell whose clients stay away.
 fn of_lost_ca(cell: &CellReport, evidence: &Evidence) -> Option<Finding> {
-    let (said, own) = (evidence.cell(&cell.name)?, evidence.folder(cell.backup_folder.as_ref()?)?);
+    let said = evidence.cell(&cell.name)?;
+    let own = evidence.folder(cell.backup_folder.as_ref()?)?;
     let former = own.former_folders.iter().filter_map(|name| evidence.folder(name));
     let lost_seconds = former.filter(|of| has_ca_of(said, of) == Some(false)).map(|of| of.until_seconds).max()?;
+
     let is_away = |tenant: &str| cell.census.clients_of(tenant).iter().all(|client| client.seen.admitted_at_ms == 0);
     let lost =
         cell.unconnected.iter().filter(|(name, newest)| newest.not_before_ms / 1_000 <= lost_seconds && is_away(name));
     let lost = Vec::from_iter(lost.map(|(name, _)| format!("{name:?}")));
+    if lost.is_empty() {
+        return None;
+    }
+
     let what = format!(
         "no client gets in, because all credentials are of a CA that the cell has lost: {}. {}, and restart the clients",
         some_of(&lost),
         cell.renewal()
     );
-    (!lost.is_empty()).then(|| Finding::problem("certificate", what, cell.command("cell certificates")))
+    Some(Finding::problem("certificate", what, cell.command("cell certificates")))
 }
 
 fn of_older_members(cell: &CellReport) -> Option<Finding> {
+    if cell.census.older_members == 0 {
+        return None;
+    }
+
     let upgraded = cell.members.iter().filter(|member| member.id != 0);
     let upgraded = Vec::from_iter(upgraded.map(|member| format!("{:?}", member.name)));
     // An older member relays no call, so only the members that answer are known.
@@ -200,22 +232,30 @@ fn of_older_members(cell: &CellReport) -> Option<Finding> {
         "the members that answer run version 0.3.0 or older{except}. The clients of an older member are not known, \
          and its settings are checked only if the cell was added with its endpoint"
     );
-    (cell.census.older_members > 0).then(|| Finding::note("member", what, cell.command("cell status")))
+    Some(Finding::note("member", what, cell.command("cell status")))
 }
 
 fn of_issuer(cell: &CellReport, GetMemberResponse { name, issuer_failure, .. }: &GetMemberResponse) -> Option<Finding> {
+    if issuer_failure.is_empty() {
+        return None;
+    }
+
     let what = format!(
         "member {name:?} cannot sign certificates: {issuer_failure}. Its --issuer-key-file must have the key of the \
          first CA in its --issuer-cert-file"
     );
-    (!issuer_failure.is_empty()).then(|| Finding::problem("member", what, cell.command("cell status")))
+    Some(Finding::problem("member", what, cell.command("cell status")))
 }
 
 fn of_connections(cell: &CellReport, member: &GetMemberResponse) -> Option<Finding> {
+    if !is_crowded(member) {
+        return None;
+    }
+
     let GetMemberResponse { name, connections, connections_max, connections_bound, .. } = member;
     let what = format!(
         "member {name:?} has {connections} of at most {connections_max} connections. At that limit new clients wait, \
          because {connections_bound}, or move tenants to another cell"
     );
-    is_crowded(member).then(|| Finding::problem("connections", what, cell.command(LIST)))
+    Some(Finding::problem("connections", what, cell.command(LIST)))
 }

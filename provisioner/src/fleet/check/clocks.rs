@@ -25,7 +25,8 @@ pub(super) struct ClockReading {
 impl ClockReading {
     /// The member has told its time between two times of this machine.
     pub(super) fn new(member: &str, told_ms: i64, asked_ms: i64, answered_ms: i64) -> Self {
-        let (least_ms, most_ms) = (told_ms.saturating_sub(answered_ms), told_ms.saturating_sub(asked_ms));
+        let least_ms = told_ms.saturating_sub(answered_ms);
+        let most_ms = told_ms.saturating_sub(asked_ms);
         ClockReading { member: member.to_string(), least_ms, most_ms }
     }
 

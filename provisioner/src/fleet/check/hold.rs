@@ -17,7 +17,7 @@ pub(super) async fn finding(members: &Members, cell: &str, now_ms: i64) -> Resul
     else {
         return Ok(None);
     };
-    let since_ms = if held_since_ms == 0 { now_ms } else { held_since_ms };
+
     let finalize = format!("tenurectl cell finalize --cell {}", shell_word(cell));
     let status = format!("tenurectl cell status --cell {}", shell_word(cell));
     let (step, remedy) = if is_lowered {
@@ -28,6 +28,8 @@ pub(super) async fn finding(members: &Members, cell: &str, now_ms: i64) -> Resul
     } else {
         ("upgrade the other members".to_string(), status)
     };
+
+    let since_ms = if held_since_ms == 0 { now_ms } else { held_since_ms };
     Ok(Some(Finding {
         kind: "held",
         is_problem: now_ms - since_ms >= WEEK_MS,

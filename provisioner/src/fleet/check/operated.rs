@@ -62,12 +62,11 @@ impl CellChange {
 /// Returns how to renew the credentials of these tenants. Only the administrator knows where the
 /// files are, so this is no remedy.
 pub(super) fn renewal(tenants: &[api::Tenant]) -> &'static str {
-    match tenants.iter().any(|tenant| tenant_object(tenant).is_some()) {
-        true => {
-            "Take a Tenant's present credentials from its Secret, and renew other credentials with tenurectl tenant \
-             rotate --all --out DIR"
-        }
-        false => "Renew the credentials with tenurectl tenant rotate --all --out DIR",
+    if tenants.iter().any(|tenant| tenant_object(tenant).is_some()) {
+        "Take a Tenant's present credentials from its Secret, and renew other credentials with tenurectl tenant \
+         rotate --all --out DIR"
+    } else {
+        "Renew the credentials with tenurectl tenant rotate --all --out DIR"
     }
 }
 
@@ -82,7 +81,7 @@ pub(super) fn cell_object(status: &api::GetCellResponse) -> Option<&str> {
     status.members.iter().find_map(|member| {
         let (cell, _) = member.name.strip_prefix("tenure-")?.rsplit_once('-')?;
         let own = format!("https://{}.tenure-{cell}-members.", member.name);
-        member.client_urls.iter().any(|url| url.starts_with(&own)).then_some(cell)
+        if member.client_urls.iter().any(|url| url.starts_with(&own)) { Some(cell) } else { None }
     })
 }
 

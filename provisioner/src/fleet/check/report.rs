@@ -86,8 +86,10 @@ type Signed = api::list_credentials_response::Certificate;
 impl CellReport {
     /// Returns whether the members have the same data. `None`: they have compared none.
     pub fn members_agree(&self) -> Option<bool> {
-        let differs = self.has(DIFFERS);
-        (differs || self.status.compared_at_ms != 0).then_some(!differs)
+        if self.has(DIFFERS) {
+            return Some(false);
+        }
+        if self.status.compared_at_ms == 0 { None } else { Some(true) }
     }
 
     pub(super) fn has(&self, kind: &str) -> bool {
@@ -129,8 +131,12 @@ impl CellReport {
 
     /// Returns how a certificate with this end is described, if that is soon.
     fn ends(&self, not_after_ms: i64) -> Option<String> {
+        if not_after_ms >= self.status.now_ms + ENDS_SOON_MS {
+            return None;
+        }
+
         let verb = if not_after_ms < self.status.now_ms { "has ended" } else { "ends" };
-        (not_after_ms < self.status.now_ms + ENDS_SOON_MS).then(|| format!("{verb} {}", moment(not_after_ms)))
+        Some(format!("{verb} {}", moment(not_after_ms)))
     }
 
     /// It is no problem, because many sites have only one zone.
@@ -152,10 +158,9 @@ impl CellReport {
         for member in self.status.members.clone() {
             if let Some(health) = member.health.filter(|health| !health.is_up) {
                 let mut what = format!("member {:?} is down: {}", member.name, health.reason);
-                what.extend(
-                    cell_object(&self.status)
-                        .map(|cell| format!("; kubectl describe cell {cell} has the state of its pod")),
-                );
+                if let Some(cell) = cell_object(&self.status) {
+                    what += &format!("; kubectl describe cell {cell} has the state of its pod");
+                }
                 self.add("member", what, "cell status");
             } else if member.is_learner && voters % 2 == 0 {
                 // A replacement that was left half done: with this vote one more member could fail.
@@ -180,37 +185,46 @@ impl CellReport {
         if !self.status.members.is_empty() && self.status.members.iter().all(is_down) {
             return Ok(());
         }
+
         if !CellFeatures::of(&self.status).is_current {
             let what = "it has only just started, or a member runs version 0.1.0, which does not report everything: \
                         see upgrade.md";
             self.add("version", what.to_string(), "cell status");
         }
+
         let own = cell.tls.cert.iter().filter_map(|file| certificates(file).ok()).flatten();
         if let Some(ends) = own.filter_map(|der| end_ms(&der)).min().and_then(|end| self.ends(end)) {
             let command = format!("cell admin-credentials --out admin-{:x}", self.status.cluster_id);
             self.add("certificate", format!("your own certificate {ends}"), &command);
         }
+
         let mut members = Members::of(cell).await?;
         for error in &members.unanswered {
             self.add("unreachable", error.of_one_member(), "cell status");
         }
+
         let mut accused = Vec::new();
         for (title, mut member) in members.titled() {
             accused.extend(self.ask_member(&title, &mut member).await?);
         }
         self.look_at_differences(&accused);
         self.findings.extend(clocks::finding(&self.clocks, self.command("cell status")));
+
         self.ask_backup(&mut members).await;
         self.ask_for_reports(&members).await?;
         // The question needs all members, and waits for one that hangs.
         if self.status.members.iter().filter_map(|member| member.health.as_ref()).all(|health| health.is_up) {
             self.findings.extend(hold::finding(&members, &self.name, self.status.now_ms).await?);
         }
-        (self.census, self.members) = (Census::of(&members, "").await?, members.described.clone());
-        let (tenants, member) = (members.tenants().await?, &mut members.reached[0]);
+
+        self.census = Census::of(&members, "").await?;
+        self.members = members.described.clone();
+        let tenants = members.tenants().await?;
+        let member = &mut members.reached[0];
         self.stable_urls = empty_if_unknown(call!(member.get_access(api::GetAccessRequest {})))?.client_urls;
         self.placement = CellPlacement::of(tenants.iter().find(|tenant| tenant.name == "default").cloned());
         self.look_at_zones(&tenants);
+
         if self.placement.is_reached_by(&self.status) || self.status.tenants >= self.status.tenants_max {
             let remedy = format!("tenurectl cell capacity {}", shell_word(&self.name));
             let what = format!(
@@ -219,6 +233,7 @@ impl CellReport {
             );
             self.note("capacity", what, remedy);
         }
+
         for restore in member.restores().await? {
             if restore.source == STOPPED_LABEL.as_bytes() {
                 let what = format!(
@@ -229,6 +244,7 @@ impl CellReport {
                 self.add("stopped", what, "cell status");
                 continue;
             }
+
             let mut what = format!(
                 "{:?} is being written, {} keys so far, or that was abandoned: to go on, repeat the import, move or \
                  restore, because --cancel deletes what has arrived",
@@ -242,6 +258,7 @@ impl CellReport {
             }
             self.add("transfer", what, &format!("tenant restore {} --cancel", restore.name));
         }
+
         for tenant in &tenants {
             if !has_left(tenant) {
                 self.look_at(tenant);
@@ -273,15 +290,20 @@ impl CellReport {
     fn look_at_signed(&mut self, tenant: &api::Tenant, mut all: Vec<Signed>) {
         let are_unseen = self.are_holders_unseen(tenant);
         all.retain(|of| !of.is_revoked && (are_unseen || !of.uri.starts_with(TENANT_URI_PREFIX)));
+
         let is_usable = |of: &&Signed| of.uri.starts_with(TENANT_URI_PREFIX) && of.not_after_ms > self.status.now_ms;
-        if let Some(newest) = all.iter().rfind(is_usable).filter(|_| connections(tenant) == 0) {
+        if connections(tenant) == 0
+            && let Some(newest) = all.iter().rfind(is_usable)
+        {
             self.unconnected.insert(tenant.name.clone(), newest.clone());
         }
+
         all.sort_by_key(|of| of.not_after_ms);
         for last in BTreeMap::from_iter(all.iter().map(|of| ((&of.uri, &of.user), of))).into_values() {
             let Signed { user, uri, serial, .. } = last;
-            let ends = self.ends(last.not_after_ms);
-            self.unseen_ends.extend(ends.map(|ends| format!("{serial} of user {user:?} of {uri} {ends}")));
+            if let Some(ends) = self.ends(last.not_after_ms) {
+                self.unseen_ends.push(format!("{serial} of user {user:?} of {uri} {ends}"));
+            }
         }
     }
 
@@ -291,11 +313,13 @@ impl CellReport {
         let voters = self.status.members.iter().filter(|of| !of.is_learner).count();
         for (id, member) in BTreeMap::from_iter(accused.iter().map(|of| (of.id, of))) {
             let reports = accused.iter().filter(|of| of.id == id).count();
-            let (name, tenants) = (&member.name, member.differing_tenants.join(", "));
+            let name = &member.name;
+            let tenants = member.differing_tenants.join(", ");
             let what = format!("member {name:?} has other data of {tenants} than {reports} of {voters} voters");
-            let step = match reports > voters / 2 {
-                true => CellChange::Remove(id).advice(&self.status),
-                false => "etcdctl get --consistency=s at each member shows which is right".to_string(),
+            let step = if reports > voters / 2 {
+                CellChange::Remove(id).advice(&self.status)
+            } else {
+                "etcdctl get --consistency=s at each member shows which is right".to_string()
             };
             self.add(DIFFERS, format!("{what}: {step}, as in members-differ.md"), "cell status");
         }
@@ -306,19 +330,18 @@ impl CellReport {
         let asked_ms = Utc::now().timestamp_millis();
         let status = cell_status(&mut member.client).await.map_err(|status| member.cell.call_error(status))?;
         self.clocks.push(ClockReading::new(title, status.now_ms, asked_ms, Utc::now().timestamp_millis()));
+        self.status.compared_at_ms = self.status.compared_at_ms.max(status.compared_at_ms);
 
         let authorities = certificates_of(&status.ca_pem).unwrap_or_default();
-        self.status.compared_at_ms = self.status.compared_at_ms.max(status.compared_at_ms);
         for (file, seconds) in BTreeMap::from_iter(status.certificates_not_after_seconds) {
             let Some(ends) = self.ends(seconds * 1_000) else { continue };
             let ends = if seconds == 0 { "cannot be used" } else { &ends };
             let what = format!("a certificate in {file} of {title} {ends}");
-            let step = match authorities.iter().any(|ca| end_ms(ca) == Some(seconds * 1_000)) {
-                true => CellChange::ReplaceCa.advice(&self.status),
-                false => CellChange::RenewCertificate.advice(&self.status),
-            };
-            self.add("certificate", format!("{what}: {step}"), "cell status");
+            let is_of_ca = authorities.iter().any(|ca| end_ms(ca) == Some(seconds * 1_000));
+            let change = if is_of_ca { CellChange::ReplaceCa } else { CellChange::RenewCertificate };
+            self.add("certificate", format!("{what}: {}", change.advice(&self.status)), "cell status");
         }
+
         Ok(status.members.into_iter().filter(|other| !other.differing_tenants.is_empty()).collect())
     }
 
@@ -328,6 +351,7 @@ impl CellReport {
             let report = empty_if_unknown(call!(member.get_member_report(api::GetMemberReportRequest::default())))?;
             Ok::<_, CellsError>((title, report))
         };
+
         let mut keys = Vec::new();
         for (member, report) in try_join_all(members.titled().into_iter().map(ask)).await? {
             keys.push((member, report.backup_key_ids));
@@ -341,6 +365,7 @@ impl CellReport {
                 }
             }
         }
+
         self.add_settings(backups::of_keys(&keys));
         Ok(())
     }
@@ -379,22 +404,22 @@ impl CellReport {
     /// A compaction or a deletion destroys data, so it is the administrator's choice and no remedy.
     async fn ask_space(&mut self, member: &mut Reached, tenant: &api::Tenant) {
         let Some(limit) = limit_near(tenant, NEAR_LIMIT_PERCENT) else { return };
-        let (name, stored_bytes) = (&tenant.name, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
+
+        let name = &tenant.name;
+        let stored_bytes = tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes);
         let filler = self.ask_filler(member, tenant).await;
         let what = format!("{name:?} stores {} of {}, and {filler}", bytes(stored_bytes), bytes(limit));
+
         if let Some(object) = tenant_object(tenant) {
             let what = format!("{what}: raise spec.limits.storedBytes of the Tenant {object}");
             return self.add("limit", what, &format!("tenant usage {name}"));
         }
-        self.add(
-            "limit",
-            what,
-            &format!("tenant limits {name} --stored-bytes {}", limit.max(stored_bytes).saturating_mul(2)),
-        );
+        let raised_limit = limit.max(stored_bytes).saturating_mul(2);
+        self.add("limit", what, &format!("tenant limits {name} --stored-bytes {raised_limit}"));
     }
 
     fn look_at(&mut self, tenant: &api::Tenant) {
-        let (name, usage) = (&tenant.name, tenant.usage.clone().unwrap_or_default());
+        let name = &tenant.name;
         if !Residence::of(tenant).is_served() {
             let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(&self.name));
             self.problem("transfer", format!("the move of {name:?} into this cell is unfinished"), remedy);
@@ -405,19 +430,16 @@ impl CellReport {
         }
         if let Some(loss) = Loss::of(&tenant.labels) {
             let target = format!("{name} --cell {}", shell_word(&self.name));
-            self.add(
-                "missing",
-                format!("in {name:?}, {}", loss.describe(name, &target)),
-                &format!("tenant get {name}"),
-            );
+            let what = format!("in {name:?}, {}", loss.describe(name, &target));
+            self.add("missing", what, &format!("tenant get {name}"));
         }
+
+        let usage = tenant.usage.clone().unwrap_or_default();
         if !usage.alarms.is_empty() {
-            self.add(
-                "alarm",
-                format!("{name:?} has the alarm {}", usage.alarms.join(", ")),
-                &format!("tenant disarm {name}"),
-            );
+            let what = format!("{name:?} has the alarm {}", usage.alarms.join(", "));
+            self.add("alarm", what, &format!("tenant disarm {name}"));
         }
+
         let own = certificates_of(&tenant.trusted_ca_pem).unwrap_or_default();
         if !own.iter().all(is_ca) {
             let what = format!(
@@ -426,9 +448,9 @@ impl CellReport {
             );
             self.findings.push(Finding::note("certificate", what, self.command(&format!("tenant clients {name}"))));
         }
-        if let Some(ends) =
-            own.iter().filter(|der| is_ca(der)).filter_map(|der| end_ms(der)).max().and_then(|end| self.ends(end))
-        {
+
+        let last_end_ms = own.iter().filter(|der| is_ca(der)).filter_map(|der| end_ms(der)).max();
+        if let Some(ends) = last_end_ms.and_then(|end| self.ends(end)) {
             let what = format!("the CA of {name:?} {ends}: give the next one to tenurectl tenant trusted-ca --file");
             self.add("certificate", what, &format!("tenant get {name}"));
         }
@@ -448,7 +470,8 @@ pub fn is_revoked(listed: &Signed, tenant: &api::Tenant) -> bool {
 }
 
 fn end_ms(der: &[u8]) -> Option<i64> {
-    i64::try_from(Certificate::read(der).ok()?.not_after().as_secs()).ok()?.checked_mul(1_000)
+    let seconds = Certificate::read(der).ok()?.not_after().as_secs();
+    i64::try_from(seconds).ok()?.checked_mul(1_000)
 }
 
 #[cfg(test)]
